@@ -5,6 +5,7 @@
 //! protocol are methods of [`Raft`](crate::raft::Raft).
 
 mod applier;
+mod apply_pause;
 mod apply_work;
 mod commit_latency;
 mod config;

@@ -20,7 +20,7 @@ impl NodeState {
     pub fn has_job(&self) -> bool {
         let has = match self.instant_state {
             true => self.needs_apply_thread(),
-            false => self.needs_apply_thread() || self.has_entries(),
+            false => self.needs_apply_thread() || (self.has_entries() && !self.is_apply_paused()),
         };
         has && self.stopped.is_none() && self.applier.is_some()
     }
@@ -110,6 +110,7 @@ impl NodeState {
                 self.raft.set_applied(first + replies.len() as u64 - 1);
                 self.measures.counts.entries_applied += replies.len() as u64;
                 self.pending.applied(first, replies);
+                self.begin_apply_pause(now);
             }
             Done::Taken(snapshot) => {
                 self.raft.compact(snapshot);

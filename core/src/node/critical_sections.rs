@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 pub use wake_ups::{Audience, Digest};
 
 use super::applier::{Applier, Job};
+use super::apply_pause::ApplyPause;
 use super::events::{EventLog, Events};
 use super::measures::Measures;
 use super::pending::{Decided, PendingRequests, Served, SnapshotTaken, Tell, Told};
@@ -48,6 +49,7 @@ pub struct NodeState {
     pub(super) watches: Watches,
     /// What the node measures about itself.
     pub(super) measures: Measures,
+    pub(super) apply_pause: ApplyPause,
     /// The snapshot that is being taken, if the storage keeps snapshots in files.
     pub(super) taking: Taking,
     pub(super) pending: PendingRequests,
@@ -137,6 +139,7 @@ impl NodeState {
             events,
             watches: Watches::default(),
             measures,
+            apply_pause: ApplyPause::default(),
             mismatches: BTreeSet::new(),
             process_check: None,
             now: Time::ZERO,

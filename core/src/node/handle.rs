@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use self::futures::or_stopped;
+use super::apply_pause::APPLY_PAUSE;
 use super::events::log_start;
 use super::watches::Goal;
 use super::{
@@ -120,6 +121,9 @@ impl Node {
         log_start(&outside, &raft);
         let mut state = NodeState::new(raft, Box::new(storage), machine, random.u64(..));
         state.run_user_code_apart(!is_unit);
+        if !config.clock.is_manual() {
+            state.allow_apply_pauses(APPLY_PAUSE);
+        }
         let mut monitor = Monitor::with_clock(state, config.clock);
         if let Some(observer) = observer {
             monitor = monitor.observed_by(observer);

@@ -380,6 +380,11 @@ impl PendingRequests {
         self.results.push(Told::Proposal(caller, stopped));
     }
 
+    /// Whether a proposal or a read waits until entries are applied.
+    pub(super) fn awaits_entries(&self) -> bool {
+        !self.proposals.is_empty() || !self.ready.is_empty()
+    }
+
     /// The number of waiting reads.
     pub(super) fn reads_waiting(&self) -> usize {
         let ready: usize = self.ready.values().map(Vec::len).sum();

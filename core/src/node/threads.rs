@@ -167,12 +167,7 @@ impl NodeThreads {
         let (work, job) = self
             .monitor
             .enter(outside, "take what to apply", |section| {
-                wait_for(
-                    section,
-                    Audience::Apply,
-                    "committed entries",
-                    NodeState::has_apply_work,
-                )?;
+                await_apply_work(section)?;
                 Ok(section.take_apply_work())
             })?;
         self.carry_out(outside, work);
@@ -469,6 +464,18 @@ pub(super) fn wait_for(
         Some(why) => Look::Ready(Err(why.clone())),
         None if ready(state) => Look::Ready(Ok(())),
         None => Look::NotBefore(None),
+    })
+}
+
+/// Waits until there is work for the apply thread.
+fn await_apply_work(section: &mut Section<'_, NodeState>) -> Result<(), Stopped> {
+    section.wait_until(Audience::Apply, "committed entries", |state, now| {
+        state.end_apply_pause(now);
+        match state.stopped() {
+            Some(why) => Look::Ready(Err(why.clone())),
+            None if state.has_apply_work() => Look::Ready(Ok(())),
+            None => Look::NotBefore(state.apply_pause_end()),
+        }
     })
 }
 

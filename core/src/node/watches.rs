@@ -108,6 +108,11 @@ impl Watches {
         applied + self.limited.len() + self.leadership.len()
     }
 
+    /// Whether a caller waits until an entry is applied.
+    pub(super) fn awaits_entries(&self) -> bool {
+        !self.applied.is_empty()
+    }
+
     fn add(&mut self, goal: Goal, by: Time, caller: Tell<Seen>) {
         match goal {
             Goal::Applied(index) => self.applied.entry(index).or_default().push(caller),

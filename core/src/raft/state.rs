@@ -342,6 +342,11 @@ impl Raft {
         self.applied
     }
 
+    /// The size of the entries that the state machine has not applied, in bytes.
+    pub(crate) fn unapplied_bytes(&self) -> usize {
+        self.unapplied
+    }
+
     /// The leader of the current term, if this node knows it.
     pub fn leader(&self) -> Option<NodeId> {
         match &self.role {

@@ -117,20 +117,17 @@ impl Guarded for NodeState {
         match audience {
             Audience::Election => self.raft.next_look(),
             Audience::Leader => self.upkeep_due(),
+            Audience::Apply => self.apply_pause_end(),
             // These threads wait for no time. Each caller has its own timeout, which never moves
             // closer.
-            Audience::Disk
-            | Audience::Apply
-            | Audience::Snapshot
-            | Audience::Transfer
-            | Audience::Callers => None,
+            Audience::Disk | Audience::Snapshot | Audience::Transfer | Audience::Callers => None,
         }
     }
 
     /// A caller often proposes its next command as soon as it has a reply. With an instant storage,
     /// that command is committed some microseconds later.
     fn is_due_soon(&self, audience: Audience) -> bool {
-        audience == Audience::Apply && self.instant_disk
+        audience == Audience::Apply && self.instant_disk && self.raft.role().leading().is_some()
     }
 
     fn concerns(audience: Audience, before: &Digest, now: &Digest) -> bool {
