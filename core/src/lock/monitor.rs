@@ -511,15 +511,9 @@ impl<S: Guarded> Section<'_, S> {
     }
 
     fn oversleeps(&self, audience: S::Audience) -> bool {
-        if self
-            .guard
-            .asleep
-            .iter()
-            .all(|sleeper| sleeper.audience != audience)
-        {
+        let Some(alarm) = self.guard.state.alarm(audience) else {
             return false;
-        }
-        let alarm = self.guard.state.alarm(audience).unwrap_or(Time::NEVER);
+        };
         let late = |sleeper: &Sleeper<_>| sleeper.audience == audience && sleeper.until > alarm;
         self.guard.asleep.iter().any(late)
     }

@@ -17,7 +17,8 @@ use crate::{Outside, Time, codec};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Applier<M = Box<dyn StateMachine>> {
     machine: M,
-    sessions: Sessions,
+    /// Boxed, because each job moves the applier.
+    sessions: Box<Sessions>,
 }
 
 /// The largest accepted size of a session table, in bytes.
@@ -89,7 +90,7 @@ impl<M: StateMachine> Applier<M> {
     pub fn new(machine: M) -> Applier<M> {
         Applier {
             machine,
-            sessions: Sessions::default().with_version(StateVersion::FIRST),
+            sessions: Box::new(Sessions::default().with_version(StateVersion::FIRST)),
         }
     }
 
@@ -136,7 +137,7 @@ impl<M: StateMachine> Applier<M> {
             }),
             Job::Freeze(head) => Done::Frozen(Box::new(FrozenSnapshot {
                 head,
-                sessions: self.sessions.clone(),
+                sessions: (*self.sessions).clone(),
                 state: self.machine.freeze(),
             })),
             Job::RestoreStored(last) => Done::Unreadable(StorageError::new(format!(
@@ -169,7 +170,7 @@ impl<M: StateMachine> Applier<M> {
             }
             Payload::StateVersion(version) => {
                 check_version(*version)?;
-                self.sessions = std::mem::take(&mut self.sessions).with_version(*version);
+                *self.sessions = std::mem::take(&mut *self.sessions).with_version(*version);
                 Reply::Nothing
             }
         })
@@ -178,9 +179,9 @@ impl<M: StateMachine> Applier<M> {
     /// Records the identity of the cluster. All members know this version when the first registry
     /// is appended.
     fn register(&mut self, index: u64, registry: Registry) {
-        let sessions = std::mem::take(&mut self.sessions);
+        let sessions = std::mem::take(&mut *self.sessions);
         let version = sessions.version().max(StateVersion::REGISTRY);
-        self.sessions = sessions
+        *self.sessions = sessions
             .with_version(version)
             .with_registry(Some((index, registry)));
     }
@@ -218,7 +219,7 @@ impl<M: StateMachine> Applier<M> {
         }
         let sessions = decode_sessions(version, &sessions)?;
         self.machine.restore_from(data)?;
-        self.sessions = sessions;
+        *self.sessions = sessions;
         Ok(())
     }
 
@@ -228,7 +229,7 @@ impl<M: StateMachine> Applier<M> {
         let (sessions, state) = rest.split_at_checked(length).ok_or_else(damaged)?;
         let sessions = decode_sessions(version, sessions)?;
         self.machine.restore(state)?;
-        self.sessions = sessions;
+        *self.sessions = sessions;
         Ok(())
     }
 }

@@ -5,22 +5,24 @@
 //! with the lock held. A simulator calls them one after the other.
 
 mod wake_ups;
+mod work;
 
 use std::collections::BTreeSet;
 
 pub use wake_ups::{Audience, Digest};
+pub use work::Work;
 
-use super::applier::{Applier, Job};
+use super::applier::Applier;
 use super::apply_pause::ApplyPause;
-use super::events::{EventLog, Events};
+use super::events::EventLog;
 use super::measures::Measures;
-use super::pending::{Decided, PendingRequests, Served, SnapshotTaken, Tell, Told};
+use super::pending::{Decided, PendingRequests, Served, SnapshotTaken, Tell};
 use super::snapshots::Taking;
 use super::watches::Watches;
 use super::{Leadership, ProposeError, ReadError, StateMachine, Stopped, Storage, StorageError};
 use crate::raft::{
-    At, Ballot, Change, ChangeRefused, Entries, Members, Mismatch, NodeId, Payload, Position,
-    ProcessCheck, Raft, ReadId, Role, TransferRefused, Write, WriteId,
+    At, Ballot, Change, ChangeRefused, Mismatch, NodeId, Payload, Position, ProcessCheck, Raft,
+    ReadId, TransferRefused, Write, WriteId,
 };
 use crate::{Message, Time};
 
@@ -76,39 +78,6 @@ pub struct NodeState {
     pub(super) now: Time,
     random: fastrand::Rng,
 }
-
-/// The work that a section leaves for its thread, to do without the lock, in this order: send,
-/// answer callers, write, apply.
-#[must_use = "what a section decided has to be carried out"]
-#[derive(Default)]
-pub struct Work {
-    /// Messages to send now.
-    pub messages: Vec<Message>,
-    /// Callers whose wait is over, with their results.
-    pub told: Vec<Told>,
-    /// A batch to write, and the storage. [`NodeState::finish_write`] takes the storage back.
-    pub write: Option<(Box<dyn Storage>, Write)>,
-    /// What to apply, and the replicated state. [`NodeState::finish_job`] takes the state back.
-    pub job: Option<(Applier, Job)>,
-    /// The new leadership, if it changed, for the log. The number, starting at 1, gives the order
-    /// of changes that two threads log at the same time.
-    pub news: Option<(u64, Leadership)>,
-    /// What changed, for the log at level debug. Empty unless that is enabled.
-    pub events: Events,
-    /// The new members, if they changed, for the transport. Numbered like `news`.
-    pub members: Option<(u64, Members)>,
-    /// Whether this node was removed from its cluster, if that changed, for the log.
-    pub removal: Option<bool>,
-    /// Entries that left the log, to be freed.
-    pub discarded: Vec<Entries>,
-    /// Nodes whose data folders do not fit to this one, for the log.
-    pub mismatches: Vec<(NodeId, Mismatch)>,
-    /// A question for the transport.
-    pub process_check: Option<ProcessCheck>,
-}
-
-/// A malicious sender can invent nodes. Later ones are not logged.
-const MAX_MISMATCHES: usize = 64;
 
 impl NodeState {
     /// The state of a node that has loaded `raft` from `storage`.
@@ -377,20 +346,6 @@ impl NodeState {
         self.stopped.clone().map_or(Ok(()), Err)
     }
 
-    /// Takes the work of this section. It includes the storage if this thread must write itself:
-    /// term and vote, which are urgent, or anything if the storage is instant. If another thread
-    /// holds the storage, it picks up the pending writes when it returns it.
-    pub fn take_work(&mut self) -> Work {
-        let mut work = self.take_messages();
-        if self.instant_disk || !self.raft.is_hard_state_durable() {
-            work.write = self.take_write();
-        }
-        if self.instant_state && !self.needs_apply_thread() {
-            work.job = self.take_entries();
-        }
-        work
-    }
-
     /// Takes everything that is to be written, for the disk thread.
     pub fn take_write(&mut self) -> Option<(Box<dyn Storage>, Write)> {
         if self.stopped.is_some() || self.storage.is_none() {
@@ -404,89 +359,6 @@ impl NodeState {
     /// Whether there is work for the disk thread.
     pub fn has_write(&self) -> bool {
         self.stopped.is_none() && self.storage.is_some() && !self.raft.is_durable()
-    }
-
-    /// As [`take_work`](NodeState::take_work), for a thread that must not wait for the disk, such
-    /// as the leader thread: the disk must not delay a heartbeat.
-    pub fn take_messages(&mut self) -> Work {
-        self.collect_answers();
-        if !self.instant_calls && self.stopped.is_none() {
-            self.pending.leave_calls();
-        }
-        let told = self.pending.take_results();
-        if self.stopped.is_some() {
-            return Work {
-                told,
-                events: self.events.take(&self.raft, &[], self.stopped.as_ref()),
-                ..Work::default()
-            };
-        }
-        let now = self.leadership();
-        let news = (now != self.logged).then(|| {
-            self.changes += 1;
-            (self.changes, now)
-        });
-        self.logged = now;
-        let messages = self.raft.take_messages();
-        self.measures.counts.messages_sent += messages.len() as u64;
-        let taking = self.takes_snapshot();
-        let measures = &mut self.measures;
-        let lost = measures.section_ends(&self.raft, now, self.now, taking);
-        let events = self.events.take(&self.raft, &messages, None);
-        Work {
-            events: events.with_loss(lost),
-            messages,
-            told,
-            write: None,
-            job: None,
-            news,
-            members: self.take_members(),
-            removal: self.take_removal(),
-            mismatches: self.take_mismatches(),
-            process_check: self.process_check.take(),
-            discarded: self.raft.take_discarded(),
-        }
-    }
-
-    fn collect_answers(&mut self) {
-        let applied = self.raft.applied();
-        let give_up = self.now + self.raft.settings().patience();
-        for answer in self.raft.take_reads() {
-            self.pending.read_answered(answer, applied, give_up);
-        }
-        let leads = matches!(self.raft.role(), Role::Leader(_));
-        self.pending
-            .update_timeout(leads, self.raft.commit(), give_up);
-        self.settle_snapshots();
-        self.end_watches();
-    }
-
-    /// The mismatches that are new.
-    fn take_mismatches(&mut self) -> Vec<(NodeId, Mismatch)> {
-        let mut all = self
-            .raft
-            .mismatches(self.now)
-            .into_iter()
-            .collect::<Vec<_>>();
-        all.retain(|new| self.mismatches.len() < MAX_MISMATCHES && self.mismatches.insert(*new));
-        all
-    }
-
-    fn take_members(&mut self) -> Option<(u64, Members)> {
-        let index = self.raft.members_since();
-        let term = self.raft.log().term_at(index).unwrap_or_default();
-        let named = Some(Position { term, index });
-        (self.members_reported != named).then(|| {
-            self.members_reported = named;
-            self.members_changes += 1;
-            (self.members_changes, self.raft.members().clone())
-        })
-    }
-
-    fn take_removal(&mut self) -> Option<bool> {
-        let removed = self.raft.is_removed();
-        let logged = std::mem::replace(&mut self.removal_logged, removed);
-        (logged != removed).then_some(removed)
     }
 
     /// Takes the storage from a stopped node. Returns nothing while a thread still writes.

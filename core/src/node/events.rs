@@ -220,14 +220,15 @@ pub struct Events {
     term: Term,
     all: Vec<Event>,
     /// Set in the section that lost the leader.
-    lost: Option<LostLeader>,
+    lost: Option<Box<LostLeader>>,
     /// Set in the section that stopped the node.
-    stopped: Option<Stopped>,
+    stopped: Option<Box<Stopped>>,
 }
 
 impl Events {
     /// Adds the loss of the leader, which is logged even if the log does not want other events.
     pub(super) fn with_loss(self, lost: Option<LostLeader>) -> Events {
+        let lost = lost.map(Box::new);
         Events { lost, ..self }
     }
 
@@ -241,7 +242,7 @@ impl Events {
         }
         if let Some(LostLeader {
             leader, term, why, ..
-        }) = self.lost
+        }) = self.lost.as_deref()
         {
             let (node, term, leader) = (node.0, term.0, leader.0);
             tracing::info!(
@@ -296,7 +297,7 @@ impl EventLog {
             term: raft.term(),
             all,
             lost: None,
-            stopped: stopped.filter(|_| is_new).cloned(),
+            stopped: stopped.filter(|_| is_new).cloned().map(Box::new),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::any::Any;
 
-use super::{NodeThreads, Status, Stopped};
+use super::{NodeThreads, Status, Stopped, Work};
 use crate::transport::{Inbox, Receive};
 use crate::{Message, Outside, ThreadActivity};
 
@@ -49,8 +49,8 @@ impl Inbox {
         let mut dropped = Vec::new();
         let mut reason = None;
         let node = self.node();
-        let work = node
-            .monitor()
+        let mut work = Work::default();
+        node.monitor()
             .enter(outside, "handle a message", |section| {
                 let now = section.now();
                 for message in messages {
@@ -63,7 +63,7 @@ impl Inbox {
                         }
                     }
                 }
-                section.take_work()
+                section.take_work_into(&mut work);
             });
         node.carry_out(outside, work);
         (dropped.len(), reason)

@@ -178,6 +178,15 @@ impl PendingRequests {
         !self.snapshots.is_empty()
     }
 
+    /// Whether a caller waits until a snapshot is taken or durable.
+    pub(super) fn awaits_snapshots(&self) -> bool {
+        self.has_snapshot_request() || !self.taken.is_empty()
+    }
+
+    pub(super) fn has_results(&self) -> bool {
+        !self.results.is_empty()
+    }
+
     pub(super) fn take_results(&mut self) -> Vec<Told> {
         std::mem::take(&mut self.results)
     }
@@ -295,11 +304,13 @@ impl PendingRequests {
     }
 
     fn serve_reads(&mut self, applied: u64) {
-        let later = self.ready.split_off(&(applied + 1));
-        let served = std::mem::replace(&mut self.ready, later);
-        let served = served.into_values().flatten();
-        self.results
-            .extend(served.map(|(_, caller)| Told::Read(caller, Ok(()))));
+        while let Some(first) = self.ready.first_entry()
+            && *first.key() <= applied
+        {
+            let served = first.remove().into_iter();
+            self.results
+                .extend(served.map(|(_, caller)| Told::Read(caller, Ok(()))));
+        }
     }
 
     /// Records the latest snapshot and the write that makes it durable, for the callers whose

@@ -1,6 +1,7 @@
 //! The threads of a node. All loops have the same form: take the lock, wait for work, take the
 //! work, release the lock, do the work, and report the result with the lock held.
 
+use std::mem::take;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -164,24 +165,15 @@ impl NodeThreads {
     /// # Errors
     /// If the node stopped.
     pub fn apply_turn(&self, outside: &mut Outside) -> Result<(), Stopped> {
-        let (work, job) = self
+        let work = self
             .monitor
             .enter(outside, "take what to apply", |section| {
                 await_apply_work(section)?;
-                Ok(section.take_apply_work())
+                let (mut work, job) = section.take_apply_work();
+                work.job = job;
+                Ok(work)
             })?;
         self.carry_out(outside, work);
-        if let Some((mut applier, job)) = job {
-            let guard = StopOnPanic::of(self, outside);
-            let done = self.run_job(outside, &mut applier, job);
-            std::mem::forget(guard);
-            let work = self.monitor.enter(outside, "finish applying", |section| {
-                let now = section.now();
-                section.finish_job(now, applier, done);
-                section.take_work()
-            });
-            self.carry_out(outside, work);
-        }
         Ok(())
     }
 
@@ -267,51 +259,34 @@ impl NodeThreads {
     pub(super) fn carry_out(&self, outside: &mut Outside, mut work: Work) {
         let guard = StopOnPanic::of(self, outside);
         loop {
-            if let Some(news) = work.news {
-                self.log_leadership(outside, news);
-            }
-            if let Some(members) = &work.members {
-                self.report_members(outside, members);
-            }
-            if let Some(removed) = work.removal {
-                super::events::log_removal(outside, self.id, removed);
-            }
-            work.events.log(outside, self.id);
-            self.log_mismatches(outside, &work.mismatches);
+            self.report_changes(outside, &mut work);
             if !work.messages.is_empty() {
-                self.transport.send(outside, &work.messages);
+                self.transport.send(outside, &take(&mut work.messages));
             }
-            if let Some(check) = work.process_check {
+            if let Some(check) = work.process_check.take() {
                 self.transport.check_process(outside, check);
             }
-            Told::tell_all(work.told, outside);
-            drop(work.discarded);
-            let job = work.job;
-            work = match (work.write, job) {
-                (None, None) => break,
-                (Some((mut storage, write)), job) => {
-                    let result = storage.write(outside, write.batch);
-                    let work = self.monitor.enter(outside, "finish a write", |section| {
-                        let now = section.now();
-                        section.finish_write(now, storage, write.id, result);
-                        section.take_work()
-                    });
-                    match job {
-                        // This thread still has the state machine, so that section cannot have
-                        // returned another job.
-                        Some(_) => Work { job, ..work },
-                        None => work,
-                    }
-                }
-                (None, Some((mut applier, job))) => {
-                    let done = self.run_job(outside, &mut applier, job);
-                    self.monitor.enter(outside, "finish applying", |section| {
-                        let now = section.now();
-                        section.finish_job(now, applier, done);
-                        section.take_work()
-                    })
-                }
-            };
+            if !work.told.is_empty() {
+                Told::tell_all(take(&mut work.told), outside);
+            }
+            work.discarded.clear();
+            if let Some((mut storage, write)) = work.write.take() {
+                let result = storage.write(outside, write.batch);
+                self.monitor.enter(outside, "finish a write", |section| {
+                    let now = section.now();
+                    section.finish_write(now, storage, write.id, result);
+                    section.take_work_into(&mut work);
+                });
+            } else if let Some((mut applier, job)) = work.job.take() {
+                let done = self.run_job(outside, &mut applier, job);
+                self.monitor.enter(outside, "finish applying", |section| {
+                    let now = section.now();
+                    section.finish_job(now, applier, done);
+                    section.take_work_into(&mut work);
+                });
+            } else {
+                break;
+            }
         }
         std::mem::forget(guard);
     }
@@ -341,6 +316,21 @@ impl NodeThreads {
             .monitor
             .enter(outside, "let callers go", |section| section.take_messages());
         self.carry_out(outside, work);
+    }
+
+    /// Takes the changes of the node from `work`, and passes them to the log and the transport.
+    fn report_changes(&self, outside: &Outside, work: &mut Work) {
+        if let Some(news) = work.news.take() {
+            self.log_leadership(outside, news);
+        }
+        if let Some(members) = &work.members.take() {
+            self.report_members(outside, members);
+        }
+        if let Some(removed) = work.removal.take() {
+            super::events::log_removal(outside, self.id, removed);
+        }
+        take(&mut work.events).log(outside, self.id);
+        self.log_mismatches(outside, &take(&mut work.mismatches));
     }
 
     /// Passes the members to the transport. Two threads may do this at the same time, the one with

@@ -126,6 +126,11 @@ impl Watches {
         self.limited.iter().map(|(_, by, _)| *by).min()
     }
 
+    /// A quick test: if it is false, no wait ends now.
+    fn may_end(&self, current: Leadership) -> bool {
+        self.awaits_entries() || !self.limited.is_empty() || self.compared != current
+    }
+
     /// Removes the callers whose wait ends now.
     fn take_reached(&mut self, raft: &Raft, now: Time) -> Vec<Tell<Seen>> {
         let mut reached = Vec::new();
@@ -200,6 +205,9 @@ impl NodeState {
     /// Ends the waits whose goals are reached at the end of this section.
     pub(super) fn end_watches(&mut self) {
         let seen = self.leadership();
+        if !self.watches.may_end(seen) {
+            return;
+        }
         for caller in self.watches.take_reached(&self.raft, self.now) {
             self.pending.add_result(Told::Seen(caller, Ok(seen)));
         }

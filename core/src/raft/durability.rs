@@ -181,9 +181,13 @@ impl Raft {
         let outbox = &mut self.durability.outbox;
         let ready = outbox.iter().take_while(|out| out.relies_on <= durable);
         let ready = ready.count();
-        let ready: Vec<Message> = outbox.drain(..ready).map(|out| out.message).collect();
-        let ready = ready.into_iter().map(|message| self.address(message));
-        ready.collect()
+        let mut messages = Vec::with_capacity(ready);
+        while messages.len() < ready
+            && let Some(out) = self.durability.outbox.pop_front()
+        {
+            messages.push(self.address(out.message));
+        }
+        messages
     }
 
     /// The number of the latest change to the persistent state.

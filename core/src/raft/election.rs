@@ -140,6 +140,9 @@ impl Raft {
         if members.are_majority(&tally.granted) {
             return Some(Verdict::Won);
         }
+        if tally.refused.is_empty() {
+            return None;
+        }
         let lost = members.voters().filter(|&id| tally.has_refused(id)).count();
         let may_lose = members.voters().count().saturating_sub(members.majority());
         (lost > may_lose).then_some(Verdict::Refused)

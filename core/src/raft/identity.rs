@@ -275,6 +275,11 @@ fn differ<T: PartialEq>(one: Option<T>, other: Option<T>) -> bool {
 }
 
 impl Raft {
+    /// A quick test: if it is false, there are no [mismatches](Raft::mismatches).
+    pub(crate) fn may_have_mismatches(&self) -> bool {
+        !self.identities.introduced.is_empty()
+    }
+
     /// The data folder of this node, if its storage has a number.
     pub fn folder(&self) -> Option<FolderId> {
         self.identities.folder

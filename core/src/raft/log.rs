@@ -69,6 +69,9 @@ const MIN_RUN_LEN: usize = 8;
 /// A run of this size, in bytes, gets no further entries. The memory of a run is freed as a whole.
 const MAX_RUN_BYTES: usize = 1 << 20;
 
+/// So many of the last runs are searched one by one.
+const RECENT_RUNS: usize = 4;
+
 impl Log {
     /// Creates an empty log.
     pub fn new() -> Log {
@@ -159,11 +162,11 @@ impl Log {
     /// The run that contains the entry at `index`, or that would contain it if it were longer.
     /// `None` for an index before the first entry in memory.
     fn run_of(&self, index: u64) -> Option<usize> {
-        // Most calls ask for the last run.
-        let begins_after = |run: &Run| run.first > index;
-        let before = match self.runs.back().is_some_and(begins_after) {
-            true => self.runs.partition_point(|run| !begins_after(run)),
-            false => self.runs.len(),
+        // Most calls ask for one of the last runs, and a log may have a run for each entry.
+        let has_begun = |run: &Run| run.first <= index;
+        let before = match self.runs.iter().rev().take(RECENT_RUNS).position(has_begun) {
+            Some(later) => self.runs.len() - later,
+            None => self.runs.partition_point(has_begun),
         };
         before.checked_sub(1)
     }

@@ -71,6 +71,11 @@ fn names(nodes: &BTreeSet<NodeId>) -> String {
 const MAX_LEARNER_LAG: u64 = 1000;
 
 impl Raft {
+    /// Whether this node leads a cluster that has learners.
+    pub(crate) fn leads_learners(&self) -> bool {
+        self.role.leading().is_some() && self.members().learners().next().is_some()
+    }
+
     /// The current members: "a server always uses the latest configuration in its log, regardless
     /// of whether the entry is committed" (section 6).
     pub fn members(&self) -> &Members {

@@ -82,10 +82,10 @@ impl Raft {
         }
         // While a follower receives a snapshot, it falls behind. If a new snapshot removed the
         // entries in between, the follower would need that one too. So the limit is higher for now.
-        let sends = self.role.leading().is_some_and(Leading::sends_snapshots);
-        let patience = if sends { 4 } else { 1 };
-        let enough = self.settings.snapshot_every.saturating_mul(patience);
-        self.knows_members() && self.applied > last && self.bytes_since_snapshot() >= enough
+        let sends = || self.role.leading().is_some_and(Leading::sends_snapshots);
+        let (bytes, enough) = (self.bytes_since_snapshot(), self.settings.snapshot_every);
+        let is_due = bytes >= enough && (bytes >= enough.saturating_mul(4) || !sends());
+        is_due && self.knows_members() && self.applied > last
     }
 
     /// Whether a snapshot taken now would include the members. A node that joins a cluster does not

@@ -70,11 +70,29 @@ struct CallersSee {
     leadership: Leadership,
     /// The target of a running leadership transfer.
     transfer: Option<NodeId>,
+    /// Only on a leader with learners, and while a change of the members waits.
+    members: Option<Box<MemberChangesSee>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct MemberChangesSee {
     /// The learners of this leader, and whether each may be promoted.
     learners: BTreeMap<NodeId, bool>,
     /// Only while a change of the members waits: whether this leader lacks the first commit of its
     /// term, and the latest heartbeat that each follower has answered.
     change: Option<(bool, BTreeMap<NodeId, Beat>)>,
+}
+
+impl MemberChangesSee {
+    #[cold]
+    fn of(state: &NodeState) -> Box<MemberChangesSee> {
+        let raft = &state.raft;
+        Box::new(MemberChangesSee {
+            learners: raft.learners_led(),
+            change: (state.awaited_changes > 0)
+                .then(|| (raft.lacks_first_commit(), raft.answered_beats())),
+        })
+    }
 }
 
 impl Guarded for NodeState {
@@ -105,14 +123,14 @@ impl Guarded for NodeState {
             callers: CallersSee {
                 leadership: self.leadership(),
                 transfer: self.raft.transferring_to(),
-                learners: self.raft.learners_led(),
-                change: (self.awaited_changes > 0)
-                    .then(|| (self.raft.lacks_first_commit(), self.raft.answered_beats())),
+                members: (self.awaited_changes > 0 || self.raft.leads_learners())
+                    .then(|| MemberChangesSee::of(self)),
             },
             stopped: self.stopped.is_some(),
         }
     }
 
+    #[inline]
     fn alarm(&self, audience: Audience) -> Option<Time> {
         match audience {
             Audience::Election => self.raft.next_look(),
@@ -130,6 +148,7 @@ impl Guarded for NodeState {
         audience == Audience::Apply && self.instant_disk && self.raft.role().leading().is_some()
     }
 
+    #[inline]
     fn concerns(audience: Audience, before: &Digest, now: &Digest) -> bool {
         let news = match audience {
             Audience::Election => before.election != now.election,
