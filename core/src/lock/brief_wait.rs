@@ -1,17 +1,21 @@
 //! Looking for an event for a moment before a thread sleeps.
 //!
 //! To wake a sleeping thread takes 5 to 50 microseconds. In a cluster on one machine or on a fast
-//! network, that is longer than most steps of a commit. So a thread that expects its next event soon
-//! looks for it a few times first, and lets other threads run in between.
+//! network, that is longer than most steps of a commit. So a thread that expects its next event
+//! soon looks for it a few times first, and lets other threads run in between.
 
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
 use super::Clock;
+use crate::Time;
 
 /// How often a thread looks. On an idle processor this takes about 20 microseconds.
 const LOOKS: u32 = 50;
+
+/// For how long a thread looks at most, if other threads run in between.
+const LONGEST: Duration = Duration::from_micros(100);
 
 /// How many threads of the process may look repeatedly at the same time. So a thousand callers that
 /// wait do not keep the processors busy.
@@ -20,44 +24,82 @@ const MAX_THREADS: u32 = 8;
 /// If other threads had the processor for longer than this, they need it.
 const BUSY: Duration = Duration::from_micros(200);
 
-/// For how many waits no thread looks repeatedly after the processor was busy. A thread that sleeps
-/// gets a busy processor sooner than one that has just yielded it.
-const PAUSE: u32 = 1000;
+/// For how many waits no thread looks repeatedly after the processor was busy once, and after it
+/// was busy several times in a row.
+const SHORTEST_PAUSE: u32 = 16;
+const LONGEST_PAUSE: u32 = 1024;
 
 /// The number of threads that look repeatedly now.
 static LOOKING: AtomicU32 = AtomicU32::new(0);
 
-/// The number of the next waits for which no thread looks repeatedly.
-static TO_SKIP: AtomicU32 = AtomicU32::new(0);
+static BACKOFF: Backoff = Backoff::new();
+
+/// Stops the looking while the processor is busy: a thread that sleeps gets a busy processor sooner
+/// than one that has just yielded it. An idle machine also stalls now and then, so the pause starts
+/// short. An update that is lost in a race only changes the length of one pause.
+struct Backoff {
+    /// The number of the next waits for which no thread looks repeatedly.
+    to_skip: AtomicU32,
+    /// The length of the latest pause, minus the undisturbed waits since then.
+    pause: AtomicU32,
+}
+
+impl Backoff {
+    const fn new() -> Backoff {
+        Backoff {
+            to_skip: AtomicU32::new(0),
+            pause: AtomicU32::new(0),
+        }
+    }
+
+    /// Counts a wait. Returns whether it may look repeatedly.
+    fn permits_looking(&self) -> bool {
+        let count_down = |number: &AtomicU32| {
+            let less = number.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1));
+            less.is_ok()
+        };
+        if count_down(&self.to_skip) {
+            return false;
+        }
+        count_down(&self.pause);
+        true
+    }
+
+    /// Begins a pause, unless another thread has already noticed the same stall.
+    fn processor_was_busy(&self) {
+        if self.to_skip.load(Relaxed) == 0 {
+            let pause = (self.pause.load(Relaxed) * 8).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
+            self.pause.store(pause, Relaxed);
+            self.to_skip.store(pause, Relaxed);
+        }
+    }
+}
 
 /// Looks for an event at least once, and for a moment if the processor is not busy. Returns `None`
 /// if the event has not happened yet. The caller then sleeps until it has.
 pub fn look_briefly<T>(mut event: impl FnMut() -> Option<T>) -> Option<T> {
-    let skip = |left: u32| left.checked_sub(1);
-    if TO_SKIP.fetch_update(Relaxed, Relaxed, skip).is_ok() {
-        return event();
+    let mut found = event();
+    if found.is_none() && BACKOFF.permits_looking() {
+        if LOOKING.fetch_add(1, Relaxed) < MAX_THREADS {
+            found = look_repeatedly(&mut event);
+        }
+        LOOKING.fetch_sub(1, Relaxed);
     }
-    let found = match LOOKING.fetch_add(1, Relaxed) < MAX_THREADS {
-        true => look_repeatedly(&mut event),
-        false => event(),
-    };
-    LOOKING.fetch_sub(1, Relaxed);
     found
 }
 
 fn look_repeatedly<T>(event: &mut impl FnMut() -> Option<T>) -> Option<T> {
     let clock = Clock::monotonic();
-    let mut before = clock.now();
+    let mut before = Time::ZERO;
     for _ in 0..LOOKS {
-        let found = event();
-        if found.is_some() {
-            return found;
-        }
         thread::yield_now();
         let now = clock.now();
         if now.since(before) > BUSY {
-            TO_SKIP.store(PAUSE, Relaxed);
-            return event();
+            BACKOFF.processor_was_busy();
+        }
+        let found = event();
+        if found.is_some() || now > Time::ZERO + LONGEST {
+            return found;
         }
         before = now;
     }
@@ -82,5 +124,22 @@ mod tests {
         });
         assert_eq!(found, None);
         assert!((1..=LOOKS + 1).contains(&looks), "{looks}");
+    }
+
+    /// The number of waits that are skipped after a stall which two threads notice.
+    fn pause_after_stall(backoff: &Backoff) -> u32 {
+        backoff.processor_was_busy();
+        backoff.processor_was_busy();
+        let waits = (0..=LONGEST_PAUSE).find(|_| backoff.permits_looking());
+        waits.expect("the pause ends")
+    }
+
+    #[test]
+    fn pauses_grow_on_a_busy_processor_and_shrink_on_an_idle_one() {
+        let backoff = Backoff::new();
+        let pauses = [(); 5].map(|()| pause_after_stall(&backoff));
+        assert_eq!(pauses, [16, 120, 952, 1024, 1024]);
+        assert!((0..LONGEST_PAUSE).all(|_| backoff.permits_looking()));
+        assert_eq!(pause_after_stall(&backoff), SHORTEST_PAUSE);
     }
 }
