@@ -10,10 +10,10 @@ use super::NodeState;
 use crate::Time;
 
 /// The length of a pause in a running node.
-pub(super) const APPLY_PAUSE: Duration = Duration::from_micros(500);
+pub(super) const APPLY_PAUSE: Duration = Duration::from_millis(2);
 
 /// Entries of this size, in bytes, are worth a wake-up.
-const WORTH_WAKING: usize = 64 << 10;
+const WORTH_WAKING: usize = 16 << 10;
 
 /// When the apply thread pauses. By default it never does.
 #[derive(Debug, Default)]
@@ -47,12 +47,13 @@ impl NodeState {
         self.apply_pause.end.is_some() && self.entries_can_wait()
     }
 
-    /// Begins a pause after a job, if the node is busy.
+    /// Begins a pause after a job, if the node is busy and the apply thread has caught up.
     pub(super) fn begin_apply_pause(&mut self, now: Time) {
         let ApplyPause {
             length, busy_until, ..
         } = self.apply_pause;
-        let pauses = now < busy_until && !self.instant_state && self.entries_can_wait();
+        let is_done = !self.instant_state && !self.has_entries();
+        let pauses = now < busy_until && is_done && self.entries_can_wait();
         let end = pauses.then(|| now + length);
         self.apply_pause.end = end;
         self.apply_pause.busy_until = end.unwrap_or(now) + length;

@@ -86,7 +86,9 @@ impl NodeState {
         if self.stopped.is_some() || self.applier.is_none() || !self.has_entries() {
             return None;
         }
-        let (first, last) = (self.raft.applied() + 1, self.raft.commit());
+        let (first, commit) = (self.raft.applied() + 1, self.raft.commit());
+        let shared = self.raft.log().shared_until(first);
+        let last = shared.map_or(commit, |shared| shared.min(commit));
         // Entries that follow are left for the next job: a follower learns that the last entries
         // are committed when the next ones arrive.
         let entries = self.raft.log().share_until(first, last, APPLY_AT_ONCE);

@@ -229,6 +229,13 @@ impl Log {
         }
     }
 
+    /// The index up to which the entries from `first` on can be shared without a copy. `None` if
+    /// they are so few that a copy costs less than handling them separately.
+    pub(crate) fn shared_until(&self, first: u64) -> Option<u64> {
+        let last = self.runs.get(self.run_of(first)?)?.last();
+        (last + 1 >= first + MIN_RUN_LEN as u64).then_some(last)
+    }
+
     /// All entries in memory, with their indexes.
     pub fn iter(&self) -> impl Iterator<Item = (u64, &Entry)> {
         self.iter_from(self.first())
