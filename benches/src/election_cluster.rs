@@ -23,6 +23,9 @@ use crate::{Election, PATIENCE, Rejected, SILENCE};
 /// A thread that has something to do runs within this time.
 const LATE: Duration = Duration::from_millis(100);
 
+/// Before an election, the candidate's clock stands this far before its deadline.
+const LAST_STEP: Duration = Duration::from_nanos(1);
+
 /// The configuration of a cluster.
 #[derive(Clone, Copy, Debug)]
 pub struct Setup {
@@ -121,13 +124,13 @@ impl Cluster {
     /// As [`elect`](Cluster::elect).
     pub fn fire(&mut self) -> Result<(Election, (usize, Moment)), Rejected> {
         let Setup { nodes, .. } = self.setup;
-        let candidate = self.leader.map_or(0, |leader| (leader + 1) % nodes);
+        let candidate = self.candidate();
         let term = self.term + 1;
         // Each request round and the announcement: one message to every other node, and one reply.
         let messages = 2 * (nodes - 1) * (self.setup.rounds() + 1);
         self.progress.expect(messages);
         let monitor = self.nodes[candidate].internals().monitor();
-        let deadline = monitor.clock().now() + longest();
+        let deadline = monitor.clock().now() + LAST_STEP;
 
         let fired = now();
         monitor.tick(&mut self.outside, deadline);
@@ -181,7 +184,25 @@ impl Cluster {
             // vote postpones it, as with clocks that run, and its election thread need not wake up.
             self.pass(index, shortest());
         }
+        self.approach_deadline();
         keep_silent(SILENCE);
+    }
+
+    /// The index of the next candidate.
+    fn candidate(&self) -> usize {
+        self.leader
+            .map_or(0, |leader| (leader + 1) % self.nodes.len())
+    }
+
+    /// Lets the candidate's earlier timers fire before the election, as with a clock that runs.
+    fn approach_deadline(&mut self) {
+        let candidate = self.candidate();
+        let monitor = self.nodes[candidate].internals().monitor();
+        let left = monitor.enter(&mut self.outside, "look at the deadline", |section| {
+            let deadline = section.raft.election_deadline();
+            deadline.map_or(Duration::ZERO, |deadline| deadline.since(section.now()))
+        });
+        self.pass(candidate, left.saturating_sub(LAST_STEP));
     }
 
     /// Lets time pass until one of the leader's own threads has stepped down.

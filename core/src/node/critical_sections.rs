@@ -184,6 +184,13 @@ impl NodeState {
         all.into_iter().flatten().min()
     }
 
+    /// When the first heartbeats would be due if this node won its next election at once. An idle
+    /// leader thread sleeps until then, so the winner need not wake it before it announces itself.
+    pub(super) fn earliest_heartbeat(&self, now: Time) -> Option<Time> {
+        let heartbeat = self.raft.election_deadline()? + self.raft.settings().heartbeat;
+        (now < heartbeat).then_some(heartbeat)
+    }
+
     /// Does the upkeep that is due.
     pub fn upkeep(&mut self, now: Time) {
         let at = self.at(now);

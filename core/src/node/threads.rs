@@ -112,7 +112,7 @@ impl NodeThreads {
                 }
                 match state.upkeep_due() {
                     Some(due) if due <= now => Look::Ready(Ok(())),
-                    due => Look::NotBefore(due),
+                    due => Look::NotBefore(due.or_else(|| state.earliest_heartbeat(now))),
                 }
             })?;
             let now = section.now();

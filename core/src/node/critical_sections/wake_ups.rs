@@ -40,9 +40,6 @@ pub struct Digest {
     /// No thread waits for this part. The invariants compare it.
     before: Before,
     election: ElectionSees,
-    /// Whether this node sends heartbeats, for the leader thread. The time of the next one is not
-    /// part of the digest.
-    leads: bool,
     /// Whether there is work for the disk thread.
     to_write: bool,
     /// Whether there is work for the apply thread.
@@ -115,7 +112,6 @@ impl Guarded for NodeState {
                 campaign: self.raft.campaign_running(),
                 standing: self.raft.standing(),
             },
-            leads: self.raft.heartbeat_due().is_some(),
             to_write: self.has_write(),
             to_apply: self.has_apply_work(),
             to_save: self.has_frozen(),
@@ -142,17 +138,23 @@ impl Guarded for NodeState {
         }
     }
 
-    /// A caller often proposes its next command as soon as it has a reply. With an instant storage,
-    /// that command is committed some microseconds later.
     fn is_due_soon(&self, audience: Audience) -> bool {
-        audience == Audience::Apply && self.instant_disk && self.raft.role().leading().is_some()
+        match audience {
+            // The votes follow the requests within a round trip.
+            Audience::Election => self.raft.campaign_running().is_some(),
+            // A caller often proposes its next command as soon as it has a reply. With an instant
+            // storage, that command is committed some microseconds later.
+            Audience::Apply => self.instant_disk && self.raft.role().leading().is_some(),
+            _ => false,
+        }
     }
 
     #[inline]
     fn concerns(audience: Audience, before: &Digest, now: &Digest) -> bool {
         let news = match audience {
             Audience::Election => before.election != now.election,
-            Audience::Leader => before.leads != now.leads,
+            // It waits only for a time, which is its alarm.
+            Audience::Leader => false,
             Audience::Disk => before.to_write != now.to_write,
             Audience::Apply => before.to_apply != now.to_apply,
             Audience::Snapshot => before.to_save != now.to_save,
