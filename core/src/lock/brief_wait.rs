@@ -11,8 +11,8 @@ use std::time::Duration;
 use super::Clock;
 use crate::Time;
 
-/// How often a thread looks. On an idle processor this takes about 20 microseconds.
-const LOOKS: u32 = 50;
+/// How often a thread looks. On an idle processor this takes about 60 microseconds.
+const LOOKS: u32 = 150;
 
 /// For how long a thread looks at most, if other threads run in between.
 const LONGEST: Duration = Duration::from_micros(100);
