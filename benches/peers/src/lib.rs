@@ -4,6 +4,7 @@
 
 pub mod biglock;
 pub mod comparison;
+pub mod election_times;
 pub mod in_flight;
 pub mod openraft;
 pub mod raft_rs;

@@ -75,7 +75,8 @@ fn text(row: &Row) -> String {
     )
 }
 
-fn median(samples: &[f64]) -> Option<f64> {
+/// The median. `None` without samples.
+pub fn median(samples: &[f64]) -> Option<f64> {
     let mut sorted = samples.to_vec();
     sorted.sort_by(f64::total_cmp);
     sorted.get(sorted.len() / 2).copied()

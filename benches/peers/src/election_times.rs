@@ -1,0 +1,84 @@
+//! Elections over UDP: Biglock, raft-rs and both floors in turn.
+
+use std::path::Path;
+
+use biglock_benches::election_cluster::{Cluster, Setup};
+use biglock_benches::message_floor::MessageFloor;
+use biglock_benches::message_floor::hand_offs::HandOffFloor;
+use biglock_benches::nodes::{Store, Wire};
+use biglock_benches::results::add;
+use biglock_benches::statistics::median;
+
+use crate::raft_rs::elections::Elections;
+
+/// More invalid elections than this point to a bug.
+const MAX_REJECTED: usize = 100;
+
+/// The project's target for Biglock's time / the time of raft-rs.
+pub const TARGET: f64 = 0.6;
+
+/// The median times until a majority knows the leader, in microseconds.
+#[derive(Clone, Copy, Debug)]
+pub struct ElectionTimes {
+    /// The same messages between bare sockets.
+    pub floor: f64,
+    /// The same with Biglock's hand-offs between threads.
+    pub hand_offs: f64,
+    /// raft-rs, with a thread per node.
+    pub raft_rs: f64,
+    /// Biglock.
+    pub biglock: f64,
+}
+
+impl ElectionTimes {
+    /// Runs at least this many elections of each kind.
+    ///
+    /// # Panics
+    /// If a message of a floor is lost, or too many elections are invalid.
+    pub fn measure(nodes: usize, pre_vote: bool, elections: usize, scratch: &Path) -> Self {
+        let setup = Setup {
+            nodes,
+            pre_vote,
+            wire: Wire::Udp,
+            store: Store::Memory,
+        };
+        let mut floor = MessageFloor::start(Wire::Udp, nodes, pre_vote);
+        let hand_offs = HandOffFloor::start(nodes, pre_vote);
+        let mut raft_rs = Elections::start(nodes, pre_vote);
+        let mut biglock = Cluster::start(setup, scratch);
+        let mut samples: [Vec<u64>; 4] = Default::default();
+        let mut random = fastrand::Rng::with_seed(1);
+        let (mut order, mut rejected) = ([0, 1, 2, 3], 0);
+        while samples.iter().any(|kind| kind.len() < elections) {
+            // Each election leaves caches and scheduler in a state that affects the next one.
+            random.shuffle(&mut order);
+            for kind in order {
+                let time = match kind {
+                    0 => Some(floor.elect().expect("no message is lost").majority),
+                    1 => Some(hand_offs.elect().expect("no message is lost").majority),
+                    2 => raft_rs.elect(),
+                    _ => match biglock.elect() {
+                        Ok(election) => Some(election.majority),
+                        Err(why) => {
+                            rejected += 1;
+                            assert!(rejected < MAX_REJECTED, "{why}");
+                            biglock = Cluster::start(setup, scratch);
+                            None
+                        }
+                    },
+                };
+                if let Some(time) = time {
+                    add(&mut samples[kind], time);
+                }
+            }
+        }
+        let [floor, hand_offs, raft_rs, biglock] =
+            samples.map(|kind| median(&kind).unwrap_or_default() / 1000.0);
+        ElectionTimes {
+            floor,
+            hand_offs,
+            raft_rs,
+            biglock,
+        }
+    }
+}
