@@ -511,9 +511,15 @@ impl<S: Guarded> Section<'_, S> {
     }
 
     fn oversleeps(&self, audience: S::Audience) -> bool {
-        let Some(alarm) = self.guard.state.alarm(audience) else {
+        if self
+            .guard
+            .asleep
+            .iter()
+            .all(|sleeper| sleeper.audience != audience)
+        {
             return false;
-        };
+        }
+        let alarm = self.guard.state.alarm(audience).unwrap_or(Time::NEVER);
         let late = |sleeper: &Sleeper<_>| sleeper.audience == audience && sleeper.until > alarm;
         self.guard.asleep.iter().any(late)
     }

@@ -4,6 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::*;
 use crate::lock::{Guarded, Monitor};
+use crate::node::Job;
 use crate::raft::{Beat, Body, Term};
 use crate::{Config, Entry, MemoryStorage, Outside, Stored};
 
