@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use biglock::{Config, MemoryStorage, Node, NodeId, ProposeError};
+use biglock::{Clock, Config, Leadership, MemoryStorage, Node, NodeId, ProposeError, Time};
 use biglock_udp::{UdpConfig, UdpTransport};
 
 /// The limit for every wait; only a test that hangs reaches it.
@@ -19,6 +19,8 @@ const COMMANDS: usize = 5000;
 /// After so many, the test ends even if no follower has missed a heartbeat.
 const MOST_COMMANDS: usize = 10 * COMMANDS;
 const IN_FLIGHT: usize = 16;
+/// The number of missed heartbeats after which the terms are counted.
+const QUESTIONS: u64 = 200;
 
 /// Keeps every core busy until it is dropped, with more threads than cores.
 struct Load<'a>(&'a AtomicBool);
@@ -44,8 +46,8 @@ fn commit_some(nodes: &[Node]) -> usize {
         .count()
 }
 
-#[test]
-fn a_living_leader_is_never_taken_for_ended() {
+/// Starts a cluster, with these changes to the default configuration of each node.
+fn start(change: fn(&mut Config)) -> (Vec<Node>, Vec<UdpTransport>) {
     let bind = |id| {
         let listen = "127.0.0.1:0".parse().expect("an address");
         let config = UdpConfig::new(NodeId(id), 1, listen);
@@ -58,11 +60,22 @@ fn a_living_leader_is_never_taken_for_ended() {
     let transports = bound.into_iter().map(|node| node.with_peers(peers.clone()));
     let transports: Vec<UdpTransport> = transports.collect();
     let start = |(id, transport): (u64, &UdpTransport)| {
-        let config = Config::new(id, 1..=NODES);
+        let mut config = Config::new(id, 1..=NODES);
+        change(&mut config);
         Node::start(config, MemoryStorage::new(), transport.clone(), ()).expect("it starts")
     };
     let nodes: Vec<Node> = (1..).zip(&transports).map(start).collect();
+    (nodes, transports)
+}
 
+/// How often followers have asked. Each question is a status request, and there are no others here.
+fn questions(transports: &[UdpTransport]) -> u64 {
+    let counters = transports.iter().map(UdpTransport::counters);
+    counters.map(|counters| counters.status_requests).sum()
+}
+
+/// Runs `work` while every core is busy.
+fn under_load(work: impl FnOnce()) {
     let over = AtomicBool::new(false);
     thread::scope(|scope| {
         let load = Load(&over);
@@ -77,17 +90,49 @@ fn a_living_leader_is_never_taken_for_ended() {
                 .spawn_scoped(scope, spin)
                 .expect("a thread");
         }
+        work();
+        drop(load);
+    });
+}
+
+/// Heartbeats are due more often than a busy machine can send them, and no election timeout ends
+/// during the test. So only the fast failover could begin a term.
+#[test]
+fn missed_heartbeats_begin_no_term() {
+    let (nodes, transports) = start(|config| {
+        config.heartbeat_interval = Duration::from_micros(200);
+        config.check_quorum = false;
+        if config.id != NodeId(1) {
+            config.election_timeout_min = 10 * PATIENCE;
+            config.election_timeout_max = 20 * PATIENCE;
+        }
+    });
+    let leadership = |node: &Node| node.wait_for_leader(PATIENCE).expect("a leader in time");
+    let before: Vec<Leadership> = nodes.iter().map(leadership).collect();
+    let enough = questions(&transports) + QUESTIONS;
+    under_load(|| {
+        let clock = Clock::monotonic();
+        while questions(&transports) < enough && clock.now() < Time::ZERO + PATIENCE {
+            commit_some(&nodes);
+        }
+    });
+
+    let after: Vec<Leadership> = nodes.iter().map(Node::leadership).collect();
+    assert_eq!(after, before, "the terms and leaders of all nodes");
+    for follower in &nodes[1..] {
+        assert_eq!(follower.metrics().pre_votes_started, 0);
+    }
+    assert!(questions(&transports) >= enough, "heartbeats were missed");
+}
+
+#[test]
+fn a_living_leader_is_never_taken_for_ended() {
+    let (nodes, transports) = start(|_| {});
+    under_load(|| {
         let mut committed = 0;
-        // Each question is a status request, and nothing else sends any here.
-        let asked = || {
-            transports
-                .iter()
-                .any(|node| node.counters().status_requests > 0)
-        };
-        while committed < COMMANDS || (committed < MOST_COMMANDS && !asked()) {
+        while committed < COMMANDS || (committed < MOST_COMMANDS && questions(&transports) == 0) {
             committed += commit_some(&nodes);
         }
-        drop(load);
     });
 
     // The leader may have changed, because all its heartbeats were late. That is no mistake.
