@@ -44,7 +44,11 @@ fn shared(random: &mut fastrand::Rng) -> NodeState {
         raft.store_snapshots(0, None);
     }
     let storage = Box::new(MemoryStorage::new());
-    NodeState::new(raft, storage, Box::new(Slow), random.u64(..))
+    let mut state = NodeState::new(raft, storage, Box::new(Slow), random.u64(..));
+    if random.bool() {
+        state.allow_apply_pauses(Duration::from_secs(1));
+    }
+    state
 }
 
 /// A state machine that is not instant, so that a separate thread applies the entries.
@@ -99,11 +103,8 @@ fn due(shared: &NodeState, who: Audience, ballot: Option<&Ballot>) -> Option<Tim
         Audience::Election if ballot.is_some() => shared.raft.next_look(),
         Audience::Election => shared.raft.election_deadline(),
         Audience::Leader => shared.upkeep_due(),
-        Audience::Disk
-        | Audience::Apply
-        | Audience::Snapshot
-        | Audience::Transfer
-        | Audience::Callers => None,
+        Audience::Apply => shared.apply_pause_end(),
+        Audience::Disk | Audience::Snapshot | Audience::Transfer | Audience::Callers => None,
     }
 }
 
@@ -265,6 +266,7 @@ fn others_act(shared: &mut NodeState, now: Time, random: &mut fastrand::Rng) {
             }
         }
         86..99 => {
+            shared.end_apply_pause(now);
             if let Some((mut applier, job)) = shared.take_job() {
                 let done = applier.run(&Outside::claim("apply"), job);
                 shared.finish_job(now, applier, done);

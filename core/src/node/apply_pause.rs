@@ -68,3 +68,6 @@ impl NodeState {
             && !self.watches.awaits_entries()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -279,3 +279,17 @@ fn a_replaced_node_does_not_disconnect_its_successor() {
     assert_eq!(leader(&other).unwrap().leader, Some(NodeId(2)));
     assert_eq!(leader(&new).unwrap().leader, Some(NodeId(2)));
 }
+
+/// Waking a thread would delay the first messages of the new leader.
+#[test]
+fn the_winner_does_not_wake_its_leader_thread_before_the_heartbeats_are_due() {
+    let bench = bench_with(3, MemoryStorage::new(), |config| config.pre_vote = false);
+    bench.until_waits("leader", "the next heartbeat");
+    bench.elect();
+    let steps: Vec<Step> = bench.events.try_iter().map(|event| event.step).collect();
+    assert!(!steps.contains(&Step::Wakes("leader")), "{steps:?}");
+
+    let interval = config(1, 3).heartbeat_interval;
+    bench.tick(300 + interval.as_millis() as u64);
+    assert!(matches!(bench.next_sent().body, Body::AppendEntries { .. }));
+}

@@ -7,6 +7,7 @@ mod durability;
 mod futures;
 mod installing;
 pub(crate) mod leading;
+mod pausing;
 mod promises;
 mod promoting;
 mod proposing;
@@ -31,6 +32,7 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         leading::MODELS,
         proposing::MODELS,
         replicating::MODELS,
+        pausing::MODELS,
         installing::MODELS,
         storing_snapshots::MODELS,
         reading::MODELS,

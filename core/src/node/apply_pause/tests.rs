@@ -1,0 +1,132 @@
+//! When a pause begins, and which entries do not wait for its end.
+
+use super::*;
+use crate::node::Tell;
+use crate::raft::{Answer, At, Beat, Body, Payload, Raft};
+use crate::{Config, Entry, MemoryStorage, Message, NodeId, Outside, Stored};
+
+/// Node 1 of three, which receives its messages from node 2.
+struct Follower {
+    state: NodeState,
+    now: Time,
+}
+
+impl Follower {
+    fn new(max_unapplied: usize) -> Follower {
+        let mut settings = Config::new(1, [1, 2, 3]).validate().unwrap();
+        settings.pre_vote = false;
+        settings.max_unapplied = max_unapplied;
+        let mut stored = Stored::default();
+        stored.hard_state.term.0 = 1;
+        let now = Time::ZERO;
+        let raft = Raft::new(At { now, random: 0 }, settings, stored);
+        let (storage, machine) = (Box::new(MemoryStorage::new()), Box::new(()));
+        let mut state = NodeState::new(raft, storage, machine, 0);
+        state.run_user_code_apart(true);
+        state.allow_apply_pauses(APPLY_PAUSE);
+        Follower { state, now }
+    }
+
+    /// A follower whose third entry waits for the end of a pause.
+    fn paused(max_unapplied: usize) -> Follower {
+        let mut follower = Follower::new(max_unapplied);
+        let applied = [(); 3].map(|()| follower.commit(1));
+        assert_eq!(applied, [1, 2, 2]);
+        follower
+    }
+
+    /// Handles a message, and runs the apply thread. Returns the applied index.
+    fn receive(&mut self, body: Body) -> u64 {
+        let (from, to, term) = (NodeId(2), NodeId(1), self.state.raft.term());
+        self.state.receive(
+            self.now,
+            Message {
+                from,
+                to,
+                term,
+                body,
+            },
+        );
+        self.pass(Duration::ZERO)
+    }
+
+    /// The same with a message that commits a new command of this length.
+    fn commit(&mut self, length: usize) -> u64 {
+        let prev = self.state.raft.log().last();
+        let entry = Entry {
+            term: self.state.raft.term(),
+            time: Time::ZERO,
+            payload: Payload::Command(vec![0; length].into()),
+        };
+        self.receive(Body::AppendEntries {
+            prev,
+            entries: vec![entry].into(),
+            commit: prev.index + 1,
+            beat: Beat::default(),
+        })
+    }
+
+    /// Lets time pass, writes, and runs the apply thread. Returns the applied index.
+    fn pass(&mut self, time: Duration) -> u64 {
+        self.now = self.now + time;
+        let (state, now) = (&mut self.state, self.now);
+        while let Some((storage, write)) = state.take_work().write {
+            state.finish_write(now, storage, write.id, Ok(()));
+        }
+        state.end_apply_pause(now);
+        while state.has_job() {
+            let (mut applier, job) = state.take_job().unwrap();
+            let done = applier.run(&Outside::claim("apply"), job);
+            state.finish_job(now, applier, done);
+        }
+        state.raft.applied()
+    }
+}
+
+#[test]
+fn rare_entries_cause_no_pause() {
+    let mut follower = Follower::new(usize::MAX);
+    for index in 1..=4 {
+        assert_eq!(follower.commit(1), index);
+        assert_eq!(follower.state.apply_pause_end(), None);
+        follower.pass(APPLY_PAUSE);
+    }
+}
+
+#[test]
+fn further_entries_do_not_prolong_a_pause() {
+    let mut follower = Follower::paused(usize::MAX);
+    assert_eq!(follower.pass(APPLY_PAUSE / 2), 2);
+    assert_eq!(follower.commit(1), 2);
+    assert_eq!(follower.pass(APPLY_PAUSE / 2), 4);
+    assert_eq!(follower.commit(1), 4, "the next pause follows at once");
+}
+
+#[test]
+fn a_backlog_does_not_wait() {
+    assert_eq!(Follower::paused(usize::MAX).commit(WORTH_WAKING), 4);
+    assert_eq!(Follower::paused(usize::MAX).commit(1000), 2);
+    assert_eq!(Follower::paused(4000).commit(1000), 4);
+}
+
+#[test]
+fn a_read_does_not_wait() {
+    let mut follower = Follower::paused(usize::MAX);
+    let (caller, _awaited) = Tell::promise();
+    follower.state.read(follower.now, caller).unwrap();
+    let Body::ReadIndex { read } = follower.state.take_work().messages[0].body else {
+        panic!("it asks the leader");
+    };
+    let index = Some(3);
+    assert_eq!(follower.receive(Body::ReadIndexReply { read, index }), 3);
+}
+
+#[test]
+fn a_new_leader_does_not_wait() {
+    let mut follower = Follower::paused(usize::MAX);
+    let ballot = follower.state.campaign(follower.now);
+    let answer = Answer::Granted;
+    assert_eq!(follower.receive(Body::VoteReply { answer }), 2);
+    assert!(follower.state.count_votes(follower.now, ballot).is_none());
+    assert_eq!(follower.pass(Duration::ZERO), 3);
+}
