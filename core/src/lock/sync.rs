@@ -45,6 +45,9 @@ mod shipped {
     pub use super::board::{Activity, ThreadActivity};
     use crate::lock::look_briefly;
 
+    /// About a microsecond or two: the time from a broadcast until the end of its section.
+    const RELEASE_SPINS: u32 = 60;
+
     /// A condition variable. It only broadcasts; `Section::wait_until` adds the predicate.
     pub(crate) struct Condvar {
         sleepers: parking_lot::Condvar,
@@ -79,7 +82,15 @@ mod shipped {
         ) {
             let before = self.broadcasts.load(Relaxed);
             let happened = || self.broadcasts.load(Relaxed) != before;
-            MutexGuard::unlocked(guard, || look_briefly(|| happened().then_some(())));
+            let mutex = MutexGuard::mutex(guard);
+            MutexGuard::unlocked(guard, || {
+                look_briefly(|| happened().then_some(()));
+                // The broadcasting thread is about to release the lock. A thread that requests it
+                // earlier would yield its processor.
+                for _ in (0..RELEASE_SPINS).take_while(|_| mutex.is_locked()) {
+                    std::hint::spin_loop();
+                }
+            });
             // The lock is held again, so no broadcast can come between this look and the sleep.
             if !happened() {
                 self.wait(guard, timeout);

@@ -139,9 +139,15 @@ impl Receiver {
     /// Waits for the next datagram. If it is expected soon, looks for it for a moment first.
     fn receive(&self, buffer: &mut [u8], soon: bool) -> io::Result<(usize, SocketAddr)> {
         let socket = &self.link.socket;
+        // `drain` has just looked, so the threads that this one has woken run first.
+        let mut is_first = true;
+        let look = || match std::mem::take(&mut is_first) {
+            true => None,
+            false => socket.receive_now(buffer),
+        };
         if soon
             && Socket::RECEIVES_NOW
-            && let Some(received) = look_briefly(|| socket.receive_now(buffer))
+            && let Some(received) = look_briefly(look)
         {
             return Ok(received);
         }
