@@ -130,3 +130,13 @@ fn a_new_leader_does_not_wait() {
     assert!(follower.state.count_votes(follower.now, ballot).is_none());
     assert_eq!(follower.pass(Duration::ZERO), 3);
 }
+
+#[test]
+fn no_pause_begins_before_the_apply_thread_has_caught_up() {
+    let mut follower = Follower::paused(usize::MAX);
+    let (mut applier, job) = follower.state.take_job().unwrap();
+    assert_eq!(follower.commit(1), 2);
+    let done = applier.run(&Outside::claim("apply"), job);
+    follower.state.finish_job(follower.now, applier, done);
+    assert_eq!(follower.pass(Duration::ZERO), 4);
+}

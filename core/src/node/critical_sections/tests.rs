@@ -310,3 +310,11 @@ fn reads_at_one_index_have_their_own_timeouts() {
         "{waiting} wait, one for each half of a patience"
     );
 }
+
+/// A time in the past would make the leader thread spin.
+#[test]
+fn an_overdue_election_sets_no_timer_for_heartbeats() {
+    let state = one_of_three();
+    let first = state.earliest_heartbeat(Time::ZERO).unwrap();
+    assert_eq!(state.earliest_heartbeat(first), None);
+}
