@@ -1,6 +1,6 @@
 //! The pause of a busy follower's apply thread.
 //!
-//! Each message of a busy leader commits further entries. If each of them woke the apply thread, the
+//! Each message of a busy leader commits further entries. If each one woke the apply thread, the
 //! follower would pay for that before it replies. So the thread pauses after a job that closely
 //! followed another one, and then applies all new entries together. No caller waits for a pause.
 
