@@ -1,9 +1,14 @@
 //! When a pause begins, and which entries do not wait for its end.
 
+use std::sync::{Arc, OnceLock};
+
 use super::*;
+use crate::lock::{Observer, Step};
 use crate::node::Tell;
-use crate::raft::{Answer, At, Beat, Body, Payload, Raft};
-use crate::{Config, Entry, MemoryStorage, Message, NodeId, Outside, Stored};
+use crate::raft::{Answer, At, Beat, Body, Payload, Raft, Term};
+use crate::{
+    Clock, Config, Entry, LocalNetwork, MemoryStorage, Message, Node, NodeId, Outside, Stored,
+};
 
 /// Node 1 of three, which receives its messages from node 2.
 struct Follower {
@@ -66,6 +71,15 @@ impl Follower {
         })
     }
 
+    /// Wins an election. Returns the applied index before the votes are counted.
+    fn win(&mut self) -> u64 {
+        let ballot = self.state.campaign(self.now);
+        let answer = Answer::Granted;
+        let applied = self.receive(Body::VoteReply { answer });
+        assert!(self.state.count_votes(self.now, ballot).is_none());
+        applied
+    }
+
     /// Lets time pass, writes, and runs the apply thread. Returns the applied index.
     fn pass(&mut self, time: Duration) -> u64 {
         self.now = self.now + time;
@@ -124,10 +138,7 @@ fn a_read_does_not_wait() {
 #[test]
 fn a_new_leader_does_not_wait() {
     let mut follower = Follower::paused(usize::MAX);
-    let ballot = follower.state.campaign(follower.now);
-    let answer = Answer::Granted;
-    assert_eq!(follower.receive(Body::VoteReply { answer }), 2);
-    assert!(follower.state.count_votes(follower.now, ballot).is_none());
+    assert_eq!(follower.win(), 2);
     assert_eq!(follower.pass(Duration::ZERO), 3);
 }
 
@@ -139,4 +150,65 @@ fn no_pause_begins_before_the_apply_thread_has_caught_up() {
     let done = applier.run(&Outside::claim("apply"), job);
     follower.state.finish_job(follower.now, applier, done);
     assert_eq!(follower.pass(Duration::ZERO), 4);
+}
+
+#[test]
+fn the_proposals_of_a_deposed_leader_do_not_wait() {
+    let mut node = Follower::new(usize::MAX);
+    node.win();
+    let (caller, _awaited) = Tell::promise();
+    let (second_caller, _second_awaited) = Tell::promise();
+    let proposals = [caller, second_caller].map(|tell| (Payload::Command("x".into()), tell));
+    assert_eq!(node.state.propose(node.now, proposals).0, 2);
+
+    // The next leader commits the no-op and both commands, one with each heartbeat.
+    let prev = node.state.raft.log().last();
+    let (from, to, term) = (NodeId(2), NodeId(1), Term(prev.term.0 + 1));
+    for commit in 1..=prev.index {
+        let body = Body::AppendEntries {
+            prev,
+            entries: Vec::new().into(),
+            commit,
+            beat: Beat::default(),
+        };
+        node.state.receive(
+            node.now,
+            Message {
+                from,
+                to,
+                term,
+                body,
+            },
+        );
+        assert_eq!(node.pass(Duration::ZERO), commit);
+    }
+    assert_eq!(node.commit(1), prev.index, "without callers it pauses");
+}
+
+/// Notes the length of the pauses of a running node.
+#[derive(Default)]
+struct PauseLength(OnceLock<Duration>);
+
+impl Observer<NodeState> for PauseLength {
+    fn observe(&self, _: &'static str, _: &'static str, _: Step, state: Option<&NodeState>) {
+        if let Some(state) = state {
+            self.0.get_or_init(|| state.apply_pause.length);
+        }
+    }
+}
+
+#[test]
+fn a_node_pauses_only_if_its_clock_runs() {
+    for (clock, length) in [
+        (Clock::monotonic(), APPLY_PAUSE),
+        (Clock::manual(), Duration::ZERO),
+    ] {
+        let mut config = Config::new(1, [1, 2, 3]);
+        config.clock = clock;
+        let (storage, transport) = (MemoryStorage::new(), LocalNetwork::new().transport(1));
+        let seen = Arc::new(PauseLength::default());
+        let node = Node::start_observed(config, storage, transport, (), Some(seen.clone()));
+        node.unwrap().shutdown().unwrap();
+        assert_eq!(seen.0.get(), Some(&length));
+    }
 }
