@@ -3,9 +3,10 @@
 
 use std::sync::Arc;
 
+use biglock::node::Tell;
 use biglock::raft::{Appended, Beat, Body, Change, ChangeRefused};
 use biglock::{
-    ChangeError, MemoryStorage, NoLeader, NodeId, Position, ReadError, Stopped, Term,
+    ChangeError, MemoryStorage, NoLeader, NodeId, Outside, Position, ReadError, Stopped, Term,
     TransferError, Undecided,
 };
 
@@ -306,6 +307,21 @@ fn after_the_node_stopped() {
     let late = Arc::clone(&bench.node);
     let change = ends("change", move || late.change_members(&add(4)));
     assert!(change.is_err(), "{change:?}");
+    // A change has two sections: it waits until it may begin, and begins. The node can stop between
+    // them, so the second one must refuse it too.
+    let late = Arc::clone(&bench.node);
+    let begun = ends("begun change", move || {
+        let (mut outside, (caller, awaited)) = (Outside::claim("caller"), Tell::promise());
+        let threads = late.internals();
+        threads
+            .change_members(&mut outside, &add(4), caller)
+            .unwrap();
+        awaited.wait(&outside)
+    });
+    assert!(
+        matches!(begun, Some(Err(Undecided::Stopped(Stopped::Storage(_))))),
+        "{begun:?}"
+    );
     let late = Arc::clone(&bench.node);
     assert!(matches!(
         ends("read", move || late.read_barrier()),
