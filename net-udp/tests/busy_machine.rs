@@ -110,18 +110,21 @@ fn missed_heartbeats_begin_no_term() {
     let leadership = |node: &Node| node.wait_for_leader(PATIENCE).expect("a leader in time");
     let before: Vec<Leadership> = nodes.iter().map(leadership).collect();
     let enough = questions(&transports) + QUESTIONS;
+    let pre_votes = || -> u64 {
+        let followers = nodes[1..].iter();
+        followers.map(|node| node.metrics().pre_votes_started).sum()
+    };
     under_load(|| {
         let clock = Clock::monotonic();
-        while questions(&transports) < enough && clock.now() < Time::ZERO + PATIENCE {
+        let is_undecided = || questions(&transports) < enough && pre_votes() == 0;
+        while is_undecided() && clock.now() < Time::ZERO + PATIENCE {
             commit_some(&nodes);
         }
     });
 
     let after: Vec<Leadership> = nodes.iter().map(Node::leadership).collect();
     assert_eq!(after, before, "the terms and leaders of all nodes");
-    for follower in &nodes[1..] {
-        assert_eq!(follower.metrics().pre_votes_started, 0);
-    }
+    assert_eq!(pre_votes(), 0, "the pre-votes of the followers");
     assert!(questions(&transports) >= enough, "heartbeats were missed");
 }
 
