@@ -459,10 +459,9 @@ impl Node {
     /// that the node has acknowledged. It can be called more than once and from several threads:
     /// the first call does the work, the others return at once, perhaps before the first is done.
     ///
-    /// A leader first transfers its leadership to the voter with the most complete log of those
-    /// that reply, so that the cluster hardly notices. It waits for that until the shortest
-    /// election timeout has passed, and a second at most. Dropping the handle stops the node
-    /// without a transfer.
+    /// A leader first transfers its leadership to the first voter that confirms the complete log,
+    /// so that the cluster hardly notices. It waits for that until the shortest election timeout
+    /// has passed, and a second at most. Dropping the handle stops the node without a transfer.
     ///
     /// # Errors
     /// The reason, if the node had already stopped for another reason.

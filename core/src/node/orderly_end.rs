@@ -22,19 +22,15 @@ impl Node {
 }
 
 impl NodeThreads {
-    /// If this node leads, transfers the leadership to the voter with the most complete log of
-    /// those that reply. Waits until this node knows the next leader, but not longer than the
-    /// shortest election timeout, and a second at most. Returns whether another node leads.
+    /// If this node leads, transfers the leadership to the first voter that confirms the complete
+    /// log. Waits until this node knows the next leader, but not longer than the shortest election
+    /// timeout, and a second at most. Returns whether another node leads.
     ///
     /// [`Node::shutdown`] does this first. A program that stops a node in another way can call it.
     pub fn hand_over_leadership(&self, outside: &mut Outside) -> bool {
         let begun = self.hand_over(outside, |raft, at| {
-            if raft.transferring_to().is_some() {
-                // That transfer serves the purpose.
-                return Ok(());
-            }
-            let successor = raft.successor(at.now);
-            raft.transfer(at, successor.ok_or(TransferRefused::NotLeader)?)
+            let begun = raft.transfer_to_any(at);
+            begun.then_some(()).ok_or(TransferRefused::NotLeader)
         });
         begun.is_ok() && self.await_successor(outside)
     }

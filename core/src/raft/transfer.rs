@@ -14,6 +14,8 @@ pub(super) struct Transfer {
     until: Time,
     /// Whether TimeoutNow was sent to the target.
     timeout_now_sent: bool,
+    /// Whether another voter replaces the target if it confirms the complete log first.
+    to_any: bool,
 }
 
 /// Why a leader refused a transfer. Its state is unchanged.
@@ -79,10 +81,35 @@ impl Raft {
             to,
             until,
             timeout_now_sent: false,
+            to_any: false,
         });
         self.send_to(to);
         self.send_timeout_now_if_ready(to);
         Ok(())
+    }
+
+    /// Starts a transfer to the first voter that confirms the complete log from now on. An earlier
+    /// reply does not count, because its sender may have stopped since. As in every transfer, only
+    /// one node receives TimeoutNow. Until then, the [successor](Raft::successor) is the target.
+    ///
+    /// Returns whether a transfer is in progress now, which may be an earlier one.
+    pub fn transfer_to_any(&mut self, at: At) -> bool {
+        let successor = self.successor(at.now);
+        if let Some(to) = successor.filter(|&to| self.check_target(at.now, to).is_ok())
+            && let Role::Leader(leading) = &mut self.role
+            && leading.transfer.is_none()
+        {
+            let until = at.now + self.settings.election_timeout_max;
+            let transfer = Transfer {
+                to,
+                until,
+                timeout_now_sent: false,
+                to_any: true,
+            };
+            leading.transfer = Some(transfer);
+            self.send_heartbeats(at);
+        }
+        self.transferring_to().is_some()
     }
 
     /// Whether the target can probably take over. Invalid transfers pass.
@@ -128,16 +155,20 @@ impl Raft {
 
     /// Sends TimeoutNow to the target once it has the complete log.
     pub(super) fn send_timeout_now_if_ready(&mut self, id: NodeId) {
-        let last = self.log.last().index;
+        if self.transferring_to().is_none() {
+            return;
+        }
+        let (last, votes) = (self.log.last().index, self.members().votes(id));
         if let Role::Leader(leading) = &mut self.role
             && let Some(transfer) = &mut leading.transfer
-            && transfer.to == id
+            && (transfer.to == id || transfer.to_any && votes)
             && !transfer.timeout_now_sent
             && leading
                 .followers
                 .get(&id)
                 .is_some_and(|f| f.matched == last)
         {
+            transfer.to = id;
             transfer.timeout_now_sent = true;
             // The voters may now elect the target before this leader's lease ends (dissertation,
             // 6.4.1).

@@ -1,7 +1,9 @@
 //! Leadership transfer (dissertation, 3.10).
 
+use std::time::Duration;
+
 use biglock::NodeId;
-use biglock::raft::{Body, ProposalRefused, RoleKind, TransferRefused};
+use biglock::raft::{Body, Change, ProposalRefused, Raft, RoleKind, TransferRefused};
 
 use crate::common::{Cluster, HEARTBEAT, MAX, MIN, command, matched};
 
@@ -198,4 +200,50 @@ fn the_successor_is_the_voter_with_the_most_complete_log_of_those_that_reply() {
     assert_eq!(successor(&cluster), None, "all are silent");
     cluster.tell(1, 4, 1, matched(2));
     assert_eq!(successor(&cluster), Some(4), "the only one that replies");
+}
+
+/// The node that is down has the complete log, and has replied as recently as the others.
+#[test]
+fn a_transfer_to_any_voter_skips_a_node_that_has_just_stopped() {
+    for down in 2..=5 {
+        let mut cluster = Cluster::of(5);
+        cluster.elect(1);
+        assert!(cluster.with_raft(1, Raft::transfer_to_any));
+        assert_eq!(told(&cluster, down), 0);
+        cluster.run(Duration::ZERO, cluster.now + HEARTBEAT / 2, &[down]);
+        let leader = cluster.leader(1).expect("the next leader");
+        assert!(leader != 1 && leader != down, "node {leader}");
+        assert_eq!(cluster.term(leader), 2);
+    }
+}
+
+#[test]
+fn a_transfer_to_any_voter_chooses_one_voter_with_the_complete_log() {
+    let mut cluster = Cluster::of(4);
+    cluster.elect(1);
+    let add = Change::AddLearner {
+        id: NodeId(5),
+        address: String::new(),
+    };
+    let added = cluster.with_raft(1, |raft, at| raft.change_members(at, &add));
+    let last = added.expect("it leads").index;
+    assert!(cluster.with_raft(1, Raft::transfer_to_any));
+    for (id, index) in [(5, last), (2, last - 1), (3, last), (2, last), (4, last)] {
+        cluster.tell(1, id, 1, matched(index));
+    }
+    cluster.heartbeat(1);
+    assert_eq!([2, 3, 4, 5].map(|id| told(&cluster, id)), [0, 2, 0, 0]);
+    assert_eq!(cluster.raft(1).transferring_to(), Some(NodeId(3)));
+}
+
+#[test]
+fn a_transfer_to_any_voter_keeps_an_earlier_target() {
+    let mut cluster = Cluster::of(3);
+    assert!(!cluster.with_raft(1, Raft::transfer_to_any), "a follower");
+    cluster.elect(1);
+    let index = cluster.propose(1, b"x").index;
+    transfer(&mut cluster, 1, 2).expect("it leads");
+    assert!(cluster.with_raft(1, Raft::transfer_to_any));
+    cluster.tell(1, 3, 1, matched(index));
+    assert_eq!(cluster.raft(1).transferring_to(), Some(NodeId(2)));
 }
