@@ -120,6 +120,19 @@ pub fn query_details_with_keys(
     query((addr, cluster, timeout), keys, request, decode)
 }
 
+/// As [`query_details_with_keys`], with a single request from this local address.
+pub(crate) fn query_details_once(
+    from: SocketAddr,
+    target: Target,
+    keys: Option<&Keys>,
+) -> Result<Option<Details>, QueryError> {
+    let (addr, cluster, _) = target;
+    let mut request = [0; STATUS_DATAGRAM];
+    let request = codec::encode_details_request(&mut request, cluster);
+    let decode = |answer: &[u8]| codec::decode_details(answer, cluster);
+    ask(from, target, 1, keys, request, decode).map_err(|source| socket_error(addr, source))?
+}
+
 /// The address, the cluster number and the timeout of a query.
 type Target = (SocketAddr, u64, Duration);
 
@@ -130,24 +143,30 @@ fn query<T>(
     decode: impl Fn(&[u8]) -> Result<T, Invalid>,
 ) -> Result<T, QueryError> {
     let addr = target.0;
-    let answer = ask(target, keys, request, decode);
-    answer.map_err(|source| match source.kind() {
-        ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset => QueryError::Refused { addr },
-        _ => QueryError::Socket { addr, source },
-    })?
-}
-
-fn ask<T>(
-    (addr, cluster, timeout): Target,
-    keys: Option<&Keys>,
-    request: &[u8],
-    decode: impl Fn(&[u8]) -> Result<T, Invalid>,
-) -> io::Result<Result<T, QueryError>> {
     let any: SocketAddr = match addr {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
     };
-    let socket = UdpSocket::bind(any)?;
+    ask(any, target, ATTEMPTS, keys, request, decode)
+        .map_err(|source| socket_error(addr, source))?
+}
+
+fn socket_error(addr: SocketAddr, source: io::Error) -> QueryError {
+    match source.kind() {
+        ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset => QueryError::Refused { addr },
+        _ => QueryError::Socket { addr, source },
+    }
+}
+
+fn ask<T>(
+    from: SocketAddr,
+    (addr, cluster, timeout): Target,
+    attempts: u32,
+    keys: Option<&Keys>,
+    request: &[u8],
+    decode: impl Fn(&[u8]) -> Result<T, Invalid>,
+) -> io::Result<Result<T, QueryError>> {
+    let socket = UdpSocket::bind(from)?;
     // On a connected socket, the system accepts only datagrams from this address, and reports an
     // error if no process listens there.
     socket.connect(addr)?;
@@ -157,8 +176,8 @@ fn ask<T>(
     let send = |datagram: &[u8], _| socket.send(datagram).map(drop);
     let clock = Clock::monotonic();
     let start = clock.now();
-    for attempt in 1..=ATTEMPTS {
-        let until = start + timeout * attempt / ATTEMPTS;
+    for attempt in 1..=attempts {
+        let until = start + timeout * attempt / attempts;
         match &seal {
             Some(seal) => seal.send(request, addr, send)?,
             None => send(request, addr)?,

@@ -4,12 +4,13 @@
 //! The system reports that to a socket that is connected to this port. The socket of the node is
 //! connected to none, so each question has a socket of its own.
 //!
-//! The datagram is a status request, which the nodes of every release answer, or with keys a
-//! request for a ticket. If there is no answer, the machine may be down or a firewall in between.
-//! Then nothing is known.
+//! The datagram is a status request, which the nodes of every release answer. A supervisor may have
+//! restarted the node before the question arrives. The answer shows that: the new process has never
+//! won an election. If there is no answer, the machine may be down or a firewall in between. Then
+//! nothing is known.
 
-use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -19,8 +20,8 @@ use biglock::raft::ProcessCheck;
 use biglock::{Inbox, Outside};
 
 use super::Link;
-use crate::authentication::{Keys, Seal};
-use crate::codec::{self, STATUS_DATAGRAM};
+use crate::authentication::Keys;
+use crate::status_query::{QueryError, query_details_once};
 
 /// The time to wait for an answer. It limits the time to stop the transport.
 const WAIT: Duration = Duration::from_millis(100);
@@ -71,7 +72,7 @@ fn run(link: &Link, inbox: &Inbox, asked: &Receiver<Asked>) {
     while let Ok(first) = asked.recv() {
         // The earlier ones are answered by the latest.
         let (address, check) = asked.try_iter().last().unwrap_or(first);
-        match is_refused(link.local, address, link.cluster, link.keys.as_ref()) {
+        match has_ended(link.local, address, link.cluster, link.keys.as_ref()) {
             Ok(true) => inbox.process_ended(&mut outside, check),
             Ok(false) => {}
             Err(error) => {
@@ -81,29 +82,18 @@ fn run(link: &Link, inbox: &Inbox, asked: &Receiver<Asked>) {
     }
 }
 
-/// Whether the machine at this address refuses a datagram, because no process listens there.
-fn is_refused(
+/// Whether the leader at this address has ended: no process listens there, or one that never led.
+fn has_ended(
     local: SocketAddr,
     address: SocketAddr,
     cluster: u64,
     keys: Option<&Keys>,
-) -> io::Result<bool> {
-    let socket = UdpSocket::bind(source(local, address))?;
-    socket.connect(address)?;
-    socket.set_read_timeout(Some(WAIT))?;
-    let send = |datagram: &[u8], _| socket.send(datagram).map(drop);
-    let sent = match keys {
-        Some(keys) => Seal::new(keys.clone())?.send(&[], address, send),
-        None => {
-            let mut request = [0; STATUS_DATAGRAM];
-            send(codec::encode_status_request(&mut request, cluster), address)
-        }
-    };
-    // Any answer comes from a process. Its end does not matter, so a short buffer is sufficient.
-    let answered = sent.and_then(|()| socket.recv(&mut [0; 1]).map(drop));
-    match answered.map_err(|error| error.kind()) {
-        Err(ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset) => Ok(true),
-        Ok(()) | Err(_) => Ok(false),
+) -> Result<bool, QueryError> {
+    match query_details_once(source(local, address), (address, cluster, WAIT), keys) {
+        Ok(details) => Ok(details.is_some_and(|details| details.metrics.elections_won == 0)),
+        Err(QueryError::Refused { .. }) => Ok(true),
+        Err(QueryError::TimedOut { .. }) => Ok(false),
+        Err(error) => Err(error),
     }
 }
 
@@ -123,8 +113,14 @@ fn source(local: SocketAddr, to: SocketAddr) -> SocketAddr {
 
 #[cfg(test)]
 mod tests {
+    use std::net::UdpSocket;
+
+    use biglock::raft::{Answer, Body};
+    use biglock::{Clock, Config, MemoryStorage, Message, Node, NodeId, Term, Time};
+
     use super::*;
-    use crate::codec::{Request, decode_request};
+    use crate::codec::{Request, STATUS_DATAGRAM, decode_request};
+    use crate::{UdpConfig, UdpTransport};
 
     const CLUSTER: u64 = 7;
 
@@ -144,7 +140,7 @@ mod tests {
             drop(socket);
             for local in locals.map(|local| local.parse().expect("an address")) {
                 for keys in [None, Some(&keys)] {
-                    let refused = is_refused(local, address, CLUSTER, keys);
+                    let refused = has_ended(local, address, CLUSTER, keys);
                     assert!(refused.expect("it can ask"), "{address} from {local}");
                 }
             }
@@ -156,11 +152,50 @@ mod tests {
     fn a_port_with_a_process_gets_a_status_request_and_is_not_refused() {
         let process = UdpSocket::bind("127.0.0.1:0").expect("a socket");
         let address = process.local_addr().expect("it has an address");
-        let refused = is_refused(address, address, CLUSTER, None);
+        let refused = has_ended(address, address, CLUSTER, None);
         assert!(!refused.expect("it can ask"));
         let mut datagram = [0; STATUS_DATAGRAM + 1];
         let length = process.recv(&mut datagram).expect("the question arrived");
         let request = decode_request(&datagram[..length], CLUSTER);
         assert_eq!(request, Ok(Request::Status));
+    }
+
+    /// A restarted leader is such a process. One that has only stepped down is not.
+    #[test]
+    fn a_process_that_never_led_has_replaced_the_leader() {
+        let keys = Keys::new(["46f1c5a3d2b07e98c4416a0be5d92f73"]).expect("a long key");
+        for keys in [None, Some(keys)] {
+            let mut udp = UdpConfig::new(NodeId(1), CLUSTER, (Ipv4Addr::LOCALHOST, 0).into());
+            udp.keys = keys.clone();
+            let transport = UdpTransport::bind(udp).expect("a socket");
+            let address = transport.local_addr();
+            let mut config = Config::new(1, [1, 2]);
+            (config.clock, config.pre_vote) = (Clock::manual(), false);
+            let node = Node::start(config, MemoryStorage::new(), transport, ()).expect("it starts");
+            let ask = || has_ended(address, address, CLUSTER, keys.as_ref()).expect("it can ask");
+            // On a busy machine an answer may be late.
+            assert!((0..100).any(|_| ask()), "it has never led");
+
+            let (threads, mut outside) = (node.internals(), Outside::claim("test"));
+            let (before, patience) = (node.leadership(), Duration::from_secs(60));
+            threads.monitor().tick(&mut outside, Time::from_millis(300));
+            node.wait_for_change(before, Some(patience))
+                .expect("it campaigns");
+            let vote = Message {
+                from: NodeId(2),
+                to: NodeId(1),
+                term: Term(1),
+                body: Body::VoteReply {
+                    answer: Answer::Granted,
+                },
+            };
+            threads.receive(&mut outside, vote);
+            let leading = node.wait_for_leader(patience).expect("it wins");
+            assert!(!ask(), "it leads");
+            threads.monitor().tick(&mut outside, Time::from_millis(900));
+            node.wait_for_change(leading, Some(patience))
+                .expect("it lacks a quorum");
+            assert!(!ask(), "it has led");
+        }
     }
 }

@@ -60,6 +60,20 @@ fn a_killed_leader_is_replaced_without_an_election_timeout() {
     }
 }
 
+/// The followers are frozen during the restart, so they never find the port closed.
+#[test]
+fn a_restarted_leader_is_replaced_without_an_election_timeout() {
+    let mut cluster = led_by_1(&[]);
+    let killed = cluster.nodes.remove(0);
+    let signal_followers = |signal| cluster.nodes.iter().for_each(|node| node.signal(signal));
+    signal_followers(Signal::STOP);
+    killed.signal(Signal::KILL);
+    killed.ended();
+    let _restarted = cluster.node(1, 3, &PATIENT);
+    signal_followers(Signal::CONT);
+    one_succeeds(&cluster.nodes);
+}
+
 /// A leader that is asked to stop first transfers its leadership, so the others do not miss it.
 #[test]
 fn a_leader_that_is_asked_to_stop_names_its_successor() {
