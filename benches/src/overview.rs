@@ -1,8 +1,8 @@
 //! The table of a plain `cargo bench`: the figures that matter most, each with its floor.
 //!
 //! Each row is one of criterion's benchmarks. A process of its own measures it and writes
-//! criterion's output to a file, so that only the table is on the screen. If it fails, one row says
-//! why.
+//! criterion's output to a file, so that only the table is on the screen. If it fails, its row
+//! shows the reason.
 
 mod measure;
 mod rows;

@@ -34,12 +34,15 @@ fn the_table_fits_on_a_screen() {
         nodes: 5,
         min: 150_000_000,
         max: 300_000_000,
-        took: vec![200_000_000; 30],
+        heartbeat: 30_000_000,
+        took: vec![36_000_000; 30],
         ..Failovers::default()
     };
     save(scratch.path(), "killed_leader", &vec![killed; 3]).expect("a file");
     let page = table(scratch.path(), Ok(LONGEST));
     assert_eq!(page.matches("5 nodes, kill -9").count(), 3);
+    let floor_and_ratio = " 30.0    1.20 ";
+    assert_eq!(page.matches(floor_and_ratio).count(), 3, "{page}");
     assert_fits(&page);
 }
 

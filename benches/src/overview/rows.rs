@@ -69,7 +69,7 @@ pub const SECTIONS: [Section; 3] = [
         ],
     },
     Section {
-        title: "FAILOVERS, from the leader's stop until a majority knows the next leader",
+        title: "FAILOVERS, from the leader's silence until a majority knows the next leader",
         unit: Unit::Milliseconds,
         typical: "mean",
         floor: "the mean if only timeouts and the messages between bare sockets took time",

@@ -82,10 +82,10 @@ pub fn print(
             };
             writeln!(out, "{}", shortened(&text, COLUMNS - 33))?;
         }
+        writeln!(out, "  Floor: {}.", section.floor)?;
         if section.unit == Unit::Milliseconds {
             killed_leaders(out, scratch)?;
         }
-        writeln!(out, "  Floor: {}.", section.floor)?;
     }
     let target = scratch.parent().unwrap_or(scratch);
     let plots = target.join("criterion/report/index.html");
@@ -139,16 +139,21 @@ fn killed_leaders(out: &mut impl Write, scratch: &Path) -> io::Result<()> {
         .iter()
         .flat_map(|(all, age)| all.iter().map(move |one| (one, age)))
     {
-        let Some(figures) = Figures::of_failovers(measured) else {
+        let Some(mut figures) = Figures::of_failovers(measured) else {
             continue;
         };
+        // On average half an interval until the heartbeat is due, and half until it is missing.
+        figures.floor = measured.heartbeat as f64;
         let (nodes, heartbeat) = (measured.nodes, measured.heartbeat / 1_000_000);
         let label = format!("{nodes} nodes, kill -9, heartbeat {heartbeat}");
         let cells = cells(&figures, Unit::Milliseconds, None);
         let cells = cells.trim_end_matches("none");
         writeln!(out, "  {label:<31}{cells}{}", ago(*age))?;
     }
-    Ok(())
+    writeln!(
+        out,
+        "  After kill -9 the floor is one heartbeat interval: `cargo bench --bench killed_leader`."
+    )
 }
 
 fn ago(age: Duration) -> String {
