@@ -158,7 +158,8 @@ impl Screen {
             return self.line("\nNo leader was killed, so there are no failover times.");
         };
         self.line(
-            "\nnoticed: ms from the kill until a node missed a heartbeat and campaigned;\n\
+            "\nnoticed: ms from the kill until a node campaigned. It misses a heartbeat, finds\n\
+             the leader's port closed, and need not wait for its election timeout;\n\
              elected: ms from there until a majority knew the new leader; failover: both.\n",
         )?;
         self.line(&summary.table())?;
