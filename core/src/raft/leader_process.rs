@@ -87,7 +87,13 @@ impl Raft {
     pub fn check_process(&mut self, at: At) -> Option<ProcessCheck> {
         self.process_check_due().filter(|&due| due <= at.now)?;
         self.leader_process.has_asked = true;
-        self.leader_process.ask_at = at.now + self.settings.heartbeat;
+        // The answer to an early question has no effect. If the next one were early too, this node
+        // would learn of the end an interval late, and campaign during the turn of another one.
+        let missing_at = self.leader_process.heartbeat.1 + self.silence();
+        self.leader_process.ask_at = match at.now < missing_at {
+            true => missing_at,
+            false => at.now + self.settings.heartbeat,
+        };
         Some(ProcessCheck {
             node: self.leader()?,
             term: self.term(),

@@ -324,3 +324,18 @@ fn entries_do_not_hide_a_missing_heartbeat() {
     let check = ask(&mut cluster, 2);
     assert!(cluster.process_ended(2, check));
 }
+
+/// A further round of heartbeats, as for a read, arrives before the first question.
+#[test]
+fn the_second_question_is_due_when_a_heartbeat_is_missing() {
+    let mut cluster = asking(3, |_| {});
+    cluster.elect(1);
+    cluster.pass(DELAY);
+    beat(&mut cluster);
+    let missing_at = cluster.now + HEARTBEAT * 3 / 2;
+    let first = ask(&mut cluster, 2);
+    assert!(!cluster.process_ended(2, first));
+    let second = ask(&mut cluster, 2);
+    assert_eq!(cluster.now, missing_at);
+    assert!(cluster.process_ended(2, second));
+}
