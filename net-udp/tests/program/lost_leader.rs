@@ -15,13 +15,20 @@ const PATIENT: [&str; 3] = [
     "--heartbeat-ms=500",
 ];
 
+/// A stopping leader waits for its successor for one election timeout. A busy disk needs that time.
+const FIRST: [&str; 2] = [
+    "--election-timeout-min-ms=1000",
+    "--election-timeout-max-ms=1000",
+];
+
 /// Three nodes, led by node 1 in term 1.
 fn led_by_1(more: &[&str]) -> Cluster {
     let mut cluster = Cluster::reserve(3);
-    for id in 1..=3 {
-        let patient = if id == 1 { &[][..] } else { &PATIENT };
+    // Node 1 starts last. Without pre-vote, it would use up terms while the others start.
+    for id in (1..=3).rev() {
+        let patient = if id == 1 { &FIRST[..] } else { &PATIENT };
         let node = cluster.node(id, 3, &[patient, more].concat());
-        cluster.nodes.push(node);
+        cluster.nodes.insert(0, node);
     }
     for node in &cluster.nodes {
         node.line(&["leadership", "\"term\":1,\"leader\":1"]);
