@@ -7,13 +7,17 @@
 mod brief_wait;
 mod clock;
 mod monitor;
+mod outside;
 mod promise;
+mod step;
 pub mod sync;
 
 pub use brief_wait::look_briefly;
 pub use clock::Clock;
-pub use monitor::{Guarded, Look, Monitor, Observer, Outside, Section, Step};
+pub use monitor::{Guarded, Look, Monitor, Observer, Section};
+pub use outside::Outside;
 pub use promise::{Awaited, Promise, promise};
+pub use step::Step;
 #[cfg(feature = "deadlock-detection")]
 pub use sync::find_deadlocks;
 pub use sync::{Activity, ThreadActivity};

@@ -4,5 +4,6 @@ mod checker;
 pub mod harness;
 pub mod in_process;
 pub mod models;
+pub(crate) mod probe;
 pub mod stack_reuse;
 pub mod world;

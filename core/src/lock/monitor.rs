@@ -1,177 +1,13 @@
 //! The monitor: one lock, its condition variables, and the rules for using both.
 
-use std::any::Any;
-use std::marker::PhantomData;
+use std::any::{Any, type_name};
 use std::ops::{Deref, DerefMut};
+use std::panic::Location;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::Clock;
-use super::sync::{Activity, Board, CHECKED, Condvar, Mutex, MutexGuard, ThreadActivity};
+use super::sync::{self, Activity, Board, CHECKED, Condvar, Mutex, MutexGuard, ThreadActivity};
+use super::{Clock, Outside, Step};
 use crate::Time;
-
-/// A thread's permission for operations that may block: sending, syncing a disk, sleeping, logging,
-/// and calling the user's code.
-///
-/// Every such operation takes `&Outside`, and [`Monitor::enter`] borrows it as `&mut`. A thread
-/// that holds the lock therefore cannot lend its permission: blocking under the lock does not
-/// compile.
-///
-/// ```compile_fail,E0502
-/// use biglock::lock::{Monitor, Outside};
-/// # use biglock::lock::Guarded;
-/// # struct Votes(u32);
-/// # impl Guarded for Votes {
-/// #     type Digest = u32;
-/// #     type Audience = ();
-/// #     const AUDIENCES: &[()] = &[()];
-/// #     fn digest(&self) -> u32 { self.0 }
-/// #     fn check(&self, _: &u32) -> Result<(), String> { Ok(()) }
-/// #     fn give_up(&mut self, _: &'static str) {}
-/// # }
-/// fn send(outside: &Outside, term: u32) { /* a system call */ }
-///
-/// let monitor = Monitor::new(Votes(0));
-/// let mut outside = Outside::claim("election");
-/// monitor.enter(&mut outside, "campaign", |votes| {
-///     votes.0 += 1;
-///     send(&outside, votes.0); // error[E0502]: cannot borrow `outside` as immutable
-/// });
-/// ```
-///
-/// Instead, return the value from the section and send it afterwards:
-///
-/// ```
-/// # use biglock::lock::{Monitor, Outside, Guarded};
-/// # struct Votes(u32);
-/// # impl Guarded for Votes {
-/// #     type Digest = u32;
-/// #     type Audience = ();
-/// #     const AUDIENCES: &[()] = &[()];
-/// #     fn digest(&self) -> u32 { self.0 }
-/// #     fn check(&self, _: &u32) -> Result<(), String> { Ok(()) }
-/// #     fn give_up(&mut self, _: &'static str) {}
-/// # }
-/// # fn send(outside: &Outside, term: u32) {}
-/// # let monitor = Monitor::new(Votes(0));
-/// # let mut outside = Outside::claim("election");
-/// let votes = monitor.enter(&mut outside, "campaign", |votes| {
-///     votes.0 += 1;
-///     votes.0
-/// });
-/// send(&outside, votes);
-/// ```
-///
-/// The same error prevents writing to the disk in a section, sleeping in it, and entering a second
-/// time, which would deadlock:
-///
-/// ```compile_fail,E0502
-/// # use biglock::lock::{Monitor, Outside, Guarded};
-/// # struct Votes(u32);
-/// # impl Guarded for Votes {
-/// #     type Digest = u32;
-/// #     type Audience = ();
-/// #     const AUDIENCES: &[()] = &[()];
-/// #     fn digest(&self) -> u32 { self.0 }
-/// #     fn check(&self, _: &u32) -> Result<(), String> { Ok(()) }
-/// #     fn give_up(&mut self, _: &'static str) {}
-/// # }
-/// # let monitor = Monitor::new(Votes(0));
-/// # let mut outside = Outside::claim("disk");
-/// use biglock::{Batch, HardState, MemoryStorage, Storage};
-/// let mut disk = MemoryStorage::new();
-/// monitor.enter(&mut outside, "persist", |votes| {
-///     disk.write(&outside, Batch::new(HardState::default())) // error[E0502]
-/// });
-/// ```
-///
-/// ```compile_fail,E0502
-/// # use biglock::lock::{Monitor, Outside, Guarded};
-/// # struct Votes(u32);
-/// # impl Guarded for Votes {
-/// #     type Digest = u32;
-/// #     type Audience = ();
-/// #     const AUDIENCES: &[()] = &[()];
-/// #     fn digest(&self) -> u32 { self.0 }
-/// #     fn check(&self, _: &u32) -> Result<(), String> { Ok(()) }
-/// #     fn give_up(&mut self, _: &'static str) {}
-/// # }
-/// # let monitor = Monitor::new(Votes(0));
-/// # let mut outside = Outside::claim("election");
-/// # fn sleep_a_moment(outside: &Outside) {}
-/// monitor.enter(&mut outside, "poll", |votes| {
-///     while votes.0 < 2 {
-///         sleep_a_moment(&outside); // error[E0502]
-///     }
-/// });
-/// ```
-///
-/// ```compile_fail,E0499
-/// # use biglock::lock::{Monitor, Outside, Guarded};
-/// # struct Votes(u32);
-/// # impl Guarded for Votes {
-/// #     type Digest = u32;
-/// #     type Audience = ();
-/// #     const AUDIENCES: &[()] = &[()];
-/// #     fn digest(&self) -> u32 { self.0 }
-/// #     fn check(&self, _: &u32) -> Result<(), String> { Ok(()) }
-/// #     fn give_up(&mut self, _: &'static str) {}
-/// # }
-/// # let monitor = Monitor::new(Votes(0));
-/// # let mut outside = Outside::claim("election");
-/// monitor.enter(&mut outside, "outer", |votes| {
-///     monitor.enter(&mut outside, "inner", |votes| votes.0) // error[E0499]
-/// });
-/// ```
-///
-/// A thread claims its permission once, at its start, and passes it on as `&mut`. Nothing prevents
-/// code from claiming a second one while the first is lent. This is the one gap in the rule. It is
-/// easy to search for, and the model checker finds its consequences (the known bugs K1, K11 and K12
-/// use it).
-#[derive(Debug)]
-pub struct Outside {
-    thread: &'static str,
-    token: u64,
-    lasting: bool,
-    /// A permission belongs to one thread.
-    not_send: PhantomData<*const ()>,
-}
-
-impl Outside {
-    /// The permission of the current thread, which gets this name. Call it once per thread, at its
-    /// start.
-    pub fn claim(thread: &'static str) -> Outside {
-        Outside::new(thread, true)
-    }
-
-    /// The permission of a user's thread during one call.
-    pub(crate) fn caller() -> Outside {
-        Outside::new("caller", false)
-    }
-
-    /// Another permission of the same thread. The thread holds no lock, because it could not have
-    /// lent `self` then. For code that is called with a lent permission and must enter the monitor
-    /// of another node.
-    pub(crate) fn again(&self) -> Outside {
-        Outside::new(self.thread, false)
-    }
-
-    fn new(thread: &'static str, lasting: bool) -> Outside {
-        // Distinguishes threads of the same name on the activity board. Nothing else depends on it.
-        static NEXT: AtomicU64 = AtomicU64::new(0);
-        Outside {
-            thread,
-            token: NEXT.fetch_add(1, Ordering::Relaxed),
-            lasting,
-            not_send: PhantomData,
-        }
-    }
-
-    /// The name of the thread.
-    pub fn thread(&self) -> &'static str {
-        self.thread
-    }
-}
 
 /// A state that a [`Monitor`] can guard.
 pub trait Guarded {
@@ -232,25 +68,6 @@ pub enum Look<R> {
     NotBefore(Option<Time>),
 }
 
-/// A step of a thread in a critical section, as an [`Observer`] receives it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Step {
-    /// The thread requests the lock. The state is not available: another thread may hold the lock.
-    Wants,
-    /// The thread has the lock.
-    Entered,
-    /// The thread releases the lock and sleeps until this has happened.
-    Waits(&'static str),
-    /// The thread woke up and holds the lock again.
-    Woke,
-    /// The thread broadcasts, which wakes the thread of this name. Reported once for each sleeping
-    /// thread, before the broadcasting thread leaves or sleeps itself.
-    Wakes(&'static str),
-    /// The thread leaves the section; true if it broadcast.
-    Left(bool),
-}
-
 /// Observes critical sections, for models and traces. The monitor calls it with the lock held, so
 /// it must only take notes.
 pub trait Observer<S>: Send + Sync {
@@ -277,15 +94,32 @@ pub struct Monitor<S: Guarded> {
 struct Held<S: Guarded> {
     state: S,
     /// The threads that sleep and were not woken yet.
-    asleep: Vec<Sleeper<S::Audience>>,
+    asleep: Vec<Sleeper<S>>,
 }
 
-struct Sleeper<A> {
-    audience: A,
+/// A copy of a sleeping thread's predicate, which other threads can evaluate.
+type Predicate<S> = Box<dyn Fn(&S, Time) -> bool + Send>;
+
+struct Sleeper<S: Guarded> {
+    audience: S::Audience,
     thread: &'static str,
     token: u64,
     /// The time at which the thread wakes without a broadcast.
     until: Time,
+    what: &'static str,
+    /// Only in checked builds.
+    predicate: Option<Predicate<S>>,
+}
+
+impl<S: Guarded> Sleeper<S> {
+    /// Whether its predicate is true, or becomes true before its timer wakes it.
+    fn misses_its_event(&self, state: &S, now: Time) -> bool {
+        let Some(predicate) = self.predicate.as_ref().filter(|_| now < self.until) else {
+            return false;
+        };
+        let last_moment = Time::from_nanos(self.until.as_nanos() - 1);
+        predicate(state, now) || predicate(state, last_moment)
+    }
 }
 
 impl<S: Guarded> Monitor<S> {
@@ -323,6 +157,7 @@ impl<S: Guarded> Monitor<S> {
     ///
     /// # Panics
     /// If an invariant is broken. The monitor gives up first, and wakes every waiting thread.
+    #[track_caller]
     pub fn enter<R>(
         &self,
         outside: &mut Outside,
@@ -331,9 +166,8 @@ impl<S: Guarded> Monitor<S> {
     ) -> R {
         let (thread, token) = (outside.thread, outside.token);
         self.board.set(thread, token, Activity::WantsLock(name));
-        if let Some(observer) = &self.observer {
-            observer.observe(thread, name, Step::Wants, None);
-        }
+        let place = Location::caller();
+        self.observe(thread, name, place, Step::Wants, None);
         // Declared first and therefore dropped last: if the section panics on leaving, the result
         // of `body` is dropped without the lock.
         let result;
@@ -345,6 +179,7 @@ impl<S: Guarded> Monitor<S> {
             guard,
             monitor: self,
             name,
+            place,
             thread,
             token,
             in_order: false,
@@ -352,6 +187,7 @@ impl<S: Guarded> Monitor<S> {
         section.observe(Step::Entered);
         result = body(&mut section);
         let broadcast = section.settle();
+        section.check_sleepers();
         section.observe(Step::Left(broadcast));
         section.in_order = true;
         drop(section);
@@ -376,7 +212,7 @@ impl<S: Guarded> Monitor<S> {
         self.enter(outside, "let time pass", |section| {
             self.clock.set(to);
             for &audience in S::AUDIENCES {
-                let due = |s: &Sleeper<_>| s.audience == audience && s.until <= to;
+                let due = |s: &Sleeper<S>| s.audience == audience && s.until <= to;
                 if section.guard.asleep.iter().any(due) {
                     section.wake(audience);
                 }
@@ -388,6 +224,23 @@ impl<S: Guarded> Monitor<S> {
     /// cause spurious wake-ups too.
     pub fn disturb(&self, outside: &mut Outside) {
         self.enter(outside, "disturb the others", |section| section.wake_all());
+    }
+
+    /// Reports a step to the model checker and to the observer.
+    fn observe(
+        &self,
+        thread: &'static str,
+        section: &'static str,
+        place: &'static Location<'static>,
+        step: Step,
+        state: Option<&S>,
+    ) {
+        let address = std::ptr::from_ref(self).addr();
+        let unobserved = self.observer.is_none().then(|| (address, type_name::<S>()));
+        sync::report_step(unobserved, thread, section, place, step);
+        if let Some(observer) = &self.observer {
+            observer.observe(thread, section, step, state);
+        }
     }
 
     fn condvar(&self, audience: S::Audience) -> &Condvar {
@@ -418,6 +271,7 @@ pub struct Section<'a, S: Guarded> {
     before: S::Digest,
     now: Time,
     name: &'static str,
+    place: &'static Location<'static>,
     thread: &'static str,
     token: u64,
     /// Set when the section ends normally. Not set if it is dropped by a panic.
@@ -443,11 +297,46 @@ impl<S: Guarded> Section<'_, S> {
     ///
     /// Everything that was known before the wait may be outdated after it: `look` receives the
     /// current state and time.
+    #[track_caller]
     pub fn wait_until<R>(
         &mut self,
         audience: S::Audience,
         what: &'static str,
+        look: impl FnMut(&mut S, Time) -> Look<R>,
+    ) -> R {
+        self.wait_in_loop(audience, what, look, || None)
+    }
+
+    /// As [`wait_until`](Section::wait_until), for a predicate that only reads the state and the
+    /// time. In debug builds and models, every thread that releases the lock evaluates it too, and
+    /// panics if this thread would sleep while it is true. So a lost wake-up fails in the section
+    /// that loses it, even if a timeout or a later broadcast would end the wait.
+    #[track_caller]
+    pub fn wait_checked<R>(
+        &mut self,
+        audience: S::Audience,
+        what: &'static str,
+        look: impl Fn(&S, Time) -> Look<R> + Clone + Send + 'static,
+    ) -> R {
+        let copy = || -> Predicate<S> {
+            let look = look.clone();
+            Box::new(move |state, now| matches!(look(state, now), Look::Ready(_)))
+        };
+        self.wait_in_loop(
+            audience,
+            what,
+            |state, now| look(state, now),
+            || CHECKED.then(copy),
+        )
+    }
+
+    #[track_caller]
+    fn wait_in_loop<R>(
+        &mut self,
+        audience: S::Audience,
+        what: &'static str,
         mut look: impl FnMut(&mut S, Time) -> Look<R>,
+        predicate: impl Fn() -> Option<Predicate<S>>,
     ) -> R {
         let monitor = self.monitor;
         let changed = monitor.condvar(audience);
@@ -473,7 +362,10 @@ impl<S: Guarded> Section<'_, S> {
                 thread,
                 token,
                 until,
+                what,
+                predicate: predicate(),
             });
+            self.check_sleepers();
             let timeout = monitor.clock.timeout(by);
             match self.guard.state.is_due_soon(audience) {
                 true => changed.wait_soon(&mut self.guard, timeout),
@@ -510,6 +402,25 @@ impl<S: Guarded> Section<'_, S> {
         broadcast
     }
 
+    /// Checks, before the lock is released, that no wake-up is lost.
+    fn check_sleepers(&self) {
+        if !CHECKED {
+            return;
+        }
+        let Held { state, asleep } = &*self.guard;
+        for sleeper in asleep {
+            assert!(
+                !sleeper.misses_its_event(state, self.now),
+                "lost wake-up: {} still waits for {} when its predicate is true (thread {}, which \
+                 held the lock to {})",
+                sleeper.thread,
+                sleeper.what,
+                self.thread,
+                self.name
+            );
+        }
+    }
+
     fn oversleeps(&self, audience: S::Audience) -> bool {
         if self
             .guard
@@ -520,19 +431,17 @@ impl<S: Guarded> Section<'_, S> {
             return false;
         }
         let alarm = self.guard.state.alarm(audience).unwrap_or(Time::NEVER);
-        let late = |sleeper: &Sleeper<_>| sleeper.audience == audience && sleeper.until > alarm;
+        let late = |sleeper: &Sleeper<S>| sleeper.audience == audience && sleeper.until > alarm;
         self.guard.asleep.iter().any(late)
     }
 
     /// Broadcasts to this audience.
     fn wake(&mut self, audience: S::Audience) {
-        let (monitor, thread, name) = (self.monitor, self.thread, self.name);
+        let (monitor, thread, name, place) = (self.monitor, self.thread, self.name, self.place);
         monitor.condvar(audience).notify_all();
         self.guard.asleep.retain(|sleeper| {
-            if sleeper.audience == audience
-                && let Some(observer) = &monitor.observer
-            {
-                observer.observe(thread, name, Step::Wakes(sleeper.thread), None);
+            if sleeper.audience == audience {
+                monitor.observe(thread, name, place, Step::Wakes(sleeper.thread), None);
             }
             sleeper.audience != audience
         });
@@ -545,9 +454,9 @@ impl<S: Guarded> Section<'_, S> {
     }
 
     fn observe(&self, step: Step) {
-        if let Some(observer) = &self.monitor.observer {
-            observer.observe(self.thread, self.name, step, Some(&self.guard.state));
-        }
+        let state = Some(&self.guard.state);
+        self.monitor
+            .observe(self.thread, self.name, self.place, step, state);
     }
 }
 

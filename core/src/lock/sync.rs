@@ -1,10 +1,10 @@
-//! The facade: the only file that names parking_lot or loom.
+//! The facade: the only module that names parking_lot or loom.
 //!
 //! By default it uses parking_lot and the threads of std. With `--cfg biglock_loom` the same names
 //! are loom's, and the checker schedules every lock, wait, broadcast and thread of Biglock in every
 //! possible order. The facade offers a mutex, a condition variable that waits and broadcasts, and
 //! threads that are spawned and joined. This is the part of loom that was validated. There is no
-//! `try_lock`, no `notify_one`, no atomic and no park.
+//! `try_lock`, no `notify_one` and no park.
 //!
 //! Reference counts are std's `Arc` in both builds: no code relies on the memory order of their
 //! operations.
@@ -14,17 +14,22 @@ use self::scheduled as imp;
 #[cfg(not(biglock_loom))]
 use self::shipped as imp;
 
-pub(crate) use imp::Board;
-pub use imp::{Activity, ThreadActivity};
+pub use board::{Activity, ThreadActivity};
+pub(crate) use imp::{Board, report_step};
+// For the transport, whose threads the checker schedules too.
+#[doc(hidden)]
+pub use imp::{JoinHandle, spawn};
 #[cfg(not(biglock_loom))]
-pub(crate) use imp::{Condvar, JoinHandle, Mutex, MutexGuard, spawn};
-// Tests of the checker use the facade directly. No program links such a build.
+pub(crate) use {
+    condvar::Condvar,
+    imp::{Mutex, MutexGuard},
+};
+// The harness and the tests of the checker use the facade directly. No program links such a build.
 #[cfg(biglock_loom)]
-pub use imp::{Condvar, JoinHandle, Mutex, MutexGuard, spawn};
-// A test harness that starts its threads on such a lock checks with it that they take no other lock
-// before.
-#[cfg(biglock_loom)]
-pub use imp::locks_taken;
+pub use {
+    condvar::Condvar,
+    imp::{Mutex, MutexGuard, Operation, Probe, locks_taken, set_probe, set_spinning},
+};
 
 #[cfg(all(feature = "deadlock-detection", not(biglock_loom)))]
 pub use imp::find_deadlocks;
@@ -33,38 +38,33 @@ pub use imp::find_deadlocks;
 /// not only the cheap ones.
 pub const CHECKED: bool = cfg!(any(debug_assertions, biglock_loom));
 
-#[cfg(not(biglock_loom))]
-mod shipped {
-    use std::io;
-    use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-    use std::thread;
+/// The same source in both builds.
+mod condvar {
+    use std::sync::atomic::Ordering::Relaxed;
     use std::time::Duration;
 
-    pub(crate) use parking_lot::{Mutex, MutexGuard};
-
-    pub use super::board::{Activity, ThreadActivity};
-    use crate::lock::look_briefly;
+    use super::imp::{AtomicU32, MutexGuard, Sleepers, look_briefly, spins};
 
     /// About a microsecond or two: the time from a broadcast until the end of its section.
     const RELEASE_SPINS: u32 = 60;
 
     /// A condition variable. It only broadcasts; `Section::wait_until` adds the predicate.
-    pub(crate) struct Condvar {
-        sleepers: parking_lot::Condvar,
+    #[derive(Default)]
+    pub struct Condvar {
+        sleepers: Sleepers,
         /// The number of broadcasts. Only changed with the lock held.
         broadcasts: AtomicU32,
     }
 
     impl Condvar {
-        pub(crate) fn new() -> Condvar {
-            Condvar {
-                sleepers: parking_lot::Condvar::new(),
-                broadcasts: AtomicU32::new(0),
-            }
+        /// A condition variable on which no thread waits.
+        pub fn new() -> Condvar {
+            Condvar::default()
         }
 
         /// Releases the lock, sleeps until a broadcast or for `timeout`, and takes the lock again.
-        pub(crate) fn wait<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Option<Duration>) {
+        #[track_caller]
+        pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Option<Duration>) {
             match timeout {
                 None => self.sleepers.wait(guard),
                 Some(timeout) => {
@@ -75,11 +75,11 @@ mod shipped {
 
         /// The same for a thread that expects the broadcast soon. Before it sleeps, it releases the
         /// lock and looks for the broadcast for a moment.
-        pub(crate) fn wait_soon<T>(
-            &self,
-            guard: &mut MutexGuard<'_, T>,
-            timeout: Option<Duration>,
-        ) {
+        #[track_caller]
+        pub fn wait_soon<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Option<Duration>) {
+            if !spins() {
+                return self.wait(guard, timeout);
+            }
             let before = self.broadcasts.load(Relaxed);
             let happened = || self.broadcasts.load(Relaxed) != before;
             let mutex = MutexGuard::mutex(guard);
@@ -98,32 +98,63 @@ mod shipped {
         }
 
         /// Wakes all threads that wait. Call it with the lock held.
-        pub(crate) fn notify_all(&self) {
+        pub fn notify_all(&self) {
             self.broadcasts.fetch_add(1, Relaxed);
             self.sleepers.notify_all();
         }
     }
+}
+
+#[cfg(not(biglock_loom))]
+mod shipped {
+    use std::io;
+    use std::panic::Location;
+    pub(super) use std::sync::atomic::AtomicU32;
+    use std::thread;
+
+    pub(super) use parking_lot::Condvar as Sleepers;
+    pub(crate) use parking_lot::{Mutex, MutexGuard};
+
+    use super::board::{Activity, ThreadActivity};
+    use crate::lock::Step;
+    pub(super) use crate::lock::look_briefly;
+
+    /// Whether a thread that expects a broadcast soon spins before it sleeps.
+    pub(super) fn spins() -> bool {
+        true
+    }
+
+    /// Only the checker records steps.
+    #[inline(always)]
+    pub(crate) fn report_step(
+        _: Option<(usize, &str)>,
+        _: &str,
+        _: &str,
+        _: &Location<'_>,
+        _: Step,
+    ) {
+    }
 
     /// A spawned thread that must be joined.
-    pub(crate) struct JoinHandle(thread::JoinHandle<()>);
+    pub struct JoinHandle(thread::JoinHandle<()>);
 
     impl JoinHandle {
         /// Waits until the thread has ended. Returns false if it panicked.
-        pub(crate) fn join(self) -> bool {
+        pub fn join(self) -> bool {
             self.0.join().is_ok()
         }
 
         /// Whether this is the current thread, which cannot join itself.
-        pub(crate) fn is_current(&self) -> bool {
+        pub fn is_current(&self) -> bool {
             self.0.thread().id() == thread::current().id()
         }
     }
 
     /// Starts a named thread.
-    pub(crate) fn spawn(
-        name: &str,
-        body: impl FnOnce() + Send + 'static,
-    ) -> io::Result<JoinHandle> {
+    ///
+    /// # Errors
+    /// If the system cannot create a thread.
+    pub fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle> {
         let thread = thread::Builder::new().name(name.into()).spawn(body)?;
         Ok(JoinHandle(thread))
     }
@@ -178,142 +209,7 @@ mod shipped {
 }
 
 #[cfg(biglock_loom)]
-mod scheduled {
-    use std::cell::Cell;
-    use std::io;
-    use std::ops::{Deref, DerefMut};
-    use std::time::Duration;
-
-    use loom::{sync as checked, thread};
-
-    pub use super::board::{Activity, ThreadActivity};
-
-    /// In words. Loom's default is 32 kB, which an assertion that formats a message overflows.
-    const STACK: usize = 0x8000;
-
-    /// A mutex that the checker schedules.
-    pub struct Mutex<T>(checked::Mutex<T>);
-
-    /// Loom's guard moves through a wait, parking_lot's is borrowed. The `Option` gives both the
-    /// same interface.
-    pub struct MutexGuard<'a, T>(Option<checked::MutexGuard<'a, T>>);
-
-    impl<T> Mutex<T> {
-        /// An unlocked mutex.
-        pub fn new(value: T) -> Mutex<T> {
-            Mutex(checked::Mutex::new(value))
-        }
-
-        /// Waits for the lock and takes it.
-        pub fn lock(&self) -> MutexGuard<'_, T> {
-            let held = self.0.lock();
-            TAKEN.set(TAKEN.get() + 1);
-            MutexGuard(Some(held.expect("a panic ends the whole execution")))
-        }
-    }
-
-    impl<T> Deref for MutexGuard<'_, T> {
-        type Target = T;
-        fn deref(&self) -> &T {
-            self.0.as_ref().expect("held except inside a wait")
-        }
-    }
-
-    impl<T> DerefMut for MutexGuard<'_, T> {
-        fn deref_mut(&mut self) -> &mut T {
-            self.0.as_mut().expect("held except inside a wait")
-        }
-    }
-
-    /// A condvar that the checker schedules.
-    pub struct Condvar(checked::Condvar);
-
-    impl Condvar {
-        /// A condition variable on which no thread waits.
-        #[allow(
-            clippy::new_without_default,
-            reason = "the parking_lot version has no default either"
-        )]
-        pub fn new() -> Condvar {
-            Condvar(checked::Condvar::new())
-        }
-
-        /// Releases the lock, sleeps until a broadcast, and takes the lock again. A timeout is not
-        /// allowed here.
-        pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Option<Duration>) {
-            assert!(
-                timeout.is_none(),
-                "a model has a manual clock: a thread that broadcasts replaces the timer"
-            );
-            let held = guard.0.take().expect("held when a wait begins");
-            guard.0 = Some(self.0.wait(held).expect("a panic ends the whole execution"));
-        }
-
-        /// The same: the checker knows no time, and explores all orders.
-        pub fn wait_soon<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Option<Duration>) {
-            self.wait(guard, timeout);
-        }
-
-        /// Wakes all threads that wait.
-        pub fn notify_all(&self) {
-            self.0.notify_all();
-        }
-    }
-
-    /// A spawned thread that must be joined.
-    pub struct JoinHandle(thread::JoinHandle<()>);
-
-    impl JoinHandle {
-        /// Waits until the thread has ended.
-        pub fn join(self) -> bool {
-            self.0.join().is_ok()
-        }
-
-        pub(crate) fn is_current(&self) -> bool {
-            self.0.thread().id() == thread::current().id()
-        }
-    }
-
-    /// Starts a named thread.
-    ///
-    /// # Errors
-    /// None: the checkers provide a thread or panic.
-    pub fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle> {
-        let thread = thread::Builder::new()
-            .name(name.into())
-            .stack_size(STACK)
-            .spawn(body)?;
-        Ok(JoinHandle(thread))
-    }
-
-    // All threads of an execution are coroutines on one thread of the system.
-    std::thread_local! {
-        static TAKEN: Cell<u64> = const { Cell::new(0) };
-    }
-
-    /// The number of locks taken so far, in this execution and in earlier ones. Only the test
-    /// harness of a checker reads it.
-    pub fn locks_taken() -> u64 {
-        TAKEN.get()
-    }
-
-    /// Records nothing: the checker records the steps itself, and no logic reads the board.
-    pub(crate) struct Board;
-
-    impl Board {
-        pub(crate) fn new() -> Board {
-            Board
-        }
-
-        pub(crate) fn set(&self, _: &'static str, _: u64, _: Activity) {}
-
-        pub(crate) fn clear(&self, _: &'static str, _: u64) {}
-
-        pub(crate) fn read(&self) -> Vec<ThreadActivity> {
-            Vec::new()
-        }
-    }
-}
+mod scheduled;
 
 mod board {
     use std::fmt;

@@ -113,7 +113,7 @@ const RULES: &[Rule] = &[
     Rule {
         words: &["parking_lot", "loom", "biglock_loom"],
         within: "",
-        except: &["lock/sync.rs"],
+        except: &["lock/sync.rs", "lock/sync/scheduled.rs"],
         why: "the shipped code is the checked code: only the facade differs",
         bad: ("node/threads.rs", "#[cfg(biglock_loom)] use loom::thread;"),
     },

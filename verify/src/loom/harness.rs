@@ -17,6 +17,7 @@
 //!   environment variable can.
 
 mod exhaust;
+mod operations;
 
 pub use exhaust::{Found, check, check_until, exhaust};
 
@@ -165,6 +166,9 @@ pub struct Run {
     unfinished: AtomicUsize,
     open: AtomicBool,
     gate_is_gone: AtomicBool,
+    has_ended: AtomicBool,
+    /// The addresses of the monitors that the shipped source has created itself.
+    inner_monitors: Mutex<Vec<usize>>,
     /// Whether this execution has reached the goal that ends the search.
     is_wanted: AtomicBool,
 }
@@ -230,9 +234,12 @@ fn execute(model: &'static Model, search: &Arc<Search>) {
         unfinished: AtomicUsize::new(0),
         open: AtomicBool::new(false),
         gate_is_gone: AtomicBool::new(false),
+        has_ended: AtomicBool::new(false),
+        inner_monitors: Mutex::default(),
         is_wanted: AtomicBool::new(false),
     });
     *locked(&CURRENT) = Some((search.clone(), run.events.clone()));
+    operations::begin(&run);
     checker::stop_exploring();
     let world = World::new(run.clone());
     (model.body)(&world);
@@ -406,6 +413,7 @@ impl Run {
     /// After the last thread: runs the final check and releases the nodes, which hold references to
     /// the world that holds them.
     fn finish(&self) {
+        self.has_ended.store(true, Ordering::Relaxed);
         let check = locked(&self.check).take();
         if let Some(check) = check {
             check();

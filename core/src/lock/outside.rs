@@ -1,0 +1,171 @@
+//! A thread's permission to block.
+
+use std::marker::PhantomData;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// A thread's permission for operations that may block: sending, syncing a disk, sleeping, logging,
+/// and calling the user's code.
+///
+/// Every such operation takes `&Outside`, and [`Monitor::enter`] borrows it as `&mut`. A thread
+/// that holds the lock therefore cannot lend its permission: blocking under the lock does not
+/// compile.
+///
+/// ```compile_fail,E0502
+/// use biglock::lock::{Monitor, Outside};
+/// # use biglock::lock::Guarded;
+/// # struct Votes(u32);
+/// # impl Guarded for Votes {
+/// #     type Digest = u32;
+/// #     type Audience = ();
+/// #     const AUDIENCES: &[()] = &[()];
+/// #     fn digest(&self) -> u32 { self.0 }
+/// #     fn check(&self, _: &u32) -> Result<(), String> { Ok(()) }
+/// #     fn give_up(&mut self, _: &'static str) {}
+/// # }
+/// fn send(outside: &Outside, term: u32) { /* a system call */ }
+///
+/// let monitor = Monitor::new(Votes(0));
+/// let mut outside = Outside::claim("election");
+/// monitor.enter(&mut outside, "campaign", |votes| {
+///     votes.0 += 1;
+///     send(&outside, votes.0); // error[E0502]: cannot borrow `outside` as immutable
+/// });
+/// ```
+///
+/// Instead, return the value from the section and send it afterwards:
+///
+/// ```
+/// # use biglock::lock::{Monitor, Outside, Guarded};
+/// # struct Votes(u32);
+/// # impl Guarded for Votes {
+/// #     type Digest = u32;
+/// #     type Audience = ();
+/// #     const AUDIENCES: &[()] = &[()];
+/// #     fn digest(&self) -> u32 { self.0 }
+/// #     fn check(&self, _: &u32) -> Result<(), String> { Ok(()) }
+/// #     fn give_up(&mut self, _: &'static str) {}
+/// # }
+/// # fn send(outside: &Outside, term: u32) {}
+/// # let monitor = Monitor::new(Votes(0));
+/// # let mut outside = Outside::claim("election");
+/// let votes = monitor.enter(&mut outside, "campaign", |votes| {
+///     votes.0 += 1;
+///     votes.0
+/// });
+/// send(&outside, votes);
+/// ```
+///
+/// The same error prevents writing to the disk in a section, sleeping in it, and entering a second
+/// time, which would deadlock:
+///
+/// ```compile_fail,E0502
+/// # use biglock::lock::{Monitor, Outside, Guarded};
+/// # struct Votes(u32);
+/// # impl Guarded for Votes {
+/// #     type Digest = u32;
+/// #     type Audience = ();
+/// #     const AUDIENCES: &[()] = &[()];
+/// #     fn digest(&self) -> u32 { self.0 }
+/// #     fn check(&self, _: &u32) -> Result<(), String> { Ok(()) }
+/// #     fn give_up(&mut self, _: &'static str) {}
+/// # }
+/// # let monitor = Monitor::new(Votes(0));
+/// # let mut outside = Outside::claim("disk");
+/// use biglock::{Batch, HardState, MemoryStorage, Storage};
+/// let mut disk = MemoryStorage::new();
+/// monitor.enter(&mut outside, "persist", |votes| {
+///     disk.write(&outside, Batch::new(HardState::default())) // error[E0502]
+/// });
+/// ```
+///
+/// ```compile_fail,E0502
+/// # use biglock::lock::{Monitor, Outside, Guarded};
+/// # struct Votes(u32);
+/// # impl Guarded for Votes {
+/// #     type Digest = u32;
+/// #     type Audience = ();
+/// #     const AUDIENCES: &[()] = &[()];
+/// #     fn digest(&self) -> u32 { self.0 }
+/// #     fn check(&self, _: &u32) -> Result<(), String> { Ok(()) }
+/// #     fn give_up(&mut self, _: &'static str) {}
+/// # }
+/// # let monitor = Monitor::new(Votes(0));
+/// # let mut outside = Outside::claim("election");
+/// # fn sleep_a_moment(outside: &Outside) {}
+/// monitor.enter(&mut outside, "poll", |votes| {
+///     while votes.0 < 2 {
+///         sleep_a_moment(&outside); // error[E0502]
+///     }
+/// });
+/// ```
+///
+/// ```compile_fail,E0499
+/// # use biglock::lock::{Monitor, Outside, Guarded};
+/// # struct Votes(u32);
+/// # impl Guarded for Votes {
+/// #     type Digest = u32;
+/// #     type Audience = ();
+/// #     const AUDIENCES: &[()] = &[()];
+/// #     fn digest(&self) -> u32 { self.0 }
+/// #     fn check(&self, _: &u32) -> Result<(), String> { Ok(()) }
+/// #     fn give_up(&mut self, _: &'static str) {}
+/// # }
+/// # let monitor = Monitor::new(Votes(0));
+/// # let mut outside = Outside::claim("election");
+/// monitor.enter(&mut outside, "outer", |votes| {
+///     monitor.enter(&mut outside, "inner", |votes| votes.0) // error[E0499]
+/// });
+/// ```
+///
+/// A thread claims its permission once, at its start, and passes it on as `&mut`. Nothing prevents
+/// code from claiming a second one while the first is lent. This is the one gap in the rule. It is
+/// easy to search for, and the model checker finds its consequences (the known bugs K1, K11 and K12
+/// use it).
+///
+/// [`Monitor::enter`]: super::Monitor::enter
+#[derive(Debug)]
+pub struct Outside {
+    pub(super) thread: &'static str,
+    pub(super) token: u64,
+    pub(super) lasting: bool,
+    /// A permission belongs to one thread.
+    not_send: PhantomData<*const ()>,
+}
+
+impl Outside {
+    /// The permission of the current thread, which gets this name. Call it once per thread, at its
+    /// start.
+    pub fn claim(thread: &'static str) -> Outside {
+        Outside::new(thread, true)
+    }
+
+    /// The permission of a user's thread during one call.
+    #[doc(hidden)]
+    pub fn caller() -> Outside {
+        Outside::new("caller", false)
+    }
+
+    /// Another permission of the same thread. The thread holds no lock, because it could not have
+    /// lent `self` then. For code that is called with a lent permission and must enter another
+    /// monitor. Let the result shadow the lent one, so that the section can use neither.
+    #[doc(hidden)]
+    pub fn again(&self) -> Outside {
+        Outside::new(self.thread, false)
+    }
+
+    fn new(thread: &'static str, lasting: bool) -> Outside {
+        // Distinguishes threads of the same name on the activity board. Nothing else depends on it.
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        Outside {
+            thread,
+            token: NEXT.fetch_add(1, Ordering::Relaxed),
+            lasting,
+            not_send: PhantomData,
+        }
+    }
+
+    /// The name of the thread.
+    pub fn thread(&self) -> &'static str {
+        self.thread
+    }
+}

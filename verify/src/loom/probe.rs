@@ -1,0 +1,126 @@
+//! Where in the source the threads of a model take locks and wait.
+//!
+//! The facade reports each operation with the place of its caller. The places give the coverage of
+//! a search, and the file and line of each section of a failed execution.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::panic::Location;
+
+use biglock::lock::Step;
+use biglock::lock::sync::Operation;
+use loom::thread::{self, Thread, ThreadId};
+
+/// A place in the source: that of the name of the called function.
+pub(crate) type Place = &'static Location<'static>;
+
+/// A critical section that a thread requested.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Requested {
+    pub(crate) thread: &'static str,
+    pub(crate) section: &'static str,
+    pub(crate) place: Place,
+}
+
+#[derive(Default)]
+struct Record {
+    /// By address, which is faster to compare than a path. It outlives the execution.
+    reached: BTreeMap<usize, Place>,
+    sections: Vec<Requested>,
+    /// The threads that hold a monitor, and their sections.
+    holders: Vec<(ThreadId, &'static str)>,
+    /// The threads that sleep or join another one.
+    blocked: Vec<(Thread, Place)>,
+}
+
+// All threads of an execution are coroutines on one thread of the system.
+thread_local! {
+    static RECORD: RefCell<Record> = RefCell::default();
+}
+
+/// Forgets the previous execution.
+pub(super) fn begin_execution() {
+    RECORD.with_borrow_mut(|record| {
+        record.sections.clear();
+        record.holders.clear();
+        record.blocked.clear();
+    });
+}
+
+/// Records an operation of the current thread. It counts as reached if the checker `explores`: the
+/// set-up and the final check of a model run in one order only.
+pub(super) fn record(place: Place, operation: Operation, explores: bool) {
+    RECORD.with_borrow_mut(|record| match operation {
+        Operation::Section {
+            thread,
+            section,
+            step,
+            ..
+        } => match step {
+            Step::Wants => record.sections.push(Requested {
+                thread,
+                section,
+                place,
+            }),
+            Step::Entered | Step::Woke => record.holders.push((thread::current().id(), section)),
+            Step::Left(_) | Step::Waits(_) => record.release(),
+            _ => {}
+        },
+        Operation::Wait | Operation::Join => record.blocked.push((thread::current(), place)),
+        _ => {
+            if operation == Operation::Resume {
+                let id = thread::current().id();
+                record.blocked.retain(|(thread, _)| thread.id() != id);
+            }
+            if explores {
+                record
+                    .reached
+                    .insert(std::ptr::from_ref(place).addr(), place);
+            }
+        }
+    });
+}
+
+impl Record {
+    fn release(&mut self) {
+        if self.holders.len() <= 1 {
+            return self.holders.clear();
+        }
+        let id = thread::current().id();
+        if let Some(at) = self.holders.iter().rposition(|(holder, _)| *holder == id) {
+            self.holders.remove(at);
+        }
+    }
+}
+
+/// Checks rule 4 where the compiler cannot: the current thread holds no monitor while it does
+/// `what`, for example "syncs a file".
+#[track_caller]
+pub(crate) fn assert_unlocked(what: &str) {
+    let held = RECORD.with_borrow(|record| {
+        let mut holders = record.holders.iter();
+        holders
+            .rfind(|(holder, _)| *holder == thread::current().id())
+            .copied()
+    });
+    if let Some((_, section)) = held {
+        panic!("a thread {what} while it holds the lock to {section}");
+    }
+}
+
+/// The places at which a thread took a lock, or slept and woke, in any execution so far.
+pub(crate) fn reached() -> Vec<Place> {
+    RECORD.with_borrow(|record| record.reached.values().copied().collect())
+}
+
+/// The critical sections of the current execution, in the order of their requests.
+pub(crate) fn sections() -> Vec<Requested> {
+    RECORD.with_borrow(|record| record.sections.clone())
+}
+
+/// The names of the threads that sleep or join another one now, and where.
+pub(crate) fn blocked() -> Vec<(String, Place)> {
+    let named =
+        |(thread, place): &(Thread, Place)| (thread.name().unwrap_or("main").into(), *place);
+    RECORD.with_borrow(|record| record.blocked.iter().map(named).collect())
+}
