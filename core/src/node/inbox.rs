@@ -2,7 +2,8 @@
 
 use std::any::Any;
 
-use super::{NodeThreads, Status, Stopped, Work};
+use super::threads::Senders;
+use super::{NodeThreads, Status, Stopped};
 use crate::transport::{Inbox, Receive};
 use crate::{Message, Outside, ThreadActivity};
 
@@ -46,27 +47,8 @@ impl Inbox {
         outside: &mut Outside,
         messages: impl IntoIterator<Item = Message>,
     ) -> (usize, Option<&'static str>) {
-        let mut dropped = Vec::new();
-        let mut reason = None;
-        let node = self.node();
-        let mut work = Work::default();
-        node.monitor()
-            .enter(outside, "handle a message", |section| {
-                let now = section.now();
-                for message in messages {
-                    match section.raft.contradiction(&message) {
-                        None => section.receive(now, message),
-                        why => {
-                            reason = why;
-                            // It may be long, so it is freed without the lock.
-                            dropped.push(message);
-                        }
-                    }
-                }
-                section.take_work_into(&mut work);
-            });
-        node.carry_out(outside, work);
-        (dropped.len(), reason)
+        self.node()
+            .receive_from(outside, Senders::Unproven, messages)
     }
 
     /// The state of the node, for requests over the network.

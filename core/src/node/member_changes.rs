@@ -3,9 +3,10 @@
 use super::pending::{Decided, Tell};
 use super::watches::{Goal, transferred};
 use super::{
-    Audience, ChangeError, Leadership, Node, NodeThreads, Stopped, TransferError, Undecided,
+    Audience, ChangeError, Leadership, Node, NodeState, NodeThreads, Stopped, TransferError,
+    Undecided,
 };
-use crate::lock::Look;
+use crate::lock::{Look, Section};
 use crate::raft::{At, Change, ChangeRefused, Position, Raft, TransferRefused};
 use crate::{NodeId, Outside, Term, Time};
 
@@ -77,6 +78,23 @@ fn new_address(change: &Change) -> Option<(NodeId, &str)> {
     }
 }
 
+/// Waits until `goal` is reached, for a few election timeouts at most.
+#[track_caller]
+fn await_goal(
+    section: &mut Section<'_, NodeState>,
+    what: &'static str,
+    goal: Goal,
+) -> Result<(), Stopped> {
+    let by = section.now() + section.raft.settings().patience();
+    section.wait_checked(Audience::Callers, what, move |state, now| {
+        match state.stopped() {
+            Some(why) => Look::Ready(Err(why.clone())),
+            None if goal.is_reached(&state.raft, now, by) => Look::Ready(Ok(())),
+            None => Look::NotBefore(Some(goal.next_timeout(&state.raft, now, by))),
+        }
+    })
+}
+
 impl NodeThreads {
     /// Waits until the learner `id` has caught up and may be promoted. Returns without an error if
     /// it is no learner, or does not catch up within a few election timeouts.
@@ -86,16 +104,7 @@ impl NodeThreads {
     pub fn await_learner(&self, outside: &mut Outside, id: NodeId) -> Result<(), Stopped> {
         self.monitor()
             .enter(outside, "look who has caught up", |section| {
-                let by = section.now() + section.raft.settings().patience();
-                section.wait_until(Audience::Callers, "a learner", |state, now| {
-                    if let Some(why) = state.stopped() {
-                        return Look::Ready(Err(why.clone()));
-                    }
-                    match Goal::Learner(id).is_reached(&state.raft, now, by) {
-                        true => Look::Ready(Ok(())),
-                        false => Look::NotBefore(Some(by)),
-                    }
-                })
+                await_goal(section, "a learner", Goal::Learner(id))
             })
     }
 
@@ -110,7 +119,7 @@ impl NodeThreads {
         change: &Change,
         asked: Time,
     ) -> Result<(), Stopped> {
-        self.wait_while(outside, |raft, now| raft.is_early(change, asked, now))
+        self.await_begin(outside, Goal::begin_of(change, asked))
     }
 
     /// Waits until a new leader has committed an entry of its own term. Waits for a few election
@@ -119,27 +128,14 @@ impl NodeThreads {
     /// # Errors
     /// If the node stopped.
     pub fn await_first_commit(&self, outside: &mut Outside) -> Result<(), Stopped> {
-        self.wait_while(outside, |raft, _| raft.lacks_first_commit())
+        self.await_begin(outside, Goal::FIRST_COMMIT)
     }
 
-    fn wait_while(
-        &self,
-        outside: &mut Outside,
-        is_early: impl Fn(&Raft, Time) -> bool,
-    ) -> Result<(), Stopped> {
+    fn await_begin(&self, outside: &mut Outside, goal: Goal) -> Result<(), Stopped> {
         self.monitor()
             .enter(outside, "look whether a change may begin", |section| {
-                let by = section.now() + section.raft.settings().patience();
                 section.awaited_changes += 1;
-                let end = section.wait_until(Audience::Callers, "replies", |state, now| {
-                    if let Some(why) = state.stopped() {
-                        return Look::Ready(Err(why.clone()));
-                    }
-                    match is_early(&state.raft, now) {
-                        true if now < by => Look::NotBefore(Some(by)),
-                        _ => Look::Ready(Ok(())),
-                    }
-                });
+                let end = await_goal(section, "replies", goal);
                 section.awaited_changes -= 1;
                 end
             })
@@ -254,16 +250,8 @@ impl NodeThreads {
     ) -> Result<Leadership, TransferError> {
         let goal = Goal::Transfer { to, term };
         self.monitor().enter(outside, "look who leads", |section| {
-            let by = section.now() + section.raft.settings().patience();
-            section.wait_until(Audience::Callers, "the transfer", |state, now| {
-                if let Some(why) = state.stopped() {
-                    return Look::Ready(Err(why.clone().into()));
-                }
-                match goal.is_reached(&state.raft, now, by) {
-                    true => Look::Ready(transferred(to, state.leadership())),
-                    false => Look::NotBefore(Some(by)),
-                }
-            })
+            await_goal(section, "the transfer", goal)?;
+            transferred(to, section.leadership())
         })
     }
 

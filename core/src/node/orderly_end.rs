@@ -40,7 +40,7 @@ impl NodeThreads {
         self.monitor().enter(outside, "look who leads", |section| {
             let timeout = section.raft.settings().election_timeout_min;
             let by = section.now() + timeout.min(LONGEST_WAIT);
-            section.wait_until(Audience::Callers, "the transfer", |state, now| {
+            section.wait_checked(Audience::Callers, "the transfer", move |state, now| {
                 let raft = &state.raft;
                 let leads = raft.leader() == Some(raft.id());
                 let gave_up = leads && raft.transferring_to().is_none();

@@ -2,7 +2,7 @@
 //! work, release the lock, do the work, and report the result with the lock held.
 
 use std::mem::take;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::pending::{Decided, Served, SnapshotTaken, Tell, Told};
@@ -11,6 +11,7 @@ use super::{
     Audience, Leadership, NodeState, ProposeError, ReadError, Stopped, Storage, Transport,
     WaitError, Work,
 };
+use crate::lock::sync::Mutex;
 use crate::lock::{Look, Monitor, Section};
 use crate::raft::{Ballot, Members, Mismatch, Payload};
 use crate::storage::{LogReader, SnapshotStore};
@@ -30,6 +31,15 @@ pub struct NodeThreads {
     pub(super) snapshots: Option<Arc<dyn SnapshotStore>>,
     /// The reader for entries that are no longer in memory, if the storage has one.
     pub(super) log_reader: Option<Arc<dyn LogReader>>,
+}
+
+/// Whether the transport knows that its messages come unchanged from nodes of the cluster.
+#[derive(Clone, Copy)]
+pub(super) enum Senders {
+    /// It does. A message that no correct node can have sent breaks an invariant.
+    Proven,
+    /// It does not. Such a message is dropped.
+    Unproven,
 }
 
 impl NodeThreads {
@@ -106,7 +116,7 @@ impl NodeThreads {
     /// If the node stopped.
     pub fn leader_turn(&self, outside: &mut Outside) -> Result<(), Stopped> {
         let work = self.monitor.enter(outside, "send heartbeats", |section| {
-            section.wait_until(Audience::Leader, "the next heartbeat", |state, now| {
+            section.wait_checked(Audience::Leader, "the next heartbeat", |state, now| {
                 if let Some(why) = state.stopped() {
                     return Look::Ready(Err(why.clone()));
                 }
@@ -180,25 +190,42 @@ impl NodeThreads {
     /// Handles one message in the thread that received it: one critical section for the whole
     /// handler, then the resulting work without the lock.
     pub fn receive(&self, outside: &mut Outside, message: Message) {
-        let work = self.monitor.enter(outside, "handle a message", |section| {
-            let now = section.now();
-            section.receive(now, message);
-            section.take_work()
-        });
-        self.carry_out(outside, work);
+        self.receive_from(outside, Senders::Proven, [message]);
     }
 
     /// Handles several messages that arrived together. One critical section runs all handlers one
     /// after the other. They share one write, and one answer where that is possible.
     pub fn receive_all(&self, outside: &mut Outside, messages: Vec<Message>) {
-        let work = self.monitor.enter(outside, "handle a message", |section| {
+        self.receive_from(outside, Senders::Proven, messages);
+    }
+
+    /// The one path on which messages reach the node. Returns the number of dropped messages, and
+    /// the latest reason.
+    pub(super) fn receive_from(
+        &self,
+        outside: &mut Outside,
+        senders: Senders,
+        messages: impl IntoIterator<Item = Message>,
+    ) -> (usize, Option<&'static str>) {
+        // A message may be long, so it is freed without the lock.
+        let mut dropped = Vec::new();
+        let mut work = Work::default();
+        self.monitor.enter(outside, "handle a message", |section| {
             let now = section.now();
-            messages
-                .into_iter()
-                .for_each(|message| section.receive(now, message));
-            section.take_work()
+            for message in messages {
+                let contradiction = match senders {
+                    Senders::Proven => None,
+                    Senders::Unproven => section.raft.contradiction(&message),
+                };
+                match contradiction {
+                    None => section.receive(now, message),
+                    Some(why) => dropped.push((why, message)),
+                }
+            }
+            section.take_work_into(&mut work);
         });
         self.carry_out(outside, work);
+        (dropped.len(), dropped.last().map(|(why, _)| *why))
     }
 
     /// Proposes these payloads. Each one's `Tell` receives the outcome. Returns how many were
@@ -336,8 +363,7 @@ impl NodeThreads {
     /// Passes the members to the transport. Two threads may do this at the same time, the one with
     /// the later change first.
     fn report_members(&self, outside: &Outside, (change, members): &(u64, Members)) {
-        let reported = self.members_reported.lock();
-        let mut reported = reported.unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.members_reported.lock();
         if *reported < *change {
             *reported = *change;
             self.transport.members_changed(outside, members);
@@ -378,18 +404,15 @@ impl NodeThreads {
     ) -> Result<Leadership, WaitError> {
         self.monitor.enter(outside, "look who leads", |section| {
             let by = timeout.map(|timeout| section.now() + timeout);
-            section.wait_until(Audience::Callers, "a change of leadership", |state, now| {
-                let leadership = state.leadership();
-                if let Some(why) = state.stopped() {
-                    Look::Ready(Err(why.clone().into()))
-                } else if found(leadership) {
-                    Look::Ready(Ok(leadership))
-                } else if by.is_some_and(|by| by <= now) {
-                    Look::Ready(Err(WaitError::TimedOut))
-                } else {
-                    Look::NotBefore(by)
+            // `found` is borrowed, so other threads cannot evaluate it: wait for each change.
+            let mut seen = None;
+            loop {
+                let leadership = await_other_leadership(section, seen, by)?;
+                if found(leadership) {
+                    return Ok(leadership);
                 }
-            })
+                seen = Some(leadership);
+            }
         })
     }
 
@@ -444,34 +467,63 @@ impl NodeThreads {
 }
 
 /// Waits, as one of this `audience`, until `ready` returns true or the node stops.
+#[track_caller]
 pub(super) fn wait_for(
     section: &mut Section<'_, NodeState>,
     audience: Audience,
     what: &'static str,
     ready: fn(&NodeState) -> bool,
 ) -> Result<(), Stopped> {
-    section.wait_until(audience, what, |state, _| match state.stopped() {
+    section.wait_checked(audience, what, move |state, _| match state.stopped() {
         Some(why) => Look::Ready(Err(why.clone())),
         None if ready(state) => Look::Ready(Ok(())),
         None => Look::NotBefore(None),
     })
 }
 
-/// Waits until there is work for the apply thread.
-fn await_apply_work(section: &mut Section<'_, NodeState>) -> Result<(), Stopped> {
-    section.wait_until(Audience::Apply, "committed entries", |state, now| {
-        state.end_apply_pause(now);
-        match state.stopped() {
-            Some(why) => Look::Ready(Err(why.clone())),
-            None if state.has_apply_work() => Look::Ready(Ok(())),
-            None => Look::NotBefore(state.apply_pause_end()),
+/// Waits until the leadership differs from `seen`, at most until `by`.
+fn await_other_leadership(
+    section: &mut Section<'_, NodeState>,
+    seen: Option<Leadership>,
+    by: Option<Time>,
+) -> Result<Leadership, WaitError> {
+    let what = "a change of leadership";
+    section.wait_checked(Audience::Callers, what, move |state, now| {
+        let leadership = state.leadership();
+        if let Some(why) = state.stopped() {
+            Look::Ready(Err(why.clone().into()))
+        } else if seen != Some(leadership) {
+            Look::Ready(Ok(leadership))
+        } else if by.is_some_and(|by| by <= now) {
+            Look::Ready(Err(WaitError::TimedOut))
+        } else {
+            Look::NotBefore(by)
         }
     })
 }
 
+/// Waits until there is work for the apply thread.
+fn await_apply_work(section: &mut Section<'_, NodeState>) -> Result<(), Stopped> {
+    loop {
+        section.wait_checked(Audience::Apply, "committed entries", |state, now| {
+            let pause_is_over = state.apply_pause_end().is_some_and(|end| end <= now);
+            match state.stopped() {
+                Some(why) => Look::Ready(Err(why.clone())),
+                None if state.has_apply_work() || pause_is_over => Look::Ready(Ok(())),
+                None => Look::NotBefore(state.apply_pause_end()),
+            }
+        })?;
+        let now = section.now();
+        section.end_apply_pause(now);
+        if section.has_apply_work() {
+            return Ok(());
+        }
+    }
+}
+
 /// Waits until the election deadline has passed.
 fn await_deadline(section: &mut Section<'_, NodeState>) -> Result<(), Stopped> {
-    section.wait_until(Audience::Election, "the election deadline", |state, now| {
+    section.wait_checked(Audience::Election, "the election deadline", |state, now| {
         if let Some(why) = state.stopped() {
             return Look::Ready(Err(why.clone()));
         }
@@ -484,11 +536,12 @@ fn await_deadline(section: &mut Section<'_, NodeState>) -> Result<(), Stopped> {
 
 /// Waits until the election of this ballot needs an action.
 fn await_decision(section: &mut Section<'_, NodeState>, ballot: &Ballot) -> Result<(), Stopped> {
-    section.wait_until(Audience::Election, "votes", |state, now: Time| {
+    let campaign = ballot.campaign();
+    section.wait_checked(Audience::Election, "votes", move |state, now: Time| {
         if let Some(why) = state.stopped() {
             return Look::Ready(Err(why.clone()));
         }
-        match state.raft.verdict(ballot, now) {
+        match state.raft.verdict_of(campaign, now) {
             Some(_) => Look::Ready(Ok(())),
             None => Look::NotBefore(state.raft.next_look()),
         }

@@ -47,6 +47,21 @@ pub enum Goal {
 pub type Seen = Result<Leadership, Stopped>;
 
 impl Goal {
+    /// A new leader has committed an entry of its own term.
+    pub(super) const FIRST_COMMIT: Goal = Goal::MemberChange {
+        without: None,
+        asked: Time::ZERO,
+    };
+
+    /// The goal of a caller that requested `change` at `asked`.
+    pub(super) fn begin_of(change: &Change, asked: Time) -> Goal {
+        let without = match change {
+            Change::Remove(id) | Change::Demote(id) => Some(*id),
+            _ => None,
+        };
+        Goal::MemberChange { without, asked }
+    }
+
     /// Whether the wait ends now. `by` is the time at which a wait with a limit ends in any case.
     pub(super) fn is_reached(self, raft: &Raft, now: Time, by: Time) -> bool {
         match self {
@@ -68,6 +83,16 @@ impl Goal {
             }
             Goal::Stop => false,
         }
+    }
+
+    /// The next time at which the goal may be reached without a change of the node.
+    pub(super) fn next_timeout(self, raft: &Raft, now: Time, by: Time) -> Time {
+        let Goal::MemberChange { asked, .. } = self else {
+            return by;
+        };
+        // From then on, the change is refused if too few voters have replied.
+        let refusal = asked + raft.settings().election_timeout_max;
+        if now < refusal { refusal.min(by) } else { by }
     }
 
     /// Whether time alone can end the wait.
@@ -211,6 +236,30 @@ impl NodeState {
         for caller in self.watches.take_reached(&self.raft, self.now) {
             self.pending.add_result(Told::Seen(caller, Ok(seen)));
         }
+    }
+
+    /// Checks that no stored watch has reached its goal, and that a timer ends each with a limit.
+    pub(super) fn check_watches(&self) -> Result<(), String> {
+        let Watches {
+            applied,
+            limited,
+            leadership,
+            ..
+        } = &self.watches;
+        let applied = applied.keys().take(1).map(|index| Goal::Applied(*index));
+        let unlimited = applied.chain(leadership.iter().map(|(goal, _)| *goal));
+        let limited = limited.iter().map(|(goal, by, _)| (*goal, *by));
+        for (goal, by) in unlimited.map(|goal| (goal, Time::NEVER)).chain(limited) {
+            if self.stopped.is_some() || goal.is_reached(&self.raft, self.now, by) {
+                return Err(format!(
+                    "lost wake-up: a task still waits for the goal {goal:?}, which is reached"
+                ));
+            }
+            if by < self.upkeep_due().unwrap_or(Time::NEVER) {
+                return Err(format!("no timer ends the wait for the goal {goal:?}"));
+            }
+        }
+        Ok(())
     }
 
     /// Ends all waits, because the node has stopped.

@@ -46,6 +46,11 @@ impl Ballot {
         self.term
     }
 
+    /// Its campaign, as [`Raft::campaign_running`] names it.
+    pub(crate) fn campaign(&self) -> (Term, Option<u64>) {
+        (self.term, self.attempt)
+    }
+
     /// Whether this is a pre-vote.
     pub fn is_pre_vote(&self) -> bool {
         self.attempt.is_some()
@@ -125,7 +130,12 @@ impl Raft {
 
     /// What to do about the campaign of this ballot at time `now`. `None` while it waits for votes.
     pub fn verdict(&self, ballot: &Ballot, now: Time) -> Option<Verdict> {
-        if self.campaign_running() != Some((ballot.term, ballot.attempt)) {
+        self.verdict_of(ballot.campaign(), now)
+    }
+
+    /// The same for a predicate, which cannot hold the ballot.
+    pub(crate) fn verdict_of(&self, campaign: (Term, Option<u64>), now: Time) -> Option<Verdict> {
+        if self.campaign_running() != Some(campaign) {
             return Some(Verdict::Superseded);
         }
         self.standing()

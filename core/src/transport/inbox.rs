@@ -38,8 +38,9 @@ impl Drop for Inbox {
 }
 
 impl Inbox {
-    /// An inbox of this node.
-    pub(crate) fn new(receiver: Arc<dyn Receive>) -> Inbox {
+    /// An inbox of this node. Models create one without a start.
+    #[doc(hidden)]
+    pub fn new(receiver: Arc<dyn Receive>) -> Inbox {
         Inbox { receiver }
     }
 

@@ -73,6 +73,8 @@ struct CallersSee {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct MemberChangesSee {
+    /// The index of the entry with the current members.
+    since: u64,
     /// The learners of this leader, and whether each may be promoted.
     learners: BTreeMap<NodeId, bool>,
     /// Only while a change of the members waits: whether this leader lacks the first commit of its
@@ -85,6 +87,7 @@ impl MemberChangesSee {
     fn of(state: &NodeState) -> Box<MemberChangesSee> {
         let raft = &state.raft;
         Box::new(MemberChangesSee {
+            since: raft.members_since(),
             learners: raft.learners_led(),
             change: (state.awaited_changes > 0)
                 .then(|| (raft.lacks_first_commit(), raft.answered_beats())),
@@ -172,6 +175,7 @@ impl Guarded for NodeState {
         self.raft.check_transition(&before.before)?;
         if sync::CHECKED {
             self.raft.check_invariants()?;
+            self.check_watches()?;
             let pending = self.stopped.is_none() && self.storage.is_some();
             if pending && !self.raft.is_hard_state_durable() {
                 return Err("term or vote must be written, and no thread took the storage".into());

@@ -265,11 +265,10 @@ impl ChangeStep {
         let ChangeStep::Refused(Some(ChangeError::Refused(ChangeRefused::TooEarly))) = begun else {
             return begun;
         };
-        let without = match request {
-            Request::Change(Change::Remove(id) | Change::Demote(id)) => Some(*id),
-            _ => None,
+        let goal = match request {
+            Request::Change(change) => Goal::begin_of(change, asked),
+            _ => Goal::FIRST_COMMIT,
         };
-        let goal = Goal::MemberChange { without, asked };
         ChangeStep::Early(threads.watch(&mut Outside::caller(), goal), asked)
     }
 
