@@ -37,11 +37,13 @@ pub mod mixed_faults;
 pub mod network_faults;
 pub mod reads;
 pub mod rsm;
+mod sample;
 pub mod seeds;
 
 use std::panic::resume_unwind;
 
 use failure::attempt;
+pub use sample::default_sample;
 
 /// The tests of faults under the names that users and bug pages filter by: `holes::...`.
 pub mod holes {
