@@ -33,6 +33,7 @@ mod read;
 mod registration;
 mod removal;
 mod replication;
+mod reply_address;
 mod role;
 mod session;
 mod settings;

@@ -176,7 +176,7 @@ impl EventFinder {
 
     /// The event of sending this message, if it answers a vote request for the first time.
     pub fn answer(&mut self, message: &Message) -> Option<Event> {
-        let event = match &message.body {
+        let event = match message.body.request() {
             Body::PreVoteReply { answer, .. } => Event::AnswersPreVote(message.to, *answer),
             Body::VoteReply {
                 answer: Answer::Refused(why),

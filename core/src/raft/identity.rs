@@ -8,7 +8,8 @@
 //! - The [`Registry`] is replicated like the members: it has the folder of each member.
 //! - Requests of candidates and leaders have an [`Address`]: the cluster and the folder for which
 //!   they are meant. **A node with another folder does not answer them.** So no vote and no
-//!   acknowledgement of another folder exists, and the replies need no proof of their own.
+//!   acknowledgement of another folder exists.
+//! - [Replies](super::reply_address) name the cluster, because they may go to a wrong address.
 //! - A node that knows a committed registry refuses requests without an address. The registry is in
 //!   the log of every later leader (5.4), so such a request comes from another cluster.
 //!
@@ -25,6 +26,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::reply_address::ReplyAddresses;
 use super::{At, Body, MAX_MEMBERS, Members, Message, NodeId, Payload, Raft};
 use crate::Time;
 
@@ -164,8 +166,21 @@ pub(super) struct Identities {
     logged: VecDeque<RegistryAt>,
     /// Whether the folder lacks the committed one.
     unwritten: bool,
-    /// The nodes that do not match, and what they told, and when.
-    introduced: BTreeMap<NodeId, (Introduction, Time)>,
+    /// The registry of the applied state, while a snapshot is restored.
+    applied: Option<RegistryAt>,
+    /// The nodes that do not match.
+    introduced: BTreeMap<NodeId, Introduced>,
+    pub(super) replies: ReplyAddresses,
+}
+
+/// The latest introduction of a node that does not match.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Introduced {
+    its: Introduction,
+    /// When it arrived.
+    at: Time,
+    /// When the first one of this mismatch arrived.
+    since: Time,
 }
 
 impl Identities {
@@ -189,7 +204,7 @@ impl Identities {
         latest.map(|(_, registry)| registry)
     }
 
-    fn cluster(&self) -> Option<ClusterId> {
+    pub(super) fn cluster(&self) -> Option<ClusterId> {
         Some(self.committed.as_ref()?.1.cluster)
     }
 
@@ -295,17 +310,27 @@ impl Raft {
     pub fn mismatches(&self, now: Time) -> BTreeMap<NodeId, Mismatch> {
         let patience = self.settings.patience();
         let all = self.identities.introduced.iter();
-        let all = all.filter(|(_, (_, at))| now < *at + patience);
-        all.filter_map(|(&id, (its, _))| {
-            let why = self.identities.mismatch(id, its)?;
-            // A node that follows another leader is in the right cluster.
-            let led = self.leader().is_some_and(|leader| leader != id);
-            match led && why.concerns_this_node() {
-                true => Some((id, Mismatch::OtherCluster)),
-                false => Some((id, why)),
+        let all = all.filter(|(_, introduced)| now < introduced.at + patience);
+        all.filter_map(|(&id, introduced)| Some((id, self.reported_mismatch(id, introduced)?)))
+            .collect()
+    }
+
+    /// The mismatch with a node, unless it can be explained by one of the two catching up.
+    fn reported_mismatch(&self, id: NodeId, introduced: &Introduced) -> Option<Mismatch> {
+        let Introduced { its, at, since } = *introduced;
+        let (mut why, registry) = (self.identities.mismatch(id, &its)?, self.registry());
+        // A node that follows another leader is in the right cluster.
+        if why.concerns_this_node() && self.leader().is_some_and(|leader| leader != id) {
+            if registry.is_some_and(|known| !differ(its.cluster, Some(known.cluster))) {
+                return None;
             }
-        })
-        .collect()
+            why = Mismatch::OtherCluster;
+        }
+        // A new member passes through all earlier registries, also those from before a recovery.
+        let fits = registry.is_some_and(|known| !differ(its.folder, known.folder(id)));
+        let may_be_new = self.settings.members.is_empty() || (fits && self.members().contains(id));
+        let may_pass = may_be_new && matches!(why, Mismatch::OtherCluster | Mismatch::NoMember);
+        (!may_pass || at >= since + self.settings.election_timeout_max).then_some(why)
     }
 
     /// Whether this node finds no leader because of its data folder: it is not the known one, or
@@ -318,8 +343,12 @@ impl Raft {
             || (!all.is_empty() && fit < members.majority())
     }
 
-    /// Records the registry of the applied state. After a snapshot, the log does not have it.
+    /// Records the registry of the applied state. After a snapshot, the log does not have it. Call
+    /// it before [`set_applied`](Raft::set_applied).
     pub fn applied_registry(&mut self, applied: Option<&RegistryAt>) {
+        if !self.knows_registry() {
+            self.identities.applied = applied.cloned();
+        }
         let known = self.identities.committed.as_ref();
         let known = known.map_or(0, |(since, _)| *since);
         if let Some(applied) = applied.filter(|(since, _)| *since > known) {
@@ -331,6 +360,41 @@ impl Raft {
                 self.durability.registry_changed();
             }
         }
+    }
+
+    /// Derives the registries again from that of a restored snapshot. Until now, the changes of the
+    /// members after the snapshot were applied to an earlier one, and the folder may have a copy of
+    /// the result.
+    pub(super) fn rebuild_registry(&mut self) {
+        let Some(restored) = self.identities.applied.take() else {
+            return;
+        };
+        let mut rebuilt = Identities {
+            committed: Some(restored),
+            ..Identities::default()
+        };
+        for (index, entry) in self.log.iter_from(self.applied + 1) {
+            rebuilt.add_entry(index, &entry.payload);
+        }
+        let known = &mut self.identities;
+        // After a restart, the copy may be later than the commit index.
+        let copied = known.committed.as_ref().map_or(0, |(since, _)| *since);
+        rebuilt.commit(self.commit.max(copied));
+        if known.committed != rebuilt.committed && known.folder.is_some() {
+            known.unwritten = true;
+            self.durability.registry_changed();
+        }
+        (known.committed, known.logged) = (rebuilt.committed, rebuilt.logged);
+    }
+
+    /// Whether this node has joined, and its number in the log may still mean a former member with
+    /// another folder. It must not cast that member's vote for itself.
+    pub(super) fn may_replace_member(&self) -> bool {
+        let Some(own) = self.folder().filter(|_| self.settings.members.is_empty()) else {
+            return false;
+        };
+        let known = self.registry().and_then(|it| it.folder(self.id()));
+        known.map_or(!self.knows_registry(), |known| known != own)
     }
 
     /// Records that the commit index has advanced. The folder gets a copy of a new registry.
@@ -347,18 +411,13 @@ impl Raft {
         registry.is_none_or(|registry| registry.folders.contains_key(&id))
     }
 
-    /// Adds the address to a request, if this node knows it. Release 0.1.0 cannot decode it, but a
+    /// Adds the address to a message, if this node knows it. Release 0.1.0 cannot decode it, but a
     /// node knows the address only after the receiver has told it.
     pub(super) fn address(&self, mut message: Message) -> Message {
-        if !message.body.needs_address() {
-            return message;
-        }
-        let (registry, told) = (self.identities.registry(), self.told_folder(message.to));
-        let to = Address {
-            cluster: registry.map(|registry| registry.cluster),
-            folder: registry
-                .and_then(|registry| registry.folder(message.to))
-                .or(told),
+        let to = match &message.body {
+            body if body.is_reply() => self.reply_address(message.to),
+            body if body.needs_address() => self.request_address(message.to),
+            _ => return message,
         };
         if to.cluster.is_some() || to.folder.is_some() {
             let request = Box::new(message.body);
@@ -367,9 +426,19 @@ impl Raft {
         message
     }
 
-    /// Whether this is a request for another data folder.
-    pub(super) fn refuses_address(&self, body: &Body) -> bool {
-        match body {
+    fn request_address(&self, to: NodeId) -> Address {
+        let registry = self.identities.registry();
+        let registered = registry.and_then(|registry| registry.folder(to));
+        Address {
+            cluster: registry.map(|registry| registry.cluster),
+            folder: registered.or(self.told_folder(to)),
+        }
+    }
+
+    /// Whether this may be a message for another data folder.
+    pub(super) fn refuses_address(&self, message: &Message) -> bool {
+        match &message.body {
+            body if body.is_reply() => !self.accepts_reply(message),
             Body::Addressed { to, .. } => !self.identities.accepts(self.settings.id, to),
             body => body.needs_address() && self.identities.cluster().is_some(),
         }
@@ -384,9 +453,16 @@ impl Raft {
                 self.on_introduction(at, from, its);
                 None
             }
+            ref body if body.is_reply() => {
+                let reply = self.admit_reply(message)?;
+                // Only a node that accepts the requests of this one replies.
+                self.identities.introduced.remove(&from);
+                Some(reply)
+            }
             Body::ReadIndex { read } if self.answers_identity(from, read) => None,
             Body::Addressed { to, request } if self.identities.accepts(self.settings.id, &to) => {
                 self.identities.introduced.remove(&from);
+                self.record_request(from, to.cluster);
                 message.body = *request;
                 Some(message)
             }
@@ -399,7 +475,7 @@ impl Raft {
                 None
             }
             _ => {
-                // Only a node that accepts the requests of this one replies.
+                self.record_request(from, None);
                 self.identities.introduced.remove(&from);
                 Some(message)
             }
@@ -423,10 +499,17 @@ impl Raft {
         if its.asks {
             self.introduce(from, false);
         }
-        let is_new = !self.identities.introduced.contains_key(&from);
+        let known = self.identities.introduced.get(&from);
+        let is_new = known.is_none();
+        let recent = known.filter(|known| at.now < known.at + self.settings.patience());
+        let introduced = Introduced {
+            its,
+            at: at.now,
+            since: recent.map_or(at.now, |known| known.since),
+        };
         match self.identities.mismatch(from, &its) {
             Some(_) if is_new && self.identities.introduced.len() >= MAX_MEMBERS => {}
-            Some(_) => drop(self.identities.introduced.insert(from, (its, at.now))),
+            Some(_) => drop(self.identities.introduced.insert(from, introduced)),
             None => drop(self.identities.introduced.remove(&from)),
         }
         // A new node applies the identity that a recovered cluster had before its own one, so it may

@@ -107,6 +107,7 @@ impl Raft {
         self.configs[from..]
             .iter()
             .any(|(_, members)| members.votes(self.id()))
+            && !self.may_replace_member()
     }
 
     /// When a node that may not campaign forgets its leader, unless a message from it arrives

@@ -109,11 +109,12 @@ pub enum Body {
         /// recent enough. `None` if the sender does not lead.
         index: Option<u64>,
     },
-    /// A request for the node with this data folder. Other nodes refuse it.
+    /// A request for the node with this data folder, or a reply for a node of this cluster. Other
+    /// nodes refuse it.
     Addressed {
         /// The cluster and the folder.
         to: Address,
-        /// The request, which has no address of its own.
+        /// The request or reply, which has no address of its own.
         #[serde(deserialize_with = "crate::codec::read_once")]
         request: Box<Body>,
     },
@@ -193,6 +194,18 @@ impl Body {
             Body::Addressed { request, .. } => request,
             body => body,
         }
+    }
+
+    /// Whether this answers a request, with or without an address.
+    pub(super) fn is_reply(&self) -> bool {
+        matches!(
+            self.request(),
+            Body::PreVoteReply { .. }
+                | Body::VoteReply { .. }
+                | Body::AppendReply { .. }
+                | Body::SnapshotReply { .. }
+                | Body::ReadIndexReply { .. }
+        )
     }
 
     /// Whether this is a request that only a certain data folder may answer.

@@ -58,7 +58,7 @@ impl Raft {
 
     /// Whether this node knows the latest registry. That of a received snapshot may be later than
     /// all others, and is known once the snapshot is restored.
-    fn knows_registry(&self) -> bool {
+    pub(super) fn knows_registry(&self) -> bool {
         let snapshot = self.snapshot.as_ref();
         snapshot.is_none_or(|snapshot| snapshot.last.index <= self.applied)
     }

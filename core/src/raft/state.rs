@@ -298,7 +298,11 @@ impl Raft {
         for (_, entry) in new.take_while(|(i, _)| *i <= index) {
             self.unapplied -= entry.size();
         }
+        let restores = !self.knows_registry();
         self.applied = self.applied.max(index);
+        if restores && self.knows_registry() {
+            self.rebuild_registry();
+        }
         self.limit_log_memory();
     }
 

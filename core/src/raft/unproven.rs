@@ -18,7 +18,7 @@ const NEVER_REACHED: u64 = u64::MAX / 2;
 impl Raft {
     /// Why no correct node can have sent this message. `None` if it is possible.
     pub fn contradiction(&self, message: &Message) -> Option<&'static str> {
-        if self.refuses_address(&message.body) {
+        if self.refuses_address(message) {
             // It changes nothing, and its sender learns why.
             return None;
         }

@@ -4,12 +4,17 @@
 use std::collections::BTreeMap;
 
 use biglock::raft::{
-    Address, Body, Change, ClusterId, FolderId, Identity, Introduction, Members, Mismatch, Payload,
-    Registry, RoleKind,
+    Address, Answer, Appended, At, Beat, Body, Change, ClusterId, FolderId, Identity, Introduction,
+    Members, Mismatch, Payload, Raft, Registry, RoleKind,
 };
 use biglock::{NodeId, Stored, Term, Time};
 
 use crate::common::{Cluster, Server, append, granted, heartbeat, request_vote, settings};
+
+const START: At = At {
+    now: Time::ZERO,
+    random: 0,
+};
 
 /// An empty data folder with this number.
 fn folder(number: u64) -> Stored {
@@ -41,6 +46,14 @@ fn registered() -> Cluster {
         let folders = (1..=3).map(|id| (NodeId(id), Some(FolderId(10 * id))));
         assert_eq!(registry.folders, folders.collect::<BTreeMap<_, _>>());
     }
+    cluster
+}
+
+/// The same, after all servers have learned that the registry is committed.
+fn committed() -> Cluster {
+    let mut cluster = registered();
+    cluster.heartbeat(1);
+    cluster.deliver_all();
     cluster
 }
 
@@ -221,10 +234,133 @@ fn a_request_without_an_address_is_refused_once_the_registry_is_committed() {
         assert!(matches!(answer.body, Body::Introduction(_)));
         assert_eq!((answer.term, cluster.term(3)), (Term(0), 1));
     }
-    // A reply needs no address: only the right folder gets the request.
-    cluster.time_out(2);
-    cluster.tell(2, 3, 2, granted());
-    assert_eq!(cluster.role(2), RoleKind::Leader);
+}
+
+/// Earlier releases address only their requests.
+#[test]
+fn a_reply_without_an_address_counts_if_the_member_has_an_earlier_release() {
+    for is_earlier in [false, true] {
+        let mut cluster = committed();
+        cluster.time_out(2);
+        cluster.lose(|_| true);
+        let probe = cluster.tell(2, 3, 2, granted()).remove(0);
+        assert_eq!(cluster.role(2), RoleKind::Candidate);
+        let mut answer = cluster.tell(3, 2, probe.term.0, probe.body).remove(0);
+        assert_eq!((cluster.term(3), cluster.leader(3)), (1, Some(1)));
+        if is_earlier {
+            answer.body = answer.body.request().clone();
+        }
+        cluster.tell(2, 3, answer.term.0, answer.body);
+        assert_eq!(cluster.role(2) == RoleKind::Leader, is_earlier);
+    }
+}
+
+/// The other cluster may have no registry, so its replies may have no address.
+#[test]
+fn no_reply_of_another_cluster_counts() {
+    let mut cluster = committed();
+    cluster.propose(1, b"one copy");
+    cluster.lose(|_| true);
+    let (last, beat) = (cluster.raft(1).log().last(), Beat::default());
+    let replies = [
+        granted(),
+        Body::PreVoteReply {
+            attempt: 1,
+            answer: Answer::Granted,
+        },
+        Body::AppendReply {
+            beat,
+            answer: Appended::Matched(last.index),
+        },
+        Body::SnapshotReply {
+            last,
+            received: 1,
+            beat,
+        },
+        Body::ReadIndexReply {
+            read: 1,
+            index: None,
+        },
+    ];
+    let to = Address {
+        cluster: Some(ClusterId(7)),
+        folder: None,
+    };
+    for reply in replies {
+        let request = Box::new(reply.clone());
+        for body in [reply, Body::Addressed { to, request }] {
+            cluster.tell(1, 2, 1, body.clone());
+            cluster.tell(1, 2, 9, body);
+            assert_eq!((cluster.term(1), cluster.commit(1)), (1, last.index - 1));
+        }
+    }
+}
+
+#[test]
+fn a_stale_copy_of_the_registry_is_replaced_when_the_snapshot_is_restored() {
+    let mut cluster = committed();
+    cluster.snapshot(2, 1);
+    let in_snapshot = cluster.stored(2).identity.clone().unwrap().registry;
+    let remove = Change::Remove(NodeId(3));
+    cluster
+        .with_raft(1, |raft, at| raft.change_members(at, &remove))
+        .unwrap();
+    cluster.deliver_all();
+    cluster.heartbeat(1);
+    cluster.deliver_all();
+    let mut disk = cluster.stored(2).clone();
+    let copy = &mut disk.identity.as_mut().unwrap().registry;
+    let right = copy.clone();
+    let (_, stale) = copy.as_mut().unwrap();
+    stale.folders.insert(NodeId(1), Some(FolderId(9)));
+    let mut raft = Raft::new(START, settings(2, 3), disk);
+    raft.applied_registry(in_snapshot.as_ref());
+    raft.set_applied(raft.commit());
+    assert_eq!(raft.registry(), cluster.raft(1).registry());
+    assert_eq!(raft.take_write().unwrap().batch.registry, right);
+}
+
+/// With a voter that lags as much, it could be elected without the entries that the former member
+/// has acknowledged.
+#[test]
+fn a_replacement_that_catches_up_does_not_campaign_as_the_former_member() {
+    let mut cluster = committed();
+    cluster
+        .with_raft(1, |raft, at| raft.move_member(at, NodeId(2), "there"))
+        .unwrap();
+    cluster.deliver_all();
+    for (number, campaigns) in [(30, true), (31, false)] {
+        let disk = cluster
+            .stored(3)
+            .clone()
+            .with_identity(folder(number).identity);
+        let mut joins = settings(3, 3);
+        joins.members = Members::default();
+        let raft = Raft::new(START, joins, disk);
+        assert_eq!(raft.election_deadline().is_some(), campaigns);
+    }
+}
+
+/// It may know the leader by a former folder, or the cluster by its number before a recovery.
+#[test]
+fn a_member_that_catches_up_is_not_reported_as_foreign() {
+    let mut cluster = committed();
+    let introduction = |cluster| {
+        Body::Introduction(Introduction {
+            cluster: Some(ClusterId(cluster)),
+            folder: Some(FolderId(30)),
+            member: true,
+            yours: Some(FolderId(9)),
+            asks: false,
+        })
+    };
+    for number in [10, 7] {
+        cluster.tell(1, 3, 0, introduction(number));
+        assert_eq!(mismatches(&cluster, 1), []);
+    }
+    cluster.pass(cluster.raft(1).settings().election_timeout_max);
+    cluster.tell(1, 3, 0, introduction(7));
+    assert_eq!(mismatches(&cluster, 1), [(3, Mismatch::OtherCluster)]);
 }
 
 /// Release 0.1.0 answers the question like a read index request, and can decode neither an address
