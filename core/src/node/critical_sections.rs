@@ -142,9 +142,11 @@ impl NodeState {
         self.stop_watches(&why);
     }
 
-    /// The current term and its leader.
+    /// The current term and its leader. A stopped node knows no leader.
     pub fn leadership(&self) -> Leadership {
-        leadership(&self.raft)
+        let mut leadership = leadership(&self.raft);
+        leadership.leader.take_if(|_| self.stopped.is_some());
+        leadership
     }
 
     /// Handles a message.

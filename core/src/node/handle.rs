@@ -366,7 +366,7 @@ impl Node {
     }
 
     /// Whether this node is the leader of its current term. Another node may already lead a later
-    /// term: use [`read_barrier`](Node::read_barrier) before a read.
+    /// term: use [`read_barrier`](Node::read_barrier) before a read. A stopped node does not lead.
     pub fn is_leader(&self) -> bool {
         self.shared.role(&mut Outside::caller()).0 == RoleKind::Leader
     }

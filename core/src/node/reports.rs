@@ -4,7 +4,7 @@ use super::commit_latency::CommitLatency;
 use super::status::{NoLeader, StatusDetails};
 use super::{Leadership, Metrics, NodeState, NodeThreads, Status};
 use crate::Outside;
-use crate::raft::{Role, RoleKind};
+use crate::raft::RoleKind;
 
 impl NodeThreads {
     /// The state of the node, from one critical section.
@@ -16,7 +16,9 @@ impl NodeThreads {
                     let mut status = Status::of(&section.raft, now);
                     status.details = StatusDetails::of(section, now);
                     if let Some(why) = section.stopped() {
-                        status.leader = None;
+                        status.role = section.role();
+                        (status.leader, status.transferring_to) = (None, None);
+                        status.details.followers.clear();
                         status.no_leader = Some(NoLeader::Stopped {
                             why: why.to_string(),
                         });
@@ -31,9 +33,7 @@ impl NodeThreads {
     pub(super) fn role(&self, outside: &mut Outside) -> (RoleKind, Leadership) {
         self.monitor()
             .enter(outside, "look at the role", |section| {
-                let mut leadership = section.leadership();
-                leadership.leader = leadership.leader.filter(|_| section.stopped().is_none());
-                (section.raft.role().kind(), leadership)
+                (section.role(), section.leadership())
             })
     }
 
@@ -45,14 +45,21 @@ impl NodeThreads {
 }
 
 impl NodeState {
+    /// The role that users see: a leader that has stopped leads no longer.
+    fn role(&self) -> RoleKind {
+        match self.raft.role().kind() {
+            RoleKind::Leader if self.stopped().is_some() => RoleKind::Follower,
+            role => role,
+        }
+    }
+
     /// The counters, and the current numbers.
     pub fn metrics(&self) -> Metrics {
         let raft = &self.raft;
-        let runs = self.stopped().is_none();
         Metrics {
             term: raft.term().0,
-            leads: u64::from(runs && matches!(raft.role(), Role::Leader(_))),
-            has_leader: u64::from(runs && raft.leader().is_some()),
+            leads: u64::from(self.role() == RoleKind::Leader),
+            has_leader: u64::from(self.leadership().leader.is_some()),
             last_index: raft.log().last().index,
             commit_index: raft.commit(),
             applied_index: raft.applied(),

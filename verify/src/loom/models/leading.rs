@@ -89,8 +89,13 @@ fn check_quorum(world: &World) {
     pass_time_and_stop(world, &node, MOMENTS);
     let (there, last) = (world.clone(), node.clone());
     world.finally(move || {
-        let status = last.status(&mut Outside::claim("caller"));
-        if status.role == RoleKind::Leader {
+        let outside = &mut Outside::claim("caller");
+        let status = last.status(outside);
+        // The status of a stopped node does not show it.
+        let role = last
+            .monitor()
+            .enter(outside, "read the role", |state| state.raft.role().kind());
+        if role == RoleKind::Leader {
             there.reached("still leads");
         } else if status.term.0 == 1 {
             assert_eq!(
