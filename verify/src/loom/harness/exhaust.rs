@@ -9,6 +9,7 @@ use tracing::field::{Field, Visit};
 use tracing::subscriber::Interest;
 
 use super::{Model, Search, Until, execute, locked};
+use crate::loom::checker;
 
 /// More thread switches than any execution has. Loom panics beyond this number, so it does not
 /// limit a search.
@@ -95,7 +96,8 @@ fn complete(
         if execution.is_multiple_of(2048) {
             progress(execution);
         }
-        execute(model, &search);
+        let search = search.clone();
+        checker::on_large_stack(move || execute(model, &search));
     })
 }
 
