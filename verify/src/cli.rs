@@ -9,6 +9,8 @@ mod bugs;
 #[cfg(biglock_loom)]
 mod command;
 #[cfg(biglock_loom)]
+mod counts;
+#[cfg(biglock_loom)]
 mod course_summary;
 #[cfg(biglock_loom)]
 mod jobs;

@@ -23,10 +23,10 @@
 mod scenario;
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::OnceLock;
-use std::{fs, io};
 
 use biglock_verify_report::goal_pictures::{self, Drawn};
 use clap::Parser;
@@ -37,9 +37,11 @@ use crate::html_report::Scope;
 use crate::loom::harness::{GATED, Model};
 use crate::loom::in_process;
 use crate::report::check_writable::try_to_write;
-use crate::report::{Golden, ModelRow, many, model_table, that_hold};
-use crate::workers::search_runner::{self, print_pictures, run_all};
-use crate::workers::{Ended, Run};
+use crate::report::failures::{self, Outcome};
+use crate::report::{Golden, ModelRow, layout, many, model_table, that_hold};
+use crate::workers::Run;
+use crate::workers::batch::{Batch, Planned};
+use crate::workers::search_runner::print_pictures;
 
 /// One check: what runs, which goals must be reached, and what must hold.
 pub struct Check {
@@ -109,8 +111,8 @@ struct Args {
     threads: usize,
 }
 
-/// Runs the checks that the arguments select. Prints the diagram of the first failed execution of
-/// each, and a table. The file `golden` has the expected number of executions of each check, so a
+/// Runs the checks that the arguments select. Prints a table, and then the first failed execution
+/// of each. The file `golden` has the expected number of executions of each check, so a
 /// check that shrinks by accident fails.
 ///
 /// The exit status is 0 if every check was exhausted, reached its goals and holds (or failed as
@@ -200,13 +202,13 @@ fn run(checks: &'static [Check], golden: &Path, options: &Options) -> Result<boo
         return goal_pictures::draw(&drawn, goal, options, &command, run);
     }
     let report = options.begin_report(&command)?;
-    let at_once = options.at_once();
-    let run = |at: usize, progress: &dyn Fn(u64)| {
-        let ended = Run::of(&program, names[at]).start(progress);
-        row_of(chosen[at], ended)
-    };
-    let mut rows = run_all(&names, at_once, "executions", |_| 0, run);
-    let compared = compare(&mut rows, golden, options);
+    let planned = chosen.iter().map(|Check { model, finds, .. }| {
+        Planned::new(model.row("threads"), Run::of(&program, model.name), *finds)
+    });
+    let mut outcomes = Batch::default().run(&planned.collect::<Vec<_>>(), options.at_once());
+    let mut rows: Vec<ModelRow> = outcomes.iter().map(Outcome::row_with_places).collect();
+    let all_ran = options.filter.is_none() && rows.len() == checks.len();
+    let compared = compare(&mut rows, golden, options.bless, all_ran);
     print(&rows, options.show);
     let Compared { gone, new } = compared?;
     for name in &new {
@@ -228,6 +230,15 @@ fn run(checks: &'static [Check], golden: &Path, options: &Options) -> Result<boo
         report.models(&rows, &scope)?;
         println!("Report: {}", report.page().display());
     }
+    // The comparison of the counts may have failed a row.
+    for (outcome, row) in outcomes.iter_mut().zip(&rows) {
+        outcome.row = row.clone();
+    }
+    let repeat =
+        |row: &ModelRow| format!("To repeat it, use the options\n    {} --exact", row.name);
+    if let Some(text) = failures::text(&outcomes, true, repeat) {
+        layout::print_unwrapped(&text);
+    }
     if !gone.is_empty() {
         let (golden, gone) = (golden.display(), gone.join(", "));
         return Err(format!(
@@ -235,14 +246,6 @@ fn run(checks: &'static [Check], golden: &Path, options: &Options) -> Result<boo
         ));
     }
     Ok(new.is_empty() && rows.iter().all(ModelRow::passed))
-}
-
-fn row_of(check: &Check, ended: io::Result<Ended>) -> ModelRow {
-    let mut row = search_runner::row_of(check.model.row("threads"), ended);
-    if let Some(says) = check.finds {
-        row.expect(says);
-    }
-    row
 }
 
 /// The names in which the checks and the expected counts differ.
@@ -254,24 +257,30 @@ struct Compared {
 }
 
 /// Compares the counts with the expected ones, or saves them.
-fn compare(rows: &mut [ModelRow], golden: &Path, options: &Options) -> Result<Compared, String> {
+fn compare(
+    rows: &mut [ModelRow],
+    golden: &Path,
+    bless: bool,
+    all_ran: bool,
+) -> Result<Compared, String> {
     let mut kept = Golden::parse(&fs::read_to_string(golden).unwrap_or_default());
-    if options.bless {
-        kept.bless(rows, |_| options.filter.is_some());
+    if bless {
+        kept.bless(rows, |_| !all_ran);
         fs::write(golden, kept.print()).map_err(|e| format!("{}: {e}", golden.display()))?;
     }
     let new = kept.new_names(rows);
     kept.compare(rows);
-    let gone = match options.filter {
-        None => kept.missing(rows),
-        Some(_) => Vec::new(),
+    let gone = match all_ran {
+        true => kept.missing(rows),
+        false => Vec::new(),
     };
     let gone = gone.into_iter().map(String::from).collect();
     Ok(Compared { gone, new })
 }
 
 fn print(rows: &[ModelRow], show: bool) {
-    print_pictures(rows, show);
+    let passed: Vec<ModelRow> = rows.iter().filter(|row| row.passed()).cloned().collect();
+    print_pictures(&passed, show);
     println!("{}", model_table(rows));
     let (broken, whole): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.found.is_some());
     if !whole.is_empty() {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::html_report::Report;
 use crate::options::Options;
 use crate::report::diagram::Diagram;
-use crate::report::{many, thousands};
+use crate::report::{layout, many, thousands};
 use crate::suggestions::near;
 use crate::workers::{Ended, Run, WorkerMessage, spread};
 
@@ -38,7 +38,7 @@ pub fn draw(
     run: impl Fn(&str) -> Run + Sync,
 ) -> Result<bool, String> {
     if goal.is_empty() {
-        print!("{}", list(all));
+        layout::print(list(all).trim_end());
         return Ok(true);
     }
     let (check, goal) = choose(all, goal, options.filter.as_deref())?;
@@ -52,10 +52,10 @@ pub fn draw(
     let ended = spread(&[name], 1, "searched", |_| 0, job, finished).pop();
     let ended = ended.ok_or("nothing ran")?;
     let ended = ended.map_err(|e| format!("cannot start the process of this check: {e}"))?;
-    println!("\n{name}: {}", check.property);
+    layout::print(&format!("\n{name}: {}", check.property));
     match ended.said {
         Some(WorkerMessage::Reached { diagram, .. }) => {
-            println!("\n{}", diagram.text());
+            println!("\n{}", diagram.screen_text());
             if let Some(report) = report {
                 write(&report, name, &diagram, command)?;
             }
@@ -63,7 +63,7 @@ pub fn draw(
         }
         Some(WorkerMessage::Broke { diagram, .. }) => {
             println!("\nAn execution fails before any reaches {goal:?}:\n");
-            println!("{}", diagram.text());
+            println!("{}", diagram.screen_text());
             Ok(false)
         }
         Some(WorkerMessage::Found { executions, .. }) => {

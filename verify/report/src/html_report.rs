@@ -181,7 +181,9 @@ fn unfinished(command: &str) -> String {
 pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
     let is_model = |row: &&ModelRow| matches!(row.searched, Searched::Executions { .. });
     // Checks of the checker and programs that are broken on purpose prove nothing about Biglock.
-    let whole = rows.iter().filter(|row| row.found.is_none());
+    let whole = rows
+        .iter()
+        .filter(|row| row.is_search() && row.found.is_none());
     let (checkers, whole): (Vec<&ModelRow>, Vec<&ModelRow>) =
         whole.partition(|row| row.level == "checker");
     let (models, explored): (Vec<_>, Vec<_>) = whole.into_iter().partition(is_model);
@@ -204,7 +206,7 @@ pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
             h2 { "Interleavings of threads" }
             p {
                 (what_runs(&models)) " Exhausted means that the checker itself reported a complete search without any bound, \
-                 that every goal was reached, and that the number of executions is the one in "
+                 and that every goal was reached. The numbers of executions are stored in "
                 code { (scope.golden) } "."
             }
             (model_table(&models))
@@ -217,6 +219,7 @@ pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
             }
             (model_table(&explored))
         }
+        (coverage::sites_and_samples(rows))
         @if !checkers.is_empty() {
             h2 { "The checker itself" }
             p { "Each row compares the model checker with an independent method. A difference fails the row." }
@@ -260,8 +263,9 @@ fn lead(rows: &[ModelRow], models: &[&ModelRow], explored: &[&ModelRow], scope: 
     };
     let drawn = |row: &ModelRow| row.failure.as_ref().is_some_and(|f| f.drawing.is_some());
     let broken = names(&|row| !row.exhausted && drawn(row));
-    let stopped = names(&|row| !row.exhausted && row.found.is_none() && !drawn(row));
-    let failed = names(&|row| row.exhausted && !row.passed());
+    let stopped =
+        names(&|row| !row.exhausted && row.found.is_none() && !drawn(row) && !row.is_sample());
+    let failed = names(&|row| (row.exhausted || row.is_sample()) && !row.passed());
     let whole = broken.is_empty() && stopped.is_empty();
     let holds = |rows: &[&ModelRow]| rows.iter().filter(|row| row.passed()).count();
     let total = |rows: &[&ModelRow]| rows.iter().map(|row| row.searched.count()).sum();
@@ -343,7 +347,7 @@ fn failure(row: &ModelRow) -> Markup {
         section.failure id=(row.name) {
             h3 { (row.name) }
             p { "Expected property: " (row.property) "." }
-            p.wrong { (failure.message.trim()) }
+            @for line in failure.message.trim().lines() { p.wrong { (line) } }
             (shown(&row.name, picture, failure.diagram.as_deref()))
         }
     }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 
 use crate::html_report::Report;
+use crate::report::layout;
 use crate::suggestions::nothing_is_called;
 use crate::workers;
 
@@ -73,7 +74,8 @@ impl Options {
         if let Some(filter) = self.filter.as_deref().filter(|_| !self.exact && many > 1)
             && let Some(name) = names.iter().find(|name| name.eq_ignore_ascii_case(filter))
         {
-            eprintln!("{many} names contain {filter:?}; to run only {name}, add --exact");
+            let hint = format!("{many} names contain {filter:?}; to run only {name}, add --exact");
+            eprintln!("{}", layout::wrap(&hint));
         }
     }
 

@@ -2,10 +2,18 @@
 
 pub mod check_writable;
 pub mod diagram;
+#[doc(hidden)]
+pub mod failures;
 mod former_messages;
+#[doc(hidden)]
+pub mod layout;
+#[doc(hidden)]
+pub mod places;
 mod result_rows;
 pub mod rules;
 mod search_sizes;
+#[doc(hidden)]
+pub mod summary;
 mod tables;
 mod words;
 

@@ -1,5 +1,7 @@
 //! Runs searches as processes, several at a time.
 
+#[doc(hidden)]
+pub mod batch;
 pub mod pool;
 pub mod process;
 pub mod search_runner;

@@ -18,6 +18,7 @@ use crate::explore::laws::GOALS;
     name = "cargo verify",
     bin_name = "cargo verify",
     args_conflicts_with_subcommands = false,
+    max_term_width = 80,
     after_long_help = goals()
 )]
 pub struct Arguments {
@@ -31,6 +32,8 @@ pub struct Arguments {
     deep: bool,
     #[command(flatten)]
     output: Output,
+    #[command(flatten)]
+    pub(super) search: SearchFlags,
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
@@ -54,7 +57,7 @@ struct Output {
     /// List the names, those of the larger checks included, and run nothing.
     #[arg(long, global = true)]
     list: bool,
-    /// Print the diagram of each expected failure too.
+    /// Print the diagram of every failure, the expected ones included.
     #[arg(long, global = true)]
     show: bool,
     /// Draw an execution that reaches this goal, for example "a split vote". Without GOAL, list the
@@ -73,9 +76,42 @@ struct Output {
     /// Save the counts of this run as the expected ones; with `bugs`, save the diagrams.
     #[arg(long, global = true, hide_short_help = true)]
     bless: bool,
+}
+
+/// Options of the tasks that run models and explorations.
+#[derive(Clone, Copy, Debug, Args)]
+pub(super) struct SearchFlags {
+    /// Print a row for each check, not for each topic.
+    #[arg(long, global = true)]
+    pub(super) full: bool,
+    /// List each critical section and wait of the shipped source with the models that reach it.
+    #[arg(long)]
+    pub(super) coverage: bool,
+    /// Run the cheapest checks first, and stop at the first failure.
+    #[arg(long, global = true)]
+    pub(super) fail_fast: bool,
     /// Give each execution new stacks: slower, with the same result.
     #[arg(long, global = true, hide = true)]
-    fresh_stacks: bool,
+    pub(super) fresh_stacks: bool,
+}
+
+impl SearchFlags {
+    /// Rejects flags that the task would ignore.
+    fn check(self, task: &Task, options: &Options) -> Result<(), String> {
+        let runs = !options.list && options.draw.is_none();
+        let searches = runs && matches!(task, Task::Search { .. } | Task::Audit);
+        let has_models =
+            matches!(task, Task::Search { selection, .. } if selection.has_all_topics());
+        let (flag, needs) = match self {
+            SearchFlags { coverage: true, .. } if !(runs && has_models) => ("--coverage", "models"),
+            SearchFlags { full: true, .. } if !searches => ("--full", "searches"),
+            SearchFlags {
+                fail_fast: true, ..
+            } if !searches => ("--fail-fast", "searches"),
+            _ => return Ok(()),
+        };
+        Err(format!("{flag} works only in a run of {needs}: remove it"))
+    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -224,11 +260,6 @@ const MEASURE: &str = "--measure was removed: how hard a known bug is to find is
      `cargo verify bugs --also` runs every check that the page of a bug names";
 
 impl Arguments {
-    /// Whether each execution gets new stacks.
-    pub fn fresh_stacks(&self) -> bool {
-        self.output.fresh_stacks
-    }
-
     /// The task, and how to run and report it.
     ///
     /// # Errors
@@ -353,6 +384,7 @@ impl Arguments {
             jobs: output.jobs,
         };
         task.check(&options)?;
+        self.search.check(&task, &options)?;
         Ok((task, options))
     }
 }
@@ -559,6 +591,10 @@ mod tests {
             "votes --draw --list",
             "labs --bless",
             "--jobs 0",
+            "--coverage --list",
+            "--coverage course",
+            "labs --full",
+            "bugs --fail-fast",
         ] {
             assert!(task(line).is_err(), "{line}");
         }

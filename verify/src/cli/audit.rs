@@ -2,13 +2,13 @@
 
 use super::options::Options;
 use crate::audit::{self, CHECKS, Compared};
-use crate::report::rules;
+use crate::report::{layout, rules};
 use crate::workers::spread;
 
 /// Prints each rule with its checks.
 pub(super) fn print_rules() {
-    println!("\nThe rules of the lock and of the paper, with the checks for each:\n");
-    print!("{}", rules::listing(&rules::rules()));
+    layout::print("The rules of the lock and of the paper, with the checks for each:\n");
+    layout::print(&rules::listing(&rules::rules()));
 }
 
 /// The number of programs in one row. One process runs them; as many rows run at a time as there
@@ -39,8 +39,8 @@ pub(super) fn compare(options: &Options, programs: u64, seed: Option<u64>) -> Re
         all.add(compared?);
     }
     match &all.difference {
-        Some(difference) => println!("{difference}"),
-        None => print!("{}", all.summary()),
+        Some(difference) => layout::print(difference),
+        None => layout::print(all.summary().trim_end()),
     }
     Ok(all.difference.is_none())
 }

@@ -4,7 +4,7 @@ use crate::bugs::catalogue::{self, Bug, Check, Picture};
 use crate::bugs::plant::SourceCopy;
 use crate::explore::{Order, orders};
 use crate::html_report::Scope;
-use crate::report::{BugRow, ModelRow, bug_table, many, that_were_found};
+use crate::report::{BugRow, ModelRow, bug_table, layout, many, that_were_found};
 use crate::workers::spread;
 
 use super::command::{print_list, print_report, root, scope, typed};
@@ -65,11 +65,7 @@ pub(super) fn run(options: &Options, also: bool) -> Result<bool, String> {
         .map(|slot| SourceCopy::new(root(), slot, blank))
         .collect::<Result<_, _>>()
         .map_err(|e| format!("cannot copy the source to target/bugs: {e}"))?;
-    let titles = bugs.iter().map(|bug| format!("{} {}", bug.id, bug.title));
-    let titles: Vec<String> = titles
-        .map(|title| title.chars().take(32).collect())
-        .collect();
-    let names: Vec<&str> = titles.iter().map(String::as_str).collect();
+    let names: Vec<&str> = bugs.iter().map(|bug| bug.id.as_str()).collect();
     let job = |slot: usize, at: usize, progress: &dyn Fn(u64)| {
         let (copy, bug) = (&copies[slot], &bugs[at]);
         let rows = match (also, options.bless) {
@@ -103,22 +99,12 @@ pub(super) fn run(options: &Options, also: bool) -> Result<bool, String> {
         of.extend(its.iter().map(|_| bug.clone()));
         rows.extend(its);
     }
-    for (bug, row) in of.iter().zip(&rows) {
-        match (row.passed(), row.finds) {
-            (false, true) => println!("\n{} was not found: {}", bug.id, row.message.trim()),
-            (false, false) => {
-                let (id, check, message) = (&bug.id, &row.check, row.message.trim());
-                println!(
-                    "\n{id}: {check} found it, but its page states that it does not: {message}"
-                );
-            }
-            _ => {}
-        }
-        if let Some(picture) = &row.diagram
-            && (options.show || !row.passed())
-        {
-            println!("\n{}: {}\n\n{picture}", bug.id, bug.title);
-        }
+    for (bug, row) in of
+        .iter()
+        .zip(&rows)
+        .filter(|(_, row)| options.show && row.passed())
+    {
+        print_picture(bug, row);
     }
     println!("{}", bug_table(&rows));
     let passed = rows.iter().all(BugRow::passed);
@@ -138,6 +124,7 @@ pub(super) fn run(options: &Options, also: bool) -> Result<bool, String> {
             others,
             ..scope(options)
         };
+        let mut of = of.clone();
         of.retain({
             let mut rows = rows.iter();
             move |_| rows.next().is_some_and(|row| row.finds)
@@ -145,7 +132,34 @@ pub(super) fn run(options: &Options, also: bool) -> Result<bool, String> {
         report.bugs(&of, &find, &scope)?;
         print_report(report, []);
     }
+    for (bug, row) in of.iter().zip(&rows).filter(|(_, row)| !row.passed()) {
+        print_failure(bug, row, also);
+    }
     Ok(passed)
+}
+
+fn print_picture(bug: &Bug, row: &BugRow) {
+    let fitted = row.drawing.as_ref().map(|drawing| drawing.screen_text());
+    if let Some(picture) = fitted.as_ref().or(row.diagram.as_ref()) {
+        layout::print(&format!("\n{}: {}\n", bug.id, bug.title));
+        layout::print_unwrapped(picture);
+    }
+}
+
+/// Prints a result that differs from the page of the bug.
+fn print_failure(bug: &Bug, row: &BugRow, also: bool) {
+    print_picture(bug, row);
+    let (id, check, message) = (&bug.id, &row.check, row.message.trim());
+    layout::print(&match row.finds {
+        true => format!("\n{id} was not found: {message}"),
+        false => {
+            format!("\n{id}: {check} found it, but its page states that it does not: {message}")
+        }
+    });
+    let also = if also { " --also" } else { "" };
+    layout::print(&format!(
+        "To repeat it:\n    cargo verify bugs {id} --exact{also}"
+    ));
 }
 
 /// The row of the model, lesson, comparison or exploration of this name, before it has run.
@@ -156,7 +170,7 @@ fn blank(name: &str) -> Option<ModelRow> {
 }
 
 fn list(bugs: &[Bug]) {
-    let line = |bug: &Bug| format!("{:4} {:64} {}", bug.id, bug.title, bug.check);
+    let line = |bug: &Bug| layout::list_item(&bug.id, 4, &format!("{}: {}", bug.title, bug.check));
     print_list(bugs.iter().map(line));
 }
 

@@ -8,11 +8,12 @@ use clap::Parser;
 
 use super::arguments::{Arguments, Selection, Task};
 use super::options::Options;
-use super::{audit, bugs, labs, search, worker};
+use super::{audit, bugs, counts, labs, search, worker};
 use crate::bugs::catalogue;
 use crate::html_report::{Report, Scope};
 use crate::loom::stack_reuse::{self, StackReuse};
 use crate::report::check_writable::try_to_write;
+use crate::report::layout;
 use crate::spec::trace::{self, Wrong};
 
 /// Runs the program with the arguments of this process. `stacks` reuses the stacks of loom's
@@ -22,40 +23,37 @@ use crate::spec::trace::{self, Wrong};
 pub fn main(stacks: StackReuse) -> ExitCode {
     stack_reuse::provide(stacks);
     let arguments = Arguments::parse();
-    let fresh_stacks = arguments.fresh_stacks();
-    if let Some(status) = worker::run(&arguments.worker, fresh_stacks) {
+    if let Some(status) = worker::run(&arguments.worker, arguments.search.fresh_stacks) {
         return status;
     }
-    match run(arguments, fresh_stacks) {
+    match run(arguments) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(wrong) => {
-            eprintln!("cargo verify: {wrong}");
+            eprintln!("{}", layout::wrap(&format!("cargo verify: {wrong}")));
             ExitCode::from(2)
         }
     }
 }
 
-fn run(arguments: Arguments, fresh_stacks: bool) -> Result<bool, String> {
+fn run(arguments: Arguments) -> Result<bool, String> {
+    let flags = arguments.search;
     let (task, options) = arguments.task()?;
     if !options.list {
         try_outputs(&task, &options)?;
     }
     match task {
-        Task::Search { selection, by_rule } => {
-            search::run(&options, selection, by_rule, fresh_stacks)
-        }
+        Task::Search { selection, by_rule } => search::run(&options, selection, by_rule, flags),
         Task::Bugs { also } => bugs::run(&options, also),
         Task::Redraw => bugs::redraw(&options),
         Task::Labs(seeds) => labs::run(&options, seeds),
         Task::Trace(files) => check_traces(&files),
         Task::Compare { programs, seed } => audit::compare(&options, programs, seed),
         Task::Audit => {
-            let passed = search::run(&options, Selection::Checkers, false, fresh_stacks)?;
             if !options.list {
                 audit::print_rules();
             }
-            Ok(passed)
+            search::run(&options, Selection::Checkers, false, flags)
         }
     }
 }
@@ -75,7 +73,7 @@ fn try_outputs(task: &Task, options: &Options) -> Result<(), String> {
         }
         return Ok(());
     }
-    search::KEPT
+    counts::FILES
         .iter()
         .try_for_each(|path| try_to_write(&root().join(path)))
 }
@@ -85,7 +83,7 @@ fn check_traces(files: &[PathBuf]) -> Result<bool, String> {
         return Err(format!("no such file: {}", missing.display()));
     }
     match trace::check_files(files) {
-        Ok(summary) => println!("{summary}"),
+        Ok(summary) => layout::print(&summary.to_string()),
         Err(Wrong::Rule(why)) => {
             println!("{why}");
             return Ok(false);
@@ -106,7 +104,7 @@ pub(super) fn scope(options: &Options) -> Scope {
         command: typed(),
         filter: options.filter.clone(),
         exact: options.exact,
-        golden: search::KEPT[0].into(),
+        golden: counts::FILES[0].into(),
         ..Scope::default()
     }
 }

@@ -1,29 +1,24 @@
-//! What `cargo verify course` prints last: for each lesson the measured verdict and the conclusion
+//! What `cargo verify course` prints: for each lesson the measured verdict and the conclusion
 //! of the lecture.
 
-use super::arguments::Selection;
 use crate::course::{self, Lesson, Verdict};
-use crate::report::ModelRow;
+use crate::report::{ModelRow, layout, many};
 
 /// The lesson on data races.
 const DATA_RACES: &str = "verify/src/course/data_race.rs";
 
-/// Prints one line for each lesson in these rows, if lessons were selected.
-pub(super) fn print(rows: &[ModelRow], selection: Selection) {
-    if selection != Selection::Course {
-        return;
-    }
+/// Prints each lesson in these rows.
+pub(super) fn print(rows: &[ModelRow]) {
     let mut missing = 0;
     for lesson in course::all() {
         match rows.iter().find(|row| row.name == lesson.model.name) {
-            Some(row) => println!("{}", line(lesson, row)),
+            Some(row) => layout::print(&line(lesson, row)),
             None => missing += 1,
         }
     }
     if missing == 0 {
-        println!("Data races are not here, because they do not compile: {DATA_RACES}");
+        layout::print(&format!("\nData races do not compile: see {DATA_RACES}"));
     }
-    println!();
 }
 
 fn line(lesson: &Lesson, row: &ModelRow) -> String {
@@ -32,7 +27,11 @@ fn line(lesson: &Lesson, row: &ModelRow) -> String {
         Some(verdict) => verdict.to_string(),
         None => "no verdict".into(),
     };
-    format!("{name:28} {verdict:20} {conclusion}")
+    let searched = match row.passed() {
+        true => many(row.searched.count(), "execution"),
+        false => "FAILED".into(),
+    };
+    format!("{name:32} {verdict:20} {searched:>20}\n    {conclusion}")
 }
 
 /// What the search has shown. `None` if it was not completed and no execution failed.

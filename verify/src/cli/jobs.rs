@@ -10,8 +10,6 @@ use crate::loom::models;
 use crate::loom::world::{NodeSpec, World};
 use crate::report::rules;
 use crate::report::{ModelRow, many};
-use crate::workers::Ended;
-use crate::workers::search_runner::row_of;
 
 use crate::loom::stack_reuse;
 
@@ -61,7 +59,7 @@ impl Job {
     }
 
     /// If it is broken on purpose: part of the message with which it must fail.
-    fn finds(&self) -> Option<&'static str> {
+    pub fn finds(&self) -> Option<&'static str> {
         match self {
             Job::Model(_) => None,
             Job::Lesson(lesson) => lesson.finds,
@@ -81,21 +79,6 @@ impl Job {
                 ModelRow::new(stacks.name, "checker", stacks.property, sizes)
             }
         }
-    }
-
-    /// The row after its process has ended.
-    pub fn ended(&self, ended: std::io::Result<Ended>) -> ModelRow {
-        let mut row = row_of(self.row(), ended);
-        if let Some(says) = self.finds() {
-            row.expect(says);
-        }
-        if let Job::Check(_) | Job::Stacks(_) = self {
-            // Its only picture is the message once more.
-            for failure in [&mut row.failure, &mut row.found].into_iter().flatten() {
-                (failure.diagram, failure.drawing) = (None, None);
-            }
-        }
-        row
     }
 }
 
@@ -167,11 +150,16 @@ fn notices(world: &World) {
     }
 }
 
-/// The names of the searches that take very long.
-pub fn deep_names() -> impl Iterator<Item = &'static str> {
+/// The names of the searches of all sizes.
+pub fn all_names() -> impl Iterator<Item = &'static str> {
     let jobs = Job::all().map(|job| job.name());
     let orders = orders::all().map(|order| order.name);
-    jobs.chain(orders).filter(|name| rules::is_deep(name))
+    jobs.chain(orders)
+}
+
+/// The names of the searches that take very long.
+pub fn deep_names() -> impl Iterator<Item = &'static str> {
+    all_names().filter(|name| rules::is_deep(name))
 }
 
 fn row_of_check(check: &Check) -> ModelRow {

@@ -1,13 +1,20 @@
 //! Runs the lab suite with a range of seeds.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::path::Path;
+use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::command::print_list;
+use super::counts::SEED_COST;
 use crate::cli::options::Options;
-use crate::report::{ModelRow, Searched, many};
+use crate::loom::in_process::broke;
+use crate::report::{ModelRow, Searched, layout, many};
 use crate::simulator::lab::seeds::run_seeds;
-use crate::simulator::lab::{ALL, Test};
+use crate::simulator::lab::{self, ALL, Test};
+use crate::workers::batch::Planned;
+use crate::workers::{Run, WorkerMessage, send};
 use biglock::Clock;
 
 /// Parses `1-25` or `7`.
@@ -20,6 +27,51 @@ pub fn range(text: &str) -> Result<RangeInclusive<u64>, String> {
         }
         _ => Err("expected a range of seeds, for example 1-25".into()),
     }
+}
+
+/// The simulations of the default run: one process of `program` for each test.
+pub(super) fn default_sample(program: &Path) -> impl Iterator<Item = Planned> {
+    lab::default_sample().into_iter().map(|(test, seeds)| {
+        let (from, to) = (*seeds.start(), *seeds.end());
+        let property = "the simulated test passes, and every invariant holds";
+        let row = ModelRow {
+            bounds: [("from".into(), from), ("to".into(), to)].into(),
+            ..ModelRow::new(
+                test.name,
+                "simulation",
+                property,
+                format!("seeds {from}-{to}"),
+            )
+        };
+        let mut check = Planned::new(row, Run::of(program, test.name).seeds(from, to), None);
+        check.cost = SEED_COST * seeds.count() as u64;
+        check
+    })
+}
+
+/// Runs one test in this process, and reports each seed that passed to the parent.
+pub(super) fn run_child(name: &str, seeds: RangeInclusive<u64>) -> ExitCode {
+    let Some(test) = lab::find(name) else {
+        eprintln!("unknown test {name}");
+        return ExitCode::from(2);
+    };
+    let passed = AtomicU64::new(0);
+    let ended = || {
+        let before = passed.fetch_add(1, Ordering::Relaxed);
+        send(&WorkerMessage::Progress(before + 1));
+    };
+    let ran = run_seeds(&[test], seeds, 1, || true, ended);
+    let (executions, goals) = (passed.into_inner(), BTreeMap::new());
+    match ran {
+        Ok(()) => send(&WorkerMessage::Found {
+            executions,
+            depth: None,
+            exhausted: false,
+            goals,
+        }),
+        Err(failed) => broke(executions, goals, Vec::new(), failed.message),
+    }
+    ExitCode::SUCCESS
 }
 
 /// Runs every selected test with each seed, and stops at the first failure.
@@ -72,13 +124,18 @@ pub fn run(options: &Options, seeds: RangeInclusive<u64>) -> Result<bool, String
     }
     options.write_json(&[&row])?;
     let runs = many(row.searched.count(), "run");
-    match &row.failure {
-        Some(failure) => println!("{}\nFAILED after {runs} that passed", failure.message),
-        None => println!(
-            "{}, seeds {from} to {to}: {runs} passed in {:.1} s. This is a sample, not a proof.",
+    layout::print(&match &ran {
+        Err(failed) => {
+            let (name, seed) = (failed.name, failed.seed);
+            let repeat =
+                layout::command(&format!("cargo verify labs {name} --exact --seeds {seed}"));
+            format!("{failed}\nFAILED after {runs} that passed. To repeat it:\n{repeat}")
+        }
+        Ok(()) => format!(
+            "{}, seeds {from} to {to}: {runs} passed in {:.1} s.\nThis is a sample, not a proof.",
             row.sizes, row.seconds
         ),
-    }
+    });
     Ok(row.passed())
 }
 

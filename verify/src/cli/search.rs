@@ -1,30 +1,33 @@
-//! Runs models of threads and explorations of message orders.
+//! Runs models of threads, explorations of message orders and the sample of the simulator.
 
-use std::fs;
-
+use biglock_verify_report::coverage::Coverage;
 use biglock_verify_report::goal_pictures::{self, Drawn};
 
-use super::arguments::Selection;
+use super::arguments::{SearchFlags, Selection};
 use super::command::{print_list, print_report, root, scope, typed};
-use super::course_summary;
-use super::jobs::{Job, deep_names};
+use super::jobs::{Job, all_names, deep_names};
 use super::options::Options;
+use super::{counts, course_summary, labs};
 use crate::audit;
 use crate::bugs::catalogue::{self, Bug};
 use crate::explore::{Order, orders};
-use crate::html_report::Scope;
-use crate::report::{Golden, many, model_table, rules, that_hold};
+use crate::html_report::{Report, Scope};
+use crate::report::failures::{self, Outcome};
+use crate::report::{ModelRow, layout, many, model_table, rules, summary};
 use crate::simulator::lab;
 use crate::workers::Run;
-use crate::workers::search_runner::{is_of_threads, print_pictures, row_of, run_all};
-
-/// Where the sizes of all searches are kept: numbers of executions, and of states.
-pub(super) const KEPT: [&str; 2] = ["verify/data/models.golden", "verify/data/orders.golden"];
+use crate::workers::batch::{Batch, Planned};
+use crate::workers::search_runner::print_pictures;
 
 /// Searches that take too long for the default set, one name a line.
 const LARGER: &str = include_str!("../../data/larger.txt");
 
 impl Selection {
+    /// Whether it includes the default set.
+    pub(super) fn has_all_topics(self) -> bool {
+        matches!(self, Selection::Default | Selection::All | Selection::Deep)
+    }
+
     /// Whether it has the search of this name.
     fn has(self, name: &str) -> bool {
         let is_deep = rules::is_deep(name);
@@ -49,7 +52,7 @@ pub(super) fn run(
     options: &Options,
     selection: Selection,
     by_rule: bool,
-    fresh_stacks: bool,
+    flags: SearchFlags,
 ) -> Result<bool, String> {
     let wanted = |name: &str| options.want(name);
     // The default set is for a plain call. A name, a list and the result by rule cover the larger
@@ -75,11 +78,11 @@ pub(super) fn run(
     if options.list {
         let all = jobs.iter().map(|job| (job.name(), job.property()));
         let all = all.chain(orders.iter().map(|order| (order.name, order.property)));
-        print_list(all.map(|(name, property)| format!("{name:32} {property}")));
+        print_list(all.map(|(name, property)| layout::list_item(name, 32, property)));
         return Ok(true);
     }
     let program = std::env::current_exe().map_err(|e| e.to_string())?;
-    let run = |name: &str| Run::of(&program, name).fresh_stacks(fresh_stacks);
+    let run = |name: &str| Run::of(&program, name).fresh_stacks(flags.fresh_stacks);
     if let Some(goal) = &options.draw {
         let drawn = jobs.iter().filter_map(Job::drawn);
         let drawn: Vec<Drawn> = drawn
@@ -88,172 +91,195 @@ pub(super) fn run(
         let run = |name: &str| run(name).threads(options.at_once());
         return goal_pictures::draw(&drawn, goal, options, &typed(), run);
     }
-    // The report shows the known bugs. Read them first, so that a wrong page does not waste a run.
-    let bugs = match options.report {
-        Some(_) => catalogue::read(root())?,
-        None => Vec::new(),
+    let call = Call {
+        options,
+        selection,
+        by_rule,
+        flags,
     };
-    let report = options.begin_report(&typed())?;
-    let at_once = options.at_once();
-    let kept = KEPT.map(|path| fs::read_to_string(root().join(path)).unwrap_or_default());
-    let kept = Golden::parse(&kept.concat());
-    // Small searches use one core each, and the longest of them start first, so that no core is
-    // idle at the end. Large explorations run one after the other, each on all cores.
-    let (large, small): (Vec<&'static Order>, Vec<&'static Order>) = orders
-        .iter()
-        .partition(|order| is_larger(order.name) || rules::is_deep(order.name));
-    let explore = |order: &'static Order, cores: usize, progress: &dyn Fn(u64)| {
-        row_of(order.row(), run(order.name).threads(cores).start(progress))
-    };
-    eprintln!(
-        "{} on {}. Each one covers all interleavings of its threads, or all orders of its messages.",
-        many(names.len() as u64, "check"),
-        many(at_once as u64, "core")
-    );
-    let pool = jobs.iter().map(Job::name);
-    let pool: Vec<&str> = pool.chain(small.iter().map(|order| order.name)).collect();
-    let mut threads = run_all(
-        &pool,
-        at_once,
-        "searched",
-        |at| kept.count(pool[at]).unwrap_or(u64::MAX),
-        |at, progress| match jobs.get(at) {
-            Some(job) => job.ended(run(job.name()).start(progress)),
-            None => explore(small[at - jobs.len()], 1, progress),
-        },
-    );
-    let mut messages = threads.split_off(jobs.len());
-    messages.extend(run_all(
-        &large.iter().map(|order| order.name).collect::<Vec<_>>(),
-        1,
-        "states",
-        |_| 0,
-        |at, progress| explore(large[at], at_once, progress),
-    ));
-    messages.sort_by_key(|row| orders.iter().position(|order| order.name == row.name));
-    let (mut missing, mut new) = (Vec::new(), Vec::new());
-    for (path, rows) in KEPT.iter().zip([&mut threads, &mut messages]) {
-        let path = root().join(path);
-        let text = fs::read_to_string(&path).unwrap_or_default();
-        let mut kept = Golden::parse(&text);
-        // Larger sizes that are not run keep their counts.
-        let not_run = |name: &str| !runs(name);
-        if options.bless {
-            kept.bless(rows, |name| not_run(name));
-            fs::write(&path, kept.print()).map_err(|e| format!("{}: {e}", path.display()))?;
-        }
-        new.extend(kept.new_names(rows));
-        kept.compare(rows);
-        let gone = kept.missing(rows).into_iter().filter(|name| !not_run(name));
-        missing.extend(gone.map(String::from));
-    }
-    let mut rows = [threads, messages].concat();
-    let all_rules = rules::rules();
-    for row in &mut rows {
-        row.rules = rules::stands_for(&all_rules, &row.name);
-    }
-    print_pictures(&rows, options.show);
-    let nothing = rows
-        .iter()
-        .all(|row| row.failure.is_none() && row.found.is_none());
-    if options.show && nothing {
-        println!(
-            "\n--show: every check holds, so there is no diagram. For examples, run `cargo verify course --show` \
-             or `cargo verify bugs K2 --exact --show`."
-        );
-    }
-    if by_rule {
-        println!("\n{}", rules::text(&all_rules, &rows));
-    }
-    println!("{}", model_table(&rows));
-    course_summary::print(&rows, selection);
-    let passed = rows.iter().filter(|row| row.passed()).count();
-    let (broken, whole): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.found.is_some());
-    let (checkers, whole): (Vec<_>, Vec<_>) =
-        whole.into_iter().partition(|row| row.level == "checker");
-    let whole = whole.into_iter();
-    let (models, explored): (Vec<_>, Vec<_>) = whole.partition(|row| is_of_threads(row));
-    if !models.is_empty() {
-        let holds = models.iter().filter(|row| row.passed()).count();
-        let executions = models.iter().map(|row| row.searched.count()).sum();
-        println!(
-            "{holds} of {} in every interleaving: {}, no bound.",
-            that_hold(models.len(), "model"),
-            many(executions, "execution")
-        );
-    }
-    if !explored.is_empty() {
-        let holds = explored.iter().filter(|row| row.passed()).count();
-        let states = explored.iter().map(|row| row.searched.count()).sum();
-        println!(
-            "{holds} of {} in every order of messages: {}, within the bounds that each states.",
-            that_hold(explored.len(), "exploration"),
-            many(states, "state")
-        );
-    }
-    // The coverage of a few checks would read like a failure.
-    let is_large = options.filter.is_none() && rows.iter().any(|row| !row.rules.is_empty());
-    if is_large || passed < rows.len() {
-        println!("{}.", rules::summary(&rules::by_rule(&all_rules, &rows)));
-    }
-    if let Some(agree) = audit::agree(&checkers) {
-        println!("{agree}");
-    }
-    if !broken.is_empty() {
-        println!("{} found.", many(broken.len() as u64, "expected failure"));
-    }
-    let larger = LARGER.lines().filter(|name| wanted(name)).count() as u64;
-    if selection == Selection::Default && passed == rows.len() && larger > 0 {
-        let name = options.filter.as_ref();
-        let name = name.map_or(String::new(), |name| format!(" {name}"));
-        println!(
-            "Each of these checks was exhaustive. `cargo verify --all{name}` adds {}.",
-            many(larger, "larger check")
-        );
-    }
-    for name in &new {
-        println!(
-            "{name} is new: no count stored; keep it with `cargo verify {name} --exact --bless`."
-        );
-    }
-    options.write_json(&rows)?;
-    if options.filter.is_some() {
-        missing.clear();
-    }
-    if let Some(report) = &report {
-        let not_run = |name: &&str| wanted(name) && !selection.has(name);
-        let deep: Vec<String> = deep_names().filter(not_run).map(String::from).collect();
-        let scope = Scope {
-            others: Job::all().count() + orders::all().count() - rows.len() - deep.len(),
-            deep,
-            gone: missing.clone(),
-            rules: all_rules.clone(),
-            bugs,
-            ..scope(options)
+    let planned = |job: &Job| Planned::new(job.row(), run(job.name()), job.finds());
+    let (mut small, mut large): (Vec<_>, Vec<_>) = (jobs.iter().map(planned).collect(), Vec::new());
+    for order in orders {
+        let (list, cores) = match is_larger(order.name) || rules::is_deep(order.name) {
+            true => (&mut large, options.at_once()),
+            false => (&mut small, 1),
         };
-        report.models(&rows, &scope)?;
+        list.push(Planned::new(
+            order.row(),
+            run(order.name).threads(cores),
+            None,
+        ));
+    }
+    let stored = counts::stored();
+    for check in small.iter_mut().chain(&mut large) {
+        check.cost = counts::cost(&stored, &check.row);
+    }
+    if call.is_whole() {
+        small.extend(labs::default_sample(&program));
+    }
+    call.run(&small, &large)
+}
+
+/// One call that runs checks.
+struct Call<'a> {
+    options: &'a Options,
+    selection: Selection,
+    by_rule: bool,
+    flags: SearchFlags,
+}
+
+impl Call<'_> {
+    /// Whether it runs at least the default set. Then it has the simulator and needs full coverage.
+    fn is_whole(&self) -> bool {
+        self.selection.has_all_topics() && self.options.filter.is_none()
+    }
+
+    /// Runs the checks and reports the results. Returns whether all passed.
+    fn run(&self, small: &[Planned], large: &[Planned]) -> Result<bool, String> {
+        let options = self.options;
+        // Read all input first, so that a wrong file does not waste a run.
+        let bugs = match options.report {
+            Some(_) => catalogue::read(root())?,
+            None => Vec::new(),
+        };
+        let scans = self.is_whole() || self.flags.coverage;
+        let coverage = scans.then(|| Coverage::scan(root())).transpose()?;
+        let report = options.begin_report(&typed())?;
+
+        let mut outcomes = self.execute(small, large);
+        let mut rows: Vec<ModelRow> = outcomes.iter().map(Outcome::row_with_places).collect();
+        let all_hold = rows.iter().all(ModelRow::passed);
+        // A failed model ends early, so what it did not reach means nothing.
+        let coverage = coverage.filter(|_| all_hold || self.flags.coverage);
+        let coverage = coverage.map(|coverage| self.cover(coverage, &outcomes, all_hold));
+        self.print_results(&rows);
+        let skipped = (small.len() + large.len() - rows.len()) as u64;
+        if skipped > 0 {
+            let skipped = many(skipped, "check");
+            layout::print(&format!("Stopped at a failure: {skipped} did not finish."));
+        }
+        let note = counts::compare(&rows, options.bless)?;
+        if let Some(row) = coverage {
+            layout::print(&format!("Coverage: {}.", row.sizes));
+            rows.push(row.clone());
+            outcomes.push(row.into());
+        }
+        if let Some(note) = note {
+            layout::print(&note);
+        }
+        self.write_json(&rows)?;
+        if let Some(report) = &report {
+            self.write_report(report, &rows, bugs)?;
+        }
+        let failures = failures::text(&outcomes, options.show, failures::verify_command);
+        match &failures {
+            Some(text) => layout::print_unwrapped(text),
+            None if self.selection == Selection::Default => layout::print(&format!(
+                "Passed. `--full` lists each check; `--all` adds {}.",
+                many(LARGER.lines().count() as u64, "larger one")
+            )),
+            None => layout::print("Passed."),
+        }
+        Ok(failures.is_none())
+    }
+
+    /// Small checks use one core each. Large ones run one after the other, each on all cores.
+    fn execute(&self, small: &[Planned], large: &[Planned]) -> Vec<Outcome> {
+        let at_once = self.options.at_once();
+        let checks = many((small.len() + large.len()) as u64, "check");
+        eprintln!("Running {checks} on {}.", many(at_once as u64, "core"));
+        let quiet = matches!(self.selection, Selection::Default | Selection::Course);
+        let batch = Batch::new(quiet, self.flags.fail_fast);
+        let mut outcomes = batch.run(small, at_once);
+        outcomes.extend(batch.run(large, 1));
+        outcomes.sort_by_cached_key(|outcome| {
+            all_names()
+                .take_while(|name| *name != outcome.row.name)
+                .count()
+        });
+        let all_rules = rules::rules();
+        for Outcome { row, .. } in &mut outcomes {
+            row.rules = rules::stands_for(&all_rules, &row.name);
+        }
+        outcomes
+    }
+
+    /// The row of the coverage. Prints the sites if that is wanted.
+    fn cover(&self, mut coverage: Coverage, outcomes: &[Outcome], all_hold: bool) -> ModelRow {
+        for outcome in outcomes {
+            coverage.add(&outcome.row, &outcome.places.reached);
+        }
+        if self.flags.coverage {
+            layout::print(&coverage.listing());
+        }
+        coverage.row(self.is_whole() && all_hold)
+    }
+
+    /// Prints the table and the verdict, without the failures.
+    fn print_results(&self, rows: &[ModelRow]) {
+        if self.options.show {
+            let passed: Vec<ModelRow> = rows.iter().filter(|row| row.passed()).cloned().collect();
+            print_pictures(&passed, true);
+            if rows.iter().all(|row| row.passed() && row.found.is_none()) {
+                layout::print(
+                    "--show: every check holds, so there is no diagram. For examples, run \
+                     `cargo verify course --show` or `cargo verify bugs K2 --exact --show`.\n",
+                );
+            }
+        }
+        if self.by_rule {
+            let all = rules::rules();
+            let summary = rules::summary(&rules::by_rule(&all, rows));
+            layout::print(&format!("\n{}{summary}.\n", rules::text(&all, rows)));
+        }
+        let by_topic = self.is_whole() && !self.flags.full;
+        match self.selection {
+            _ if by_topic => layout::print_unwrapped(&summary::topic_table(rows)),
+            Selection::Course if !self.flags.full => course_summary::print(rows),
+            _ => layout::print_unwrapped(&model_table(rows)),
+        }
+        let mut verdict = summary::verdict(rows, !by_topic);
+        verdict.extend(audit::agree(&rows.iter().collect::<Vec<_>>()).filter(|_| !by_topic));
+        layout::print(&format!("\n{}", verdict.join("\n")));
+    }
+
+    /// Readers expect each row of a green run to be a search that was exhausted or failed on
+    /// purpose. So samples and the coverage have a row only if they fail, or with `--full`.
+    fn write_json(&self, rows: &[ModelRow]) -> Result<(), String> {
+        let is_written = |row: &&ModelRow| self.flags.full || !row.passed() || row.is_search();
+        self.options
+            .write_json(&rows.iter().filter(is_written).collect::<Vec<_>>())
+    }
+
+    fn write_report(
+        &self,
+        report: &Report,
+        rows: &[ModelRow],
+        bugs: Vec<Bug>,
+    ) -> Result<(), String> {
+        let not_run = all_names().filter(|name| rows.iter().all(|row| row.name != *name));
+        let (deep, others): (Vec<&str>, Vec<&str>) =
+            not_run.partition(|name| rules::is_deep(name) && self.options.want(name));
+        let scope = Scope {
+            others: others.len(),
+            deep: deep.into_iter().map(String::from).collect(),
+            rules: rules::rules(),
+            bugs,
+            ..scope(self.options)
+        };
+        report.models(rows, &scope)?;
         let pictures = rows.iter().filter(|row| {
             let failure = row.failure.as_ref();
             failure.is_some_and(|failure| failure.drawing.is_some())
         });
         print_report(report, pictures.map(|row| row.name.clone()));
+        Ok(())
     }
-    if !missing.is_empty() {
-        let missing = missing.join(", ");
-        return Err(format!(
-            "these models no longer exist, but still have a count in {}: {missing}; `--bless` removes their counts",
-            KEPT.join(", ")
-        ));
-    }
-    Ok(passed == rows.len() && new.is_empty())
 }
 
 /// No model has the name that was asked for.
 fn no_model(options: &Options) -> String {
-    let jobs: Vec<Job> = Job::all().collect();
-    let names = jobs.iter().map(Job::name);
-    let names = names.chain(orders::all().map(|order| order.name));
-    let names: Vec<&str> = names.collect();
+    let names: Vec<&str> = all_names().collect();
     if let Some(deep) = deep_names().find(|name| options.want(name)) {
         return format!(
             "{deep} takes very long, so only its whole name or `--deep` selects it: `cargo verify {deep}`"

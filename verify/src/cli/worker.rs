@@ -1,6 +1,7 @@
 //! The child process that runs one search and reports its progress.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::process::ExitCode;
 
 use crate::audit::{self, CHECKS, Check};
@@ -12,6 +13,7 @@ use crate::loom::models;
 use crate::workers::{WorkerMessage, send};
 
 use super::jobs::{STACKS, Stacks};
+use super::labs;
 use crate::loom::stack_reuse;
 
 /// Arguments that only this program passes to itself.
@@ -26,6 +28,9 @@ pub struct Arguments {
     /// Draw the first execution that reaches this goal.
     #[arg(long, hide = true, value_name = "GOAL", requires = "search")]
     reaching: Option<String>,
+    /// Run the simulated test of that name, with these seeds.
+    #[arg(long, hide = true, value_parser = labs::range, requires = "search")]
+    child_seeds: Option<RangeInclusive<u64>>,
     /// How many threads the search may use.
     #[arg(long, hide = true, value_name = "N", default_value_t = 1)]
     threads: usize,
@@ -34,6 +39,9 @@ pub struct Arguments {
 /// Runs the search that the arguments name. Returns `None` if this process is not a child.
 pub fn run(arguments: &Arguments, fresh_stacks: bool) -> Option<ExitCode> {
     if let Some(name) = &arguments.search {
+        if let Some(seeds) = &arguments.child_seeds {
+            return Some(labs::run_child(name, seeds.clone()));
+        }
         stack_reuse::switch(!fresh_stacks);
         return Some(search(name, arguments));
     }
@@ -145,7 +153,9 @@ fn compare_stacks(row: &Stacks) {
     for model in row.models() {
         let [fresh, again] = [false, true].map(|on| {
             stack_reuse::switch(on);
-            harness::check(model, None, |_| ())
+            harness::check(model, None, move |more| {
+                send(&WorkerMessage::Progress(executions + more))
+            })
         });
         executions += fresh.executions + again.executions;
         let name = model.name;

@@ -3,15 +3,22 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
+
+use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 
 use crate::history::{Event, of_threads};
 use crate::loom::harness::{self, Found, Model, Until};
+use crate::loom::probe;
 use crate::report::diagram;
+use crate::report::places::Places;
+use crate::workers::process::{send_places, stall_limit, stall_message};
 use crate::workers::{WorkerMessage, send};
 
 /// Runs the model and reports the result. If an execution fails, this function does not return.
 pub fn run(model: &'static Model) {
     report_failures(model);
+    let _watchdog = watchdog(model);
     found(harness::check(model, None, progress));
 }
 
@@ -19,6 +26,7 @@ pub fn run(model: &'static Model) {
 /// execution does.
 pub fn draw(model: &'static Model, goal: &str) {
     report_failures(model);
+    let _watchdog = watchdog(model);
     let until = Until {
         goal: goal.into(),
         then: |executions, events, goal| {
@@ -36,7 +44,46 @@ fn progress(executions: u64) {
     send(&WorkerMessage::Progress(executions));
 }
 
+/// Until the result is dropped, reports the progress each second, and fails an execution that does
+/// not end. Loom cannot interrupt a thread that spins, or blocks on something that it does not see.
+fn watchdog(model: &'static Model) -> Sender<()> {
+    const TICK: Duration = Duration::from_secs(1);
+    let (running, ended) = bounded(0);
+    let watch = move || {
+        let (limit, mut last, mut silent) = (stall_limit(), 0, Duration::ZERO);
+        while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+            let (executions, events, goals) = harness::current().unwrap_or_default();
+            silent += TICK;
+            if executions != last {
+                (last, silent) = (executions, Duration::ZERO);
+                progress(executions);
+            } else if silent >= limit {
+                broke(executions, model.told(&goals), events, stall_message(limit));
+            }
+        }
+    };
+    // Without this thread, the limit of the parent process still applies.
+    let _ = std::thread::Builder::new()
+        .name("watchdog".into())
+        .spawn(watch);
+    running
+}
+
+/// The places that the search on this thread has reached, and those of its current execution.
+fn places() -> Places {
+    let section = |it: probe::Requested| (it.thread.into(), it.section.into(), it.place.into());
+    let blocked = probe::blocked().into_iter();
+    let mut places = Places::default();
+    places.reached = probe::reached().into_iter().map(Into::into).collect();
+    places.sections = probe::sections().into_iter().map(section).collect();
+    places.blocked = blocked.map(|(thread, at)| (thread, at.into())).collect();
+    places
+}
+
 fn found(found: Found) {
+    let mut reached = Places::default();
+    reached.reached = places().reached;
+    send_places(&reached);
     send(&WorkerMessage::Found {
         executions: found.executions,
         depth: None,
@@ -79,7 +126,9 @@ pub fn panic_message(payload: &dyn Any) -> &str {
 
 /// Reports a failed execution and ends the process.
 pub fn broke(executions: u64, goals: BTreeMap<String, u64>, events: Vec<Event>, message: String) {
+    let places = places();
     end_with(move || {
+        send_places(&places);
         let diagram = of_threads(&events, &message);
         WorkerMessage::Broke {
             executions,

@@ -242,3 +242,21 @@ fn every_page_names_a_check_that_does_not_see_its_bug() {
         );
     }
 }
+
+#[test]
+fn every_drawing_fits_the_screen_with_all_its_words() {
+    let words = |text: &str| -> Vec<String> {
+        let words = text.split(|c: char| !c.is_alphanumeric());
+        words
+            .filter(|word| word.len() > 1)
+            .map(String::from)
+            .collect()
+    };
+    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let bugs = super::read(&root).unwrap().into_iter();
+    for drawing in bugs.filter_map(|bug| bug.picture?.drawing) {
+        let text = drawing.screen_text();
+        crate::report::layout::assert_fits(&text);
+        assert_eq!(words(&text), words(&drawing.text()));
+    }
+}

@@ -1,4 +1,4 @@
-//! The results by rule, and what was not checked.
+//! The reached sections, the samples, the results by rule, and what was not checked.
 
 use std::path::Path;
 
@@ -9,6 +9,29 @@ use super::{Scope, known_bugs, linked, not_run, thousands};
 use crate::report::rules::{self, Entry, Limit};
 use crate::report::{ModelRow, many};
 
+/// The coverage of the shipped source and the simulated tests, if the run has them.
+pub(super) fn sites_and_samples(rows: &[ModelRow]) -> Markup {
+    let samples: Vec<&ModelRow> = rows.iter().filter(|row| row.is_sample()).collect();
+    let passed = samples.iter().filter(|row| row.passed()).count();
+    let runs = samples.iter().map(|row| row.searched.count()).sum();
+    html! {
+        @if let Some(row) = rows.iter().find(|row| row.level == "coverage") {
+            h2 { "Coverage" }
+            p {
+                "In the shipped source, the models of this run reach " (row.sizes) ". "
+                code { "cargo verify --coverage" } " lists them."
+            }
+        }
+        @if !samples.is_empty() {
+            h2 { "Simulator (sampled)" }
+            p {
+                (passed) " of " (many(samples.len() as u64, "test")) " passed with fixed seeds: "
+                (many(runs, "run")) ". This is a sample, not a proof."
+            }
+        }
+    }
+}
+
 /// Each rule with its checks and the results of this run. Empty if there are no rules.
 pub(super) fn by_rule(rows: &[ModelRow], scope: &Scope) -> Markup {
     let entries = rules::by_rule(&scope.rules, rows);
@@ -16,7 +39,7 @@ pub(super) fn by_rule(rows: &[ModelRow], scope: &Scope) -> Markup {
         @if !entries.is_empty() {
             h2 id="rules" { "Results by rule" }
             p {
-                (rules::summary(&entries)) ". The file " code { "verify/data/rules.json" } " lists the checks of each rule. The numbers are from this run. \
+                (markdown(&rules::summary(&entries), true)) ". The file " code { "verify/data/rules.json" } " lists the checks of each rule. The numbers are from this run. \
                  Tests and planted bugs run separately: " code { "cargo test" } ", " code { "cargo verify bugs" } "."
             }
             @for entry in &entries { (rule(entry, scope)) }
@@ -88,7 +111,7 @@ fn said(row: &ModelRow) -> &'static str {
 pub(super) fn unchecked(rows: &[ModelRow], scope: &Scope) -> Markup {
     let short = rows
         .iter()
-        .filter(|row| !row.exhausted && row.found.is_none());
+        .filter(|row| !row.exhausted && row.found.is_none() && !row.is_sample());
     let short: Vec<&str> = short.map(|row| &row.name[..]).collect();
     // Programs that are broken on purpose prove nothing, with or without bounds.
     let exhausted = rows.iter().filter(|row| row.exhausted);

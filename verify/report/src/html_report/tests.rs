@@ -598,3 +598,24 @@ fn on_paper_nothing_is_folded_cut_off_or_dark() {
         assert!(dark.starts_with("screen and "), "{dark}");
     }
 }
+
+#[test]
+fn samples_and_coverage_are_not_counted_as_models() {
+    let mut rows = [
+        row("votes", true),
+        row("kv::basic", false),
+        row("coverage", true),
+    ];
+    rows[1].level = "simulation".into();
+    rows[2].level = "coverage".into();
+    let page = of_models(&rows, &Scope::default());
+    for part in ["1 of 1 model holds", "Simulator (sampled)", "<h2>Coverage"] {
+        assert!(page.contains(part), "{part}");
+    }
+    assert!(!page.to_lowercase().contains("not exhausted"));
+    rows[1].fail("a stale read");
+    rows[2].fail("no model reaches it");
+    let page = of_models(&rows, &Scope::default());
+    let lead = lead(&Document::parse(seen(&page)).unwrap());
+    assert!(lead.starts_with("Failed: kv::basic, coverage"), "{lead}");
+}

@@ -156,7 +156,7 @@ mod tests {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let files = [
             "core/src/lock/monitor.rs",
-            "core/src/lock/sync.rs",
+            "core/src/lock/sync/scheduled.rs",
             "verify/report/src/report/diagram.rs",
             "verify/src/loom/harness.rs",
             "verify/src/loom/world.rs",

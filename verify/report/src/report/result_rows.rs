@@ -19,7 +19,7 @@ pub struct ModelRow {
     /// `threads`: every interleaving of a real node's threads. `messages`: every order of the
     /// messages between several nodes. `course`: a program of the course, under the same lock.
     /// `checker`: random programs that check loom itself. `simulation`: a sample, the lab suite
-    /// with some seeds.
+    /// with some seeds. `coverage`: whether the models reach all sections and waits.
     pub level: String,
     /// The property that it checks, as a sentence.
     pub property: String,
@@ -138,6 +138,32 @@ impl ModelRow {
         match self.searched {
             Searched::Executions { .. } => count,
             Searched::States { depth, .. } => format!("{count} states, depth {depth}"),
+        }
+    }
+
+    /// Whether it is a sample of the simulator, which is never exhausted.
+    #[doc(hidden)]
+    pub fn is_sample(&self) -> bool {
+        self.level == "simulation"
+    }
+
+    /// Whether it is neither a sample nor the coverage.
+    #[doc(hidden)]
+    pub fn is_search(&self) -> bool {
+        !self.is_sample() && self.level != "coverage"
+    }
+
+    /// For one simulated test: the seed after those that passed.
+    pub(crate) fn next_seed(&self) -> u64 {
+        self.bounds.get("from").unwrap_or(&1) + self.searched.count()
+    }
+
+    /// The unit of its count.
+    pub(crate) fn unit(&self) -> &'static str {
+        if self.is_sample() {
+            "runs"
+        } else {
+            self.searched.unit()
         }
     }
 

@@ -161,7 +161,7 @@ pub fn text(rules: &[Rule], rows: &[ModelRow]) -> String {
             let seconds = row.seconds;
             let _ = writeln!(
                 out,
-                "    {:32} {searched:>24}  {verdict}, {seconds:.1} s",
+                "    {:32} {searched:>9}  {verdict}, {seconds:.1} s",
                 row.name
             );
         }
@@ -231,12 +231,12 @@ pub fn summary(entries: &[Entry<'_>]) -> String {
         (0, 0, 0) => format!("{holds} of {all} rules hold in all their checks"),
         (0, 0, _) if holds == 0 => format!("This run covers none of the {all} rules"),
         (0, part, _) => {
-            let covered = match (holds, part) {
-                (0, part) => format!("{part} of {all} rules in part"),
-                (holds, 0) => format!("{holds} of {all} rules"),
-                (holds, part) => format!("{holds} of {all} rules, and {part} more in part"),
+            let more = match part {
+                0 => String::new(),
+                _ => format!("; `--all` has more checks for {part}"),
             };
-            format!("No rule is broken. This run covers {covered}")
+            let checked = holds + part;
+            format!("No rule is broken. This run covers {checked} of {all} rules{more}")
         }
         (failed, ..) => format!("{failed} of {all} rules are broken or not fully checked"),
     }

@@ -1,4 +1,5 @@
-//! The expected size of each search. A search that shrinks by accident fails.
+//! The expected size of each search. A difference fails a user's check, and is a note in
+//! `cargo verify`.
 
 use std::collections::BTreeMap;
 
@@ -54,6 +55,31 @@ impl Golden {
             .filter(new)
             .map(|row| row.name.clone())
             .collect()
+    }
+
+    /// One line on the counts that differ, are missing, or belong to no search that `exists`.
+    #[doc(hidden)]
+    pub fn note(&self, rows: &[ModelRow], exists: impl Fn(&str) -> bool) -> Option<String> {
+        let differs = |row: &&ModelRow| {
+            row.passed()
+                && self
+                    .count(&row.name)
+                    .is_some_and(|count| count != row.searched.count())
+        };
+        let kinds = [
+            (rows.iter().filter(differs).count(), "changed"),
+            (self.new_names(rows).len(), "new"),
+            (self.0.keys().filter(|name| !exists(name)).count(), "unused"),
+        ];
+        let kinds = kinds.iter().filter(|(number, _)| *number > 0);
+        let kinds: Vec<String> = kinds
+            .map(|(number, kind)| format!("{number} {kind}"))
+            .collect();
+        let note = format!(
+            "Note: counts differ ({}); `--bless` stores them.",
+            kinds.join(", ")
+        );
+        (!kinds.is_empty()).then_some(note)
     }
 
     /// Fails each row whose count differs from the expected one. See [`Golden::new_names`] for
@@ -123,5 +149,17 @@ mod tests {
         failed.judge();
         golden.bless(&[failed], |_| true);
         assert_eq!(golden, Golden::parse("gone 3\nmodel 10\n"));
+    }
+
+    #[test]
+    fn all_differences_are_one_note() {
+        let note = |text| Golden::parse(text).note(&[row(9, true, 1)], |name| name != "gone");
+        assert_eq!(note("model 9\nlarger 5\n"), None);
+        assert!(
+            note("model 10\ngone 5\n")
+                .unwrap()
+                .contains("(1 changed, 1 unused)")
+        );
+        assert!(note("").unwrap().contains("(1 new)"));
     }
 }

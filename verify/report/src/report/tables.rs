@@ -1,70 +1,96 @@
-//! Rows as tables for the terminal.
+//! Rows as tables for the terminal. Sentences are below their row, so that the columns stay narrow.
 
 use comfy_table::{Attribute, Cell, CellAlignment, Color, Table, presets};
 
+use super::layout::indented;
 use super::words::thousands;
-use super::{BugRow, ModelRow};
+use super::{BugRow, ModelRow, Searched};
+
+/// A longer name has a line of its own.
+const MAX_NAME: usize = 36;
 
 /// The table of models.
 pub fn model_table(rows: &[ModelRow]) -> String {
-    let mut table = table(&[
-        "model",
-        "property",
-        "size",
-        "searched",
-        "exhausted",
-        "seconds",
-    ]);
-    for row in rows {
+    let cells = rows.iter().map(|row| {
         let verdict = match (&row.failure, row.exhausted) {
-            (Some(_), _) => Cell::new("FAILED").fg(Color::Red),
-            (None, _) if row.found.is_some() => Cell::new("found").fg(Color::Green),
-            (None, true) => Cell::new("yes").fg(Color::Green),
-            (None, false) => Cell::new("no").fg(Color::Red),
+            (Some(_), _) => verdict_cell("FAILED", false),
+            (None, _) if row.found.is_some() => verdict_cell("found", true),
+            (None, _) if row.is_sample() => verdict_cell("sampled", true),
+            (None, true) => verdict_cell("yes", true),
+            (None, false) => verdict_cell("no", false),
         };
-        table.add_row(vec![
-            Cell::new(&row.name).add_attribute(Attribute::Bold),
-            Cell::new(&row.property),
-            Cell::new(row.size()),
-            right(row.searched()),
+        let name = if row.name.len() > MAX_NAME {
+            ""
+        } else {
+            &row.name
+        };
+        vec![
+            Cell::new(name).add_attribute(Attribute::Bold),
+            right(thousands(row.searched.count())),
+            row.unit().into(),
             verdict,
             right(format!("{:.1}", row.seconds)),
-        ]);
+        ]
+    });
+    let mut lines = aligned(&["model", "searched", "", "exhausted", "seconds"], cells);
+    for (line, row) in lines[1..].iter_mut().zip(rows) {
+        if row.name.len() > MAX_NAME {
+            *line = format!("{}\n{line}", row.name);
+        }
+        let size = match row.searched {
+            _ if row.is_sample() => row.sizes.clone(),
+            Searched::States { depth, .. } => format!("{}; depth {depth}", row.size()),
+            Searched::Executions { .. } => row.size(),
+        };
+        *line += &format!("\n{}", indented(&format!("{} ({size})", row.property)));
     }
-    table.to_string()
+    lines.join("\n")
 }
 
 /// The table of bugs.
 pub fn bug_table(rows: &[BugRow]) -> String {
-    let mut table = table(&["bug", "level", "found", "searched", "seconds", "by"]);
-    for row in rows {
+    let cells = rows.iter().map(|row| {
         let found = match (row.passed(), row.finds) {
-            (true, true) => Cell::new("found").fg(Color::Green),
-            (true, false) => Cell::new("not seen").fg(Color::Green),
-            (false, true) => Cell::new("MISSED").fg(Color::Red),
-            (false, false) => Cell::new("SEEN").fg(Color::Red),
+            (true, true) => "found",
+            (true, false) => "not seen",
+            (false, true) => "MISSED",
+            (false, false) => "SEEN",
         };
-        table.add_row(vec![
+        vec![
             Cell::new(&row.name).add_attribute(Attribute::Bold),
             Cell::new(&row.level),
-            found,
+            verdict_cell(found, row.passed()),
             right(thousands(row.searched.count())),
             right(format!("{:.1}", row.seconds)),
-            Cell::new(row.message.lines().next().unwrap_or_default()),
-        ]);
+        ]
+    });
+    let mut lines = aligned(&["bug", "level", "found", "searched", "seconds"], cells);
+    for (line, row) in lines[1..].iter_mut().zip(rows) {
+        let by = row.message.lines().next().unwrap_or_default();
+        *line += &format!("\n{}", indented(by));
     }
-    table.to_string()
+    lines.join("\n")
 }
 
-fn table(header: &[&str]) -> Table {
+/// One line for the header, and one for each row. A column without a heading has the units of the
+/// column before it.
+pub(super) fn aligned(header: &[&str], rows: impl Iterator<Item = Vec<Cell>>) -> Vec<String> {
     let mut table = Table::new();
     table
-        .load_style(presets::UTF8_FULL_CONDENSED)
-        .set_content_arrangement(comfy_table::ContentArrangement::Dynamic)
-        .set_header(header);
-    table
+        .load_style(presets::NOTHING)
+        .set_header(header)
+        .add_rows(rows);
+    for (at, column) in table.column_iter_mut().enumerate() {
+        let gap = if header[at].is_empty() { 1 } else { 2 };
+        column.set_padding((if at == 0 { 0 } else { gap }, 0));
+    }
+    table.lines().map(|line| line.trim_end().into()).collect()
 }
 
-fn right(text: impl ToString) -> Cell {
+pub(super) fn verdict_cell(text: &str, is_good: bool) -> Cell {
+    Cell::new(text).fg(if is_good { Color::Green } else { Color::Red })
+}
+
+pub(super) fn right(text: impl ToString) -> Cell {
     Cell::new(text).set_alignment(CellAlignment::Right)
 }

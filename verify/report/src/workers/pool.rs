@@ -9,10 +9,12 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
-use crate::report::thousands;
+use crate::report::{layout, thousands};
 
-/// Without a terminal, a line is printed at least this often.
+/// Without a terminal, the running jobs are printed after this time without a line. The time then
+/// doubles, up to `MAX_QUIET`, so that the progress of a run takes few lines.
 const QUIET: Duration = Duration::from_secs(10);
+const MAX_QUIET: Duration = Duration::from_secs(1_800);
 
 /// The default number of jobs at a time: one per core.
 pub fn cores() -> usize {
@@ -21,7 +23,7 @@ pub fn cores() -> usize {
 
 /// Runs `job` for each of `names`, at most `at_once` at a time and the largest by `size` first, and
 /// shows the progress. A job gets its slot, its index, and a function that reports its progress.
-/// The results are in the order of `names`.
+/// The results are in the order of `names`. An empty text of `finished` is not printed.
 pub fn spread<R: Send>(
     names: &[&str],
     at_once: usize,
@@ -30,6 +32,9 @@ pub fn spread<R: Send>(
     job: impl Fn(usize, usize, &dyn Fn(u64)) -> R + Sync,
     finished: impl Fn(&R) -> String + Sync,
 ) -> Vec<R> {
+    if names.is_empty() {
+        return Vec::new();
+    }
     let screen = Screen::new(names.len(), unit);
     let (jobs, waiting): (Sender<usize>, Receiver<usize>) = unbounded();
     let mut order: Vec<usize> = (0..names.len()).collect();
@@ -42,23 +47,33 @@ pub fn spread<R: Send>(
     let (results, done) = unbounded();
     let mut all: Vec<(usize, R)> = Vec::new();
     thread::scope(|scope| {
-        for slot in 0..at_once.clamp(1, names.len().max(1)) {
+        for slot in 0..at_once.clamp(1, names.len()) {
             let (waiting, results) = (waiting.clone(), results.clone());
             let (screen, job, finished) = (&screen, &job, &finished);
             scope.spawn(move || {
                 for at in waiting {
                     let line = screen.begin(names[at]);
                     let result = job(slot, at, &|count| screen.progress(&line, count));
-                    screen.end(&line, &finished(&result));
-                    let _ = results.send((at, result));
+                    let text = finished(&result);
+                    screen.end(&line, &text);
+                    let _ = results.send((at, result, !text.is_empty()));
                 }
             });
         }
         drop(results);
+        let (mut last_line, mut quiet) = (Duration::ZERO, QUIET);
         loop {
-            match done.recv_timeout(QUIET) {
-                Ok(result) => all.push(result),
-                Err(RecvTimeoutError::Timeout) => screen.remind(),
+            match done.recv_timeout((last_line + quiet).saturating_sub(screen.total.elapsed())) {
+                Ok((at, result, printed)) => {
+                    all.push((at, result));
+                    if printed {
+                        (last_line, quiet) = (screen.total.elapsed(), QUIET);
+                    }
+                }
+                Err(RecvTimeoutError::Timeout) => {
+                    screen.remind();
+                    (last_line, quiet) = (screen.total.elapsed(), MAX_QUIET.min(quiet * 2));
+                }
                 Err(RecvTimeoutError::Disconnected) => break,
             }
         }
@@ -96,7 +111,7 @@ impl Screen {
         let line = self
             .lines
             .insert_before(&self.total, ProgressBar::new_spinner());
-        line.set_style(style("{spinner} {prefix:32} {msg}  {elapsed}"));
+        line.set_style(style("{spinner} {prefix:32} {elapsed:>3} {wide_msg}"));
         line.set_prefix(name.to_string());
         line.enable_steady_tick(Duration::from_millis(200));
         self.running().push(line.clone());
@@ -115,12 +130,13 @@ impl Screen {
         let running = self.running();
         let jobs = running.iter().map(|line| match line.position() {
             0 => line.prefix(),
-            count => format!("{} ({} {})", line.prefix(), thousands(count), self.unit),
+            count => format!("{} ({})", line.prefix(), thousands(count)),
         });
         let jobs: Vec<String> = jobs.collect();
         let (done, all) = (self.total.position(), self.total.length().unwrap_or(0));
         let seconds = self.total.elapsed().as_secs();
-        eprintln!("[{done}/{all}] {seconds} s, running: {}", jobs.join(", "));
+        let line = format!("[{done}/{all}] {seconds} s, running: {}", jobs.join(", "));
+        eprintln!("{}", layout::shortened(&line));
     }
 
     fn progress(&self, line: &ProgressBar, count: u64) {
@@ -135,16 +151,13 @@ impl Screen {
         line.finish_and_clear();
         self.lines.remove(line);
         self.total.inc(1);
-        if self.live {
-            let _ = self.lines.println(text);
-        } else {
-            eprintln!(
-                "[{}/{}] {text}",
-                self.total.position(),
-                self.total.length().unwrap_or(0)
-            );
+        let (done, all) = (self.total.position(), self.total.length().unwrap_or(0));
+        match text {
+            "" => {}
+            _ if self.live => drop(self.lines.println(layout::wrap(text))),
+            _ => eprintln!("{}", layout::wrap(&format!("[{done}/{all}] {text}"))),
         }
-        if Some(self.total.position()) == self.total.length() {
+        if done == all {
             self.total.finish_and_clear();
         }
     }

@@ -1,15 +1,45 @@
 //! Runs one search in a separate process, so that a failure can end it immediately.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, IsTerminal, Write};
+use std::io::{BufRead, BufReader, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crossbeam_channel::{Receiver, RecvTimeoutError, unbounded};
 use serde::{Deserialize, Serialize};
 
 use crate::report::diagram::Diagram;
+use crate::report::places::Places;
+
+/// How often the parent checks whether a process must end. Time without progress is counted in
+/// ticks, so a suspended machine causes no failure.
+const TICK: Duration = Duration::from_millis(100);
+
+/// How long to wait for the error output of an ended process, whose children may keep it open.
+const DRAIN: Duration = Duration::from_secs(5);
+
+/// The start of the message of a check that hangs.
+pub(super) const NO_PROGRESS: &str = "a thread spins or blocks: no progress";
+
+/// The time without progress after which a check fails.
+#[doc(hidden)]
+pub fn stall_limit() -> Duration {
+    let seconds = std::env::var("BIGLOCK_STALL_SECONDS").ok();
+    let seconds = seconds
+        .and_then(|text| text.parse().ok())
+        .filter(|&n| n > 0);
+    Duration::from_secs(seconds.unwrap_or(120))
+}
+
+/// The message of a check that made no progress within `limit`.
+#[doc(hidden)]
+pub fn stall_message(limit: Duration) -> String {
+    let seconds = limit.as_secs();
+    format!("{NO_PROGRESS} for {seconds} s (BIGLOCK_STALL_SECONDS sets this limit)")
+}
 
 /// One line from a process that runs a search.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -99,71 +129,120 @@ impl Run {
         }
     }
 
-    /// Runs the process to its end.
+    /// Runs the simulated test of this name, with these seeds.
+    #[doc(hidden)]
+    pub fn seeds(self, from: u64, to: u64) -> Run {
+        self.with(&["--child-seeds", &format!("{from}-{to}")])
+    }
+
+    /// A shell script in place of a check.
+    #[cfg(all(test, unix))]
+    pub(super) fn script(script: &str) -> Run {
+        Run {
+            program: "sh".into(),
+            args: vec!["-c".into(), script.into()],
+        }
+    }
+
+    /// Runs the process to its end, or until it has reported no progress for some minutes.
     ///
     /// It removes loom's environment variables, because they could limit the search.
     ///
     /// # Errors
     /// If the process cannot be started.
     pub fn start(&self, progress: impl Fn(u64)) -> std::io::Result<Ended> {
-        start(&self.program, &self.args, progress)
+        let ended = self.watch(progress, &AtomicBool::new(false), stall_limit())?;
+        Ok(ended.ok_or(std::io::ErrorKind::Interrupted)?.0)
+    }
+
+    /// As [`Run::start`], with the places that the process reports. `None` if `stop` was set.
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "how long a search took is measured here"
+    )]
+    pub(super) fn watch(
+        &self,
+        progress: impl Fn(u64),
+        stop: &AtomicBool,
+        limit: Duration,
+    ) -> std::io::Result<Option<(Ended, Places)>> {
+        if stop.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let start = Instant::now();
+        let mut child = self.command().spawn()?;
+        let (stdout, stderr) = (lines(child.stdout.take())?, lines(child.stderr.take())?);
+        // A model reports its own hang with a diagram, so it gets some more time.
+        let limit = limit.saturating_add(limit / 4);
+        let (mut said, mut places, mut silent) = (None, Places::default(), Duration::ZERO);
+        while said.is_none() && silent <= limit && !stop.load(Ordering::Relaxed) {
+            match stdout.recv_timeout(TICK) {
+                Ok(line) => match serde_json::from_str(&line) {
+                    Ok(WorkerMessage::Progress(count)) => {
+                        silent = Duration::ZERO;
+                        progress(count);
+                    }
+                    Ok(result) => said = Some(result),
+                    Err(_) => places = serde_json::from_str(&line).unwrap_or(places),
+                },
+                Err(RecvTimeoutError::Timeout) => silent += TICK,
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+        }
+        if !matches!(said, Some(WorkerMessage::Found { .. })) {
+            let _ = child.kill();
+        }
+        let status = child.wait()?;
+        if said.is_none() && stop.load(Ordering::Relaxed) {
+            return Ok(None);
+        }
+        let stderr = std::iter::from_fn(|| stderr.recv_timeout(DRAIN).ok());
+        let mut stderr: String = stderr.map(|line| line + "\n").collect();
+        if silent > limit {
+            stderr += &stall_message(limit);
+        } else if said.is_none() {
+            stderr += &status.to_string();
+        }
+        let took = start.elapsed();
+        Ok(Some((Ended { said, stderr, took }, places)))
+    }
+
+    fn command(&self) -> Command {
+        let mut command = Command::new(&self.program);
+        command.args(&self.args).stdin(Stdio::null());
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        for (name, _) in std::env::vars_os() {
+            if name.to_string_lossy().starts_with("LOOM_") {
+                command.env_remove(name);
+            }
+        }
+        command
     }
 }
 
-#[allow(
-    clippy::disallowed_methods,
-    reason = "how long a search took is measured here"
-)]
-fn start(program: &Path, args: &[String], progress: impl Fn(u64)) -> std::io::Result<Ended> {
-    let start = Instant::now();
-    let mut command = Command::new(program);
-    command.args(args);
-    command.stdin(Stdio::null());
-    command.stdout(Stdio::piped()).stderr(Stdio::piped());
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("LOOM_") {
-            command.env_remove(name);
-        }
-    }
-    let mut child = command.spawn()?;
-    let stderr = child.stderr.take().map(|pipe| {
-        thread::Builder::new()
-            .name("stderr".into())
-            .spawn(move || std::io::read_to_string(pipe).unwrap_or_default())
-    });
-    let mut end = None;
-    let lines = child.stdout.take().map(|pipe| BufReader::new(pipe).lines());
-    for line in lines.into_iter().flatten().map_while(Result::ok) {
-        match serde_json::from_str(&line) {
-            Ok(WorkerMessage::Progress(executions)) => progress(executions),
-            Ok(said) => {
-                end = Some(said);
-                break;
-            }
-            Err(_) => {}
-        }
-    }
-    // The result is final: do not wait for the process.
-    if matches!(
-        end,
-        Some(WorkerMessage::Broke { .. } | WorkerMessage::Reached { .. })
-    ) {
-        let _ = child.kill();
-    }
-    child.wait()?;
-    let stderr = stderr
-        .and_then(Result::ok)
-        .and_then(|thread| thread.join().ok())
-        .unwrap_or_default();
-    Ok(Ended {
-        said: end,
-        stderr,
-        took: start.elapsed(),
-    })
+/// The lines of a pipe, which a thread reads until the pipe is closed.
+fn lines(pipe: Option<impl Read + Send + 'static>) -> std::io::Result<Receiver<String>> {
+    let pipe = BufReader::new(pipe.ok_or(std::io::ErrorKind::BrokenPipe)?);
+    let (sender, receiver) = unbounded();
+    thread::Builder::new().name("pipe".into()).spawn(move || {
+        let mut lines = pipe.split(b'\n').map_while(Result::ok);
+        lines.try_for_each(|line| sender.send(String::from_utf8_lossy(&line).into_owned()))
+    })?;
+    Ok(receiver)
 }
 
 /// Sends one message to the parent process, as a line of JSON.
 pub fn send(said: &WorkerMessage) {
+    send_line(said);
+}
+
+/// Sends the places of a model to the parent process. Call it before the result is sent.
+#[doc(hidden)]
+pub fn send_places(places: &Places) {
+    send_line(places);
+}
+
+fn send_line(said: &impl Serialize) {
     let mut out = std::io::stdout().lock();
     let line = match serde_json::to_string(said) {
         Ok(line) => line,

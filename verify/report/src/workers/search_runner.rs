@@ -1,7 +1,7 @@
 //! Turns the result of a process into a row.
 
 use super::{Ended, WorkerMessage, spread};
-use crate::report::{Failure, ModelRow, Searched, thousands};
+use crate::report::{Failure, ModelRow, Searched, failures, layout, thousands};
 
 /// Whether the row belongs to a model of threads, not to an exploration.
 pub fn is_of_threads(row: &ModelRow) -> bool {
@@ -18,22 +18,22 @@ pub fn run_all(
     run: impl Fn(usize, &dyn Fn(u64)) -> ModelRow + Sync,
 ) -> Vec<ModelRow> {
     let job = |_, at: usize, progress: &dyn Fn(u64)| run(at, progress);
-    let finished = |row: &ModelRow| {
-        let verdict = match (row.passed(), &row.found) {
-            (false, _) => "FAILED",
-            (true, Some(_)) => "found",
-            (true, None) => "exhausted",
-        };
-        let (count, unit) = (thousands(row.searched.count()), row.searched.unit());
-        format!(
-            "{:32} {count:>12} {unit}, {verdict}, {:.1} s",
-            row.name, row.seconds
-        )
+    spread(names, at_once, unit, size, job, finished_line)
+}
+
+/// The line that shows the end of a check while others still run.
+pub(super) fn finished_line(row: &ModelRow) -> String {
+    let verdict = match (row.passed(), &row.found) {
+        (false, _) => "FAILED",
+        (true, Some(_)) => "found",
+        (true, None) if row.is_sample() => "sampled",
+        (true, None) => "exhausted",
     };
-    if names.is_empty() {
-        return Vec::new();
-    }
-    spread(names, at_once, unit, size, job, finished)
+    let (count, unit) = (thousands(row.searched.count()), row.unit());
+    format!(
+        "{}: {count} {unit}, {verdict}, {:.1} s",
+        row.name, row.seconds
+    )
 }
 
 /// Fills in the row with the result of its process.
@@ -87,8 +87,8 @@ pub fn print_pictures(rows: &[ModelRow], show: bool) {
     for row in rows {
         let shown = row.failure.as_ref().or(row.found.as_ref().filter(|_| show));
         if let Some(failure) = shown {
-            println!("\n{}: {}", row.name, failure.message.trim());
-            println!("{}", failure.diagram.as_deref().unwrap_or_default());
+            layout::print(&format!("\n{}: {}", row.name, failure.message.trim()));
+            layout::print_unwrapped(&failures::picture(failure));
         }
     }
 }

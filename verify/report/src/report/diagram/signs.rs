@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use super::thread_lines::{Line, Sign};
 use super::{Act, Cause, Diagram, Journey, Row, Story};
 
-/// The width of an explanation in a terminal.
+/// The largest width of an explanation.
 const WIDTH: usize = 100;
 
 /// What each sign of a text with a lane for each thread means.
-pub(super) fn of_thread_lines(lines: &[Line]) -> Vec<String> {
+pub(super) fn of_thread_lines(lines: &[Line], width: usize) -> Vec<String> {
     let signs = lines.iter().filter_map(|line| match line {
         Line::In(_, sign, _) => Some(*sign),
         Line::Across(_) => None,
@@ -30,11 +30,15 @@ pub(super) fn of_thread_lines(lines: &[Line]) -> Vec<String> {
         })
     };
     let parts: Vec<String> = signs.iter().filter_map(meaning).map(String::from).collect();
-    lines_of("Each column is a thread; time runs downwards.", &parts)
+    lines_of(
+        "Each column is a thread; time runs downwards.",
+        &parts,
+        width,
+    )
 }
 
 /// What each sign of a text with a lane for each node means.
-pub(super) fn of_node_lines(journey: &Journey) -> Vec<String> {
+pub(super) fn of_node_lines(journey: &Journey, width: usize) -> Vec<String> {
     let arrives = |hop: &super::Hop| matches!(hop.cause, Cause::Arrives { .. });
     let happens = |hop: &super::Hop| matches!(hop.cause, Cause::Happens(_));
     let mut parts = Vec::new();
@@ -47,7 +51,7 @@ pub(super) fn of_node_lines(journey: &Journey) -> Vec<String> {
     parts.push("| a change of that node".into());
     parts.extend(log_notation(journey));
     let begin = "Each column is a node; time runs downwards, one numbered step at a time.";
-    lines_of(begin, &parts)
+    lines_of(begin, &parts, width)
 }
 
 /// What the boxes, arrows and marks of an SVG mean.
@@ -142,13 +146,13 @@ fn log_notation(journey: &Journey) -> Option<String> {
 }
 
 /// The first sentence, and below it the parts in as few lines as possible.
-fn lines_of(begin: &str, parts: &[String]) -> Vec<String> {
+fn lines_of(begin: &str, parts: &[String], width: usize) -> Vec<String> {
     let mut lines: Vec<String> = vec![begin.into()];
     for part in parts {
         match lines.last_mut() {
             Some(line)
                 if line.starts_with(' ')
-                    && line.chars().count() + part.chars().count() + 3 <= WIDTH =>
+                    && line.chars().count() + part.chars().count() + 3 <= width.min(WIDTH) =>
             {
                 *line += &format!("   {part}");
             }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::thread_lines::{self, Line};
 use super::{Cause, Diagram, Journey, Row, Story, messages, signs};
+use crate::report::layout;
 
 /// The width of a thread's lane. Longer lines are wrapped.
 const THREAD: usize = 34;
@@ -11,11 +12,21 @@ const THREAD: usize = 34;
 /// The width of a node's lane.
 const NODE: usize = 38;
 
+/// The width of the numbers of the steps of nodes.
+const NUMBER: usize = 5;
+
 impl Diagram {
     /// The diagram as text. Below it are an explanation of its signs, the message of the check, and
     /// one plain sentence.
     pub fn text(&self) -> String {
-        self.lines(true).join("\n") + "\n"
+        self.lines(true, usize::MAX).join("\n") + "\n"
+    }
+
+    /// The same within the width of the screen. Each line belongs to one lane, so lanes may
+    /// overlap.
+    #[doc(hidden)]
+    pub fn screen_text(&self) -> String {
+        layout::wrap(&self.lines(true, layout::width()).join("\n")) + "\n"
     }
 
     /// Whether the picture or its message has this text. Checks quote such a part. Locks without
@@ -25,14 +36,17 @@ impl Diagram {
             locks: BTreeMap::new(),
             ..self.clone()
         };
-        let pictures = [self, &unnamed].map(|diagram| diagram.lines(false).join("\n"));
+        let pictures = [self, &unnamed].map(|diagram| diagram.lines(false, usize::MAX).join("\n"));
         self.broken.contains(part) || pictures.iter().any(|picture| picture.contains(part))
     }
 
-    fn lines(&self, explained: bool) -> Vec<String> {
+    fn lines(&self, explained: bool, width: usize) -> Vec<String> {
         let (mut lines, signs) = match &self.story {
-            Story::Threads(rows) => threads(self, rows),
-            Story::Nodes(journey) => (nodes(&self.lanes, journey), signs::of_node_lines(journey)),
+            Story::Threads(rows) => threads(self, rows, width),
+            Story::Nodes(journey) => (
+                nodes(&self.lanes, journey, width),
+                signs::of_node_lines(journey, width),
+            ),
         };
         if explained && !self.lanes.is_empty() {
             lines.push(String::new());
@@ -52,36 +66,55 @@ impl Diagram {
     }
 }
 
+/// The distance between lanes of the width `lane`, so that all fit into `width`.
+fn stride(lanes: &[String], lane: usize, width: usize) -> usize {
+    let gaps = lanes.len().saturating_sub(1).max(1);
+    (width.saturating_sub(lane) / gaps).clamp(2, lane + 1)
+}
+
+/// The names of the lanes, and a rule. A name that overlaps the next lane ends its line.
+fn heading(lanes: &[String], lane: usize, stride: usize) -> Vec<String> {
+    let (mut lines, mut line) = (Vec::new(), String::new());
+    for (at, name) in lanes.iter().enumerate() {
+        let start = at * stride;
+        if at > 0 && line.chars().count() >= start {
+            lines.push(std::mem::take(&mut line));
+        }
+        line = format!("{line:start$}{name}");
+    }
+    let rule = |nth: usize| "-".repeat(if nth == lanes.len() { lane } else { stride - 1 });
+    lines.extend([
+        line,
+        (1..=lanes.len()).map(rule).collect::<Vec<_>>().join(" "),
+    ]);
+    lines
+}
+
 /// The lanes of threads, and the explanation of their signs.
-fn threads(diagram: &Diagram, rows: &[Row]) -> (Vec<String>, Vec<String>) {
-    let lanes = &diagram.lanes;
-    let names: Vec<String> = lanes
-        .iter()
-        .map(|name| format!("{name:<THREAD$}"))
-        .collect();
-    let rules: Vec<String> = lanes.iter().map(|_| "-".repeat(THREAD)).collect();
-    let mut lines = vec![names.join(" ").trim_end().to_string(), rules.join(" ")];
+fn threads(diagram: &Diagram, rows: &[Row], width: usize) -> (Vec<String>, Vec<String>) {
+    let stride = stride(&diagram.lanes, THREAD, width);
+    let mut lines = heading(&diagram.lanes, THREAD, stride);
     let steps = thread_lines::of(diagram, rows);
     for step in &steps {
         match step {
             Line::Across(text) => lines.push(text.clone()),
             Line::In(lane, sign, text) => {
                 let line = format!("{} {text}", sign.mark());
-                put(&mut lines, *lane, line.trim_end());
+                put(&mut lines, lane * stride, line.trim_end());
             }
         }
     }
-    (lines, signs::of_thread_lines(&steps))
+    (lines, signs::of_thread_lines(&steps, width))
 }
 
 /// Writes wrapped text into the lane of a thread.
-fn put(lines: &mut Vec<String>, lane: usize, text: &str) {
+fn put(lines: &mut Vec<String>, column: usize, text: &str) {
     let mut rest = text;
     let mut indent = "";
     while !rest.is_empty() {
         let room = THREAD - indent.len();
         let cut = cut(rest, room);
-        let row = " ".repeat(lane * (THREAD + 1));
+        let row = " ".repeat(column);
         lines.push(format!("{row}{indent}{}", rest[..cut].trim_end()));
         rest = rest[cut..].trim_start();
         indent = "    ";
@@ -96,20 +129,23 @@ pub(super) fn cut(text: &str, room: usize) -> usize {
     text[..end].rfind(' ').filter(|&at| at > 4).unwrap_or(end)
 }
 
-fn nodes(lanes: &[String], journey: &Journey) -> Vec<String> {
-    let names: Vec<String> = lanes.iter().map(|name| format!("{name:<NODE$}")).collect();
-    let rules: Vec<String> = lanes.iter().map(|_| "-".repeat(NODE)).collect();
-    let mut picture = Picture(vec![
-        format!("     {}", names.join(" ").trim_end()),
-        format!("     {}", rules.join(" ")),
-    ]);
+fn nodes(lanes: &[String], journey: &Journey, width: usize) -> Vec<String> {
+    let stride = stride(lanes, NODE, width - NUMBER);
+    let mut picture = Picture {
+        lines: Vec::new(),
+        stride,
+        width,
+    };
+    for line in heading(lanes, NODE, stride) {
+        picture.row("", 0, &line);
+    }
     for (lane, text) in &journey.begins {
         picture.lane("", *lane, &format!("| {text}"));
     }
     for (step, hop) in (1..).zip(&journey.hops) {
         if journey.quiet == Some(step - 1) {
             picture
-                .0
+                .lines
                 .push("     ..... no more faults; messages in transit are lost .....".into());
         }
         let number = format!("{step:>3}");
@@ -126,10 +162,14 @@ fn nodes(lanes: &[String], journey: &Journey) -> Vec<String> {
             picture.lane("", hop.lane, &format!("| {change}"));
         }
     }
-    picture.0
+    picture.lines
 }
 
-struct Picture(Vec<String>);
+struct Picture {
+    lines: Vec<String>,
+    stride: usize,
+    width: usize,
+}
 
 impl Picture {
     /// Writes wrapped text into the lane of a node.
@@ -150,13 +190,23 @@ impl Picture {
     }
 
     fn row(&mut self, number: &str, lane: usize, text: &str) {
-        let indent = " ".repeat(lane * (NODE + 1));
-        self.0.push(format!("{number:<5}{indent}{text}"));
+        let indent = " ".repeat(lane * self.stride);
+        self.lines.push(format!("{number:<NUMBER$}{indent}{text}"));
     }
 
     /// Draws a message from the lane of its sender to the lane of its receiver.
     fn arrow(&mut self, number: &str, from: usize, to: usize, text: &str) {
-        let length = from.abs_diff(to) * (NODE + 1);
+        let length = from.abs_diff(to) * self.stride;
+        let end = NUMBER + from.min(to) * self.stride + text.chars().count() + 6;
+        if self.stride <= NODE || end > self.width {
+            // The text would move the tip into another lane, so it follows below.
+            let shaft = "-".repeat(length.saturating_sub(1));
+            match from < to {
+                true => self.row(number, from, &format!("o{shaft}>")),
+                false => self.row(number, to, &format!("<{shaft}o")),
+            }
+            return self.lane("", to, text);
+        }
         let shaft = "-".repeat(length.saturating_sub(text.chars().count() + 6));
         match from < to {
             true => self.row(number, from, &format!("o-- {text} {shaft}>")),

@@ -166,7 +166,7 @@ fn a_rule_of_which_not_all_ran_holds_in_part() {
     let told = summary(&part);
     assert_eq!(
         told,
-        "No rule is broken. This run covers 1 of 1 rules in part"
+        "No rule is broken. This run covers 1 of 1 rules; `--all` has more checks for 1"
     );
 }
 

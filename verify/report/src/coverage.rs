@@ -1,0 +1,163 @@
+//! Coverage as a check: a model must reach each critical section and wait of the shipped source.
+//!
+//! `calls` reads the calls of one file, and `sites` selects those that lock, wait or join. The
+//! models report the places that they reach. A reported place that is no site shows a gap in the
+//! scanner, and fails too.
+
+mod calls;
+mod sites;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use self::sites::{Kind, Site};
+use crate::report::layout::{indented, wrap};
+use crate::report::places::Place;
+use crate::report::{ModelRow, many};
+
+/// The source of the libraries.
+const SHIPPED: [&str; 2] = ["core/src", "net-udp/src"];
+
+/// The program, and the facade, which reports the places of its callers.
+const EXCLUDED: [&str; 2] = ["net-udp/src/bin", "core/src/lock/sync"];
+
+const PROPERTY: &str = "a model reaches every critical section and wait of the shipped source";
+
+const UNREACHED: &str = "Add or extend a model in verify/src/loom/models, so that one of its \
+    threads runs this code; the set-up does not count, and a wait must sleep and wake. \
+    `cargo verify NAME --coverage` lists what a model reaches.";
+
+const UNKNOWN: &str = "If the source changed after it was compiled, run again. Otherwise add \
+    this form of call to verify/report/src/coverage/sites.rs.";
+
+/// Whether the file is that of this module, or of a module inside it.
+fn is_within(file: &str, module: &str) -> bool {
+    let rest = file.strip_prefix(module);
+    rest.is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))
+}
+
+fn is_shipped(file: &str) -> bool {
+    let has = |module: &&str| is_within(file, module);
+    file.ends_with(".rs") && SHIPPED.iter().any(has) && !EXCLUDED.iter().any(has)
+}
+
+/// Adds path and text of each shipped file below `folder`.
+fn read_folder(root: &Path, folder: &str, files: &mut Vec<(String, String)>) -> io::Result<()> {
+    for entry in fs::read_dir(root.join(folder))? {
+        let entry = entry?;
+        let name = format!("{folder}/{}", entry.file_name().to_string_lossy());
+        let path = entry.path();
+        if path.is_dir() {
+            read_folder(root, &name, files)?;
+        } else if path.is_file() && is_shipped(&name) {
+            files.push((name, fs::read_to_string(path)?));
+        }
+    }
+    Ok(())
+}
+
+/// The sites of the shipped source, and the models that reach each.
+#[derive(Debug)]
+pub struct Coverage {
+    /// Ordered by place.
+    sites: Vec<(Site, BTreeSet<String>)>,
+    /// Reached places in the shipped source that are no sites.
+    unknown: BTreeSet<Place>,
+}
+
+impl Coverage {
+    /// Finds the sites in the checkout at `root`.
+    ///
+    /// # Errors
+    /// If a file cannot be read, or is not Rust.
+    pub fn scan(root: &Path) -> Result<Coverage, String> {
+        let mut files = Vec::new();
+        for folder in SHIPPED {
+            read_folder(root, folder, &mut files)
+                .map_err(|e| format!("cannot read {}: {e}", root.join(folder).display()))?;
+        }
+        Coverage::of(&files)
+    }
+
+    fn of(files: &[(String, String)]) -> Result<Coverage, String> {
+        let files = files.iter().map(|(path, text)| calls::read(path, text));
+        let sites = sites::find(&files.collect::<Result<Vec<_>, _>>()?);
+        Ok(Coverage {
+            sites: sites
+                .into_iter()
+                .map(|site| (site, BTreeSet::new()))
+                .collect(),
+            unknown: BTreeSet::new(),
+        })
+    }
+
+    /// Records what a check has reached. Only models of the shipped source count.
+    pub fn add(&mut self, row: &ModelRow, reached: &[Place]) {
+        if row.level != "threads" {
+            return;
+        }
+        for place in reached.iter().filter(|place| is_shipped(&place.file)) {
+            match self.sites.iter_mut().find(|(site, _)| site.is_at(place)) {
+                Some((_, models)) => models.insert(row.name.clone()),
+                None => self.unknown.insert(place.clone()),
+            };
+        }
+    }
+
+    /// The result as a row. Unreached sites fail it only if `all_ran`.
+    pub fn row(&self, all_ran: bool) -> ModelRow {
+        let mut row = ModelRow::new("coverage", "coverage", PROPERTY, self.counts());
+        row.exhausted = true;
+        let unreached = self.sites.iter().filter(|(_, by)| all_ran && by.is_empty());
+        let unreached: Vec<String> = unreached.map(|(site, _)| site.to_string()).collect();
+        let unknown: Vec<String> = self.unknown.iter().map(Place::to_string).collect();
+        let mut lines = Vec::new();
+        for (heading, places, remedy) in [
+            ("No model reaches", unreached, UNREACHED),
+            (
+                "Models lock or wait where the scanner found nothing, at",
+                unknown,
+                UNKNOWN,
+            ),
+        ] {
+            if !places.is_empty() {
+                lines.push(format!("{heading} {}:", many(places.len() as u64, "place")));
+                lines.extend(places.iter().map(|place| format!("    {place}")));
+                lines.push(remedy.into());
+            }
+        }
+        if !lines.is_empty() {
+            row.fail(lines.join("\n"));
+        }
+        row
+    }
+
+    /// How many sites of each kind are reached.
+    fn counts(&self) -> String {
+        let count = |kind: Kind| {
+            let sites = self.sites.iter().filter(|(site, _)| site.kind == kind);
+            let reached = sites.clone().filter(|(_, by)| !by.is_empty()).count();
+            format!("{reached} of {}", many(sites.count() as u64, kind.name()))
+        };
+        [Kind::Section, Kind::Wait, Kind::Join]
+            .map(count)
+            .join(", ")
+    }
+
+    /// Each site with the models that reach it.
+    pub fn listing(&self) -> String {
+        let entry = |(site, models): &(Site, BTreeSet<String>)| {
+            let models: Vec<&str> = models.iter().map(String::as_str).collect();
+            let models = match models.is_empty() {
+                true => "NOT REACHED in this run".into(),
+                false => models.join(", "),
+            };
+            format!("{}\n{}\n", wrap(&site.to_string()), indented(&models))
+        };
+        self.sites.iter().map(entry).collect()
+    }
+}

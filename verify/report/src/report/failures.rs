@@ -1,0 +1,166 @@
+//! The end of a run that failed: what broke, where, and how to repeat it.
+
+use super::diagram::Story;
+use super::layout::{self, indented, wrap};
+use super::places::Places;
+use super::{Failure, ModelRow, many};
+
+/// The result of one check.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Outcome {
+    /// Its row.
+    pub row: ModelRow,
+    /// Empty unless it is a model of threads.
+    pub places: Places,
+}
+
+impl From<ModelRow> for Outcome {
+    fn from(row: ModelRow) -> Outcome {
+        Outcome {
+            row,
+            places: Places::default(),
+        }
+    }
+}
+
+impl Outcome {
+    /// The row for JSON and HTML. The places of a failure follow the text of its diagram.
+    pub fn row_with_places(&self) -> ModelRow {
+        let mut row = self.row.clone();
+        if let Some(text) = row.failure.as_mut().and_then(|f| f.diagram.as_mut()) {
+            *text += &self.places.text();
+        }
+        row
+    }
+}
+
+/// How to repeat a failed check of `cargo verify`.
+pub fn verify_command(row: &ModelRow) -> String {
+    let name = &row.name;
+    let arguments = match &row.level[..] {
+        "coverage" => "--coverage".into(),
+        "simulation" => format!("labs {name} --exact --seeds {}", row.next_seed()),
+        _ => format!("{name} --exact"),
+    };
+    let command = layout::command(&format!("cargo verify {arguments}"));
+    format!("To repeat it:\n{command}")
+}
+
+/// The diagram, fitted to the screen.
+pub(crate) fn picture(failure: &Failure) -> String {
+    match &failure.drawing {
+        Some(drawing) => drawing.screen_text(),
+        None => failure.diagram.clone().unwrap_or_default(),
+    }
+}
+
+/// Orders failures by how well they explain a mistake: short executions of the shipped source come
+/// first, and failures without an execution last.
+fn rank(row: &ModelRow, failure: &Failure) -> (bool, bool, usize) {
+    let steps = match failure.drawing.as_ref().map(|drawing| &drawing.story) {
+        Some(Story::Threads(rows)) => rows.len(),
+        // A step of a node is about as much as a section: request, entry, change and exit.
+        Some(Story::Nodes(journey)) => 4 * journey.hops.len(),
+        None => usize::MAX,
+    };
+    (failure.diagram.is_none(), row.level == "course", steps)
+}
+
+/// The failures, with the smallest one last and in full. The others are only named, unless
+/// `all_in_full`. `None` if nothing failed.
+pub fn text(
+    outcomes: &[Outcome],
+    all_in_full: bool,
+    repeat: fn(&ModelRow) -> String,
+) -> Option<String> {
+    let failed = outcomes
+        .iter()
+        .filter_map(|outcome| Some((outcome, outcome.row.failure.as_ref()?)));
+    let mut failed: Vec<(&Outcome, &Failure)> = failed.collect();
+    failed.sort_by_key(|(outcome, failure)| rank(&outcome.row, failure));
+    let (_, others) = failed.split_first()?;
+    let mut parts = Vec::new();
+    if !all_in_full && !others.is_empty() {
+        let names: Vec<&str> = others
+            .iter()
+            .map(|(other, _)| &other.row.name[..])
+            .collect();
+        parts.push(format!(
+            "The smallest failure follows. `--show` prints {} too:\n{}",
+            many(names.len() as u64, "other"),
+            indented(&names.join(", "))
+        ));
+        failed.truncate(1);
+    }
+    for (Outcome { row, places }, failure) in failed.into_iter().rev() {
+        parts.push(picture(failure).trim_matches('\n').into());
+        parts.push(places.text());
+        let (name, property, message) = (&row.name, &row.property, failure.message.trim());
+        let verdict = wrap(&format!("FAILED: {name}\nProperty: {property}\n{message}"));
+        parts.push(format!("{verdict}\n{}", repeat(row)));
+    }
+    parts.retain(|part| !part.is_empty());
+    Some(format!("\n{}", parts.join("\n\n")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::diagram::{Act, DEADLOCK, Diagram, Row};
+    use crate::report::places::Place;
+
+    fn holds(name: &str) -> Outcome {
+        ModelRow::new(name, "threads", "every caller wakes", String::new()).into()
+    }
+
+    fn deadlock(name: &str, steps: usize) -> Outcome {
+        let lanes = ["a", "b", "c", "task"].map(String::from).into();
+        let rows = vec![Row::Did(3, Act::Sleeps("a leader".into())); steps];
+        let drawing = Diagram::new(lanes, Story::Threads(rows), DEADLOCK);
+        let at = |line| Place {
+            file: "core/src/a.rs".into(),
+            line,
+            column: 1,
+        };
+        let mut outcome = holds(name);
+        outcome.places.sections = vec![("task".into(), "watch".into(), at(7)); 2];
+        outcome.places.blocked = vec![("task".into(), at(9))];
+        outcome.row.failure = Some(Failure {
+            message: DEADLOCK.into(),
+            diagram: Some(drawing.text()),
+            drawing: Some(drawing),
+        });
+        outcome
+    }
+
+    #[test]
+    fn the_smallest_failure_comes_last_and_the_others_are_named() {
+        let mut missed = holds("missed");
+        missed.row.fail("never reached: a leader");
+        let all = [
+            holds("good"),
+            missed,
+            deadlock("small", 1),
+            deadlock("large", 9),
+        ];
+        assert_eq!(text(&all[..1], false, verify_command), None);
+        let short = text(&all, false, verify_command).unwrap();
+        layout::assert_fits(&short);
+        for part in [
+            "    large, missed\n",
+            "task waits for a leader",
+            "core/src/a.rs:7 ",
+            "task, at core/src/a.rs:9",
+            "FAILED",
+            "Property: every caller wakes",
+        ] {
+            assert_eq!(short.matches(part).count(), 1, "{part} in\n{short}");
+        }
+        let long = text(&all, true, verify_command).unwrap();
+        assert_eq!(long.matches("FAILED").count(), 3);
+        for text in [short, long] {
+            assert!(text.ends_with("cargo verify small --exact"), "{text}");
+        }
+    }
+}

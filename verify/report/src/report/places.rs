@@ -1,0 +1,65 @@
+//! Places in the source at which the threads of a model took locks and waited.
+
+use std::fmt;
+use std::panic::Location;
+
+use serde::{Deserialize, Serialize};
+
+use super::layout::{indented, wrap};
+
+/// A place in the source. Lines and columns start at 1.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Place {
+    pub(crate) file: String,
+    pub(crate) line: usize,
+    pub(crate) column: usize,
+}
+
+impl From<&Location<'_>> for Place {
+    fn from(location: &Location<'_>) -> Place {
+        Place {
+            file: location.file().replace('\\', "/"),
+            line: location.line() as usize,
+            column: location.column() as usize,
+        }
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&format!("{}:{}", self.file, self.line))
+    }
+}
+
+/// What the process of a model reports before its result.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Places {
+    /// Where a thread took a lock, or slept and woke, in any execution.
+    pub reached: Vec<Place>,
+    /// Thread, name and place of each critical section of the failed execution.
+    pub sections: Vec<(String, String, Place)>,
+    /// The threads that slept or joined another one when the execution failed.
+    pub blocked: Vec<(String, Place)>,
+}
+
+impl Places {
+    /// The sections and waits of the failed execution, each once.
+    pub(crate) fn text(&self) -> String {
+        let mut lines = Vec::new();
+        for (thread, section, place) in self.sections.iter().rev() {
+            let line = indented(&format!("{place:38} {thread}: {section}"));
+            if !lines.contains(&line) {
+                lines.push(line);
+            }
+        }
+        if !lines.is_empty() {
+            lines.push("Critical sections, the latest request last:".into());
+        }
+        lines.reverse();
+        for (thread, place) in &self.blocked {
+            lines.push(wrap(&format!("Still waiting: {thread}, at {place}")));
+        }
+        lines.join("\n")
+    }
+}

@@ -1,0 +1,217 @@
+//! Runs the checks of one call, each in its own process, and ends early if that is wanted.
+
+use std::cell::Cell;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::process::{NO_PROGRESS, stall_limit};
+use super::search_runner::{finished_line, row_of};
+use super::{Ended, Run, WorkerMessage, spread};
+use crate::report::failures::Outcome;
+use crate::report::{Failure, ModelRow, Searched};
+
+/// A check before it has run.
+#[non_exhaustive]
+pub struct Planned {
+    /// Its blank row.
+    pub row: ModelRow,
+    run: Run,
+    /// An estimate of its run time, in executions of a model.
+    pub cost: u64,
+    /// If it is broken on purpose: part of the message with which it must fail.
+    finds: Option<&'static str>,
+}
+
+impl Planned {
+    /// A check of unknown cost.
+    pub fn new(row: ModelRow, run: Run, finds: Option<&'static str>) -> Planned {
+        Planned {
+            row,
+            run,
+            cost: 0,
+            finds,
+        }
+    }
+
+    /// `None` if it was stopped.
+    fn run(&self, progress: &dyn Fn(u64), stop: &AtomicBool) -> Option<Outcome> {
+        let done = Cell::new(0);
+        let progress = |count| {
+            done.set(count);
+            progress(count);
+        };
+        let blank = self.row.clone();
+        let (ended, places) = match self.run.watch(progress, stop, stall_limit()) {
+            Ok(ended) => ended?,
+            Err(e) => return Some(row_of(blank, Err(e)).into()),
+        };
+        let mut row = match blank.is_sample() {
+            true => sampled(blank, ended, done.get()),
+            false => row_of(blank, Ok(ended)),
+        };
+        if let Some(part) = self.finds {
+            row.expect(part);
+        }
+        if row.level == "checker" {
+            // Its only picture is the message once more.
+            for failure in [&mut row.failure, &mut row.found].into_iter().flatten() {
+                (failure.diagram, failure.drawing) = (None, None);
+            }
+        }
+        Some(Outcome { row, places })
+    }
+}
+
+/// The row of a simulated test, of which so many seeds `passed`.
+fn sampled(mut row: ModelRow, ended: Ended, passed: u64) -> ModelRow {
+    row.seconds = ended.took.as_secs_f64();
+    row.searched = Searched::of(passed, None);
+    let (message, diagram) = match ended.said {
+        Some(WorkerMessage::Found { .. }) => return row,
+        // The simulator prints the last events of each server.
+        Some(WorkerMessage::Broke { message, .. }) => (message, Some(ended.stderr)),
+        _ => (format!("no result:\n{}", ended.stderr), None),
+    };
+    row.failure = Some(Failure {
+        message: format!("seed {}: {message}", row.next_seed()),
+        diagram,
+        drawing: None,
+    });
+    row
+}
+
+/// How the checks of one call run.
+#[derive(Default)]
+pub struct Batch {
+    /// Whether a finished check prints no line.
+    quiet: bool,
+    fail_fast: bool,
+    stop: AtomicBool,
+}
+
+impl Batch {
+    /// With `fail_fast`, the cheapest checks start first and the first failure ends the batch.
+    /// Otherwise the longest start first, so that no core is idle at the end.
+    pub fn new(quiet: bool, fail_fast: bool) -> Batch {
+        Batch {
+            quiet,
+            fail_fast,
+            ..Batch::default()
+        }
+    }
+
+    /// The outcomes in the order of `checks`, without those that an early end has left out.
+    pub fn run(&self, checks: &[Planned], at_once: usize) -> Vec<Outcome> {
+        let names: Vec<&str> = checks.iter().map(|check| &check.row.name[..]).collect();
+        let priority = |at: usize| match self.fail_fast {
+            true => u64::MAX - checks[at].cost,
+            false => checks[at].cost,
+        };
+        let job = |_, at: usize, progress: &dyn Fn(u64)| {
+            let outcome = checks[at].run(progress, &self.stop)?;
+            // What hangs one check usually hangs many, and each would take the whole time limit.
+            if let Some(failure) = &outcome.row.failure
+                && (self.fail_fast || failure.message.contains(NO_PROGRESS))
+            {
+                self.stop.store(true, Ordering::Relaxed);
+            }
+            Some(outcome)
+        };
+        let finished = |outcome: &Option<Outcome>| match outcome {
+            Some(outcome) if !self.quiet => finished_line(&outcome.row),
+            _ => String::new(),
+        };
+        let outcomes = spread(&names, at_once, "searched", priority, job, finished);
+        outcomes.into_iter().flatten().collect()
+    }
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    const HOLDS: &str = r#"echo '{"Found":{"executions":1,"exhausted":true,"goals":{}}}'"#;
+    const BLOCKS: &str = "exec sleep 100";
+
+    fn check(name: &str, cost: u64, script: &str) -> Planned {
+        let row = ModelRow::new(name, "threads", "it holds", String::new());
+        Planned {
+            cost,
+            ..Planned::new(row, Run::script(script), None)
+        }
+    }
+
+    fn ran(checks: &[Planned], fail_fast: bool, at_once: usize) -> Vec<String> {
+        let outcomes = Batch::new(true, fail_fast).run(checks, at_once);
+        outcomes
+            .into_iter()
+            .map(|outcome| outcome.row.name)
+            .collect()
+    }
+
+    #[test]
+    fn fail_fast_runs_the_cheapest_until_one_fails() {
+        let checks = [
+            check("a", 3, HOLDS),
+            check("b", 2, "exit"),
+            check("c", 1, HOLDS),
+        ];
+        assert_eq!(ran(&checks, true, 1), ["b", "c"]);
+        assert_eq!(ran(&checks, false, 1), ["a", "b", "c"]);
+    }
+
+    #[test]
+    fn fail_fast_ends_running_checks() {
+        let checks = [check("a", 1, BLOCKS), check("b", 2, "exit")];
+        assert_eq!(ran(&checks, true, 2), ["b"]);
+    }
+
+    #[test]
+    fn a_process_without_progress_fails() {
+        let check = check("a", 1, BLOCKS);
+        let ended = check
+            .run
+            .watch(|_| (), &AtomicBool::new(false), Duration::ZERO);
+        let row = row_of(check.row, Ok(ended.unwrap().unwrap().0));
+        assert!(row.failure.unwrap().message.contains(NO_PROGRESS));
+    }
+
+    #[test]
+    fn a_hang_ends_the_batch() {
+        let hangs = format!("echo '{NO_PROGRESS}' >&2");
+        assert_eq!(
+            ran(&[check("a", 2, &hangs), check("b", 1, HOLDS)], false, 1),
+            ["a"]
+        );
+    }
+
+    #[test]
+    fn places_reach_the_parent() {
+        let places =
+            r#"{"reached":[{"file":"a.rs","line":7,"column":1}],"sections":[],"blocked":[]}"#;
+        let checks = [check(
+            "a",
+            1,
+            &format!("echo '{places}'; echo noise; {HOLDS}"),
+        )];
+        let outcome = &Batch::new(true, false).run(&checks, 1)[0];
+        assert!(outcome.row.passed());
+        assert_eq!(outcome.places.reached[0].to_string(), "a.rs:7");
+    }
+
+    #[test]
+    fn a_sample_is_not_exhausted_and_names_the_seed_of_a_crash() {
+        let checks = [HOLDS, r#"echo '{"Progress":2}'"#].map(|script| {
+            let mut check = check("kv::basic", 1, script);
+            check.row.level = "simulation".into();
+            check.row.bounds.insert("from".into(), 5);
+            check
+        });
+        let outcomes = Batch::new(true, false).run(&checks, 1);
+        assert!(outcomes[0].row.passed() && !outcomes[0].row.exhausted);
+        let repeat = crate::report::failures::verify_command(&outcomes[1].row);
+        assert!(repeat.ends_with("cargo verify labs kv::basic --exact --seeds 7"));
+        assert!(!outcomes[1].row.passed());
+    }
+}

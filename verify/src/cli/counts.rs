@@ -1,0 +1,56 @@
+//! The stored sizes of the searches. They order the checks; a difference is only a note.
+
+use std::fs;
+
+use super::command::root;
+use super::jobs::all_names;
+use crate::report::{Golden, ModelRow};
+
+/// Where the numbers of executions, and of states, are stored.
+pub(super) const FILES: [&str; 2] = ["verify/data/models.golden", "verify/data/orders.golden"];
+
+/// The cost of a search without a stored count.
+const UNKNOWN_COST: u64 = 20_000;
+
+/// About so many executions of a model take as long as one seed of a simulated test.
+pub(super) const SEED_COST: u64 = 1_000;
+
+fn read(file: &str) -> String {
+    fs::read_to_string(root().join(file)).unwrap_or_default()
+}
+
+/// The counts of both files.
+pub(super) fn stored() -> Golden {
+    Golden::parse(&FILES.map(read).join("\n"))
+}
+
+/// An estimate of the run time of a search, in executions of a model.
+pub(super) fn cost(stored: &Golden, row: &ModelRow) -> u64 {
+    match stored.count(&row.name) {
+        Some(states) if row.level == "messages" => states / 2,
+        count => count.unwrap_or(UNKNOWN_COST),
+    }
+}
+
+/// With `bless`, stores the counts of the searches that passed, and removes those of searches that
+/// no longer exist. Returns a note on the remaining differences.
+pub(super) fn compare(rows: &[ModelRow], bless: bool) -> Result<Option<String>, String> {
+    let rows: Vec<ModelRow> = rows
+        .iter()
+        .filter(|row| !row.is_sample())
+        .cloned()
+        .collect();
+    let exists = |name: &str| all_names().any(|other| other == name);
+    if bless {
+        let (orders, models): (Vec<_>, Vec<_>) = rows
+            .iter()
+            .cloned()
+            .partition(|row| row.level == "messages");
+        for (file, rows) in FILES.into_iter().zip([models, orders]) {
+            let mut counts = Golden::parse(&read(file));
+            counts.bless(&rows, exists);
+            fs::write(root().join(file), counts.print()).map_err(|e| format!("{file}: {e}"))?;
+        }
+    }
+    Ok(stored().note(&rows, exists))
+}
