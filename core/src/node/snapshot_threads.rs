@@ -154,12 +154,17 @@ impl NodeThreads {
                 false => Ok(()),
             });
             std::mem::forget(guard);
+            let has_failed = written.is_err();
             let work = self.monitor().enter(outside, "finish a piece", |section| {
                 let now = section.now();
                 section.finish_piece(now, &so_far, bytes.len(), written);
                 section.take_work()
             });
             self.carry_out(outside, work);
+            if has_failed {
+                // The next pieces would follow a gap.
+                break;
+            }
         }
         Ok(())
     }
