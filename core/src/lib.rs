@@ -47,6 +47,9 @@ pub use storage::{
     DiskStorage, LogReader, MemoryStorage, SnapshotData, SnapshotStore, Storage, StorageError,
 };
 pub use time::Time;
+// Models of a transport stand in for the node with it.
+#[doc(hidden)]
+pub use transport::Receive;
 pub use transport::{Inbox, LocalNetwork, LocalTransport, Transport, TransportError};
 
 // Documented in `lock` and `raft`.

@@ -2,18 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe, catch_unwind};
+use std::sync::Arc;
 
 use super::{Inbox, Transport, TransportError};
-use crate::lock::look_briefly;
-use crate::lock::sync::{JoinHandle, spawn};
+use crate::lock::sync::{Condvar, JoinHandle, Mutex, spawn};
 use crate::{Message, NodeId, Outside};
 
 /// A network between the nodes of one process, for examples, tests and benchmarks. It loses no
 /// messages, except those of a node that is [cut](LocalNetwork::cut) off.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct LocalNetwork {
     wires: Arc<Mutex<Wires>>,
     direct: bool,
@@ -21,25 +19,24 @@ pub struct LocalNetwork {
 
 #[derive(Default)]
 struct Wires {
-    ends: BTreeMap<NodeId, End>,
+    ends: BTreeMap<NodeId, Arc<Mailbox>>,
     cut: BTreeSet<NodeId>,
-    /// How many transports have started. Distinguishes a node from the one that replaced it.
-    started: u64,
 }
 
-struct End {
-    number: u64,
-    wire: Wire,
+impl Default for LocalNetwork {
+    fn default() -> LocalNetwork {
+        LocalNetwork {
+            wires: Arc::new(Mutex::new(Wires::default())),
+            direct: false,
+        }
+    }
 }
 
-/// The way of messages to a node.
-#[derive(Clone)]
-enum Wire {
-    /// A thread of the node receives them from this channel.
-    Channel(Sender<Option<Message>>),
-    /// The sending thread handles them.
-    Direct(Arc<Mailbox>),
-}
+// No code that can panic runs under their locks.
+impl UnwindSafe for LocalNetwork {}
+impl RefUnwindSafe for LocalNetwork {}
+impl UnwindSafe for LocalTransport {}
+impl RefUnwindSafe for LocalTransport {}
 
 impl LocalNetwork {
     /// A network without nodes. Each node will have its own thread to receive.
@@ -70,16 +67,12 @@ impl LocalNetwork {
     /// Disconnects a node: all its messages, in both directions, are lost until
     /// [`mend`](LocalNetwork::mend).
     pub fn cut(&self, id: u64) {
-        self.wires().cut.insert(NodeId(id));
+        self.wires.lock().cut.insert(NodeId(id));
     }
 
     /// Connects a node again.
     pub fn mend(&self, id: u64) {
-        self.wires().cut.remove(&NodeId(id));
-    }
-
-    fn wires(&self) -> MutexGuard<'_, Wires> {
-        self.wires.lock().unwrap_or_else(PoisonError::into_inner)
+        self.wires.lock().cut.remove(&NodeId(id));
     }
 }
 
@@ -106,46 +99,63 @@ pub struct LocalTransport {
 }
 
 struct Receiving {
-    number: u64,
-    wire: Wire,
+    mailbox: Arc<Mailbox>,
     thread: Option<JoinHandle>,
 }
 
-/// The messages that wait for one node. The thread that finds the inbox takes it, and handles
-/// messages until none is left. So the messages keep their order, no thread waits for another, and
-/// a chain of calls is at most as long as the number of nodes.
-struct Mailbox(Mutex<Mail>);
+/// The messages that wait for one node. The thread that has the inbox handles them, so they keep
+/// their order.
+struct Mailbox {
+    mail: Mutex<Mail>,
+    changed: Condvar,
+}
 
 #[derive(Default)]
 struct Mail {
     waiting: VecDeque<Message>,
+    /// Only in a direct network, while no thread handles messages.
     inbox: Option<Inbox>,
     closed: bool,
 }
 
 impl Mailbox {
-    fn mail(&self) -> MutexGuard<'_, Mail> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn put(&self, message: Message) {
-        let mut mail = self.mail();
+        let mut mail = self.mail.lock();
         if !mail.closed {
             mail.waiting.push_back(message);
+            self.changed.notify_all();
         }
     }
 
-    /// Handles the waiting messages, unless another thread already does.
+    /// Waits for the next message. Returns `None` if the mailbox is closed.
+    fn next(&self, _: &Outside) -> Option<Message> {
+        let mut mail = self.mail.lock();
+        while mail.waiting.is_empty() && !mail.closed {
+            self.changed.wait_soon(&mut mail, None);
+        }
+        mail.waiting.pop_front()
+    }
+
+    /// The loop of the receiving thread.
+    fn receive(&self, inbox: Inbox) {
+        self.close_on_panic(move || {
+            let mut outside = Outside::claim("receiver");
+            while let Some(message) = self.next(&outside) {
+                deliver(&inbox, &mut outside, message);
+            }
+        });
+    }
+
+    /// Handles the waiting messages, unless another thread already does. So no thread waits for
+    /// another, and a chain of calls is at most as long as the number of nodes.
     fn empty(&self, outside: &Outside) {
-        let Some(inbox) = self.mail().inbox.take() else {
+        let Some(inbox) = self.mail.lock().inbox.take() else {
             return;
         };
-        // If the receiver panics, it stops, and the sender continues. Dropping the inbox here stops
-        // the receiver.
-        let handled = catch_unwind(AssertUnwindSafe(move || {
+        self.close_on_panic(move || {
             let mut outside = outside.again();
             loop {
-                let mut mail = self.mail();
+                let mut mail = self.mail.lock();
                 let Some(message) = mail.waiting.pop_front() else {
                     if !mail.closed {
                         mail.inbox = Some(inbox);
@@ -155,30 +165,24 @@ impl Mailbox {
                 drop(mail);
                 deliver(&inbox, &mut outside, message);
             }
-        }));
-        if handled.is_err() {
+        });
+    }
+
+    /// If `handle` panics, it drops its inbox, which stops the receiving node. A sender continues.
+    fn close_on_panic(&self, handle: impl FnOnce()) {
+        if catch_unwind(AssertUnwindSafe(handle)).is_err() {
             self.close();
         }
     }
 
     fn close(&self) {
-        let mut mail = self.mail();
+        let mut mail = self.mail.lock();
         mail.closed = true;
         let inbox = mail.inbox.take();
         mail.waiting.clear();
+        self.changed.notify_all();
         drop(mail);
         drop(inbox);
-    }
-}
-
-fn receive(messages: &Receiver<Option<Message>>, inbox: &Inbox) {
-    let mut outside = Outside::claim("receiver");
-    loop {
-        let next = look_briefly(|| messages.try_recv().ok());
-        let Ok(Some(message)) = next.map_or_else(|| messages.recv(), Ok) else {
-            return;
-        };
-        deliver(inbox, &mut outside, message);
     }
 }
 
@@ -189,31 +193,28 @@ fn deliver(inbox: &Inbox, outside: &mut Outside, message: Message) {
 
 impl Transport for LocalTransport {
     fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
-        let (wire, thread) = if self.network.direct {
-            let mail = Mail {
-                inbox: Some(inbox),
-                ..Mail::default()
-            };
-            (Wire::Direct(Arc::new(Mailbox(Mutex::new(mail)))), None)
-        } else {
-            let (wire, messages) = channel();
-            let thread = spawn("receiver", move || receive(&messages, &inbox))
-                .map_err(|e| TransportError::new("the system cannot create a thread", Some(e)))?;
-            (Wire::Channel(wire), Some(thread))
+        let direct = self.network.direct;
+        let mail = Mail {
+            inbox: direct.then(|| inbox.clone()),
+            ..Mail::default()
         };
-        let number = {
-            let mut wires = self.network.wires();
-            wires.started += 1;
-            let number = wires.started;
-            let wire = wire.clone();
-            wires.ends.insert(self.id, End { number, wire });
-            number
-        };
-        *self.receiving() = Some(Receiving {
-            number,
-            wire,
-            thread,
+        let mailbox = Arc::new(Mailbox {
+            mail: Mutex::new(mail),
+            changed: Condvar::new(),
         });
+        let own = mailbox.clone();
+        let thread = (!direct)
+            .then(|| spawn("receiver", move || own.receive(inbox)))
+            .transpose()
+            .map_err(|e| TransportError::new("the system cannot create a thread", Some(e)))?;
+        // A replaced mailbox may own a node, which is dropped without the lock.
+        let _replaced = self
+            .network
+            .wires
+            .lock()
+            .ends
+            .insert(self.id, mailbox.clone());
+        *self.receiver.lock() = Some(Receiving { mailbox, thread });
         Ok(())
     }
 
@@ -222,21 +223,15 @@ impl Transport for LocalTransport {
             tracing::trace!(node = self.id.0, %message, "sending");
         }
         let mut mailboxes: Vec<Arc<Mailbox>> = Vec::new();
-        let wires = self.network.wires();
+        let wires = self.network.wires.lock();
         for message in messages {
             let cut = wires.cut.contains(&self.id) || wires.cut.contains(&message.to);
-            match wires.ends.get(&message.to).map(|end| &end.wire) {
-                Some(Wire::Channel(wire)) if !cut => {
-                    // An error means that the receiver has stopped.
-                    let _ = wire.send(Some(message.clone()));
+            if let Some(mailbox) = wires.ends.get(&message.to).filter(|_| !cut) {
+                mailbox.put(message.clone());
+                if self.network.direct && !mailboxes.iter().any(|other| Arc::ptr_eq(other, mailbox))
+                {
+                    mailboxes.push(mailbox.clone());
                 }
-                Some(Wire::Direct(mailbox)) if !cut => {
-                    mailbox.put(message.clone());
-                    if !mailboxes.iter().any(|other| Arc::ptr_eq(other, mailbox)) {
-                        mailboxes.push(mailbox.clone());
-                    }
-                }
-                _ => {}
             }
         }
         drop(wires);
@@ -250,30 +245,21 @@ impl Transport for LocalTransport {
     }
 
     fn stop(&self, _: &Outside) {
-        let Some(receiving) = self.receiving().take() else {
+        let Some(Receiving { mailbox, thread }) = self.receiver.lock().take() else {
             return;
         };
-        let mut wires = self.network.wires();
+        let mut wires = self.network.wires.lock();
         // Do not remove the connection of a node that replaced this one.
-        let own = |end: &End| end.number == receiving.number;
+        let own = |end: &Arc<Mailbox>| Arc::ptr_eq(end, &mailbox);
         if wires.ends.get(&self.id).is_some_and(own) {
             wires.ends.remove(&self.id);
         }
         drop(wires);
-        match receiving.wire {
-            Wire::Channel(wire) => drop(wire.send(None)),
-            Wire::Direct(mailbox) => mailbox.close(),
-        }
-        if let Some(thread) = receiving.thread
+        mailbox.close();
+        if let Some(thread) = thread
             && !thread.is_current()
         {
             thread.join();
         }
-    }
-}
-
-impl LocalTransport {
-    fn receiving(&self) -> MutexGuard<'_, Option<Receiving>> {
-        self.receiver.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
