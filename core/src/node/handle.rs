@@ -64,11 +64,29 @@ impl Node {
     /// As [`start`](Node::start).
     pub fn start_observed(
         config: Config,
-        mut storage: impl Storage + 'static,
+        storage: impl Storage + 'static,
         transport: impl Transport + 'static,
         state_machine: impl StateMachine + 'static,
         observer: Option<Arc<dyn Observer<NodeState>>>,
     ) -> Result<Node, StartError> {
+        Node::run(Node::assemble(
+            config,
+            storage,
+            transport,
+            state_machine,
+            observer,
+        )?)
+    }
+
+    /// All of a start except its threads, which are more than a model can run at once.
+    #[doc(hidden)]
+    pub fn assemble(
+        config: Config,
+        mut storage: impl Storage + 'static,
+        transport: impl Transport + 'static,
+        state_machine: impl StateMachine + 'static,
+        observer: Option<Arc<dyn Observer<NodeState>>>,
+    ) -> Result<Arc<NodeThreads>, StartError> {
         let mut settings = config.validate()?;
         settings.max_payload = transport.max_payload();
         if settings.max_payload < MIN_PAYLOAD {
@@ -135,7 +153,7 @@ impl Node {
         if let Some(reader) = log_reader {
             threads = threads.with_log_reader(reader);
         }
-        Node::run(Arc::new(threads))
+        Ok(Arc::new(threads))
     }
 
     /// Starts the threads of a node. [`Node::start`] calls this; models build the [`NodeThreads`]

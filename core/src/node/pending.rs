@@ -391,6 +391,21 @@ impl PendingRequests {
         self.results.push(Told::Proposal(caller, stopped));
     }
 
+    /// Checks that no caller waits for an entry that is applied, or on a stopped node.
+    pub(super) fn check(&self, applied: u64, stopped: bool) -> Result<(), String> {
+        let proposal = self.proposals.front().map(|first| first.index);
+        let mut awaited = proposal.iter().chain(self.ready.keys().next());
+        if let Some(index) = awaited.find(|index| **index <= applied) {
+            return Err(format!(
+                "lost wake-up: a caller still waits for entry {index}, which is applied"
+            ));
+        }
+        if stopped && (self.len() > 0 || self.has_calls()) {
+            return Err("lost wake-up: a caller still waits on a stopped node".into());
+        }
+        Ok(())
+    }
+
     /// Whether a proposal or a read waits until entries are applied.
     pub(super) fn awaits_entries(&self) -> bool {
         !self.proposals.is_empty() || !self.ready.is_empty()

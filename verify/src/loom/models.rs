@@ -7,6 +7,8 @@ mod durability;
 mod futures;
 mod installing;
 pub(crate) mod leading;
+mod local_network;
+mod lock;
 mod pausing;
 mod promises;
 mod promoting;
@@ -14,6 +16,7 @@ mod proposing;
 mod reading;
 mod replicating;
 mod shutdown;
+mod started;
 mod storing_snapshots;
 mod transferring;
 mod votes;
@@ -39,6 +42,11 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         transferring::MODELS,
         promoting::MODELS,
         watching::MODELS,
+        lock::MODELS,
+        local_network::MODELS,
+        started::calls::MODELS,
+        started::threads::MODELS,
+        started::ends::MODELS,
         promises::MODELS,
         futures::MODELS,
         shutdown::MODELS,

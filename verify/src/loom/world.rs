@@ -7,6 +7,7 @@
 
 mod fakes;
 mod ledger;
+mod started;
 mod user_code;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,6 +27,7 @@ use bytes::Bytes;
 pub use self::fakes::Machine;
 use self::fakes::{Commands, ModelDisk, ModelMachine, ModelWire, Watch};
 use self::ledger::Ledger;
+pub(crate) use self::started::{Due, Failure, HEARTBEAT, Host, THREADS};
 use self::user_code::JudgedMachine;
 use crate::history::Event;
 use crate::loom::checker;

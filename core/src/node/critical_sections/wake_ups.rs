@@ -176,6 +176,8 @@ impl Guarded for NodeState {
         if sync::CHECKED {
             self.raft.check_invariants()?;
             self.check_watches()?;
+            self.pending
+                .check(self.raft.applied(), self.stopped.is_some())?;
             let pending = self.stopped.is_none() && self.storage.is_some();
             if pending && !self.raft.is_hard_state_durable() {
                 return Err("term or vote must be written, and no thread took the storage".into());

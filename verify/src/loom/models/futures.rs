@@ -46,7 +46,7 @@ impl Wake for Bell {
 }
 
 /// Polls whenever the task is woken, until there is a result.
-fn run<T>(world: &World, mut future: Awaited<T>) -> Option<T> {
+pub(super) fn run<T>(world: &World, mut future: Awaited<T>) -> Option<T> {
     let bell = Arc::new(Bell {
         rings: Mutex::new(false),
         rang: Condvar::new(),

@@ -30,6 +30,8 @@ pub const MODELS: &[Model] = &[
             world.explore();
             assert!(node.shutdown().is_ok());
             world.closed(1);
+            let why = "a receiving thread may write until the transport has stopped";
+            assert_eq!(world.released(), ["transport", "storage"], "{why}");
         },
         start: Start::Free,
         ..GATED

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::{Wire, World};
 use crate::history::{Event, View};
-use crate::loom::checker;
+use crate::loom::{checker, probe};
 use crate::snapshot_files::SnapshotFiles;
 
 /// Observes the critical sections of one node.
@@ -89,6 +89,7 @@ impl Storage for ModelDisk {
     }
 
     fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
+        probe::assert_unlocked("writes to the disk");
         let _machine = self.machine.lock();
         let mut ledger = self.world.ledger();
         if !ledger.alive(self.node, self.boot) {
@@ -134,6 +135,19 @@ impl Storage for ModelDisk {
     }
 }
 
+impl Drop for ModelDisk {
+    fn drop(&mut self) {
+        self.world.ledger().released.push("storage");
+    }
+}
+
+impl World {
+    /// The transports that were stopped and the storages that were dropped, in this order.
+    pub(crate) fn released(&self) -> Vec<&'static str> {
+        self.ledger().released.clone()
+    }
+}
+
 /// Crashes disk and network of one machine together. In models with crashes, it is visible to the
 /// checker, so that a crash can come between a write and a message.
 #[derive(Clone)]
@@ -164,6 +178,10 @@ impl Transport for ModelWire {
     }
 
     fn send(&self, outside: &Outside, messages: &[Message]) {
+        // On the other wires the consequence is a deadlock, whose diagram explains more.
+        if self.kind == Wire::Nowhere {
+            probe::assert_unlocked("sends");
+        }
         for message in messages {
             {
                 let _machine = self.machine.lock();
@@ -206,7 +224,10 @@ impl Transport for ModelWire {
         }
     }
 
-    fn stop(&self, _: &Outside) {}
+    fn stop(&self, _: &Outside) {
+        probe::assert_unlocked("stops the transport");
+        self.world.ledger().released.push("transport");
+    }
 }
 
 /// A state machine that records every command and replies with it.

@@ -36,6 +36,8 @@ pub(super) struct Ledger {
     pub(super) attempts: BTreeMap<NodeId, u64>,
     /// Nodes whose shutdown has returned.
     pub(super) closed: BTreeSet<NodeId>,
+    /// The transports that were stopped and the storages that were dropped, in this order.
+    pub(super) released: Vec<&'static str>,
     /// The vote requests that were sent: term, candidate and voter.
     asked: BTreeSet<(Term, NodeId, NodeId)>,
     /// Pairs of sender and receiver whose messages are dropped.

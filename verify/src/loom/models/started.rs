@@ -1,0 +1,10 @@
+//! Clusters of nodes as `Node::start` assembles them, used through the public calls.
+//!
+//! Such a node has six threads and a receiver, and loom runs four. So one thread of a model takes
+//! the turns of all threads in a fixed order, and the thread under test runs beside it.
+
+pub(super) mod calls;
+mod cluster;
+pub(super) mod ends;
+mod task;
+pub(super) mod threads;

@@ -1,0 +1,210 @@
+//! Takes the turns of all threads of a cluster, one after the other.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use biglock::node::{NodeThreads, OpenSnapshots};
+use biglock::raft::Ballot;
+use biglock::{Inbox, Message, Node, NodeId, Outside, Term};
+
+use crate::loom::world::{Due, HEARTBEAT, Host, THREADS, TIMEOUT, World};
+
+/// More turns than any event causes.
+const MAX_TURNS: usize = 500;
+
+/// The local variables of a node's loops.
+#[derive(Default)]
+pub(super) struct Loops {
+    ballot: Option<Ballot>,
+    open: OpenSnapshots,
+}
+
+impl Loops {
+    /// One iteration of this thread. It waits for work, or until the node stops.
+    pub(super) fn turn(&mut self, thread: &'static str, node: &NodeThreads) {
+        let outside = &mut Outside::claim(thread);
+        let _stopped = match thread {
+            "election" => node
+                .election_turn(outside, self.ballot.take())
+                .map(|next| self.ballot = next),
+            "leader" => node.leader_turn(outside),
+            "disk" => node.disk_turn(outside),
+            "apply" => node.apply_turn(outside),
+            "snapshot" => node.snapshot_turn(outside),
+            _ => node.transfer_turn(outside, &mut self.open),
+        };
+    }
+}
+
+/// One node, and what surrounds it.
+#[derive(Clone)]
+pub(super) struct Member {
+    pub(super) id: u64,
+    pub(super) node: Arc<Node>,
+    pub(super) host: Host,
+    threads: Arc<NodeThreads>,
+}
+
+pub(super) struct Cluster {
+    pub(super) world: World,
+    pub(super) members: Vec<Member>,
+    /// A node and a thread of it whose turns another thread of the model takes.
+    pub(super) apart: Option<(u64, &'static str)>,
+    loops: Vec<Loops>,
+    due: Vec<Due>,
+    in_transit: Vec<Message>,
+}
+
+impl Cluster {
+    /// Nodes 1 to `size`. The election deadline of node 1 has just passed.
+    pub(super) fn new(world: &World, size: u64) -> Cluster {
+        let member = |id| {
+            let host = Host::new(world, id);
+            let threads = host.assemble(size);
+            let node = Arc::new(Node::over(threads.clone()));
+            Member {
+                id,
+                node,
+                host,
+                threads,
+            }
+        };
+        let mut cluster = Cluster {
+            world: world.clone(),
+            members: (1..=size).map(member).collect(),
+            apart: None,
+            due: vec![Due::default(); size as usize],
+            in_transit: Vec::new(),
+            loops: (1..=size).map(|_| Loops::default()).collect(),
+        };
+        cluster.tick(TIMEOUT);
+        cluster
+    }
+
+    /// The same after node 1 was elected and has committed its first entries.
+    pub(super) fn led(world: &World, size: u64) -> Cluster {
+        let mut cluster = Cluster::new(world, size);
+        cluster.settle();
+        assert!(
+            cluster.member(1).host.view().applied > 0,
+            "a new cluster elects a leader"
+        );
+        cluster
+    }
+
+    pub(super) fn member(&self, id: u64) -> &Member {
+        &self.members[id as usize - 1]
+    }
+
+    /// Moves all clocks.
+    pub(super) fn tick(&mut self, by: Duration) {
+        for at in 0..self.members.len() {
+            let monitor = self.members[at].threads.monitor();
+            monitor.tick(&mut Outside::claim("time"), monitor.clock().now() + by);
+            self.collect(at);
+        }
+    }
+
+    /// Takes the work and the messages of a node. It follows a section of that node directly, so
+    /// the lock orders it with the other threads of the model.
+    fn collect(&mut self, at: usize) {
+        let Member { id, host, .. } = &self.members[at];
+        self.due[at] = host.due();
+        self.in_transit.extend(self.world.held(*id));
+    }
+
+    /// Moves all clocks. Then delivers messages and takes turns until no node has work.
+    pub(super) fn pass(&mut self, by: Duration) {
+        self.tick(by);
+        for _ in 0..MAX_TURNS {
+            if let Some((at, thread)) = self.next_turn() {
+                self.loops[at].turn(thread, &self.members[at].threads);
+                self.collect(at);
+            } else if let Some(first) = self.in_transit.first() {
+                self.deliver_to(first.to, first.term);
+            } else {
+                return;
+            }
+        }
+        panic!("the nodes still have work after {MAX_TURNS} turns in which no time has passed");
+    }
+
+    /// The same without moving the clocks.
+    pub(super) fn settle(&mut self) {
+        self.pass(Duration::ZERO);
+    }
+
+    fn next_turn(&self) -> Option<(usize, &'static str)> {
+        self.members.iter().enumerate().find_map(|(at, member)| {
+            let Due {
+                counting,
+                mut threads,
+            } = self.due[at];
+            if self.loops[at].ballot.is_some() {
+                threads[0] = counting;
+            }
+            let now = member.threads.monitor().clock().now();
+            let (thread, _) = THREADS.into_iter().zip(threads).find(|(thread, due)| {
+                due.is_some_and(|due| due <= now) && self.apart != Some((member.id, thread))
+            })?;
+            Some((at, thread))
+        })
+    }
+
+    /// Delivers the messages for a node together, as the UDP transport does. The specification
+    /// takes a section for one step, so they have one term.
+    fn deliver_to(&mut self, to: NodeId, term: Term) {
+        let batch: Vec<Message> = self
+            .in_transit
+            .extract_if(.., |message| (message.to, message.term) == (to, term))
+            .collect();
+        let at = to.0 as usize - 1;
+        if let Some(receiver) = self.members.get(at) {
+            let inbox = Inbox::new(receiver.threads.clone());
+            let dropped = inbox.deliver_unproven(&mut Outside::claim("receiver"), batch);
+            assert_eq!(dropped, (0, None), "a message of a correct node is dropped");
+            self.collect(at);
+        }
+    }
+
+    /// Lets time pass until `done` holds, for longer than any timeout of a node. Returns whether it
+    /// does.
+    pub(super) fn pass_until(&mut self, done: impl Fn(&Cluster) -> bool) -> bool {
+        self.settle();
+        for _ in 0..40 {
+            if done(self) {
+                return true;
+            }
+            self.pass(HEARTBEAT);
+        }
+        false
+    }
+
+    /// Proposes a command on node 1, if that accepts it. Its callback checks the result.
+    pub(super) fn propose(&self, command: &'static str) {
+        let outside = &mut Outside::claim("proposer");
+        let _refused = self
+            .world
+            .propose(&self.member(1).threads, outside, command);
+    }
+
+    /// Runs `script` as a thread of the model, and `check` after all threads have ended.
+    pub(super) fn run(
+        self,
+        script: impl FnOnce(&mut Cluster) + Send + 'static,
+        check: impl FnOnce(&mut Cluster) + Send + 'static,
+    ) {
+        let world = self.world.clone();
+        world.run.forget();
+        let cluster = Arc::new(Mutex::new(self));
+        let last = cluster.clone();
+        world.thread("scheduler", move |_| {
+            script(&mut cluster.lock().expect("no other thread uses it"))
+        });
+        world.finally(move || {
+            let mut cluster = last.lock().expect("the script has ended");
+            cluster.apart = None;
+            check(&mut cluster);
+        });
+    }
+}

@@ -1,0 +1,149 @@
+//! Each thread of a started node beside all others, while a follower catches up.
+
+use biglock::{NodeId, Outside, Stopped};
+
+use super::cluster::{Cluster, Loops};
+use crate::loom::harness::{GATED, Model};
+use crate::loom::world::{HEARTBEAT, World};
+
+pub const MODELS: &[Model] = &[
+    Model {
+        name: "started-commit",
+        property: "the disk thread and the apply thread of a started node commit and apply a caller's command",
+        threads: 3,
+        goals: &["something to write", "committed entries", "committed"],
+        body: commit,
+        ..GATED
+    },
+    Model {
+        name: "started-log-reader",
+        property: "a follower gets the entries that the leader has only on disk, whatever happens during the read",
+        threads: 2,
+        goals: &["pieces of a snapshot", "reads the log"],
+        body: |world| catch_up(world, Source::Log, &[(1, "transfer")]),
+        ..GATED
+    },
+    Model {
+        name: "started-catch-up",
+        property: "a follower catches up by a snapshot, whatever happens while it is read, stored or restored",
+        threads: 2,
+        goals: &["opens a snapshot", "stores a chunk", "restores a snapshot"],
+        body: |world| {
+            catch_up(
+                world,
+                Source::Snapshot,
+                &[(1, "transfer"), (3, "transfer"), (3, "apply")],
+            )
+        },
+        ..GATED
+    },
+];
+
+fn commit(world: &World) {
+    let member = Cluster::led(world, 1).member(1).clone();
+    for thread in ["disk", "apply"] {
+        let node = member.node.clone();
+        world.thread(thread, move |_| {
+            Loops::default().turn(thread, node.internals())
+        });
+    }
+    let (there, node) = (world.clone(), member.node.clone());
+    world.thread("caller", move |outside| {
+        there
+            .propose(node.internals(), outside, "a")
+            .expect("it leads")
+    });
+    let there = world.clone();
+    world.finally(move || {
+        // The callback is the next work of the apply thread.
+        Loops::default().turn("apply", member.node.internals());
+        assert_eq!(there.ran(1, "a"), 1, "the command runs once");
+        there.all_told();
+    });
+}
+
+/// Where the leader has the entries that node 3 lacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    Log,
+    Snapshot,
+}
+
+/// Node 1 leads. Node 3 has missed commands that are no longer in the memory of the leader.
+pub(super) fn lagging(world: &World, source: Source) -> Cluster {
+    let mut cluster = Cluster::led(world, 3);
+    let leader = cluster.member(1).node.clone();
+    let outside = &mut Outside::claim("operator");
+    leader
+        .internals()
+        .monitor()
+        .enter(outside, "limit the log", |state| {
+            state.raft.limit_log_memory_to(0)
+        });
+    world.cut(1, 3);
+    // The snapshot needs several chunks.
+    const LONG: &str = match str::from_utf8(&[b'x'; 3000]) {
+        Ok(text) => text,
+        Err(_) => "",
+    };
+    for command in ["a", LONG, &LONG[1..]] {
+        cluster.propose(command);
+    }
+    cluster.settle();
+    if source == Source::Snapshot {
+        drop(leader.snapshot_async());
+        cluster.settle();
+    }
+    world.mend();
+    cluster
+}
+
+/// Whether each node that runs has applied all that is committed.
+pub(super) fn has_caught_up(cluster: &Cluster) -> bool {
+    let mut views = cluster.members.iter().map(|member| member.host.view());
+    views.all(|view| view.stopped || view.applied == cluster.world.commit_index())
+}
+
+fn catch_up(world: &World, source: Source, threads: &[(u64, &'static str)]) {
+    let (id, thread) = world.choose(threads.iter().copied());
+    let event = world.choose(["snapshot", "new leader", "stop"]);
+    let mut cluster = lagging(world, source);
+    cluster.apart = Some((id, thread));
+    let node = cluster.member(id).node.clone();
+    world.thread(thread, move |_| {
+        Loops::default().turn(thread, node.internals())
+    });
+    let script = move |cluster: &mut Cluster| {
+        cluster.pass(HEARTBEAT);
+        let (leader, outside) = (&cluster.member(1).node, &mut Outside::claim("operator"));
+        match event {
+            "snapshot" => {
+                cluster.propose("b");
+                drop(leader.snapshot_async());
+            }
+            "new leader" => drop(leader.internals().begin_transfer(outside, NodeId(2))),
+            _ => drop(
+                cluster
+                    .member(id)
+                    .node
+                    .internals()
+                    .stop(outside, Stopped::Shutdown),
+            ),
+        }
+        cluster.settle();
+        if event == "new leader" && thread == "transfer" {
+            // Its work may have ended with the term.
+            cluster
+                .member(id)
+                .node
+                .internals()
+                .stop(outside, Stopped::Shutdown);
+        }
+    };
+    cluster.run(script, |cluster| {
+        assert!(
+            cluster.pass_until(has_caught_up),
+            "a follower never catches up"
+        );
+    });
+}
