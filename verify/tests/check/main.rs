@@ -6,6 +6,8 @@
 
 #[cfg(biglock_loom)]
 mod misused;
+#[cfg(biglock_loom)]
+mod output;
 
 #[cfg(not(biglock_loom))]
 fn main() {}
@@ -72,6 +74,7 @@ mod trials {
             ),
             trial("each good lesson has a wrong or wasteful twin", twins),
         ];
+        trials.extend(crate::output::trials());
         let (status, judged, wrong) = ran("judged", Path::new(""), &["--list"]);
         assert_eq!(status, Some(0), "the list itself is refused: {wrong}");
         for name in names(&judged) {

@@ -19,6 +19,7 @@ pub fn run(list: &str) -> ExitCode {
         "threadless" => THREADLESS,
         "crowd" => CROWD,
         "missed" => MISSED,
+        "stuck" => STUCK,
         "sound" => SOUND,
         "judged" => JUDGED,
         _ => panic!("there is no list {list}"),
@@ -55,6 +56,21 @@ const MISSED: &[Check] = &[Check::new("missed", "nothing breaks", 2, |scenario| 
 })
 .reaches(&["paid"])
 .finds("paid")];
+
+const STUCK: &[Check] = &[
+    Check::new("waits", "ann gets a reply", 2, |scenario| {
+        one_does(scenario, |outside| {
+            let (_unanswered, reply) = promise::<()>();
+            reply.wait(outside);
+        });
+    }),
+    Check::new("blocks", "ann gets a message", 2, |scenario| {
+        one_does(scenario, |_| {
+            let (_silent, receiver) = std::sync::mpsc::channel::<()>();
+            let _ = receiver.recv();
+        });
+    }),
+];
 
 const JUDGED: &[Check] = &[
     Check::new(

@@ -21,6 +21,9 @@ const TICK: Duration = Duration::from_millis(100);
 /// How long to wait for the error output of an ended process, whose children may keep it open.
 const DRAIN: Duration = Duration::from_secs(5);
 
+/// The parent waits up to this much longer, because a model reports its own hang with a diagram.
+const GRACE: Duration = Duration::from_secs(10);
+
 /// The start of the message of a check that hangs.
 pub(super) const NO_PROGRESS: &str = "a thread spins or blocks: no progress";
 
@@ -172,8 +175,7 @@ impl Run {
         let start = Instant::now();
         let mut child = self.command().spawn()?;
         let (stdout, stderr) = (lines(child.stdout.take())?, lines(child.stderr.take())?);
-        // A model reports its own hang with a diagram, so it gets some more time.
-        let limit = limit.saturating_add(limit / 4);
+        let limit = limit.saturating_add(limit.min(GRACE));
         let (mut said, mut places, mut silent) = (None, Places::default(), Duration::ZERO);
         while said.is_none() && silent <= limit && !stop.load(Ordering::Relaxed) {
             match stdout.recv_timeout(TICK) {

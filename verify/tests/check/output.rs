@@ -1,0 +1,124 @@
+//! What the programs print: its width, the coverage, and the end of a failed run.
+
+use std::process::Command;
+
+use libtest_mimic::Trial;
+
+pub fn trials() -> impl Iterator<Item = Trial> {
+    let all: [(&str, fn()); 6] = [
+        ("subcommands fit 80 columns", subcommands),
+        ("the course lists a program once", course),
+        ("coverage names the models of a site", coverage),
+        ("a deadlock comes last, with its places", deadlock),
+        ("a thread that blocks unseen fails", hang),
+        ("a changed count fails a user's check", changed_count),
+    ];
+    all.into_iter().map(|(name, test)| {
+        Trial::test(format!("output: {name}"), move || {
+            test();
+            Ok(())
+        })
+    })
+}
+
+/// Checks exit status and width, and returns standard output.
+fn run(command: &mut Command, status: i32) -> String {
+    let output = command.output().unwrap();
+    let [out, err] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
+    assert_eq!(output.status.code(), Some(status), "{err}{out}");
+    for line in err.lines().chain(out.lines()) {
+        assert!(line.chars().count() <= 80, "{command:?} prints\n{line}");
+    }
+    out
+}
+
+fn verify(arguments: &str) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_biglock-verify"));
+    run(command.args(arguments.split(' ')), 0)
+}
+
+fn user_check(list: &str, name: &str) -> Command {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.env("MISUSED", list).args([name, "--exact"]);
+    command
+}
+
+#[track_caller]
+fn assert_in_order(text: &str, parts: &[&str]) {
+    parts
+        .iter()
+        .fold(text, |rest, part| match rest.split_once(part) {
+            Some((_, rest)) => rest,
+            None => panic!("{part:?} is missing or too early in\n{text}"),
+        });
+}
+
+fn subcommands() {
+    for arguments in [
+        "--help",
+        "-h",
+        "bugs --help",
+        "--list --deep",
+        "--draw",
+        "bugs --list",
+        "labs --list",
+        "audit --list",
+        "audit --programs 1",
+        "labs initial_election --seeds 1",
+        "course ballot --show",
+        "orders-figure-8-small --ledger",
+        "votes-5 --draw leader",
+    ] {
+        verify(arguments);
+    }
+}
+
+fn course() {
+    let out = verify("course bank");
+    assert_eq!(out.matches("course-bank-two-sections").count(), 1, "{out}");
+}
+
+fn coverage() {
+    let out = verify("votes-stale --exact --coverage");
+    assert_in_order(
+        &out,
+        &[
+            "section \"handle a message\"\n    votes-stale\n",
+            "Coverage: ",
+        ],
+    );
+    assert_in_order(&verify("course-periodic --coverage"), &["Coverage: 0 of"]);
+}
+
+fn deadlock() {
+    let out = run(&mut user_check("stuck", "waits"), 1);
+    assert_in_order(
+        &out,
+        &[
+            "0 of 1 check",
+            "misused.rs:",
+            "ann: add",
+            "Still waiting: ann, at core/src/lock/",
+            "Property: ann gets a reply",
+            "deadlock",
+        ],
+    );
+    assert!(out.ends_with("waits --exact\n"), "{out}");
+}
+
+fn hang() {
+    let out = run(
+        user_check("stuck", "blocks").env("BIGLOCK_STALL_SECONDS", "2"),
+        1,
+    );
+    assert_in_order(&out, &["FAILED: blocks", "no progress"]);
+}
+
+fn changed_count() {
+    let golden = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&golden, "sound 999\n").unwrap();
+    let mut check = user_check("sound", "sound");
+    check.env("GOLDEN", golden.path());
+    assert_in_order(&run(&mut check, 1), &["999 expected"]);
+    run(check.arg("--bless"), 0);
+}
