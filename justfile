@@ -53,7 +53,7 @@ look *DIR:
     verify/look/check "$@"
 
 # Fail if the tests miss a change of the core. Takes hours; needs cargo-mutants and cargo-nextest.
-mutants *FILES:
+mutants *ARGS:
     verify/mutants/check "$@"
 
 # Check formatting and lints, in the normal and in the checked build.

@@ -74,3 +74,27 @@ fn both_readmes_begin_with_the_same_example() {
         "copy the first Rust example of README.md to core/README.md"
     );
 }
+
+/// These scripts take too long for `.ci/run`, which would not notice a renamed test target.
+#[test]
+fn every_test_target_that_a_script_names_exists() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let scripts: [(&str, &[&str]); 2] = [
+        ("verify/mutants/check", &["core"]),
+        ("verify/tsan/check", &["core", "net-udp"]),
+    ];
+    for (script, packages) in scripts {
+        let text = fs::read_to_string(root.join(script)).expect("a script");
+        let lists = text.split("targets=(").skip(1);
+        let lists = lists.filter_map(|rest| rest.split(')').next());
+        let names: Vec<&str> = lists.flat_map(str::split_whitespace).collect();
+        assert!(names.contains(&"node"), "{script} has no `targets=(..)`");
+        for name in names.into_iter().filter(|&name| name != "lib") {
+            let exists = packages.iter().any(|package| {
+                let target = root.join(package).join("tests").join(name);
+                target.with_extension("rs").exists() || target.join("main.rs").exists()
+            });
+            assert!(exists, "{script}: there is no test target `{name}`");
+        }
+    }
+}
