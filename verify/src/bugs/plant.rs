@@ -21,11 +21,14 @@ const CHECKED: &str = "build.rustflags=['--cfg','biglock_loom']";
 
 /// A copy of the source tree with a target folder. Both are reused for the next bug, so cargo
 /// compiles only what a bug changes.
+#[derive(Clone)]
 pub struct SourceCopy {
     tree: PathBuf,
     target: PathBuf,
     root: PathBuf,
     blank: Blank,
+    /// Whether the checked build is optimised. That pays only for searches that run to their end.
+    optimised: bool,
 }
 
 /// Returns the row of the model or exploration of this name, before it has run.
@@ -44,6 +47,7 @@ impl SourceCopy {
             target: folder.join("target"),
             root: root.into(),
             blank,
+            optimised: false,
         };
         copy.restore()?;
         Ok(copy)
@@ -151,23 +155,23 @@ impl SourceCopy {
         [package, target, name]: [&str; 3],
         row: &mut BugRow,
     ) -> Result<(), String> {
-        // Some test targets exist only with a feature.
-        let of = [
-            "test",
-            "--quiet",
-            "-p",
-            package,
-            "--all-features",
-            "--test",
-            target,
-        ];
-        let built = self.cargo(&of, &["--no-run"])?;
+        // The tests of the transport link the package of the checks. Selecting both gives both the
+        // same features, so that they are compiled once.
+        let packages: &[&str] = match package {
+            "biglock-udp" | "biglock-verify" => &["-p", "biglock-udp", "-p", "biglock-verify"],
+            _ => &["-p", package],
+        };
+        let of = [&["test", "--test", target], packages].concat();
+        // Not the folder of the checked build: they would invalidate each other.
+        let folder = self.target.with_file_name("tests");
+        let built = self.cargo(&of, &folder, &["--no-run"])?;
         if !built.status.success() {
             let errors = String::from_utf8_lossy(&built.stderr);
             return Err(format!("the planted source does not compile:\n{errors}"));
         }
-        let ended = self.cargo(&of, &["--", "--exact", name])?;
+        let ended = self.cargo(&of, &folder, &["--", "--exact", name])?;
         let said = String::from_utf8_lossy(&ended.stdout);
+        let errors = String::from_utf8_lossy(&ended.stderr);
         let failure = failure(&said, name);
         row.searched = Searched::of(1, None);
         row.found = failure
@@ -177,22 +181,22 @@ impl SourceCopy {
             Some(_) if row.found => format!("{name} fails"),
             Some(text) => format!("{name} fails for another reason: {text}"),
             None if said.contains("1 passed") => format!("{name}{PASSES}"),
-            None => format!("{name} was not run:\n{said}"),
+            None => format!("{name} gave no result:\n{said}{errors}"),
         };
         row.diagram = failure;
         Ok(())
     }
 
-    /// Runs cargo in the copy, with a separate target folder: otherwise this build and the checked
-    /// one would invalidate each other.
-    fn cargo(&self, command: &[&str], more: &[&str]) -> Result<Output, String> {
+    /// Runs cargo in the copy, without the settings of the calling cargo.
+    fn cargo(&self, command: &[&str], target: &Path, more: &[&str]) -> Result<Output, String> {
         Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()))
             .current_dir(&self.tree)
             .args(command)
-            .arg("--target-dir")
-            .arg(self.target.with_file_name("tests"))
+            .args(["--quiet", "--target-dir"])
+            .arg(target)
             .args(more)
             .env("CARGO_PROFILE_DEV_DEBUG", "0")
+            .env("CARGO_INCREMENTAL", "1")
             .env("RUST_BACKTRACE", "0")
             .env_remove("CARGO_TARGET_DIR")
             .env_remove("RUSTFLAGS")
@@ -251,7 +255,7 @@ impl SourceCopy {
 
     /// The program that was built with the model checker.
     fn program(&self) -> PathBuf {
-        self.target.join("planted/biglock-verify")
+        self.target.join("bugs/biglock-verify")
     }
 
     /// Builds the copy. Returns the errors of the compiler, if there are any.
@@ -271,27 +275,31 @@ impl SourceCopy {
     }
 
     fn build_once(&self) -> Result<Option<String>, String> {
-        let output = Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()))
-            .current_dir(&self.tree)
-            .args([
-                "build",
-                "--quiet",
-                "--profile",
-                "planted",
-                "-p",
-                "biglock-verify",
-            ])
-            .args(["--config", CHECKED, "--target-dir"])
-            .arg(&self.target)
-            // The settings of the calling cargo must not apply to the copy.
-            .env_remove("CARGO_TARGET_DIR")
-            .env_remove("RUSTFLAGS")
-            .env_remove("CARGO_ENCODED_RUSTFLAGS")
-            .output()
-            .map_err(|e| format!("cannot start cargo: {e}"))?;
+        let build = ["build", "--profile", "bugs", "-p", "biglock-verify"];
+        let mut settings = vec!["--config", CHECKED];
+        if self.optimised {
+            settings.extend(["--config", "profile.bugs.opt-level=1"]);
+        }
+        let output = self.cargo(&build, &self.target, &settings)?;
         let errors = String::from_utf8_lossy(&output.stderr).into_owned();
         Ok((!output.status.success()).then_some(errors))
     }
+}
+
+/// The priority of `bug` among `all`: the highest is planted first. Bugs that need the same build
+/// and change the same file follow each other, which keeps the incremental builds small.
+#[cfg(biglock_loom)]
+pub(crate) fn priority(bug: &Bug, all: &[Bug]) -> u64 {
+    fn key(bug: &Bug) -> impl Ord {
+        let test = match &bug.check {
+            Check::Test {
+                package, target, ..
+            } => Some((package, target)),
+            Check::Model(_) | Check::Compiler(_) => None,
+        };
+        (test, first_line(&bug.diff))
+    }
+    all.iter().filter(|other| key(other) > key(bug)).count() as u64
 }
 
 /// The row of a bug before it is planted, with what is known about its check.
@@ -345,6 +353,7 @@ fn failure(said: &str, test: &str) -> Option<String> {
     let (text, _) = after.split_once("\nfailures:\n").unwrap_or((after, ""));
     let lines = text.trim().lines();
     let lines = lines.filter(|line| !line.starts_with("note: run with"));
+    let lines = lines.filter(|line| !line.starts_with("watchdog: "));
     // "thread 'name' (4711) panicked at ...": the number differs in each run.
     let lines = lines.map(|line| match (line.find(" ("), line.find(") panicked at")) {
         (Some(from), Some(to)) if from < to => format!("{}{}", &line[..from], &line[to + 1..]),
@@ -409,7 +418,7 @@ mod tests {
     #[test]
     fn what_a_test_said_is_the_same_on_each_machine() {
         let said = "\nrunning 1 test\n---- a::b stdout ----\n\nthread 'a::b' (4711) panicked at /somewhere/lib/rust/library/core/src/time.rs:1:2:\n\
-                    overflow\nnote: run with `RUST_BACKTRACE=1`\n\nthread 'a::b' (4711) panicked at core/tests/a.rs:3:4:\nworse\n\nfailures:\n    a::b\n";
+                    overflow\nnote: run with `RUST_BACKTRACE=1`\n\nthread 'a::b' (4711) panicked at core/tests/a.rs:3:4:\nworse\nwatchdog: node 1: disk waits\n\nfailures:\n    a::b\n";
         let text = "thread 'a::b' panicked at library/core/src/time.rs:1:2:\noverflow\n\n\
                     thread 'a::b' panicked at core/tests/a.rs:3:4:\nworse";
         assert_eq!(failure(said, "a::b").as_deref(), Some(text));

@@ -1,7 +1,7 @@
 //! Plants known bugs and prints the results.
 
 use crate::bugs::catalogue::{self, Bug, Check, Picture};
-use crate::bugs::plant::SourceCopy;
+use crate::bugs::plant::{SourceCopy, priority};
 use crate::explore::{Order, orders};
 use crate::html_report::Scope;
 use crate::report::{BugRow, ModelRow, bug_table, layout, many, that_were_found};
@@ -14,7 +14,11 @@ use super::options::Options;
 /// The selected bugs, and the number of the others.
 fn select(options: &Options) -> Result<(Vec<Bug>, usize), String> {
     let all = catalogue::read(root())?;
-    let wanted = |bug: &&Bug| options.want_bug(&bug.id, &bug.title);
+    let listed = options.filter.as_deref().and_then(|ids| listed(ids, &all));
+    let wanted = |bug: &&Bug| match &listed {
+        Some(ids) => ids.contains(&bug.id.as_str()),
+        None => options.want_bug(&bug.id, &bug.title),
+    };
     let bugs: Vec<Bug> = all.iter().filter(wanted).cloned().collect();
     let others = all.len() - bugs.len();
     if bugs.is_empty() {
@@ -32,6 +36,15 @@ fn select(options: &Options) -> Result<(Vec<Bug>, usize), String> {
     let ids: Vec<&str> = bugs.iter().map(|bug| bug.id.as_str()).collect();
     options.say_exact(&ids);
     Ok((bugs, others))
+}
+
+/// The ids of a filter such as `K2,B1`. Returns `None` unless it is a list of known ids.
+fn listed<'a>(filter: &str, all: &'a [Bug]) -> Option<Vec<&'a str>> {
+    let ids = || all.iter().map(|bug| bug.id.as_str());
+    let find = |id: &str| ids().find(|known| known.eq_ignore_ascii_case(id.trim()));
+    filter
+        .contains(',')
+        .then(|| filter.split(',').map(find).collect())?
 }
 
 /// Writes the pictures in the pages again, from their saved data.
@@ -92,7 +105,8 @@ pub(super) fn run(options: &Options, also: bool) -> Result<bool, String> {
         };
         rows.iter().map(line).collect::<Vec<_>>().join("\n")
     };
-    let planted = spread(&names, at_once, "executions", |_| 0, job, finished);
+    let first = |at: usize| priority(&bugs[at], &bugs);
+    let planted = spread(&names, at_once, "executions", first, job, finished);
     let (mut of, mut rows) = (Vec::new(), Vec::new());
     for (bug, (its, blessed)) in bugs.iter().zip(planted) {
         blessed?;

@@ -14,22 +14,27 @@ impl SourceCopy {
     /// Plants `bug` once and runs each check of its page: first those that find it, then the
     /// others.
     pub fn run_all(&self, bug: &Bug, progress: impl Fn(u64)) -> Vec<BugRow> {
-        let planted = self.plant(bug);
+        // A check that does not find the bug runs to its end.
+        let copy = SourceCopy {
+            optimised: true,
+            ..self.clone()
+        };
+        let planted = copy.plant(bug);
         let others: Vec<Bug> = bug.by_others().collect();
         let find = std::iter::once(bug).chain(&others).map(|bug| {
-            self.row(bug, |row| {
+            copy.row(bug, |row| {
                 planted.clone()?;
-                self.judge(bug, &progress, row)
+                copy.judge(bug, &progress, row)
             })
         });
         let blind: Vec<Bug> = bug.by_blind().collect();
         let find_not = blind.iter().map(|bug| {
-            self.row(bug, |row| {
+            copy.row(bug, |row| {
                 row.finds = false;
                 planted.clone()?;
                 match &bug.check {
-                    Check::Test { name, .. } if bug.check.draws() => self.run_seeds(name, row),
-                    _ => self.judge(bug, &progress, row),
+                    Check::Test { name, .. } if bug.check.draws() => copy.run_seeds(name, row),
+                    _ => copy.judge(bug, &progress, row),
                 }
             })
         });
