@@ -14,14 +14,14 @@ use tokio::sync::Barrier;
 type AnyError = Box<dyn Error + Send + Sync>;
 
 /// A node, and a handle of the state that it replicates.
-struct Server {
-    node: Node,
+pub(crate) struct Server {
+    pub(crate) node: Node,
     store: KvStore,
 }
 
 fn main() -> Result<(), AnyError> {
     let clock = Clock::monotonic();
-    let served = serve(10_000)?;
+    let served = serve(start()?, 10_000)?;
     println!(
         "{served} requests at once, all correct, in {:.0?}",
         clock.now().since(Time::ZERO)
@@ -29,9 +29,8 @@ fn main() -> Result<(), AnyError> {
     Ok(())
 }
 
-/// Serves this many requests at once, and returns how many replies were correct.
-pub fn serve(requests: usize) -> Result<usize, AnyError> {
-    let runtime = Builder::new_multi_thread().worker_threads(2).build()?;
+/// Starts a cluster of three.
+pub(crate) fn start() -> Result<Arc<[Server]>, AnyError> {
     let network = LocalNetwork::new();
     let mut servers = Vec::new();
     for id in 1..=3 {
@@ -41,8 +40,12 @@ pub fn serve(requests: usize) -> Result<usize, AnyError> {
         let node = Node::start(config, MemoryStorage::new(), transport, store.clone())?;
         servers.push(Server { node, store });
     }
-    let servers: Arc<[Server]> = servers.into();
+    Ok(servers.into())
+}
 
+/// Serves this many requests at once, and returns how many replies were correct.
+pub(crate) fn serve(servers: Arc<[Server]>, requests: usize) -> Result<usize, AnyError> {
+    let runtime = Builder::new_multi_thread().worker_threads(2).build()?;
     let answered = runtime.block_on(async {
         // No request begins before all tasks exist.
         let all_begin = Arc::new(Barrier::new(requests));

@@ -1,6 +1,9 @@
 //! Which threads the monitor wakes: the audience that can observe a difference, threads that would
 //! sleep too long, and those whose time has come.
 
+#[path = "common/watchdog.rs"]
+mod watchdog;
+
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
@@ -94,7 +97,7 @@ fn wakes_of(
     act: impl FnOnce(&Monitor<Two>, &mut Outside),
 ) {
     let (sender, looks) = channel();
-    let monitor = Arc::new(Monitor::with_clock(Two::default(), Clock::manual()));
+    let monitor = watchdog::monitor(Monitor::with_clock(Two::default(), Clock::manual()));
     for &side in asleep {
         sleeper(&monitor, &sender, side, until);
         assert_eq!(looks.recv_timeout(PATIENCE), Ok((side, 0)));
@@ -198,7 +201,7 @@ fn a_panic_wakes_every_audience() {
 #[test]
 #[should_panic(expected = "would sleep past")]
 fn sleeping_past_the_alarm_panics() {
-    let monitor = Monitor::with_clock(Two::default(), Clock::manual());
+    let monitor = watchdog::monitor(Monitor::with_clock(Two::default(), Clock::manual()));
     monitor.enter(&mut Outside::claim("sleeper"), "wait", |two| {
         two.alarm = Some(Time::from_millis(9));
         let late = Some(Time::from_millis(10));
@@ -210,7 +213,7 @@ fn sleeping_past_the_alarm_panics() {
 /// reverting a change wakes threads too.
 #[test]
 fn a_change_back_after_a_wait_is_a_change() {
-    let monitor = Arc::new(Monitor::with_clock(Two::default(), Clock::manual()));
+    let monitor = watchdog::monitor(Monitor::with_clock(Two::default(), Clock::manual()));
     let (looked, looks) = channel();
     let (looked_too, woken) = (looked.clone(), monitor.clone());
     let change_back = move || {

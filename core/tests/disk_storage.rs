@@ -12,3 +12,5 @@ mod harness;
 mod identity;
 #[path = "disk_storage/log_reader.rs"]
 mod log_reader;
+#[path = "common/watchdog.rs"]
+mod watchdog;

@@ -1,5 +1,8 @@
 //! The monitor with a state that has nothing to do with Raft.
 
+#[path = "common/watchdog.rs"]
+mod watchdog;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
@@ -74,7 +77,7 @@ fn watched() -> (Arc<Monitor<Numbers>>, Receiver<Event>) {
     let (sender, events) = channel();
     let monitor = Monitor::with_clock(Numbers::default(), Clock::manual());
     let monitor = monitor.observed_by(Arc::new(Notes(Mutex::new(sender))));
-    (Arc::new(monitor), events)
+    (watchdog::monitor(monitor), events)
 }
 
 /// Waits until the thread of this name has made such a step.
@@ -282,7 +285,7 @@ fn a_deadline_ends_a_wait_by_the_clock_and_not_before() {
 /// With the machine's own clock, a thread wakes without a broadcast.
 #[test]
 fn the_machines_clock_ends_a_wait_by_itself() {
-    let monitor = Monitor::new(Numbers::default());
+    let monitor = watchdog::monitor(Monitor::new(Numbers::default()));
     let mut outside = Outside::claim("waiter");
     let (by, now) = monitor.enter(&mut outside, "wait", |section| {
         let by = section.now() + Duration::from_millis(2);
@@ -302,7 +305,7 @@ fn the_machines_clock_ends_a_wait_by_itself() {
 /// An attempt panics and breaks nothing: other threads continue.
 #[test]
 fn the_machines_clock_cannot_be_set() {
-    let monitor = Monitor::new(Numbers::default());
+    let monitor = watchdog::monitor(Monitor::new(Numbers::default()));
     let mut outside = Outside::claim("test");
     let tick = || monitor.tick(&mut Outside::claim("vandal"), Time::from_millis(1));
     let panic = catch_unwind(AssertUnwindSafe(tick)).expect_err("it panics");

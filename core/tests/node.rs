@@ -18,6 +18,8 @@ mod elections;
 mod founders;
 #[path = "node/futures.rs"]
 mod futures;
+#[path = "node/hanging.rs"]
+mod hanging;
 #[path = "node/harness.rs"]
 mod harness;
 #[path = "node/local.rs"]
@@ -44,3 +46,5 @@ mod state;
 mod stored_snapshots;
 #[path = "node/waiting.rs"]
 mod waiting;
+#[path = "common/watchdog.rs"]
+mod watchdog;

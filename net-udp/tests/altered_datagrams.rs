@@ -3,6 +3,8 @@
 
 #[path = "wire/random_datagrams.rs"]
 mod random_datagrams;
+#[path = "../../core/tests/common/watchdog.rs"]
+mod watchdog;
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
@@ -17,6 +19,7 @@ use biglock::{Config, MemoryStorage, NoLeader, Node, NodeId, Term};
 use biglock_udp::codec::MAX_DATAGRAM;
 use biglock_udp::{UdpConfig, UdpTransport};
 use fastrand::Rng;
+use watchdog::start_node;
 
 /// The limit for every wait; only a test that hangs reaches it.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -131,7 +134,7 @@ fn altered_datagrams_neither_stop_a_node_nor_prevent_elections() {
         }
         let transport = transport.clone().with_peers(peers);
         let config = Config::new(id, 1..=3);
-        let started = Node::start(config, MemoryStorage::new(), transport, KvStore::new());
+        let started = start_node(config, MemoryStorage::new(), transport, KvStore::new());
         nodes.push(started.unwrap());
     }
     altered.recv_timeout(PATIENCE).unwrap();

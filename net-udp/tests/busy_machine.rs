@@ -1,6 +1,9 @@
 //! A machine that has more to do than it can. Followers miss heartbeats there, and ask whether the
 //! process of their leader has ended. It has not, so no answer may ever replace the leader.
 
+#[path = "../../core/tests/common/watchdog.rs"]
+mod watchdog;
+
 use std::collections::BTreeMap;
 use std::hint;
 use std::net::SocketAddr;
@@ -10,6 +13,7 @@ use std::time::Duration;
 
 use biglock::{Clock, Config, Leadership, MemoryStorage, Node, NodeId, ProposeError, Time};
 use biglock_udp::{UdpConfig, UdpTransport};
+use watchdog::start_node;
 
 /// The limit for every wait; only a test that hangs reaches it.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -62,7 +66,7 @@ fn start(change: fn(&mut Config)) -> (Vec<Node>, Vec<UdpTransport>) {
     let start = |(id, transport): (u64, &UdpTransport)| {
         let mut config = Config::new(id, 1..=NODES);
         change(&mut config);
-        Node::start(config, MemoryStorage::new(), transport.clone(), ()).expect("it starts")
+        start_node(config, MemoryStorage::new(), transport.clone(), ()).expect("it starts")
     };
     let nodes: Vec<Node> = (1..).zip(&transports).map(start).collect();
     (nodes, transports)

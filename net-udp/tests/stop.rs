@@ -1,5 +1,8 @@
 //! `stop` ends the receiver thread in every state, and releases the socket.
 
+#[path = "../../core/tests/common/watchdog.rs"]
+mod watchdog;
+
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,6 +18,7 @@ use biglock::{
 };
 use biglock_udp::codec::{self, Part, SAFE_DATAGRAM};
 use biglock_udp::{UdpConfig, UdpTransport, query_status};
+use watchdog::start_node;
 
 /// The limit for every wait; only a test that hangs reaches it.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -35,7 +39,7 @@ fn bind(listen: &str) -> UdpTransport {
 fn start(storage: impl Storage + 'static, transport: impl Transport + 'static) -> Node {
     let mut config = Config::new(1, [1, 2]);
     config.clock = Clock::manual();
-    Node::start(config, storage, transport, ()).unwrap()
+    start_node(config, storage, transport, ()).unwrap()
 }
 
 /// Sends a vote request from node 2. Node 1 must write its vote before it replies.

@@ -1,6 +1,8 @@
 //! Nodes on loopback: elections, status requests, and invalid datagrams.
 
 mod samples;
+#[path = "../../core/tests/common/watchdog.rs"]
+mod watchdog;
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
@@ -13,6 +15,7 @@ use biglock_udp::codec::{self, Invalid, MAX_DATAGRAM, Request, SAFE_DATAGRAM};
 use biglock_udp::{QueryError, Report, UdpConfig, UdpTransport, query_details, query_status};
 use fastrand::Rng;
 use samples::{CLUSTER, messages};
+use watchdog::start_node;
 
 /// The limit for every wait; only a test that hangs reaches it.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -50,7 +53,7 @@ fn lone() -> Lone {
     let transport = bind(2).with_peers(peers);
     let mut config = Config::new(2, [1, 2, 3]);
     config.clock = Clock::manual();
-    let node = Node::start(config, MemoryStorage::new(), transport.clone(), ()).unwrap();
+    let node = start_node(config, MemoryStorage::new(), transport.clone(), ()).unwrap();
     one.connect(transport.local_addr()).unwrap();
     Lone {
         _node: node,
@@ -113,7 +116,7 @@ fn three_nodes_elect_a_leader_and_then_another() {
         .zip(&transports)
         .map(|(id, transport)| {
             let config = Config::new(id, [1, 2, 3]);
-            Node::start(config, MemoryStorage::new(), transport.clone(), ()).unwrap()
+            start_node(config, MemoryStorage::new(), transport.clone(), ()).unwrap()
         })
         .collect();
 
@@ -415,7 +418,7 @@ fn a_message_without_a_known_address_is_counted() {
     let transport = bind(2);
     let mut config = Config::new(2, [1, 2, 3]);
     config.clock = Clock::manual();
-    let node = Node::start(config, MemoryStorage::new(), transport.clone(), ()).unwrap();
+    let node = start_node(config, MemoryStorage::new(), transport.clone(), ()).unwrap();
     // No peer has a known address.
     let engine = node.internals();
     let mut outside = biglock::Outside::claim("test");
@@ -427,7 +430,7 @@ fn a_message_without_a_known_address_is_counted() {
 #[test]
 fn a_transport_serves_one_node() {
     let lone = lone();
-    let again = Node::start(
+    let again = start_node(
         Config::new(2, [1, 2, 3]),
         MemoryStorage::new(),
         lone.transport.clone(),

@@ -7,6 +7,7 @@ use biglock::kv::{Command, KvStore};
 use biglock::{Config, DiskStorage, LocalNetwork, Node};
 
 use crate::harness::folder;
+use crate::watchdog::start_node;
 
 /// How long the test waits for an event before it fails.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -22,7 +23,7 @@ fn start(network: &LocalNetwork, folder: &Path, id: u64) -> Member {
     config.snapshot_after_bytes = 30_000;
     let storage = DiskStorage::open(folder.join(id.to_string()), id).unwrap();
     let state = KvStore::new();
-    let node = Node::start(config, storage, network.transport(id), state.clone()).unwrap();
+    let node = start_node(config, storage, network.transport(id), state.clone()).unwrap();
     Member { node, state }
 }
 

@@ -5,11 +5,12 @@ use std::path::Path;
 
 use biglock::raft::Log;
 use biglock::{
-    Batch, Config, DiskStorage, Entry, LocalNetwork, Node, Outside, Payload, SessionRequest,
-    Storage, Stored, Term, Time,
+    Batch, Config, DiskStorage, Entry, LocalNetwork, Outside, Payload, SessionRequest, Storage,
+    Stored, Term, Time,
 };
 
 use crate::harness::{FILE, entry, filled, folder, load, open, snapshot, state, vote, write};
+use crate::watchdog::start_node;
 
 #[test]
 fn a_new_folder_is_a_new_node() {
@@ -246,7 +247,7 @@ fn a_node_restarts_in_its_term() {
     let folder = folder();
     let start = || {
         let transport = LocalNetwork::new().transport(1);
-        Node::start(Config::new(1, [1]), open(folder.path(), 1), transport, ()).unwrap()
+        start_node(Config::new(1, [1]), open(folder.path(), 1), transport, ()).unwrap()
     };
     let patience = std::time::Duration::from_secs(30);
     let node = start();

@@ -15,6 +15,8 @@ pub const FILE: &str = "log-000000000001.biglock";
 pub const WRITES: &str = "biglock.writes";
 
 pub fn folder() -> TempDir {
+    // A storage has threads of its own.
+    crate::watchdog::set_limit(crate::watchdog::LIMIT);
     tempfile::tempdir().unwrap()
 }
 

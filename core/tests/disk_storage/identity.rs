@@ -12,6 +12,7 @@ use biglock::{
 };
 
 use crate::harness::{folder, open, state, write};
+use crate::watchdog::start_node;
 
 const FILE: &str = "identity.biglock";
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -85,7 +86,7 @@ fn start(network: &LocalNetwork, folder: &Path, id: u64) -> (Node, KvStore) {
     let storage = DiskStorage::open(folder.join(id.to_string()), id).unwrap();
     let state = KvStore::new();
     let transport = network.transport(id);
-    let node = Node::start(Config::new(id, 1..=3), storage, transport, state.clone());
+    let node = start_node(Config::new(id, 1..=3), storage, transport, state.clone());
     (node.unwrap(), state)
 }
 

@@ -6,6 +6,7 @@ use biglock::raft::{Change, ChangeRefused, RoleKind};
 use biglock::{ChangeError, Config, LocalNetwork, MemoryStorage, NoLeader, Node, NodeId, Storage};
 
 use crate::harness::{Disk, Keeper, Kept, begin, change, config, ends, leader, tick};
+use crate::watchdog::start_node;
 
 struct Cluster {
     network: LocalNetwork,
@@ -19,7 +20,7 @@ fn start(
 ) -> (Arc<Node>, Kept) {
     let (keeper, kept) = Keeper::new();
     let transport = network.transport(config.id.0);
-    let node = Node::start(config, storage, transport, keeper).expect("it starts");
+    let node = start_node(config, storage, transport, keeper).expect("it starts");
     (Arc::new(node), kept)
 }
 

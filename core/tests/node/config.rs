@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use biglock::{Config, ConfigError, LocalNetwork, MemoryStorage, Node, NodeId, StartError};
+use biglock::{Config, ConfigError, LocalNetwork, MemoryStorage, NodeId, StartError};
 
 use crate::harness::ends;
+use crate::watchdog::start_node;
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -13,7 +14,7 @@ const fn ms(millis: u64) -> Duration {
 /// The error of a node that starts with these settings.
 fn refused(config: Config) -> ConfigError {
     let start = || {
-        Node::start(
+        start_node(
             config,
             MemoryStorage::new(),
             LocalNetwork::new().transport(1),
@@ -117,7 +118,7 @@ fn a_heartbeat_that_is_too_slow() {
 /// The error of a start names the part that is wrong.
 #[test]
 fn a_start_error_names_the_configuration() {
-    let start = Node::start(
+    let start = start_node(
         Config::new(1, []),
         MemoryStorage::new(),
         LocalNetwork::new().transport(1),
@@ -137,7 +138,7 @@ fn endless_timeouts_do_not_overflow() {
     config.election_timeout_min = Duration::MAX;
     config.election_timeout_max = Duration::MAX;
     config.heartbeat_interval = Duration::MAX / 2;
-    let node = Node::start(
+    let node = start_node(
         config,
         MemoryStorage::new(),
         LocalNetwork::new().transport(1),
@@ -214,7 +215,7 @@ fn ids_are_parsed_without_a_type() -> Result<(), Box<dyn std::error::Error>> {
     drop(network.transport("1".parse()?));
     network.cut("1".parse()?);
     network.mend("1".parse()?);
-    let node = Node::start(config, MemoryStorage::new(), network.transport(1), ())?;
+    let node = start_node(config, MemoryStorage::new(), network.transport(1), ())?;
     assert!(node.transfer_leadership("2".parse()?).is_err());
     ends("shutdown", move || node.shutdown())?;
     Ok(())

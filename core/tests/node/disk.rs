@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use biglock::raft::RoleKind;
-use biglock::{Batch, LocalNetwork, Node};
+use biglock::{Batch, LocalNetwork};
 use biglock::{
     HardState, MemoryStorage, Message, NoLeader, NodeId, Outside, Stopped, Storage, Term, WaitError,
 };
@@ -13,6 +13,7 @@ use crate::harness::{
     Gate, PATIENCE, Word, append, begin, bench_with, change, config, deliver, ends, heartbeat,
     leader, matched, request_vote, tick,
 };
+use crate::watchdog::start_node;
 
 const SOON: Duration = Duration::from_secs(1);
 
@@ -246,7 +247,7 @@ fn a_stored_vote_for_a_non_member_is_accepted() {
     storage
         .write(&Outside::claim("test"), Batch::new(vote(4, 99)))
         .unwrap();
-    let node = Node::start(config(1, 1), storage, LocalNetwork::new().transport(1), ()).unwrap();
+    let node = start_node(config(1, 1), storage, LocalNetwork::new().transport(1), ()).unwrap();
     let node = Arc::new(node);
     assert_eq!(node.status().voted_for, Some(NodeId(99)));
     tick(&node, 300);
@@ -260,7 +261,7 @@ fn a_node_starts_with_what_its_storage_holds() {
     storage
         .write(&Outside::claim("test"), Batch::new(vote(7, 2)))
         .unwrap();
-    let node = Node::start(config(1, 3), storage, LocalNetwork::new().transport(1), ()).unwrap();
+    let node = start_node(config(1, 3), storage, LocalNetwork::new().transport(1), ()).unwrap();
     let status = node.status();
     assert_eq!(
         (status.term, status.voted_for, status.durable),

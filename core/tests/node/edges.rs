@@ -17,6 +17,7 @@ use crate::harness::{
     Disk, PATIENCE, Wire, append, begin, bench, config, deliver, ends, heartbeat, leader,
     leader_of_three, matched, tick,
 };
+use crate::watchdog::start_node;
 
 /// A transport that delivers nothing. It has this payload size, and reports the members that it
 /// receives.
@@ -58,7 +59,7 @@ impl Transport for Unconnected {
 fn messages_must_have_room_for_a_list_of_members() {
     let start = |max_payload| {
         let (transport, _members) = Unconnected::new(max_payload);
-        Node::start(
+        start_node(
             Config::new(1, [1, 2, 3]),
             MemoryStorage::new(),
             transport,
@@ -81,7 +82,7 @@ fn messages_must_have_room_for_a_list_of_members() {
 fn a_transport_and_a_storage_may_be_behind_a_pointer() {
     let (transport, _members) = Unconnected::new(7);
     let storage = || -> Box<dyn Storage> { Box::new(MemoryStorage::new()) };
-    let refused = Node::start(config(1, 3), storage(), Arc::new(transport), ());
+    let refused = start_node(config(1, 3), storage(), Arc::new(transport), ());
     let max_payload = 7;
     assert!(matches!(
         refused.err(),
@@ -92,14 +93,14 @@ fn a_transport_and_a_storage_may_be_behind_a_pointer() {
     let wire = Arc::new(wire);
     let disk = Disk::default();
     let boxed: Box<dyn Storage> = Box::new(disk.clone());
-    let node = Node::start(config(1, 3), boxed, wire.clone(), ()).expect("it starts");
+    let node = start_node(config(1, 3), boxed, wire.clone(), ()).expect("it starts");
     deliver(&wire.inbox(), 2, 5, heartbeat());
     ends("shutdown", move || node.shutdown()).unwrap();
     assert_eq!(wire.stops.load(Ordering::Relaxed), 1);
     // The second node finds the contents that the first one wrote.
     let (wire, _sent) = Wire::new();
     let boxed: Box<dyn Storage> = Box::new(disk);
-    let node = Node::start(config(1, 3), boxed, Arc::new(wire), ()).expect("it starts");
+    let node = start_node(config(1, 3), boxed, Arc::new(wire), ()).expect("it starts");
     assert_eq!(node.status().term.0, 5);
     ends("shutdown", move || node.shutdown()).unwrap();
     assert!(storage().is_instant());
@@ -133,7 +134,7 @@ fn a_receiver_that_panics_stops_the_node() {
 #[test]
 fn the_transport_receives_the_members() {
     let (transport, received) = Unconnected::new(MIN_PAYLOAD);
-    let node = Node::start(config(1, 1), MemoryStorage::new(), transport, ()).unwrap();
+    let node = start_node(config(1, 1), MemoryStorage::new(), transport, ()).unwrap();
     let node = Arc::new(node);
     tick(&node, 300);
     leader(&node).unwrap();
@@ -159,7 +160,7 @@ fn the_transport_receives_the_members() {
 #[test]
 fn the_transport_receives_the_members_in_order() {
     let (transport, received) = Unconnected::new(MIN_PAYLOAD);
-    let node = Node::start(config(1, 3), MemoryStorage::new(), transport, ()).unwrap();
+    let node = start_node(config(1, 3), MemoryStorage::new(), transport, ()).unwrap();
     let node = Arc::new(node);
     let grow = |node: &Node, index: u64, ids: u64| {
         let entry = Entry {
@@ -288,7 +289,7 @@ fn a_node_alone_leads_by_the_machines_clock() {
     let mut config = config(1, 1);
     config.clock = Clock::monotonic();
     let (transport, _members) = Unconnected::new(MIN_PAYLOAD);
-    let node = Arc::new(Node::start(config, MemoryStorage::new(), transport, ()).unwrap());
+    let node = Arc::new(start_node(config, MemoryStorage::new(), transport, ()).unwrap());
     let there = node.clone();
     let seen = ends("wait", move || there.wait_for_leader(PATIENCE)).unwrap();
     assert_eq!(seen.leader, Some(NodeId(1)));

@@ -11,6 +11,7 @@ use crate::harness::{
     PATIENCE, Wire, begin, bench, bench_with, change, config, deliver, ends, granted, heartbeat,
     leader, tick,
 };
+use crate::watchdog::start_node;
 
 const SOON: Duration = Duration::from_secs(1);
 
@@ -46,7 +47,7 @@ fn until(node: &Arc<Node>, expected: Leadership) {
 fn three_nodes_elect_and_elect_again() {
     let network = LocalNetwork::new();
     let start = |id| {
-        Node::start(
+        start_node(
             config(id, 3),
             MemoryStorage::new(),
             network.transport(id),
@@ -95,7 +96,7 @@ fn three_nodes_elect_and_elect_again() {
 fn reads_of_two_lives_have_different_numbers() {
     let life = || {
         let (wire, sent) = Wire::new();
-        let node = Node::start(config(1, 3), MemoryStorage::new(), wire.clone(), ());
+        let node = start_node(config(1, 3), MemoryStorage::new(), wire.clone(), ());
         let node = Arc::new(node.expect("it starts"));
         deliver(&wire.inbox(), 2, 1, heartbeat());
         let reader = node.clone();
@@ -264,7 +265,7 @@ fn a_candidate_asks_again_and_starts_again() {
 fn a_replaced_node_does_not_disconnect_its_successor() {
     let network = LocalNetwork::new();
     let start = |id| {
-        Node::start(
+        start_node(
             config(id, 2),
             MemoryStorage::new(),
             network.transport(id),

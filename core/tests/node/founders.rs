@@ -3,17 +3,18 @@
 use biglock::kv::KvStore;
 use biglock::raft::{Entry, Member, Members, Payload, Snapshot};
 use biglock::{
-    Batch, Config, HardState, LocalNetwork, Node, NodeId, Outside, Position, StartError, Storage,
+    Batch, Config, HardState, LocalNetwork, NodeId, Outside, Position, StartError, Storage,
     StorageError, Stored, Term, Time,
 };
 
 use crate::harness::{Disk, snapshot_of};
+use crate::watchdog::start_node;
 
 /// Starts node 1 on this disk, and shuts it down again. Returns the error if it does not start.
 fn start(disk: &Disk, config: Config) -> Result<(), String> {
     let transport = LocalNetwork::new().transport(1);
     let before = stored(disk);
-    match Node::start(config, disk.clone(), transport, KvStore::new()) {
+    match start_node(config, disk.clone(), transport, KvStore::new()) {
         Ok(node) => {
             node.shutdown().expect("it stops");
             Ok(())
@@ -207,7 +208,7 @@ fn a_storage_with_a_gap_is_refused() {
         }
     }
     let transport = LocalNetwork::new().transport(1);
-    let refused = Node::start(Config::new(1, [1, 2]), Gap, transport, KvStore::new());
+    let refused = start_node(Config::new(1, [1, 2]), Gap, transport, KvStore::new());
     let why = refused.expect_err("a gap").to_string();
     assert!(
         why.contains("does not begin where its snapshot ends"),

@@ -7,6 +7,7 @@ use biglock::{Applied, LocalNetwork, Node, NodeId, RestoreError, StateMachine};
 use bytes::Bytes;
 
 use crate::harness::{Disk, begin, config, ends, leader, tick};
+use crate::watchdog::start_node;
 
 /// A state machine that keeps a reference, to show how long it lives.
 struct Held {
@@ -37,7 +38,7 @@ fn start(network: &LocalNetwork, id: u64, disk: &Disk) -> (Arc<Node>, Arc<()>) {
     let mut config = config(id, 3);
     config.check_quorum = false;
     let transport = network.transport(id);
-    let node = Node::start(config, disk.clone(), transport, Held { _token });
+    let node = start_node(config, disk.clone(), transport, Held { _token });
     (Arc::new(node.expect("it starts")), token)
 }
 

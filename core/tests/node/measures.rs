@@ -7,7 +7,7 @@ use std::time::Duration;
 use biglock::node::MIN_PAYLOAD;
 use biglock::raft::{Body, Change, ProcessCheck};
 use biglock::{
-    Inbox, LeaderLoss, MemoryStorage, Message, Metrics, Node, NodeId, Outside, Position, Status,
+    Inbox, LeaderLoss, MemoryStorage, Message, Metrics, NodeId, Outside, Position, Status,
     StatusDetails, Term, Transport, TransportError,
 };
 
@@ -15,6 +15,7 @@ use crate::harness::{
     Bench, Keeper, PATIENCE, bench, bench_of, bench_with, change, config, deliver, empty_snapshot,
     heartbeat, leader_of_three, matched, request_vote, tick,
 };
+use crate::watchdog::start_node;
 
 fn details(bench: &Bench) -> StatusDetails {
     bench.node.status().details
@@ -149,7 +150,7 @@ fn a_leader_whose_process_has_ended() {
     let (asked, questions) = channel();
     let inbox = Mutex::default();
     let transport = Arc::new(Questions { inbox, asked });
-    let node = Node::start(config(1, 3), MemoryStorage::new(), transport.clone(), ());
+    let node = start_node(config(1, 3), MemoryStorage::new(), transport.clone(), ());
     let node = Arc::new(node.unwrap());
     let inbox = transport.inbox.lock().unwrap().clone().unwrap();
     deliver(&inbox, 2, 1, heartbeat());

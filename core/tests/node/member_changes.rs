@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use biglock::raft::{Change, ChangeRefused};
 use biglock::{
-    ChangeError, Inbox, LocalNetwork, MemoryStorage, Message, NoLeader, Node, NodeId, Outside,
-    ReadError, Transport, TransportError,
+    ChangeError, Inbox, LocalNetwork, MemoryStorage, Message, NoLeader, NodeId, Outside, ReadError,
+    Transport, TransportError,
 };
 
 use crate::harness::{Bench, PATIENCE, append, begin, bench_of, config, ends, leader, matched};
 use crate::harness::{leader_of_three, tick};
+use crate::watchdog::start_node;
 
 fn add(id: u64, address: &str) -> Change {
     let (id, address) = (NodeId(id), address.into());
@@ -65,7 +66,7 @@ fn a_needed_voter_is_removed_only_by_force() {
         let mut config = config(id, 3);
         config.check_quorum = false;
         let transport = network.transport(id);
-        Arc::new(Node::start(config, MemoryStorage::new(), transport, ()).unwrap())
+        Arc::new(start_node(config, MemoryStorage::new(), transport, ()).unwrap())
     };
     let nodes = [1, 2, 3].map(start);
     tick(&nodes[0], 300);
@@ -162,7 +163,7 @@ impl Transport for Dotted {
 
 #[test]
 fn an_address_is_checked_before_it_is_in_the_log() {
-    let node = Node::start(config(1, 1), MemoryStorage::new(), Arc::new(Dotted), ()).unwrap();
+    let node = start_node(config(1, 1), MemoryStorage::new(), Arc::new(Dotted), ()).unwrap();
     let node = Arc::new(node);
     tick(&node, 300);
     assert!(node.wait_for_leader(PATIENCE).is_ok());

@@ -3,6 +3,7 @@
 use biglock::{Config, LeaderLoss, LocalNetwork, MemoryStorage, Node, NodeId, Outside};
 
 use crate::harness::{PATIENCE, begin, bench_with, ends, leader_of_three};
+use crate::watchdog::start_node;
 
 /// Three nodes on the clock of the machine, led by node 1. The election timeouts of the others are
 /// longer than a test waits.
@@ -15,7 +16,7 @@ fn led_by_1() -> Vec<Node> {
             config.election_timeout_max = 10 * PATIENCE;
         }
         let transport = network.transport(id);
-        Node::start(config, MemoryStorage::new(), transport, ()).expect("it starts")
+        start_node(config, MemoryStorage::new(), transport, ()).expect("it starts")
     };
     let nodes: Vec<Node> = (1..=3).map(start).collect();
     for node in &nodes {

@@ -15,6 +15,7 @@ use crate::harness::{
     Bench, Event, Gate, PATIENCE, Word, begin, bench, bench_with, config, deliver, ends, heartbeat,
     leader, request_vote, tick,
 };
+use crate::watchdog::start_node;
 
 /// Waits until the section in which the node stops has ended.
 fn until_stopped(events: &Receiver<Event>) {
@@ -278,9 +279,9 @@ fn from_the_nodes_own_threads() {
             node,
             ended,
         };
-        let node = Node::start(config(1, 2), MemoryStorage::new(), armed, ()).unwrap();
+        let node = start_node(config(1, 2), MemoryStorage::new(), armed, ()).unwrap();
         let other =
-            Node::start(config(2, 2), MemoryStorage::new(), network.transport(2), ()).unwrap();
+            start_node(config(2, 2), MemoryStorage::new(), network.transport(2), ()).unwrap();
         if receiver {
             *slot.lock().unwrap() = Some(node);
             tick(&other, 300);
@@ -312,7 +313,7 @@ fn a_start_that_fails_leaves_nothing_behind() {
         }
     }
     let network = LocalNetwork::new();
-    let failed = Node::start(config(1, 1), Unreadable, network.transport(1), ())
+    let failed = start_node(config(1, 1), Unreadable, network.transport(1), ())
         .err()
         .unwrap();
     assert_eq!(failed.to_string(), "storage: no such disk");
@@ -335,7 +336,7 @@ fn a_start_that_fails_leaves_nothing_behind() {
         _alive: alive.clone(),
     };
     let failed = ends("start", || {
-        Node::start(config(1, 1), MemoryStorage::new(), transport, ()).err()
+        start_node(config(1, 1), MemoryStorage::new(), transport, ()).err()
     });
     assert!(
         matches!(failed, Some(StartError::Transport(ref e)) if e.to_string() == "transport: the port is taken")

@@ -16,6 +16,7 @@ use biglock::{
 use bytes::Bytes;
 
 use super::harness::{Keeper, Kept, PATIENCE, ends, snapshot_of};
+use crate::watchdog::start_node;
 
 /// A storage in memory whose snapshots are apart. All clones share the contents, so a node can be
 /// started again with them.
@@ -184,7 +185,7 @@ fn start(network: &LocalNetwork, mut config: Config, disk: &Disk) -> (Arc<Node>,
     config.election_timeout_max = Duration::from_millis(max);
     let (keeper, kept) = Keeper::new();
     let transport = network.transport(config.id.into());
-    let node = Node::start(config, disk.clone(), transport, keeper);
+    let node = start_node(config, disk.clone(), transport, keeper);
     (Arc::new(node.expect("a node")), kept)
 }
 
@@ -431,7 +432,7 @@ fn a_shutdown_ends_a_snapshot() {
         ended,
     };
     let (known, transport) = (state.node.clone(), LocalNetwork::new().transport(1));
-    let node = Node::start(Config::new(1, [1]), Disk::default(), transport, state);
+    let node = start_node(Config::new(1, [1]), Disk::default(), transport, state);
     let node = Arc::new(node.unwrap());
     known.set(Arc::downgrade(&node)).unwrap();
     node.wait_for_leader(PATIENCE).unwrap();

@@ -9,6 +9,8 @@ use biglock::{Config, MemoryStorage, Node, NodeId};
 use biglock_udp::codec::SAFE_DATAGRAM;
 use biglock_udp::{ClientConfig, Keys, KvClient, UdpConfig, UdpTransport, kv_reader};
 
+use crate::watchdog::start_node;
+
 pub const CLUSTER: u64 = 0xC2;
 
 /// The limit for every wait; only a test that hangs reaches it.
@@ -45,7 +47,7 @@ impl Server {
         let store = KvStore::new();
         let transport = transport.with_reader(kv_reader(store.clone()));
         let storage = MemoryStorage::new();
-        let node = Node::start(config, storage, transport.clone(), store.clone()).unwrap();
+        let node = start_node(config, storage, transport.clone(), store.clone()).unwrap();
         Server {
             node,
             transport,

@@ -7,15 +7,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use biglock::raft::{Change, MAX_REPLY_BYTES};
-use biglock::{
-    Applied, Config, MemoryStorage, Node, NodeId, RestoreError, SessionRequest, StateMachine,
-};
+use biglock::{Applied, Config, MemoryStorage, NodeId, RestoreError, SessionRequest, StateMachine};
 use biglock_udp::codec::{self, AnyAsk, ClientRequest, Outcome};
 use biglock_udp::{Client, ClientConfig, ClientError};
 use bytes::Bytes;
 
 use crate::cluster::{CLUSTER, Cluster, PATIENCE, bind, loopback};
 use crate::lost_replies::{Fake, request};
+use crate::watchdog::start_node;
 
 /// Simulates such a network in front of a server. For each request of this kind, the first answer
 /// is lost, and the request is sent again.
@@ -80,7 +79,7 @@ fn a_command_that_ended_its_session_does_not_run_again() {
     let transport = bind(1, loopback());
     let server = transport.local_addr();
     let verbose = Verbose(runs.clone());
-    let node = Node::start(
+    let node = start_node(
         Config::new(1, [1]),
         MemoryStorage::new(),
         transport,

@@ -12,6 +12,8 @@ mod pool;
 mod protocol;
 mod refused_changes;
 mod several_addresses;
+#[path = "../../../core/tests/common/watchdog.rs"]
+mod watchdog;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

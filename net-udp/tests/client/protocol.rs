@@ -7,13 +7,14 @@ use std::time::Duration;
 use biglock::kv::{Command, KvStore};
 use biglock::raft::Change;
 use biglock::{
-    Clock, Config, Inbox, MemoryStorage, Message, Node, NodeId, Outside, RoleKind, SessionReply,
+    Clock, Config, Inbox, MemoryStorage, Message, NodeId, Outside, RoleKind, SessionReply,
     SessionRequest, Transport, TransportError,
 };
 use biglock_udp::UdpTransport;
 use biglock_udp::codec::{self, Ask, ClientReply, ClientRequest, Outcome, Refused, SAFE_DATAGRAM};
 
 use crate::cluster::{CLUSTER, Cluster, PATIENCE, Server, bind, loopback};
+use crate::watchdog::start_node;
 
 struct Raw {
     socket: UdpSocket,
@@ -139,7 +140,7 @@ fn simultaneous_requests_get_individual_answers() {
     let (transport, store) = (bind(1, loopback()), KvStore::new());
     let short = ShortMessages(transport.clone());
     let storage = MemoryStorage::new();
-    let node = Node::start(Config::new(1, [1]), storage, short, store.clone()).unwrap();
+    let node = start_node(Config::new(1, [1]), storage, short, store.clone()).unwrap();
     node.wait_for_leader(PATIENCE).unwrap();
     let server = Server {
         node,
@@ -220,7 +221,7 @@ fn a_node_that_cannot_serve_a_request_returns_the_reason() {
 
     let transport = bind(1, loopback());
     let storage = biglock::MemoryStorage::new();
-    let node = biglock::Node::start(Config::new(1, [1]), storage, transport.clone(), ()).unwrap();
+    let node = start_node(Config::new(1, [1]), storage, transport.clone(), ()).unwrap();
     let server = Server {
         node,
         transport,

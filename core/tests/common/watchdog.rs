@@ -1,0 +1,176 @@
+//! Makes a test that hangs fail, with what each thread waits for. Also used by `net-udp/tests`.
+//!
+//! A test is watched from its first call of [`start_node`], [`monitor`] or [`watch`] until its
+//! thread ends. If it panics, the activities of the threads follow its message. If it exceeds the
+//! time limit, they are printed and the process exits, because a thread cannot be cancelled.
+
+#![allow(dead_code, reason = "each test target uses a part")]
+#![allow(
+    clippy::disallowed_types,
+    reason = "it must work while a monitor is stuck"
+)]
+
+use std::cell::OnceCell;
+use std::io::{self, Write};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Mutex, Once, Weak};
+use std::thread::{self, ThreadId};
+use std::time::Duration;
+use std::{panic, process};
+
+use biglock::lock::{Activity, Guarded, Monitor, Observer, Step};
+use biglock::{Config, Node, StartError, StateMachine, Storage, ThreadActivity, Transport};
+
+/// Far more than any test needs on a busy machine.
+pub const LIMIT: Duration = Duration::from_secs(300);
+
+/// [`Node::start`] for a watched node.
+pub fn start_node(
+    config: Config,
+    storage: impl Storage + 'static,
+    transport: impl Transport + 'static,
+    machine: impl StateMachine + 'static,
+) -> Result<Node, StartError> {
+    let steps = Arc::new(LastSteps::default());
+    let name = format!("node {}", config.id.0);
+    add(name, Arc::downgrade(&steps), LastSteps::activities);
+    Node::start_observed(config, storage, transport, machine, Some(steps))
+}
+
+/// Shares and watches a monitor.
+pub fn monitor<S: Guarded + 'static>(monitor: Monitor<S>) -> Arc<Monitor<S>>
+where
+    Monitor<S>: Send + Sync,
+{
+    let monitor = Arc::new(monitor);
+    watch("monitor", &monitor, Monitor::threads);
+    monitor
+}
+
+/// Watches the threads of `owner`, without keeping it alive.
+pub fn watch<T: ?Sized + Send + Sync + 'static>(
+    name: &str,
+    owner: &Arc<T>,
+    threads: impl Fn(&T) -> Vec<ThreadActivity> + Send + 'static,
+) {
+    add(name.into(), Arc::downgrade(owner), move |owner| {
+        let threads = threads(owner).into_iter();
+        threads.map(|t| (t.thread, t.activity)).collect()
+    });
+}
+
+/// Watches the current test, and gives it this much time from now on.
+pub fn set_limit(limit: Duration) {
+    WATCHDOG.with(|cell| cell.get_or_init(Watchdog::start).limit.send(limit).unwrap());
+}
+
+fn add<T: ?Sized + Send + Sync + 'static>(
+    name: String,
+    owner: Weak<T>,
+    threads: impl Fn(&T) -> Vec<(&'static str, Activity)> + Send + 'static,
+) {
+    let lines = move || {
+        let threads = owner.upgrade().map_or(Vec::new(), |owner| threads(&owner));
+        let line = |(thread, activity)| format!("watchdog: {name}: {thread} {activity}\n");
+        threads.into_iter().map(line).collect()
+    };
+    WATCHDOG.with(|cell| {
+        let report = &cell.get_or_init(Watchdog::start).report;
+        report.lock().unwrap().sources.push(Box::new(lines));
+    });
+}
+
+thread_local! {
+    static WATCHDOG: OnceCell<Watchdog> = const { OnceCell::new() };
+}
+
+struct Watchdog {
+    report: Arc<Mutex<Report>>,
+    /// Dropping it ends the thread of the watchdog.
+    limit: Sender<Duration>,
+}
+
+#[derive(Default)]
+struct Report {
+    sources: Vec<Box<dyn Fn() -> String + Send>>,
+    /// A failed test can hang while it drops its nodes. libtest would never print its message.
+    last_panic: String,
+}
+
+impl Report {
+    fn threads(&self) -> String {
+        self.sources.iter().map(|lines| lines()).collect()
+    }
+}
+
+impl Watchdog {
+    fn start() -> Watchdog {
+        static HOOK: Once = Once::new();
+        HOOK.call_once(print_threads_after_panics);
+        let test = thread::current().name().unwrap_or("a test").to_owned();
+        let report = Arc::new(Mutex::new(Report::default()));
+        let (limit, limits) = channel();
+        let shared = report.clone();
+        let wait = move || {
+            let mut limit = LIMIT;
+            loop {
+                match limits.recv_timeout(limit) {
+                    Ok(new) => limit = new,
+                    Err(RecvTimeoutError::Disconnected) => return,
+                    Err(RecvTimeoutError::Timeout) => break,
+                }
+            }
+            let report = shared.lock().unwrap();
+            let (panic, threads) = (&report.last_panic, report.threads());
+            let text = format!("\nwatchdog: {test} did not end in {limit:?}\n{panic}{threads}");
+            // libtest would capture `eprint!`.
+            let _ = io::stderr().write_all(text.as_bytes());
+            process::exit(101);
+        };
+        let thread = thread::Builder::new().name("watchdog".into());
+        thread.spawn(wait).expect("a thread");
+        Watchdog { report, limit }
+    }
+}
+
+fn print_threads_after_panics() {
+    let previous = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        previous(info);
+        let _ = WATCHDOG.try_with(|cell| {
+            if let Some(watchdog) = cell.get() {
+                let mut report = watchdog.report.lock().unwrap();
+                report.last_panic = format!("watchdog: it {info}\n");
+                eprint!("{}", report.threads());
+            }
+        });
+    }));
+}
+
+/// What [`Node::threads`] returns, for a node that the test owns and may be dropping.
+#[derive(Default)]
+struct LastSteps(Mutex<Vec<(ThreadId, &'static str, Activity)>>);
+
+impl LastSteps {
+    fn activities(&self) -> Vec<(&'static str, Activity)> {
+        let all = self.0.lock().unwrap();
+        all.iter().map(|&(_, name, does)| (name, does)).collect()
+    }
+}
+
+impl<S> Observer<S> for LastSteps {
+    fn observe(&self, thread: &'static str, section: &'static str, step: Step, _: Option<&S>) {
+        let activity = match step {
+            Step::Wants => Activity::WantsLock(section),
+            Step::Waits(what) => Activity::WaitsFor(what),
+            Step::Left(_) => Activity::OutsideAfter(section),
+            _ => Activity::Inside(section),
+        };
+        let step = (thread::current().id(), thread, activity);
+        let mut all = self.0.lock().unwrap();
+        match all.iter_mut().find(|known| known.0 == step.0) {
+            Some(known) => *known = step,
+            None => all.push(step),
+        }
+    }
+}
