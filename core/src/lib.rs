@@ -61,6 +61,9 @@ pub use raft::{
     SnapshotHead, Stored,
 };
 
+#[doc(hidden)]
+pub use storage::disk_parts;
+
 /// The former name of [`raft`].
 #[doc(hidden)]
 #[deprecated(note = "renamed to `biglock::raft`")]

@@ -24,6 +24,14 @@ pub use snapshot_store::{SnapshotData, SnapshotStore};
 
 pub use crate::raft::{Batch, Identity, Stored, Suffix};
 
+/// What the models need to run a [`DiskStorage`] over a fake file system. It may change.
+#[doc(hidden)]
+pub mod disk_parts {
+    pub use super::disk::files::{File, Folder};
+    pub use super::disk::shared::DiskState;
+    pub use super::disk::sizes::Sizes;
+}
+
 use std::sync::Arc;
 
 use crate::Outside;

@@ -110,7 +110,7 @@ impl Node {
         stored.identity = storage.identity(&outside)?;
         let mut random = match config.seed {
             Some(seed) => fastrand::Rng::with_seed(seed),
-            None => fastrand::Rng::new(),
+            None => fastrand::Rng::with_seed(system_random()?),
         };
         let at = At {
             now: config.clock.now(),
@@ -132,7 +132,7 @@ impl Node {
         }
         // Random even with a seed: a late answer to a read from before a restart must not match a
         // read from after it.
-        raft.number_reads_from(fastrand::u64(..));
+        raft.number_reads_from(system_random()?);
         // The unit state machine has no code that could hold up the thread that calls it.
         let is_unit = state_machine.type_id() == TypeId::of::<()>();
         let machine = Box::new(state_machine);
@@ -527,4 +527,10 @@ impl Drop for Node {
         // A reason for an earlier stop is of no interest here.
         let _ = self.end();
     }
+}
+
+/// A number from the system's random source. The program may have seeded that of `fastrand`.
+fn system_random() -> Result<u64, StorageError> {
+    getrandom::u64()
+        .map_err(|why| StorageError::new(format!("can't read the system's random source: {why}")))
 }

@@ -143,7 +143,7 @@ const RULES: &[Rule] = &[
         words: &["try_lock"],
         within: "",
         // The lock of a folder, against a second process. No thread waits for it.
-        except: &["storage/disk.rs"],
+        except: &["storage/disk/opening.rs"],
         why: "an attempt to lock adds a second path, which no model checks",
         bad: (
             "lock/monitor.rs",

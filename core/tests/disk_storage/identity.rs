@@ -148,3 +148,15 @@ fn a_node_that_lost_its_folder_is_refused_and_both_sides_say_why() {
     put(&nodes[leads].0, "other value").unwrap();
     assert_eq!(nodes[lost].0.status().last_log.index, 0);
 }
+
+#[test]
+fn the_seed_of_the_program_decides_no_folder_number_and_no_seal() {
+    let [one, other] = [folder(), folder()].map(|folder| {
+        fastrand::seed(1);
+        let number = identity(&mut open(folder.path(), 1)).unwrap().folder;
+        let log = fs::read(folder.path().join(crate::harness::FILE)).unwrap();
+        (number, log)
+    });
+    assert_ne!(one.0, other.0);
+    assert!(one.1 != other.1, "two logs have the same seal");
+}

@@ -6,9 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{fmt, path};
 
 /// An open file.
-pub(in crate::storage) trait File:
-    Read + Write + Seek + Send + fmt::Debug
-{
+pub trait File: Read + Write + Seek + Send + fmt::Debug {
     /// Returns when all written bytes, and the length of the file, are durable.
     fn sync(&mut self) -> io::Result<()>;
 
@@ -33,7 +31,7 @@ pub(in crate::storage) trait File:
 }
 
 /// The folder of a node. Names are relative to it.
-pub(in crate::storage) trait Folder: Send + Sync + fmt::Debug {
+pub trait Folder: Send + Sync + fmt::Debug {
     /// The path of a file, for error messages.
     fn path(&self, name: &str) -> PathBuf;
 
@@ -54,6 +52,9 @@ pub(in crate::storage) trait Folder: Send + Sync + fmt::Debug {
 
     /// Returns when all names are durable. Syncing a file does not do that.
     fn sync(&self) -> io::Result<()>;
+
+    /// A number for an identity or a seal, which no other folder or file has.
+    fn random(&self) -> io::Result<u64>;
 }
 
 impl File for fs::File {
@@ -130,6 +131,10 @@ impl Folder for RealFolder {
 
     fn sync(&self) -> io::Result<()> {
         sync(&self.0)
+    }
+
+    fn random(&self) -> io::Result<u64> {
+        getrandom::u64().map_err(io::Error::other)
     }
 }
 

@@ -30,8 +30,10 @@ pub(super) fn open(folder: &dyn Folder, node: NodeId) -> Result<Identity, Storag
     let mut file = match folder.open(FILE) {
         Ok(file) => file,
         Err(error) if error.kind() == ErrorKind::NotFound => {
+            let random = folder.random().map_err(unwritable(&path))?;
             let identity = Identity {
-                folder: FolderId(fastrand::u64(1..)),
+                // Zero is `FolderId::LOST`.
+                folder: FolderId(random.max(1)),
                 registry: None,
             };
             write(folder, node, &identity).map_err(unwritable(&path))?;

@@ -4,10 +4,6 @@ use std::collections::VecDeque;
 
 use super::state::Change;
 
-/// The least distance between two places in the same segment, in bytes. A reader skips the records
-/// in between.
-pub(super) const STRIDE: u64 = 64 << 10;
-
 /// For each part of the log, the place from which it can be read.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub(super) struct Index {
@@ -31,8 +27,8 @@ pub(super) struct Place {
 }
 
 impl Index {
-    /// Adds a record that was written at this offset.
-    pub(super) fn add(&mut self, change: &Change, segment: u64, offset: u64) {
+    /// Adds a record that was written at this offset. Places are at least `stride` bytes apart.
+    pub(super) fn add(&mut self, change: &Change, segment: u64, offset: u64, stride: u64) {
         let Some(suffix) = &change.log else {
             return;
         };
@@ -48,7 +44,7 @@ impl Index {
             && self
                 .places
                 .back()
-                .is_some_and(|place| place.segment == segment && offset - place.offset < STRIDE);
+                .is_some_and(|place| place.segment == segment && offset - place.offset < stride);
         self.end = suffix.first + suffix.entries.len() as u64;
         self.open = continues || !suffix.entries.is_empty();
         if self.open && !continues {

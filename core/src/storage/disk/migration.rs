@@ -7,16 +7,15 @@
 //! - The database has further writes. Then an earlier version has used the folder meanwhile.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use super::files::Folder;
-use super::pace::Pace;
+use super::opening::segments;
 use super::problem::{unreadable, unwritable};
-use super::reserve::Reserve;
+use super::recovery;
 use super::segment::{self, Segment};
+use super::shared::Shared;
 use super::snapshots::Snapshots;
 use super::state::{Change, Progress, State};
-use super::{recovery, segments};
 use crate::StorageError;
 use crate::raft::{NodeId, Position, Stored, Suffix};
 
@@ -43,10 +42,11 @@ pub(in crate::storage) struct OldContents {
 /// If the database cannot be read, nothing was changed. After any other error, the folder still has
 /// all contents, and the next call starts again.
 pub(super) fn migrate(
-    folder: &Arc<dyn Folder>,
+    shared: &Shared,
     id: NodeId,
     read: impl FnOnce(&Path) -> Result<OldContents, StorageError>,
 ) -> Result<Option<String>, StorageError> {
+    let folder = &*shared.folder;
     let names = folder.names().map_err(unreadable(&folder.path("")))?;
     if !names.iter().any(|name| name == DATABASE) {
         return Ok(None);
@@ -55,21 +55,19 @@ pub(super) fn migrate(
     let old = read(&database)?;
     let records = records(id, &old);
     let end = records.last().map_or(old.writes, |(number, _)| *number);
-    let logs = segments(&**folder)?;
+    let logs = segments(folder)?;
     let newer = match logs.first() {
         Some(first) if *first > old.writes => {
-            recovery::read(&**folder, &logs, id)?.state.now.writes > end
+            recovery::read(shared, &logs, id)?.state.now.writes > end
         }
         _ => false,
     };
     if !newer {
         if let Some(snapshot) = &old.stored.snapshot {
-            let pace = Arc::new(Pace::default());
-            let reserve = Arc::new(Reserve::new(folder.clone(), pace.clone()));
-            Snapshots::new(folder.clone(), pace, reserve).put(snapshot)?;
+            Snapshots::new(shared).put(snapshot)?;
         }
         let state = state(id, &old);
-        write(&**folder, &logs, &state, &records)
+        write(folder, &logs, &state, &records)
             .map_err(unwritable(&folder.path(&segment::name(old.writes + 1))))?;
         tracing::info!(
             "moved the contents of {} into the current format",

@@ -9,11 +9,11 @@
 //! snapshot will replace.
 
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-use super::locked;
-use crate::{Clock, Time};
+use super::shared::{Audience, DiskState, Shared};
+use crate::Time;
+use crate::lock::Look;
 
 /// The bytes by which the log may grow before there is no more time for pauses.
 #[derive(Clone, Copy, Debug)]
@@ -32,92 +32,40 @@ const GROWTH: Growth = Growth {
 /// Writes of so long ago hardly count for the current rate of the log.
 const RECENT: Duration = Duration::from_millis(100);
 
-/// Known to all that write in the same folder.
-#[derive(Debug)]
-pub(super) struct Pace {
-    clock: Clock,
-    state: Mutex<State>,
-    closed: Condvar,
-}
-
+/// How much is written to the log.
 #[derive(Debug, Default)]
-struct State {
-    /// The bytes that were written to the log.
-    log_bytes: u64,
-    /// The bytes a second after the last write of the log, and the time of that.
+pub(super) struct Load {
+    /// The bytes so far.
+    bytes: u64,
+    /// The bytes a second after the last write, and the time of that.
     rate: f64,
     written: Time,
-    /// Whether the storage is closed. Then nothing waits any more.
-    closed: bool,
 }
 
-impl State {
-    /// The rate decreases by the same factor in each period.
-    fn rate_at(&self, now: Time) -> f64 {
+impl Load {
+    /// Records a write of so many bytes.
+    pub(super) fn add(&mut self, now: Time, bytes: usize) {
+        self.bytes += bytes as u64;
+        self.rate = self.rate_at(now) + bytes as f64 / RECENT.as_secs_f64();
+        self.written = now;
+    }
+
+    /// The recent bytes a second. The rate decreases by the same factor in each period.
+    pub(super) fn rate_at(&self, now: Time) -> f64 {
         let periods = now.since(self.written).div_duration_f64(RECENT);
         self.rate * (-periods).exp()
     }
 }
 
-impl Default for Pace {
-    fn default() -> Pace {
-        Pace {
-            clock: Clock::monotonic(),
-            state: Mutex::default(),
-            closed: Condvar::new(),
-        }
-    }
-}
-
-impl Pace {
-    /// For tests: a pace for which no time passes.
-    #[cfg(test)]
-    pub(super) fn timeless() -> Pace {
-        Pace {
-            clock: Clock::manual(),
-            ..Pace::default()
-        }
-    }
-
-    /// Records a write of so many bytes to the log.
-    pub(super) fn log_written(&self, bytes: usize) {
-        let now = self.clock.now();
-        let mut state = locked(&self.state);
-        state.log_bytes += bytes as u64;
-        state.rate = state.rate_at(now) + bytes as f64 / RECENT.as_secs_f64();
-        state.written = now;
-    }
-
-    /// The bytes a second that were written to the log recently.
-    pub(super) fn log_rate(&self) -> f64 {
-        locked(&self.state).rate_at(self.clock.now())
-    }
-
-    /// The bytes that were written to the log so far.
-    fn log_bytes(&self) -> u64 {
-        locked(&self.state).log_bytes
-    }
-
-    /// Ends all waits, now and later.
-    pub(super) fn close(&self) {
-        locked(&self.state).closed = true;
-        self.closed.notify_all();
-    }
-
-    /// Waits for this long, unless the storage closes.
-    fn wait(&self, time: Duration) {
-        let state = locked(&self.state);
-        let waited = self
-            .closed
-            .wait_timeout_while(state, time, |state| !state.closed);
-        drop(waited.unwrap_or_else(PoisonError::into_inner));
-    }
+/// The bytes that were written to the log so far.
+fn log_bytes(shared: &Shared) -> u64 {
+    shared.enter("measure the log", |state| state.load.bytes)
 }
 
 /// The parts of one large file.
 #[derive(Debug)]
 pub(super) struct Parts {
-    pace: Arc<Pace>,
+    pub(super) shared: Shared,
     /// What the log had before the first part, and before the current one.
     log_before: u64,
     log_now: u64,
@@ -129,10 +77,10 @@ pub(super) struct Parts {
 }
 
 impl Parts {
-    pub(super) fn new(pace: Arc<Pace>) -> Parts {
-        let log_bytes = pace.log_bytes();
+    pub(super) fn new(shared: &Shared) -> Parts {
+        let log_bytes = log_bytes(shared);
         Parts {
-            pace,
+            shared: shared.clone(),
             log_before: log_bytes,
             log_now: log_bytes,
             done: 0,
@@ -157,27 +105,37 @@ impl Parts {
         bytes: u64,
         part: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
-        let begin = self.pace.clock.now();
+        let shared = self.shared.clone();
+        let begin = shared.monitor.clock().now();
         part()?;
         self.done += bytes;
-        if self.yields() {
-            let took = self.pace.clock.now().since(begin);
-            self.pace.wait(took * self.pause);
-        }
+        shared.enter("leave the disk to the log", |section| {
+            if !self.yields(section.load.bytes) {
+                return;
+            }
+            let end = section.now() + section.now().since(begin) * self.pause;
+            let ended = move |state: &DiskState, now| match state.closed || end <= now {
+                true => Look::Ready(()),
+                false => Look::NotBefore(Some(end)),
+            };
+            section.wait_checked(Audience::Pausing, "the end of a pause for the log", ended);
+        });
         Ok(())
     }
 
     /// Whether the log was written since the last call, and has not grown much.
-    fn yields(&mut self) -> bool {
-        let now = self.pace.log_bytes();
-        let is_busy = std::mem::replace(&mut self.log_now, now) != now;
-        is_busy && !self.are_late()
+    fn yields(&mut self, log_bytes: u64) -> bool {
+        let is_busy = std::mem::replace(&mut self.log_now, log_bytes) != log_bytes;
+        is_busy && !self.are_late_at(log_bytes)
     }
 
     /// Whether the log has grown by so much that there is no time for pauses.
     pub(super) fn are_late(&self) -> bool {
-        let grown = self.pace.log_bytes() - self.log_before;
-        grown > self.growth.least + self.done / self.growth.part
+        self.are_late_at(log_bytes(&self.shared))
+    }
+
+    fn are_late_at(&self, log_bytes: u64) -> bool {
+        log_bytes - self.log_before > self.growth.least + self.done / self.growth.part
     }
 }
 
@@ -186,28 +144,35 @@ mod tests {
     use std::thread::Builder;
 
     use super::*;
+    use crate::storage::disk::tests::{FakeDisk, log_written, pass_time, shared};
 
     #[test]
     fn only_a_busy_log_slows_down_a_large_file() {
-        let pace = Arc::new(Pace::default());
-        let [mut one, mut other] = [(); 2].map(|()| Parts::new(pace.clone()));
+        let shared = shared(FakeDisk::default());
+        let [mut one, mut other] = [(); 2].map(|()| Parts::new(&shared));
         (one.done, other.done) = (100 * GROWTH.part, 99 * GROWTH.part);
-        assert!(!one.yields());
-        pace.log_written(GROWTH.least as usize + 100);
+        assert!(!one.yields(0));
+        let grown = GROWTH.least + 100;
         // The log has grown too much since the other file began.
-        assert!(one.yields() && !other.yields());
-        assert!(!one.yields());
+        assert!(one.yields(grown) && !other.yields(grown));
+        assert!(!one.yields(grown));
     }
 
     #[test]
     fn a_closed_storage_ends_all_waits() {
-        let pace = Arc::new(Pace::default());
-        let waiting = pace.clone();
-        let thread = Builder::new()
-            .spawn(move || waiting.wait(Duration::MAX))
-            .unwrap();
-        pace.close();
+        let pause = |shared: &Shared| {
+            let slow = || {
+                log_written(shared, 1);
+                pass_time(shared);
+                Ok(())
+            };
+            Parts::new(shared).run(1, slow).unwrap();
+        };
+        let shared = shared(FakeDisk::default());
+        let waiting = shared.clone();
+        let thread = Builder::new().spawn(move || pause(&waiting)).unwrap();
+        shared.close();
         thread.join().unwrap();
-        pace.wait(Duration::MAX);
+        pause(&shared);
     }
 }

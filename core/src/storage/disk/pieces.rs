@@ -5,12 +5,12 @@
 
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use super::files::File;
 use super::pace::Parts;
 use super::problem::REPLACE;
 use super::record::checksum_of;
+use super::reserve::Reading;
 
 /// The data in one piece, in bytes. Only the last one is shorter.
 pub(super) const PIECE: usize = 64 << 10;
@@ -23,8 +23,8 @@ const PIECES_BETWEEN_SYNCS: u64 = 4;
 const PIECES_IN_A_HURRY: u64 = 16;
 
 /// The length of the pieces with this much data.
-pub(super) fn stored_length(data: u64) -> u64 {
-    data + data.div_ceil(PIECE as u64) * CHECKSUM as u64
+pub(super) fn stored_length(data: u64, piece: usize) -> u64 {
+    data + data.div_ceil(piece as u64) * CHECKSUM as u64
 }
 
 fn checksum(number: u64, piece: &[u8]) -> [u8; CHECKSUM] {
@@ -34,6 +34,8 @@ fn checksum(number: u64, piece: &[u8]) -> [u8; CHECKSUM] {
 /// Writes data in pieces.
 #[derive(Debug)]
 pub(super) struct PieceWriter {
+    /// The data in a whole piece.
+    size: usize,
     file: Box<dyn File>,
     /// The offset of the first piece in the file.
     begin: u64,
@@ -51,12 +53,14 @@ pub(super) struct PieceWriter {
 impl PieceWriter {
     /// Continues after this many complete pieces.
     pub(super) fn new(file: Box<dyn File>, begin: u64, pieces: u64, parts: Parts) -> PieceWriter {
+        let size = parts.shared.sizes.piece;
         PieceWriter {
+            size,
             file,
             begin,
             pieces,
             synced: pieces,
-            rest: Vec::with_capacity(PIECE + CHECKSUM),
+            rest: Vec::with_capacity(size + CHECKSUM),
             parts,
             failed: false,
         }
@@ -64,7 +68,7 @@ impl PieceWriter {
 
     /// The length of the data so far.
     pub(super) fn length(&self) -> u64 {
-        self.pieces * PIECE as u64 + self.rest.len() as u64
+        self.pieces * self.size as u64 + self.rest.len() as u64
     }
 
     /// Writes the last piece, and returns the file and the length of the data.
@@ -87,7 +91,7 @@ impl PieceWriter {
 
     fn write_piece(&mut self) -> io::Result<()> {
         self.failed = true;
-        let offset = self.begin + self.pieces * (PIECE + CHECKSUM) as u64;
+        let offset = self.begin + self.pieces * (self.size + CHECKSUM) as u64;
         self.rest.extend(checksum(self.pieces, &self.rest));
         self.file.write_at(offset, &self.rest)?;
         self.rest.clear();
@@ -97,7 +101,7 @@ impl PieceWriter {
             || (unsynced >= PIECES_BETWEEN_SYNCS && !self.parts.are_late())
         {
             self.synced = self.pieces;
-            let bytes = unsynced * PIECE as u64;
+            let bytes = unsynced * self.size as u64;
             self.parts.run(bytes, || self.file.sync())?;
         }
         self.failed = false;
@@ -108,9 +112,10 @@ impl PieceWriter {
 impl Write for PieceWriter {
     fn write(&mut self, data: &[u8]) -> io::Result<usize> {
         self.check()?;
-        let part = &data[..data.len().min(PIECE - self.rest.len())];
+        let part = &data[..data.len().min(self.size - self.rest.len())];
         self.rest.extend_from_slice(part);
-        if self.rest.len() == PIECE {
+        if self.rest.len() == self.size {
+            let _changing = self.parts.shared.change()?;
             self.write_piece()?;
         }
         Ok(part.len())
@@ -124,14 +129,16 @@ impl Write for PieceWriter {
 /// Reads data that was written in pieces. Returns no byte before its checksum was verified.
 #[derive(Debug)]
 pub(super) struct PieceReader {
+    /// The data in a whole piece.
+    size: usize,
     file: Box<dyn File>,
     /// For error messages.
     path: PathBuf,
     begin: u64,
     length: u64,
     position: u64,
-    /// Shared by all readers of the folder.
-    _reading: Arc<()>,
+    /// Keeps the file from being recycled.
+    _reading: Reading,
     /// The last piece that was read, and its number.
     piece: Vec<u8>,
     number: Option<u64>,
@@ -145,9 +152,10 @@ impl PieceReader {
         path: PathBuf,
         begin: u64,
         length: u64,
-        reading: Arc<()>,
+        reading: Reading,
     ) -> PieceReader {
         PieceReader {
+            size: reading.shared.sizes.piece,
             file,
             path,
             begin,
@@ -162,9 +170,9 @@ impl PieceReader {
     /// Reads the piece with this number.
     pub(super) fn load(&mut self, number: u64) -> io::Result<()> {
         self.number = None;
-        let size = (self.length - number * PIECE as u64).min(PIECE as u64) as usize;
+        let size = (self.length - number * self.size as u64).min(self.size as u64) as usize;
         self.piece.resize(size + CHECKSUM, 0);
-        let offset = self.begin + number * (PIECE + CHECKSUM) as u64;
+        let offset = self.begin + number * (self.size + CHECKSUM) as u64;
         self.file.seek(SeekFrom::Start(offset))?;
         self.file.read_exact(&mut self.piece)?;
         let found = self.piece.split_off(size);
@@ -187,11 +195,11 @@ impl Read for PieceReader {
         if self.position >= self.length || out.is_empty() {
             return Ok(0);
         }
-        let number = self.position / PIECE as u64;
+        let number = self.position / self.size as u64;
         if self.number != Some(number) {
             self.load(number)?;
         }
-        let part = &self.piece[(self.position % PIECE as u64) as usize..];
+        let part = &self.piece[(self.position % self.size as u64) as usize..];
         let part = &part[..part.len().min(out.len())];
         out[..part.len()].copy_from_slice(part);
         self.position += part.len() as u64;

@@ -6,6 +6,7 @@ use std::fmt::Display;
 use std::path::Path;
 
 use crate::StorageError;
+use crate::raft::Term;
 
 /// The remedy for a node that lost its storage.
 pub(in crate::storage) const REPLACE: &str = "remove this node from the cluster and let it join under a new id, with a new folder: its vote is lost";
@@ -50,4 +51,19 @@ pub(in crate::storage) fn damaged(file: &Path, what: impl Display) -> StorageErr
 /// The error for a sound file that this node cannot use. `what` includes the remedy.
 pub(in crate::storage) fn not_ours(file: &Path, what: impl Display) -> StorageError {
     StorageError::new(format!("{}: {what}", file.display()))
+}
+
+/// The warning about a last `write` that is not whole. It cannot state that the write was not
+/// acknowledged: a power failure can revert the [file](super::writes) that would show it.
+pub(in crate::storage) fn dropped(
+    file: &Path,
+    write: &str,
+    term: Term,
+    last: u64,
+    writes: u64,
+) -> String {
+    format!(
+        "{}: it seems that a crash cut off {write}, which is dropped; what is kept: {term} and the log up to entry {last}, as of write {writes} (after a power failure, an acknowledged write that the disk has damaged looks the same)",
+        file.display()
+    )
 }

@@ -1,15 +1,13 @@
 //! Reads entries from the log while the storage writes.
 
 use std::io::{BufReader, Seek, SeekFrom};
-use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
-use super::files::Folder;
-use super::index::{Index, Place, STRIDE};
-use super::locked;
+use super::index::Place;
 use super::problem::{damaged, unreadable};
 use super::segment;
+use super::shared::Shared;
 use super::state::Change;
 use crate::raft::{Entries, Entry, Suffix};
 use crate::{LogReader, StorageError, codec};
@@ -17,11 +15,7 @@ use crate::{LogReader, StorageError, codec};
 /// Reads the entries of the log. The index has only durable records.
 #[derive(Debug)]
 pub(super) struct Reader {
-    folder: Arc<dyn Folder>,
-    index: Arc<Mutex<Index>>,
-    /// The entries of a long record that was read in part, and their place. A follower gets them in
-    /// several messages.
-    long: Mutex<Option<(Place, Suffix)>>,
+    pub(super) shared: Shared,
 }
 
 impl LogReader for Reader {
@@ -34,15 +28,27 @@ impl LogReader for Reader {
         };
         while !found.is_complete() {
             // The storage may delete the file after this. Then opening it fails.
-            let Some((place, end)) = locked(&self.index).find(found.next) else {
+            let next = self.shared.enter("find an entry", |state| {
+                Some((state.index.find(found.next)?, state.long_record.take()))
+            });
+            let Some(((place, end), long)) = next else {
                 break;
             };
-            self.read(place, end, &mut found)?;
+            let long = match long {
+                Some((known, log)) if known == place && found.add(&log, end) => Some(log),
+                _ => self.read(place, end, &mut found)?,
+            };
+            if let Some(log) = long.filter(|log| found.left_some_of(log)) {
+                // Another record is freed without the lock.
+                drop(self.shared.enter("keep a long record", |state| {
+                    state.long_record.replace((place, log))
+                }));
+            }
         }
         if found.entries.is_empty() {
             return Err(StorageError::new(format!(
                 "{}: the log does not have entry {first}",
-                self.folder.path("").display()
+                self.shared.folder.path("").display()
             )));
         }
         Ok(found.entries.into())
@@ -50,30 +56,22 @@ impl LogReader for Reader {
 }
 
 impl Reader {
-    pub(super) fn new(folder: Arc<dyn Folder>, index: Arc<Mutex<Index>>) -> Reader {
-        Reader {
-            folder,
-            index,
-            long: Mutex::new(None),
-        }
-    }
-
-    /// Reads the next entry, and those that follow it before `end`, from this place.
-    fn read(&self, place: Place, end: u64, found: &mut Found) -> Result<(), StorageError> {
-        let mut long = locked(&self.long);
-        if let Some((known, log)) = long.take()
-            && known == place
-            && found.add(&log, end)
-        {
-            *long = Some((place, log)).filter(|(_, log)| found.left_some_of(log));
-            return Ok(());
-        }
+    /// Reads the next entry, and those that follow it before `end`, from this place. Returns the
+    /// entries of the last record if that is long.
+    fn read(
+        &self,
+        place: Place,
+        end: u64,
+        found: &mut Found,
+    ) -> Result<Option<Suffix>, StorageError> {
+        let stride = self.shared.sizes.stride;
+        let mut long = None;
         let name = segment::name(place.segment);
-        let path = self.folder.path(&name);
-        let opened = self.folder.open(&name).and_then(|mut file| {
+        let path = self.shared.folder.path(&name);
+        let opened = self.shared.folder.open(&name).and_then(|mut file| {
             let seal = segment::read_seal(&mut file)?;
             file.seek(SeekFrom::Start(place.offset))?;
-            Ok((BufReader::with_capacity(STRIDE as usize, file), seal))
+            Ok((BufReader::with_capacity(stride as usize, file), seal))
         });
         let (mut file, seal) = opened.map_err(unreadable(&path))?;
         while found.next < end && !found.is_complete() {
@@ -88,11 +86,9 @@ impl Reader {
                 continue;
             };
             found.add(&log, end);
-            if header.length > STRIDE && found.left_some_of(&log) {
-                *long = Some((place, log));
-            }
+            long = (header.length > stride).then_some(log);
         }
-        Ok(())
+        Ok(long)
     }
 }
 

@@ -5,11 +5,11 @@ use std::io::{BufReader, Read, Seek, SeekFrom};
 use bytes::Bytes;
 
 use super::entries::Replayed;
-use super::files::Folder;
 use super::index::Index;
 use super::problem::{damaged, unreadable};
 use super::record;
 use super::segment::{self, Opened};
+use super::shared::Shared;
 use super::snapshots::Snapshots;
 use super::state::{Change, Progress, State};
 use crate::StorageError;
@@ -31,6 +31,8 @@ pub(super) struct Recovered {
     /// Whether something else than zeros follows the last record: a write that a crash interrupted,
     /// or what an [earlier segment](segment::was_used) left.
     pub(super) torn: bool,
+    /// Whether that is certainly a part of a write to this segment.
+    pub(super) has_partial_write: bool,
 }
 
 /// The last record of the log.
@@ -43,10 +45,11 @@ pub(super) struct LastRecord {
 
 /// Reads these segments, which are in order.
 pub(super) fn read(
-    folder: &dyn Folder,
+    shared: &Shared,
     segments: &[u64],
     id: NodeId,
 ) -> Result<Recovered, StorageError> {
+    let folder = &*shared.folder;
     let mut whole: Option<Recovered> = None;
     for (at, &first) in segments.iter().enumerate() {
         let path = folder.path(&segment::name(first));
@@ -72,10 +75,11 @@ pub(super) fn read(
                 segment: opened,
                 last: None,
                 torn: false,
+                has_partial_write: false,
             },
         };
         let next = segments.get(at + 1).copied();
-        read.records(folder, &mut file, next)?;
+        read.records(shared, &mut file, next)?;
         whole = Some(read);
     }
     Ok(whole.expect("there is a segment"))
@@ -85,12 +89,12 @@ impl Recovered {
     /// Reads the records of the last segment, up to the write with which the `next` one begins.
     fn records(
         &mut self,
-        folder: &dyn Folder,
+        shared: &Shared,
         file: &mut (impl Read + Seek),
         next: Option<u64>,
     ) -> Result<(), StorageError> {
         let (first, seal) = (self.segment.first, self.segment.seal);
-        let path = folder.path(&segment::name(first));
+        let path = shared.folder.path(&segment::name(first));
         loop {
             let number = self.state.now.writes + 1;
             if next == Some(number) {
@@ -114,7 +118,8 @@ impl Recovered {
                 .after(&change)
                 .map_err(|why| damaged(&path, format!("write {number}: {why}")))?;
             self.state.advance(&change, after);
-            self.index.add(&change, first, self.end);
+            self.index
+                .add(&change, first, self.end, shared.sizes.stride);
             self.index.drop_to(after.snapshot.index);
             self.end += (record::HEADER + payload.len()) as u64;
             self.entries.apply(change.clone(), after.snapshot);
@@ -136,15 +141,15 @@ impl Recovered {
             ));
         }
         self.torn = torn;
+        let header = rest
+            .first_chunk()
+            .and_then(|bytes| record::Header::read(seal, bytes));
+        self.has_partial_write = torn && (header.is_some() || !segment::was_used(seal));
         Ok(())
     }
 
     /// Returns the contents of the storage, once. The snapshot has no data.
-    pub(super) fn stored(
-        &mut self,
-        folder: &dyn Folder,
-        snapshots: &Snapshots,
-    ) -> Result<Stored, StorageError> {
+    pub(super) fn stored(&mut self, shared: &Shared) -> Result<Stored, StorageError> {
         let Progress {
             hard_state,
             snapshot,
@@ -153,7 +158,7 @@ impl Recovered {
         } = self.state.now;
         let head = match snapshot == Position::default() {
             true => None,
-            false => Some(snapshots.head(snapshot)?),
+            false => Some(Snapshots::new(shared).head(snapshot)?),
         };
         let length = head.as_ref().map(|head| head.length);
         let mut stored = Stored::new(hard_state)
@@ -167,7 +172,7 @@ impl Recovered {
         stored.snapshot_length = length;
         std::mem::take(&mut self.entries)
             .append_to(&mut stored.log, last, hard_state)
-            .map_err(|why| damaged(&folder.path(&segment::name(self.segment.first)), why))?;
+            .map_err(|why| damaged(&shared.folder.path(&segment::name(self.segment.first)), why))?;
         Ok(stored)
     }
 }

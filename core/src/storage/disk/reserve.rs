@@ -10,32 +10,21 @@
 //! snapshot gets its final name when all of it was written.
 
 use std::io;
-use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
 
 use super::files::{File, Folder};
-use super::locked;
-use super::pace::Pace;
-use super::removal;
+use super::shared::Shared;
 
 /// The end of the name of an old file.
 const OLD: &str = ".old";
 /// That of a file that is in use.
 const USED: &str = ".biglock";
 
-/// Longer segments are freed at once.
-const LONGEST_SEGMENT: u64 = 16 << 20;
-/// The bytes that are freed at once while the log is idle.
-const PART: u64 = 32 << 20;
-
 /// Files are kept if the log will grow by more than their length in so many seconds.
 const KEPT: f64 = 300.0;
-/// The time until the storage checks that again.
-const CHECKED: Duration = Duration::from_millis(250);
 
-/// Deletes the files that an earlier process left. Their names may not be durable: after a crash,
-/// such a file could be a segment again. So it must not be overwritten.
-pub(super) fn delete_left(folder: &dyn Folder) -> io::Result<()> {
+/// Deletes all old files. The names of those that an earlier process left may not be durable: after
+/// a crash, such a file could be a segment again. So it must not be overwritten.
+pub(super) fn delete_all(folder: &dyn Folder) -> io::Result<()> {
     let names = folder.names()?;
     let mut old = names.iter().filter(|name| {
         name.ends_with(OLD) && (name.starts_with("log-") || name.starts_with("snapshot-"))
@@ -64,158 +53,156 @@ impl Kind {
     }
 }
 
+/// A file of the reserve.
 #[derive(Debug)]
-struct Old {
+pub(super) struct Old {
     name: String,
     length: u64,
+    /// Whether a reader may have it open. Set when it is taken from the reserve.
+    is_read: bool,
 }
 
 /// The old files in a node's folder.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Reserve {
-    folder: Arc<dyn Folder>,
-    pace: Arc<Pace>,
     /// In the order in which they became old.
-    held: Mutex<Vec<Old>>,
-    /// The readers of snapshots, each with the name of its file without the ending.
-    readers: Mutex<Vec<(String, Weak<()>)>>,
+    held: Vec<Old>,
+    /// For each reader of a snapshot, the name of its file without the ending.
+    readers: Vec<String>,
 }
 
 impl Reserve {
-    pub(super) fn new(folder: Arc<dyn Folder>, pace: Arc<Pace>) -> Reserve {
-        Reserve {
-            folder,
-            pace,
-            held: Mutex::default(),
-            readers: Mutex::default(),
-        }
-    }
-
-    /// As long as this value exists, the snapshot with this name is not changed. Call this before it
-    /// is opened.
-    pub(super) fn reader(&self, name: &str) -> Arc<()> {
-        let reader = Arc::new(());
-        let mut readers = locked(&self.readers);
-        readers.retain(|(_, reader)| reader.strong_count() > 0);
-        readers.push((stem(name).to_owned(), Arc::downgrade(&reader)));
-        reader
+    pub(super) fn is_empty(&self) -> bool {
+        self.held.is_empty()
     }
 
     /// Whether a reader may have this file open. If the file has lost its name, no further one can
     /// follow.
-    fn is_read(&self, name: &str) -> bool {
-        let readers = locked(&self.readers);
-        let mut readers = readers.iter();
-        readers.any(|(of, reader)| of == stem(name) && reader.strong_count() > 0)
+    pub(super) fn is_read(&self, name: &str) -> bool {
+        self.readers.iter().any(|read| read == stem(name))
     }
 
-    /// Takes files that the storage no longer needs.
-    ///
-    /// # Errors
-    /// If one of them keeps its name, or cannot be deleted.
-    pub(super) fn keep(&self, names: Vec<String>) -> io::Result<()> {
-        let mut old = Vec::new();
-        for name in names {
-            let renamed = name.strip_suffix(USED).unwrap_or(&name).to_owned() + OLD;
-            self.folder.rename(&name, &renamed)?;
-            old.push(renamed);
-        }
-        if old.is_empty() {
-            return Ok(());
-        }
-        self.folder.sync()?;
-        self.hold(old)
+    /// Takes a file, unless a log that grows by `rate` bytes a second will need all of them soon.
+    pub(super) fn take_unneeded(&mut self, rate: f64) -> Option<Old> {
+        let length: u64 = self.held.iter().map(|old| old.length).sum();
+        let last = self.held.len().checked_sub(1)?;
+        let is_needed = length > 0 && rate * KEPT > length as f64;
+        (!is_needed).then(|| self.take_at(last))
     }
 
-    /// Makes these files available. Deletes those that are too long, and all snapshots but one.
-    fn hold(&self, names: Vec<String>) -> io::Result<()> {
-        let mut surplus = Vec::new();
-        for name in names {
-            let kind = Kind::of(&name);
-            let length = self.folder.open(&name).and_then(|mut file| file.length());
-            let length = match length {
-                Ok(length) if kind == Kind::Snapshot || length <= LONGEST_SEGMENT => length,
-                // A file that cannot be opened cannot be used again, either.
-                _ => {
-                    surplus.push(name);
-                    continue;
-                }
-            };
-            if kind == Kind::Snapshot {
-                surplus.extend(self.pick(kind).map(|old| old.name));
-            }
-            locked(&self.held).push(Old { name, length });
-        }
-        surplus.iter().try_for_each(|name| self.remove(name))
+    fn take(&mut self, kind: Kind) -> Option<Old> {
+        let at = self
+            .held
+            .iter()
+            .position(|old| Kind::of(&old.name) == kind)?;
+        Some(self.take_at(at))
     }
 
-    /// Deletes a file at once.
-    pub(super) fn remove(&self, name: &str) -> io::Result<()> {
-        removal::remove(&*self.folder, name, &self.pace, || self.is_read(name))
+    fn take_at(&mut self, at: usize) -> Old {
+        let old = self.held.remove(at);
+        let is_read = self.is_read(&old.name);
+        Old { is_read, ..old }
     }
 
-    fn pick(&self, kind: Kind) -> Option<Old> {
-        let mut held = locked(&self.held);
-        let at = held.iter().position(|old| Kind::of(&old.name) == kind)?;
-        Some(held.remove(at))
-    }
-
-    /// Gives an old file a new name. The caller overwrites its content.
-    pub(super) fn take(&self, kind: Kind, name: &str) -> Option<Box<dyn File>> {
-        let old = self.pick(kind)?;
-        if self.is_read(&old.name) {
-            // The system frees it when the reader has ended.
-            let _ = self.folder.remove(&old.name);
-            return None;
-        }
-        let file = self.folder.open(&old.name).ok()?;
-        // A copy of the folder may consist of hard links to its files.
-        if file.names() > 1 {
-            let _ = self.folder.remove(&old.name);
-            return None;
-        }
-        self.folder.rename(&old.name, name).ok()?;
-        Some(file)
-    }
-
-    /// Frees a part of the files if the log will not need them soon. Returns the time until the next
-    /// call, or `None` if there are no files.
-    pub(super) fn free_unneeded(&self) -> Option<Duration> {
-        let old = {
-            let mut held = locked(&self.held);
-            let length: u64 = held.iter().map(|old| old.length).sum();
-            if length > 0 && self.pace.log_rate() * KEPT > length as f64 {
-                return Some(CHECKED);
-            }
-            held.pop()?
+    /// Adds a file. One snapshot is enough, so this returns the name of the one before.
+    fn add(&mut self, name: String, length: u64) -> Option<String> {
+        let surplus = match Kind::of(&name) {
+            Kind::Snapshot => self.take(Kind::Snapshot),
+            Kind::Segment => None,
         };
-        match self.free_part(old) {
-            Ok(Some(rest)) => locked(&self.held).push(rest),
-            Ok(None) => {}
-            Err(error) => removal::report(&*self.folder, &error),
-        }
-        Some(Duration::ZERO)
+        self.held.push(Old {
+            name,
+            length,
+            is_read: false,
+        });
+        surplus.map(|old| old.name)
     }
+}
 
-    /// Frees the end of a file. Returns what is left of it.
-    fn free_part(&self, old: Old) -> io::Result<Option<Old>> {
-        let Old { name, length } = old;
-        let mut file = self.folder.open(&name)?;
-        if length <= PART || self.is_read(&name) || file.names() > 1 {
-            self.folder.remove(&name)?;
-            return Ok(None);
-        }
-        let length = length - PART;
-        file.shorten(length)?;
-        file.sync()?;
-        Ok(Some(Old { name, length }))
-    }
+/// As long as this value exists, the file of a snapshot is not changed.
+#[derive(Debug)]
+pub(super) struct Reading {
+    pub(super) shared: Shared,
+    stem: String,
+}
 
-    /// Deletes all files.
-    pub(super) fn delete(&self) {
-        for old in std::mem::take(&mut *locked(&self.held)) {
-            // The next process deletes those that are left.
-            let _ = self.folder.remove(&old.name);
+impl Reading {
+    /// Call this before the file is opened.
+    pub(super) fn begin(shared: &Shared, name: &str) -> Reading {
+        let (shared, stem) = (shared.clone(), stem(name).to_owned());
+        shared.enter("add a reader", |state| {
+            state.reserve.readers.push(stem.clone())
+        });
+        Reading { shared, stem }
+    }
+}
+
+impl Drop for Reading {
+    fn drop(&mut self) {
+        self.shared.enter("remove a reader", |state| {
+            let readers = &mut state.reserve.readers;
+            if let Some(at) = readers.iter().position(|read| *read == self.stem) {
+                readers.swap_remove(at);
+            }
+        });
+    }
+}
+
+/// Adds files that the storage no longer needs to the reserve. Returns those that the caller is to
+/// delete: segments that are too long, and all snapshots but one.
+///
+/// # Errors
+/// If one of them may keep its name.
+pub(super) fn keep(shared: &Shared, names: Vec<String>) -> io::Result<Vec<String>> {
+    if names.is_empty() {
+        return Ok(names);
+    }
+    let (folder, longest) = (&shared.folder, shared.sizes.longest_recycled);
+    let (mut usable, mut surplus) = (Vec::new(), Vec::new());
+    for name in names {
+        let old = name.strip_suffix(USED).unwrap_or(&name).to_owned() + OLD;
+        folder.rename(&name, &old)?;
+        match folder.open(&old).and_then(|mut file| file.length()) {
+            Ok(length) if Kind::of(&old) == Kind::Snapshot || length <= longest => {
+                usable.push((old, length));
+            }
+            // A file that cannot be opened cannot be used again, either.
+            _ => surplus.push(old),
         }
     }
+    folder.sync()?;
+    shared.enter("keep old files", |state| {
+        for (name, length) in usable {
+            surplus.extend(state.reserve.add(name, length));
+        }
+    });
+    Ok(surplus)
+}
+
+/// Gives an old file a new name. The caller overwrites its content.
+pub(super) fn recycle(shared: &Shared, kind: Kind, name: &str) -> Option<Box<dyn File>> {
+    let old = shared.enter("take an old file", |state| state.reserve.take(kind))?;
+    let file = shared.folder.open(&old.name).ok()?;
+    // A copy of the folder may consist of hard links to its files.
+    if old.is_read || file.names() > 1 {
+        // The system frees it when nothing uses it any more.
+        let _ = shared.folder.remove(&old.name);
+        return None;
+    }
+    shared.folder.rename(&old.name, name).ok()?;
+    Some(file)
+}
+
+/// Frees the end of a file, and returns the rest to the reserve.
+pub(super) fn free_part(shared: &Shared, mut old: Old) -> io::Result<()> {
+    let part = shared.sizes.freed_when_idle;
+    let mut file = shared.folder.open(&old.name)?;
+    if old.length <= part || old.is_read || file.names() > 1 {
+        return shared.folder.remove(&old.name);
+    }
+    old.length -= part;
+    file.shorten(old.length)?;
+    file.sync()?;
+    shared.enter("return an old file", |state| state.reserve.held.push(old));
+    Ok(())
 }

@@ -84,18 +84,22 @@ impl Segment {
             length: 0,
             was_used: false,
         };
-        Segment::begin(new, state)
+        Segment::begin(folder, new, state)
     }
 
     /// As [`create`](Segment::create), in a file that was prepared.
-    pub(super) fn create_in(file: Prepared, state: &State) -> io::Result<Segment> {
-        let mut segment = Segment::begin(file, state)?;
+    pub(super) fn create_in(
+        folder: &dyn Folder,
+        file: Prepared,
+        state: &State,
+    ) -> io::Result<Segment> {
+        let mut segment = Segment::begin(folder, file, state)?;
         segment.unfinished = spare::NAME;
         Ok(segment)
     }
 
-    fn begin(file: Prepared, state: &State) -> io::Result<Segment> {
-        let seal = fastrand::u32(..) & !1 | u32::from(file.was_used);
+    fn begin(folder: &dyn Folder, file: Prepared, state: &State) -> io::Result<Segment> {
+        let seal = folder.random()? as u32 & !1 | u32::from(file.was_used);
         let mut bytes = MAGIC.to_vec();
         bytes.push(VERSION);
         bytes.extend(seal.to_be_bytes());

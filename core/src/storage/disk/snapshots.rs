@@ -14,17 +14,16 @@
 
 use std::io::{self, Read, Write};
 use std::path::Path;
-use std::sync::{Arc, Mutex};
 
 use super::files::{File, Folder};
-use super::locked;
-use super::pace::{Pace, Parts};
-use super::pieces::{PIECE, PieceReader, PieceWriter, stored_length};
+use super::pace::Parts;
+use super::pieces::{PieceReader, PieceWriter, stored_length};
 use super::problem::{damaged, not_ours, unreadable, unwritable};
 use super::record::checksum_of;
 use super::removal;
-use super::reserve::{Kind, Reserve};
+use super::reserve::{self, Kind, Reading};
 use super::segment::VERSION;
+use super::shared::Shared;
 use crate::codec;
 use crate::raft::{PartialSnapshot, Position, Snapshot, SnapshotHead, Term};
 use crate::{SnapshotData, SnapshotStore, StorageError};
@@ -64,6 +63,13 @@ pub(super) fn is_complete(name: &str) -> bool {
     position(name, COMPLETE).is_some()
 }
 
+/// The names of the complete snapshots before `last`.
+pub(super) fn before(folder: &dyn Folder, last: Position) -> io::Result<Vec<String>> {
+    let mut names = folder.names()?;
+    names.retain(|name| position(name, COMPLETE).is_some_and(|at| at.index < last.index));
+    Ok(names)
+}
+
 /// The name of a partial snapshot also has the term in which it is sent.
 fn partial_name(partial: &PartialSnapshot) -> String {
     let end = format!("-{}{UNFINISHED}", partial.term.0);
@@ -81,44 +87,37 @@ fn partial_position(name: &str) -> Option<(Position, Term)> {
 /// The snapshots in a node's folder.
 #[derive(Debug)]
 pub(super) struct Snapshots {
-    folder: Arc<dyn Folder>,
-    pace: Arc<Pace>,
-    reserve: Arc<Reserve>,
-    receiving: Mutex<Option<Receiving>>,
-    /// Whether the storage is open. Otherwise another node may use the folder.
-    open: Mutex<bool>,
+    shared: Shared,
 }
 
 /// A snapshot that another node sends.
 #[derive(Debug)]
-struct Receiving {
+pub(super) struct Receiving {
     term: Term,
     head: SnapshotHead,
     data: PieceWriter,
 }
 
 impl Snapshots {
-    pub(super) fn new(
-        folder: Arc<dyn Folder>,
-        pace: Arc<Pace>,
-        reserve: Arc<Reserve>,
-    ) -> Snapshots {
-        Snapshots {
-            folder,
-            pace,
-            reserve,
-            receiving: Mutex::new(None),
-            open: Mutex::new(true),
-        }
-    }
-
-    /// Ends all use of the folder.
-    pub(super) fn close(&self) {
-        *locked(&self.open) = false;
+    pub(super) fn new(shared: &Shared) -> Snapshots {
+        let shared = shared.clone();
+        Snapshots { shared }
     }
 
     fn parts(&self) -> Parts {
-        Parts::new(self.pace.clone())
+        Parts::new(&self.shared)
+    }
+
+    fn stored_length(&self, data: u64) -> u64 {
+        stored_length(data, self.shared.sizes.piece)
+    }
+
+    /// Exchanges the snapshot that is being received. Call it during a [change](Shared::change), so
+    /// that a closed storage keeps no file open.
+    fn swap_receiving(&self, new: Option<Receiving>) -> Option<Receiving> {
+        self.shared.enter("exchange the partial snapshot", |state| {
+            std::mem::replace(&mut state.receiving, new)
+        })
     }
 
     /// Writes a snapshot whose data is in memory, durably.
@@ -143,17 +142,17 @@ impl Snapshots {
         let (head, mut reader) = self.reader(last)?;
         let mut data = Vec::new();
         data.reserve_exact(usize::try_from(head.length).unwrap_or(0));
-        let path = self.folder.path(&name(last, COMPLETE));
+        let path = self.shared.folder.path(&name(last, COMPLETE));
         reader.read_to_end(&mut data).map_err(unreadable(&path))?;
         Ok(data)
     }
 
     fn reader(&self, last: Position) -> Result<(SnapshotHead, PieceReader), StorageError> {
         let name = name(last, COMPLETE);
-        let path = self.folder.path(&name);
+        let path = self.shared.folder.path(&name);
         // Before the file is opened, so that nothing deletes its data from then on.
-        let reading = self.reserve.reader(&name);
-        let mut file = self.folder.open(&name).map_err(|error| {
+        let reading = Reading::begin(&self.shared, &name);
+        let mut file = self.shared.folder.open(&name).map_err(|error| {
             if error.kind() == io::ErrorKind::NotFound {
                 return damaged(&path, "it is missing");
             }
@@ -161,7 +160,7 @@ impl Snapshots {
         })?;
         let length = file.length().map_err(unreadable(&path))?;
         let (head, begin) = read_head(&mut *file, &path)?;
-        let expected = begin + stored_length(head.length);
+        let expected = begin + self.stored_length(head.length);
         if head.last != last || length != expected {
             return Err(damaged(
                 &path,
@@ -175,14 +174,6 @@ impl Snapshots {
         Ok((head, reader))
     }
 
-    /// Gives the snapshots before `last` to the reserve.
-    pub(super) fn retire_before(&self, last: Position) -> io::Result<()> {
-        let is_old =
-            |name: &String| position(name, COMPLETE).is_some_and(|at| at.index < last.index);
-        let old = self.folder.names()?.into_iter().filter(is_old);
-        self.reserve.keep(old.collect())
-    }
-
     /// Deletes everything but the snapshot `last`, and what may be received of a later one.
     pub(super) fn delete_others(&self, last: Position) -> io::Result<()> {
         self.delete(|name| {
@@ -193,20 +184,16 @@ impl Snapshots {
     }
 
     fn delete(&self, which: impl Fn(&str) -> bool) -> io::Result<()> {
-        let names = self.folder.names()?;
+        let names = self.shared.folder.names()?;
         let mut old = names.iter().filter(|name| which(name));
-        old.try_for_each(|name| self.reserve.remove(name))
+        old.try_for_each(|name| removal::remove(&self.shared, name))
     }
 
     /// Makes a written file durable, and gives it its final name.
     fn publish(&self, mut file: Box<dyn File>, from: &str, last: Position) -> io::Result<()> {
         file.sync()?;
-        let open = locked(&self.open);
-        if !*open {
-            return Err(closed());
-        }
-        self.folder.rename(from, &name(last, COMPLETE))?;
-        self.folder.sync()
+        self.shared.folder.rename(from, &name(last, COMPLETE))?;
+        self.shared.folder.sync()
     }
 
     /// Creates a file with this head. Returns the offset of the data. If `over` is true, the file may
@@ -217,25 +204,20 @@ impl Snapshots {
         head: &SnapshotHead,
         over: bool,
     ) -> io::Result<(Box<dyn File>, u64)> {
-        let open = locked(&self.open);
-        if !*open {
-            return Err(closed());
-        }
-        let old = over.then(|| self.reserve.take(Kind::Snapshot, name));
+        let old = over.then(|| reserve::recycle(&self.shared, Kind::Snapshot, name));
         let mut file = match old.flatten() {
             Some(file) => file,
-            None => self.folder.create(name)?,
+            None => self.shared.folder.create(name)?,
         };
         let bytes = encode_head(head);
         file.write_at(0, &bytes)?;
         Ok((file, bytes.len() as u64))
     }
 
-    /// Removes a file after an error, which counts more than one of this.
+    /// Removes a file after an error. After a failed sync, the cache may have bytes that the disk does
+    /// not have, and the next sync succeeds. So no later start may continue the file.
     fn discard(&self, name: &str) {
-        if *locked(&self.open) {
-            let _ = self.folder.remove(name);
-        }
+        let _ = self.shared.folder.remove(name);
     }
 
     fn write_new(
@@ -244,13 +226,16 @@ impl Snapshots {
         head: &SnapshotHead,
         state: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<u64> {
+        let changing = self.shared.change()?;
         let (file, begin) = self.create(name, head, true)?;
+        drop(changing);
         let parts = self.parts().with_pause(PAUSE);
         let mut data = PieceWriter::new(file, begin, 0, parts);
         state(&mut data)?;
+        let _changing = self.shared.change()?;
         let (mut file, length) = data.finish()?;
         // What an old file has behind the data.
-        removal::shorten(&mut *file, begin + stored_length(length), &self.pace)?;
+        removal::shorten(&self.shared, &mut *file, begin + self.stored_length(length))?;
         // The length has a fixed width.
         let head = SnapshotHead {
             length,
@@ -269,9 +254,12 @@ impl SnapshotStore for Snapshots {
         state: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
     ) -> Result<u64, StorageError> {
         let unfinished = name(head.last, UNFINISHED);
-        self.write_new(&unfinished, head, state).map_err(|error| {
-            self.discard(&unfinished);
-            unwritable(&self.folder.path(&unfinished))(error)
+        let own = Snapshots::new(&self.shared.for_thread("snapshot"));
+        own.write_new(&unfinished, head, state).map_err(|error| {
+            if let Ok(_changing) = own.shared.change() {
+                self.discard(&unfinished);
+            }
+            unwritable(&self.shared.folder.path(&unfinished))(error)
         })
     }
 
@@ -287,16 +275,17 @@ impl SnapshotStore for Snapshots {
             received,
         } = so_far;
         let partial = partial_name(so_far);
-        let path = self.folder.path(&partial);
-        let mut receiving = locked(&self.receiving);
+        let path = self.shared.folder.path(&partial);
+        let _changing = self.shared.change().map_err(unwritable(&path))?;
+        let mut receiving = self.swap_receiving(None);
         if *received == 0 {
-            *receiving = None;
+            drop(receiving);
             let begun = self
                 .delete(|name| partial_position(name).is_some())
                 // Its pieces must be those of this snapshot, also after a crash.
                 .and_then(|()| self.create(&partial, head, false));
             let (file, begin) = begun.map_err(unwritable(&path))?;
-            *receiving = Some(Receiving {
+            receiving = Some(Receiving {
                 term: *term,
                 head: head.clone(),
                 data: PieceWriter::new(file, begin, 0, self.parts()),
@@ -305,21 +294,27 @@ impl SnapshotStore for Snapshots {
         let continues = |known: &&mut Receiving| {
             (known.term, &known.head, known.data.length()) == (*term, head, *received)
         };
-        let Some(known) = receiving.as_mut().filter(continues) else {
-            return Err(misused(
+        let written = match receiving.as_mut().filter(continues) {
+            Some(known) => known.data.write_all(piece).map_err(|error| {
+                self.discard(&partial);
+                unwritable(&path)(error)
+            }),
+            None => Err(misused(
                 &path,
                 &format!("the piece at {received} does not continue it"),
-            ));
+            )),
         };
-        known.data.write_all(piece).map_err(unwritable(&path))
+        self.swap_receiving(receiving);
+        written
     }
 
     fn complete(&self, head: &SnapshotHead) -> Result<(), StorageError> {
-        let received = locked(&self.receiving).take();
+        let path = self.shared.folder.path(&name(head.last, COMPLETE));
+        let _changing = self.shared.change().map_err(unwritable(&path))?;
+        let received = self.swap_receiving(None);
         let whole =
             |received: &Receiving| (&received.head, received.data.length()) == (head, head.length);
         let Some(received) = received.filter(whole) else {
-            let path = self.folder.path(&name(head.last, COMPLETE));
             return Err(misused(&path, "it has not been received"));
         };
         let partial = partial_name(&PartialSnapshot {
@@ -332,44 +327,50 @@ impl SnapshotStore for Snapshots {
             .finish()
             .and_then(|(file, _)| self.publish(file, &partial, head.last));
         done.map_err(|error| {
-            // After a failed sync the cache may have bytes that the disk does not have.
             self.discard(&partial);
-            unwritable(&self.folder.path(&partial))(error)
+            unwritable(&self.shared.folder.path(&partial))(error)
         })
     }
 
     fn partial(&self) -> Option<PartialSnapshot> {
-        let names = self.folder.names().ok()?;
+        let _changing = self.shared.change().ok()?;
+        let piece = self.shared.sizes.piece as u64;
+        let names = self.shared.folder.names().ok()?;
         let found = names
             .iter()
             .find_map(|name| Some((name, partial_position(name)?.1)));
         let (name, term) = found?;
-        let path = self.folder.path(name);
-        let mut file = self.folder.open(name).ok()?;
+        let path = self.shared.folder.path(name);
+        let mut file = self.shared.folder.open(name).ok()?;
         // This fails if the system could not write the file earlier. Its cache may still have the
         // bytes.
-        file.sync().ok()?;
+        file.sync().inspect_err(|_| self.discard(name)).ok()?;
         let length = file.length().ok()?;
         let (head, begin) = read_head(&mut *file, &path).ok()?;
-        let stored = length.checked_sub(begin)? / stored_length(PIECE as u64);
+        let stored = length.checked_sub(begin)? / self.stored_length(piece);
         // At least one byte is missing, so that another piece arrives and completes it.
-        let whole = stored.min(head.length.saturating_sub(1) / PIECE as u64);
-        let reading = self.reserve.reader(name);
+        let whole = stored.min(head.length.saturating_sub(1) / piece);
+        let reading = Reading::begin(&self.shared, name);
         let mut reader = PieceReader::new(file, path, begin, head.length, reading);
         let sound = (0..whole).take_while(|number| reader.load(*number).is_ok());
         let pieces = sound.count() as u64;
         if pieces == 0 {
             return None;
         }
-        *locked(&self.receiving) = Some(Receiving {
+        self.swap_receiving(Some(Receiving {
             term,
             head: head.clone(),
-            data: PieceWriter::new(self.folder.open(name).ok()?, begin, pieces, self.parts()),
-        });
+            data: PieceWriter::new(
+                self.shared.folder.open(name).ok()?,
+                begin,
+                pieces,
+                self.parts(),
+            ),
+        }));
         Some(PartialSnapshot {
             term,
             head,
-            received: pieces * PIECE as u64,
+            received: pieces * piece,
         })
     }
 }
@@ -379,10 +380,6 @@ fn misused(path: &Path, what: &str) -> StorageError {
         "{}: {what} (this is a bug in Biglock; please report it)",
         path.display()
     ))
-}
-
-fn closed() -> io::Error {
-    io::Error::other("the storage is closed")
 }
 
 fn encode_head(head: &SnapshotHead) -> Vec<u8> {

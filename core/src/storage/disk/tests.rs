@@ -8,23 +8,46 @@ mod migration;
 mod numbers;
 mod reserve;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
+use super::files::File;
 use super::*;
 use crate::Time;
 use crate::raft::{Entry, HardState, Members, Payload, Position, Snapshot, Term};
-use fake_disk::FakeDisk;
+pub(super) use fake_disk::FakeDisk;
 
 const NODE: NodeId = NodeId(1);
+const LONG: u64 = 64 << 20;
 
 fn open(disk: &FakeDisk) -> Result<DiskStorage, StorageError> {
-    DiskStorage::open_in(Arc::new(disk.clone()), NODE, Vec::new())
+    DiskStorage::open_in(
+        Arc::new(disk.clone()),
+        NODE,
+        Sizes::default(),
+        Clock::manual(),
+    )
+}
+
+pub(super) fn shared(folder: impl Folder + 'static) -> Shared {
+    Shared::new(Arc::new(folder), Sizes::default(), Clock::manual())
+}
+
+pub(super) fn log_written(shared: &Shared, bytes: usize) {
+    let now = shared.monitor.clock().now();
+    shared.enter("write", |state| state.load.add(now, bytes));
+}
+
+pub(super) fn pass_time(shared: &Shared) {
+    let later = shared.monitor.clock().now() + Duration::from_secs(60);
+    shared.monitor.tick(&mut outside(), later);
 }
 
 /// How a storage divides its log into segments.
 #[derive(Clone, Copy, Debug)]
 struct Segments {
-    /// As [`DiskStorage::long`].
+    /// As [`Sizes::long`].
     long: u64,
     /// Whether files for segments are prepared although the log is short.
     prepared: bool,
@@ -60,10 +83,11 @@ const ALL_SEGMENTS: [Segments; 5] = [
 
 fn open_with(disk: &FakeDisk, segments: Segments) -> Result<DiskStorage, StorageError> {
     let mut storage = open(disk)?;
-    storage.long = segments.long;
-    storage.long_after_snapshot = segments.long / 4;
+    storage.shared.sizes.long = segments.long;
+    storage.shared.sizes.long_after_snapshot = segments.long / 4;
     if segments.prepared {
-        storage.spare.length = 4 << 10..=16 << 10;
+        storage.shared.sizes.shortest_spare = 4 << 10;
+        storage.shared.sizes.longest_spare = 16 << 10;
     }
     Ok(storage)
 }

@@ -17,6 +17,7 @@ use super::CACHE;
 use super::records::{self, Problem};
 use crate::raft::NodeId;
 use crate::storage::disk::migration::OldContents;
+use crate::storage::disk::problem::dropped;
 use crate::storage::disk::writes::Last;
 
 /// Reads and checks the whole database in the state in which redb would open it. After a crash this
@@ -91,22 +92,12 @@ fn look(path: &Path, id: NodeId, last: Option<&Last>) -> Result<OldContents, Pro
         ));
     }
     let begun = last.filter(|last| last.begun > state.writes);
-    let kept = format!(
-        "what is kept is all that was acknowledged: {} and the log up to entry {}, as of write {}",
-        state.hard_state.term, state.last, state.writes
-    );
-    let path = path.display();
-    let dropped = match (begun, went_back) {
-        (Some(last), _) => Some(format!(
-            "{path}: a crash cut off write {} ({}), which is dropped; {kept}",
-            last.begun,
-            last.contents()
-        )),
-        (None, true) => Some(format!(
-            "{path}: a crash cut off the last write, which is dropped; {kept}"
-        )),
-        (None, false) => None,
+    let write = match begun {
+        Some(last) => Some(format!("write {} ({})", last.begun, last.contents())),
+        None => went_back.then(|| "the last write".to_owned()),
     };
+    let term = state.hard_state.term;
+    let dropped = write.map(|write| dropped(path, &write, term, state.last, state.writes));
     Ok(OldContents {
         writes: state.writes,
         stored,

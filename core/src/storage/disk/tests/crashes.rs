@@ -8,7 +8,7 @@ pub(super) fn crashes(state: &State, random: &mut fastrand::Rng) -> Vec<(String,
     let all = state.pending();
     let mut crashes: Vec<(String, State)> = Vec::new();
     let mut add = |name: String, state: State| {
-        if !crashes.iter().any(|(_, known)| *known == state) {
+        if !crashes.iter().any(|(_, known)| known.is_like(&state)) {
             crashes.push((name, state));
         }
     };
@@ -24,6 +24,10 @@ pub(super) fn crashes(state: &State, random: &mut fastrand::Rng) -> Vec<(String,
         add("all without", state.crashed(|change, _| change != at));
         add("nothing but", state.crashed(|change, _| change == at));
     }
+    add(
+        "only names".into(),
+        state.crashed(|change, _| state.changes_name(change)),
+    );
     for round in 0..6 {
         let (seed, share) = (random.u64(..), random.u64(1..100));
         let kept = |change: usize, sector: usize| {
@@ -125,7 +129,8 @@ fn an_old_record_in_the_place_of_the_next_one_does_not_count() {
     let disk = FakeDisk::default();
     let mut storage = open_with(&disk, OVERWRITTEN).unwrap();
     // Each snapshot ends a segment.
-    (storage.long, storage.long_after_snapshot) = (LONG, 0);
+    storage.shared.sizes.long = LONG;
+    storage.shared.sizes.long_after_snapshot = 0;
     let mut last = 1000;
     let mut append = |storage: &mut DiskStorage, size: u64| {
         last += 1;

@@ -162,3 +162,30 @@ fn damage_before_the_end_is_no_interrupted_write() {
         assert_eq!(look(&disk, &format!("byte {at}")), None, "byte {at}");
     }
 }
+
+/// A power failure reverts the numbers of the writes. Then nothing shows whether a damaged last write
+/// was acknowledged, in a new file or in a recycled one.
+#[test]
+fn a_dropped_write_is_reported_as_possibly_acknowledged() {
+    for segments in [ONE, OVERWRITTEN] {
+        let (disk, mut storage) = lived(segments, 1);
+        for batch in cycles() {
+            storage.write(&outside(), batch).unwrap();
+        }
+        storage.write(&outside(), vote(8)).unwrap();
+        assert_eq!(segment::was_used(storage.segment.seal), segments.prepared);
+        let disk = FakeDisk::new(disk.state().crashed(|_, _| false));
+        let name = segment::name(storage.segment.first);
+        let mut content = disk.content(&name);
+        content[storage.segment.end as usize - 1] ^= 1;
+        disk.put(&name, &content);
+        let (found, warning) = look(&disk, &name).unwrap();
+        assert_eq!(found.hard_state.term, Term(5));
+        let warning = warning.expect("the lost vote is reported");
+        assert!(
+            warning.contains("an acknowledged write that the disk"),
+            "{warning}"
+        );
+        assert!(!warning.contains("all that was acknowledged"), "{warning}");
+    }
+}

@@ -3,13 +3,15 @@
 //! - Until a sync, any part of the written data may reach the disk, in any order, sector by sector.
 //!   The same is true for names.
 //! - A failed sync discards the data on its way to the disk. The cache still returns it.
+//!
+//! The models `storage-*` compile this file, too.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use crate::storage::disk::files::{File, Folder};
+use super::{File, Folder};
 
 const SECTOR: usize = 512;
 
@@ -26,7 +28,7 @@ enum Change {
         length: usize,
     },
     Create(String, usize),
-    Rename(String, String),
+    Rename(String, String, usize),
     Remove(String),
 }
 
@@ -41,11 +43,33 @@ pub struct State {
     durable_names: Names,
     /// In order.
     pending: Vec<Change>,
+    /// How many random numbers were drawn.
+    drawn: u64,
 }
 
 impl State {
     pub fn pending(&self) -> usize {
         self.pending.len()
+    }
+
+    /// Whether the pending change with this number is one of a name.
+    pub fn changes_name(&self, number: usize) -> bool {
+        !matches!(
+            self.pending[number],
+            Change::Write { .. } | Change::Shorten { .. }
+        )
+    }
+
+    /// Whether a process that starts finds the same, now and after a crash of the machine.
+    pub fn is_like(&self, other: &State) -> bool {
+        if self.pending() + other.pending() > 0 {
+            return self == other;
+        }
+        self.names == other.names
+            && self
+                .names
+                .values()
+                .all(|file| self.files[*file] == other.files[*file])
     }
 
     /// The written bytes that the next sync may have to wait for.
@@ -93,6 +117,7 @@ impl State {
             durable_files: files,
             durable_names: names,
             pending: Vec::new(),
+            drawn: self.drawn,
         }
     }
 }
@@ -117,10 +142,9 @@ fn write(file: &mut Arc<Vec<u8>>, offset: usize, data: &[u8]) {
 fn change_names(names: &mut Names, change: &Change) {
     match change {
         Change::Create(name, file) => drop(names.insert(name.clone(), *file)),
-        Change::Rename(from, to) => {
-            if let Some(file) = names.remove(from) {
-                names.insert(to.clone(), file);
-            }
+        Change::Rename(from, to, file) => {
+            names.remove(from);
+            names.insert(to.clone(), *file);
         }
         Change::Remove(name) => drop(names.remove(name)),
         Change::Write { .. } | Change::Shorten { .. } => {}
@@ -130,8 +154,8 @@ fn change_names(names: &mut Names, change: &Change) {
 #[derive(Debug, Default)]
 struct Disk {
     state: State,
-    /// The state before each sync.
-    tape: Vec<State>,
+    /// The state before each sync, once it was requested.
+    tape: Option<Vec<State>>,
     /// How many more syncs succeed.
     syncs: Option<usize>,
     /// How many more bytes have room.
@@ -159,9 +183,9 @@ impl FakeDisk {
         self.disk().state.clone()
     }
 
-    /// The states before each sync since the last call.
+    /// The states before each sync since the last call. The first call starts the recording.
     pub fn take_tape(&self) -> Vec<State> {
-        std::mem::take(&mut self.disk().tape)
+        self.disk().tape.replace(Vec::new()).unwrap_or_default()
     }
 
     /// After this many syncs, every further one fails. `None` mends the disk.
@@ -172,6 +196,11 @@ impl FakeDisk {
     /// Files can grow by this many bytes in total. `None` removes the limit.
     pub fn limit(&self, room: Option<usize>) {
         self.disk().room = room;
+    }
+
+    /// The number of the file with this name. It stays when the file is renamed.
+    pub fn file(&self, name: &str) -> Option<usize> {
+        self.disk().state.names.get(name).copied()
     }
 
     /// The content of a file.
@@ -189,9 +218,10 @@ impl FakeDisk {
     }
 
     fn sync_these(&self, which: impl Fn(&Change) -> bool) -> io::Result<()> {
-        let mut disk = self.disk();
-        let before = disk.state.clone();
-        disk.tape.push(before);
+        let disk = &mut *self.disk();
+        if let Some(tape) = &mut disk.tape {
+            tape.push(disk.state.clone());
+        }
         let pending = std::mem::take(&mut disk.state.pending);
         let (synced, rest) = pending.into_iter().partition(which);
         disk.state.pending = rest;
@@ -244,7 +274,7 @@ impl Folder for FakeDisk {
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
-        let file = self.disk().state.names.get(name).copied();
+        let file = self.file(name);
         Ok(self.opened(file.ok_or(io::ErrorKind::NotFound)?))
     }
 
@@ -263,11 +293,18 @@ impl Folder for FakeDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.rename_or_remove(from, Change::Rename(from.into(), to.into()))
+        let file = self.file(from).ok_or(io::ErrorKind::NotFound)?;
+        self.rename_or_remove(from, Change::Rename(from.into(), to.into(), file))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.rename_or_remove(name, Change::Remove(name.into()))
+    }
+
+    fn random(&self) -> io::Result<u64> {
+        let state = &mut self.disk().state;
+        state.drawn += 1;
+        Ok(fastrand::Rng::with_seed(state.drawn).u64(..))
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -338,6 +375,7 @@ impl Seek for Open {
         self.position = match to {
             SeekFrom::Start(offset) => offset as usize,
             SeekFrom::End(0) => self.disk.disk().state.files[self.file].len(),
+            SeekFrom::Current(0) => self.position,
             other => unreachable!("{other:?} is not used"),
         };
         Ok(self.position as u64)

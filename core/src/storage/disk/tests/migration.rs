@@ -20,8 +20,7 @@ fn contents(writes: usize) -> OldContents {
 
 /// Opens a folder whose database has the contents after this many writes.
 fn open_old(disk: &FakeDisk, writes: usize) -> Result<DiskStorage, StorageError> {
-    let folder: Arc<dyn Folder> = Arc::new(disk.clone());
-    migrate(&folder, NODE, |_| Ok(contents(writes)))?;
+    migrate(&shared(disk.clone()), NODE, |_| Ok(contents(writes)))?;
     open(disk)
 }
 
@@ -100,7 +99,9 @@ fn further_writes_to_the_database_count() {
 fn a_database_that_cannot_be_read_is_not_changed() {
     let disk = old_folder(4);
     let before = disk.state();
-    let folder: Arc<dyn Folder> = Arc::new(disk.clone());
-    migrate(&folder, NODE, |_| Err(StorageError::new("it is damaged"))).unwrap_err();
+    migrate(&shared(disk.clone()), NODE, |_| {
+        Err(StorageError::new("it is damaged"))
+    })
+    .unwrap_err();
     assert!(disk.state() == before);
 }

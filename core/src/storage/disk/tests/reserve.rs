@@ -2,11 +2,10 @@
 
 use std::fs;
 use std::io::Read;
-use std::time::Duration;
 
 use super::*;
 use crate::raft::{PartialSnapshot, SnapshotHead};
-use crate::storage::disk::reserve::Kind;
+use crate::storage::disk::reserve::{Kind, free_part, keep, recycle};
 
 /// Freeing files and allocating others delays the syncs of the log.
 #[test]
@@ -132,8 +131,8 @@ fn no_old_piece_counts_as_received() {
 #[cfg(unix)]
 #[test]
 fn a_file_with_a_hard_link_is_not_overwritten() {
-    let (temporary, folder) = real();
-    let reserve = Reserve::new(folder.clone(), Arc::default());
+    let (temporary, shared) = real();
+    let folder = &shared.folder;
     for (kind, name) in [
         (Kind::Segment, "log-1.biglock"),
         (Kind::Snapshot, "snapshot-1-1.biglock"),
@@ -141,8 +140,8 @@ fn a_file_with_a_hard_link_is_not_overwritten() {
         fs::write(folder.path(name), "content").unwrap();
         let link = temporary.path().join(name);
         fs::hard_link(folder.path(name), &link).unwrap();
-        reserve.keep(vec![name.into()]).unwrap();
-        assert!(reserve.take(kind, "new").is_none());
+        retire(&shared, name);
+        assert!(recycle(&shared, kind, "new").is_none());
         assert_eq!(folder.names().unwrap(), [""; 0]);
         assert_eq!(fs::read(link).unwrap(), b"content");
     }
@@ -150,9 +149,8 @@ fn a_file_with_a_hard_link_is_not_overwritten() {
 
 #[test]
 fn old_files_are_freed_when_the_log_is_idle() {
-    let (_temporary, folder) = real();
-    let pace = Arc::new(Pace::timeless());
-    let reserve = Reserve::new(folder.clone(), pace.clone());
+    let (_temporary, shared) = real();
+    let folder = &shared.folder;
     const MIB: u64 = 1 << 20;
     for (name, length) in [
         ("log-1.biglock", 8 * MIB),
@@ -162,7 +160,7 @@ fn old_files_are_freed_when_the_log_is_idle() {
     ] {
         let file = fs::File::create(folder.path(name)).unwrap();
         file.set_len(length).unwrap();
-        reserve.keep(vec![name.into()]).unwrap();
+        retire(&shared, name);
     }
     // One of them is too long, and one snapshot is enough.
     let mut names = folder.names().unwrap();
@@ -174,20 +172,13 @@ fn old_files_are_freed_when_the_log_is_idle() {
     };
 
     // It would write as much in a second.
-    pace.log_written(100 * MIB as usize);
-    assert!(reserve.free_unneeded() > Some(Duration::ZERO));
+    log_written(&shared, 100 * MIB as usize);
+    background::run(&shared, false);
     assert_eq!(length().sum::<u64>(), 78);
 
-    drop(reserve);
-    let idle = Reserve::new(folder.clone(), Arc::default());
-    for name in ["log-1", "snapshot-9-1"] {
-        let used = format!("{name}.biglock");
-        folder.rename(&format!("{name}.old"), &used).unwrap();
-        idle.keep(vec![used]).unwrap();
-    }
     let mut left = Vec::new();
-    while let Some(wait) = idle.free_unneeded() {
-        assert_eq!(wait, Duration::ZERO);
+    while let Some(old) = shared.enter("be idle", |state| state.reserve.take_unneeded(0.0)) {
+        free_part(&shared, old).unwrap();
         left.push(length().sum::<u64>());
     }
     assert!(
@@ -213,8 +204,14 @@ fn no_old_file_stays_without_an_open_storage() {
     assert_eq!(old(&disk), 0);
 }
 
-fn real() -> (tempfile::TempDir, Arc<RealFolder>) {
+fn retire(shared: &Shared, name: &str) {
+    for surplus in keep(shared, vec![name.into()]).unwrap() {
+        removal::remove(shared, &surplus).unwrap();
+    }
+}
+
+fn real() -> (tempfile::TempDir, Shared) {
     let temporary = tempfile::tempdir().unwrap();
-    let folder = Arc::new(RealFolder::make(&temporary.path().join("data")).unwrap());
-    (temporary, folder)
+    let folder = RealFolder::make(&temporary.path().join("data")).unwrap();
+    (temporary, shared(folder))
 }

@@ -1,0 +1,44 @@
+//! The sizes at which the storage divides, prepares and frees its files.
+
+use super::pieces::PIECE;
+
+/// All in bytes. Tests and models use small ones, so that a short workload reaches every path.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Sizes {
+    /// A longer segment is not continued.
+    pub long: u64,
+    /// The same after a snapshot, so that the segment can be deleted after the next one.
+    pub long_after_snapshot: u64,
+    /// No file is prepared while the last segment is shorter, so a short log needs little room.
+    pub shortest_spare: u64,
+    /// The longest file that is prepared.
+    pub longest_spare: u64,
+    /// A longer old segment is freed, not recycled.
+    pub longest_recycled: u64,
+    /// So much of a file is freed at once.
+    pub freed: u64,
+    /// The same while the log is idle.
+    pub freed_when_idle: u64,
+    /// The least distance between two places of the index in the same segment. A reader skips the
+    /// records in between.
+    pub stride: u64,
+    /// The data in one piece of a snapshot. It is part of the format.
+    pub piece: usize,
+}
+
+impl Default for Sizes {
+    fn default() -> Sizes {
+        Sizes {
+            long: 64 << 20,
+            long_after_snapshot: 1 << 20,
+            shortest_spare: 1 << 20,
+            longest_spare: 8 << 20,
+            longest_recycled: 16 << 20,
+            freed: 1 << 20,
+            freed_when_idle: 32 << 20,
+            stride: 64 << 10,
+            piece: PIECE,
+        }
+    }
+}
