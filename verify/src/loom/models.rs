@@ -17,6 +17,7 @@ mod reading;
 mod replicating;
 mod shutdown;
 mod started;
+mod storage;
 mod storing_snapshots;
 mod transferring;
 mod votes;
@@ -38,6 +39,7 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         pausing::MODELS,
         installing::MODELS,
         storing_snapshots::MODELS,
+        storage::MODELS,
         reading::MODELS,
         transferring::MODELS,
         promoting::MODELS,

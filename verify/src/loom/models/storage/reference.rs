@@ -1,0 +1,180 @@
+//! What a storage must contain, and the comparisons with it.
+
+use std::collections::BTreeMap;
+use std::io::SeekFrom;
+
+use biglock::raft::Identity;
+use biglock::{
+    Batch, Entry, LogReader, Members, NodeId, Position, Snapshot, SnapshotData, SnapshotHead,
+    StorageError, Stored, Time,
+};
+
+use super::folder::ModelFolder;
+
+/// The effect of all acknowledged writes.
+#[derive(Clone, Default)]
+pub struct Reference {
+    /// With the data of the snapshot.
+    pub stored: Stored,
+    pub identity: Option<Identity>,
+    /// A write that began and was not acknowledged.
+    pub attempted: Option<Batch>,
+    pub writes: u64,
+    /// The entries that a reader must find, each with the number of its write.
+    pub entries: BTreeMap<u64, (Entry, u64)>,
+}
+
+impl Reference {
+    /// Applies the attempted write.
+    pub fn acknowledge(&mut self) {
+        let Some(batch) = self.attempted.take() else {
+            return;
+        };
+        self.writes += 1;
+        if let Some(log) = &batch.log {
+            self.entries.split_off(&log.first);
+            let entries = log.entries.iter().map(|entry| (entry.clone(), self.writes));
+            self.entries.extend((log.first..).zip(entries));
+        }
+        if let Some(snapshot) = &batch.snapshot {
+            self.entries = self
+                .entries
+                .split_off(&batch.keep_from.unwrap_or(snapshot.last.index + 1));
+        }
+        if let (Some(identity), Some(_)) = (&mut self.identity, &batch.registry) {
+            identity.registry.clone_from(&batch.registry);
+        }
+        self.stored.apply(batch);
+    }
+
+    /// Checks what a storage has loaded. An attempted write is complete or absent, and stays so.
+    pub fn check_loaded(&mut self, found: &Stored, identity: Identity) {
+        // The registry is written before the record.
+        if let (Some(known), Some(batch)) = (&mut self.identity, &self.attempted)
+            && batch.registry.is_some()
+            && batch.registry == identity.registry
+        {
+            known.registry.clone_from(&batch.registry);
+        }
+        let summary = |of: &Stored| (of.hard_state, of.log.before(), of.log.last());
+        let acknowledged = summary(&self.stored);
+        if *found != self.stored {
+            self.acknowledge();
+        }
+        assert!(
+            *found == self.stored,
+            "the storage does not load what was acknowledged: {:?} in place of {acknowledged:?}",
+            summary(found)
+        );
+        let known = self.identity.get_or_insert_with(|| identity.clone());
+        assert_eq!(*known, identity, "the folder does not keep its identity");
+        self.attempted = None;
+        self.entries = self.entries.split_off(&found.log.first());
+    }
+
+    /// Reads entries. Unless that fails, they must be exactly those within the limits.
+    pub fn read(
+        &self,
+        reader: &dyn LogReader,
+        first: u64,
+        last: u64,
+        bytes: usize,
+    ) -> Result<(), StorageError> {
+        let found = reader.entries(first, last, bytes)?;
+        let mut total = 0;
+        let expected = self
+            .entries
+            .range(first..=last)
+            .take_while(|(index, (entry, _))| {
+                total += entry.size();
+                **index == first || total <= bytes
+            });
+        assert!(
+            !found.is_empty() && found.iter().eq(expected.map(|(_, (entry, _))| entry)),
+            "the log reader does not return what was written: entries {first} to {last}, up to {bytes} bytes"
+        );
+        Ok(())
+    }
+
+    /// Reads from every entry on, with different limits.
+    pub fn read_all(&self, reader: &dyn LogReader) -> Result<(), StorageError> {
+        let end = self.stored.log.last().index + 1;
+        for (at, (&index, (entry, _))) in self.entries.iter().enumerate() {
+            match at % 4 {
+                0 => self.read(reader, index, end, usize::MAX)?,
+                1 => self.read(reader, index, end, 0)?,
+                2 => self.read(reader, index, index, usize::MAX)?,
+                _ => self.read(reader, index, end, 2 * entry.size())?,
+            }
+        }
+        assert!(
+            reader.entries(end, end, 0).is_err(),
+            "the log reader returns an entry after the last"
+        );
+        Ok(())
+    }
+
+    /// The oldest write whose segment is needed.
+    pub fn oldest_write(&self) -> u64 {
+        self.entries
+            .values()
+            .next()
+            .map_or(self.writes, |(_, write)| *write)
+    }
+
+    /// Checks that no earlier snapshot is left, and no segment that ends before this write.
+    pub fn check_retired(&self, folder: &ModelFolder, write: u64) {
+        let count = |prefix: &str, below: u64| {
+            let limit = format!("{prefix}{below:012}");
+            folder
+                .list(prefix, ".biglock")
+                .iter()
+                .filter(|name| **name < limit)
+                .count()
+        };
+        assert!(
+            count("log-", write + 1) <= 1
+                && count("snapshot-", self.stored.log.before().index) == 0,
+            "a file stays although a snapshot has replaced it: {folder:?}"
+        );
+    }
+}
+
+/// A snapshot whose data differs from that of others, and from piece to piece.
+pub fn snapshot(last: Position, length: usize) -> Snapshot {
+    Snapshot {
+        last,
+        time: Time::from_nanos(last.index),
+        members: Members::voting([NodeId(1), NodeId(2)]),
+        data: filler(last.index << 16 | last.term.0, length).into(),
+    }
+}
+
+pub fn filler(seed: u64, length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    fastrand::Rng::with_seed(seed).fill(&mut bytes);
+    bytes
+}
+
+pub fn head(of: &Snapshot) -> SnapshotHead {
+    SnapshotHead {
+        last: of.last,
+        time: of.time,
+        members: of.members.clone(),
+        length: of.data.len() as u64,
+    }
+}
+
+/// Checks the data of an open snapshot, from its middle and from its beginning.
+pub fn check_data(data: &mut dyn SnapshotData, expected: &Snapshot) {
+    for from in [expected.data.len() / 2, 0] {
+        let mut found = Vec::new();
+        let read = data
+            .seek(SeekFrom::Start(from as u64))
+            .and_then(|_| data.read_to_end(&mut found));
+        assert!(
+            read.is_ok() && found == expected.data[from..],
+            "an open snapshot does not return what was written: {read:?}"
+        );
+    }
+}
