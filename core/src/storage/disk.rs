@@ -280,7 +280,7 @@ impl DiskStorage {
     /// A sentence about the write that [`open`](DiskStorage::open) dropped because a crash had
     /// interrupted it, if there was one. The sentence is also logged as a warning.
     ///
-    /// An interrupted write was not acknowledged. But after a crash of the machine, the storage cannot
+    /// An interrupted write was not acknowledged. But after a power failure, the storage cannot
     /// distinguish it from an acknowledged last write that the disk has damaged. There may also be
     /// no trace of such a write.
     pub fn dropped(&self) -> Option<&str> {

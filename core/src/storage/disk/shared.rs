@@ -6,7 +6,7 @@
 //! | thread | waits for | woken by |
 //! |---|---|---|
 //! | the [background](super::background) thread | a job | a write, closing, its timer |
-//! | one that writes or frees a large file | the end of a [pause](super::pace) | closing, its timer |
+//! | one that works on a large file | the end of a [pause](super::pace) | closing, its timer |
 //! | the one that closes the storage | the end of all [changes](Shared::change) | the last change |
 
 use std::sync::Arc;
@@ -146,7 +146,7 @@ impl Shared {
         self.monitor.enter(&mut outside, name, body)
     }
 
-    /// Lets the snapshot store, which can outlive the storage, change files while the result exists.
+    /// Lets the snapshot store change files while the result exists. It outlives the storage.
     /// Closing waits for that, so no code of the user may run meanwhile.
     ///
     /// # Errors

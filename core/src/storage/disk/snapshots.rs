@@ -214,7 +214,7 @@ impl Snapshots {
         Ok((file, bytes.len() as u64))
     }
 
-    /// Removes a file after an error. After a failed sync, the cache may have bytes that the disk does
+    /// Removes a failed file. After a failed sync, the cache may have bytes that the disk does
     /// not have, and the next sync succeeds. So no later start may continue the file.
     fn discard(&self, name: &str) {
         let _ = self.shared.folder.remove(name);

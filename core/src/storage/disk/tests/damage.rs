@@ -163,7 +163,7 @@ fn damage_before_the_end_is_no_interrupted_write() {
     }
 }
 
-/// A power failure reverts the numbers of the writes. Then nothing shows whether a damaged last write
+/// A power failure reverts the numbers of the writes. Nothing shows whether a damaged last write
 /// was acknowledged, in a new file or in a recycled one.
 #[test]
 fn a_dropped_write_is_reported_as_possibly_acknowledged() {
