@@ -29,17 +29,17 @@
 mod keys;
 mod peers;
 
-use std::cell::RefCell;
+use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use biglock::Clock;
 
 use crate::codec::{HEADER, STATUS_DATAGRAM, is_status_request};
 pub use keys::{KeyError, Keys};
-use peers::{Header, Kind, Peers, Ticket};
+pub(crate) use peers::Peers;
+use peers::{Header, Kind, Taken, Ticket};
 
 /// The first byte of an authenticated datagram. It is no version of the format, so a node without
 /// keys drops it.
@@ -70,131 +70,150 @@ pub(crate) enum Refused {
     Replayed,
 }
 
-/// Authenticates what one socket sends and receives.
+/// Authenticates what the socket of a single thread sends and receives. A transport calls the
+/// same functions, but has its [`Peers`] under its lock.
 pub(crate) struct Seal {
     keys: Keys,
     clock: Clock,
-    peers: Mutex<Peers>,
+    peers: Peers,
 }
 
 thread_local! {
     /// A buffer for the next datagram.
-    static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
 impl Seal {
     /// # Errors
     /// If the system provides no random numbers.
     pub(crate) fn new(keys: Keys) -> io::Result<Seal> {
-        let mut random = [0; 8];
-        getrandom::fill(&mut random).map_err(io::Error::other)?;
         Ok(Seal {
             keys,
             clock: Clock::monotonic(),
-            peers: Mutex::new(Peers::new(u64::from_be_bytes(random))),
+            peers: Peers::new(crate::random::number()?),
         })
-    }
-
-    /// Locked for single decisions, never while hashing or sending.
-    fn peers(&self) -> MutexGuard<'_, Peers> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends a datagram with `send`, or a question if there is no ticket of the receiver. Then the
     /// datagram follows after the answer.
     pub(crate) fn send(
-        &self,
+        &mut self,
         datagram: &[u8],
         to: SocketAddr,
         send: impl Fn(&[u8], SocketAddr) -> io::Result<()>,
     ) -> io::Result<()> {
-        let header = self.peers().outgoing(self.clock.now(), to, datagram);
-        let content = match header.kind {
-            Kind::Datagram if !datagram.is_empty() => without_padding(datagram),
-            _ => [&NOTHING[..], &[]],
-        };
-        self.write(header, content, |sealed| send(sealed, to))
-    }
-
-    fn write<R>(&self, header: Header, content: [&[u8]; 2], send: impl FnOnce(&[u8]) -> R) -> R {
-        BUFFER.with_borrow_mut(|buffer| {
-            buffer.clear();
-            buffer.extend([SEALED, header.kind as u8]);
-            for ticket in [header.from, header.to] {
-                buffer.extend(ticket.process.to_be_bytes());
-                buffer.extend(ticket.period.to_be_bytes());
-            }
-            buffer.extend(header.number.to_be_bytes());
-            content.iter().for_each(|part| buffer.extend(*part));
-            let hash = self.keys.sign(buffer);
-            buffer.extend(hash);
-            send(buffer)
-        })
+        let header = self.peers.outgoing(self.clock.now(), to, datagram);
+        seal(&self.keys, header, datagram, |sealed| send(sealed, to))
     }
 
     /// Checks a datagram of this length in `buffer`, and returns its content. `None` if it only
     /// concerned tickets. `send` sends an answer, and the datagrams that waited for one.
     pub(crate) fn open<'b>(
-        &self,
+        &mut self,
         buffer: &'b mut [u8],
         length: usize,
         from: SocketAddr,
         send: impl Fn(&[u8], SocketAddr) -> io::Result<()>,
     ) -> Result<Option<&'b [u8]>, Refused> {
-        let header = self.check(&buffer[..length])?;
+        let (header, content) = check(&self.keys, &buffer[..length])?;
+        let taken = self.peers.incoming(self.clock.now(), from, header, content);
+        taken.send_answer(&self.keys, |sealed| send(sealed, from));
+        for (datagram, to) in &taken.waiting {
+            let _ = self.send(datagram, *to, &send);
+        }
+        taken.content(header, buffer, length)
+    }
+}
+
+impl Taken {
+    /// Sends the ticket that the sender needs, if it needs one.
+    pub(crate) fn send_answer(&self, keys: &Keys, send: impl FnOnce(&[u8]) -> io::Result<()>) {
+        if let Some((answer, number)) = self.answer {
+            // A lost answer is like a lost datagram: the sender repeats what matters.
+            let _ = seal(keys, answer, &number.to_be_bytes(), send);
+        }
+    }
+
+    /// The content of the datagram of this length in `buffer`. `None` if it only concerned tickets.
+    pub(crate) fn content<'b>(
+        &self,
+        header: Header,
+        buffer: &'b mut [u8],
+        length: usize,
+    ) -> Result<Option<&'b [u8]>, Refused> {
         let end = length - HASH;
-        let content = &buffer[BEFORE..end];
-        let taken = self
-            .peers()
-            .incoming(self.clock.now(), from, header, content);
-        // A lost answer is like a lost datagram: the sender repeats what matters.
-        if let Some((answer, number)) = taken.answer {
-            let _ = self.write(answer, [&number.to_be_bytes(), &[]], |sealed| {
-                send(sealed, from)
-            });
-        }
-        for (datagram, to) in taken.waiting {
-            let _ = self.send(&datagram, to, &send);
-        }
-        if taken.refused {
+        if self.refused {
             return Err(Refused::Replayed);
         }
-        if header.kind != Kind::Datagram || content == NOTHING {
+        if header.kind != Kind::Datagram || buffer[BEFORE..end] == NOTHING {
             return Ok(None);
         }
         Ok(Some(with_padding(buffer, end)))
     }
+}
 
-    /// Checks the hash.
-    fn check(&self, sealed: &[u8]) -> Result<Header, Refused> {
-        let (signed, hash) = sealed
-            .split_last_chunk::<HASH>()
-            .filter(|(signed, _)| signed.len() >= BEFORE && signed[0] == SEALED)
-            .ok_or(Refused::Unauthenticated)?;
-        if !self.keys.verify(signed, *hash) {
-            return Err(Refused::Unauthenticated);
-        }
-        let kind = match signed[1] {
-            0 => Kind::Datagram,
-            1 => Kind::Question,
-            2 => Kind::Answer,
-            _ => return Err(Refused::Unauthenticated),
-        };
-        let number = |at: usize| {
-            let bytes = signed[at..].first_chunk();
-            u64::from_be_bytes(*bytes.unwrap_or(&[0; 8]))
-        };
-        let ticket = |at: usize| Ticket {
-            process: number(at),
-            period: (number(at + 4) & u64::from(u32::MAX)) as u32,
-        };
-        Ok(Header {
-            kind,
-            from: ticket(2),
-            to: ticket(14),
-            number: number(26),
-        })
+/// How many bytes of a datagram of this length can be used.
+pub(crate) fn room(has_keys: bool, length: usize) -> usize {
+    length.saturating_sub(if has_keys { OVERHEAD } else { 0 })
+}
+
+/// Passes the datagram with its header and its hash to `send`. A question does not contain it.
+pub(crate) fn seal(
+    keys: &Keys,
+    header: Header,
+    datagram: &[u8],
+    send: impl FnOnce(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let content = match header.kind == Kind::Question || datagram.is_empty() {
+        true => [&NOTHING[..], &[]],
+        false => without_padding(datagram),
+    };
+    let mut buffer = BUFFER.take();
+    buffer.clear();
+    buffer.extend([SEALED, header.kind as u8]);
+    for ticket in [header.from, header.to] {
+        buffer.extend(ticket.process.to_be_bytes());
+        buffer.extend(ticket.period.to_be_bytes());
     }
+    buffer.extend(header.number.to_be_bytes());
+    content.iter().for_each(|part| buffer.extend(*part));
+    let hash = keys.sign(&buffer);
+    buffer.extend(hash);
+    let sent = send(&buffer);
+    BUFFER.set(buffer);
+    sent
+}
+
+/// Checks the hash. Returns the header and what follows it.
+pub(crate) fn check<'b>(keys: &Keys, sealed: &'b [u8]) -> Result<(Header, &'b [u8]), Refused> {
+    let (signed, hash) = sealed
+        .split_last_chunk::<HASH>()
+        .filter(|(signed, _)| signed.len() >= BEFORE && signed[0] == SEALED)
+        .ok_or(Refused::Unauthenticated)?;
+    if !keys.verify(signed, *hash) {
+        return Err(Refused::Unauthenticated);
+    }
+    let kind = match signed[1] {
+        0 => Kind::Datagram,
+        1 => Kind::Question,
+        2 => Kind::Answer,
+        _ => return Err(Refused::Unauthenticated),
+    };
+    let number = |at: usize| {
+        let bytes = signed[at..].first_chunk();
+        u64::from_be_bytes(*bytes.unwrap_or(&[0; 8]))
+    };
+    let ticket = |at: usize| Ticket {
+        process: number(at),
+        period: (number(at + 4) & u64::from(u32::MAX)) as u32,
+    };
+    let header = Header {
+        kind,
+        from: ticket(2),
+        to: ticket(14),
+        number: number(26),
+    };
+    Ok((header, &signed[BEFORE..]))
 }
 
 /// A status request is as long as the longest datagram that no network fragments. A part of its

@@ -1,6 +1,7 @@
 //! A UDP transport for Biglock, and a client that runs each command exactly once.
 //!
-//! Each node has one socket, and one thread that receives.
+//! Each node has one socket, and one thread that receives. The threads of a transport share their
+//! state under one lock, with the same [rules](biglock::locking) as those of a node.
 //!
 //! ```no_run
 //! use std::collections::BTreeMap;
@@ -74,6 +75,7 @@ mod address;
 mod authentication;
 mod client;
 pub mod codec;
+mod random;
 mod socket;
 mod status_query;
 mod transport;
@@ -89,3 +91,12 @@ pub use status_query::{
     QueryError, query_details, query_details_with_keys, query_status, query_status_with_keys,
 };
 pub use transport::{UdpConfig, UdpTransport};
+
+/// For the models of `cargo verify`. It may change with any release.
+#[doc(hidden)]
+pub mod internals {
+    pub use crate::socket::{Datagrams, Received};
+    pub use crate::transport::{
+        Audience, Lookup, ProcessChecks, Receiver, Sender, System, TransportState,
+    };
+}

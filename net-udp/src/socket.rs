@@ -1,5 +1,5 @@
-//! The UDP socket of a node or a client. It authenticates datagrams if there are keys, answers from
-//! the address that was asked, and reaches IPv4 addresses from an IPv6 socket.
+//! The UDP socket of a node or a client. It can answer from the address that was asked, and reaches
+//! IPv4 addresses from an IPv6 socket.
 
 #[cfg_attr(
     any(target_os = "linux", target_os = "android"),
@@ -14,23 +14,39 @@ mod reply_address;
 use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV6, UdpSocket};
 
-use socket2::{Domain, Protocol, Type};
+use biglock::lock::look_briefly;
+use socket2::{Domain, Protocol, SockRef, Type};
 
 use crate::authentication::{self, Keys, Refused, Seal};
 use reply_address::ReplyAddresses;
 
+/// The length of a datagram, its source, and the own address to which it was sent if the socket
+/// listens on several.
+pub type Received = (usize, SocketAddr, Option<IpAddr>);
+
+/// The calls of a socket, which models replace.
+pub trait Datagrams: Send + Sync {
+    /// Sends a datagram, if possible from the address `own`.
+    fn send(&self, bytes: &[u8], to: SocketAddr, own: Option<IpAddr>) -> io::Result<()>;
+
+    /// Waits for a datagram. If it is expected `soon`, spins for a moment first.
+    fn receive(&self, buffer: &mut [u8], soon: bool) -> io::Result<Received>;
+
+    /// Receives a datagram that has already arrived.
+    fn receive_now(&self, buffer: &mut [u8]) -> Option<Received>;
+
+    /// The size of the receive buffer of the system, in bytes.
+    fn receive_buffer(&self) -> usize;
+}
+
 pub(crate) struct Socket {
     pub(crate) udp: UdpSocket,
     is_ipv6: bool,
-    seal: Option<Seal>,
     /// Only for a socket that listens on several addresses.
     replies: Option<ReplyAddresses>,
 }
 
 impl Socket {
-    /// Whether [`receive_now`](Socket::receive_now) finds datagrams on this system.
-    pub(crate) const RECEIVES_NOW: bool = cfg!(unix);
-
     /// Opens a socket. One that listens on all IPv6 addresses also listens on all IPv4 addresses,
     /// if the system permits that.
     pub(crate) fn bind(address: SocketAddr) -> io::Result<Socket> {
@@ -48,7 +64,6 @@ impl Socket {
         Ok(Socket {
             udp: socket.into(),
             is_ipv6: address.is_ipv6(),
-            seal: None,
             replies: None,
         })
     }
@@ -63,34 +78,9 @@ impl Socket {
         self
     }
 
-    /// Authenticates all datagrams from now on, if there are keys.
-    pub(crate) fn with_keys(mut self, keys: Option<&Keys>) -> io::Result<Socket> {
-        self.seal = keys.cloned().map(Seal::new).transpose()?;
-        Ok(self)
-    }
-
-    pub(crate) fn is_authenticated(&self) -> bool {
-        self.seal.is_some()
-    }
-
-    /// How many bytes of a datagram of this length can be used.
-    pub(crate) fn room(&self, length: usize) -> usize {
-        match self.seal {
-            Some(_) => length.saturating_sub(authentication::OVERHEAD),
-            None => length,
-        }
-    }
-
     /// Whether this socket can send to this address.
     pub(crate) fn reaches(&self, address: SocketAddr) -> bool {
         self.is_ipv6 || address.is_ipv4()
-    }
-
-    /// The own address that this sender has used, if this socket listens on several.
-    pub(crate) fn address_for(&self, sender: SocketAddr) -> Option<SocketAddr> {
-        let ip = self.replies.as_ref()?.used_by(self.mapped(sender))?;
-        let port = self.udp.local_addr().ok()?.port();
-        Some(without_mapping((ip, port).into()))
     }
 
     /// The form of an address for the system.
@@ -103,63 +93,101 @@ impl Socket {
             _ => address,
         }
     }
+}
 
-    /// Sends a datagram.
-    pub(crate) fn send(&self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
-        match &self.seal {
-            Some(seal) => seal.send(datagram, to, |sealed, to| self.send_bytes(sealed, to)),
-            None => self.send_bytes(datagram, to),
-        }
-    }
-
-    fn send_bytes(&self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
+impl Datagrams for Socket {
+    fn send(&self, bytes: &[u8], to: SocketAddr, own: Option<IpAddr>) -> io::Result<()> {
         let address = self.mapped(to);
-        if let Some(replies) = &self.replies
-            && replies.send(&self.udp, bytes, address)
+        if let (Some(replies), Some(own)) = (&self.replies, own)
+            && replies.send(&self.udp, bytes, address, own)
         {
             return Ok(());
         }
         self.udp.send_to(bytes, address).map(drop)
     }
 
-    /// Waits for a datagram. Returns its length and its source address.
-    pub(crate) fn receive(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
-        let (length, from) = match &self.replies {
-            Some(replies) => replies.receive(&self.udp, buffer, true)?,
-            None => self.udp.recv_from(buffer)?,
+    fn receive(&self, buffer: &mut [u8], soon: bool) -> io::Result<Received> {
+        // The caller has just looked, so the threads that it has woken run first.
+        let mut is_first = true;
+        let look = || match std::mem::take(&mut is_first) {
+            true => None,
+            false => self.receive_now(buffer),
         };
-        Ok((length, without_mapping(from)))
+        if soon
+            && cfg!(unix)
+            && let Some(received) = look_briefly(look)
+        {
+            return Ok(received);
+        }
+        let ((length, from), own) = match &self.replies {
+            Some(replies) => replies.receive(&self.udp, buffer, true)?,
+            None => (self.udp.recv_from(buffer)?, None),
+        };
+        Ok((length, without_mapping(from), own))
     }
 
-    /// Receives a datagram that has already arrived.
     #[cfg(unix)]
-    pub(crate) fn receive_now(&self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
+    fn receive_now(&self, buffer: &mut [u8]) -> Option<Received> {
         use rustix::net::{RecvFlags, recvfrom};
-        let (length, from) = match &self.replies {
+        let ((length, from), own) = match &self.replies {
             Some(replies) => replies.receive(&self.udp, buffer, false).ok()?,
             None => {
                 let (length, _, from) = recvfrom(&self.udp, buffer, RecvFlags::DONTWAIT).ok()?;
-                (length, SocketAddr::try_from(from?).ok()?)
+                ((length, SocketAddr::try_from(from?).ok()?), None)
             }
         };
-        Some((length, without_mapping(from)))
+        Some((length, without_mapping(from), own))
     }
 
     /// On other systems, datagrams are processed one by one.
     #[cfg(not(unix))]
-    pub(crate) fn receive_now(&self, _: &mut [u8]) -> Option<(usize, SocketAddr)> {
+    fn receive_now(&self, _: &mut [u8]) -> Option<Received> {
         None
+    }
+
+    fn receive_buffer(&self) -> usize {
+        let size = SockRef::from(&self.udp).recv_buffer_size();
+        size.unwrap_or(64 << 10)
+    }
+}
+
+/// A socket that one thread uses. It authenticates datagrams if there are keys.
+pub(crate) struct ClientSocket {
+    pub(crate) plain: Socket,
+    seal: Option<Seal>,
+}
+
+impl ClientSocket {
+    pub(crate) fn bind(address: SocketAddr, keys: Option<&Keys>) -> io::Result<ClientSocket> {
+        Ok(ClientSocket {
+            plain: Socket::bind(address)?,
+            seal: keys.cloned().map(Seal::new).transpose()?,
+        })
+    }
+
+    /// How many bytes of a datagram of this length can be used.
+    pub(crate) fn room(&self, length: usize) -> usize {
+        authentication::room(self.seal.is_some(), length)
+    }
+
+    pub(crate) fn send(&mut self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
+        let send = |bytes: &[u8], to| self.plain.send(bytes, to, None);
+        match &mut self.seal {
+            Some(seal) => seal.send(datagram, to, send),
+            None => send(datagram, to),
+        }
     }
 
     /// The content of a received datagram of this length. `None` if it has none.
     pub(crate) fn open<'b>(
-        &self,
+        &mut self,
         buffer: &'b mut [u8],
         length: usize,
         from: SocketAddr,
     ) -> Result<Option<&'b [u8]>, Refused> {
-        match &self.seal {
-            Some(seal) => seal.open(buffer, length, from, |bytes, to| self.send_bytes(bytes, to)),
+        let send = |bytes: &[u8], to| self.plain.send(bytes, to, None);
+        match &mut self.seal {
+            Some(seal) => seal.open(buffer, length, from, send),
             None => Ok(Some(&buffer[..length])),
         }
     }

@@ -172,13 +172,13 @@ fn ask<T>(
     socket.connect(addr)?;
 
     let mut answer = [0; STATUS_DATAGRAM + 1];
-    let seal = keys.cloned().map(Seal::new).transpose()?;
+    let mut seal = keys.cloned().map(Seal::new).transpose()?;
     let send = |datagram: &[u8], _| socket.send(datagram).map(drop);
     let clock = Clock::monotonic();
     let start = clock.now();
     for attempt in 1..=attempts {
         let until = start + timeout * attempt / attempts;
-        match &seal {
+        match &mut seal {
             Some(seal) => seal.send(request, addr, send)?,
             None => send(request, addr)?,
         }
@@ -190,7 +190,7 @@ fn ask<T>(
             socket.set_read_timeout(Some(left))?;
             match socket.recv(&mut answer) {
                 Ok(length) => {
-                    let decoded = match &seal {
+                    let decoded = match &mut seal {
                         None => decode(&answer[..length]),
                         Some(seal) => match seal.open(&mut answer, length, addr, send) {
                             Ok(Some(answer)) => decode(answer),

@@ -1,46 +1,54 @@
-//! The transport: sends messages, and starts and stops the receiver thread.
+//! The transport: the calls of the node, and the start and the end of the threads.
+//!
+//! The threads share a `Link`. All of it that changes is a `TransportState` under one lock, which
+//! is never held together with that of the node, or during a system call, a hash or a log message.
 
 mod addresses;
 mod client_requests;
 mod config;
-mod host_names;
+mod link;
 mod live_counters;
 mod long_messages;
+mod lookups;
 pub(crate) mod pieces;
 mod possible_terms;
 mod process_checks;
 mod receiver;
+mod sender;
+mod state;
+mod system;
 
-use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle};
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use biglock::raft::{Body, LongMessages as LongLimits, Members, ProcessCheck};
+use biglock::lock::{Monitor, sync};
+use biglock::raft::{LongMessages as LongLimits, Members, ProcessCheck};
 use biglock::{Clock, Inbox, Message, NodeId, Outside, Transport, TransportError};
 use bytes::Bytes;
 
-use crate::authentication::Keys;
-use crate::codec::{self, Counters, Frame, MAX_DATAGRAM, MAX_LONG, Part, SAFE_DATAGRAM, size_of};
-use crate::socket::Socket;
+use crate::address::NodeAddress;
+use crate::codec::{self, Counters, MAX_LONG};
+use crate::socket::Datagrams;
 use addresses::Addresses;
-use client_requests::ClientRequests;
+use client_requests::{ClientRequests, Reader};
 pub use config::UdpConfig;
-pub(crate) use config::receive_buffer;
-use live_counters::LiveCounters;
-use long_messages::{LongMessages, To, is_bulk};
-use pieces::{LOOPBACK_DATAGRAM, Lane, Packet};
-use process_checks::ProcessChecks;
-use receiver::Receiver;
+use link::{Link, with_buffer};
+pub use lookups::Lookup;
+pub use process_checks::ProcessChecks;
+pub use receiver::Receiver;
+pub use sender::Sender;
+use state::Subject;
+pub use state::{Audience, TransportState};
+use system::OperatingSystem;
+pub use system::System;
 
 /// A node's connection to the network: one UDP socket. Any thread can send, and the thread
 /// "receiver" receives. The thread "sender" sends the messages that do not fit into a datagram. The
-/// thread "process checks" finds out whether the process of a silent leader has ended.
+/// thread "process checks" finds out whether the process of a silent leader has ended. Each lookup
+/// of a host name or of the key file has a thread for as long as it takes.
 ///
 /// A transport serves one node, and can be started once. A clone is another handle to the same
 /// socket. Keep a clone to read the [counters](UdpTransport::counters) after the node has taken the
@@ -52,59 +60,22 @@ use receiver::Receiver;
 /// stopping takes up to a second.
 pub struct UdpTransport {
     link: Arc<Link>,
-    addresses: Arc<Addresses>,
     reader: Option<Reader>,
-    /// The threads "receiver" and "sender". Set only in the handle that was started.
-    receiver: Mutex<Option<JoinHandle<()>>>,
-    sender: Mutex<Option<JoinHandle<()>>>,
-    process_checks: ProcessChecks,
-    /// The thread that reads the key file ends after this is dropped.
-    key_file: Mutex<Option<Sender<()>>>,
+    /// Its address distinguishes this handle from its clones.
+    handle: Arc<()>,
 }
 
 /// The size of the entries in one message, in bytes, if it is sent in pieces.
 const LONG_PAYLOAD: usize = 64 << 10;
 
-/// Reads the state machine for a client; see [`UdpTransport::with_reader`].
-type Reader = Arc<dyn Fn(&[u8]) -> Bytes + Send + Sync>;
-
 impl Clone for UdpTransport {
     fn clone(&self) -> UdpTransport {
         UdpTransport {
             link: self.link.clone(),
-            addresses: self.addresses.clone(),
             reader: self.reader.clone(),
-            receiver: Mutex::new(None),
-            sender: Mutex::new(None),
-            process_checks: ProcessChecks::default(),
-            key_file: Mutex::new(None),
+            handle: Arc::new(()),
         }
     }
-}
-
-/// The state that all handles and the receiver share.
-struct Link {
-    id: NodeId,
-    cluster: u64,
-    socket: Socket,
-    keys: Option<Keys>,
-    local: SocketAddr,
-    /// The maximum length of a datagram to send, and the length that every network carries, in
-    /// bytes. The hash of an authenticated datagram is not included.
-    max_datagram: usize,
-    safe_datagram: usize,
-    /// The size of the receive buffer of the system, in bytes.
-    receive_buffer: usize,
-    check_processes: bool,
-    counts: LiveCounters,
-    clock: Clock,
-    long: LongMessages,
-    /// Whether the warnings about a longer datagram and about a contradictory message have been
-    /// logged.
-    sent_long: AtomicBool,
-    contradicted: AtomicBool,
-    started: AtomicBool,
-    stopping: AtomicBool,
 }
 
 impl UdpTransport {
@@ -113,11 +84,11 @@ impl UdpTransport {
     /// # Errors
     /// If the address is in use or does not belong to this machine, the system rejects a buffer
     /// size, or `max_datagram` is invalid.
-    pub fn bind(config: UdpConfig) -> Result<UdpTransport, TransportError> {
+    pub fn bind(mut config: UdpConfig) -> Result<UdpTransport, TransportError> {
         let socket = config.bind()?;
         let listen = config.listen;
         let failed = |what: String| move |e: io::Error| TransportError::new(what, Some(e));
-        let local = socket
+        config.listen = socket
             .udp
             .local_addr()
             .map_err(failed(format!("cannot read the port of {listen}")))?;
@@ -125,43 +96,35 @@ impl UdpTransport {
             .udp
             .set_read_timeout(Some(RECEIVE_TIMEOUT))
             .map_err(failed(format!("cannot set a receive timeout on {listen}")))?;
-        let receive_buffer = receive_buffer(&socket.udp);
+        let system = Arc::new(OperatingSystem);
+        UdpTransport::over(config, Arc::new(socket), system, Clock::monotonic())
+    }
+
+    /// A transport with this socket, which listens on `config.listen`. Models pass fakes.
+    #[doc(hidden)]
+    pub fn over(
+        config: UdpConfig,
+        socket: Arc<dyn Datagrams>,
+        system: Arc<dyn System>,
+        clock: Clock,
+    ) -> Result<UdpTransport, TransportError> {
         Ok(UdpTransport {
-            addresses: Arc::new(
-                Addresses::new(config.id, config.peers).with_host_names(config.hosts, local),
-            ),
-            link: Arc::new(Link {
-                id: config.id,
-                cluster: config.cluster,
-                max_datagram: socket.room(config.max_datagram),
-                safe_datagram: socket.room(SAFE_DATAGRAM),
-                socket,
-                keys: config.keys,
-                local,
-                receive_buffer,
-                check_processes: config.check_processes,
-                counts: LiveCounters::default(),
-                clock: Clock::monotonic(),
-                long: LongMessages::default(),
-                sent_long: AtomicBool::new(false),
-                contradicted: AtomicBool::new(false),
-                started: AtomicBool::new(false),
-                stopping: AtomicBool::new(false),
-            }),
+            link: Arc::new(Link::new(config, socket, system, clock).map_err(no_random)?),
             reader: None,
-            receiver: Mutex::new(None),
-            sender: Mutex::new(None),
-            process_checks: ProcessChecks::default(),
-            key_file: Mutex::new(None),
+            handle: Arc::new(()),
         })
     }
 
     /// Replaces the addresses of the peers, including [`UdpConfig::hosts`]. For addresses that are
     /// known only after all transports have been bound. Call this before the node starts.
-    pub fn with_peers(mut self, peers: BTreeMap<NodeId, SocketAddr>) -> UdpTransport {
-        let (id, local) = (self.link.id, self.link.local);
-        let addresses = Addresses::new(id, peers).with_host_names(BTreeMap::new(), local);
-        self.addresses = Arc::new(addresses);
+    pub fn with_peers(self, peers: BTreeMap<NodeId, SocketAddr>) -> UdpTransport {
+        let (link, outside) = (&self.link, &mut Outside::caller());
+        link.enter(outside, "replace the peers", |state| {
+            state.addresses = Addresses::new(link.id, peers);
+            state
+                .lookups
+                .retain(|subject, _| *subject == Subject::KeyFile);
+        });
         self
     }
 
@@ -189,119 +152,94 @@ impl UdpTransport {
         self.link.counts.snapshot()
     }
 
-    fn receiver(&self) -> MutexGuard<'_, Option<JoinHandle<()>>> {
-        self.receiver.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The monitor, for models.
+    #[doc(hidden)]
+    pub fn monitor(&self) -> &Monitor<TransportState> {
+        &self.link.monitor
     }
 
-    fn sender(&self) -> MutexGuard<'_, Option<JoinHandle<()>>> {
-        self.sender.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn key_file(&self) -> MutexGuard<'_, Option<Sender<()>>> {
-        self.key_file.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Sends those of the messages that are addressed to `to`, in as few datagrams as possible.
-    fn send_to(&self, buffer: &mut [u8], to: NodeId, messages: &[Message]) {
-        let link = &*self.link;
-        let mine = || messages.iter().filter(|message| message.to == to);
-        let Some(address) = self.addresses.find(to) else {
-            mine().for_each(|message| link.not_sent(message, &"no known address of the receiver"));
-            return;
-        };
-        // A longer datagram may not arrive, and only the pieces of a message are confirmed.
-        let whole = link.max_datagram <= link.safe_datagram || link.long.is_old(link, to);
-        let longest = if whole {
-            link.max_datagram
-        } else {
-            link.safe_datagram
-        };
-        let Ok(mut frame) = Frame::new(&mut buffer[..longest], link.cluster, link.id, to) else {
-            return;
-        };
-        let mut follows = false;
-        for message in mine() {
-            tracing::trace!(node = link.id.0, %message, "sending");
-            if let Body::Introduction(_) = message.body
-                && let Some(stranger) = self.addresses.stranger(to)
-            {
-                // It tells the members of another cluster that they have a wrong address.
-                link.send_whole(message, stranger);
-            }
-            // Entries must not overtake the ones before them.
-            follows = is_bulk(message) && (follows || link.long.is_busy(to));
-            if !follows && frame.push(message).is_ok() {
-                continue;
-            }
-            link.flush(&mut frame, address);
-            if !follows && frame.push(message).is_ok() {
-                continue;
-            }
-            match size_of(message) < MAX_DATAGRAM && link.long.is_old(link, to) {
-                true => link.send_whole(message, address),
-                false => link.long.add(link, address, message),
-            }
+    /// Marks this handle as started, and returns the threads. `start` only spawns their loops, so a
+    /// model that calls their turns runs the shipped code.
+    #[doc(hidden)]
+    pub fn threads(
+        &self,
+        outside: &mut Outside,
+        inbox: Inbox,
+    ) -> Result<(Receiver, Sender, ProcessChecks), TransportError> {
+        let random = self.link.system.random().map_err(no_random)?;
+        let is_first = self.link.enter(outside, "start the transport", |state| {
+            let is_first = state.started_by.is_none();
+            state.started_by.get_or_insert_with(|| self.handle.clone());
+            is_first
+        });
+        if !is_first {
+            let what = "the transport was started before: bind one transport per node";
+            return Err(TransportError::new(what, None));
         }
-        link.flush(&mut frame, address);
+        let (link, reader) = (self.link.clone(), self.reader.clone());
+        let sender = Sender {
+            link: link.clone(),
+            _inbox: inbox.clone(),
+        };
+        let checks = ProcessChecks {
+            link: link.clone(),
+            inbox: inbox.clone(),
+        };
+        let receiver = Receiver::new(ClientRequests { link, reader }, inbox, random);
+        Ok((receiver, sender, checks))
     }
 }
 
-thread_local! {
-    /// A buffer for the next datagram, which avoids an allocation per datagram.
-    static BUFFER: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+fn no_random(error: io::Error) -> TransportError {
+    TransportError::new("cannot get a random number", Some(error))
+}
+
+/// Starts a thread that repeats `turn` until it returns false.
+fn spawn(
+    name: &'static str,
+    mut turn: impl FnMut(&mut Outside) -> bool + Send + 'static,
+) -> Result<sync::JoinHandle, TransportError> {
+    let thread = sync::spawn(name, move || {
+        let mut outside = Outside::claim(name);
+        while turn(&mut outside) {}
+    });
+    thread.map_err(|e| TransportError::new(format!("cannot start the {name} thread"), Some(e)))
 }
 
 impl Transport for UdpTransport {
     fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
-        if self.link.started.swap(true, Ordering::SeqCst) {
-            return Err(TransportError::new(
-                "the transport was started before: bind one transport per node",
-                None,
-            ));
+        let outside = &mut Outside::caller();
+        let (mut receiver, sender, checks) = self.threads(outside, inbox)?;
+        let mut threads = Vec::new();
+        let sender = spawn("sender", move |outside| sender.turn(outside, Lookup::spawn));
+        let started = sender.and_then(|sender| {
+            threads.push(sender);
+            if self.link.check_processes {
+                threads.push(spawn("process checks", move |outside| {
+                    checks.turn(outside)
+                })?);
+            }
+            threads.push(spawn("receiver", move |outside| receiver.turn(outside))?);
+            Ok(())
+        });
+        let stopping = self.link.enter(outside, "record the threads", |state| {
+            state.threads = threads;
+            state.stopping
+        });
+        if stopping || started.is_err() {
+            self.stop(outside);
         }
-        if let Some(keys) = &self.link.keys {
-            let thread = keys.follow_file().map_err(|e| {
-                TransportError::new("cannot start the thread that reads the key file", Some(e))
-            })?;
-            *self.key_file() = thread;
-        }
-        let (link, addresses) = (self.link.clone(), self.addresses.clone());
-        let client_requests =
-            ClientRequests::new(link.clone(), addresses.clone(), self.reader.clone());
-        let (sending, errors) = (link.clone(), inbox.clone());
-        let sender = thread::Builder::new()
-            .name("sender".into())
-            .spawn(move || {
-                // The node must stop if this thread panics.
-                let _errors = errors;
-                sending.long.run(&sending, &mut Outside::claim("sender"));
-            })
-            .map_err(|e| TransportError::new("cannot start the sender thread", Some(e)))?;
-        *self.sender() = Some(sender);
-        self.process_checks
-            .start(link.clone(), inbox.clone())
-            .map_err(|e| {
-                self.link.long.stop();
-                TransportError::new("cannot start the thread that checks processes", Some(e))
-            })?;
-        let receiver = Receiver::new(link, addresses, client_requests, inbox);
-        let thread = thread::Builder::new()
-            .name("receiver".into())
-            .spawn(|| receiver.run())
-            .map_err(|e| {
-                self.link.long.stop();
-                TransportError::new("cannot start the receiver thread", Some(e))
-            })?;
-        *self.receiver() = Some(thread);
-        Ok(())
+        started
     }
 
     fn send(&self, outside: &Outside, messages: &[Message]) {
-        self.link.with_buffer(outside, |buffer| {
+        let outside = &mut outside.again();
+        with_buffer(self.link.max_datagram, |buffer| {
             for (i, Message { to, .. }) in messages.iter().enumerate() {
                 // At the first message to a node, send all messages to that node, in their order.
                 if messages[..i].iter().all(|before| before.to != *to) {
-                    self.send_to(buffer, *to, &messages[i..]);
+                    self.link
+                        .send_messages(outside, buffer, *to, &messages[i..]);
                 }
             }
         });
@@ -317,52 +255,65 @@ impl Transport for UdpTransport {
     }
 
     fn members_changed(&self, outside: &Outside, members: &Members) {
-        self.addresses.set_members(outside, members);
+        let (link, outside) = (&self.link, &mut outside.again());
+        link.enter(outside, "replace the members", |state| {
+            state.addresses.set_members(members);
+            state.schedule_host_names();
+        });
+        for (id, member) in members.iter().filter(|(id, _)| *id != link.id) {
+            if !member.address.is_empty() && member.address.parse::<NodeAddress>().is_err() {
+                tracing::warn!(
+                    target: "biglock_udp::transport::addresses",
+                    node = link.id.0,
+                    member = id.0,
+                    address = member.address,
+                    "the address of a member is neither an IP address nor a host name with a \
+                     port: this node cannot send to it"
+                );
+            }
+        }
     }
 
     fn check_address(&self, node: NodeId, address: &str) -> Result<(), String> {
-        self.addresses.check(node, address, self.link.local)
+        let outside = &mut Outside::caller();
+        self.link.enter(outside, "check an address", |state| {
+            state.addresses.check(node, address, self.link.local)
+        })
     }
 
     fn checks_processes(&self) -> bool {
         self.link.check_processes
     }
 
-    fn check_process(&self, _: &Outside, check: ProcessCheck) {
-        // The address that the node sends to now.
-        if let Some(address) = self.addresses.current(check.node) {
-            self.process_checks.ask(address, check);
-        }
+    fn check_process(&self, outside: &Outside, check: ProcessCheck) {
+        let outside = &mut outside.again();
+        self.link.enter(outside, "ask about a process", |state| {
+            // The address that the node sends to now.
+            if let Some(address) = state.addresses.current(check.node) {
+                state.process_check = Some((address, check));
+            }
+        });
     }
 
-    fn stop(&self, _: &Outside) {
-        *self.key_file() = None;
-        self.process_checks.stop();
-        let sender = self.sender().take();
-        if let Some(sender) = sender {
-            self.link.long.stop();
-            if sender.thread().id() != thread::current().id() {
-                let _ = sender.join();
+    fn stop(&self, outside: &Outside) {
+        let outside = &mut outside.again();
+        let threads = self.link.enter(outside, "stop the transport", |state| {
+            let started_by = state.started_by.as_ref();
+            if !started_by.is_some_and(|handle| Arc::ptr_eq(handle, &self.handle)) {
+                return Vec::new();
             }
+            state.stopping = true;
+            // A thread that stops its own transport cannot join itself. A later call does that.
+            let others = state.threads.extract_if(.., |thread| !thread.is_current());
+            others.collect()
+        });
+        if !threads.is_empty() {
+            self.link.wake_receiver();
         }
-        let Some(receiver) = self.receiver().take() else {
-            return;
-        };
-        self.link.stopping.store(true, Ordering::SeqCst);
-        // If the receiver thread stops its own transport, it must not join itself. It checks the
-        // flag in its next iteration.
-        if receiver.thread().id() == thread::current().id() {
-            *self.receiver() = Some(receiver);
-            return;
+        for thread in threads {
+            // If it panicked, the panic hook has reported that, and the node has detected it.
+            thread.join();
         }
-        // The receiver waits for a datagram, or pauses after an error. This wakes it in both cases.
-        // If the datagram is lost, its receive timeout does. All of this happens after the flag is
-        // set.
-        self.link.wake_receiver();
-        receiver.thread().unpark();
-        // An error means that the thread panicked. The panic hook has reported that, and the node
-        // has detected it.
-        let _ = receiver.join();
     }
 }
 
@@ -371,111 +322,6 @@ impl Transport for UdpTransport {
 /// alternative: it wakes the receiver only on Linux, and `recv_from` of std may then panic, because
 /// the system has not set the sender's address.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(1);
-
-impl Link {
-    /// Provides a buffer for one datagram of the maximum length.
-    fn with_buffer<R>(&self, _: &Outside, body: impl FnOnce(&mut [u8]) -> R) -> R {
-        BUFFER.with_borrow_mut(|buffer| {
-            buffer.resize(self.max_datagram, 0);
-            body(buffer)
-        })
-    }
-
-    /// Sends the messages of the frame, and clears it.
-    fn flush(&self, frame: &mut Frame<'_>, to: SocketAddr) {
-        let messages = frame.messages() as u64;
-        if messages == 0 {
-            return;
-        }
-        match self.socket.send(frame.bytes(), to) {
-            Ok(()) => self.counts.sent.add(messages),
-            Err(error) => {
-                self.counts.not_sent.add(messages);
-                tracing::debug!(node = self.id.0, %to, messages, %error, "not sent");
-            }
-        }
-        frame.clear();
-    }
-
-    /// A lane to a receiver at this address.
-    fn lane(&self, address: SocketAddr) -> Lane {
-        let on_this_machine = address.ip().is_loopback();
-        let longest = match on_this_machine {
-            true => self.max_datagram.max(LOOPBACK_DATAGRAM),
-            false => self.max_datagram,
-        };
-        Lane::new(longest, fastrand::u32(..)).with_safe_datagram(self.safe_datagram)
-    }
-
-    /// Sends a part of a long message. If the system refuses it, it counts as lost.
-    fn send_part(&self, part: &Part<'_>, to: NodeId, address: SocketAddr) {
-        BUFFER.with_borrow_mut(|buffer| {
-            buffer.resize(self.max_datagram.max(LOOPBACK_DATAGRAM), 0);
-            let sent = part
-                .encode(buffer, self.cluster, self.id, to)
-                .map_err(io::Error::other)
-                .and_then(|datagram| self.socket.send(datagram, address));
-            if let Err(error) = sent {
-                tracing::debug!(node = self.id.0, to = %address, %error, "part not sent");
-            }
-        });
-    }
-
-    /// Sends parts of long messages.
-    fn send_packets(&self, packets: &[(To, SocketAddr, Packet)]) {
-        for (to, address, packet) in packets {
-            self.send_part(&packet.part(), to.id(), *address);
-        }
-    }
-
-    /// Sends a message to a node of release 0.1.0 that is longer than `max_datagram`. It contains
-    /// an entry that was accepted by a leader with a higher limit. A follower without this entry
-    /// cannot receive any later one, so the entry must be sent. Every node accepts datagrams up to
-    /// the length that UDP supports.
-    fn send_whole(&self, message: &Message, to: SocketAddr) {
-        let mut buffer = vec![0; MAX_DATAGRAM];
-        let Ok(mut frame) = Frame::new(&mut buffer, self.cluster, self.id, message.to) else {
-            return;
-        };
-        if let Err(why) = frame.push(message) {
-            return self.not_sent(message, &why);
-        }
-        if !self.sent_long.swap(true, Ordering::Relaxed) {
-            tracing::warn!(
-                node = self.id.0,
-                bytes = frame.bytes().len(),
-                max_datagram = self.max_datagram,
-                "sent an entry in a datagram longer than max_datagram, because a leader with a \
-                 higher limit accepted it: set the same max_datagram on all nodes"
-            );
-        }
-        self.flush(&mut frame, to);
-    }
-
-    fn not_sent(&self, message: &Message, why: &dyn std::fmt::Display) {
-        self.counts.not_sent.add(1);
-        tracing::debug!(node = self.id.0, %message, %why, "not sent");
-    }
-
-    fn stopping(&self) -> bool {
-        self.stopping.load(Ordering::SeqCst)
-    }
-
-    /// Sends an empty datagram to this socket, which wakes the receiver. It can be lost if the
-    /// buffer is full, but then another datagram wakes the receiver; or because of a firewall or a
-    /// changed address.
-    fn wake_receiver(&self) {
-        let mut to = self.local;
-        // A datagram cannot be sent to the unspecified address, but a socket that listens there
-        // receives datagrams to the loopback address.
-        match to.ip() {
-            IpAddr::V4(ip) if ip.is_unspecified() => to.set_ip(Ipv4Addr::LOCALHOST.into()),
-            IpAddr::V6(ip) if ip.is_unspecified() => to.set_ip(Ipv6Addr::LOCALHOST.into()),
-            _ => {}
-        }
-        let _ = self.socket.udp.send_to(&[], to);
-    }
-}
 
 #[cfg(test)]
 mod tests;

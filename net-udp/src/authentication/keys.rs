@@ -4,9 +4,7 @@ use std::fmt;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
-use std::thread;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use thiserror::Error;
@@ -43,10 +41,18 @@ pub struct Keys(Arc<Shared>);
 
 struct Shared {
     file: Option<PathBuf>,
-    keys: RwLock<Vec<[u8; HASH]>>,
-    /// Why the file cannot be used.
-    trouble: Mutex<Trouble>,
+    /// Any number of transports and clients share the keys, so the lock of none can guard them.
+    /// This one is held to copy or replace a value, and never together with another.
+    current: Mutex<Current>,
 }
+
+struct Current {
+    keys: Derived,
+    /// Why the file cannot be used.
+    trouble: Trouble,
+}
+
+type Derived = Arc<[[u8; HASH]]>;
 
 /// Why keys cannot be used. The message never contains a part of a key.
 #[derive(Debug, Error)]
@@ -113,11 +119,13 @@ impl Keys {
     pub fn new(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Keys, KeyError> {
         let keys: Vec<_> = keys.into_iter().collect();
         let keys: Vec<&[u8]> = keys.iter().map(AsRef::as_ref).collect();
-        Ok(Keys(Arc::new(Shared {
-            file: None,
-            keys: RwLock::new(derive("the configuration", &keys)?),
-            trouble: Mutex::default(),
-        })))
+        Ok(Keys::of(None, derive("the configuration", &keys)?))
+    }
+
+    fn of(file: Option<PathBuf>, keys: Derived) -> Keys {
+        let trouble = Trouble::default();
+        let current = Mutex::new(Current { keys, trouble });
+        Keys(Arc::new(Shared { file, current }))
     }
 
     /// Reads the keys from a file.
@@ -125,15 +133,17 @@ impl Keys {
     /// # Errors
     /// If the file cannot be read, has no key, or one cannot be used.
     pub fn read(file: impl Into<PathBuf>) -> Result<Keys, KeyError> {
-        let file = file.into();
-        let keys = RwLock::new(read(&file)?);
-        let file = Some(file);
-        let trouble = Mutex::default();
-        Ok(Keys(Arc::new(Shared {
-            file,
-            keys,
-            trouble,
-        })))
+        Keys::read_with(file.into(), |file| fs::read(file))
+    }
+
+    /// The same with another file system, for models.
+    #[doc(hidden)]
+    pub fn read_with(
+        file: PathBuf,
+        read: impl FnOnce(&Path) -> io::Result<Vec<u8>>,
+    ) -> Result<Keys, KeyError> {
+        let keys = parse(&file, read(&file))?;
+        Ok(Keys::of(Some(file), keys))
     }
 
     /// Reads the file again, if there is one. Returns whether the keys have changed.
@@ -141,40 +151,28 @@ impl Keys {
     /// # Errors
     /// If the file has become invalid. Then the former keys remain in use.
     pub fn reload(&self) -> Result<bool, KeyError> {
+        self.reload_with(|file| fs::read(file))
+    }
+
+    fn reload_with(
+        &self,
+        read: impl FnOnce(&Path) -> io::Result<Vec<u8>>,
+    ) -> Result<bool, KeyError> {
         let Some(file) = &self.0.file else {
             return Ok(false);
         };
-        let new = read(file)?;
-        let changed = *self.keys() != new;
-        if changed {
-            *self.0.keys.write().unwrap_or_else(PoisonError::into_inner) = new;
-        }
-        Ok(changed)
+        let new = parse(file, read(file))?;
+        let former = std::mem::replace(&mut self.current().keys, new.clone());
+        Ok(former != new)
     }
 
-    /// Reads the file again every 10 seconds, in a thread, until the result is dropped. `None` if
-    /// there is no file.
-    pub(crate) fn follow_file(&self) -> io::Result<Option<Sender<()>>> {
-        if self.0.file.is_none() {
-            return Ok(None);
-        }
-        let (in_use, ended) = channel::<()>();
-        let keys = self.clone();
-        let thread = thread::Builder::new().name("keys".into());
-        thread.spawn(move || {
-            while ended.recv_timeout(Keys::INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                keys.reload_and_log();
-            }
-        })?;
-        Ok(Some(in_use))
+    pub(crate) fn has_file(&self) -> bool {
+        self.0.file.is_some()
     }
 
-    pub(crate) fn reload_and_log(&self) {
-        let reloaded = self.reload();
-        let trouble = self.0.trouble.lock();
-        let mut trouble = trouble.unwrap_or_else(PoisonError::into_inner);
-        let is_new = trouble.is_new(&reloaded);
-        drop(trouble);
+    pub(crate) fn reload_and_log(&self, read: impl FnOnce(&Path) -> io::Result<Vec<u8>>) {
+        let reloaded = self.reload_with(read);
+        let is_new = self.current().trouble.is_new(&reloaded);
         match reloaded {
             Ok(true) => tracing::info!("the key file has changed: the new keys are in use"),
             Err(error) if is_new => tracing::warn!(%error, "the former keys remain in use"),
@@ -182,13 +180,16 @@ impl Keys {
         }
     }
 
-    fn keys(&self) -> RwLockReadGuard<'_, Vec<[u8; HASH]>> {
-        self.0.keys.read().unwrap_or_else(PoisonError::into_inner)
+    fn current(&self) -> MutexGuard<'_, Current> {
+        self.0
+            .current
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The hash of `bytes` with the first key.
     pub(super) fn sign(&self, bytes: &[u8]) -> [u8; HASH] {
-        let first = self.keys().first().copied().unwrap_or_default();
+        let first = self.current().keys.first().copied().unwrap_or_default();
         *blake3::keyed_hash(&first, bytes).as_bytes()
     }
 
@@ -196,7 +197,7 @@ impl Keys {
     /// for every wrong hash.
     pub(super) fn verify(&self, bytes: &[u8], hash: [u8; HASH]) -> bool {
         let hash = blake3::Hash::from_bytes(hash);
-        let keys = self.keys();
+        let keys = self.current().keys.clone();
         keys.iter()
             .any(|key| blake3::keyed_hash(key, bytes) == hash)
     }
@@ -211,8 +212,8 @@ impl fmt::Debug for Keys {
     }
 }
 
-fn read(file: &Path) -> Result<Vec<[u8; HASH]>, KeyError> {
-    let text = fs::read(file).map_err(|source| KeyError::Unreadable {
+fn parse(file: &Path, text: io::Result<Vec<u8>>) -> Result<Derived, KeyError> {
+    let text = text.map_err(|source| KeyError::Unreadable {
         file: file.into(),
         source,
     })?;
@@ -225,7 +226,7 @@ fn read(file: &Path) -> Result<Vec<[u8; HASH]>, KeyError> {
 }
 
 /// Derives a key of fixed length from each secret.
-fn derive(place: &str, secrets: &[&[u8]]) -> Result<Vec<[u8; HASH]>, KeyError> {
+fn derive(place: &str, secrets: &[&[u8]]) -> Result<Derived, KeyError> {
     let place = || place.to_string();
     match secrets.len() {
         0 => return Err(KeyError::Empty { place: place() }),

@@ -43,7 +43,7 @@ pub(super) enum Kind {
 
 /// What precedes the content of a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Header {
+pub(crate) struct Header {
     pub(super) kind: Kind,
     pub(super) from: Ticket,
     pub(super) to: Ticket,
@@ -52,16 +52,16 @@ pub(super) struct Header {
 
 /// The consequences of an authenticated datagram.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Taken {
+pub(crate) struct Taken {
     /// Whether it must have no further effect.
     pub(super) refused: bool,
     /// The header of an answer, and the number that this answers.
     pub(super) answer: Option<(Header, u64)>,
     /// Datagrams that waited for a ticket.
-    pub(super) waiting: Vec<(Box<[u8]>, SocketAddr)>,
+    pub(crate) waiting: Vec<(Box<[u8]>, SocketAddr)>,
 }
 
-pub(super) struct Peers {
+pub(crate) struct Peers {
     /// The random number of this socket.
     me: u64,
     /// Periods that ended early.
@@ -91,7 +91,7 @@ struct Route {
 }
 
 impl Peers {
-    pub(super) fn new(random: u64) -> Peers {
+    pub(crate) fn new(random: u64) -> Peers {
         Peers {
             // 0 is the process in a question.
             me: random.max(1),
@@ -120,7 +120,7 @@ impl Peers {
 
     /// The header for a datagram to this address. If there is no valid ticket, it is that of a
     /// question, and the datagram waits for the answer.
-    pub(super) fn outgoing(&mut self, now: Time, to: SocketAddr, datagram: &[u8]) -> Header {
+    pub(crate) fn outgoing(&mut self, now: Time, to: SocketAddr, datagram: &[u8]) -> Header {
         let process = self.routes.get(&to).and_then(|route| route.process);
         let ticket = process.and_then(|process| {
             let known = self.processes.get(&process)?;
@@ -144,7 +144,7 @@ impl Peers {
     }
 
     /// Handles a datagram whose hash is valid.
-    pub(super) fn incoming(
+    pub(crate) fn incoming(
         &mut self,
         now: Time,
         from: SocketAddr,

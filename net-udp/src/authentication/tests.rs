@@ -3,31 +3,36 @@ use std::time::Duration;
 
 use super::*;
 use crate::codec::{self, SAFE_DATAGRAM, decode_request};
-use crate::socket::Socket;
+use crate::socket::{ClientSocket, Datagrams};
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 
-fn socket(key: &str) -> Socket {
-    let socket = Socket::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+fn socket(key: &str) -> ClientSocket {
+    let keys = Keys::new([key]).unwrap();
+    let socket = ClientSocket::bind("127.0.0.1:0".parse().unwrap(), Some(&keys)).unwrap();
     let patience = Some(Duration::from_secs(20));
-    socket.udp.set_read_timeout(patience).unwrap();
-    socket.with_keys(Some(&Keys::new([key]).unwrap())).unwrap()
+    socket.plain.udp.set_read_timeout(patience).unwrap();
+    socket
 }
 
-fn address(socket: &Socket) -> SocketAddr {
-    socket.udp.local_addr().unwrap()
+fn address(socket: &ClientSocket) -> SocketAddr {
+    socket.plain.udp.local_addr().unwrap()
 }
 
 /// Receives one datagram with its hash.
-fn sealed(socket: &Socket) -> Vec<u8> {
+fn sealed(socket: &ClientSocket) -> Vec<u8> {
     let mut buffer = vec![0; 2000];
-    let (length, _) = socket.receive(&mut buffer).unwrap();
+    let (length, ..) = socket.plain.receive(&mut buffer, false).unwrap();
     buffer.truncate(length);
     buffer
 }
 
 /// Opens a datagram from `from`, and returns its content.
-fn open(socket: &Socket, sealed: &[u8], from: &Socket) -> Result<Option<Vec<u8>>, Refused> {
+fn open(
+    socket: &mut ClientSocket,
+    sealed: &[u8],
+    from: &ClientSocket,
+) -> Result<Option<Vec<u8>>, Refused> {
     let mut buffer = sealed.to_vec();
     buffer.resize(4000, 7);
     let opened = socket.open(&mut buffer, sealed.len(), address(from));
@@ -35,55 +40,60 @@ fn open(socket: &Socket, sealed: &[u8], from: &Socket) -> Result<Option<Vec<u8>>
 }
 
 /// Two sockets that have tickets of each other.
-fn pair() -> [Socket; 2] {
-    let [a, b] = [socket(KEY), socket(KEY)];
+fn pair() -> [ClientSocket; 2] {
+    let [mut a, mut b] = [socket(KEY), socket(KEY)];
     a.send(b"first", address(&b)).unwrap();
     let question = sealed(&b);
-    assert_eq!(open(&b, &question, &a), Ok(None));
+    assert_eq!(open(&mut b, &question, &a), Ok(None));
     let answer = sealed(&a);
     assert!(answer.len() <= question.len());
-    assert_eq!(open(&a, &answer, &b), Ok(None));
-    assert_eq!(open(&b, &sealed(&b), &a), Ok(Some(b"first".to_vec())));
+    assert_eq!(open(&mut a, &answer, &b), Ok(None));
+    let got = sealed(&b);
+    assert_eq!(open(&mut b, &got, &a), Ok(Some(b"first".to_vec())));
     [a, b]
 }
 
 #[test]
 fn a_datagram_with_any_altered_byte_is_refused_and_then_still_valid() {
-    let [a, b] = pair();
+    let [mut a, mut b] = pair();
     b.send(b"vote", address(&a)).unwrap();
     let good = sealed(&a);
     for at in 0..good.len() {
         let mut altered = good.clone();
         altered[at] ^= 1;
-        assert_eq!(open(&a, &altered, &b), Err(Refused::Unauthenticated));
+        assert_eq!(open(&mut a, &altered, &b), Err(Refused::Unauthenticated));
     }
     for length in 0..good.len() {
-        assert_eq!(open(&a, &good[..length], &b), Err(Refused::Unauthenticated));
+        assert_eq!(
+            open(&mut a, &good[..length], &b),
+            Err(Refused::Unauthenticated)
+        );
     }
-    assert_eq!(open(&a, b"vote", &b), Err(Refused::Unauthenticated));
-    assert_eq!(open(&a, &good, &b), Ok(Some(b"vote".to_vec())));
-    assert_eq!(open(&a, &good, &b), Err(Refused::Replayed));
+    assert_eq!(open(&mut a, b"vote", &b), Err(Refused::Unauthenticated));
+    assert_eq!(open(&mut a, &good, &b), Ok(Some(b"vote".to_vec())));
+    assert_eq!(open(&mut a, &good, &b), Err(Refused::Replayed));
     // Sent back to where it came from.
-    assert_eq!(open(&b, &good, &a), Err(Refused::Replayed));
+    assert_eq!(open(&mut b, &good, &a), Err(Refused::Replayed));
 }
 
 #[test]
 fn another_key_is_refused() {
-    let (a, b) = (socket(KEY), socket("fedcba9876543210fedcba9876543210"));
+    let (mut a, mut b) = (socket(KEY), socket("fedcba9876543210fedcba9876543210"));
     a.send(b"vote", address(&b)).unwrap();
-    assert_eq!(open(&b, &sealed(&b), &a), Err(Refused::Unauthenticated));
+    let got = sealed(&b);
+    assert_eq!(open(&mut b, &got, &a), Err(Refused::Unauthenticated));
 }
 
 #[test]
 fn a_status_request_is_padded_only_where_it_is_decoded() {
-    let [a, b] = pair();
+    let [mut a, mut b] = pair();
     for encode in [codec::encode_status_request, codec::encode_details_request] {
         let mut buffer = [0; STATUS_DATAGRAM];
         let request = encode(&mut buffer, 1);
         a.send(request, address(&b)).unwrap();
         let sent = sealed(&b);
         assert_eq!(sent.len(), SAFE_DATAGRAM);
-        let opened = open(&b, &sent, &a).unwrap().unwrap();
+        let opened = open(&mut b, &sent, &a).unwrap().unwrap();
         assert_eq!(opened, request);
         assert_eq!(decode_request(&opened, 1), Ok(codec::Request::Status));
     }
@@ -91,9 +101,10 @@ fn a_status_request_is_padded_only_where_it_is_decoded() {
 
 #[test]
 fn a_datagram_that_only_brings_a_ticket_has_no_content() {
-    let [a, b] = pair();
+    let [mut a, mut b] = pair();
     a.send(&[], address(&b)).unwrap();
-    assert_eq!(open(&b, &sealed(&b), &a), Ok(None));
+    let got = sealed(&b);
+    assert_eq!(open(&mut b, &got, &a), Ok(None));
 }
 
 #[test]
@@ -101,9 +112,9 @@ fn a_socket_without_keys_sends_and_accepts_plain_datagrams() {
     let [a, b] = [(), ()].map(|()| UdpSocket::bind("127.0.0.1:0").unwrap());
     let to = b.local_addr().unwrap();
     drop(b);
-    let b = Socket::bind(to).unwrap();
+    let mut b = ClientSocket::bind(to, None).unwrap();
     a.send_to(b"plain", to).unwrap();
     let got = sealed(&b);
     assert_eq!(got, b"plain");
-    assert_eq!(open(&b, &got, &b), Ok(Some(got)));
+    assert_eq!(b.open(&mut got.clone(), got.len(), to), Ok(Some(&got[..])));
 }

@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 
 use biglock::{NodeId, Time};
 use bytes::Bytes;
+use fastrand::Rng;
 
 use crate::codec::{
     self, ClientReply, Content, MAX_CONTENT, MAX_DATAGRAM, Part, SAFE_DATAGRAM, decode_content,
     decode_part,
 };
-use crate::socket::Socket;
+use crate::socket::{ClientSocket, Datagrams};
 use crate::transport::pieces::{Arrivals, LOOPBACK_DATAGRAM, Lane};
-use crate::transport::receive_buffer;
 
 /// The sender id of a client.
 const CLIENT: NodeId = NodeId(0);
@@ -29,6 +29,8 @@ pub(super) struct LongRequests {
     safe_datagram: usize,
     to: Option<(SocketAddr, Lane)>,
     arrivals: Arrivals,
+    /// For the numbers of the lanes.
+    random: Rng,
     /// Whether the node that gets the request has answered a greeting with its status.
     old: bool,
     /// The size of the receive buffer of the system, in bytes.
@@ -47,15 +49,22 @@ pub(super) enum Got {
 }
 
 impl LongRequests {
-    pub(super) fn new(cluster: u64, max_datagram: usize, socket: &Socket) -> LongRequests {
+    pub(super) fn new(
+        cluster: u64,
+        max_datagram: usize,
+        socket: &ClientSocket,
+        seed: u64,
+    ) -> LongRequests {
+        let mut random = Rng::with_seed(seed);
         LongRequests {
             cluster,
             max_datagram: socket.room(max_datagram),
             safe_datagram: socket.room(SAFE_DATAGRAM),
             to: None,
-            arrivals: Arrivals::new(MAX_INCOMPLETE, fastrand::u32(..)),
+            arrivals: Arrivals::new(MAX_INCOMPLETE, random.u32(..)),
+            random,
             old: false,
-            receive_buffer: receive_buffer(&socket.udp),
+            receive_buffer: socket.plain.receive_buffer(),
             buffer: Vec::new(),
         }
     }
@@ -68,7 +77,7 @@ impl LongRequests {
                 true => self.max_datagram.max(LOOPBACK_DATAGRAM),
                 false => self.max_datagram,
             };
-            let lane = Lane::new(longest, fastrand::u32(..));
+            let lane = Lane::new(longest, self.random.u32(..));
             self.to = Some((to, lane.with_safe_datagram(self.safe_datagram)));
         }
         if let Some((_, lane)) = &mut self.to {
@@ -82,7 +91,7 @@ impl LongRequests {
     }
 
     /// Sends the pieces that are due. Returns when to call this again.
-    pub(super) fn send(&mut self, now: Time, socket: &Socket) -> Option<Time> {
+    pub(super) fn send(&mut self, now: Time, socket: &mut ClientSocket) -> Option<Time> {
         let (to, lane) = self.to.as_mut()?;
         self.buffer
             .resize(self.max_datagram.max(LOOPBACK_DATAGRAM), 0);
@@ -102,7 +111,7 @@ impl LongRequests {
     pub(super) fn receive(
         &mut self,
         now: Time,
-        socket: &Socket,
+        socket: &mut ClientSocket,
         datagram: &[u8],
         from: SocketAddr,
     ) -> Got {
@@ -111,7 +120,7 @@ impl LongRequests {
             let mut buffer = std::mem::take(&mut self.buffer);
             buffer.resize(MAX_DATAGRAM + 1, 0);
             for _ in 0..UNTIL_CONFIRMED {
-                let Some((length, from)) = socket.receive_now(&mut buffer) else {
+                let Some((length, from, _)) = socket.plain.receive_now(&mut buffer) else {
                     break;
                 };
                 let Ok(Some(datagram)) = socket.open(&mut buffer, length, from) else {
@@ -135,7 +144,13 @@ impl LongRequests {
         got
     }
 
-    fn take(&mut self, now: Time, socket: &Socket, datagram: &[u8], from: SocketAddr) -> Got {
+    fn take(
+        &mut self,
+        now: Time,
+        socket: &mut ClientSocket,
+        datagram: &[u8],
+        from: SocketAddr,
+    ) -> Got {
         let (id, part) = match decode_part(datagram, self.cluster) {
             Ok(Some((id, CLIENT, part))) => (id, part),
             Ok(None) => {
@@ -198,9 +213,9 @@ mod tests {
     /// A node fails in the middle of a long answer. The next one sends all of it.
     #[test]
     fn an_unfinished_answer_leaves_room_for_another() {
-        let bind = || Socket::bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let (socket, nodes) = (bind(), [bind(), bind()]);
-        let mut long = LongRequests::new(1, SAFE_DATAGRAM, &socket);
+        let bind = || ClientSocket::bind("127.0.0.1:0".parse().unwrap(), None).unwrap();
+        let (mut socket, nodes) = (bind(), [bind(), bind()]);
+        let mut long = LongRequests::new(1, SAFE_DATAGRAM, &socket, 1);
         let content = reply_content(&ClientReply {
             client: 1,
             xid: 1,
@@ -222,8 +237,8 @@ mod tests {
                 };
                 let part = Part::Piece(piece);
                 let datagram = part.encode(&mut buffer, 1, NodeId(id), CLIENT).unwrap();
-                let from = node.udp.local_addr().unwrap();
-                let got = long.receive(Time::ZERO, &socket, datagram, from);
+                let from = node.plain.udp.local_addr().unwrap();
+                let got = long.receive(Time::ZERO, &mut socket, datagram, from);
                 answered |= matches!(got, Got::Reply(..));
             }
         }

@@ -26,7 +26,8 @@ use crate::codec::{
     self, AnyAsk, ClientReply, ClientRequest, HEADER, MAX_DATAGRAM, MAX_LONG, Outcome, Refused,
     SAFE_DATAGRAM, max_payload,
 };
-use crate::socket::Socket;
+use crate::random;
+use crate::socket::{ClientSocket, Datagrams};
 
 /// How long to wait for an answer before another node is tried. Doubles each time,
 const FIRST_WAIT: Duration = Duration::from_millis(100);
@@ -67,7 +68,7 @@ pub(super) struct Requester {
     timeout: Duration,
     /// The maximum length of a command, or `None` if it must fit into a datagram.
     max_command: Option<usize>,
-    socket: Socket,
+    socket: ClientSocket,
     keys: Option<Keys>,
     /// When the key file was read.
     keys_read: Time,
@@ -127,8 +128,8 @@ impl Requester {
             true => (Ipv4Addr::UNSPECIFIED, 0).into(),
             false => (Ipv6Addr::UNSPECIFIED, 0).into(),
         };
-        let mut random = Rng::new();
-        let socket = Socket::bind(any).and_then(|socket| socket.with_keys(config.keys.as_ref()));
+        let number = || random::number().map_err(ClientError::Socket);
+        let socket = ClientSocket::bind(any, config.keys.as_ref());
         let socket = socket.map_err(ClientError::Socket)?;
         Ok(Requester {
             cluster: config.cluster,
@@ -139,8 +140,8 @@ impl Requester {
             clock: Clock::monotonic(),
             keys: config.keys.clone(),
             keys_read: Time::ZERO,
-            client: random.u64(..),
-            random,
+            client: number()?,
+            random: Rng::with_seed(number()?),
             xid: 0,
             servers,
             other_addresses: BTreeMap::new(),
@@ -148,7 +149,7 @@ impl Requester {
             current,
             request: vec![0; socket.room(config.max_datagram)],
             long_request: None,
-            long: LongRequests::new(config.cluster, config.max_datagram, &socket),
+            long: LongRequests::new(config.cluster, config.max_datagram, &socket, number()?),
             socket,
             reply: vec![0; MAX_DATAGRAM + 1],
         })
@@ -217,7 +218,7 @@ impl Requester {
             && now >= self.keys_read + Keys::INTERVAL
         {
             self.keys_read = now;
-            keys.reload_and_log();
+            keys.reload_and_log(|file| std::fs::read(file));
         }
     }
 
@@ -370,7 +371,7 @@ impl Requester {
     /// Stores the address of a node. A configured address is tried first.
     pub(super) fn learn_address(&mut self, id: NodeId, address: Option<SocketAddr>) {
         if let Some(address) = address
-            && self.socket.reaches(address)
+            && self.socket.plain.reaches(address)
             && self.servers.len() < MAX_SERVERS
         {
             let known = *self.servers.entry(id).or_insert(address);
@@ -424,10 +425,10 @@ impl Requester {
             if left.is_zero() {
                 return None;
             }
-            let due = self.long.send(now, &self.socket);
+            let due = self.long.send(now, &mut self.socket);
             let left = due.map_or(left, |due| due.since(now).max(SHORTEST_WAIT).min(left));
-            self.socket.udp.set_read_timeout(Some(left)).ok()?;
-            let (length, address) = match self.socket.receive(&mut self.reply) {
+            self.socket.plain.udp.set_read_timeout(Some(left)).ok()?;
+            let (length, address, _) = match self.socket.plain.receive(&mut self.reply, false) {
                 Ok(received) => received,
                 // This is a timeout, or an ICMP error for an earlier datagram, which does not
                 // concern the current one.
@@ -438,7 +439,7 @@ impl Requester {
                 continue;
             };
             let now = self.clock.now();
-            let (from, reply) = match self.long.receive(now, &self.socket, datagram, address) {
+            let (from, reply) = match self.long.receive(now, &mut self.socket, datagram, address) {
                 Got::Reply(from, reply) => (from, reply),
                 Got::Part => {
                     self.confirm(address);

@@ -15,15 +15,11 @@ impl ReplyAddresses {
         _: &UdpSocket,
         _: &mut [u8],
         _: bool,
-    ) -> io::Result<(usize, SocketAddr)> {
+    ) -> io::Result<((usize, SocketAddr), Option<IpAddr>)> {
         match *self {}
     }
 
-    pub(super) fn used_by(&self, _: SocketAddr) -> Option<IpAddr> {
-        match *self {}
-    }
-
-    pub(super) fn send(&self, _: &UdpSocket, _: &[u8], _: SocketAddr) -> bool {
+    pub(super) fn send(&self, _: &UdpSocket, _: &[u8], _: SocketAddr, _: IpAddr) -> bool {
         match *self {}
     }
 }

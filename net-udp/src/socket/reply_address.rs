@@ -1,11 +1,9 @@
 //! Replies leave from the address that was asked, also if a machine has several. Otherwise the
 //! system chooses the address, and a firewall or a connected socket drops the reply.
 
-use std::collections::BTreeMap;
 use std::io::{self, IoSlice, IoSliceMut};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::fd::AsRawFd;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use nix::cmsg_space;
 use nix::libc::{in_addr, in_pktinfo, in6_addr, in6_pktinfo};
@@ -14,12 +12,8 @@ use nix::sys::socket::{
     sockopt,
 };
 
-/// The maximum number of senders whose choice is remembered.
-const MAX_SENDERS: usize = 4096;
-
-/// The own address that each sender has used.
-#[derive(Default)]
-pub(super) struct ReplyAddresses(Mutex<BTreeMap<SocketAddr, IpAddr>>);
+/// Shows that the system reports the address to which each datagram was sent.
+pub(super) struct ReplyAddresses(());
 
 impl ReplyAddresses {
     /// `None` if the system does not tell the address.
@@ -29,20 +23,16 @@ impl ReplyAddresses {
             true => setsockopt(socket, sockopt::Ipv6RecvPacketInfo, &true),
             false => setsockopt(socket, sockopt::Ipv4PacketInfo, &true),
         };
-        set.ok().map(|()| ReplyAddresses::default())
+        set.ok().map(|()| ReplyAddresses(()))
     }
 
-    fn used(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, IpAddr>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Receives a datagram, and remembers the address to which it was sent.
+    /// Receives a datagram, and the address to which it was sent.
     pub(super) fn receive(
         &self,
         socket: &UdpSocket,
         buffer: &mut [u8],
         wait: bool,
-    ) -> io::Result<(usize, SocketAddr)> {
+    ) -> io::Result<((usize, SocketAddr), Option<IpAddr>)> {
         let mut control = cmsg_space!(in6_pktinfo);
         let mut parts = [IoSliceMut::new(buffer)];
         let flags = match wait {
@@ -63,41 +53,32 @@ impl ReplyAddresses {
             }
             _ => None,
         });
-        if let Some(own) = own.filter(|own| !own.is_multicast()) {
-            let mut used = self.used();
-            if used.get(&from) != Some(&own) {
-                if used.len() >= MAX_SENDERS {
-                    used.clear();
-                }
-                used.insert(from, own);
-            }
-        }
-        Ok((message.bytes, from))
+        Ok(((message.bytes, from), own.filter(|own| !own.is_multicast())))
     }
 
-    pub(super) fn used_by(&self, sender: SocketAddr) -> Option<IpAddr> {
-        self.used().get(&sender).copied()
-    }
-
-    /// Sends from the address that this receiver has used. Returns false, and sends nothing, if it
-    /// has used none, or the machine does not have it any more.
-    pub(super) fn send(&self, socket: &UdpSocket, bytes: &[u8], to: SocketAddr) -> bool {
-        let own = self.used_by(to);
+    /// Sends from the address `own`. Returns false, and sends nothing, if the machine does not have
+    /// it any more.
+    pub(super) fn send(
+        &self,
+        socket: &UdpSocket,
+        bytes: &[u8],
+        to: SocketAddr,
+        own: IpAddr,
+    ) -> bool {
         let (fd, parts) = (socket.as_raw_fd(), [IoSlice::new(bytes)]);
         let to = SockaddrStorage::from(to);
         let send = |information: ControlMessage<'_>| {
             sendmsg(fd, &parts, &[information], MsgFlags::empty(), Some(&to)).is_ok()
         };
         match own {
-            None => false,
-            Some(IpAddr::V4(own)) => send(ControlMessage::Ipv4PacketInfo(&in_pktinfo {
+            IpAddr::V4(own) => send(ControlMessage::Ipv4PacketInfo(&in_pktinfo {
                 ipi_ifindex: 0,
                 ipi_spec_dst: in_addr {
                     s_addr: u32::from(own).to_be(),
                 },
                 ipi_addr: in_addr { s_addr: 0 },
             })),
-            Some(IpAddr::V6(own)) => send(ControlMessage::Ipv6PacketInfo(&in6_pktinfo {
+            IpAddr::V6(own) => send(ControlMessage::Ipv6PacketInfo(&in6_pktinfo {
                 ipi6_addr: in6_addr {
                     s6_addr: own.octets(),
                 },

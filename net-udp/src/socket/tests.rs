@@ -34,18 +34,18 @@ fn a_reply_leaves_from_the_address_that_was_asked() {
                     "[::1]:0"
                 });
                 let to = SocketAddr::from((*ip, port(&server)));
-                client.send(b"question", to).unwrap();
+                client.send(b"question", to, None).unwrap();
                 let mut buffer = [0; 100];
-                let received = match wait {
-                    true => server.receive(&mut buffer).unwrap(),
+                let (length, source, own) = match wait {
+                    true => server.receive(&mut buffer, false).unwrap(),
                     false => (0..100_000_000)
                         .find_map(|_| server.receive_now(&mut buffer))
                         .unwrap(),
                 };
                 let from = client.udp.local_addr().unwrap();
-                assert_eq!(received, (8, from), "{listen} at {ip}");
-                server.send(b"answer", from).unwrap();
-                assert_eq!(client.receive(&mut buffer).unwrap(), (6, to));
+                assert_eq!((length, source), (8, from), "{listen} at {ip}");
+                server.send(b"answer", from, own).unwrap();
+                assert_eq!(client.receive(&mut buffer, false).unwrap(), (6, to, None));
             }
         }
     }

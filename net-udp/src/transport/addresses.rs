@@ -2,12 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use biglock::NodeId;
 use biglock::raft::Members;
-use biglock::{NodeId, Outside};
 
-use super::host_names::HostNames;
 use crate::NodeAddress;
 
 /// The maximum number of source addresses that are stored.
@@ -26,12 +24,8 @@ const MAX_UNANSWERED: u32 = 64;
 /// tried in turn.
 pub(super) struct Addresses {
     me: NodeId,
-    known: Mutex<Known>,
-    host_names: HostNames,
-}
-
-#[derive(Default)]
-struct Known {
+    /// The latest IP addresses of the host names.
+    pub(super) resolved: BTreeMap<NodeAddress, SocketAddr>,
     configured: BTreeMap<NodeId, NodeAddress>,
     members: Members,
     /// The addresses of the members, as far as they can be parsed.
@@ -67,73 +61,61 @@ impl InUse {
 }
 
 impl Addresses {
-    pub(super) fn new(me: NodeId, mut configured: BTreeMap<NodeId, SocketAddr>) -> Addresses {
-        configured.remove(&me);
-        let known = Known {
-            configured: configured
-                .into_iter()
-                .map(|(id, at)| (id, at.into()))
-                .collect(),
-            ..Known::default()
-        };
-        Addresses {
+    pub(super) fn new(me: NodeId, peers: BTreeMap<NodeId, SocketAddr>) -> Addresses {
+        let addresses = Addresses {
             me,
-            known: Mutex::new(known),
-            host_names: HostNames::new(Some(true)),
-        }
+            resolved: BTreeMap::new(),
+            configured: BTreeMap::new(),
+            members: Members::default(),
+            named: BTreeMap::new(),
+            former: BTreeMap::new(),
+            in_use: BTreeMap::new(),
+            sources: VecDeque::new(),
+            strangers: BTreeMap::new(),
+        };
+        addresses.with(peers.into_iter().map(|(id, at)| (id, at.into())))
     }
 
-    /// Also sends to these hosts, and to the members whose address in the log is a host name, over
-    /// the protocol of `local`.
-    pub(super) fn with_host_names(
+    /// Adds configured addresses.
+    pub(super) fn with(
         mut self,
-        hosts: BTreeMap<NodeId, NodeAddress>,
-        local: SocketAddr,
+        more: impl IntoIterator<Item = (NodeId, NodeAddress)>,
     ) -> Addresses {
-        // A socket that listens on all IPv6 addresses also sends over IPv4.
-        let both = local.is_ipv6() && local.ip().is_unspecified();
-        self.host_names = HostNames::new((!both).then_some(local.is_ipv4()));
-        let mut known = self.known();
-        let others = hosts.into_iter().filter(|(id, _)| *id != self.me);
-        known.configured.extend(others);
-        self.host_names.replace(known.host_names());
-        drop(known);
+        self.configured.extend(more);
+        self.configured.remove(&self.me);
         self
     }
 
-    /// Locked for a single lookup or change, never while sending.
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn check_limits(&self) -> Result<(), &'static str> {
+        match self.sources.len().max(self.strangers.len()) <= MAX_SOURCES {
+            true => Ok(()),
+            false => Err("the number of source addresses is limited"),
+        }
     }
 
     /// The address to send to now.
-    pub(super) fn find(&self, id: NodeId) -> Option<SocketAddr> {
-        let mut known = self.known();
-        if known.has_several(id) {
-            known.count_sending(id);
+    pub(super) fn find(&mut self, id: NodeId) -> Option<SocketAddr> {
+        if self.has_several(id) {
+            self.count_sending(id);
         }
-        self.resolve(&known, id)
-    }
-
-    /// The address in use.
-    pub(super) fn current(&self, id: NodeId) -> Option<SocketAddr> {
-        self.resolve(&self.known(), id)
+        self.current(id)
     }
 
     /// The address of a member in the log. The members include this node.
     pub(super) fn listed(&self, id: NodeId) -> Option<SocketAddr> {
-        let address = self.known().members.get(id)?.address.parse().ok()?;
+        let address = self.members.get(id)?.address.parse().ok()?;
         self.ip(&address)
     }
 
-    fn resolve(&self, known: &Known, id: NodeId) -> Option<SocketAddr> {
-        let in_use = known.in_use.get(&id).map(|in_use| &in_use.address);
-        let mut all = in_use.into_iter().chain(known.addresses(id));
-        all.find_map(|at| self.ip(at)).or_else(|| known.source(id))
+    /// The address in use.
+    pub(super) fn current(&self, id: NodeId) -> Option<SocketAddr> {
+        let in_use = self.in_use.get(&id).map(|in_use| &in_use.address);
+        let mut all = in_use.into_iter().chain(self.addresses(id));
+        all.find_map(|at| self.ip(at)).or_else(|| self.source(id))
     }
 
     fn ip(&self, address: &NodeAddress) -> Option<SocketAddr> {
-        address.ip().or_else(|| self.host_names.find(address))
+        address.ip().or_else(|| self.resolved.get(address).copied())
     }
 
     /// Checks the address of a member before it is written to the log. It may be empty if this node
@@ -150,11 +132,10 @@ impl Addresses {
         let parsed = address.parse::<NodeAddress>();
         let parsed = parsed.map_err(|why| why.to_string())?;
         parsed.check_reachable().map_err(|why| why.to_string())?;
-        let known = self.known();
-        let mut members = known.members.ids();
+        let mut members = self.members.ids();
         let other = members.find(|other| match *other == self.me {
             true => parsed.ip() == Some(local),
-            false => known.addresses(*other).next() == Some(&parsed),
+            false => self.addresses(*other).next() == Some(&parsed),
         });
         match other.filter(|other| *other != id) {
             Some(other) => Err(format!("{other} has the address {address}: correct it")),
@@ -163,79 +144,60 @@ impl Addresses {
     }
 
     /// The known addresses of the configured nodes and of the members, except this one.
-    pub(super) fn others(&self) -> Vec<SocketAddr> {
-        let known = self.known();
-        let ids: BTreeSet<NodeId> = known
+    pub(super) fn others(&mut self) -> Vec<SocketAddr> {
+        let ids: BTreeSet<NodeId> = self
             .configured
             .keys()
-            .chain(known.named.keys())
+            .chain(self.named.keys())
             .copied()
             .collect();
-        drop(known);
         ids.into_iter().filter_map(|id| self.find(id)).collect()
     }
 
     /// The latest address of a sender that has this number and another address than the node.
     pub(super) fn stranger(&self, id: NodeId) -> Option<SocketAddr> {
-        self.known().strangers.get(&id).copied()
+        self.strangers.get(&id).copied()
     }
 
     /// The current members according to the node.
-    pub(super) fn members(&self) -> Members {
-        self.known().members.clone()
+    pub(super) fn members(&self) -> &Members {
+        &self.members
     }
 
     /// Replaces the members.
-    pub(super) fn set_members(&self, _: &Outside, members: &Members) {
-        let mut named = BTreeMap::new();
-        for (id, member) in members.iter().filter(|(id, _)| *id != self.me) {
-            match member.address.parse() {
-                Ok(address) => drop(named.insert(id, address)),
-                Err(_) if member.address.is_empty() => {}
-                Err(_) => tracing::warn!(
-                    node = self.me.0,
-                    member = id.0,
-                    address = member.address,
-                    "the address of a member is neither an IP address nor a host name with a \
-                     port: this node cannot send to it"
-                ),
-            }
-        }
-        let mut known = self.known();
-        known.note_moves(members, &named);
-        known.members = members.clone();
-        known.named = named;
-        self.host_names.replace(known.host_names());
+    pub(super) fn set_members(&mut self, members: &Members) {
+        let others = members.iter().filter(|(id, _)| *id != self.me);
+        let named = others.filter_map(|(id, member)| Some((id, member.address.parse().ok()?)));
+        let named = named.collect();
+        self.note_moves(members, &named);
+        (self.members, self.named) = (members.clone(), named);
     }
 
     /// Records the source address of a message.
-    pub(super) fn received_from(&self, id: NodeId, from: SocketAddr) {
-        let mut known = self.known();
-        if known.has_several(id) {
-            let source = known.addresses(id).find(|at| self.ip(at) == Some(from));
+    pub(super) fn received_from(&mut self, id: NodeId, from: SocketAddr) {
+        if self.has_several(id) {
+            let source = self.addresses(id).find(|at| self.ip(at) == Some(from));
             let source = source.cloned();
-            known.count_message(id, source);
+            self.count_message(id, source);
         }
-        if known.addresses(id).any(|at| at.ip().is_some()) {
-            let is_named = known.addresses(id).any(|at| self.ip(at) == Some(from));
-            let has_room = known.strangers.len() < MAX_SOURCES;
-            if !is_named && (has_room || known.strangers.contains_key(&id)) {
-                known.strangers.insert(id, from);
+        if self.addresses(id).any(|at| at.ip().is_some()) {
+            let is_named = self.addresses(id).any(|at| self.ip(at) == Some(from));
+            let has_room = self.strangers.len() < MAX_SOURCES;
+            if !is_named && (has_room || self.strangers.contains_key(&id)) {
+                self.strangers.insert(id, from);
             }
             return;
         }
-        if known.sources.back() == Some(&(id, from)) {
+        if self.sources.back() == Some(&(id, from)) {
             return;
         }
-        known.sources.retain(|(other, _)| *other != id);
-        if known.sources.len() == MAX_SOURCES {
-            known.sources.pop_front();
+        self.sources.retain(|(other, _)| *other != id);
+        if self.sources.len() == MAX_SOURCES {
+            self.sources.pop_front();
         }
-        known.sources.push_back((id, from));
+        self.sources.push_back((id, from));
     }
-}
 
-impl Known {
     /// The addresses of a node without repetitions: in the log, in the configuration, and before it
     /// moved.
     fn addresses(&self, id: NodeId) -> impl Iterator<Item = &NodeAddress> {
@@ -301,7 +263,7 @@ impl Known {
         source.map(|(_, from)| *from)
     }
 
-    fn host_names(&self) -> BTreeSet<NodeAddress> {
+    pub(super) fn host_names(&self) -> BTreeSet<NodeAddress> {
         let all = [&self.configured, &self.named, &self.former];
         let all = all.into_iter().flat_map(BTreeMap::values);
         all.filter(|at| at.ip().is_none()).cloned().collect()
@@ -320,23 +282,31 @@ mod tests {
 
     #[test]
     fn addresses_in_the_log_precede_configured_ones_which_precede_source_addresses() {
-        let addresses = Addresses::new(NodeId(1), BTreeMap::from([(NodeId(2), at(2))]));
+        let mut addresses = Addresses::new(NodeId(1), BTreeMap::from([(NodeId(2), at(2))]));
         for id in 2..=4 {
             addresses.received_from(NodeId(id), at(100));
         }
-        let found = |id| addresses.find(NodeId(id));
-        assert_eq!([found(2), found(3)], [Some(at(2)), Some(at(100))]);
+        assert_eq!(
+            [2, 3].map(|id| addresses.find(NodeId(id))),
+            [Some(at(2)), Some(at(100))]
+        );
 
         let mut members = Members::voting([NodeId(1)]);
         for (id, port) in [(2, 20), (3, 30)] {
             let (id, address) = (NodeId(id), at(port).to_string());
             members = members.with(&Change::AddLearner { id, address }).unwrap();
         }
-        addresses.set_members(&Outside::claim("test"), &members);
-        assert_eq!([found(2), found(3)], [Some(at(20)), Some(at(30))]);
+        addresses.set_members(&members);
+        assert_eq!(
+            [2, 3].map(|id| addresses.find(NodeId(id))),
+            [Some(at(20)), Some(at(30))]
+        );
         addresses.received_from(NodeId(3), at(101));
-        assert_eq!([found(3), found(4)], [Some(at(30)), Some(at(100))]);
-        assert_eq!(addresses.members(), members);
+        assert_eq!(
+            [3, 4].map(|id| addresses.find(NodeId(id))),
+            [Some(at(30)), Some(at(100))]
+        );
+        assert_eq!(addresses.members(), &members);
     }
 
     /// The founders 1 to 3, of which node 2 has moved to this port unless it is 0.
@@ -350,7 +320,7 @@ mod tests {
     }
 
     /// The addresses to which this number of messages to node 2 would be sent, without repetitions.
-    fn tried(addresses: &Addresses, messages: u32) -> Vec<SocketAddr> {
+    fn tried(addresses: &mut Addresses, messages: u32) -> Vec<SocketAddr> {
         let all = (0..messages).map(|_| addresses.find(NodeId(2)).unwrap());
         let mut all: Vec<SocketAddr> = all.collect();
         all.dedup();
@@ -360,26 +330,25 @@ mod tests {
     /// The node still listens at its former address when its move is written to the log.
     #[test]
     fn a_node_that_moves_is_reached_at_both_addresses() {
-        let outside = Outside::claim("test");
         let two = NodeId(2);
-        let addresses = Addresses::new(NodeId(1), BTreeMap::from([(two, at(2))]));
-        addresses.set_members(&outside, &founders(0));
-        assert_eq!(tried(&addresses, 1000), [at(2)]);
-        addresses.set_members(&outside, &founders(20));
+        let mut addresses = Addresses::new(NodeId(1), BTreeMap::from([(two, at(2))]));
+        addresses.set_members(&founders(0));
+        assert_eq!(tried(&mut addresses, 1000), [at(2)]);
+        addresses.set_members(&founders(20));
         assert_eq!(addresses.listed(two), Some(at(20)));
         for _ in 0..10 {
-            assert_eq!(tried(&addresses, MAX_UNANSWERED), [at(2)]);
+            assert_eq!(tried(&mut addresses, MAX_UNANSWERED), [at(2)]);
             addresses.received_from(two, at(2));
         }
         // It stops, and starts at the new address. Either node may send first.
-        assert_eq!(tried(&addresses, 2 * MAX_UNANSWERED), [at(2), at(20)]);
+        assert_eq!(tried(&mut addresses, 2 * MAX_UNANSWERED), [at(2), at(20)]);
         addresses.received_from(two, at(2));
         addresses.received_from(two, at(20));
-        assert_eq!(tried(&addresses, MAX_UNANSWERED), [at(20)]);
+        assert_eq!(tried(&mut addresses, MAX_UNANSWERED), [at(20)]);
         // It moves once more.
-        addresses.set_members(&outside, &founders(21));
-        assert_eq!(tried(&addresses, 1), [at(20)]);
-        let all = tried(&addresses, 4 * MAX_UNANSWERED);
+        addresses.set_members(&founders(21));
+        assert_eq!(tried(&mut addresses, 1), [at(20)]);
+        let all = tried(&mut addresses, 4 * MAX_UNANSWERED);
         assert_eq!(all, [at(20), at(21), at(2), at(20)]);
     }
 
@@ -387,30 +356,29 @@ mod tests {
     /// node by a new configuration.
     #[test]
     fn the_address_from_which_a_node_sends_is_used() {
-        let outside = Outside::claim("test");
         let two = NodeId(2);
-        let addresses = Addresses::new(NodeId(1), BTreeMap::from([(two, at(2))]));
-        addresses.set_members(&outside, &founders(20));
+        let mut addresses = Addresses::new(NodeId(1), BTreeMap::from([(two, at(2))]));
+        addresses.set_members(&founders(20));
         assert_eq!(
-            tried(&addresses, 1),
+            tried(&mut addresses, 1),
             [at(20)],
             "after a restart of this node"
         );
         addresses.received_from(two, at(2));
-        assert_eq!(tried(&addresses, MAX_UNANSWERED), [at(2)]);
+        assert_eq!(tried(&mut addresses, MAX_UNANSWERED), [at(2)]);
         // From an unknown address, it confirms the one in use.
         addresses.received_from(two, at(99));
-        assert_eq!(tried(&addresses, MAX_UNANSWERED), [at(2)]);
+        assert_eq!(tried(&mut addresses, MAX_UNANSWERED), [at(2)]);
         // A successor under the same number is at the address with which it was added.
-        addresses.set_members(&outside, &Members::voting([1, 3].map(NodeId)));
-        addresses.set_members(&outside, &founders(22));
-        assert_eq!(tried(&addresses, 1), [at(22)]);
+        addresses.set_members(&Members::voting([1, 3].map(NodeId)));
+        addresses.set_members(&founders(22));
+        assert_eq!(tried(&mut addresses, 1), [at(22)]);
     }
 
     #[test]
     fn an_address_that_cannot_be_valid_is_refused() {
-        let addresses = Addresses::new(NodeId(1), BTreeMap::from([(NodeId(2), at(2))]));
-        addresses.set_members(&Outside::claim("test"), &founders(20));
+        let mut addresses = Addresses::new(NodeId(1), BTreeMap::from([(NodeId(2), at(2))]));
+        addresses.set_members(&founders(20));
         let check = |id, address: &str| addresses.check(NodeId(id), address, at(1));
         for (id, address) in [
             (4, "127.0.0.1:4"),
@@ -434,36 +402,14 @@ mod tests {
     }
 
     #[test]
-    fn a_host_name_is_as_good_as_an_ip_address_once_it_is_resolved() {
-        let hosts = BTreeMap::from([(NodeId(2), "localhost:2".parse().unwrap())]);
-        let addresses = Addresses::new(NodeId(1), BTreeMap::new()).with_host_names(hosts, at(1));
-        let learner = Change::AddLearner {
-            id: NodeId(3),
-            address: "localhost:3".into(),
-        };
-        let members = Members::voting([NodeId(1)]).with(&learner).unwrap();
-        addresses.set_members(&Outside::claim("test"), &members);
-        for (id, port) in [(2, 2), (3, 3)] {
-            // The thread may already have resolved the name.
-            let id = NodeId(id);
-            addresses.received_from(id, at(100));
-            let found = (0..100_000_000).find_map(|_| {
-                std::thread::yield_now();
-                addresses.find(id).filter(|found| *found != at(100))
-            });
-            assert_eq!(found, Some(at(port)));
-        }
-    }
-
-    #[test]
     fn the_number_of_source_addresses_is_limited_and_the_latest_are_kept() {
-        let addresses = Addresses::new(NodeId(1), BTreeMap::new());
+        let mut addresses = Addresses::new(NodeId(1), BTreeMap::new());
         for id in 2..1000 {
             addresses.received_from(NodeId(id), at(7));
             // This node sends all the time, each time from another address.
             addresses.received_from(NodeId(1000), at(id as u16));
         }
-        assert_eq!(addresses.known().sources.len(), MAX_SOURCES);
+        assert_eq!(addresses.sources.len(), MAX_SOURCES);
         assert_eq!(addresses.find(NodeId(1000)), Some(at(999)));
         assert_eq!(addresses.find(NodeId(999)), Some(at(7)));
         assert_eq!(addresses.find(NodeId(2)), None);

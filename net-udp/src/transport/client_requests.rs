@@ -5,9 +5,8 @@
 //! of lecture 2, and is dropped, because the first copy will be answered. A copy that arrives later
 //! is proposed again, and the client's session shows that the command has already run.
 
-use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use biglock::node::{Decided, Reply, Served, SnapshotTaken, Tell};
 use biglock::raft::{Change, ChangeRefused, Payload, ProposalRefused, TransferRefused};
@@ -16,23 +15,20 @@ use biglock::{
 };
 use bytes::Bytes;
 
-use super::addresses::Addresses;
-use super::{Link, Reader};
+use super::link::{Link, with_buffer};
+use super::state::TransportState;
 use crate::codec::{self, AnyAsk, ClientReply, ClientRequest, Listed, MAX_LONG, Outcome, Refused};
 
 /// The maximum number of pending requests. Further ones are answered with [`Outcome::Busy`].
 const MAX_PENDING: usize = 65_536;
 
+/// Reads the state machine for a client; see [`with_reader`](crate::UdpTransport::with_reader).
+pub(super) type Reader = Arc<dyn Fn(&[u8]) -> Bytes + Send + Sync>;
+
 /// Processes client requests. The threads that send the replies share it.
 pub(super) struct ClientRequests {
-    link: Arc<Link>,
-    addresses: Arc<Addresses>,
-    reader: Option<Reader>,
-    /// The pending requests: client and number.
-    pending: Mutex<BTreeSet<(u64, u64)>>,
-    /// The latest changes of the members and transfers: client, number, and when the first copy of
-    /// the request was processed.
-    latest_changes: Mutex<VecDeque<((u64, u64), Time)>>,
+    pub(super) link: Arc<Link>,
+    pub(super) reader: Option<Reader>,
 }
 
 /// The maximum number of changes and transfers that are noted.
@@ -54,24 +50,6 @@ pub(super) struct OpenRequest {
 }
 
 impl ClientRequests {
-    pub(super) fn new(
-        link: Arc<Link>,
-        addresses: Arc<Addresses>,
-        reader: Option<Reader>,
-    ) -> ClientRequests {
-        ClientRequests {
-            link,
-            addresses,
-            reader,
-            pending: Mutex::default(),
-            latest_changes: Mutex::default(),
-        }
-    }
-
-    fn pending(&self) -> MutexGuard<'_, BTreeSet<(u64, u64)>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Starts to process a request, without blocking.
     ///
     /// A session request is only added to `batch`. [`propose`](ClientRequests::propose) then
@@ -86,14 +64,13 @@ impl ClientRequests {
         batch: &mut Batch,
     ) {
         let ClientRequest { client, xid, ask } = request;
-        let full = {
-            let mut pending = self.pending();
-            let full = pending.len() >= MAX_PENDING;
-            if !full && !pending.insert((client, xid)) {
-                return;
-            }
-            full
-        };
+        let (is_new, full) = self.link.enter(outside, "begin a request", |state| {
+            let full = state.pending.len() >= MAX_PENDING;
+            (state.pending.insert((client, xid)), full)
+        });
+        if !is_new {
+            return;
+        }
         let open = OpenRequest {
             requests: self.clone(),
             client,
@@ -144,7 +121,7 @@ impl ClientRequests {
                 &rest[accepted..]
             };
             for (_, open) in refused {
-                let outcome = self.propose_failed(&why);
+                let outcome = propose_failed(&why);
                 let outcome = open.name_removal(inbox, outside, outcome);
                 open.reply(outside, outcome);
             }
@@ -153,52 +130,63 @@ impl ClientRequests {
         batch.clear();
     }
 
-    /// Names the leader and its address.
-    fn not_leader(&self, leader: Option<NodeId>) -> Outcome {
-        let leader = leader.map(|id| (id, self.address(id, None)));
-        Outcome::NotLeader { leader }
-    }
-
     /// The address of a node for this client. A node that listens on several addresses is where the
     /// client has reached it.
-    fn address(&self, id: NodeId, client: Option<SocketAddr>) -> Option<SocketAddr> {
-        let (local, socket) = (self.link.local, &self.link.socket);
+    fn address(
+        &self,
+        state: &TransportState,
+        id: NodeId,
+        client: SocketAddr,
+    ) -> Option<SocketAddr> {
+        let local = self.link.local;
         match id == self.link.id {
-            true if local.ip().is_unspecified() => client.and_then(|at| socket.address_for(at)),
+            true if local.ip().is_unspecified() => {
+                let own = state.reply_addresses.get(&client)?;
+                Some((own.to_canonical(), local.port()).into())
+            }
             true => Some(local),
-            false => self.addresses.current(id),
+            false => state.addresses.current(id),
         }
     }
 
-    fn list(&self, leader: Option<NodeId>, client: SocketAddr) -> Outcome {
-        let members = self.addresses.members();
-        let listed = members.iter().map(|(id, member)| {
-            let address = self.addresses.listed(id);
-            let address = address.or_else(|| self.address(id, Some(client)));
-            let voter = member.voter;
-            (id, Listed { voter, address })
-        });
-        Outcome::Members {
-            members: listed.collect(),
-            leader,
+    /// Adds the address of the leader, or the members with theirs.
+    fn complete(&self, state: &TransportState, outcome: &mut Outcome, client: SocketAddr) {
+        match outcome {
+            Outcome::NotLeader {
+                leader: Some((id, address)),
+            } => *address = self.address(state, *id, client),
+            Outcome::Members { members, .. } => {
+                for (id, member) in state.addresses.members().iter() {
+                    let (voter, address) = (member.voter, state.addresses.listed(id));
+                    let address = address.or_else(|| self.address(state, id, client));
+                    members.insert(id, Listed { voter, address });
+                }
+            }
+            _ => {}
         }
     }
+}
 
-    fn propose_failed(&self, why: &ProposeError) -> Outcome {
-        match why {
-            ProposeError::NotLeader { leader } => self.not_leader(*leader),
-            ProposeError::TooLarge { size, limit } => too_large(*size, *limit),
-            // This node has stopped, but others may still run.
-            ProposeError::Stopped(_) => self.not_leader(None),
-            _ => Outcome::Busy,
-        }
+/// Names the leader. The reply adds its address.
+fn not_leader(leader: Option<NodeId>) -> Outcome {
+    let leader = leader.map(|id| (id, None));
+    Outcome::NotLeader { leader }
+}
+
+fn propose_failed(why: &ProposeError) -> Outcome {
+    match why {
+        ProposeError::NotLeader { leader } => not_leader(*leader),
+        ProposeError::TooLarge { size, limit } => too_large(*size, *limit),
+        // This node has stopped, but others may still run.
+        ProposeError::Stopped(_) => not_leader(None),
+        _ => Outcome::Busy,
     }
+}
 
-    fn read_failed(&self, why: &ReadError) -> Outcome {
-        match why {
-            ReadError::Busy => Outcome::Busy,
-            _ => self.not_leader(None),
-        }
+fn read_failed(why: &ReadError) -> Outcome {
+    match why {
+        ReadError::Busy => Outcome::Busy,
+        _ => not_leader(None),
     }
 }
 
@@ -231,14 +219,12 @@ impl OpenRequest {
     fn read(&self, inbox: &Inbox, outside: &mut Outside, question: Bytes) -> Result<(), Outcome> {
         let reader = self.requests.reader.clone();
         let reader = reader.ok_or(Outcome::Refused(Refused::NoReads))?;
-        self.read_then(inbox, outside, move |_| Outcome::Value(reader(&question)))
+        self.read_then(inbox, outside, move || Outcome::Value(reader(&question)))
     }
 
     fn members(&self, inbox: &Inbox, outside: &mut Outside) -> Result<(), Outcome> {
-        let (leader, client) = (inbox.status(outside).leader, self.to);
-        self.read_then(inbox, outside, move |requests| {
-            requests.list(leader, client)
-        })
+        let (leader, members) = (inbox.status(outside).leader, Default::default());
+        self.read_then(inbox, outside, move || Outcome::Members { members, leader })
     }
 
     /// Replies with the result of `look`, once this node has applied everything that is committed
@@ -247,18 +233,18 @@ impl OpenRequest {
         &self,
         inbox: &Inbox,
         outside: &mut Outside,
-        look: impl FnOnce(&ClientRequests) -> Outcome + Send + 'static,
+        look: impl FnOnce() -> Outcome + Send + 'static,
     ) -> Result<(), Outcome> {
         let open = self.clone();
         let then = move |outside: &Outside, served: Served| {
             let outcome = match served {
-                Ok(()) => look(&open.requests),
-                Err(why) => open.requests.read_failed(&why),
+                Ok(()) => look(),
+                Err(why) => read_failed(&why),
             };
             open.reply(outside, outcome);
         };
         let started = inbox.node().read(outside, Tell::call(then));
-        started.map_err(|why| self.requests.read_failed(&why))
+        started.map_err(|why| read_failed(&why))
     }
 
     fn change(
@@ -272,7 +258,7 @@ impl OpenRequest {
         let started = if force {
             node.force_change(outside, change, caller)
         } else {
-            let (asked, _) = self.first_copy(node.monitor().clock().now());
+            let (asked, _) = self.first_copy(outside, node.monitor().clock().now());
             node.guarded_change(outside, change, asked, caller)
         };
         started.map_err(|why| self.change_refused(inbox, outside, why))
@@ -300,7 +286,7 @@ impl OpenRequest {
             ChangeRefused::Address { why } => Outcome::Refused(Refused::Address { why }),
             why @ ChangeRefused::NoMajority { .. } => risky(&why),
             ChangeRefused::Proposal(ProposalRefused::NotLeader) => {
-                self.requests.not_leader(inbox.status(outside).leader)
+                not_leader(inbox.status(outside).leader)
             }
             ChangeRefused::Proposal(ProposalRefused::TooLarge { size, limit }) => {
                 too_large(size, limit)
@@ -328,7 +314,7 @@ impl OpenRequest {
         }
         let leads = leader == Some(status.id);
         let begun = match force && leads {
-            true if self.first_copy(node.monitor().clock().now()).1 => {
+            true if self.first_copy(outside, node.monitor().clock().now()).1 => {
                 node.force_transfer(outside, to)
             }
             true if status.transferring_to.is_some() => return Err(Outcome::Busy),
@@ -343,7 +329,7 @@ impl OpenRequest {
                 Outcome::Refused(Refused::NotAVoter(id))
             }
             Ok(_) | Err(TransferError::Refused(TransferRefused::Pending)) => Outcome::Busy,
-            Err(_) => self.requests.not_leader(leader),
+            Err(_) => not_leader(leader),
         })
     }
 
@@ -352,27 +338,30 @@ impl OpenRequest {
         let then = move |outside: &Outside, taken: SnapshotTaken| {
             let outcome = match taken {
                 Ok(last) => Outcome::Snapshot(last),
-                Err(_) => open.requests.not_leader(None),
+                Err(_) => not_leader(None),
             };
             open.reply(outside, outcome);
         };
         let started = inbox.node().snapshot(outside, Tell::call(then));
-        started.map_err(|_| self.requests.not_leader(None))
+        started.map_err(|_| not_leader(None))
     }
 
     /// When the first copy of this request was processed, and whether this is the first one.
-    fn first_copy(&self, now: Time) -> (Time, bool) {
-        let latest = self.requests.latest_changes.lock();
-        let mut latest = latest.unwrap_or_else(PoisonError::into_inner);
-        let this = (self.client, self.xid);
-        if let Some((_, first)) = latest.iter().find(|(request, _)| *request == this) {
-            return (*first, false);
-        }
-        if latest.len() == MAX_NOTED {
-            latest.pop_front();
-        }
-        latest.push_back((this, now));
-        (now, true)
+    fn first_copy(&self, outside: &mut Outside, now: Time) -> (Time, bool) {
+        self.requests
+            .link
+            .enter(outside, "record a change", |state| {
+                let latest = &mut state.latest_changes;
+                let this = (self.client, self.xid);
+                if let Some((_, first)) = latest.iter().find(|(request, _)| *request == this) {
+                    return (*first, false);
+                }
+                if latest.len() == MAX_NOTED {
+                    latest.pop_front();
+                }
+                latest.push_back((this, now));
+                (now, true)
+            })
     }
 
     /// The outcome for a client of a node that knows no leader, because it was removed.
@@ -388,7 +377,7 @@ impl OpenRequest {
     }
 
     /// Sends the reply, and removes the request from the pending ones.
-    fn reply(&self, outside: &Outside, outcome: Outcome) {
+    fn reply(&self, outside: &Outside, mut outcome: Outcome) {
         let OpenRequest {
             requests,
             client,
@@ -396,14 +385,18 @@ impl OpenRequest {
             to,
             long_reply,
         } = self;
-        requests.pending().remove(&(*client, *xid));
+        let outside = &mut outside.again();
         let (link, cluster) = (&*requests.link, requests.link.cluster);
+        link.enter(outside, "finish a request", |state| {
+            state.pending.remove(&(*client, *xid));
+            requests.complete(state, &mut outcome, *to);
+        });
         let mut reply = ClientReply {
             client: *client,
             xid: *xid,
             outcome,
         };
-        link.with_buffer(outside, |buffer| {
+        with_buffer(link.max_datagram, |buffer| {
             let encoded = codec::encode_client_reply(buffer, cluster, link.id, &reply);
             let length = encoded.ok().map(<[u8]>::len);
             let size = reply.outcome.size();
@@ -412,8 +405,12 @@ impl OpenRequest {
                 && length.is_none_or(|length| length > link.safe_datagram)
                 && size <= MAX_LONG as u64
             {
-                let content = codec::reply_content(&reply);
-                if link.long.reply(link, *to, *xid, content) {
+                let content = Bytes::from(codec::reply_content(&reply));
+                let has_room = link.enter(outside, "queue a long reply", |state| {
+                    let now = state.now();
+                    state.long.reply(now, *to, *xid, &content)
+                });
+                if has_room {
                     return;
                 }
                 // The client asks again.
@@ -423,7 +420,7 @@ impl OpenRequest {
             }
             let sent = codec::encode_client_reply(buffer, cluster, link.id, &reply)
                 .map_err(std::io::Error::other)
-                .and_then(|datagram| link.socket.send(datagram, *to));
+                .and_then(|datagram| link.send(outside, datagram, *to));
             if let Err(error) = sent {
                 // The target of release 0.1.0, for the filters of users.
                 tracing::debug!(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 
 use biglock::{NodeId, TransportError};
 use socket2::SockRef;
@@ -30,7 +30,7 @@ pub struct UdpConfig {
     /// [`with_peers`](crate::UdpTransport::with_peers) can set them later.
     pub peers: BTreeMap<NodeId, SocketAddr>,
     /// Other nodes whose address is a host name. They are like `peers`, and no node should be in
-    /// both. Threads resolve the names again every 10 s, so a node may move to another IP address.
+    /// both. The names are resolved again every 10 s, so a node may move to another IP address.
     /// Default: empty.
     pub hosts: BTreeMap<NodeId, NodeAddress>,
     /// The longest datagram to send, in bytes. Default: 1,200, which no network fragments. The
@@ -59,12 +59,6 @@ pub struct UdpConfig {
 /// Sufficient for the datagrams that arrive while a slow disk write blocks the receiver.
 const RECEIVE_BUFFER: usize = 4 << 20;
 const SEND_BUFFER: usize = 1 << 20;
-
-/// The size of the receive buffer of a socket, in bytes.
-pub(crate) fn receive_buffer(socket: &UdpSocket) -> usize {
-    let size = SockRef::from(socket).recv_buffer_size();
-    size.unwrap_or(64 << 10)
-}
 
 impl UdpConfig {
     /// A configuration with the defaults above, and without peers.
@@ -102,10 +96,7 @@ impl UdpConfig {
             "cannot listen on {listen}: check that no other process uses this address, \
              and that it belongs to this machine"
         )))?;
-        let socket = socket
-            .with_reply_addresses()
-            .with_keys(self.keys.as_ref())
-            .map_err(failed("cannot get a random number".into()))?;
+        let socket = socket.with_reply_addresses();
         if self.keys.is_none() && !listen.ip().is_loopback() {
             tracing::warn!(
                 %listen,

@@ -1,30 +1,26 @@
-//! Sends messages that are longer than a datagram, from a thread of its own.
+//! The queues of messages that are longer than a datagram. A plain value without a socket.
 //!
 //! Entries that follow a long message wait for it, because the follower needs them in order.
 //! Heartbeats, votes and replies do not: they leave as datagrams of their own.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::mem::take;
 use std::net::SocketAddr;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use biglock::raft::Body;
-use biglock::{Message, NodeId, Outside, Time};
+use biglock::{Message, NodeId, Time};
 use bytes::Bytes;
+use fastrand::Rng;
 
-use super::Link;
-use super::pieces::{Lane, Packet};
-use crate::codec::{Receipt, messages_content, size_of};
+use super::pieces::{LOOPBACK_DATAGRAM, Lane, Packet};
+use crate::codec::{Receipt, size_of};
 
 /// The number of bytes of waiting messages that are sent together.
 const TOGETHER: usize = 1 << 20;
 
 /// The number of datagrams that are taken from the lanes at once.
 const AT_ONCE: usize = 16;
-
-/// The number of datagrams that the receiver sends after a receipt. The thread sends the others, so
-/// that the receiver can receive.
-const BY_RECEIVER: usize = 64;
 
 /// A node that does not know transfers gets single datagrams for this time. Then it may have been
 /// upgraded.
@@ -64,37 +60,60 @@ impl To {
 }
 
 /// The long messages to all receivers.
-#[derive(Default)]
 pub(super) struct LongMessages {
-    queues: Mutex<Queues>,
-    changed: Condvar,
-}
-
-#[derive(Default)]
-struct Queues {
     to: BTreeMap<To, Queue>,
+    lanes: Lanes,
     /// Whether a thread sends datagrams now. Two at a time would reorder them.
     sending: bool,
-    stopping: bool,
+    /// The result of [`due`](LongMessages::due) after the latest change. Every section reads it.
+    alarm: Time,
+    pub(super) discarded: Discarded,
+}
+
+/// Messages and their encoding. They may be long, so they are freed without the lock.
+type Discarded = Vec<(Vec<Message>, Bytes)>;
+
+/// Datagrams to send. If there are any, the thread calls [`sent`](LongMessages::sent) afterwards.
+pub(super) type Packets = Vec<(To, SocketAddr, Packet)>;
+
+/// Creates lanes.
+struct Lanes {
+    max_datagram: usize,
+    safe_datagram: usize,
+    random: Rng,
+}
+
+impl Lanes {
+    fn to(&mut self, address: SocketAddr) -> Lane {
+        let longest = match address.ip().is_loopback() {
+            true => self.max_datagram.max(LOOPBACK_DATAGRAM),
+            false => self.max_datagram,
+        };
+        Lane::new(longest, self.random.u32(..)).with_safe_datagram(self.safe_datagram)
+    }
 }
 
 /// The messages to one receiver.
 struct Queue {
     address: SocketAddr,
     lane: Lane,
+    /// What the lane sends.
+    content: Bytes,
+    /// Whether the lane may have a datagram before its next timeout.
+    ready: bool,
     /// The Raft messages that are being sent, and those that wait.
     current: Vec<Message>,
     waiting: VecDeque<Message>,
-    /// The reply to a client that is being sent: the number of its request, and its length.
-    reply: Option<(u64, usize)>,
+    /// The number of the request whose reply is being sent to a client.
+    reply: Option<u64>,
     /// Until then, the receiver is considered to know no transfers.
     old_until: Time,
     used: Time,
 }
 
-/// What the thread does next, without the lock.
-enum Step {
-    Send(Vec<(To, SocketAddr, Packet)>),
+/// What the sender does next, without the lock.
+pub(super) enum Step {
+    Send(Packets),
     /// Encode these messages, and begin to send them.
     Begin(To, Vec<Message>),
     /// Send these messages in datagrams as long as necessary.
@@ -111,239 +130,207 @@ pub(super) fn is_bulk(message: &Message) -> bool {
 }
 
 impl LongMessages {
-    fn queues(&self) -> MutexGuard<'_, Queues> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn new(max_datagram: usize, safe_datagram: usize, seed: u64) -> LongMessages {
+        let random = Rng::with_seed(seed);
+        LongMessages {
+            to: BTreeMap::new(),
+            lanes: Lanes {
+                max_datagram,
+                safe_datagram,
+                random,
+            },
+            sending: false,
+            alarm: Time::NEVER,
+            discarded: Vec::new(),
+        }
     }
 
     /// Whether messages to this node are being sent.
     pub(super) fn is_busy(&self, to: NodeId) -> bool {
-        let queues = self.queues();
-        queues.to.get(&To::Node(to)).is_some_and(Queue::is_busy)
+        self.to.get(&To::Node(to)).is_some_and(Queue::is_busy)
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        let is_idle = |queue: &Queue| !queue.is_busy() && queue.content.is_empty();
+        !self.sending && self.to.values().all(is_idle)
     }
 
     /// Whether this node receives only whole messages.
-    pub(super) fn is_old(&self, link: &Link, to: NodeId) -> bool {
-        let queues = self.queues();
-        let queue = queues.to.get(&To::Node(to));
-        queue.is_some_and(|queue| link.clock.now() < queue.old_until)
+    pub(super) fn is_old(&self, now: Time, to: NodeId) -> bool {
+        let queue = self.to.get(&To::Node(to));
+        queue.is_some_and(|queue| now < queue.old_until)
     }
 
     /// Adds a message to a node.
-    pub(super) fn add(&self, link: &Link, address: SocketAddr, message: &Message) {
-        let now = link.clock.now();
-        {
-            let mut queues = self.queues();
-            let to = To::Node(message.to);
-            let queue = queues.to.entry(to);
-            let queue = queue.or_insert_with(|| Queue::new(link, address, now));
-            queue.move_to(link, address);
-            if !queue.add(message) {
-                return;
-            }
+    pub(super) fn add(&mut self, now: Time, address: SocketAddr, message: Message) {
+        let queue = self.to.entry(To::Node(message.to));
+        let queue = queue.or_insert_with(|| Queue::new(self.lanes.to(address), address, now));
+        if queue.address != address {
+            queue.end_current(&mut self.discarded);
+            (queue.address, queue.lane) = (address, self.lanes.to(address));
         }
-        self.changed.notify_all();
+        queue.add(message, &mut self.discarded);
+        self.alarm = self.due();
     }
 
     /// Sends the reply to a client. `xid` is the number of its request. Returns false, and does
     /// nothing, if too many replies are being sent.
     pub(super) fn reply(
-        &self,
-        link: &Link,
+        &mut self,
+        now: Time,
         address: SocketAddr,
         xid: u64,
-        content: Vec<u8>,
+        content: &Bytes,
     ) -> bool {
-        let now = link.clock.now();
-        {
-            let mut queues = self.queues();
-            let others = queues
-                .to
-                .iter()
-                .filter(|(to, _)| **to != To::Client(address));
-            let sizes = others.filter_map(|(_, queue)| queue.reply);
-            if sizes.map(|(_, size)| size).sum::<usize>() + content.len() > MOST_REPLIES {
-                return false;
-            }
-            queues.limit_clients();
-            let queue = queues.to.entry(To::Client(address));
-            let queue = queue.or_insert_with(|| Queue::new(link, address, now));
-            queue.used = now;
-            if queue.lane.is_busy() && queue.reply.is_some_and(|(current, _)| current == xid) {
-                return true;
-            }
-            queue.reply = Some((xid, content.len()));
-            queue.lane.begin(now, content.into());
+        let client = To::Client(address);
+        let replies = self.to.iter().filter(|(_, queue)| queue.reply.is_some());
+        let others = replies.filter(|(to, _)| **to != client);
+        let size: usize = others.map(|(_, queue)| queue.content.len()).sum();
+        if size + content.len() > MOST_REPLIES {
+            return false;
         }
-        self.changed.notify_all();
+        self.limit_clients();
+        let queue = self.to.entry(client);
+        let queue = queue.or_insert_with(|| Queue::new(self.lanes.to(address), address, now));
+        queue.used = now;
+        if queue.reply != Some(xid) {
+            queue.end_current(&mut self.discarded);
+            queue.reply = Some(xid);
+            queue.begin(now, content);
+        }
+        self.alarm = self.due();
         true
     }
 
-    /// Handles a datagram for the lane of its sender.
-    fn update(&self, link: &Link, to: To, update: impl FnOnce(&mut Queue, Time)) {
-        let now = link.clock.now();
+    /// Begins to send the messages of a [`Step::Begin`], unless they were discarded meanwhile.
+    pub(super) fn begin(&mut self, now: Time, to: To, content: &Bytes) -> Packets {
+        if let Some(queue) = self.to.get_mut(&to)
+            && !queue.current.is_empty()
         {
-            let mut queues = self.queues();
-            let Some(queue) = queues.to.get_mut(&to) else {
-                return;
-            };
-            update(queue, now);
+            queue.begin(now, content);
         }
-        self.send(link, BY_RECEIVER);
+        self.packets(now)
     }
 
     pub(super) fn on_greeting_reply(
-        &self,
-        link: &Link,
+        &mut self,
+        now: Time,
         to: To,
         number: u32,
         length: u32,
         buffer: u32,
-    ) {
-        self.update(link, to, |queue, now| {
+    ) -> Packets {
+        if let Some(queue) = self.to.get_mut(&to) {
             queue.lane.on_greeting_reply(now, number, length, buffer);
-        });
+            queue.ready = true;
+        }
+        self.packets(now)
     }
 
-    pub(super) fn on_receipt(&self, link: &Link, to: To, receipt: &Receipt<&[u8]>) {
-        let mut sent = Vec::new();
-        let mut more = false;
-        self.update(link, to, |queue, now| {
+    /// Also returns the number of Raft messages that have arrived completely.
+    pub(super) fn on_receipt(
+        &mut self,
+        now: Time,
+        to: To,
+        receipt: &Receipt<&[u8]>,
+    ) -> (Packets, usize) {
+        let mut arrived = 0;
+        if let Some(queue) = self.to.get_mut(&to) {
+            queue.ready = true;
             if queue.lane.on_receipt(now, receipt) {
-                (sent, queue.reply) = (std::mem::take(&mut queue.current), None);
-                more = !queue.waiting.is_empty();
+                arrived = queue.current.len();
+                queue.end_current(&mut self.discarded);
             }
-        });
-        link.counts.sent.add(sent.len() as u64);
-        if more {
-            self.changed.notify_all();
         }
+        (self.packets(now), arrived)
     }
 
     /// Handles a status report, which is the reply of release 0.1.0 to a greeting.
-    pub(super) fn on_report(&self, link: &Link, from: NodeId) {
-        let now = link.clock.now();
-        if let Some(queue) = self.queues().to.get_mut(&To::Node(from))
+    pub(super) fn on_report(&mut self, now: Time, from: NodeId) {
+        if let Some(queue) = self.to.get_mut(&To::Node(from))
             && !queue.lane.is_known()
         {
             queue.old_until = now + STAYS_OLD;
+            // The sender takes them again, and sends them whole.
+            for message in take(&mut queue.current).into_iter().rev() {
+                queue.waiting.push_front(message);
+            }
+            queue.end_current(&mut self.discarded);
+            queue.lane.abandon();
         }
-        self.changed.notify_all();
+        self.alarm = self.due();
     }
 
-    /// Sends datagrams that are due, up to `most`, unless another thread does.
-    fn send(&self, link: &Link, most: usize) {
-        let mut sent = 0;
-        loop {
-            let packets = {
-                let mut queues = self.queues();
-                if sent == 0 && queues.sending {
-                    return;
-                }
-                let packets = match sent < most {
-                    true => queues.packets(link.clock.now()),
-                    false => Vec::new(),
-                };
-                queues.sending = !packets.is_empty();
-                packets
-            };
-            if packets.is_empty() {
-                break;
-            }
-            sent += packets.len();
-            link.send_packets(&packets);
-        }
-        if sent >= most {
-            self.changed.notify_all();
-        }
+    pub(super) fn next_step(&mut self, now: Time) -> Step {
+        let Some((to, queue)) = self.to.iter_mut().find(|(_, queue)| queue.can_begin()) else {
+            return Step::Send(self.packets(now));
+        };
+        let step = if now < queue.old_until {
+            Step::SendWhole(queue.address, take(&mut queue.waiting).into())
+        } else {
+            queue.take_waiting();
+            Step::Begin(*to, queue.current.clone())
+        };
+        self.alarm = self.due();
+        step
     }
 
-    /// The thread "sender".
-    pub(super) fn run(&self, link: &Link, _: &mut Outside) {
-        while let Some(step) = self.next_step(link) {
-            match step {
-                Step::Send(packets) => {
-                    link.send_packets(&packets);
-                    self.queues().sending = false;
-                }
-                Step::Begin(to, messages) => {
-                    let content = Bytes::from(messages_content(&messages));
-                    let now = link.clock.now();
-                    if let Some(queue) = self.queues().to.get_mut(&to) {
-                        queue.lane.begin(now, content);
-                    }
-                }
-                Step::SendWhole(address, messages) => {
-                    for message in &messages {
-                        link.send_whole(message, address);
-                    }
-                }
-            }
-        }
-    }
-
-    /// Waits for the next step. Returns `None` when the transport stops.
-    fn next_step(&self, link: &Link) -> Option<Step> {
-        let mut queues = self.queues();
-        loop {
-            if queues.stopping {
-                return None;
-            }
-            let now = link.clock.now();
-            if let Some(step) = queues.next_step(now) {
-                return Some(step);
-            }
-            let left = queues.due(now).since(now);
-            let waited = self.changed.wait_timeout(queues, left);
-            queues = waited.unwrap_or_else(PoisonError::into_inner).0;
-        }
-    }
-
-    /// Ends the thread.
-    pub(super) fn stop(&self) {
-        self.queues().stopping = true;
-        self.changed.notify_all();
-    }
-}
-
-impl Queues {
-    fn next_step(&mut self, now: Time) -> Option<Step> {
-        for (to, queue) in &mut self.to {
-            queue.give_up(now);
-            if let Some(messages) = queue.take_whole(now) {
-                return Some(Step::SendWhole(queue.address, messages));
-            }
-            if queue.current.is_empty() && !queue.waiting.is_empty() {
-                queue.take_waiting();
-                return Some(Step::Begin(*to, queue.current.clone()));
-            }
-        }
-        if self.sending {
-            return None;
-        }
-        let packets = self.packets(now);
-        self.sending = !packets.is_empty();
-        self.sending.then_some(Step::Send(packets))
-    }
-
-    /// The next datagrams, from all lanes in turn.
-    fn packets(&mut self, now: Time) -> Vec<(To, SocketAddr, Packet)> {
+    /// The next datagrams, from all lanes in turn, unless another thread sends.
+    fn packets(&mut self, now: Time) -> Packets {
         let mut packets = Vec::new();
-        for (to, queue) in &mut self.to {
-            let next = std::iter::from_fn(|| queue.lane.poll(now)).take(AT_ONCE);
-            packets.extend(next.map(|packet| (*to, queue.address, packet)));
+        if !self.sending {
+            for (to, queue) in &mut self.to {
+                queue.give_up(now, &mut self.discarded);
+                let before = packets.len();
+                let next = std::iter::from_fn(|| queue.lane.poll(now)).take(AT_ONCE);
+                packets.extend(next.map(|packet| (*to, queue.address, packet)));
+                queue.ready = packets.len() - before == AT_ONCE;
+            }
+            self.sending = !packets.is_empty();
         }
+        self.alarm = self.due();
         packets
     }
 
-    /// When there may be something to do although nothing has arrived.
-    fn due(&self, now: Time) -> Time {
-        // The thread that sends now will look for more.
-        let earliest = match self.sending {
-            true => now + Duration::from_millis(5),
-            false => now,
+    /// The thread has sent its datagrams. It gets the next ones if it `continues`.
+    pub(super) fn sent(&mut self, now: Time, continues: bool) -> Packets {
+        self.sending = false;
+        if continues {
+            return self.packets(now);
+        }
+        self.alarm = self.due();
+        Vec::new()
+    }
+
+    /// From when on the sender has something to do.
+    pub(super) fn due(&self) -> Time {
+        let due = |queue: &Queue| match queue.lane.due() {
+            _ if queue.can_begin() => Some(Time::ZERO),
+            _ if self.sending => None,
+            Some(_) if queue.ready => Some(Time::ZERO),
+            timeout => timeout,
         };
-        let due = self.to.values().filter_map(|queue| queue.lane.due()).min();
-        due.map_or(now + Duration::from_secs(60), |due| due.max(earliest))
+        self.to
+            .values()
+            .filter_map(due)
+            .min()
+            .unwrap_or(Time::NEVER)
+    }
+
+    pub(super) fn alarm(&self) -> Time {
+        self.alarm
+    }
+
+    pub(super) fn check(&self) -> Result<(), &'static str> {
+        for queue in self.to.values() {
+            if queue.lane.is_busy() && queue.current.is_empty() && queue.reply.is_none() {
+                return Err("a lane sends only the current messages or the current reply");
+            }
+            if queue.lane.is_busy() == queue.content.is_empty() {
+                return Err("the content of a message is kept exactly while it is sent");
+            }
+        }
+        Ok(())
     }
 
     /// Forgets the client that was idle the longest, if there are too many.
@@ -358,10 +345,12 @@ impl Queues {
 }
 
 impl Queue {
-    fn new(link: &Link, address: SocketAddr, now: Time) -> Queue {
+    fn new(lane: Lane, address: SocketAddr, now: Time) -> Queue {
         Queue {
             address,
-            lane: link.lane(address),
+            lane,
+            content: Bytes::new(),
+            ready: false,
             current: Vec::new(),
             waiting: VecDeque::new(),
             reply: None,
@@ -374,33 +363,47 @@ impl Queue {
         !self.current.is_empty() || !self.waiting.is_empty()
     }
 
-    /// Uses a new address of the receiver.
-    fn move_to(&mut self, link: &Link, address: SocketAddr) {
-        if self.address != address {
-            (self.address, self.lane) = (address, link.lane(address));
-            self.current.clear();
-        }
+    fn can_begin(&self) -> bool {
+        self.current.is_empty() && !self.waiting.is_empty()
+    }
+
+    fn begin(&mut self, now: Time, content: &Bytes) {
+        (self.content, self.ready) = (content.clone(), true);
+        self.lane.begin(now, content.clone());
+    }
+
+    /// Ends the transfer, so that a late receipt for it cannot confirm the next messages.
+    fn end_current(&mut self, discarded: &mut Discarded) {
+        self.lane.cancel();
+        self.reply = None;
+        discarded.push((take(&mut self.current), take(&mut self.content)));
+    }
+
+    fn clear(&mut self, discarded: &mut Discarded) {
+        self.current.extend(self.waiting.drain(..));
+        self.end_current(discarded);
     }
 
     /// Adds a message, unless the earlier ones contain the same. The leader repeats what it
-    /// believes to be lost, but this queue repeats it anyway. Returns whether the thread has more
-    /// to do.
-    fn add(&mut self, message: &Message) -> bool {
+    /// believes to be lost, but this queue repeats it anyway.
+    fn add(&mut self, message: Message, discarded: &mut Discarded) {
         let all = || self.current.iter().chain(&self.waiting);
         if all().any(|earlier| earlier.term < message.term) {
             // Another leader, or another log.
-            self.current.clear();
-            self.waiting.clear();
-        } else if contains(all(), message) {
-            return false;
+            self.clear(discarded);
+        } else if contains(all(), &message) {
+            return;
         }
-        if let Some((first, _)) = entries(message) {
+        if let Some((first, _)) = entries(&message) {
             // The leader went back: it repeats what follows, too.
-            self.waiting
-                .retain(|earlier| entries(earlier).is_none_or(|(earlier, _)| earlier < first));
+            let follows = |earlier: &mut Message| {
+                entries(earlier).is_some_and(|(earlier, _)| earlier >= first)
+            };
+            let mut waiting = Vec::from(take(&mut self.waiting));
+            discarded.push((waiting.extract_if(.., follows).collect(), Bytes::new()));
+            self.waiting = waiting.into();
         }
-        self.waiting.push_back(message.clone());
-        self.current.is_empty()
+        self.waiting.push_back(message);
     }
 
     /// Moves waiting messages to the current ones, to be sent together.
@@ -416,24 +419,11 @@ impl Queue {
     }
 
     /// Abandons a message whose receiver is silent.
-    fn give_up(&mut self, now: Time) {
+    fn give_up(&mut self, now: Time, discarded: &mut Discarded) {
         if self.lane.silence(now) >= UNTIL_GIVEN_UP {
             self.lane.abandon();
-            self.current.clear();
-            self.waiting.clear();
-            self.reply = None;
+            self.clear(discarded);
         }
-    }
-
-    /// All messages, if the receiver knows no transfers.
-    fn take_whole(&mut self, now: Time) -> Option<Vec<Message>> {
-        if now >= self.old_until || !self.is_busy() {
-            return None;
-        }
-        self.lane.abandon();
-        let mut messages = std::mem::take(&mut self.current);
-        messages.extend(self.waiting.drain(..));
-        Some(messages)
     }
 }
 

@@ -9,88 +9,63 @@
 //! won an election. If there is no answer, the machine may be down or a firewall in between. Then
 //! nothing is known.
 
-use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::{self, JoinHandle};
-use std::time::Duration;
+use std::sync::Arc;
 
-use biglock::raft::ProcessCheck;
+use biglock::lock::Look;
 use biglock::{Inbox, Outside};
 
-use super::Link;
+use super::link::Link;
+use super::state::Audience;
+use super::system::System;
 use crate::authentication::Keys;
-use crate::status_query::{QueryError, query_details_once};
+use crate::status_query::QueryError;
 
-/// The time to wait for an answer. It limits the time to stop the transport.
-const WAIT: Duration = Duration::from_millis(100);
-
-/// A question, and the address of the node.
-type Asked = (SocketAddr, ProcessCheck);
-
-/// The thread that asks. It sleeps while there is no question.
-#[derive(Default)]
-pub(super) struct ProcessChecks(Mutex<Option<(Sender<Asked>, JoinHandle<()>)>>);
-
-impl ProcessChecks {
-    fn thread(&self) -> MutexGuard<'_, Option<(Sender<Asked>, JoinHandle<()>)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn start(&self, link: Arc<Link>, inbox: Inbox) -> io::Result<()> {
-        let (sender, asked) = channel();
-        let thread = thread::Builder::new()
-            .name("process checks".into())
-            .spawn(move || run(&link, &inbox, &asked))?;
-        *self.thread() = Some((sender, thread));
-        Ok(())
-    }
-
-    /// Asks without waiting for the answer.
-    pub(super) fn ask(&self, address: SocketAddr, check: ProcessCheck) {
-        if let Some((asked, _)) = &*self.thread() {
-            // It fails only if the thread has panicked, which stops the node.
-            let _ = asked.send((address, check));
-        }
-    }
-
-    pub(super) fn stop(&self) {
-        let Some((asked, thread)) = self.thread().take() else {
-            return;
-        };
-        drop(asked);
-        if thread.thread().id() != thread::current().id() {
-            let _ = thread.join();
-        }
-    }
+/// The thread "process checks".
+pub struct ProcessChecks {
+    pub(super) link: Arc<Link>,
+    pub(super) inbox: Inbox,
 }
 
-/// Answers questions until the sender of the channel is dropped.
-fn run(link: &Link, inbox: &Inbox, asked: &Receiver<Asked>) {
-    let mut outside = Outside::claim("process checks");
-    while let Ok(first) = asked.recv() {
-        // The earlier ones are answered by the latest.
-        let (address, check) = asked.try_iter().last().unwrap_or(first);
-        match has_ended(link.local, address, link.cluster, link.keys.as_ref()) {
-            Ok(true) => inbox.process_ended(&mut outside, check),
+impl ProcessChecks {
+    /// Waits for a question, and answers it. Returns false when the transport stops.
+    pub fn turn(&self, outside: &mut Outside) -> bool {
+        let link = &*self.link;
+        let asked =
+            link.enter(outside, "take a process to check", |state| {
+                state.wait_checked(Audience::ProcessChecks, "a process to check", |state, _| {
+                    match state.stopping || state.process_check.is_some() {
+                        true => Look::Ready(()),
+                        false => Look::NotBefore(None),
+                    }
+                });
+                state.process_check.take().filter(|_| !state.stopping)
+            });
+        let Some((address, check)) = asked else {
+            return false;
+        };
+        let (system, keys) = (&*link.system, link.keys.as_ref());
+        match has_ended(system, link.local, address, link.cluster, keys) {
+            Ok(true) => self.inbox.process_ended(outside, check),
             Ok(false) => {}
             Err(error) => {
                 tracing::debug!(node = link.id.0, %address, %error, "cannot check a process");
             }
         }
+        true
     }
 }
 
 /// Whether the leader at this address has ended: no process listens there, or one that never led.
 fn has_ended(
+    system: &dyn System,
     local: SocketAddr,
     address: SocketAddr,
     cluster: u64,
     keys: Option<&Keys>,
 ) -> Result<bool, QueryError> {
-    match query_details_once(source(local, address), (address, cluster, WAIT), keys) {
-        Ok(details) => Ok(details.is_some_and(|details| details.metrics.elections_won == 0)),
+    match system.probe((source(local, address), address), cluster, keys) {
+        Ok(elections_won) => Ok(elections_won == Some(0)),
         Err(QueryError::Refused { .. }) => Ok(true),
         Err(QueryError::TimedOut { .. }) => Ok(false),
         Err(error) => Err(error),
@@ -114,12 +89,14 @@ fn source(local: SocketAddr, to: SocketAddr) -> SocketAddr {
 #[cfg(test)]
 mod tests {
     use std::net::UdpSocket;
+    use std::time::Duration;
 
     use biglock::raft::{Answer, Body};
     use biglock::{Clock, Config, MemoryStorage, Message, Node, NodeId, Term, Time};
 
     use super::*;
     use crate::codec::{Request, STATUS_DATAGRAM, decode_request};
+    use crate::transport::system::OperatingSystem;
     use crate::{UdpConfig, UdpTransport};
 
     const CLUSTER: u64 = 7;
@@ -140,7 +117,7 @@ mod tests {
             drop(socket);
             for local in locals.map(|local| local.parse().expect("an address")) {
                 for keys in [None, Some(&keys)] {
-                    let refused = has_ended(local, address, CLUSTER, keys);
+                    let refused = has_ended(&OperatingSystem, local, address, CLUSTER, keys);
                     assert!(refused.expect("it can ask"), "{address} from {local}");
                 }
             }
@@ -152,7 +129,7 @@ mod tests {
     fn a_port_with_a_process_gets_a_status_request_and_is_not_refused() {
         let process = UdpSocket::bind("127.0.0.1:0").expect("a socket");
         let address = process.local_addr().expect("it has an address");
-        let refused = has_ended(address, address, CLUSTER, None);
+        let refused = has_ended(&OperatingSystem, address, address, CLUSTER, None);
         assert!(!refused.expect("it can ask"));
         let mut datagram = [0; STATUS_DATAGRAM + 1];
         let length = process.recv(&mut datagram).expect("the question arrived");
@@ -172,7 +149,10 @@ mod tests {
             let mut config = Config::new(1, [1, 2]);
             (config.clock, config.pre_vote) = (Clock::manual(), false);
             let node = Node::start(config, MemoryStorage::new(), transport, ()).expect("it starts");
-            let ask = || has_ended(address, address, CLUSTER, keys.as_ref()).expect("it can ask");
+            let ask = || {
+                has_ended(&OperatingSystem, address, address, CLUSTER, keys.as_ref())
+                    .expect("it can ask")
+            };
             // On a busy machine an answer may be late.
             assert!((0..100).any(|_| ask()), "it has never led");
 

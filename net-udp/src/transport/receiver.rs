@@ -5,27 +5,24 @@ use std::io;
 use std::io::ErrorKind::{ConnectionRefused, ConnectionReset, Interrupted, TimedOut, WouldBlock};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::thread;
 use std::time::Duration;
 
-use biglock::lock::look_briefly;
+use biglock::lock::Look;
 use biglock::raft::Body;
 use biglock::{Inbox, Message, NodeId, Outside, Time};
-use fastrand::u32 as random;
 
-use super::Link;
-use super::addresses::Addresses;
 use super::client_requests::{Batch, ClientRequests};
+use super::link::Link;
 use super::long_messages::To;
 use super::pieces::{Arrivals, Source};
 use super::possible_terms::term_is_possible;
-use crate::authentication::RENEW;
+use super::state::Audience;
+use crate::authentication::{self, RENEW, Refused};
 use crate::codec::{
     self, AnyAsk, ClientRequest, Content, Details, Invalid, MAX_DATAGRAM, Part, Receipt, Report,
     Request, STATUS_DATAGRAM,
 };
-use crate::socket::Socket;
+use crate::socket::Received;
 
 /// The maximum memory for incomplete messages of nodes, and for those of clients, in bytes.
 const MAX_INCOMPLETE: usize = 64 << 20;
@@ -38,8 +35,19 @@ const MAX_BATCH: usize = 64;
 /// moment before it sleeps. Waking a thread takes up to half of it.
 const SOON: Duration = Duration::from_micros(100);
 
-/// Received requests and messages that are processed in batches.
-struct Taken {
+/// The number of datagrams that the receiver sends after a receipt. The sender sends the others, so
+/// that the receiver can receive.
+const BY_RECEIVER: usize = 64;
+
+/// The transport stops.
+struct Stopping;
+
+/// The thread "receiver", and the state that only it uses.
+pub struct Receiver {
+    link: Arc<Link>,
+    client_requests: Arc<ClientRequests>,
+    inbox: Inbox,
+    buffer: Vec<u8>,
     /// Commands of clients, to be proposed together.
     batch: Batch,
     /// Messages with log entries, to be processed in one critical section.
@@ -52,120 +60,107 @@ struct Taken {
     from_clients: Arrivals,
     /// Whether the latest datagram belongs to an election, so that another one follows soon.
     election: bool,
-}
-
-pub(super) struct Receiver {
-    link: Arc<Link>,
-    addresses: Arc<Addresses>,
-    client_requests: Arc<ClientRequests>,
-    inbox: Inbox,
+    /// Whether the latest datagram came soon after the one before.
+    soon: bool,
+    /// The number of errors of the socket in sequence.
+    failures: u32,
+    /// When the other nodes get new tickets.
+    renewal: Time,
+    /// Whether the warning about a contradictory message has been logged.
+    contradicted: bool,
 }
 
 impl Receiver {
-    pub(super) fn new(
-        link: Arc<Link>,
-        addresses: Arc<Addresses>,
-        client_requests: ClientRequests,
-        inbox: Inbox,
-    ) -> Receiver {
+    pub(super) fn new(client_requests: ClientRequests, inbox: Inbox, random: u64) -> Receiver {
         Receiver {
-            link,
-            addresses,
+            link: client_requests.link.clone(),
             client_requests: Arc::new(client_requests),
             inbox,
-        }
-    }
-
-    /// Receives until the transport is stopped. The stop flag is checked directly after each return
-    /// from the system, so every wake-up after the flag was set ends this loop.
-    /// [`RECEIVE_TIMEOUT`](super::RECEIVE_TIMEOUT) limits the time between two checks.
-    pub(super) fn run(self) {
-        let mut outside = Outside::claim("receiver");
-        // One byte more than the longest datagram, because the system silently truncates a datagram
-        // that does not fit.
-        let mut buffer = vec![0; MAX_DATAGRAM + 1];
-        let mut taken = Taken {
+            // One byte more than the longest datagram, because the system silently truncates a
+            // datagram that does not fit.
+            buffer: vec![0; MAX_DATAGRAM + 1],
             batch: Batch::new(),
             entries: Vec::new(),
             bytes: 0,
-            from_nodes: Arrivals::new(MAX_INCOMPLETE, random(..)),
-            from_clients: Arrivals::new(MAX_INCOMPLETE, random(..)),
+            from_nodes: Arrivals::new(MAX_INCOMPLETE, random as u32),
+            from_clients: Arrivals::new(MAX_INCOMPLETE, (random >> 32) as u32),
             election: false,
-        };
-        let mut failures = 0;
-        let (mut renewed, mut soon) = (None, false);
-        loop {
-            self.renew_tickets(&mut renewed);
-            let begin = self.link.clock.now();
-            soon |= std::mem::take(&mut taken.election);
-            let received = self.receive(&mut buffer, soon);
-            soon = self.link.clock.now().since(begin) < SOON;
-            if self.link.stopping() {
-                return;
-            }
-            match received {
-                Ok((length, from)) => {
-                    failures = 0;
-                    self.take(&mut outside, &mut buffer, length, from, &mut taken);
-                    // Do not delay the first message by checking for more datagrams: usually there
-                    // are none.
-                    self.deliver_entries(&mut outside, &mut taken);
-                    self.drain(&mut outside, &mut buffer, &mut taken);
-                    self.confirm(&mut taken);
-                    self.deliver_entries(&mut outside, &mut taken);
-                    let batch = &mut taken.batch;
-                    self.client_requests
-                        .propose(&self.inbox, &mut outside, batch);
-                    // The wake-up datagram may have been one of these.
-                    if self.link.stopping() {
-                        return;
-                    }
-                }
-                // A timeout, which has two names on different systems, or a signal.
-                Err(error) if matches!(error.kind(), WouldBlock | TimedOut | Interrupted) => {
-                    let now = self.link.clock.now();
-                    taken.from_nodes.forget_idle(now);
-                    taken.from_clients.forget_idle(now);
-                }
-                Err(error) => {
-                    self.link.counts.receive_errors.add_one();
-                    tracing::debug!(node = self.link.id.0, %error, "cannot receive");
-                    pause(&error, &mut failures);
-                }
-            }
+            soon: false,
+            failures: 0,
+            renewal: Time::ZERO,
+            contradicted: false,
         }
     }
 
-    /// Waits for the next datagram. If it is expected soon, looks for it for a moment first.
-    fn receive(&self, buffer: &mut [u8], soon: bool) -> io::Result<(usize, SocketAddr)> {
-        let socket = &self.link.socket;
-        // `drain` has just looked, so the threads that this one has woken run first.
-        let mut is_first = true;
-        let look = || match std::mem::take(&mut is_first) {
-            true => None,
-            false => socket.receive_now(buffer),
+    /// Waits for datagrams, and processes them. Returns false when the transport stops. It checks
+    /// that after each datagram and each timeout, so every wake-up after a stop ends the thread.
+    pub fn turn(&mut self, outside: &mut Outside) -> bool {
+        let mut buffer = std::mem::take(&mut self.buffer);
+        let begin = self.link.now();
+        self.renew_tickets(outside, begin);
+        let soon = std::mem::take(&mut self.election) || self.soon;
+        let received = self.link.socket.receive(&mut buffer, soon);
+        self.soon = self.link.now().since(begin) < SOON;
+        let result = match received {
+            Ok(first) => {
+                self.failures = 0;
+                let result = self.drain(outside, &mut buffer, first);
+                self.confirm(outside);
+                self.deliver_entries(outside);
+                self.client_requests
+                    .propose(&self.inbox, outside, &mut self.batch);
+                result
+            }
+            Err(error) => self.pause(outside, &error),
         };
-        if soon
-            && Socket::RECEIVES_NOW
-            && let Some(received) = look_briefly(look)
-        {
-            return Ok(received);
+        self.buffer = buffer;
+        result.is_ok()
+    }
+
+    /// The memory of incomplete long messages, in bytes.
+    pub fn incomplete(&self) -> usize {
+        self.from_nodes.held() + self.from_clients.held()
+    }
+
+    /// Handles a timeout or an error. A socket that fails permanently must not use a whole core, so
+    /// this pauses increasingly long.
+    fn pause(&mut self, outside: &mut Outside, error: &io::Error) -> Result<(), Stopping> {
+        let mut pause = Duration::ZERO;
+        // A timeout has two names on different systems.
+        if !matches!(error.kind(), WouldBlock | TimedOut | Interrupted) {
+            self.link.counts.receive_errors.add_one();
+            tracing::debug!(node = self.link.id.0, %error, "cannot receive");
+            // On some systems, these report that an earlier datagram could not be delivered. The
+            // next call succeeds.
+            if !matches!(error.kind(), ConnectionRefused | ConnectionReset) {
+                self.failures = (self.failures + 1).min(10);
+                pause = Duration::from_millis(1 << self.failures);
+            }
         }
-        socket.receive(buffer)
+        let now = self.link.enter(outside, "pause receiving", |state| {
+            let until = state.now() + pause;
+            let what = "the next attempt to receive";
+            state.wait_checked(Audience::Receiver, what, move |state, now| {
+                match state.stopping {
+                    true => Look::Ready(Err(Stopping)),
+                    false if until <= now => Look::Ready(Ok(now)),
+                    false => Look::NotBefore(Some(until)),
+                }
+            })
+        })?;
+        self.from_nodes.forget_idle(now);
+        self.from_clients.forget_idle(now);
+        Ok(())
     }
 
     /// Sends new tickets to the other nodes, if it is time. So they can send at once when they need
     /// to, for example in an election.
-    fn renew_tickets(&self, renewed: &mut Option<Time>) {
-        let socket = &self.link.socket;
-        if !socket.is_authenticated() {
-            return;
-        }
-        let now = self.link.clock.now();
-        if renewed.is_none_or(|renewed| now >= renewed + RENEW) {
-            *renewed = Some(now);
-            for address in self.addresses.others() {
-                let _ = socket.send(&[], address);
+    fn renew_tickets(&mut self, outside: &mut Outside, now: Time) {
+        let link = &*self.link;
+        if link.keys.is_some() && now >= self.renewal {
+            self.renewal = now + RENEW;
+            for address in link.enter(outside, "list the nodes", |state| state.addresses.others()) {
+                let _ = link.send(outside, &[], address);
             }
         }
     }
@@ -173,44 +168,75 @@ impl Receiver {
     /// Processes the datagrams that have already arrived, up to a limit, without waiting for more.
     /// Commands of clients that arrive together share a critical section, a disk write and a
     /// message. So do messages with log entries, and their reply.
-    fn drain(&self, outside: &mut Outside, buffer: &mut [u8], taken: &mut Taken) {
-        for _ in 0..MAX_BATCH {
-            let Some((length, from)) = self.link.socket.receive_now(buffer) else {
-                return;
-            };
-            if self.link.stopping() {
-                return;
-            }
-            self.take(outside, buffer, length, from, taken);
-            if taken.bytes > MAX_DATAGRAM {
-                self.deliver_entries(outside, taken);
-            }
-        }
-    }
-
-    /// Checks, decodes and processes one datagram.
-    fn take(
-        &self,
+    fn drain(
+        &mut self,
         outside: &mut Outside,
         buffer: &mut [u8],
-        length: usize,
-        from: SocketAddr,
-        taken: &mut Taken,
-    ) {
-        let datagram = match self.link.socket.open(buffer, length, from) {
-            Ok(Some(datagram)) => datagram,
-            Ok(None) => return,
-            Err(why) => {
-                self.link.counts.refused(why);
-                tracing::debug!(node = self.link.id.0, %from, ?why, "refused a datagram");
-                return;
+        first: Received,
+    ) -> Result<(), Stopping> {
+        self.admit(outside, buffer, first)?;
+        // Do not delay the first message by checking for more datagrams: usually there are none.
+        self.deliver_entries(outside);
+        for _ in 0..MAX_BATCH {
+            let Some(next) = self.link.socket.receive_now(buffer) else {
+                break;
+            };
+            self.admit(outside, buffer, next)?;
+            if self.bytes > MAX_DATAGRAM {
+                self.deliver_entries(outside);
+            }
+        }
+        Ok(())
+    }
+
+    /// Authenticates one datagram if there are keys, and processes it.
+    fn admit(
+        &mut self,
+        outside: &mut Outside,
+        buffer: &mut [u8],
+        (length, from, own): Received,
+    ) -> Result<(), Stopping> {
+        let (link, keys) = (&*self.link, self.link.keys.as_ref());
+        let sealed = keys.map(|keys| authentication::check(keys, &buffer[..length]));
+        let authentic = sealed.and_then(Result::ok);
+        let taken = link.enter(outside, "admit a datagram", |state| {
+            if state.stopping {
+                return Err(Stopping);
+            }
+            if let Some(own) = own {
+                state.set_reply_address(from, own);
+            }
+            let (now, peers) = (state.now(), &mut state.peers);
+            let take = |(header, content)| (header, peers.incoming(now, from, header, content));
+            Ok(authentic.map(take))
+        })?;
+        let content = match (keys, taken) {
+            (None, _) => Ok(Some(&buffer[..length])),
+            (Some(_), None) => Err(Refused::Unauthenticated),
+            (Some(keys), Some((header, taken))) => {
+                taken.send_answer(keys, |sealed| link.socket.send(sealed, from, own));
+                for (datagram, to) in &taken.waiting {
+                    let _ = link.send(outside, datagram, *to);
+                }
+                taken.content(header, buffer, length)
             }
         };
-        let handled = match codec::decode_part(datagram, self.link.cluster) {
-            Ok(None) => self.take_whole(outside, datagram, from, taken),
-            Ok(Some((sender, to, part))) => {
-                self.take_part(outside, (sender, from), to, &part, taken)
+        match content {
+            Ok(Some(datagram)) => self.take(outside, datagram, from),
+            Ok(None) => {}
+            Err(why) => {
+                link.counts.refused(why);
+                tracing::debug!(node = link.id.0, %from, ?why, "refused a datagram");
             }
+        }
+        Ok(())
+    }
+
+    /// Decodes and processes one datagram.
+    fn take(&mut self, outside: &mut Outside, datagram: &[u8], from: SocketAddr) {
+        let handled = match codec::decode_part(datagram, self.link.cluster) {
+            Ok(None) => self.take_whole(outside, datagram, from),
+            Ok(Some((sender, to, part))) => self.take_part(outside, (sender, from), to, &part),
             Err(why) => Err(why),
         };
         if let Err(why) = handled {
@@ -221,32 +247,34 @@ impl Receiver {
 
     /// Processes a datagram with whole messages.
     fn take_whole(
-        &self,
+        &mut self,
         outside: &mut Outside,
         datagram: &[u8],
         from: SocketAddr,
-        taken: &mut Taken,
     ) -> Result<(), Invalid> {
         let cluster = self.link.cluster;
         if let Ok(report) = codec::decode_report(datagram, cluster) {
-            self.link.long.on_report(&self.link, report.status.id);
+            self.link.enter(outside, "handle a status report", |state| {
+                let now = state.now();
+                state.long.on_report(now, report.status.id);
+            });
             return Ok(());
         }
         if let Some(request) = codec::decode_client_request(datagram, cluster)? {
             let long_reply = codec::accepts_long_reply(datagram);
-            self.serve(outside, request, from, long_reply, taken);
+            self.serve(outside, request, from, long_reply);
             return Ok(());
         }
         match codec::decode_request(datagram, cluster)? {
             Request::Messages(messages) => {
-                taken.bytes += datagram.len();
+                self.bytes += datagram.len();
                 let (sender, to) = (messages.from, messages.to);
-                self.deliver(outside, sender, to, messages, from, taken)?;
+                self.deliver(outside, sender, to, messages, from)?;
             }
             Request::Status => {
                 self.link.counts.status_requests.add_one();
                 // The report includes their effect.
-                self.deliver_entries(outside, taken);
+                self.deliver_entries(outside);
                 match codec::asks_for_details(datagram) {
                     true => self.report_details(outside, from),
                     false => self.report(outside, from),
@@ -260,29 +288,27 @@ impl Receiver {
 
     /// Processes a request of a client.
     fn serve(
-        &self,
+        &mut self,
         outside: &mut Outside,
         request: ClientRequest<AnyAsk>,
         from: SocketAddr,
         long_reply: bool,
-        taken: &mut Taken,
     ) {
         self.link.counts.client_requests.add_one();
         // This may call user code, which must not delay a reply to the leader.
-        self.deliver_entries(outside, taken);
-        let (inbox, batch) = (&self.inbox, &mut taken.batch);
+        self.deliver_entries(outside);
+        let (inbox, batch) = (&self.inbox, &mut self.batch);
         self.client_requests
             .handle(inbox, outside, request, from, long_reply, batch);
     }
 
     /// Processes a part of a long message.
     fn take_part(
-        &self,
+        &mut self,
         outside: &mut Outside,
         from: Source,
         to: NodeId,
         part: &Part<'_>,
-        taken: &mut Taken,
     ) -> Result<(), Invalid> {
         let link = &*self.link;
         if from.0 == link.id {
@@ -301,7 +327,7 @@ impl Receiver {
                     length,
                     buffer,
                 };
-                link.send_part(&reply, from.0, from.1);
+                link.send_part(outside, &reply, from.0, from.1);
                 return Ok(());
             }
             &Part::GreetingReply {
@@ -309,44 +335,53 @@ impl Receiver {
                 length,
                 buffer,
             } => {
-                link.long
-                    .on_greeting_reply(link, sender, number, length, buffer);
+                let packets = link.enter(outside, "handle a greeting reply", |state| {
+                    let (now, long) = (state.now(), &mut state.long);
+                    long.on_greeting_reply(now, sender, number, length, buffer)
+                });
+                link.send_packets(outside, packets, BY_RECEIVER);
                 return Ok(());
             }
             Part::Receipt(receipt) => {
-                link.long.on_receipt(link, sender, receipt);
+                let (packets, arrived) = link.enter(outside, "handle a receipt", |state| {
+                    let now = state.now();
+                    state.long.on_receipt(now, sender, receipt)
+                });
+                link.counts.sent.add(arrived as u64);
+                link.send_packets(outside, packets, BY_RECEIVER);
                 return Ok(());
             }
             Part::Piece(piece) => piece,
         };
         let arrivals = match sender {
-            To::Node(_) => &mut taken.from_nodes,
-            To::Client(_) => &mut taken.from_clients,
+            To::Node(_) => &mut self.from_nodes,
+            To::Client(_) => &mut self.from_clients,
         };
-        let Some(content) = arrivals.add(link.clock.now(), from, piece)? else {
+        let Some(content) = arrivals.add(link.now(), from, piece)? else {
             return Ok(());
         };
         // The sender need not wait until the message is processed.
-        self.confirm(taken);
+        self.confirm(outside);
         match codec::decode_content(content, from.0, to)? {
             Content::Messages(messages) => {
                 let messages = messages.into_iter().map(Ok);
-                self.deliver(outside, from.0, to, messages, from.1, taken)?;
+                self.deliver(outside, from.0, to, messages, from.1)?;
             }
             Content::Request(request) if from.0 == NodeId(0) => {
-                self.serve(outside, request, from.1, true, taken);
+                self.serve(outside, request, from.1, true);
             }
             Content::Request(_) | Content::Reply(_) => return Err(Invalid::Kind),
         }
-        self.deliver_entries(outside, taken);
+        self.deliver_entries(outside);
         Ok(())
     }
 
     /// Confirms the pieces that have arrived since the last call.
-    fn confirm(&self, taken: &mut Taken) {
-        for arrivals in [&mut taken.from_nodes, &mut taken.from_clients] {
+    fn confirm(&mut self, outside: &mut Outside) {
+        for arrivals in [&mut self.from_nodes, &mut self.from_clients] {
             arrivals.confirm(|(id, address), receipt: Receipt<&[u8]>| {
-                self.link.send_part(&Part::Receipt(receipt), id, address);
+                self.link
+                    .send_part(outside, &Part::Receipt(receipt), id, address);
             });
         }
     }
@@ -355,13 +390,12 @@ impl Receiver {
     /// Messages with log entries are collected until
     /// [`deliver_entries`](Receiver::deliver_entries), or until a message without entries.
     fn deliver(
-        &self,
+        &mut self,
         outside: &mut Outside,
         sender: NodeId,
         to: NodeId,
         messages: impl Iterator<Item = Result<Message, Invalid>>,
         from: SocketAddr,
-        taken: &mut Taken,
     ) -> Result<(), Invalid> {
         let me = self.link.id;
         // "Servers process incoming RPC requests without consulting their current configurations"
@@ -372,21 +406,25 @@ impl Receiver {
         if to != me {
             return Err(Invalid::Misaddressed);
         }
-        for message in messages {
+        for (position, message) in messages.enumerate() {
             let message = message?;
             if !term_is_possible(message.term) {
                 return Err(Invalid::Malformed);
             }
             // Only after a valid message.
-            self.addresses.received_from(sender, from);
+            if position == 0 {
+                self.link.enter(outside, "record a source", |state| {
+                    state.addresses.received_from(sender, from);
+                });
+            }
             tracing::trace!(node = me.0, from = sender.0, %message, "received");
-            taken.election = is_of_election(&message);
+            self.election = is_of_election(&message);
             match message.body.request() {
                 Body::AppendEntries { entries, .. } if !entries.is_empty() => {
-                    taken.entries.push(message);
+                    self.entries.push(message);
                 }
                 _ => {
-                    self.deliver_entries(outside, taken);
+                    self.deliver_entries(outside);
                     self.hand_over(outside, [message]);
                 }
             }
@@ -394,10 +432,10 @@ impl Receiver {
         Ok(())
     }
 
-    fn deliver_entries(&self, outside: &mut Outside, taken: &mut Taken) {
-        taken.bytes = 0;
-        if !taken.entries.is_empty() {
-            let entries = std::mem::take(&mut taken.entries);
+    fn deliver_entries(&mut self, outside: &mut Outside) {
+        self.bytes = 0;
+        if !self.entries.is_empty() {
+            let entries = std::mem::take(&mut self.entries);
             self.hand_over(outside, entries);
         }
     }
@@ -405,21 +443,21 @@ impl Receiver {
     /// Passes messages to the node. Without keys, their sender is not proven, and the node drops
     /// those that no correct node can have sent.
     fn hand_over(
-        &self,
+        &mut self,
         outside: &mut Outside,
         messages: impl IntoIterator<Item = Message, IntoIter: ExactSizeIterator>,
     ) {
         let (link, messages) = (&*self.link, messages.into_iter());
         let all = messages.len() as u64;
         let mut dropped = 0;
-        if link.socket.is_authenticated() {
+        if link.keys.is_some() {
             self.inbox.deliver_all(outside, messages.collect());
         } else {
             let (many, why) = self.inbox.deliver_unproven(outside, messages);
             dropped = many as u64;
             if let Some(why) = why {
                 tracing::debug!(node = link.id.0, why, "dropped a contradictory message");
-                if !link.contradicted.swap(true, Ordering::Relaxed) {
+                if !std::mem::replace(&mut self.contradicted, true) {
                     tracing::warn!(
                         node = link.id.0,
                         why,
@@ -441,14 +479,14 @@ impl Receiver {
             .iter()
             .map(|of| format!("{} {}", of.thread, of.activity));
         let report = Report::new(status, self.link.counts.snapshot(), threads);
-        let (mut buffer, socket) = ([0; STATUS_DATAGRAM], &self.link.socket);
+        let (mut buffer, link) = ([0; STATUS_DATAGRAM], &*self.link);
         let encoded = codec::encode_report(&mut buffer, self.link.cluster, &report);
         let length = encoded.map(<[u8]>::len).map_err(io::Error::other);
         let sent = length.and_then(|mut length| {
-            if socket.is_authenticated() {
+            if link.keys.is_some() {
                 length = codec::add_authentication(&mut buffer, length, &report.counters);
             }
-            socket.send(&buffer[..length], asker)
+            link.send(outside, &buffer[..length], asker)
         });
         if let Err(error) = sent {
             tracing::debug!(node = self.link.id.0, %asker, %error, "status not sent");
@@ -463,7 +501,7 @@ impl Receiver {
         let (link, mut buffer) = (&*self.link, [0; STATUS_DATAGRAM]);
         let sent = codec::encode_details(&mut buffer, link.cluster, link.id, &details)
             .map_err(io::Error::other)
-            .and_then(|datagram| link.socket.send(datagram, asker));
+            .and_then(|datagram| link.send(outside, datagram, asker));
         if let Err(error) = sent {
             tracing::debug!(node = link.id.0, %asker, %error, "status details not sent");
         }
@@ -480,16 +518,4 @@ fn is_of_election(message: &Message) -> bool {
             | Body::RequestVote { .. }
             | Body::VoteReply { .. }
     )
-}
-
-/// Keeps a socket that fails permanently from using a whole core: pauses increasingly long, until
-/// the transport is stopped.
-fn pause(error: &io::Error, failures: &mut u32) {
-    // On some systems, this error reports that an earlier datagram could not be delivered. The next
-    // call succeeds.
-    if matches!(error.kind(), ConnectionRefused | ConnectionReset) {
-        return;
-    }
-    *failures = (*failures + 1).min(10);
-    thread::park_timeout(Duration::from_millis(1 << *failures));
 }

@@ -1,9 +1,11 @@
 use std::net::UdpSocket;
 use std::sync::mpsc;
+use std::thread;
 
 use biglock::{Clock, Config, MemoryStorage, Node};
 
 use super::*;
+use crate::socket::Socket;
 
 /// The limit for every wait; only a test that hangs reaches it.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -39,15 +41,13 @@ fn must_stop(node: Node) {
 /// The datagram may arrive before or after the receiver begins to wait.
 fn wakes_receiver(listen: &str) {
     for _ in 0..20 {
-        let link = bind(listen).link;
-        // Longer than the test waits, so that only the datagram can wake the receiver.
-        link.socket
-            .udp
-            .set_read_timeout(Some(2 * PATIENCE))
-            .unwrap();
+        // Without a timeout, only the datagram can wake the receiver.
+        let socket = Arc::new(Socket::bind(listen.parse().unwrap()).unwrap());
+        let config = UdpConfig::new(NodeId(1), 1, socket.udp.local_addr().unwrap());
+        let system = Arc::new(OperatingSystem);
+        let link = Link::new(config, socket.clone(), system, Clock::manual()).unwrap();
         let (awake, woken) = mpsc::channel();
-        let socket = link.socket.udp.try_clone().unwrap();
-        let receive = move || awake.send(socket.recv_from(&mut [0; 9])).unwrap();
+        let receive = move || awake.send(socket.udp.recv_from(&mut [0; 9])).unwrap();
         thread::Builder::new().spawn(receive).unwrap();
         link.wake_receiver();
         let woken = woken.recv_timeout(PATIENCE);
@@ -87,8 +87,9 @@ fn the_receiver_stops_even_if_the_wake_up_datagram_is_lost() {
 fn a_socket_that_always_fails_is_counted_and_stops() {
     let mut transport = bind("127.0.0.1:0");
     let no_socket = std::fs::File::open("/dev/null").unwrap();
-    Arc::get_mut(&mut transport.link).unwrap().socket.udp =
-        std::os::fd::OwnedFd::from(no_socket).into();
+    let mut socket = Socket::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    socket.udp = std::os::fd::OwnedFd::from(no_socket).into();
+    Arc::get_mut(&mut transport.link).unwrap().socket = Arc::new(socket);
     let link = transport.link.clone();
     let node = start(transport);
     while link.counts.snapshot().receive_errors < 4 {
@@ -97,4 +98,19 @@ fn a_socket_that_always_fails_is_counted_and_stops() {
     must_stop(node);
     let counters = link.counts.snapshot();
     assert_eq!(counters.dropped() + counters.delivered, 0, "{counters}");
+}
+
+#[test]
+fn a_panic_under_the_lock_of_the_transport_stops_the_node() {
+    let transport = bind("127.0.0.1:0");
+    let node = start(transport.clone());
+    let fail = move || {
+        transport
+            .link
+            .enter(&mut Outside::caller(), "test", |_| panic!("on purpose"))
+    };
+    let failed: thread::Result<()> = thread::Builder::new().spawn(fail).unwrap().join();
+    assert!(failed.is_err());
+    let waited = node.wait_for_leader(PATIENCE);
+    assert!(matches!(waited, Err(biglock::WaitError::Stopped(_))));
 }

@@ -1,4 +1,6 @@
+use std::collections::BTreeSet;
 use std::net::UdpSocket;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use biglock::{Clock, Config, MemoryStorage, Message, Node, Transport, TransportError};
@@ -26,6 +28,12 @@ impl Transport for Nowhere {
     }
 }
 
+fn pending<R>(of: &ClientRequests, body: impl FnOnce(&mut BTreeSet<(u64, u64)>) -> R) -> R {
+    let outside = &mut Outside::caller();
+    of.link
+        .enter(outside, "test", |state| body(&mut state.pending))
+}
+
 #[test]
 fn pending_requests_are_limited_and_each_is_answered_once() {
     let mut config = Config::new(1, [1, 2]);
@@ -37,10 +45,8 @@ fn pending_requests_are_limited_and_each_is_answered_once() {
 
     let loopback = || "127.0.0.1:0".parse().unwrap();
     let transport = UdpTransport::bind(UdpConfig::new(NodeId(1), 1, loopback())).unwrap();
-    let UdpTransport {
-        link, addresses, ..
-    } = &transport;
-    let requests = Arc::new(ClientRequests::new(link.clone(), addresses.clone(), None));
+    let (link, reader) = (transport.link, None);
+    let requests = Arc::new(ClientRequests { link, reader });
     let client = UdpSocket::bind(loopback()).unwrap();
     client
         .set_read_timeout(Some(Duration::from_secs(20)))
@@ -61,7 +67,7 @@ fn pending_requests_are_limited_and_each_is_answered_once() {
         (reply.xid, reply.outcome)
     };
     // A pending request is neither processed again nor answered.
-    requests.pending().insert((7, 1));
+    pending(&requests, |all| all.insert((7, 1)));
     handle(7, 1);
     // The same number of another client is another request. This one is answered immediately, and
     // then no longer pending.
@@ -69,14 +75,14 @@ fn pending_requests_are_limited_and_each_is_answered_once() {
     handle(8, 2);
     let no_leader = || Outcome::NotLeader { leader: None };
     assert_eq!([receive(), receive()], [(1, no_leader()), (2, no_leader())]);
-    assert_eq!(requests.pending().len(), 1);
+    assert_eq!(pending(&requests, |all| all.len()), 1);
 
-    requests
-        .pending()
-        .extend((0..MAX_PENDING as u64).map(|xid| (9, xid)));
+    pending(&requests, |all| {
+        all.extend((0..MAX_PENDING as u64).map(|xid| (9, xid)))
+    });
     handle(8, 3);
     assert_eq!(receive(), (3, Outcome::Busy));
-    requests.pending().retain(|(client, _)| *client != 9);
+    pending(&requests, |all| all.retain(|(client, _)| *client != 9));
     handle(8, 4);
     assert_eq!(receive(), (4, no_leader()));
     node.shutdown().unwrap();

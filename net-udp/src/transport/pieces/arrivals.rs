@@ -209,8 +209,7 @@ impl Arrivals {
     }
 
     /// The memory in use, in bytes.
-    #[cfg(test)]
-    pub(super) fn held(&self) -> usize {
+    pub(crate) fn held(&self) -> usize {
         self.held
     }
 }

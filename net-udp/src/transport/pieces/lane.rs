@@ -214,6 +214,11 @@ impl Lane {
         transfer.map_or(Duration::ZERO, |transfer| now.since(transfer.heard))
     }
 
+    /// Ends the current message, which is no longer needed.
+    pub(crate) fn cancel(&mut self) {
+        self.transfer = None;
+    }
+
     /// Abandons the current message. The next one begins with a greeting, because the receiver may
     /// be down, or be another program.
     pub(crate) fn abandon(&mut self) {

@@ -1,0 +1,114 @@
+//! Resolves host names and reads the key file, again and again, because both may change.
+//!
+//! A lookup may block for long. So each has a thread that ends with it, and that no other thread
+//! waits for, not even to stop the transport. It keeps neither the socket nor the node.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use biglock::Outside;
+use biglock::lock::{Monitor, sync};
+
+use super::link::Link;
+use super::state::{Subject, TransportState};
+use super::system::System;
+use crate::address::NodeAddress;
+use crate::authentication::Keys;
+
+/// The time between two lookups of a subject.
+const INTERVAL: Duration = Keys::INTERVAL;
+
+/// One lookup.
+#[derive(Clone)]
+pub struct Lookup {
+    subject: Subject,
+    monitor: Arc<Monitor<TransportState>>,
+    system: Arc<dyn System>,
+    keys: Option<Keys>,
+    local: SocketAddr,
+}
+
+impl Lookup {
+    pub(super) fn new(link: &Link, subject: Subject) -> Lookup {
+        Lookup {
+            subject,
+            monitor: link.monitor.clone(),
+            system: link.system.clone(),
+            keys: link.keys.clone(),
+            local: link.local,
+        }
+    }
+
+    /// Runs it in a new thread.
+    pub(super) fn spawn(self, outside: &mut Outside) {
+        let lookup = self.clone();
+        // With a lasting permission, the monitor would list the thread after its end.
+        let run = move || lookup.run(&mut Outside::claim("lookup").again());
+        if let Err(error) = sync::spawn("lookup", run) {
+            self.finish(outside, Err(format!("cannot start a thread: {error}")));
+        }
+    }
+
+    /// Runs it in this thread.
+    pub fn run(self, outside: &mut Outside) {
+        let found = match &self.subject {
+            Subject::Host(name) => self.resolve(name).map(Some),
+            Subject::KeyFile => {
+                if let Some(keys) = &self.keys {
+                    keys.reload_and_log(|file| self.system.read(file));
+                }
+                Ok(None)
+            }
+        };
+        self.finish(outside, found);
+    }
+
+    /// An address of the host to which the socket can send.
+    fn resolve(&self, name: &NodeAddress) -> Result<SocketAddr, String> {
+        let found = self.system.resolve(name).map_err(|why| why.to_string())?;
+        // A socket that listens on all IPv6 addresses also sends over IPv4.
+        let both = self.local.is_ipv6() && self.local.ip().is_unspecified();
+        let ipv4 = both || self.local.is_ipv4();
+        let usable = found.iter().find(|at| at.is_ipv4() == ipv4);
+        let usable = usable.or(found.first().filter(|_| both)).copied();
+        let version = if ipv4 { "IPv4" } else { "IPv6" };
+        usable.ok_or_else(|| format!("it has no {version} address"))
+    }
+
+    /// Records the result, unless the subject is no longer in use. After a failure, a host keeps
+    /// its latest address.
+    fn finish(&self, outside: &mut Outside, found: Result<Option<SocketAddr>, String>) {
+        let is_new = self.monitor.enter(outside, "finish a lookup", |state| {
+            let now = state.now();
+            let Some(schedule) = state.lookups.get_mut(&self.subject) else {
+                return false;
+            };
+            schedule.due = now + INTERVAL;
+            let is_new_failure = schedule.trouble.is_new(&found);
+            match (&self.subject, &found) {
+                (Subject::Host(name), &Ok(Some(address))) => {
+                    state.addresses.resolved.insert(name.clone(), address) != Some(address)
+                }
+                _ => is_new_failure,
+            }
+        });
+        // The target of earlier releases, for the filters of users.
+        const TARGET: &str = "biglock_udp::transport::host_names";
+        match (&self.subject, found) {
+            (Subject::Host(name), Ok(Some(address))) if is_new => {
+                tracing::info!(target: TARGET, %name, %address, "resolved the host name of a node");
+            }
+            (Subject::Host(name), Err(error)) if is_new => tracing::warn!(
+                target: TARGET, %name, %error, "cannot resolve the host name of a node"
+            ),
+            (Subject::KeyFile, Err(error)) if is_new => {
+                tracing::warn!(%error, "the former keys remain in use");
+            }
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

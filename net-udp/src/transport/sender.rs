@@ -1,0 +1,65 @@
+//! The sender thread. It sends long messages, repeats their lost pieces, and starts the lookups.
+
+use std::sync::Arc;
+
+use biglock::lock::Look;
+use biglock::{Inbox, Outside};
+use bytes::Bytes;
+
+use super::link::Link;
+use super::long_messages::Step;
+use super::lookups::Lookup;
+use super::state::Audience;
+use crate::codec::messages_content;
+
+/// The thread "sender".
+pub struct Sender {
+    pub(super) link: Arc<Link>,
+    /// Stops the node if this thread panics.
+    pub(super) _inbox: Inbox,
+}
+
+impl Sender {
+    /// Waits until something is due, and does it. A lookup may block, so it is passed to `start`.
+    /// Returns false when the transport stops.
+    pub fn turn(&self, outside: &mut Outside, start: impl FnOnce(Lookup, &mut Outside)) -> bool {
+        let link = &*self.link;
+        let work = link.enter(outside, "take what to send", |state| {
+            state.wait_checked(Audience::Sender, "something to send", |state, now| {
+                let due = state.long.due().min(state.next_lookup());
+                match state.stopping || due <= now {
+                    true => Look::Ready(()),
+                    false => Look::NotBefore(Some(due)),
+                }
+            });
+            if let Some(section) = state.broken {
+                panic!("a thread panicked while it held the lock of the transport to {section}");
+            }
+            let now = state.now();
+            (!state.stopping).then(|| (state.long.next_step(now), state.take_lookup(now)))
+        });
+        let Some((step, lookup)) = work else {
+            return false;
+        };
+        match step {
+            Step::Send(packets) => link.send_packets(outside, packets, 0),
+            Step::Begin(to, messages) => {
+                let content = Bytes::from(messages_content(&messages));
+                let packets = link.enter(outside, "begin a long message", |state| {
+                    let now = state.now();
+                    state.long.begin(now, to, &content)
+                });
+                link.send_packets(outside, packets, 0);
+            }
+            Step::SendWhole(address, messages) => {
+                for message in &messages {
+                    link.send_whole(outside, message, address);
+                }
+            }
+        }
+        if let Some(subject) = lookup {
+            start(Lookup::new(link, subject), outside);
+        }
+        true
+    }
+}

@@ -1,0 +1,47 @@
+//! The system calls of a transport, except for those of its socket.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use crate::address::NodeAddress;
+use crate::authentication::Keys;
+use crate::status_query::{QueryError, query_details_once};
+
+/// The time to wait for the answer to a probe. It limits the time to stop the transport.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The calls that models replace. Each may block. The defaults are those of the operating system.
+pub trait System: Send + Sync {
+    /// A random number.
+    fn random(&self) -> io::Result<u64> {
+        crate::random::number()
+    }
+
+    /// The current addresses of a host.
+    fn resolve(&self, name: &NodeAddress) -> io::Result<Vec<SocketAddr>> {
+        name.resolve()
+    }
+
+    /// The content of a file.
+    fn read(&self, file: &Path) -> io::Result<Vec<u8>> {
+        std::fs::read(file)
+    }
+
+    /// Asks the process at `to` once how many elections it has won. `None` if its release does not
+    /// report that.
+    fn probe(
+        &self,
+        (from, to): (SocketAddr, SocketAddr),
+        cluster: u64,
+        keys: Option<&Keys>,
+    ) -> Result<Option<u64>, QueryError> {
+        let details = query_details_once(from, (to, cluster, PROBE_TIMEOUT), keys)?;
+        Ok(details.map(|details| details.metrics.elections_won))
+    }
+}
+
+pub(super) struct OperatingSystem;
+
+impl System for OperatingSystem {}
