@@ -3,6 +3,8 @@
 
 #[path = "architecture/circles.rs"]
 mod circles;
+#[path = "architecture/locks.rs"]
+mod locks;
 #[path = "architecture/pages.rs"]
 mod pages;
 #[path = "architecture/source.rs"]

@@ -254,3 +254,43 @@ fn a_change_back_after_a_wait_is_a_change() {
         "a thread wakes when a change is reverted"
     );
 }
+
+/// No audience observes the round, and the left one has no alarm. So neither change broadcasts.
+#[test]
+#[cfg(debug_assertions)]
+fn a_lost_wake_up_fails_in_the_section_that_loses_it() {
+    let changes: [fn(&mut Two); 2] = [
+        |two| two.round = 9,
+        |two| two.alarm = Some(Time::from_millis(5)),
+    ];
+    for change in changes {
+        let monitor = watchdog::monitor(Monitor::with_clock(Two::default(), Clock::manual()));
+        let (own, (entered, has_entered)) = (monitor.clone(), channel());
+        let timeout = Time::from_millis(10);
+        let sleep = move || {
+            own.enter(&mut Outside::claim("sleeper"), "wait", |section| {
+                entered.send(()).expect("the test waits");
+                section.wait_checked(Side::Left, "round 9", move |two, now| {
+                    let by = two.alarm.unwrap_or(timeout);
+                    match two.round == 9 || by <= now {
+                        true => Look::Ready(()),
+                        false => Look::NotBefore(Some(by)),
+                    }
+                });
+            });
+        };
+        let sleeper = thread::Builder::new().spawn(sleep).expect("a thread");
+        has_entered.recv().expect("it sleeps when the lock is free");
+        let outside = &mut Outside::claim("test");
+        monitor.enter(outside, "change another value", |two| two.round = 1);
+        let section = || monitor.enter(outside, "lose it", |two| change(two));
+        let panic = std::panic::catch_unwind(std::panic::AssertUnwindSafe(section)).unwrap_err();
+        let message: &String = panic.downcast_ref().expect("a message");
+        assert!(
+            message.starts_with("lost wake-up: sleeper still waits for round 9"),
+            "{message}"
+        );
+        monitor.tick(outside, timeout);
+        sleeper.join().expect("it ends");
+    }
+}

@@ -82,3 +82,17 @@ fn without_a_successor_it_does_not_wait() {
         assert!(!handed_over);
     }
 }
+
+#[test]
+fn no_call_reports_a_stopped_node_as_the_leader() {
+    let nodes = led_by_1();
+    let (node, why) = (&nodes[0], biglock::Stopped::Panicked { thread: "apply" });
+    node.internals().stop(&mut Outside::claim("test"), why);
+    let (status, metrics) = (node.status(), node.metrics());
+    assert!(!node.is_leader());
+    assert_eq!(status.role, biglock::raft::RoleKind::Follower);
+    assert_eq!([status.leader, node.leadership().leader], [None; 2]);
+    assert_eq!([metrics.leads, metrics.has_leader], [0; 2]);
+    assert!(status.details.followers.is_empty());
+    assert!(node.wait_for_leader(PATIENCE).is_err());
+}
