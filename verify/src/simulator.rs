@@ -23,16 +23,22 @@
 //! ```
 
 mod actions;
+mod callers;
 mod client;
 mod clock;
 mod disk;
+mod event;
+mod features;
+mod goals;
 pub mod lab;
 mod laws;
 pub mod linearizable;
 mod machine;
 mod network;
 mod picture;
+mod probes;
 mod recording;
+mod replicated;
 mod requests;
 mod snapshot_threads;
 
@@ -52,39 +58,11 @@ pub use client::{ClientId, Commands, Plan};
 pub use disk::{Disk, DiskHabits};
 pub use network::{Network, Traffic, Weather};
 
-use client::{Answer, Clients, Request};
+use client::Clients;
+use event::{Event, Planned};
 use laws::Laws;
 use machine::Machine;
 use recording::Recording;
-
-/// A planned event.
-enum Event {
-    /// A message arrives.
-    Deliver(Message),
-    /// A node's timer fires. It may be outdated.
-    Wake(NodeId, u64),
-    /// A write of a node ends.
-    Written(NodeId, u64),
-    /// The state machine of a node finishes a job.
-    Applied(NodeId, u64),
-    /// A node has written a snapshot of its own to a file.
-    Saved(NodeId, u64),
-    /// A node has read or written the next piece of a snapshot, or entries for a follower.
-    Transferred(NodeId, u64),
-    /// A client's request arrives at a node.
-    Request(NodeId, Request),
-    /// A reply arrives at the client.
-    Answer(ClientId, u64, NodeId, Answer),
-    /// A client's timer fires.
-    Client(ClientId, u64),
-}
-
-/// An event and its time. Events at the same time happen in the order in which they were planned.
-struct Planned {
-    at: Time,
-    number: u64,
-    event: Event,
-}
 
 /// Identifies a call whose result is reported later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -127,6 +105,10 @@ struct Context {
     at_once: u64,
     /// A hash of everything that happened.
     fingerprint: u64,
+    /// The situations that occurred.
+    reached: goals::Goals,
+    /// The sent messages, if another cluster gets them, too.
+    misdirected: Option<Vec<(Time, Message)>>,
 }
 
 /// A cluster with its clients.
@@ -180,6 +162,8 @@ impl Sim {
                 trace: std::env::var_os("BIGLOCK_TRACE").is_some(),
                 at_once: 0,
                 fingerprint: 0,
+                reached: goals::Goals::default(),
+                misdirected: None,
             },
             machines: BTreeMap::new(),
             clients: Clients::default(),
@@ -276,11 +260,29 @@ impl Sim {
                         context.now, message.to, message.from
                     );
                 }
+                let probed = probes::is_due(context, &message).then(|| message.clone());
                 if let Some(machine) = self.machines.get_mut(&message.to) {
                     if machine.life.is_some() {
                         context.recording.received(context.now, &message);
                     }
                     machine.receive(context, message);
+                }
+                if let Some(message) = probed {
+                    self.probe(message);
+                }
+            }
+            Event::Foreign(message) => self.receive_foreign(message),
+            Event::Resumed(id, boot, number) => {
+                if let Some(machine) = alive(&mut self.machines, id, boot) {
+                    machine.resumed(context, number);
+                }
+            }
+            Event::ProcessChecked(id, boot, check) => {
+                // Some answers are wrong.
+                let ended = self.machines[&check.node].life.is_none();
+                let ended = ended || (!context.laws.is_calm && context.random.u8(..8) == 0);
+                if let Some(machine) = alive(&mut self.machines, id, boot).filter(|_| ended) {
+                    machine.process_ended(context, check);
                 }
             }
             Event::Wake(id, boot) => {
@@ -572,6 +574,9 @@ impl Context {
             panic!("{refused}");
         }
         self.mix(message.to.0 ^ message.term.0 << 8);
+        if let Some(misdirected) = &mut self.misdirected {
+            misdirected.push((self.now, message.clone()));
+        }
         let arrivals = self.network.carry(&mut self.random, self.now, &message);
         for at in arrivals {
             self.at(at, Event::Deliver(message.clone()));
@@ -644,24 +649,4 @@ fn between(random: &mut Rng, range: &Range<Duration>) -> Duration {
     let nanos = |duration: Duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
     let (from, to) = (nanos(range.start), nanos(range.end));
     Duration::from_nanos(random.u64(from..to.max(from + 1)))
-}
-
-impl PartialEq for Planned {
-    fn eq(&self, other: &Planned) -> bool {
-        self.number == other.number
-    }
-}
-
-impl Eq for Planned {}
-
-impl PartialOrd for Planned {
-    fn partial_cmp(&self, other: &Planned) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Planned {
-    fn cmp(&self, other: &Planned) -> std::cmp::Ordering {
-        (self.at, self.number).cmp(&(other.at, other.number))
-    }
 }

@@ -264,8 +264,8 @@ impl Cluster {
         let Some(node) = self.nodes.get(&id).cloned() else {
             return self.start(id, now, entries);
         };
-        if now.hard_state.term > node.term {
-            // Messages of the term that ends here may still be sent later.
+        if now.hard_state.term > node.term || now.log_durable < node.log_durable {
+            // Messages about the term or the log that ends here may still be sent later.
             self.acknowledge(id, node.term, self.matches_now(&node));
         }
         actions::explain(self, id, node, now, entries)
@@ -383,6 +383,11 @@ impl Cluster {
     fn is_silent(&self, id: NodeId) -> bool {
         let last = self.silent.get(&id).and_then(|gaps| gaps.last());
         matches!(last, Some((_, None)))
+    }
+
+    /// Another data folder takes the number of this node. Its next start is a first one.
+    pub(crate) fn replace_folder(&mut self, id: NodeId) {
+        self.nodes.remove(&id);
     }
 
     /// Whether this node has started.

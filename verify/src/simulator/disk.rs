@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use biglock::raft::{FolderId, Identity};
 use biglock::{Batch, Entries, Entry, LogReader, Outside, Storage, StorageError, Stored, Time};
 
 use crate::snapshot_files::SnapshotFiles;
@@ -44,13 +45,14 @@ pub struct Disk {
     files: Option<SnapshotFiles>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Platters {
     stored: Stored,
     /// All entries that a [`LogReader`] may read.
     entries: BTreeMap<u64, Entry>,
     habits: DiskHabits,
     writes: u64,
+    has_failed: bool,
 }
 
 impl Disk {
@@ -70,6 +72,37 @@ impl Disk {
     pub fn with_files(mut self) -> Disk {
         self.files = Some(SnapshotFiles::default());
         self
+    }
+
+    /// With the number of a data folder.
+    pub(super) fn with_identity(self, folder: FolderId) -> Disk {
+        let registry = None;
+        self.platters().stored.identity = Some(Identity { folder, registry });
+        self
+    }
+
+    /// A copy that later writes do not change.
+    pub(super) fn backup(&self) -> Disk {
+        let platters = Arc::new(Mutex::new(self.platters().clone()));
+        Disk {
+            platters,
+            files: self.files.clone(),
+        }
+    }
+
+    /// The result of a write now.
+    pub(super) fn works(&self) -> Result<(), StorageError> {
+        let mut platters = self.platters();
+        platters.has_failed |= platters.habits.fails;
+        match platters.habits.fails {
+            true => Err(StorageError::new("the simulated disk fails")),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether any write has failed.
+    pub(super) fn has_failed(&self) -> bool {
+        self.platters().has_failed
     }
 
     /// The files with the data of snapshots, if it is not in the batches.
@@ -164,9 +197,7 @@ impl Storage for Disk {
     }
 
     fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {
-        if self.platters().habits.fails {
-            return Err(StorageError::new("the simulated disk fails"));
-        }
+        self.works()?;
         self.land(batch);
         Ok(())
     }

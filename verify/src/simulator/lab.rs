@@ -14,6 +14,7 @@
 //! | [`liveness`] | nodes that could keep others from leading |
 //! | [`members`] | changes of members, learners, transfers |
 //! | [`reads`] | linearizable reads without a log entry |
+//! | [`swarm`] | nodes with all features, random settings and random faults |
 //!
 //! Each test is a function of a seed. `cargo test -p biglock-verify --test lab` always runs the
 //! same few seeds of each test. `BIGLOCK_SEED=7` runs only that seed, `BIGLOCK_SEEDS=100` runs the
@@ -39,6 +40,7 @@ pub mod reads;
 pub mod rsm;
 mod sample;
 pub mod seeds;
+pub mod swarm;
 
 use std::panic::resume_unwind;
 
@@ -194,6 +196,15 @@ macro_rules! lab_suite {
                 a_leader_that_is_cut_off 1,
                 followers_under_partition 2,
                 reads_write_nothing 2,
+            }
+            swarm {
+                any_faults 4,
+                leases 4,
+                snapshots 4,
+                replacements 4,
+                two_clusters 2,
+                an_old_copy_is_expelled 1,
+                goals_are_reached 1,
             }
         }
     };

@@ -1,17 +1,19 @@
-//! Checks the state machines in every run: they must apply the committed entries in order and with
-//! the same results. [`Cluster`](crate::spec::Cluster) checks the rules of Raft.
+//! Properties of every run: state machines apply the committed entries in order and with the same
+//! results, and what a node derives from its log is right.
+//! [`Cluster`](crate::spec::Cluster) checks the rules of Raft.
 //!
 //! Each check covers only what has changed, so that a run stays fast. A broken rule causes a panic
 //! that names it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use biglock::kv::KvStore;
-use biglock::node::{Job, Reply};
-use biglock::raft::{Raft, Snapshot};
-use biglock::{Entry, NodeId, Position, Term};
+use biglock::node::{Audience, Job, Leadership, NodeState, Reply};
+use biglock::raft::{Body, Mismatch, Raft, Settings, Snapshot, WriteId};
+use biglock::{Entry, Message, NodeId, Position, Stored, Term, Time};
 
 use super::disk::Disk;
+use super::replicated::{Configurations, SessionModel};
 use crate::spec::Reference;
 
 macro_rules! law {
@@ -29,6 +31,17 @@ pub(super) struct Laws {
     committed: Reference,
     /// The reply of the state machine at an index, with the term.
     replies: BTreeMap<u64, (Term, Reply)>,
+    configurations: Configurations,
+    /// The sessions, if the test stays below their limits.
+    pub(super) sessions: Option<SessionModel>,
+    /// The proposals that were reported as lost.
+    lost: BTreeSet<Position>,
+    /// Whether a node has a wrong folder or a wrong address.
+    pub(super) has_strangers: bool,
+    /// Whether all faults have ended, so that every call must succeed.
+    pub(super) is_calm: bool,
+    /// Whether copies of the nodes are [probed](super::probes).
+    pub(super) probes: bool,
 }
 
 /// The progress of a node since it started.
@@ -38,16 +51,35 @@ pub(super) struct Seen {
     applied: u64,
     /// The end of its latest snapshot.
     snapshot: Option<Position>,
+    /// The latest change, the latest durable one, and whether the snapshot was restored.
+    stored: Option<(WriteId, WriteId, bool)>,
 }
 
 impl Laws {
     /// Records the entries that a section committed, and checks a new snapshot.
     pub(super) fn after_section(&mut self, seen: &mut Seen, raft: &Raft, disk: &Disk) {
         if raft.commit() != seen.commit {
+            let known = self.committed.last();
             self.committed.learn(raft, seen.commit);
             seen.commit = raft.commit();
+            for index in known + 1..=self.committed.last() {
+                if let Some(entry) = self.committed.entry(index) {
+                    let term = entry.term;
+                    law!(
+                        !self.lost.contains(&Position { term, index }),
+                        "entry {index} of {term} is committed, and was reported as lost"
+                    );
+                    self.configurations.commit(index, entry);
+                }
+            }
         }
         let last = raft.snapshot().map(|snapshot| snapshot.last);
+        law!(
+            last >= seen.snapshot,
+            "the snapshot of {} goes back from {:?} to {last:?}",
+            raft.id(),
+            seen.snapshot
+        );
         if let Some(snapshot) = raft.snapshot().filter(|_| last != seen.snapshot) {
             seen.snapshot = last;
             let apart = disk.files().and_then(|files| files.data(snapshot.last));
@@ -57,6 +89,25 @@ impl Laws {
             };
             let checked = self.committed.check(raft.id(), &whole, KvStore::new());
             checked.unwrap_or_else(|refused| panic!("{refused}"));
+            law!(
+                raft.snapshot_bytes() == whole.data.len() as u64,
+                "{} has a wrong length for its snapshot",
+                raft.id()
+            );
+        }
+        let restored = last.is_none_or(|last| last.index <= raft.applied());
+        let stored = Some((raft.latest_write(), raft.durable_write(), restored));
+        if std::mem::replace(&mut seen.stored, stored) != stored {
+            self.configurations.check_members(raft);
+            if restored {
+                self.configurations.check_registry(raft, disk);
+            }
+            let on_disk = |it: &Stored| (it.snapshot.as_ref().map(|it| it.last), it.log.last());
+            law!(
+                !raft.is_durable() || disk.look(on_disk) == (last, raft.log().last()),
+                "{} has nothing to write, and its disk has another snapshot or log",
+                raft.id()
+            );
         }
     }
 
@@ -113,10 +164,48 @@ impl Laws {
     /// Checks that an entry has the same result on every node.
     pub(super) fn applied(&mut self, id: NodeId, first: u64, replies: &[(Term, Reply)]) {
         for (index, reply) in (first..).zip(replies) {
+            if let Some((sessions, entry)) = self.sessions.as_mut().zip(self.committed.entry(index))
+                && !self.replies.contains_key(&index)
+            {
+                sessions.check(index, entry, &reply.1);
+            }
             let known = self.replies.entry(index).or_insert_with(|| reply.clone());
             law!(
                 known == reply,
                 "{id} got {reply:?} for {index}, and another {known:?}"
+            );
+        }
+    }
+
+    /// The reply to the entry at this position, if that was applied.
+    pub(super) fn reply(&self, at: Position) -> Option<&Reply> {
+        let (term, reply) = self.replies.get(&at.index)?;
+        (*term == at.term).then_some(reply)
+    }
+
+    /// Records that a proposal was reported as lost. Returns whether that is true so far.
+    pub(super) fn loses(&mut self, at: Position) -> bool {
+        self.lost.insert(at);
+        self.committed(at.index)
+            .is_none_or(|entry| entry.term != at.term)
+    }
+
+    /// Checks the warnings of a node about other nodes.
+    pub(super) fn warns(&self, settings: &Settings, mismatches: &[(NodeId, Mismatch)]) {
+        let id = settings.id;
+        for (other, why) in mismatches {
+            // A node that lags may know a member by its former folder, or may have been removed.
+            let lags = matches!(
+                why,
+                Mismatch::OtherFolder | Mismatch::ThisFolder | Mismatch::NoMember
+            );
+            // A founder that was removed before it got a registry cannot recognise its cluster.
+            let returns = *why == Mismatch::OtherCluster
+                && !settings.members.is_empty()
+                && self.configurations.ever_lacked(id);
+            law!(
+                self.has_strangers || ((lags || returns) && !self.is_calm),
+                "{id} warns without a reason that {other} {why}"
             );
         }
     }
@@ -129,5 +218,67 @@ impl Laws {
     /// The last index that is committed.
     pub(super) fn last_committed(&self) -> u64 {
         self.committed.last()
+    }
+}
+
+/// Passes a message of a correct node to another one, and checks its effect.
+pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
+    let (id, from, term) = (node.raft.id(), message.from, message.term);
+    if let Some(why) = node
+        .raft
+        .contradiction(&message)
+        .filter(|_| node.stopped().is_none())
+    {
+        panic!("{id} would drop {message} of the correct {from}: {why}");
+    }
+    let (name, before) = (message.body.name(), node.raft.election_deadline());
+    let (leads, asks) = match message.body.request() {
+        Body::AppendEntries { .. } | Body::InstallSnapshot { .. } | Body::TimeoutNow => {
+            (true, false)
+        }
+        body => (false, matches!(body, Body::RequestVote { .. })),
+    };
+    node.receive(now, message);
+    let (raft, after) = (&node.raft, node.raft.election_deadline());
+    let voted = asks && raft.hard_state().voted_for == Some(from);
+    law!(
+        before
+            .zip(after)
+            .is_none_or(|(before, after)| before == after)
+            || (term == raft.term() && (leads || voted)),
+        "{name} of {from} moves the election deadline of {id}: only the leader and a vote do (5.2)"
+    );
+}
+
+/// What threads wait for whose waits the simulator does not run.
+pub(super) struct Awaited {
+    callers: (Leadership, Option<NodeId>, BTreeMap<NodeId, bool>),
+    sends_snapshots: bool,
+}
+
+impl Awaited {
+    pub(super) fn of(node: &NodeState) -> Awaited {
+        let raft = &node.raft;
+        Awaited {
+            callers: (
+                node.leadership(),
+                raft.transferring_to(),
+                raft.learners_led(),
+            ),
+            sends_snapshots: node.sends_snapshots(),
+        }
+    }
+
+    /// Checks that the section which has ended wakes the threads that see a difference.
+    pub(super) fn check_wake_ups(self, node: &NodeState, woken: impl Fn(Audience) -> bool) {
+        let (id, now) = (node.raft.id(), Awaited::of(node));
+        law!(
+            self.callers == now.callers || woken(Audience::Callers),
+            "lost wake-up: the leadership, a transfer or a learner of {id} changes, and callers sleep"
+        );
+        law!(
+            !self.sends_snapshots || now.sends_snapshots || woken(Audience::Transfer),
+            "lost wake-up: {id} has sent its snapshots, and the transfer thread keeps them open"
+        );
     }
 }

@@ -5,21 +5,31 @@
 //! They call the same methods in the same order. Work without the lock takes virtual time, and
 //! waiting threads wake up as the monitor would wake them.
 
+mod preemption;
+mod turns;
+
 use std::collections::VecDeque;
+use std::io::Read;
 use std::ops::Range;
 use std::time::Duration;
 
 use biglock::kv::KvStore;
 use biglock::lock::Guarded;
-use biglock::node::{Applier, Audience, Done, EventFinder, Job, NodeState, Work};
-use biglock::raft::{At, Ballot, Settings, Write};
-use biglock::{Applied, Message, NodeId, RestoreError, StateMachine, Stopped, Storage, Time};
+use biglock::node::{Applier, Audience, Done, EventFinder, Job, NodeState, Told, Work};
+use biglock::raft::{At, Ballot, Body, Members, ProcessCheck, Settings, Write};
+use biglock::{
+    Applied, FrozenState, Message, NodeId, RestoreError, StateMachine, Stopped, Storage, Time,
+};
 use bytes::Bytes;
 use fastrand::Rng;
 
+use self::preemption::Preempted;
+use super::callers::Callers;
 use super::clock::Drifting;
 use super::disk::Disk;
-use super::laws::Seen;
+use super::features::Features;
+use super::goals::Reached;
+use super::laws::{Awaited, Seen};
 use super::snapshot_threads::FileWork;
 use super::{Context, Event, between};
 use crate::spec::{Cluster, Watched, is_on_disk};
@@ -29,6 +39,7 @@ pub(super) struct Machine {
     pub(super) id: NodeId,
     pub(super) settings: Settings,
     pub(super) disk: Disk,
+    pub(super) features: Features,
     clock: Drifting,
     /// How often it was started. Events of an earlier start are ignored.
     pub(super) boot: u64,
@@ -43,12 +54,17 @@ pub(super) struct Life {
     /// The state machine of the apply thread.
     pub(super) store: KvStore,
     seen: Seen,
+    /// The calls whose results are checked.
+    pub(super) callers: Callers,
+    /// The members that the transport knows, and the number of that change.
+    members: (u64, Members),
+    preempted: Preempted,
     watched: Watched,
     events: EventFinder,
     /// The ballot of the election thread's campaign.
     ballot: Option<Ballot>,
     /// Messages that wait for the receiver thread while it waits for the disk.
-    inbox: VecDeque<Message>,
+    pub(super) inbox: VecDeque<Message>,
     writing: Option<Writing>,
     job: Option<(Applier, Job)>,
     /// What the threads for snapshots are doing.
@@ -69,10 +85,11 @@ struct Writing {
     job: Option<(Applier, Job)>,
 }
 
-/// The threads that can wait for the disk.
+/// The threads of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Thread {
     Election,
+    Leader,
     Receiver,
     Disk,
     Apply,
@@ -104,6 +121,7 @@ impl Machine {
             id,
             settings,
             disk,
+            features: Features::default(),
             clock: Drifting::new(Time::ZERO, Duration::ZERO, 0),
             boot: 0,
             life: None,
@@ -131,7 +149,15 @@ impl Machine {
         });
         let disk = Box::new(self.disk.clone());
         let seed = context.random.u64(..);
-        let shared = NodeState::new(raft, disk, machine, seed);
+        let mut shared = NodeState::new(raft, disk, machine, seed);
+        if let Some(pause) = self.features.apply_pause {
+            shared.run_user_code_apart(self.apply_time.is_some());
+            shared.allow_apply_pauses(pause);
+        }
+        context.reaches(
+            Reached::PartialSnapshotAfterRestart,
+            shared.raft.snapshot_received().is_some(),
+        );
         let mut seen = Seen::default();
         context
             .laws
@@ -144,6 +170,9 @@ impl Machine {
             shared,
             store,
             seen,
+            callers: Callers::default(),
+            members: Default::default(),
+            preempted: Preempted::default(),
             watched,
             ballot: None,
             inbox: VecDeque::new(),
@@ -185,7 +214,9 @@ impl Machine {
             shared.take_messages()
         });
         self.carry_out(context, Thread::Caller, work);
-        let waiting = self.life.as_ref().map_or(0, |l| l.shared.waiting_callers());
+        self.resume_all(context);
+        let waiting = |life: &Life| life.shared.waiting_callers() + life.callers.len();
+        let waiting = self.life.as_ref().map_or(0, waiting);
         assert_eq!(waiting, 0, "{} is shut down, and callers wait", self.id);
         // A write in progress ends before the storage is closed.
         if let Some(life) = self.life.take()
@@ -217,6 +248,9 @@ impl Machine {
         let Some(life) = &mut self.life else {
             return;
         };
+        life.callers
+            .heard
+            .insert(message.from, self.clock.at(context.now));
         if life.inbox.len() < INBOX {
             life.inbox.push_back(message);
         }
@@ -226,11 +260,21 @@ impl Machine {
 
     /// The receiver thread handles the messages until it must wait for the disk.
     fn read_inbox(&mut self, context: &mut Context) {
-        while !self.waits_for_disk(Thread::Receiver)
+        while !self.is_blocked(Thread::Receiver)
             && let Some(message) = self.life.as_mut().and_then(|l| l.inbox.pop_front())
         {
+            let mut together = vec![message];
+            while self.features.receives_together
+                && has_entries(&together[0])
+                && let Some(life) = &mut self.life
+                && life.inbox.front().is_some_and(has_entries)
+            {
+                together.extend(life.inbox.pop_front());
+            }
             let work = self.section(context, |shared, now| {
-                shared.receive(now, message);
+                for message in together {
+                    super::laws::receive(shared, now, message);
+                }
                 shared.take_work()
             });
             self.carry_out(context, Thread::Receiver, work);
@@ -260,15 +304,19 @@ impl Machine {
             return;
         };
         let thread = writing.thread;
-        let work = self.finish_write(context, writing);
-        self.carry_out(context, thread, work);
+        self.finish_write(context, writing);
+        self.continues(context, thread);
+    }
+
+    /// A thread returns to its loop, and checks its condition again before it waits.
+    pub(super) fn continues(&mut self, context: &mut Context, thread: Thread) {
         self.read_inbox(context);
         if thread == Thread::Transfer {
             self.go_on_with_files(context);
         }
-        // Each of these threads checks its condition again before it waits.
         if let Some(life) = &mut self.life {
             life.woken.election |= thread == Thread::Election;
+            life.woken.leader |= thread == Thread::Leader;
             life.woken.disk |= thread == Thread::Disk;
             life.woken.apply |= thread == Thread::Apply;
             life.woken.snapshot |= thread == Thread::Snapshot;
@@ -276,50 +324,46 @@ impl Machine {
         self.settle(context);
     }
 
-    fn finish_write(&mut self, context: &mut Context, writing: Writing) -> Work {
+    fn finish_write(&mut self, context: &mut Context, writing: Writing) {
         let Writing {
+            thread,
             mut storage,
             write,
             job,
-            ..
         } = writing;
         let result = storage.write(&context.outside, write.batch);
-        let work = self.section(context, |shared, now| {
+        self.report(context, thread, move |shared, now| {
             shared.finish_write(now, storage, write.id, result);
-            shared.take_work()
+            let mut work = shared.take_work();
+            // While the state machine is in use, no section returns another job.
+            work.job = work.job.or(job);
+            work
         });
-        match job {
-            // The state machine is in use, so that section returned no other job.
-            Some(_) => Work { job, ..work },
-            None => work,
-        }
     }
 
     /// The state machine has finished its job.
     pub(super) fn applied(&mut self, context: &mut Context) {
-        let Some(life) = &mut self.life else {
-            return;
-        };
-        let Some((applier, job)) = life.job.take() else {
-            return;
-        };
-        let work = self.finish_job(context, applier, job);
-        self.carry_out(context, Thread::Apply, work);
-        if let Some(life) = &mut self.life {
-            life.woken.apply = true;
+        if let Some((applier, job)) = self.life.as_mut().and_then(|life| life.job.take()) {
+            self.finish_job(context, Thread::Apply, applier, job);
+            self.continues(context, Thread::Apply);
         }
-        self.settle(context);
     }
 
-    fn finish_job(&mut self, context: &mut Context, mut applier: Applier, job: Job) -> Work {
+    fn finish_job(
+        &mut self,
+        context: &mut Context,
+        thread: Thread,
+        mut applier: Applier,
+        job: Job,
+    ) {
         let done = self.run_job(context, &mut applier, job);
         if let Done::Applied { first, replies } = &done {
             context.laws.applied(self.id, *first, replies);
         }
-        self.section(context, |shared, now| {
+        self.report(context, thread, move |shared, now| {
             shared.finish_job(now, applier, done);
             shared.take_work()
-        })
+        });
     }
 
     /// Runs one critical section, with the steps of the monitor around it.
@@ -330,6 +374,7 @@ impl Machine {
     ) -> T {
         let life = self.life.as_mut().expect("a node that runs");
         let before = life.shared.digest();
+        let awaited = Awaited::of(&life.shared);
         let result = body(&mut life.shared, self.clock.at(context.now));
         context
             .recording
@@ -341,6 +386,8 @@ impl Machine {
         }
         let after = life.shared.digest();
         let woken = |who| NodeState::concerns(who, &before, &after);
+        awaited.check_wake_ups(&life.shared, woken);
+        context.note_state(&life.shared);
         life.woken.election |= woken(Audience::Election);
         life.woken.leader |= woken(Audience::Leader);
         life.woken.disk |= woken(Audience::Disk);
@@ -361,45 +408,67 @@ impl Machine {
 
     /// What a thread does after a critical section, as in
     /// [`NodeThreads`](biglock::node::NodeThreads): it sends, reports results, and writes.
-    pub(super) fn carry_out(&mut self, context: &mut Context, thread: Thread, mut work: Work) {
-        loop {
-            if let Some(life) = &mut self.life {
-                let stored = self.disk.look(|stored| stored.hard_state.term);
-                for message in work.messages {
-                    let event = life.events.answer(&message);
-                    context.recording.sends(context.now, &message, event);
-                    context.send(message, stored);
-                }
-            }
-            for told in work.told {
-                told.tell(&context.outside);
-            }
-            let job = work.job;
-            work = match (work.write, job) {
-                (None, None) => return,
-                (Some((storage, write)), job) => {
-                    let writing = Writing {
-                        thread,
-                        storage,
-                        write,
-                        job,
-                    };
-                    let habits = self.disk.habits();
-                    if !habits.instant {
-                        let ends = context.now + between(&mut context.random, &habits.latency);
-                        context.at(ends, Event::Written(self.id, self.boot));
-                        self.life.as_mut().expect("a node that runs").writing = Some(writing);
-                        return;
-                    }
-                    self.finish_write(context, writing)
-                }
-                (None, Some((applier, job))) => {
-                    let life = self.life.as_mut().expect("a node that runs");
-                    context.laws.applies(self.id, &mut life.seen, &job);
-                    self.finish_job(context, applier, job)
-                }
-            };
+    pub(super) fn carry_out(&mut self, context: &mut Context, thread: Thread, work: Work) {
+        self.proceed(context, thread, move |machine, context| {
+            machine.carry_out_now(context, thread, work);
+        });
+    }
+
+    fn carry_out_now(&mut self, context: &mut Context, thread: Thread, work: Work) {
+        for message in work.messages {
+            self.send(context, message);
         }
+        if let Some(check) = work.process_check {
+            let answered = context.now + between(&mut context.random, &LAG);
+            context.at(answered, Event::ProcessChecked(self.id, self.boot, check));
+        }
+        context.laws.warns(&self.settings, &work.mismatches);
+        let life = self.life.as_mut().expect("a node that runs");
+        if let Some(members) = work.members.filter(|new| new.0 > life.members.0) {
+            life.members = members;
+        }
+        if !work.told.is_empty() {
+            Told::tell_all(work.told, &context.outside);
+            let now = self.clock.at(context.now);
+            life.callers
+                .check_results(context, &life.shared, &self.disk, now);
+        }
+        match (work.write, work.job) {
+            (None, None) => {}
+            (Some((storage, write)), job) => {
+                let writing = Writing {
+                    thread,
+                    storage,
+                    write,
+                    job,
+                };
+                let habits = self.disk.habits();
+                if habits.instant {
+                    return self.finish_write(context, writing);
+                }
+                let ends = context.now + between(&mut context.random, &habits.latency);
+                context.at(ends, Event::Written(self.id, self.boot));
+                life.writing = Some(writing);
+            }
+            (None, Some((applier, job))) => {
+                context.laws.applies(self.id, &mut life.seen, &job);
+                self.finish_job(context, thread, applier, job);
+            }
+        }
+    }
+
+    pub(super) fn send(&mut self, context: &mut Context, message: Message) {
+        let life = self.life.as_mut().expect("a node that runs");
+        let event = life.events.answer(&message);
+        context.recording.sends(context.now, &message, event);
+        let stored = self.disk.look(|stored| stored.hard_state.term);
+        context.send(self.features.transmit(&self.settings, message), stored);
+    }
+
+    /// The transport reports that the process of the leader has ended.
+    pub(super) fn process_ended(&mut self, context: &mut Context, check: ProcessCheck) {
+        let ended = self.call(context, |shared, now| shared.process_ended(now, check));
+        context.reaches(Reached::LeaderProcessEnded, ended == Some(true));
     }
 
     /// The time for a snapshot. It takes time even if the state machine applies entries
@@ -409,197 +478,12 @@ impl Machine {
         self.apply_time.clone().unwrap_or(short)
     }
 
-    pub(super) fn waits_for_disk(&self, thread: Thread) -> bool {
-        let writing = self.life.as_ref().and_then(|life| life.writing.as_ref());
-        writing.is_some_and(|writing| writing.thread == thread)
-    }
-
-    /// Runs every thread that was woken or whose time has come, until all of them wait. Then sets
-    /// the timer.
-    pub(super) fn settle(&mut self, context: &mut Context) {
-        // Sometimes the threads have to wait for a processor, and other events happen first.
-        if context.random.u8(..16) == 0 {
-            let later = context.now + between(&mut context.random, &LAG);
-            return self.arm_for(context, later);
-        }
-        let now = self.clock.at(context.now);
-        loop {
-            let Some(life) = &self.life else {
-                return;
-            };
-            let due = |who| life.shared.alarm(who).is_some_and(|at: Time| at <= now);
-            let (election_due, leader_due) = (due(Audience::Election), due(Audience::Leader));
-            let Woken {
-                election,
-                leader,
-                disk,
-                apply,
-                snapshot,
-                transfer,
-            } = life.woken;
-            let turned = (election || election_due) && self.election_turn(context)
-                || (leader || leader_due) && self.leader_turn(context)
-                || disk && self.disk_turn(context)
-                || apply && self.apply_turn(context)
-                || snapshot && self.snapshot_turn(context)
-                || transfer && self.transfer_turn(context);
-            if !turned {
-                break;
-            }
-        }
-        self.no_wake_up_was_lost(now);
-        self.arm(context);
-    }
-
-    /// A turn of the election thread: see `NodeThreads::election_turn`.
-    fn election_turn(&mut self, context: &mut Context) -> bool {
-        if self.waits_for_disk(Thread::Election) {
-            return false;
-        }
-        let now = self.clock.at(context.now);
-        let life = self.life.as_mut().expect("a node that runs");
-        life.woken.election = false;
-        if !life.has_an_election_turn(now) {
-            return false;
-        }
-        let ballot = life.ballot.take();
-        let (ballot, work) = self.section(context, |shared, now| {
-            let ballot = match ballot {
-                None => Some(shared.campaign(now)),
-                Some(ballot) => shared.count_votes(now, ballot),
-            };
-            (ballot, shared.take_work())
-        });
-        let life = self.life.as_mut().expect("a node that runs");
-        life.ballot = ballot;
-        life.woken.election = true;
-        self.carry_out(context, Thread::Election, work);
-        true
-    }
-
-    /// A turn of the leader thread: see `NodeThreads::leader_turn`.
-    fn leader_turn(&mut self, context: &mut Context) -> bool {
-        let now = self.clock.at(context.now);
-        let life = self.life.as_mut().expect("a node that runs");
-        life.woken.leader = false;
-        let due = life.shared.upkeep_due();
-        if life.shared.stopped().is_some() || due.is_none_or(|due| now < due) {
-            return false;
-        }
-        let work = self.section(context, |shared, now| {
-            shared.upkeep(now);
-            shared.take_messages()
-        });
-        let life = self.life.as_mut().expect("a node that runs");
-        let due = life.shared.upkeep_due();
-        assert!(
-            due.is_none_or(|due| now < due),
-            "{}: what was due is due again at once",
-            self.id
-        );
-        self.carry_out(context, Thread::Caller, work);
-        true
-    }
-
-    /// A turn of the disk thread: see `NodeThreads::disk_turn`.
-    fn disk_turn(&mut self, context: &mut Context) -> bool {
-        if self.waits_for_disk(Thread::Disk) {
-            return false;
-        }
-        let life = self.life.as_mut().expect("a node that runs");
-        life.woken.disk = false;
-        if !life.shared.has_write() {
-            return false;
-        }
-        let work = self.section(context, |shared, _| {
-            let mut work = shared.take_messages();
-            work.write = shared.take_write();
-            work
-        });
-        self.carry_out(context, Thread::Disk, work);
-        true
-    }
-
-    /// A turn of the apply thread: see `NodeThreads::apply_turn`.
-    fn apply_turn(&mut self, context: &mut Context) -> bool {
-        let busy = self.waits_for_disk(Thread::Apply);
-        let life = self.life.as_mut().expect("a node that runs");
-        if busy || life.job.is_some() {
-            return false;
-        }
-        life.woken.apply = false;
-        if !life.shared.has_apply_work() {
-            return false;
-        }
-        let (work, job) = self.section(context, |shared, _| shared.take_apply_work());
-        self.carry_out(context, Thread::Caller, work);
-        let time = self.apply_time();
-        let life = self.life.as_mut().expect("a node that runs");
-        if let Some((_, job)) = &job {
-            context.laws.applies(self.id, &mut life.seen, job);
-            let ends = context.now + between(&mut context.random, &time);
-            context.at(ends, Event::Applied(self.id, self.boot));
-        } else {
-            // The loop continues immediately.
-            life.woken.apply = true;
-        }
-        life.job = job;
-        true
-    }
-
-    /// Checks that every waiting thread with something to do was woken.
-    fn no_wake_up_was_lost(&self, now: Time) {
-        let Some(life) = &self.life else {
-            return;
-        };
-        if life.shared.stopped().is_some() {
-            return;
-        }
-        let idle = |thread| !self.waits_for_disk(thread);
-        let lost = if idle(Thread::Election) && life.has_an_election_turn(now) {
-            "election"
-        } else if life.shared.upkeep_due().is_some_and(|due| due <= now) {
-            "leader"
-        } else if idle(Thread::Disk) && life.shared.has_write() {
-            "disk"
-        } else if idle(Thread::Apply) && life.job.is_none() && life.shared.has_apply_work() {
-            "apply"
-        } else if let Some(thread) = self.sleeping_file_thread() {
-            thread
-        } else {
-            return;
-        };
-        panic!(
-            "{}: the {lost} thread has something to do, and sleeps",
-            self.id
-        );
-    }
-
-    /// Sets the timer for the next deadline.
-    fn arm(&mut self, context: &mut Context) {
-        let election = !self.waits_for_disk(Thread::Election);
-        let Some(life) = &mut self.life else {
-            return;
-        };
-        if life.shared.stopped().is_some() {
-            return;
-        }
-        let election = life.shared.alarm(Audience::Election).filter(|_| election);
-        let leader = life.shared.alarm(Audience::Leader);
-        let Some(next) = election.into_iter().chain(leader).min() else {
-            return;
-        };
-        let next = self.clock.when(next).max(context.now);
-        self.arm_for(context, next);
-    }
-
-    fn arm_for(&mut self, context: &mut Context, next: Time) {
-        if let Some(life) = &mut self.life
-            && next < life.armed
-        {
-            life.armed = next;
-            context.at(next, Event::Wake(self.id, self.boot));
-        }
+    /// Whether the thread waits for the disk or for a processor.
+    pub(super) fn is_blocked(&self, thread: Thread) -> bool {
+        self.life.as_ref().is_some_and(|life| {
+            let writes = life.writing.as_ref().is_some_and(|it| it.thread == thread);
+            writes || life.preempted.contains(thread)
+        })
     }
 
     /// The time on the node's clock.
@@ -636,6 +520,10 @@ impl Life {
     }
 }
 
+fn has_entries(message: &Message) -> bool {
+    matches!(message.body.request(), Body::AppendEntries { entries, .. } if !entries.is_empty())
+}
+
 /// Checks that the specification allows this step.
 fn refine(spec: &mut Cluster, watched: &mut Watched, shared: &NodeState, disk: &Disk) {
     let stopped = shared.stopped().is_some();
@@ -663,6 +551,14 @@ impl StateMachine for Paced {
 
     fn snapshot(&mut self) -> Bytes {
         self.store.snapshot()
+    }
+
+    fn freeze(&mut self) -> Box<dyn FrozenState> {
+        self.store.freeze()
+    }
+
+    fn restore_from(&mut self, snapshot: &mut dyn Read) -> Result<(), RestoreError> {
+        self.store.restore_from(snapshot)
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {

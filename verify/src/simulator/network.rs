@@ -195,7 +195,7 @@ impl Network {
     }
 }
 
-fn is_reply(body: &Body) -> bool {
+pub(super) fn is_reply(body: &Body) -> bool {
     match body {
         Body::PreVote { .. }
         | Body::RequestVote { .. }

@@ -8,17 +8,17 @@ use biglock::{NodeId, Term, Time};
 use super::recording::{Entry, Received, Recording, Server, State, What};
 
 /// The width of the picture.
-const WIDTH: usize = 100;
+const WIDTH: usize = 80;
 /// The width of the column with the time.
 const TIME: usize = 10;
 /// The width of a server's column. Servers that do not fit side by side share one column.
-const COLUMN: std::ops::RangeInclusive<usize> = 17..=32;
+const COLUMN: std::ops::RangeInclusive<usize> = 13..=32;
 /// How many events and actions are drawn.
 const MOST: usize = 48;
 /// How many events of each server are drawn even if they are old.
 const AT_LEAST: usize = 2;
 
-/// The picture. Its last line is `failed`, the message of the failure.
+/// The picture. It ends with `failed`, the message of the failure.
 pub fn draw(recording: &Recording, failed: &str) -> String {
     let columns = Columns::new(recording.servers.keys().copied().collect());
     let mut rows = rows(recording);
@@ -39,7 +39,8 @@ pub fn draw(recording: &Recording, failed: &str) -> String {
     text += &columns.across("", "at the end");
     text += &columns.each(|id| state(recording.servers.get(&id).and_then(|server| server.state)));
     let failed: Vec<&str> = failed.lines().map(str::trim).collect();
-    text + "\nFAILED: " + &failed.join(" ") + "\n"
+    let failed = wrap(&format!("FAILED: {}", failed.join(" ")), WIDTH);
+    text + "\n" + &failed.join("\n") + "\n"
 }
 
 /// An event, or an action of the test.
@@ -164,8 +165,14 @@ impl Columns {
     /// A text across all columns.
     fn across(&self, time: &str, text: &str) -> String {
         let width = self.all() - TIME - 1;
-        let text = format!("=== {text} ");
-        format!("{time:<TIME$} {text:=<width$}\n")
+        let times = std::iter::once(time).chain(std::iter::repeat(""));
+        let lines = wrap(text, WIDTH - TIME - 7)
+            .into_iter()
+            .map(|line| format!("=== {line} "));
+        times
+            .zip(lines)
+            .map(|(time, line)| format!("{time:<TIME$} {line:=<width$}\n"))
+            .collect()
     }
 }
 

@@ -83,7 +83,11 @@ impl Sim {
         result.is_ok().then_some(ticket)
     }
 
-    fn call<T>(&mut self, id: NodeId, body: impl FnOnce(&mut NodeState, Time) -> T) -> Option<T> {
+    pub(super) fn call<T>(
+        &mut self,
+        id: NodeId,
+        body: impl FnOnce(&mut NodeState, Time) -> T,
+    ) -> Option<T> {
         let machine = self.machines.get_mut(&id)?;
         let result = machine.call(&mut self.context, body);
         self.hear();

@@ -7,12 +7,10 @@ use biglock::node::{Applier, Done, FrozenSnapshot, Job, Pieces, read_entries};
 use biglock::raft::{At, Body, EntriesToRead, PieceToSend, PieceToStore, Raft};
 use biglock::{SnapshotStore, StorageError, Stored};
 
+use super::goals::Reached;
 use super::machine::{Machine, Thread};
 use super::{Context, Event, between};
 use crate::snapshot_files::SnapshotFiles;
-
-/// The log takes at most this much memory, in bytes, so that most entries are only on disk.
-const LOG_MEMORY: usize = 2048;
 
 /// What the threads for snapshots are doing.
 #[derive(Default)]
@@ -21,6 +19,12 @@ pub(super) struct FileWork {
     saving: Option<Box<FrozenSnapshot>>,
     /// What the transfer thread does, in this order. The first one takes time.
     transfers: VecDeque<Transfer>,
+}
+
+impl FileWork {
+    pub(super) fn is_busy(&self) -> bool {
+        self.saving.is_some() || !self.transfers.is_empty()
+    }
 }
 
 enum Transfer {
@@ -34,13 +38,20 @@ impl Machine {
     pub(super) fn load(&self, at: At, stored: Stored) -> Raft {
         let settings = self.settings.clone();
         let length = stored.snapshot_length.unwrap_or_default();
-        let Some(files) = self.disk.files() else {
-            return Raft::new(at, settings, stored);
-        };
         let mut raft = Raft::new(at, settings, stored);
-        raft.store_snapshots(length, files.partial());
-        raft.read_log_from_disk();
-        raft.limit_log_memory_to(LOG_MEMORY);
+        if let Some(limits) = self.features.long_messages {
+            raft.allow_long_messages(limits);
+        }
+        if self.features.process_checks {
+            raft.allow_process_checks();
+        }
+        if let Some(files) = self.disk.files() {
+            raft.store_snapshots(length, files.partial());
+            if let Some(bytes) = self.features.log_memory {
+                raft.read_log_from_disk();
+                raft.limit_log_memory_to(bytes);
+            }
+        }
         raft
     }
 
@@ -57,7 +68,7 @@ impl Machine {
 
     /// A turn of the snapshot thread: see `NodeThreads::snapshot_turn`.
     pub(super) fn snapshot_turn(&mut self, context: &mut Context) -> bool {
-        let busy = self.waits_for_disk(Thread::Snapshot);
+        let busy = self.is_blocked(Thread::Snapshot);
         let life = self.life.as_mut().expect("a node that runs");
         if busy || life.files.saving.is_some() {
             return false;
@@ -84,20 +95,16 @@ impl Machine {
         let head = frozen.head.clone();
         let written = self.usable(files);
         let written = written.and_then(|files| files.save(&head, &mut |to| frozen.write_to(to)));
-        let work = self.section(context, |shared, now| {
+        self.report(context, Thread::Snapshot, move |shared, now| {
             shared.finish_snapshot(now, head, written);
             shared.take_work()
         });
-        self.carry_out(context, Thread::Snapshot, work);
-        if let Some(life) = &mut self.life {
-            life.woken.snapshot = true;
-        }
-        self.settle(context);
+        self.continues(context, Thread::Snapshot);
     }
 
     /// A turn of the transfer thread: see `NodeThreads::transfer_turn`.
     pub(super) fn transfer_turn(&mut self, context: &mut Context) -> bool {
-        let busy = self.waits_for_disk(Thread::Transfer);
+        let busy = self.is_blocked(Thread::Transfer);
         let life = self.life.as_mut().expect("a node that runs");
         if busy || !life.files.transfers.is_empty() {
             return false;
@@ -136,17 +143,17 @@ impl Machine {
         };
         match next {
             Transfer::Send(piece) => {
-                let message = read_piece(files, piece);
-                let stored = self.disk.look(|stored| stored.hard_state.term);
-                message.into_iter().for_each(|it| context.send(it, stored));
+                if let Some(message) = read_piece(files, piece) {
+                    self.send(context, message);
+                }
             }
             Transfer::Read(wanted) => {
-                let found = read_entries(&self.disk, &wanted, self.settings.max_payload);
-                let work = self.section(context, |shared, _| {
+                let found = read_entries(&self.disk, &wanted, wanted.max_payload);
+                context.reaches(Reached::EntriesFromDisk, found.is_some());
+                self.report(context, Thread::Transfer, move |shared, _| {
                     shared.raft.entries_read(&wanted, found);
                     shared.take_work()
                 });
-                self.carry_out(context, Thread::Transfer, work);
             }
             Transfer::Store(PieceToStore { so_far, bytes }) => {
                 let written = self.usable(files).and_then(|files| {
@@ -156,20 +163,19 @@ impl Machine {
                         false => Ok(()),
                     }
                 });
-                let work = self.section(context, |shared, now| {
+                context.reaches(Reached::SnapshotInPieces, so_far.received > 0);
+                self.report(context, Thread::Transfer, move |shared, now| {
                     shared.finish_piece(now, &so_far, bytes.len(), written);
                     shared.take_work()
                 });
-                self.carry_out(context, Thread::Transfer, work);
             }
         }
-        self.go_on_with_files(context);
-        self.settle(context);
+        self.continues(context, Thread::Transfer);
     }
 
     /// The transfer thread continues, unless it waits for the disk.
     pub(super) fn go_on_with_files(&mut self, context: &mut Context) {
-        if self.waits_for_disk(Thread::Transfer) {
+        if self.is_blocked(Thread::Transfer) {
             return;
         }
         let Some(life) = &mut self.life else {
@@ -184,7 +190,7 @@ impl Machine {
     /// The name of a thread for snapshots that sleeps although it has something to do.
     pub(super) fn sleeping_file_thread(&self) -> Option<&'static str> {
         let life = self.life.as_ref()?;
-        let idle = |thread| !self.waits_for_disk(thread);
+        let idle = |thread| !self.is_blocked(thread);
         if idle(Thread::Snapshot) && life.files.saving.is_none() && life.shared.has_frozen() {
             return Some("snapshot");
         }
@@ -193,16 +199,18 @@ impl Machine {
     }
 
     fn later(&self, context: &mut Context, event: Event) {
-        let ends = context.now + between(&mut context.random, &self.apply_time());
+        let time = self
+            .features
+            .file_time
+            .clone()
+            .unwrap_or_else(|| self.apply_time());
+        let ends = context.now + between(&mut context.random, &time);
         context.at(ends, event);
     }
 
     /// The files, unless the disk fails.
     fn usable<'a>(&self, files: &'a SnapshotFiles) -> Result<&'a SnapshotFiles, StorageError> {
-        match self.disk.habits().fails {
-            true => Err(StorageError::new("the simulated disk fails")),
-            false => Ok(files),
-        }
+        self.disk.works().map(|()| files)
     }
 }
 

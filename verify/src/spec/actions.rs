@@ -54,6 +54,13 @@ pub(super) fn explain(
     if role == RoleKind::Leader && step.node.role != RoleKind::Leader {
         step.become_leader()?;
     }
+    if (step.node.role, role) == (RoleKind::Candidate, RoleKind::Follower)
+        && !step.cluster.elections.contains_key(&term)
+        && step.cluster.named.values().any(|it| !it.contains(&id))
+    {
+        // The voters may have answered that the candidate was removed.
+        step.step_down();
+    }
     let log = Log::of(now);
     let moved = log.before != step.node.log.before;
     if step.node.role == RoleKind::Leader {

@@ -50,7 +50,7 @@ impl Failure {
         let Failure { name, seed, .. } = self;
         let picture = draw(self.recording.as_ref()?, &self.message);
         Some(format!(
-            "The end of {name} with seed {seed}. \"<\" marks a received message.\n\n{picture}"
+            "The end of {name} with seed {seed}.\n\"<\" marks a received message.\n\n{picture}"
         ))
     }
 }

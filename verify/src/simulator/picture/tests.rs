@@ -38,15 +38,17 @@ fn each_server_has_a_column_and_actions_cross_all() {
         commit: 0,
     });
     let expected = "\
-time (s)   server 1                      server 2                      server 3
-----------------------------------------------------------------------------------------------------
-    1.200  CANDIDATE, votes for itself
-    1.203                                < vote request from 1, term 1
-                                         votes for 1
-   12.300  === leader 1 disconnected ===============================================================
-           === at the end ==========================================================================
-           leader, term 1, log to 1,     down                          down
-             committed to 0
+time (s)   server 1               server 2               server 3
+-------------------------------------------------------------------------------
+    1.200  CANDIDATE, votes for
+             itself
+    1.203                         < vote request from 1,
+                                    term 1
+                                  votes for 1
+   12.300  === leader 1 disconnected ==========================================
+           === at the end =====================================================
+           leader, term 1, log to down                   down
+             1, committed to 0
 
 FAILED: no leader
 ";
@@ -72,7 +74,7 @@ fn old_events_are_omitted_except_the_last_of_each_server() {
     let mut recording = recording(5);
     for id in [1, 1, 1, 2, 3, 4, 5] {
         for term in 1..=14 {
-            did(&mut recording, id, id, Event::NewTerm(Term(term)));
+            did(&mut recording, id, id, Event::Follows(NodeId(term)));
         }
     }
     let picture = draw(&recording, "");
@@ -80,7 +82,11 @@ fn old_events_are_omitted_except_the_last_of_each_server() {
         let lines = picture.lines().filter(|line| line.starts_with("    0.001"));
         lines.filter(|line| line.contains(end)).count()
     };
-    assert_eq!((first("term 13"), first("term 12")), (1, 0), "{picture}");
+    assert_eq!(
+        (first("follows 13"), first("follows 12")),
+        (1, 0),
+        "{picture}"
+    );
 }
 
 #[test]

@@ -1,0 +1,309 @@
+//! Callers that check their results: each call gets one, in time, and it is true.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
+
+use biglock::node::{Decided, Goal, NodeState, Seen, Served, SnapshotTaken, Tell};
+use biglock::raft::{Change, Payload, Raft};
+use biglock::{NodeId, Position, ProposeError, ReadError, Time, Undecided};
+
+use super::goals::Reached;
+use super::machine::{Machine, Thread};
+use super::{Context, Disk};
+
+/// A call to a node.
+pub(super) enum Call {
+    Propose(Payload),
+    Change(Change),
+    Read,
+    Snapshot,
+    Watch(Goal),
+}
+
+/// What an accepted call waits for.
+#[derive(Clone, Copy, Debug)]
+enum Awaits {
+    Entry(Position),
+    /// A state with this entry, the last one that any node had committed.
+    Read(u64),
+    /// A snapshot with this entry.
+    Snapshot(u64),
+    Goal(Goal),
+}
+
+#[derive(Debug)]
+enum Returned {
+    Decided(Decided),
+    Served(Served),
+    Snapshot(SnapshotTaken),
+    Seen(Seen),
+}
+
+/// The callers of a running node. All times are those of its clock.
+pub(super) struct Callers {
+    /// The calls by their numbers, and when each began.
+    waiting: BTreeMap<u64, (Awaits, Time)>,
+    calls: u64,
+    sender: Sender<(u64, Returned)>,
+    results: Receiver<(u64, Returned)>,
+    /// The commit index, and when it was first seen.
+    commit: (u64, Time),
+    /// When the latest message of each node arrived.
+    pub(super) heard: BTreeMap<NodeId, Time>,
+}
+
+impl Default for Callers {
+    fn default() -> Callers {
+        let (sender, results) = channel();
+        Callers {
+            waiting: BTreeMap::new(),
+            calls: 0,
+            sender,
+            results,
+            commit: (0, Time::ZERO),
+            heard: BTreeMap::new(),
+        }
+    }
+}
+
+/// The "few election timeouts" after which a node gives up a call.
+fn longest_wait(raft: &Raft) -> Duration {
+    raft.settings().election_timeout_max * 8
+}
+
+impl Machine {
+    /// Makes a call. Returns whether the node accepted it.
+    pub(super) fn begin(&mut self, context: &mut Context, call: Call) -> bool {
+        let Some(life) = &mut self.life else {
+            return false;
+        };
+        life.callers.calls += 1;
+        let (number, sender) = (life.callers.calls, life.callers.sender.clone());
+        let mut caller = Caller {
+            number,
+            sender,
+            committed: context.laws.last_committed(),
+            reached: None,
+        };
+        let (awaits, now, work) = self.section(context, |node, now| {
+            (caller.call(node, now, call), now, node.take_work())
+        });
+        if let Some(goal) = caller.reached {
+            context.reaches(goal, true);
+        }
+        if let Some((life, awaits)) = self.life.as_mut().zip(awaits) {
+            life.callers.waiting.insert(number, (awaits, now));
+        }
+        self.carry_out(context, Thread::Caller, work);
+        self.settle(context);
+        awaits.is_some()
+    }
+}
+
+struct Caller {
+    number: u64,
+    sender: Sender<(u64, Returned)>,
+    /// The highest commit index of all nodes.
+    committed: u64,
+    reached: Option<Reached>,
+}
+
+impl Caller {
+    fn tell<T: 'static>(&self, kind: fn(T) -> Returned) -> Tell<T> {
+        let (number, sender) = (self.number, self.sender.clone());
+        Tell::call(move |_, result| drop(sender.send((number, kind(result)))))
+    }
+
+    fn call(&mut self, node: &mut NodeState, now: Time, call: Call) -> Option<Awaits> {
+        let (id, last) = (node.raft.id(), node.raft.log().last());
+        let next = Position {
+            term: node.raft.term(),
+            index: last.index + 1,
+        };
+        let appends = match call {
+            Call::Propose(payload) => self.propose(node, now, payload),
+            Call::Change(change) => {
+                let accepted = node
+                    .change_members(now, &change, self.tell(Returned::Decided))
+                    .is_ok();
+                let promotes = accepted && matches!(change, Change::Promote(_));
+                self.reached = promotes.then_some(Reached::Promotion);
+                accepted
+            }
+            Call::Read => return self.read(node, now),
+            Call::Snapshot => {
+                let applied = Some(node.raft.applied()).filter(|_| node.raft.knows_members());
+                node.want_snapshot(self.tell(Returned::Snapshot)).ok()?;
+                return Some(Awaits::Snapshot(applied.unwrap_or(0)));
+            }
+            Call::Watch(goal) => {
+                node.watch(now, goal, self.tell(Returned::Seen));
+                return Some(Awaits::Goal(goal));
+            }
+        };
+        assert!(
+            appends || node.raft.log().last() == last,
+            "{id} refuses a call, and appends its entry"
+        );
+        appends.then_some(Awaits::Entry(next))
+    }
+
+    fn propose(&mut self, node: &mut NodeState, now: Time, payload: Payload) -> bool {
+        let (raft, size) = (&node.raft, payload.command_len());
+        let (leads, transfers) = (
+            raft.role().leading().is_some(),
+            raft.transferring_to().is_some(),
+        );
+        let (fits, is_long) = (
+            size <= raft.max_command(),
+            size > raft.settings().max_command(),
+        );
+        let unapplied = raft.log().iter_from(raft.applied() + 1);
+        let backlog: usize = unapplied.map(|(_, entry)| entry.size()).sum();
+        let needed = backlog + biglock::Entry::OVERHEAD + payload.size();
+        let is_full = backlog > 0 && needed > raft.settings().max_unapplied;
+        let (_, result) = node.propose(now, [(payload, self.tell(Returned::Decided))]);
+        let is_true = match &result {
+            Ok(()) => {
+                self.reached = is_long.then_some(Reached::LongCommand);
+                leads && fits && !transfers && !is_full && node.stopped().is_none()
+            }
+            Err(ProposeError::Busy) => {
+                self.reached = is_full.then_some(Reached::BacklogFull);
+                is_full || !fits
+            }
+            Err(ProposeError::NotLeader { leader }) => !leads && *leader == node.raft.leader(),
+            Err(ProposeError::Transferring) => transfers,
+            Err(ProposeError::TooLarge { .. }) => !fits,
+            Err(_) => node.stopped().is_some(),
+        };
+        assert!(
+            is_true,
+            "{} wrongly answers {result:?} to a proposal of {size} bytes, with a backlog of {backlog}",
+            node.raft.id()
+        );
+        result.is_ok()
+    }
+
+    fn read(&mut self, node: &mut NodeState, now: Time) -> Option<Awaits> {
+        let result = node.read(now, self.tell(Returned::Served));
+        let is_true = match &result {
+            Ok(()) => return Some(Awaits::Read(self.committed)),
+            Err(ReadError::Busy) => {
+                self.reached = Some(Reached::TooManyReads);
+                node.waiting_callers() >= node.raft.settings().max_reads
+            }
+            Err(ReadError::Removed) => node.raft.is_removed(),
+            Err(_) => node.stopped().is_some(),
+        };
+        assert!(
+            is_true,
+            "{} wrongly answers {result:?} to a read",
+            node.raft.id()
+        );
+        None
+    }
+}
+
+impl Callers {
+    pub(super) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Whether a call waits that ends without a further change of the cluster.
+    pub(super) fn are_busy(&self) -> bool {
+        self.waiting
+            .values()
+            .any(|(awaits, _)| !matches!(awaits, Awaits::Goal(_)))
+    }
+
+    /// Checks the results that have arrived.
+    pub(super) fn check_results(
+        &mut self,
+        context: &mut Context,
+        node: &NodeState,
+        disk: &Disk,
+        now: Time,
+    ) {
+        let (raft, id) = (&node.raft, node.raft.id());
+        for (number, result) in self.results.try_iter() {
+            let Some((awaits, since)) = self.waiting.remove(&number) else {
+                panic!("{id} refused a call, and gives it the result {result:?}");
+            };
+            let may_fail = !context.laws.is_calm;
+            let is_late = now >= since + raft.settings().election_timeout_max;
+            let (is_true, reached) = match (awaits, &result) {
+                (Awaits::Entry(at), Returned::Decided(Ok(reply))) => (
+                    context.laws.reply(at) == Some(reply) && at.index <= raft.applied(),
+                    None,
+                ),
+                (Awaits::Entry(at), Returned::Decided(Err(Undecided::Lost))) => {
+                    (context.laws.loses(at), Some(Reached::ProposalLost))
+                }
+                (_, Returned::Decided(Err(Undecided::Unknown))) => {
+                    (may_fail, Some(Reached::ProposalUnknown))
+                }
+                (Awaits::Read(index), Returned::Served(Ok(()))) => (index <= raft.applied(), None),
+                (_, Returned::Served(Err(ReadError::NoLeader))) => {
+                    (may_fail && is_late, Some(Reached::ReadGivenUp))
+                }
+                (Awaits::Snapshot(index), Returned::Snapshot(Ok(last))) => {
+                    let durable = disk.look(|stored| stored.log.before());
+                    (
+                        index <= last.index && *last <= durable,
+                        Some(Reached::SnapshotOnRequest),
+                    )
+                }
+                (Awaits::Goal(goal), Returned::Seen(Ok(seen))) => {
+                    let is_reached = match goal {
+                        Goal::Leader => seen.leader.is_some(),
+                        Goal::Change(before) => *seen != before,
+                        Goal::Applied(index) => index <= raft.applied(),
+                        Goal::Transfer { to, .. } if !may_fail => seen.leader == Some(to),
+                        Goal::Transfer { .. } => seen.leader.is_some() || is_late,
+                        Goal::Learner(_) | Goal::MemberChange { .. } => true,
+                        Goal::Stop => false,
+                    };
+                    let leads =
+                        seen.leader.is_none() || seen.leader == context.spec.leader_of(seen.term);
+                    (is_reached && leads, Some(Reached::WatchEnds))
+                }
+                _ => (node.stopped().is_some(), Some(Reached::StopWithCallers)),
+            };
+            assert!(
+                is_true,
+                "{id} gives a caller that waits for {awaits:?} the wrong result {result:?}"
+            );
+            if let Some(goal) = reached {
+                context.reaches(goal, true);
+            }
+        }
+    }
+
+    /// Checks that each caller has a reason to wait, although all threads of the node wait, too.
+    pub(super) fn check_waiting(&mut self, node: &NodeState, now: Time) {
+        let raft = &node.raft;
+        if self.commit.0 != raft.commit() {
+            self.commit = (raft.commit(), now);
+        }
+        let in_time = |since: Time| now < since + longest_wait(raft);
+        for &(awaits, since) in self.waiting.values() {
+            let may_wait = match awaits {
+                Awaits::Entry(at) => at.index > raft.commit() && in_time(since.max(self.commit.1)),
+                Awaits::Snapshot(_) => false,
+                Awaits::Goal(Goal::Leader) => raft.leader().is_none(),
+                Awaits::Goal(Goal::Change(seen)) => node.leadership() == seen,
+                Awaits::Goal(Goal::Applied(index)) => index > raft.commit(),
+                Awaits::Goal(Goal::Stop) => true,
+                Awaits::Read(_) | Awaits::Goal(_) => in_time(since),
+            };
+            assert!(
+                may_wait && node.stopped().is_none(),
+                "{} leaves a caller without a result, which has waited {:?} for {awaits:?}",
+                raft.id(),
+                now.since(since)
+            );
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Situations that the random runs must reach. Without them, the properties would show little.
+
+use biglock::node::NodeState;
+use biglock::raft::{GaveUp, Role};
+
+use super::Context;
+
+macro_rules! goals {
+    ($($name:ident,)*) => {
+        /// A situation.
+        #[derive(Clone, Copy, Debug)]
+        pub(super) enum Reached {
+            $($name,)*
+        }
+
+        const ALL: &[Reached] = &[$(Reached::$name,)*];
+    };
+}
+
+goals! {
+    ApplyPause,
+    BacklogFull,
+    EntriesFromDisk,
+    ForeignReply,
+    ForeignRequest,
+    HandOver,
+    LeaderProcessEnded,
+    LeaderRemoved,
+    LeaderWithoutQuorum,
+    Lease,
+    LongCommand,
+    MembersChangeDuringRestore,
+    PartialSnapshotAfterRestart,
+    Preemption,
+    Promotion,
+    ProposalLost,
+    ProposalUnknown,
+    ReadGivenUp,
+    Replacement,
+    SnapshotInPieces,
+    SnapshotOnRequest,
+    StopWithCallers,
+    TooManyReads,
+    WatchEnds,
+    WrongFolder,
+}
+
+/// A set of situations.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Goals(u64);
+
+impl Goals {
+    pub(super) fn add(&mut self, other: Goals) {
+        self.0 |= other.0;
+    }
+
+    pub(super) fn missing(self) -> Vec<Reached> {
+        ALL.iter()
+            .copied()
+            .filter(|goal| self.0 & (1 << *goal as u32) == 0)
+            .collect()
+    }
+}
+
+impl Context {
+    /// Records a situation if it `occurs`.
+    pub(super) fn reaches(&mut self, goal: Reached, occurs: bool) {
+        self.reached.0 |= u64::from(occurs) << goal as u32;
+    }
+
+    /// Records the situations that the state of a node shows.
+    pub(super) fn note_state(&mut self, node: &NodeState) {
+        let raft = &node.raft;
+        self.reaches(Reached::ApplyPause, node.apply_pause_end().is_some());
+        let before = raft.log().before().index;
+        let changes = raft.applied() < before && before < raft.members_since();
+        self.reaches(Reached::MembersChangeDuringRestore, changes);
+        match raft.role() {
+            Role::Candidate { handed_over, .. } => self.reaches(Reached::HandOver, *handed_over),
+            Role::Follower(it) => {
+                self.reaches(Reached::LeaderRemoved, it.gave_up == Some(GaveUp::Removed));
+                self.reaches(
+                    Reached::LeaderWithoutQuorum,
+                    it.gave_up == Some(GaveUp::NoQuorum),
+                );
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! The faults of a swarm test, and the actions of its operator.
+
+use biglock::NodeId;
+use biglock::raft::{Change, Members, Raft};
+
+use super::{Focus, HEARTBEAT, Swarm, TIMEOUT};
+use crate::simulator::callers::Call;
+use crate::simulator::goals::Reached;
+use crate::simulator::{Sim, Weather, between};
+
+#[derive(Clone, Copy)]
+enum Fault {
+    Crash,
+    Restart,
+    RestartDuringSnapshot,
+    ShutDown,
+    Isolate,
+    CutLink,
+    Weather,
+    StallDisk,
+    FailDisk,
+    Snapshot,
+    Transfer,
+    ChangeMembers,
+    Replace,
+    Outage,
+    Repair,
+}
+
+impl Swarm {
+    /// Chooses some kinds of faults, and causes this many of them under load.
+    pub(super) fn cause_faults(&mut self, many: usize) {
+        use Fault::*;
+        let mut kinds = vec![
+            Crash,
+            Restart,
+            ShutDown,
+            Isolate,
+            CutLink,
+            Weather,
+            StallDisk,
+            FailDisk,
+            Snapshot,
+            Transfer,
+            ChangeMembers,
+            Outage,
+        ];
+        kinds.retain(|_| self.one_in(2));
+        kinds.extend(match self.focus {
+            Focus::Nothing | Focus::TwoClusters => &[Isolate][..],
+            Focus::Leases => &[Weather, CutLink, Transfer],
+            Focus::Snapshots => &[Isolate, Snapshot, Weather, RestartDuringSnapshot],
+            Focus::Replacements => &[Replace, Replace, ChangeMembers, ChangeMembers, Snapshot],
+        });
+        kinds.extend(vec![Repair; 1 + kinds.len() / 4]);
+        for _ in 0..many {
+            let (fault, leader, any) = (self.choose(&kinds), self.any_leader(), self.any_node());
+            let id = self.choose(&[leader, any, any]);
+            self.cause(fault, id);
+            self.sim.check_lease(leader);
+            let times = self.up_to(&[5, 100, 300]);
+            let time = between(self.sim.random(), &times);
+            self.work_for(time);
+        }
+    }
+
+    fn cause(&mut self, fault: Fault, id: NodeId) {
+        match fault {
+            Fault::Crash => self.sim.crash(id),
+            Fault::Restart => {
+                self.sim.crash(id);
+                self.start(id);
+            }
+            Fault::RestartDuringSnapshot => {
+                self.cause(Fault::Repair, id);
+                let receiver = |sim: &Sim| {
+                    sim.ids()
+                        .find(|&id| sim.raft(id).and_then(Raft::snapshot_received).is_some())
+                };
+                self.sim
+                    .run_until(HEARTBEAT * 3, |sim| receiver(sim).is_some());
+                if let Some(receiver) = receiver(&self.sim) {
+                    self.work_for(HEARTBEAT / 4);
+                    let id = self.choose(&[receiver, receiver, id]);
+                    self.cause(Fault::Restart, id);
+                }
+            }
+            Fault::ShutDown => {
+                if self.with_raft(id, Raft::transfer_to_any) == Some(true) {
+                    self.work_for(HEARTBEAT);
+                }
+                self.sim.shut_down(id);
+            }
+            Fault::Isolate => self.isolate(id),
+            Fault::CutLink => {
+                let other = self.any_node();
+                let (from, to) = self.choose(&[(id, other), (other, id)]);
+                self.sim.network().cut(from, to);
+            }
+            Fault::Weather => self.change_weather(id),
+            Fault::StallDisk => {
+                let time = self.choose(&[HEARTBEAT * 2, TIMEOUT, TIMEOUT * 4]);
+                self.sim.stall_disk(id, time);
+            }
+            Fault::FailDisk => self.sim.disk(id).change(|disk| disk.fails = true),
+            Fault::Snapshot => drop(self.call(id, Call::Snapshot)),
+            Fault::Transfer => {
+                let leader = self.any_leader();
+                self.transfer(leader, id);
+            }
+            Fault::ChangeMembers => self.change_role(id),
+            Fault::Replace => self.replace(id),
+            // Long enough for every call to time out.
+            Fault::Outage if self.one_in(3) => {
+                self.sim.partition(&[]);
+                self.work_for(HEARTBEAT * 3);
+                self.sim.run_for(TIMEOUT * 9);
+                self.sim.heal();
+            }
+            Fault::Outage => {}
+            Fault::Repair => {
+                self.sim.heal();
+                self.ids().into_iter().for_each(|id| self.start(id));
+            }
+        }
+    }
+
+    pub(super) fn isolate(&mut self, id: NodeId) {
+        let others: Vec<NodeId> = self.sim.ids().filter(|&other| other != id).collect();
+        self.sim.partition(&[&others]);
+    }
+
+    fn change_weather(&mut self, id: NodeId) {
+        let lost = self.choose(&[0.0, 0.05, 0.2]);
+        let mut weather = Weather {
+            delay: self.up_to(&[1, 4, 15]),
+            lost_requests: lost,
+            lost_replies: lost,
+            repeated: self.choose(&[0.0, 0.1]),
+            late_replies: self.choose(&[0.0, 0.1]),
+            late: self.up_to(&[50, 600]),
+            reorders: true,
+        };
+        self.sim.network().local_weather.clear();
+        if self.one_in(2) {
+            // Requests are late, too.
+            weather.delay = self.up_to(&[60, 400]);
+            let link = (self.any_leader(), id);
+            self.sim.network().local_weather.insert(link, weather);
+        } else {
+            self.sim.network().weather = weather;
+        }
+    }
+
+    fn change_role(&mut self, id: NodeId) {
+        let leader = self.any_leader();
+        let Some(members) = self.sim.raft(leader).map(|raft| raft.members().clone()) else {
+            return;
+        };
+        let address = format!("host {}", self.sim.random().u8(..));
+        if !members.contains(id) {
+            self.change(Change::AddLearner { id, address });
+        } else if let Some(learner) = members.learners().next().filter(|_| !self.one_in(4)) {
+            self.change(Change::Promote(learner));
+        } else if members.voters().count() > 2 || self.one_in(4) {
+            let change = self.choose(&[Change::Remove(id), Change::Remove(id), Change::Demote(id)]);
+            self.change(change);
+        } else {
+            self.with_raft(leader, |raft, at| {
+                raft.move_member(at, id, &address).is_ok()
+            });
+        }
+    }
+
+    /// Removes a member, and adds it again with an empty folder. Another one may miss that.
+    fn replace(&mut self, id: NodeId) {
+        let lags = self.any_node();
+        if self.one_in(2) && !self.sim.leads(lags) {
+            self.isolate(lags);
+        }
+        self.change(Change::Remove(id));
+        self.work_for(HEARTBEAT * 2);
+        if !self.may_replace(id) {
+            return;
+        }
+        self.sim.crash(id);
+        let disk = self.new_disk();
+        self.replace_disk(id, disk);
+        self.machine(id).settings.members = Members::default();
+        self.sim.context.reaches(Reached::Replacement, true);
+        self.start(id);
+        let address = String::new();
+        self.change(Change::AddLearner { id, address });
+        self.work_for(HEARTBEAT * 4);
+        self.change(Change::Promote(id));
+    }
+
+    /// Whether the removal is committed, and all founders have a registry to protect them.
+    fn may_replace(&self, id: NodeId) -> bool {
+        let leader = self.sim.leader().and_then(|leader| self.sim.raft(leader));
+        let is_removed = leader.is_some_and(|raft| {
+            !raft.members().contains(id)
+                && raft.members_since() <= raft.commit()
+                && raft.commit() == self.sim.last_committed()
+        });
+        is_removed
+            && self.sim.machines.values().all(|machine| {
+                let registry = machine.disk.look(|it| it.identity.clone()?.registry);
+                registry.is_some() || machine.settings.members.is_empty()
+            })
+    }
+}

@@ -1,0 +1,181 @@
+//! Properties about what could happen next: a vote during a lease, a lost folder, a message of
+//! another cluster. Copies of the nodes answer the first two, so a run need not take that turn.
+
+use std::collections::BTreeSet;
+
+use biglock::raft::{Address, Appended, At, Body, FolderId, Identity, Raft};
+use biglock::{Message, NodeId, Position, Stored, Term, Time};
+
+use super::goals::Reached;
+use super::machine::Machine;
+use super::network::is_reply;
+use super::{Context, Sim};
+
+/// Whether to probe after this message. Of the frequent kinds, only some are probed.
+pub(super) fn is_due(context: &Context, message: &Message) -> bool {
+    let is_frequent = matches!(
+        message.body.request(),
+        Body::AppendEntries { .. }
+            | Body::AppendReply {
+                answer: Appended::Matched(_),
+                ..
+            }
+    );
+    let period = if is_frequent { 32 } else { 3 };
+    context.laws.probes && context.number.is_multiple_of(period)
+}
+
+impl Sim {
+    /// Probes the receiver of a message.
+    pub(super) fn probe(&mut self, message: Message) {
+        match is_reply(message.body.request()) {
+            true => self.check_lease(message.to),
+            false => self.check_wrong_folder(message),
+        }
+    }
+
+    /// While a leader would serve a read without a message, a majority must neither vote nor
+    /// campaign, even if these nodes restart now.
+    pub(super) fn check_lease(&mut self, id: NodeId) {
+        let leader = self.raft(id).filter(|_| self.leads(id));
+        let Some((leader, lease)) = leader.and_then(|it| Some((it, it.settings().lease?))) else {
+            return;
+        };
+        let serves = |then: &Time| {
+            let mut copy = leader.clone();
+            let read = copy.read(self.machines[&id].input(*then));
+            copy.take_reads()
+                .iter()
+                .any(|it| Ok(it.id) == read && it.index.is_some())
+        };
+        let now = self.now();
+        let times = [20, 15, 8, 0].map(|sixteenths| now + lease * sixteenths / 16);
+        let Some(then) = times.into_iter().find(serves) else {
+            return;
+        };
+        let is_bound =
+            |other: &NodeId| *other == id || self.machines[other].keeps_promise(now, then);
+        let bound: BTreeSet<NodeId> = leader.members().voters().filter(is_bound).collect();
+        assert!(
+            leader.members().are_majority(&bound),
+            "a read could be stale: the lease of {id} lasts another {:?}, and only {bound:?} keep \
+             their promise that long, also after a restart (dissertation, 6.4.1)",
+            then.since(now)
+        );
+        self.context.reaches(Reached::Lease, bound.len() > 1);
+    }
+
+    /// A request for a registered folder has no effect on an empty one.
+    fn check_wrong_folder(&mut self, message: Message) {
+        let names_folder =
+            matches!(&message.body, Body::Addressed { to, .. } if to.folder.is_some());
+        let Some(machine) = self.machines.get(&message.to) else {
+            return;
+        };
+        let registered = self.raft(message.from).and_then(Raft::registry).is_some()
+            && machine.disk.look(|stored| stored.identity.is_some());
+        if !(names_folder || (self.context.laws.is_calm && registered)) {
+            return;
+        }
+        let identity = Identity {
+            folder: FolderId(u64::MAX),
+            registry: None,
+        };
+        let empty = Stored::default().with_identity(Some(identity));
+        let (at, name) = (machine.input(self.now()), message.body.name());
+        let mut other = Raft::new(at, machine.settings.clone(), empty);
+        other.receive(at, message);
+        assert!(
+            other.term() == Term(0),
+            "{} would accept {name} after the loss of its folder",
+            machine.id
+        );
+        self.context.reaches(Reached::WrongFolder, true);
+    }
+
+    /// A message of another cluster changes nothing in a node that knows its own cluster.
+    pub(super) fn receive_foreign(&mut self, message: Message) {
+        let knows = |stored: &Stored| {
+            stored
+                .identity
+                .as_ref()
+                .is_some_and(|it| it.registry.is_some())
+        };
+        let machine = self.machines.get_mut(&message.to);
+        let Some(machine) = machine.filter(|machine| machine.disk.look(knows)) else {
+            return;
+        };
+        // A leader may note the folder in it, until the member corrects that.
+        let introduces = matches!(message.body, Body::Introduction(_));
+        let replies = is_reply(message.body.request());
+        self.context
+            .reaches(Reached::ForeignReply, replies && !introduces);
+        self.context.reaches(Reached::ForeignRequest, !replies);
+        let state = |raft: &Raft| {
+            let role = (!introduces).then(|| raft.role().clone());
+            (
+                raft.latest_write(),
+                raft.commit(),
+                raft.election_deadline(),
+                role,
+            )
+        };
+        machine.call(&mut self.context, |node, now| {
+            let before = state(&node.raft);
+            node.receive(now, message.clone());
+            assert!(
+                before == state(&node.raft),
+                "a message of another cluster has an effect: {message}"
+            );
+        });
+    }
+}
+
+impl Machine {
+    /// An input at this virtual time, with the shortest election timeout.
+    fn input(&self, time: Time) -> At {
+        At {
+            now: self.clock(time),
+            random: 0,
+        }
+    }
+
+    /// Whether the node neither votes nor campaigns until `then`, with and without a restart `now`.
+    fn keeps_promise(&self, now: Time, then: Time) -> bool {
+        let restarted = self.load(self.input(now), self.disk.look(Stored::clone));
+        let running = self.life.as_ref().map(|life| life.shared.raft.clone());
+        let at = self.input(then);
+        running.into_iter().chain([restarted]).all(|mut raft| {
+            let campaigns = raft.election_deadline().is_some_and(|due| due <= at.now);
+            let (from, to, term) = (NodeId(u64::MAX), self.id, Term(raft.term().0 + 2));
+            let last = Position {
+                term: Term(term.0 - 1),
+                index: 1,
+            };
+            let request = Body::RequestVote {
+                last,
+                handed_over: false,
+            };
+            // Another message may bring the term before the request does.
+            for request in [request.clone(), Body::PreVote { attempt: 0, last }, request] {
+                let body = Body::Addressed {
+                    to: Address {
+                        cluster: raft.registry().map(|it| it.cluster),
+                        folder: raft.folder(),
+                    },
+                    request: Box::new(request),
+                };
+                raft.receive(
+                    at,
+                    Message {
+                        from,
+                        to,
+                        term,
+                        body,
+                    },
+                );
+            }
+            !campaigns && raft.hard_state().voted_for != Some(from)
+        })
+    }
+}

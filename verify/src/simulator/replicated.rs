@@ -1,0 +1,163 @@
+//! The members, the registry and the sessions as they follow from the committed entries alone.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use biglock::node::Reply;
+use biglock::raft::{Members, Payload, Raft, Registry};
+use biglock::{Entry, NodeId, SessionReply, SessionRequest, Time};
+
+use super::Disk;
+
+/// The committed members and registries, by the index at which each begins.
+#[derive(Default)]
+pub(super) struct Configurations {
+    members: BTreeMap<u64, Members>,
+    registries: BTreeMap<u64, Registry>,
+    /// The log time of the last committed entry.
+    time: Time,
+}
+
+fn as_of<T>(all: &BTreeMap<u64, T>, index: u64) -> Option<&T> {
+    all.range(..=index).next_back().map(|(_, value)| value)
+}
+
+/// The registry after an entry, if the entry may change it.
+fn registry_after(before: Option<&Registry>, entry: &Entry) -> Option<Registry> {
+    match &entry.payload {
+        Payload::Registry(registry) => Some((**registry).clone()),
+        Payload::Members(members) => {
+            let mut registry = before?.clone();
+            registry.folders.retain(|id, _| members.contains(*id));
+            Some(registry)
+        }
+        _ => None,
+    }
+}
+
+impl Configurations {
+    /// Adds the next committed entry.
+    pub(super) fn commit(&mut self, index: u64, entry: &Entry) {
+        assert!(
+            self.time <= entry.time,
+            "the log time decreases at entry {index}"
+        );
+        self.time = entry.time;
+        if let Payload::Members(members) = &entry.payload {
+            self.members.insert(index, members.clone());
+        }
+        let before = as_of(&self.registries, index);
+        let Some(new) = registry_after(before, entry) else {
+            return;
+        };
+        assert!(
+            before.is_none_or(|before| before.cluster == new.cluster),
+            "entry {index} changes the number of the cluster"
+        );
+        let mut voters = as_of(&self.members, index)
+            .into_iter()
+            .flat_map(Members::voters);
+        assert!(
+            voters.all(|id| new.folders.contains_key(&id)),
+            "after entry {index}, a node votes whose folder is not registered"
+        );
+        self.registries.insert(index, new);
+    }
+
+    /// Whether a committed registry lacks this node.
+    pub(super) fn ever_lacked(&self, id: NodeId) -> bool {
+        self.registries
+            .values()
+            .any(|it| !it.folders.contains_key(&id))
+    }
+
+    /// Checks the members of a node, also if their entry is only on its disk.
+    pub(super) fn check_members(&self, raft: &Raft) {
+        let committed = as_of(&self.members, raft.commit());
+        assert!(
+            raft.members_since() > raft.commit() || committed.is_none_or(|it| it == raft.members()),
+            "{} uses other members than its committed entries name",
+            raft.id()
+        );
+    }
+
+    /// Checks the registry of a node that has restored its snapshot, and the copy in its folder.
+    pub(super) fn check_registry(&self, raft: &Raft, disk: &Disk) {
+        let (id, committed) = (raft.id(), as_of(&self.registries, raft.commit()));
+        let mut logged = None;
+        for (_, entry) in raft.log().iter_from(raft.commit() + 1) {
+            logged = registry_after(logged.as_ref().or(committed), entry).or(logged);
+        }
+        let (used, right) = (raft.registry(), logged.as_ref().or(committed));
+        assert!(
+            used == right,
+            "{id} uses another registry than its log has: {used:?}, not {right:?}"
+        );
+        disk.look(|stored| {
+            if let Some(identity) = stored.identity.as_ref().filter(|_| raft.is_durable()) {
+                let (since, copy) = identity.registry.as_ref().map(|(at, it)| (*at, it)).unzip();
+                let right = as_of(&self.registries, raft.commit().max(since.unwrap_or(0)));
+                assert!(
+                    copy == right,
+                    "the folder of {id} lacks the committed registry"
+                );
+            }
+        });
+    }
+}
+
+/// The open sessions, without limits on their number and size.
+#[derive(Default)]
+pub(super) struct SessionModel(BTreeMap<u64, Session>);
+
+#[derive(Default)]
+struct Session {
+    used: Time,
+    timeout: Duration,
+    seen: u64,
+    replies: BTreeMap<u64, SessionReply>,
+}
+
+impl SessionModel {
+    /// Checks the reply to the next entry.
+    pub(super) fn check(&mut self, index: u64, entry: &Entry, reply: &Reply) {
+        let (Payload::Session(request), Reply::Session(reply)) = (&entry.payload, reply) else {
+            return;
+        };
+        self.0.retain(|_, it| entry.time <= it.used + it.timeout);
+        let is_right = match **request {
+            SessionRequest::Open { patience } => {
+                let new = self.0.entry(index).or_default();
+                (new.used, new.timeout) = (entry.time, patience);
+                *reply == SessionReply::Opened { session: index }
+            }
+            SessionRequest::Close { session } => match self.0.remove(&session) {
+                Some(_) => *reply == SessionReply::Closed,
+                None => *reply == SessionReply::Expired,
+            },
+            SessionRequest::Call {
+                session,
+                sequence,
+                seen,
+                ..
+            } => match self.0.get_mut(&session) {
+                Some(session) => {
+                    (session.used, session.seen) = (entry.time, session.seen.max(seen));
+                    let first = session
+                        .replies
+                        .entry(sequence)
+                        .or_insert_with(|| reply.clone());
+                    match sequence < session.seen {
+                        true => *reply == SessionReply::Forgotten,
+                        false => matches!(reply, SessionReply::Done(_)) && reply == first,
+                    }
+                }
+                None => *reply == SessionReply::Expired,
+            },
+        };
+        assert!(
+            is_right,
+            "the sessions answer {request:?} at entry {index} with {reply:?}"
+        );
+    }
+}
