@@ -56,6 +56,10 @@ impl NodeState {
     pub fn take_messages(&mut self) -> Work {
         let mut work = Work::default();
         self.take_messages_into(&mut work);
+        // A heartbeat may append an entry, and an instant storage has no disk thread.
+        if self.instant_disk && self.has_write() {
+            work.write = self.take_write();
+        }
         work
     }
 
