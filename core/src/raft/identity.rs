@@ -319,16 +319,18 @@ impl Raft {
     fn reported_mismatch(&self, id: NodeId, introduced: &Introduced) -> Option<Mismatch> {
         let Introduced { its, at, since } = *introduced;
         let (mut why, registry) = (self.identities.mismatch(id, &its)?, self.registry());
+        let joins = self.settings.members.is_empty();
         // A node that follows another leader is in the right cluster.
         if why.concerns_this_node() && self.leader().is_some_and(|leader| leader != id) {
-            if registry.is_some_and(|known| !differ(its.cluster, Some(known.cluster))) {
+            let is_same = |known: &Registry| !differ(its.cluster, Some(known.cluster));
+            if registry.map_or(joins, is_same) {
                 return None;
             }
             why = Mismatch::OtherCluster;
         }
         // A new member passes through all earlier registries, also those from before a recovery.
         let fits = registry.is_some_and(|known| !differ(its.folder, known.folder(id)));
-        let may_be_new = self.settings.members.is_empty() || (fits && self.members().contains(id));
+        let may_be_new = joins || (fits && self.members().contains(id));
         let may_pass = may_be_new && matches!(why, Mismatch::OtherCluster | Mismatch::NoMember);
         (!may_pass || at >= since + self.settings.election_timeout_max).then_some(why)
     }
