@@ -21,7 +21,7 @@ impl Raft {
         leader_commit: u64,
         beat: Beat,
     ) {
-        self.record_leader_contact(at, from, beat);
+        let beat = self.record_leader_contact(at, from, beat);
         if let Some(conflict) = self.find_conflict(prev) {
             if self.backlog_is_full() {
                 // The backlog is full. A conflict reply would make the leader send all missing
