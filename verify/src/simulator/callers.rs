@@ -180,7 +180,7 @@ impl Caller {
         };
         assert!(
             is_true,
-            "{} wrongly answers {result:?} to a proposal of {size} bytes, with a backlog of {backlog}",
+            "{} wrongly answers {result:?} to a proposal of {size} bytes, with {backlog} unapplied",
             node.raft.id()
         );
         result.is_ok()

@@ -147,7 +147,7 @@ macro_rules! lab_suite {
                 a_followers_disk_stalls 2,
                 disks_stall 2,
                 slow_disks 2,
-                snapshots_in_many_pieces 2,
+                snapshots_in_many_pieces 3,
                 a_write_fails 2,
                 only_acks_are_lost 2,
                 one_way_cuts 2,

@@ -246,7 +246,7 @@ pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
             .zip(after)
             .is_none_or(|(before, after)| before == after)
             || (term == raft.term() && (leads || voted)),
-        "{name} of {from} moves the election deadline of {id}: only the leader and a vote do (5.2)"
+        "{name} of {from} moves the election deadline of {id}: only a leader or a vote may (5.2)"
     );
 }
 
@@ -274,7 +274,7 @@ impl Awaited {
         let (id, now) = (node.raft.id(), Awaited::of(node));
         law!(
             self.callers == now.callers || woken(Audience::Callers),
-            "lost wake-up: the leadership, a transfer or a learner of {id} changes, and callers sleep"
+            "lost wake-up: the leader, a transfer or a learner of {id} changes, and callers sleep"
         );
         law!(
             !self.sends_snapshots || now.sends_snapshots || woken(Audience::Transfer),

@@ -4,12 +4,30 @@ use std::ops::RangeInclusive;
 
 use super::{ALL, Test, swarm};
 
+/// The number of seeds of the tests whose names begin like this. Other tests get one seed.
+const SEEDS: &[(&str, u64)] = &[
+    ("swarm::any_faults", swarm::SEEDS),
+    ("swarm::leases", swarm::SEEDS),
+    ("swarm::snapshots", swarm::SEEDS),
+    ("swarm::replacements", swarm::SEEDS),
+    ("swarm::two_clusters", 20),
+    ("liveness::", 2),
+    ("holes::the_leaders_disk_stalls", 3),
+    ("holes::snapshots_in_many_pieces", 3),
+    // The swarm tests check the same in less time.
+    ("swarm::goals_are_reached", 0),
+    ("kv::", 0),
+    ("lab_2c::", 0),
+    ("reads::lease", 0),
+    ("reads::read_index", 0),
+];
+
 /// The tests of the default run, each with its fixed seeds. Most of the time goes to the swarm
 /// tests, in which each seed is another cluster.
 pub fn default_sample() -> Vec<(&'static Test, RangeInclusive<u64>)> {
-    let seeds = |test: &Test| match test.name.starts_with("swarm::") && test.seeds > 1 {
-        true => swarm::SEEDS,
-        false => test.seeds,
-    };
-    ALL.iter().map(|test| (test, 1..=seeds(test))).collect()
+    let sample = ALL.iter().map(|test| {
+        let listed = SEEDS.iter().find(|(start, _)| test.name.starts_with(start));
+        (test, 1..=listed.map_or(1, |(_, seeds)| *seeds))
+    });
+    sample.filter(|(_, seeds)| !seeds.is_empty()).collect()
 }

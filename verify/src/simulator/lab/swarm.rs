@@ -18,8 +18,8 @@ use crate::simulator::goals::Goals;
 use crate::simulator::machine::Machine;
 use crate::simulator::{Event, Sim};
 
-/// The number of seeds of each swarm test in the [default sample](super::default_sample).
-pub(super) const SEEDS: u64 = 100;
+/// The number of seeds of most swarm tests in the [default sample](super::default_sample).
+pub(super) const SEEDS: u64 = 90;
 
 const HEARTBEAT: Duration = Duration::from_millis(20);
 

@@ -175,7 +175,8 @@ impl Swarm {
     /// Removes a member, and adds it again with an empty folder. Another one may miss that.
     fn replace(&mut self, id: NodeId) {
         let lags = self.any_node();
-        if self.one_in(2) && !self.sim.leads(lags) {
+        let is_missed = lags != id && !self.sim.leads(lags);
+        if is_missed {
             self.isolate(lags);
         }
         self.change(Change::Remove(id));
@@ -191,8 +192,33 @@ impl Swarm {
         self.start(id);
         let address = String::new();
         self.change(Change::AddLearner { id, address });
-        self.work_for(HEARTBEAT * 4);
-        self.change(Change::Promote(id));
+        let leader = self.any_leader();
+        self.sim.run_until(HEARTBEAT * 5, |sim| {
+            sim.raft(leader)
+                .is_some_and(|raft| raft.learners_led().get(&id) == Some(&true))
+        });
+        self.call(leader, Call::Change(Change::Promote(id)));
+        if is_missed {
+            self.catch_up_by_snapshot(lags);
+        }
+    }
+
+    /// An isolated node returns after a snapshot and a later change of the members.
+    fn catch_up_by_snapshot(&mut self, id: NodeId) {
+        let leader = self.any_leader();
+        // The log on disk reaches back to the snapshot before the latest.
+        for _ in 0..2 {
+            self.work_for(HEARTBEAT * 3);
+            self.call(leader, Call::Snapshot);
+        }
+        let other = self.any_node();
+        if other != id {
+            self.change_role(other);
+        }
+        let time = &mut self.machine(id).apply_time;
+        *time = time.as_ref().map(|_| HEARTBEAT / 2..HEARTBEAT * 2);
+        self.sim.heal();
+        self.sim.run_for(HEARTBEAT * 4);
     }
 
     /// Whether the removal is committed, and all founders have a registry to protect them.
