@@ -1,7 +1,8 @@
 //! A UDP transport for Biglock, and a client that runs each command exactly once.
 //!
-//! Each node has one socket, and one thread that receives. The threads of a transport share their
-//! state under one lock, with the same [rules](biglock::locking) as those of a node.
+//! Each node has one socket and three threads, which receive, send long messages and check the
+//! leader's process. A lookup of a host name or of the key file has a thread while it runs. They
+//! share their state under one lock, with the same [rules](biglock::locking) as those of a node.
 //!
 //! ```no_run
 //! use std::collections::BTreeMap;
@@ -33,8 +34,11 @@
 //! A complete program with its own state machine: `examples/kv_udp.rs`.
 //!
 //! # Guarantees and limits
-//! UDP may lose, delay, duplicate and reorder datagrams. The transport does not hide that, because
-//! Raft tolerates it. The transport validates every datagram before the node processes it. It drops
+//! UDP may lose, delay, duplicate and reorder datagrams. Raft tolerates that, so a message that
+//! fits into a datagram is sent once. A longer one is sent in pieces, and lost pieces are repeated
+//! until the receiver has been silent for two seconds.
+//!
+//! The transport validates every datagram before the node processes it. It drops
 //! a datagram of another format version, of another cluster or for another node, and
 //! [counts](Counters) it by reason. A malformed datagram cannot make a node panic, and the memory
 //! that it can make a node allocate is proportional to its length.
@@ -44,8 +48,8 @@
 //! carry more entries, and longer commands and values.
 //!
 //! A message need not come from a member: "servers process incoming RPC requests without consulting
-//! their current configurations" (section 6). The address of a peer is the configured one, or else
-//! the one in the log, or else the source address of its latest message.
+//! their current configurations" (section 6). The address of a peer is the one in the log, or else
+//! the configured one, or else the source address of its latest message.
 //!
 //! # Authentication
 //! With [`Keys`] in [`UdpConfig::keys`] and [`ClientConfig::keys`], every datagram carries a keyed
