@@ -20,6 +20,7 @@ mod started;
 mod storage;
 mod storing_snapshots;
 mod transferring;
+mod udp;
 mod votes;
 mod watching;
 mod wider;
@@ -46,6 +47,9 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         watching::MODELS,
         lock::MODELS,
         local_network::MODELS,
+        udp::MODELS,
+        udp::clients::MODELS,
+        udp::exchanges::MODELS,
         started::calls::MODELS,
         started::threads::MODELS,
         started::ends::MODELS,
