@@ -54,7 +54,7 @@ pub use follower::{Follower, Sending};
 pub use identity::{
     Address, ClusterId, FolderId, Identity, Introduction, Mismatch, Registry, RegistryAt,
 };
-pub use invariants::Before;
+pub use invariants::{Before, Checkpoint};
 pub use leader_process::ProcessCheck;
 pub use log::Log;
 pub use long_messages::LongMessages;

@@ -7,12 +7,14 @@
 //! | module | content |
 //! |---|---|
 //! | [`orders`] | the configurations |
+//! | `setup` | what a configuration needs to run nodes as they ship |
 //! | [`search`] | the search |
 //! | [`machine`] | one node, and what one input does to it |
 //! | [`replica`] | the state machine of a node |
 //! | [`snapshot_disk`] | its snapshots, if they are in files |
 //! | [`event`] | what can happen next |
 //! | [`laws`] | the properties across nodes, and the history that they need |
+//! | `step_rules` | the properties of one input and its messages |
 //! | [`recovery`] | finds dead ends: states from which the cluster cannot continue |
 //! | [`counterexample`] | the path to a broken property, as a diagram |
 //! | [`canonical_name`] | 128-bit names for states, equal under every renaming of the nodes |
@@ -32,8 +34,8 @@
 //!
 //! **Time has two moments** ([`canonical_name::NOW`] and [`canonical_name::LATE`]). A timeout may
 //! pass at any moment, and the last message of a leader is either recent or old. Real clocks allow
-//! less, so what holds here holds in real time. A lease relies on clocks and cannot be checked this
-//! way.
+//! less, so what holds here holds in real time. A lease relies on clocks, so configurations with
+//! leases have a common clock with a few moments.
 
 use std::fmt;
 use std::time::Duration;
@@ -56,7 +58,9 @@ pub mod recovery;
 pub mod replica;
 mod rule_panics;
 pub mod search;
+mod setup;
 pub mod snapshot_disk;
+mod step_rules;
 pub mod summary;
 #[cfg(test)]
 mod tests;

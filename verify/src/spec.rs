@@ -97,6 +97,8 @@ struct Node {
     /// The voters from each of these entries on. The last item counts.
     members: Vec<(u64, Vec<NodeId>)>,
     stopped: bool,
+    /// Whether it is known to run without leases.
+    forgets_promises: bool,
 }
 
 impl Node {
@@ -241,6 +243,7 @@ impl Cluster {
             log_durable: now.log_durable,
             members,
             stopped: false,
+            forgets_promises: false,
         };
         node.check_voters(id, now)?;
         self.tell(id, &node)?;

@@ -100,7 +100,8 @@ impl<M: StateMachine> Applier<M> {
     }
 
     /// The version of the replicated state.
-    pub(super) fn state_version(&self) -> StateVersion {
+    #[doc(hidden)]
+    pub fn state_version(&self) -> StateVersion {
         self.sessions.version()
     }
 
@@ -187,7 +188,8 @@ impl<M: StateMachine> Applier<M> {
     }
 
     /// The identity of the cluster.
-    pub(super) fn registry(&self) -> Option<&RegistryAt> {
+    #[doc(hidden)]
+    pub fn registry(&self) -> Option<&RegistryAt> {
         self.sessions.registry()
     }
 

@@ -35,14 +35,14 @@ pub(super) struct DiskLog {
     /// The size of the log that stays in memory, in bytes.
     memory: usize,
     /// The index of the first entry that the storage has.
-    first: u64,
+    pub(super) first: u64,
     /// The size of the entries after the latest snapshot that are no longer in memory, in bytes.
     left: usize,
     /// The size of the entries since the previous snapshot that the snapshot in progress covers.
     covered: usize,
-    to_read: Vec<EntriesToRead>,
+    pub(super) to_read: Vec<EntriesToRead>,
     /// The followers for which entries are being read.
-    reading: BTreeSet<NodeId>,
+    pub(super) reading: BTreeSet<NodeId>,
 }
 
 impl DiskLog {

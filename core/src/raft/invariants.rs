@@ -11,6 +11,11 @@ macro_rules! require {
     };
 }
 
+mod promises;
+mod steps;
+
+pub use steps::Checkpoint;
+
 /// The state at the beginning of a critical section, for the invariants about changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Before {

@@ -293,7 +293,7 @@ impl Raft {
 
     /// Whether this leader holds a valid lease. A majority answered recent heartbeats, and these
     /// nodes refuse to vote for another node for a while (dissertation, 6.4.1).
-    fn has_lease(&self, leading: &Leading, now: Time) -> bool {
+    pub(super) fn has_lease(&self, leading: &Leading, now: Time) -> bool {
         let Some(lease) = self.lease() else {
             return false;
         };

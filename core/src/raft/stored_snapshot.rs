@@ -70,6 +70,14 @@ struct IncomingPieces {
 }
 
 impl StoredSnapshots {
+    /// The terms of the transfers in progress.
+    pub(super) fn terms(&self) -> impl Iterator<Item = Term> {
+        let sent = self.to_send.iter().map(|piece| piece.message.term);
+        let received = self.to_store.iter().map(|piece| piece.so_far.term);
+        sent.chain(received)
+            .chain(self.incoming.as_ref().map(|it| it.partial.term))
+    }
+
     /// The number of received and written bytes, and the length of the snapshot.
     pub(super) fn progress(&self) -> Option<(u64, u64)> {
         let incoming = self.incoming.as_ref()?;

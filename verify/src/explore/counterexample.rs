@@ -47,7 +47,12 @@ pub fn diagram(
                 let from = (message.from.0 - FIRST_NODE) as usize;
                 Cause::Arrives { from, text, late }
             }
-            event => Cause::Happens(rename(&cache.input(event).to_string())),
+            event => Cause::Happens(
+                match event.background(&cache.node(nodes[lane]).value.machine) {
+                    Some(background) => background.text().into(),
+                    None => rename(&cache.input(event).to_string()),
+                },
+            ),
         };
         let outcome = cache.step(nodes[lane], action.event);
         let outcome = cache.outcome(outcome);

@@ -1,6 +1,7 @@
 //! The events that can happen in a state, and their outcome for one node.
 
 use super::laws::GOALS;
+use super::machine::Machine;
 
 /// The result of an event on one node.
 pub struct Outcome {
@@ -52,7 +53,8 @@ pub enum Event {
     Crash(bool),
     /// The node takes a snapshot.
     Snapshot,
-    /// The node starts the n-th of the configured changes of members.
+    /// The node starts the n-th of the configured changes of members. In configurations with nodes
+    /// as they ship, the numbers from 24 on stand for internal events, such as the end of a job.
     Change(u8),
     /// The node starts a transfer to the n-th node.
     Transfer(u8),
@@ -64,7 +66,48 @@ pub enum Event {
     WrongReport,
 }
 
+/// An event that only a node with a [`Setup`](super::setup::Setup) has. [`Event`] is public and
+/// exhaustive, so these use spare numbers of [`Event::Change`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Background {
+    /// The apply thread finishes its job.
+    Apply = 24,
+    /// The snapshot thread finishes its job.
+    Save,
+    /// The transfer thread finishes its next job.
+    Transfer,
+    /// The clock advances to its next moment.
+    Tick,
+    /// The messages of another cluster arrive.
+    Strays,
+}
+
+impl Background {
+    pub(super) fn event(self) -> Event {
+        Event::Change(self as u8)
+    }
+
+    pub(super) fn text(self) -> &'static str {
+        match self {
+            Background::Apply => "has applied entries or a snapshot",
+            Background::Save => "has saved its snapshot",
+            Background::Transfer => "has read or stored data of a transfer",
+            Background::Tick => "its clock advances",
+            Background::Strays => "messages of another cluster arrive",
+        }
+    }
+}
+
 impl Event {
+    /// The internal event that this one stands for on this node.
+    pub(super) fn background(self, machine: &Machine) -> Option<Background> {
+        use Background::{Apply, Save, Strays, Tick, Transfer};
+        machine.host()?;
+        [Apply, Save, Transfer, Tick, Strays]
+            .into_iter()
+            .find(|it| it.event() == self)
+    }
+
     pub(super) fn number(self) -> u32 {
         match self {
             Event::Receive(message, late) => 64 + 2 * message + u32::from(late),

@@ -14,6 +14,7 @@ use super::hash_tables::NumberMap;
 use super::laws::History;
 use super::machine::{self, Input, Machine, Section};
 use super::rule_panics;
+use super::setup::Setup;
 use super::summary::{MessageSummary, NodeSummary};
 use crate::spec::Cluster;
 
@@ -23,6 +24,9 @@ pub struct Interner {
     pub order: &'static Order,
     /// The renamings of nodes that leave the initial state unchanged.
     pub renamings: Vec<Renaming>,
+    pub(super) setup: Option<&'static Setup>,
+    /// The messages of another cluster, or the property that it breaks.
+    pub(super) strays: Result<Vec<Message>, String>,
     changes: Vec<Change>,
     nodes: Mutex<Table<NodeSummary>>,
     messages: Mutex<Table<MessageSummary>>,
@@ -70,7 +74,7 @@ pub(super) fn names_of(machine: &Machine, renamings: &[Renaming], forget: bool) 
         tape.forget_writes(raft.latest_write().0);
     }
     let entries: Vec<&Entry> = disk.log.iter().map(|(_, entry)| entry).collect();
-    (disk.hard_state, &disk.snapshot, entries).hash(&mut tape);
+    (disk.hard_state, &disk.snapshot, &disk.identity, entries).hash(&mut tape);
     (write, state, files, beats, lives, past).hash(&mut tape);
     tape.names(renamings)
 }
@@ -81,6 +85,8 @@ impl Interner {
         Interner {
             order,
             renamings: renamings(order),
+            setup: order.setup(),
+            strays: Ok(Vec::new()),
             changes: (order.changes)(),
             nodes: Mutex::default(),
             messages: Mutex::default(),
@@ -235,7 +241,7 @@ impl<'a> Cache<'a> {
         let names = names_of(
             &machine,
             &self.interner.renamings,
-            !self.interner.order.slow_disk,
+            !self.interner.order.slow_disk && !machine.is_slow(self.interner.setup),
         );
         let number = add(&self.interner.nodes, names, || NodeSummary::new(machine));
         self.refresh();
@@ -393,9 +399,11 @@ impl<'a> Cache<'a> {
             broken: None,
         };
         let machine = &self.node(node).value.machine;
-        let input = self.input(event);
         let order = self.interner.order;
-        let stepped = rule_panics::catch(|| machine.step(order, input));
+        let stepped = rule_panics::catch(|| match event.background(machine) {
+            Some(event) => machine.background(order, event, self.interner.strays.as_ref()?),
+            None => machine.step(order, self.input(event)),
+        });
         let stepped = match stepped {
             Ok(stepped) => stepped,
             Err(broken) => {
@@ -417,7 +425,7 @@ impl<'a> Cache<'a> {
         let answers = stepped.answers.into_iter();
         outcome.answers = answers.map(|answer| (answer.id.0, answer.index)).collect();
         outcome.read = stepped.read;
-        outcome.reached = stepped.reached.iter().map(|goal| bit(goal)).sum();
+        outcome.reached = stepped.reached.iter().fold(0, |all, goal| all | bit(goal));
         outcome
     }
 }

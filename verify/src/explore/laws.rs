@@ -12,7 +12,8 @@ use super::canonical_name::FIRST_NODE;
 use super::event::{Action, Event, Outcome, bit};
 use super::machine;
 use super::replica::Replica;
-use super::summary::{MessageSummary, NodeSummary};
+use super::setup::Setup;
+use super::summary::{self, MessageSummary, NodeSummary};
 
 /// All goals.
 pub const GOALS: &[&str] = &[
@@ -49,6 +50,18 @@ pub const GOALS: &[&str] = &[
     "a read is answered",
     "a read is answered by another node",
     "a leader is taken for ended",
+    "a lease is valid",
+    "a lease expires",
+    "a node restarts during a lease",
+    "a message of another cluster arrives",
+    "the members change while a snapshot is restored",
+    "a registry is applied",
+    "a snapshot is obsolete when it is saved",
+    "entries are read from the disk",
+    "entries are removed while they are read",
+    "a term ends while entries are read",
+    "a snapshot is obsolete when it has arrived",
+    "a term ends while a chunk is stored",
 ];
 
 /// If this message is a reply: the role in which its receiver sent the request.
@@ -141,6 +154,43 @@ impl Look<'_> {
         Ok((history, reached))
     }
 
+    /// Checks that no majority could elect another leader while a lease is valid. Returns the goals
+    /// that were reached.
+    pub(super) fn leases(&self, setup: &Setup) -> Result<u64, String> {
+        let time = |node: &NodeSummary| node.machine.time(Some(setup));
+        let (now, mut reached) = (time(self.new), 0);
+        let all = self
+            .others
+            .iter()
+            .chain([&self.new])
+            .map(|node| &node.machine.raft);
+        for leader in all.clone().filter(|raft| raft.holds_lease(now)) {
+            let is_free = |raft: &&Raft| {
+                !raft.ignores_candidates(now)
+                    || raft
+                        .election_deadline()
+                        .is_some_and(|deadline| deadline <= now)
+                    || raft.term() > leader.term() && raft.hard_state().voted_for.is_some()
+            };
+            let free = all.clone().filter(is_free).map(Raft::id).collect();
+            if leader.members().are_majority(&free) {
+                return Err(format!(
+                    "{} has a lease, and a majority is free to elect another leader",
+                    leader.id()
+                ));
+            }
+            reached |= bit("a lease is valid");
+            if let Event::Crash(_) = self.action.event {
+                reached |= bit("a node restarts during a lease");
+            }
+        }
+        let old = &self.old.machine.raft;
+        if old.holds_lease(time(self.old)) && !old.holds_lease(now) {
+            reached |= bit("a lease expires");
+        }
+        Ok(reached)
+    }
+
     fn id(&self) -> NodeId {
         NodeId(FIRST_NODE + u64::from(self.action.node))
     }
@@ -158,6 +208,7 @@ impl Look<'_> {
             Event::GiveUp => |used| &mut used.give_ups,
             Event::Crash(_) => |used| &mut used.crashes,
             Event::Snapshot => |used| &mut used.snapshots,
+            event if event.background(&self.old.machine).is_some() => return,
             Event::Change(_) => |used| &mut used.changes,
             Event::Transfer(_) => |used| &mut used.transfers,
             Event::Read => |used| &mut used.reads,
@@ -185,16 +236,20 @@ impl Look<'_> {
     fn commit(&self, history: &mut Option<History>) -> Result<(), String> {
         let new = self.new;
         let id = self.id();
-        for index in new.gone + 1..=new.commit {
+        for index in self.history.committed.len() as u64 + 1..=new.commit {
             let known = &history.as_ref().unwrap_or(self.history).committed;
-            if index <= known.len() as u64 {
-                continue;
-            }
-            let entry = new.entry(index).ok_or("what is committed is in the log")?;
+            let log = match index > new.gone {
+                true => new.machine.raft.log(),
+                false => &new.machine.disk.log,
+            };
+            let entry = log
+                .get(index)
+                .map(summary::fingerprint)
+                .ok_or("what is committed is in the log")?;
             let mut state = known
                 .last()
                 .map_or_else(Replica::new, |known| known.state.clone());
-            state.apply(new.machine.raft.log(), index, index)?;
+            state.apply(log, index, index)?;
             self.edit(history).committed.push(Committed {
                 entry,
                 by: new.term,
@@ -207,10 +262,10 @@ impl Look<'_> {
             0 => Some(&nothing),
             _ => known.get(index as usize - 1).map(|known| &known.state),
         };
-        if state_at(new.commit) != Some(&new.machine.state) {
+        let applied = new.machine.raft.applied();
+        if state_at(applied) != Some(&new.machine.state) {
             return Err(format!(
-                "{id} has another state after entry {} (state machine safety)",
-                new.commit
+                "{id} has another state after entry {applied} (state machine safety)"
             ));
         }
         if let Some(snapshot) = new.machine.raft.snapshot() {

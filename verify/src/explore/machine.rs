@@ -2,21 +2,26 @@
 //!
 //! The checks in this file need only this node and its messages.
 
-use biglock::Message;
+mod goals;
+mod start;
+mod work;
+
 use biglock::node::{Mark, Recorder, Visible};
 use biglock::raft::{
-    Answer, At, Ballot, Body, Change, ClusterId, Entry, FolderId, HardState, Identity, Members,
-    NodeId, Payload, Position, Raft, ReadAnswer, Registry, Role, Settings, Snapshot, SnapshotHead,
-    Term, Verdict, Write,
+    Answer, At, Ballot, Body, Change, Checkpoint, Entry, HardState, Members, NodeId, Payload,
+    Position, Raft, ReadAnswer, Role, Settings, Snapshot, SnapshotHead, Term, Verdict, Write,
 };
-use biglock::{Stored, Time};
+use biglock::{Message, Stored, Time};
 use bytes::Bytes;
 
+pub use self::start::{first_disk, founders};
+pub(super) use self::work::Host;
 use super::canonical_name::{FIRST_NODE, LATE, NOW};
-use super::laws;
+use super::event::Background;
 use super::replica::{self, Replica};
+use super::setup::Setup;
 use super::snapshot_disk::SnapshotDisk;
-use super::{First, Order};
+use super::{Order, laws, step_rules};
 use crate::spec::{is_on_disk, uses_latest_members};
 
 /// A node with its disk and state machine.
@@ -131,63 +136,20 @@ fn at(now: Time) -> At {
 /// promises nothing, and safety must not depend on it.
 const ATTEMPT: u64 = 2000;
 
-/// The initial members of this configuration.
-pub fn founders(order: &Order) -> Members {
-    Members::voting((0..order.voters as u64).map(|nth| NodeId(FIRST_NODE + nth)))
-}
-
 impl Machine {
-    /// Starts a node of this configuration on this disk. Its snapshots must come from [`Replica`].
-    pub fn start(order: &Order, nth: usize, disk: Stored, lives: u8) -> Machine {
-        Machine::start_with(order, nth, disk, SnapshotDisk::default(), lives)
-    }
-
-    /// The same with snapshot files.
-    fn start_with(
-        order: &Order,
-        nth: usize,
-        disk: Stored,
-        files: SnapshotDisk,
-        lives: u8,
-    ) -> Machine {
-        let id = NodeId(FIRST_NODE + nth as u64);
-        let members = match nth < order.voters {
-            true => founders(order),
-            false => Members::default(),
-        };
-        let mut settings = Settings::new(id, members);
-        order.settle(&mut settings);
-        let begin = At {
-            now: NOW,
-            random: 1000 * u64::from(lives),
-        };
-        let mut raft = Raft::new(begin, settings, disk.clone());
-        if order.bounds.wrong_reports > 0 {
-            raft.allow_process_checks();
-        }
-        if order.snapshot_files {
-            raft.store_snapshots(disk.snapshot_length.unwrap_or_default(), files.partial());
-        }
-        let restore = |snapshot| {
-            let state = Replica::restore(&files.whole(snapshot));
-            state.expect("the disk has what was saved")
-        };
-        let state = raft.snapshot().map_or_else(Replica::new, restore);
-        Machine {
-            raft,
-            disk,
-            write: None,
-            state,
-            files,
-            beats: 0,
-            lives,
-            past: Past::default(),
-        }
-    }
-
     /// The index of the node.
     pub fn nth(&self) -> usize {
         (self.raft.id().0 - FIRST_NODE) as usize
+    }
+
+    pub(super) fn is_slow(&self, setup: Option<&Setup>) -> bool {
+        setup.is_some_and(|setup| setup.slow.contains(&(self.nth() as u8)))
+    }
+
+    pub(super) fn time(&self, setup: Option<&Setup>) -> Time {
+        setup
+            .zip(self.host())
+            .map_or(NOW, |(setup, host)| setup.time(host.ticks))
     }
 
     /// Whether it leads.
@@ -204,6 +166,7 @@ impl Machine {
     pub fn could_snapshot(&self) -> bool {
         let held = self.raft.snapshot().map_or(0, |s| s.last.index);
         self.raft.applied() > held
+            && self.host().is_none_or(Host::can_freeze)
             && self.raft.knows_members()
             && self.raft.snapshot_head(self.raft.applied()).is_some()
     }
@@ -216,16 +179,47 @@ impl Machine {
         if let Input::Crash { torn } = input {
             return self.crash(order, torn);
         }
+        let received = match input {
+            Input::Receive { message, .. } => Some(message),
+            _ => None,
+        };
+        self.run(order, received, |step| step.input(input))
+    }
+
+    /// The same for an internal event. `strays` are the messages of another cluster.
+    pub(super) fn background(
+        &self,
+        order: &Order,
+        event: Background,
+        strays: &[Message],
+    ) -> Result<Stepped, String> {
+        self.run(order, None, |step| {
+            step.background(event, strays).map(|()| None)
+        })
+    }
+
+    fn run(
+        &self,
+        order: &Order,
+        received: Option<&Message>,
+        input: impl FnOnce(&mut Step<'_>) -> Result<Option<u64>, String>,
+    ) -> Result<Stepped, String> {
+        let setup = self.host().and_then(|_| order.setup());
         let mut step = Step {
             order,
+            old: &self.raft,
+            now: self.time(setup),
+            arrival: self.time(setup),
+            slow: self.is_slow(setup),
+            checkpoint: Checkpoint::of(&self.raft),
             machine: self.clone(),
             reached: Vec::new(),
             watched: Watched::of(&self.raft),
             pieces: Vec::new(),
         };
-        let read = step.input(input)?;
+        let read = input(&mut step)?;
         step.settle()?;
-        step.compare(self, input);
+        step.compare(self, received.map(|message| message.body.request()));
         let raft = &step.machine.raft;
         uses_latest_members(raft)
             .and_then(|()| is_on_disk(raft, &step.machine.disk))
@@ -235,6 +229,7 @@ impl Machine {
             reached,
             watched,
             pieces,
+            arrival,
             ..
         } = step;
         if !machine.leads() {
@@ -242,8 +237,17 @@ impl Machine {
         }
         let mut sent = machine.raft.take_messages();
         sent.extend(pieces);
-        machine.files.tidy(&machine.raft);
-        sent.iter().for_each(|message| machine.note(message));
+        match setup {
+            Some(setup) => step_rules::uses_latest_registry(&machine, setup)?,
+            None => machine.files.tidy(&machine.raft),
+        }
+        for message in &sent {
+            step_rules::sent(&machine.raft, arrival, message)?;
+            if let Some(request) = received {
+                step_rules::replied(&self.raft, arrival, request, message)?;
+            }
+            machine.note(message);
+        }
         let term = machine.raft.term();
         if machine.leads() && !machine.past.led.contains(&term) {
             machine.past.led.push(term);
@@ -268,8 +272,15 @@ impl Machine {
         let lives = self.lives + u8::from(order.bounds.reads > 0);
         let mut machine = Machine::start_with(order, self.nth(), disk, self.files.clone(), lives);
         machine.past = self.past.clone();
-        let sections = vec![machine.beginning()];
-        machine.apply()?;
+        let mut sections = vec![machine.beginning()];
+        Checkpoint::start(&machine.raft)?;
+        if machine.host().is_some() {
+            let started = machine.run(order, None, |_| Ok(None))?;
+            sections.extend(started.sections);
+            machine = started.machine;
+        } else {
+            machine.apply()?;
+        }
         uses_latest_members(&machine.raft).map_err(|refused| refused.to_string())?;
         let uncommitted = machine.raft.log().last().index > self.raft.commit();
         let mut reached = vec!["a crash"];
@@ -319,7 +330,7 @@ impl Machine {
 
     /// Records the content of a message that leaves.
     fn note(&mut self, message: &Message) {
-        self.past.spoke = message.term;
+        self.past.spoke = self.past.spoke.max(message.term);
         if let Some(vote) = vote(message) {
             self.past.vote = Some((message.term, vote));
         }
@@ -339,6 +350,14 @@ pub fn vote(message: &Message) -> Option<NodeId> {
 
 struct Step<'a> {
     order: &'a Order,
+    /// The node before the step.
+    old: &'a Raft,
+    now: Time,
+    /// The time at which the message of this step arrives, which may be [`LATE`].
+    arrival: Time,
+    /// Whether each piece of work without the lock ends in a step of its own.
+    slow: bool,
+    checkpoint: Checkpoint,
     machine: Machine,
     reached: Vec<&'static str>,
     watched: Watched,
@@ -385,21 +404,31 @@ impl Step<'_> {
         let result = section(raft);
         raft.check_transition(&before)?;
         raft.check_invariants()?;
+        self.checkpoint.advance(raft)?;
         self.watched.look(raft);
         Ok(result)
     }
 
     fn input(&mut self, input: Input<'_>) -> Result<Option<u64>, String> {
+        let now = self.now;
         match input {
             Input::Receive { message, late } => {
-                let now = if late { LATE } else { NOW };
+                let now = if late { now.max(LATE) } else { now };
+                self.arrival = now;
+                if !late
+                    && self.machine.host().is_some()
+                    && let Some(why) = self.old.contradiction(message)
+                {
+                    return Err(format!("a correct message counts as impossible: {why}"));
+                }
                 self.reached
                     .extend(laws::late_answer(message, &self.machine.raft));
                 self.section(|raft| raft.receive(at(now), message.clone()))?;
+                step_rules::received(self.old, &self.machine.raft, now, message)?;
             }
             Input::Campaign => {
                 let begin = At {
-                    now: NOW,
+                    now: self.now,
                     random: ATTEMPT,
                 };
                 // The node itself remembers what the ballot contains: see `Step::count`.
@@ -407,14 +436,14 @@ impl Step<'_> {
             }
             Input::Count => self.count()?,
             Input::Beat => {
-                self.section(|raft| raft.heartbeat(at(NOW)))?;
+                self.section(|raft| raft.heartbeat(at(now)))?;
                 self.machine.beats += 1;
             }
             Input::GiveUp => self.section(|raft| raft.heartbeat(at(LATE)))?,
             Input::Propose => {
                 // Empty, so that it fits into the smallest message.
                 let command = Payload::Command(Bytes::new());
-                if self.section(|raft| raft.propose(at(NOW), command))?.is_ok() {
+                if self.section(|raft| raft.propose(at(now), command))?.is_ok() {
                     self.reached.push("a command is proposed");
                 }
             }
@@ -422,7 +451,7 @@ impl Step<'_> {
                 let sent = |entry: &Entry| entry.payload == replica::call();
                 let again = self.machine.raft.log().iter().any(|(_, entry)| sent(entry));
                 if self
-                    .section(|raft| raft.propose(at(NOW), replica::call()))?
+                    .section(|raft| raft.propose(at(now), replica::call()))?
                     .is_ok()
                     && again
                 {
@@ -431,7 +460,7 @@ impl Step<'_> {
             }
             Input::Written => {
                 let write = self.machine.write.take().expect("one is under way");
-                self.machine.disk.apply(write.batch);
+                self.machine.store(write.batch);
                 self.section(|raft| raft.written(write.id))?;
             }
             Input::Crash { .. } => unreachable!("it ends what this is about"),
@@ -439,7 +468,7 @@ impl Step<'_> {
                 let raft = &self.machine.raft;
                 let (last, time, members) = raft
                     .snapshot_head(raft.applied())
-                    .expect("it was asked before");
+                    .ok_or("a node cannot take a snapshot of its applied state")?;
                 let data = Bytes::new();
                 let head = Snapshot {
                     last,
@@ -453,27 +482,27 @@ impl Step<'_> {
             }
             Input::Change(change) => {
                 if self
-                    .section(|raft| raft.change_members(at(NOW), change))?
+                    .section(|raft| raft.change_members(at(now), change))?
                     .is_ok()
                 {
                     self.reached.push("the members change");
                 }
             }
             Input::Transfer(to) => {
-                if self.section(|raft| raft.transfer(at(NOW), to))?.is_ok() {
+                if self.section(|raft| raft.transfer(at(now), to))?.is_ok() {
                     self.reached.push("a transfer begins");
                 }
             }
             Input::Read => {
-                let read = self.section(|raft| raft.read(at(NOW)))?;
+                let read = self.section(|raft| raft.read(at(now)))?;
                 return Ok(read.ok().map(|read| read.0));
             }
             // A request may have been sent at `LATE`, so its repetition is due only then.
             Input::Retry => self.section(|raft| raft.retry(at(LATE)))?,
             Input::WrongReport => {
                 let ended = self.section(|raft| {
-                    let check = raft.check_process(at(NOW));
-                    check.is_some_and(|check| raft.process_ended(at(NOW), check))
+                    let check = raft.check_process(at(now));
+                    check.is_some_and(|check| raft.process_ended(at(now), check))
                 });
                 if ended? {
                     self.reached.push("a leader is taken for ended");
@@ -484,6 +513,9 @@ impl Step<'_> {
     }
 
     fn take_snapshot(&mut self, snapshot: Snapshot) -> Result<(), String> {
+        if self.machine.host().is_some() {
+            return self.freeze(snapshot);
+        }
         if !self.order.snapshot_files {
             return self.section(|raft| raft.compact(snapshot)).map(|_| ());
         }
@@ -516,28 +548,34 @@ impl Step<'_> {
                 self.count()?;
                 continue;
             }
-            if self.move_pieces()? {
+            if self.machine.host().is_none() && self.move_pieces()? {
                 continue;
             }
-            if self.machine.write.is_none() {
+            if self.machine.write.is_none() && !self.machine.raft.is_durable() {
                 self.machine.write = self.section(Raft::take_write)?;
                 if let Some(write) = &self.machine.write
-                    && !self.order.slow_disk
+                    && !(self.order.slow_disk || self.slow)
                 {
                     let id = write.id;
-                    self.machine.disk.apply(write.batch.clone());
+                    self.machine.store(write.batch.clone());
                     self.machine.write = None;
                     self.section(|raft| raft.written(id))?;
                     continue;
                 }
             }
-            break;
+            if self.machine.host().is_none() {
+                break;
+            }
+            if !self.work()? {
+                return Ok(());
+            }
         }
         let before = self.machine.raft.before();
         if self.machine.apply()? {
             self.reached.push("a request is not run again");
         }
-        self.machine.raft.check_transition(&before)
+        self.machine.raft.check_transition(&before)?;
+        self.checkpoint.advance(&self.machine.raft)
     }
 
     /// The election thread uses its ballot. Only a campaign creates a ballot, and a ballot cannot
@@ -549,67 +587,11 @@ impl Step<'_> {
         };
         let ballot = ballot(term, attempt);
         let begin = At {
-            now: NOW,
+            now: self.now,
             random: ATTEMPT,
         };
         let _ = self.section(|raft| raft.count_votes(begin, ballot))?;
         Ok(())
-    }
-
-    /// Records the goals that this step of the node has reached.
-    fn compare(&mut self, old: &Machine, input: Input<'_>) {
-        let new = &self.machine;
-        let (was, is) = (&old.raft, &new.raft);
-        let received = match input {
-            Input::Receive { message, .. } => Some(message.body.request()),
-            _ => None,
-        };
-        let end = was.log().last();
-        let kept = end.index <= is.log().before().index || is.log().contains(end);
-        let reached = &mut self.reached;
-        if new.leads() && !old.leads() {
-            reached.push("a leader");
-            if is.term().0 > 1 {
-                reached.push("a leader of a later term");
-            }
-        }
-        let uncommitted = end.index > was.commit();
-        if old.leads() && !new.leads() {
-            reached.push("a leader is deposed");
-            if uncommitted {
-                reached.push("a leader is deposed with an uncommitted tail");
-            }
-        }
-        if !kept && matches!(received, Some(Body::AppendEntries { .. })) {
-            reached.push("an uncommitted entry is truncated");
-            if was.members_since() > is.log().last().index
-                || was.members() != is.members() && was.members_since() > was.commit()
-            {
-                reached.push("a change of the members is rolled back");
-            }
-        }
-        let head = |raft: &Raft| raft.snapshot().map(|s| s.last);
-        if head(was) != head(is)
-            && let (Some(last), Some(Body::InstallSnapshot { .. })) = (head(is), received)
-        {
-            reached.push("a snapshot is installed");
-            if uncommitted && !was.log().contains(last) {
-                reached.push("a snapshot is installed over a conflicting log");
-            }
-            if was.log().contains(last) && end.index > last.index {
-                reached.push("a snapshot is installed and a tail stays");
-            }
-        }
-        let gave_up = |raft: &Raft| match raft.role() {
-            Role::Follower(following) => following.gave_up,
-            _ => None,
-        };
-        if old.leads() && gave_up(is).is_some() {
-            reached.push("a leader gives up");
-        }
-        if is.commit() > was.commit() && old.leads() {
-            reached.push("an entry is committed");
-        }
     }
 }
 
@@ -631,54 +613,6 @@ fn ballot(term: Term, attempt: Option<u64>) -> Ballot {
         now: NOW,
         random: attempt.unwrap_or_default(),
     })
-}
-
-/// The initial disk of the n-th node.
-pub fn first_disk(order: &Order, nth: usize) -> Stored {
-    let first = order.start.get(nth).copied().unwrap_or_default();
-    let entry = |first: &First| {
-        let (term, payload) = match *first {
-            First::Noop(term) => (term, Payload::Noop),
-            First::Session(term) => (term, replica::open()),
-            First::Without(term, gone) => {
-                let voters = (0..order.voters).filter(|&nth| nth != gone);
-                let ids = voters.map(|nth| NodeId(FIRST_NODE + nth as u64));
-                (term, Payload::Members(Members::voting(ids)))
-            }
-        };
-        Entry {
-            term: Term(term),
-            time: Time::ZERO,
-            payload,
-        }
-    };
-    let all = order.start.iter().copied().flatten().map(entry);
-    let term = all.map(|entry| entry.term).max().unwrap_or_default();
-    let hard = HardState {
-        term,
-        voted_for: None,
-    };
-    let stored = Stored::new(hard).with_entries(Vec::from_iter(first.iter().map(entry)));
-    let Some(lost) = order.lost_folder else {
-        return stored;
-    };
-    let folder = |nth: usize| FolderId(nth as u64 + 1);
-    if lost == nth {
-        let identity = Identity {
-            folder: folder(order.nodes),
-            registry: None,
-        };
-        return Stored::default().with_identity(Some(identity));
-    }
-    let folders = (0..order.nodes).map(|nth| (NodeId(FIRST_NODE + nth as u64), Some(folder(nth))));
-    let registry = Registry {
-        cluster: ClusterId(1),
-        folders: folders.collect(),
-    };
-    stored.with_identity(Some(Identity {
-        folder: folder(nth),
-        registry: Some((1, registry)),
-    }))
 }
 
 /// Describes an entry in a message.

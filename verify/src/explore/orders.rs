@@ -4,17 +4,29 @@
 //! and a timeout may pass at any moment, within as many campaigns. But what is late for its
 //! receiver's term arrives only where a row has `noise` (requests) or `late_answers` (answers).
 
+mod shipped;
+
 use std::sync::LazyLock;
 
 use biglock::raft::{Change, NodeId};
 
 use super::First::{Noop, Session, Without};
 use super::canonical_name::FIRST_NODE;
+use super::setup::Setup;
 use super::{Bounds, First, Order};
 
 /// All of them, in the order of the table.
 pub fn all() -> impl Iterator<Item = &'static Order> {
-    ORDERS.iter().chain(SMALL.iter())
+    let shipped = shipped::SETUPS.iter().map(|setup| &setup.order);
+    ORDERS.iter().chain(SMALL.iter()).chain(shipped)
+}
+
+impl Order {
+    /// Its setup, if it runs nodes as they ship.
+    pub(super) fn setup(&self) -> Option<&'static Setup> {
+        let mut all = shipped::SETUPS.iter().chain([&shipped::NEIGHBOUR]);
+        all.find(|setup| setup.order.name == self.name)
+    }
 }
 
 /// Smaller variants of configurations that take long. Each is named after the one that it is made

@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 use std::sync::Mutex;
 
-use super::canonical_name::MAX_NODES;
+use super::canonical_name::{MAX_NODES, NOW};
 use super::event::{Action, Event};
 use super::hash_tables::NameSet;
 use super::interner::Cache;
@@ -20,6 +20,9 @@ use super::search::{locked, part};
 
 /// More steps than any recovery needs. It ends nodes that reply to each other for ever.
 const MOST: usize = 5_000;
+
+/// More heartbeats than a leader needs to notice any lost message.
+const BEATS_TO_CATCH_UP: usize = 15;
 
 /// The nodes of one state, and their messages from now on.
 struct Cluster<'a, 'l> {
@@ -40,6 +43,10 @@ pub fn recovers(
     nodes: [u32; MAX_NODES],
     settled: &[Mutex<NameSet>],
 ) -> Result<(), (String, Vec<Action>)> {
+    if cache.interner.setup.is_some_and(|setup| setup.has_clock()) {
+        // The clock stops at its last moment, so a promise may never end.
+        return Ok(());
+    }
     let many = cache.interner.order.nodes;
     let mut cluster = Cluster {
         cache,
@@ -110,18 +117,12 @@ impl Cluster<'_, '_> {
         Ok(())
     }
 
-    /// Disks and election threads no longer take time.
+    /// Disks and threads no longer take time.
     fn settle(&mut self, nth: usize) -> Result<(), String> {
-        loop {
-            let node = &self.cache.node(self.nodes[nth]).value;
-            if node.writes {
-                self.act(nth, Event::Written)?;
-            } else if node.has_won {
-                self.act(nth, Event::Count)?;
-            } else {
-                return Ok(());
-            }
+        while let Some(event) = self.cache.node(self.nodes[nth]).value.unfinished() {
+            self.act(nth, event)?;
         }
+        Ok(())
     }
 
     fn deliver(&mut self) -> Result<(), String> {
@@ -154,6 +155,27 @@ impl Cluster<'_, '_> {
         }
         let leader = &self.cache.node(self.nodes[nth]).value;
         let end = leader.machine.raft.log().last();
-        Ok(leader.leads && leader.commit == end.index && end.term == leader.term)
+        let commits = leader.leads && leader.commit == end.index && end.term == leader.term;
+        if commits && self.cache.interner.setup.is_some() {
+            self.catch_up(nth)?;
+        }
+        Ok(commits)
+    }
+
+    /// Checks that all followers of this leader receive its whole log.
+    fn catch_up(&mut self, leader: usize) -> Result<(), String> {
+        for _ in 0..BEATS_TO_CATCH_UP {
+            let raft = &self.cache.node(self.nodes[leader]).value.machine.raft;
+            if raft
+                .followers(NOW)
+                .values()
+                .all(|follower| follower.lag == 0)
+            {
+                return Ok(());
+            }
+            self.act(leader, Event::Beat)?;
+            self.deliver()?;
+        }
+        Err("a dead end: without further faults, a follower never catches up".into())
     }
 }

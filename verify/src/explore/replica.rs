@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use biglock::Outside;
 use biglock::node::{Applied, Applier, Done, Job, Reply, RestoreError, StateMachine};
-use biglock::raft::{Entry, Log, Payload, SessionReply, SessionRequest, Snapshot};
+use biglock::raft::{
+    Entry, Log, Payload, RegistryAt, SessionReply, SessionRequest, Snapshot, StateVersion,
+};
 use bytes::Bytes;
 
 /// The state of one node.
@@ -74,6 +76,14 @@ impl Replica {
             sum: 0,
             served: Applier::new(Runs::default()),
         }
+    }
+
+    pub(super) fn version(&self) -> StateVersion {
+        self.served.state_version()
+    }
+
+    pub(super) fn registry(&self) -> Option<&RegistryAt> {
+        self.served.registry()
     }
 
     /// Applies the entries from `first` to `last`. Returns true if a repeated request was skipped.

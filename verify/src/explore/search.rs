@@ -7,6 +7,7 @@
 //! failure are the same in every run.
 
 mod names;
+mod opening;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,6 +22,7 @@ use super::laws::{Committed, GOALS, History, Look};
 use super::machine::{self, Machine};
 use super::recovery;
 use super::replica::Replica;
+use super::setup::Setup;
 use super::{Bounds, Order, counterexample, rule_panics};
 use crate::report::diagram::Diagram;
 
@@ -157,13 +159,25 @@ pub(super) fn search_without_renaming(
     run(interner, None, threads, progress)
 }
 
-fn run(interner: Interner, wanted: Option<usize>, threads: usize, progress: impl Fn(u64)) -> Found {
+fn run(
+    mut interner: Interner,
+    wanted: Option<usize>,
+    threads: usize,
+    progress: impl Fn(u64),
+) -> Found {
     rule_panics::install_hook();
     let order = interner.order;
+    if let Some(neighbour) = interner.setup.and_then(|setup| setup.neighbour) {
+        interner.strays = opening::messages_of(neighbour);
+    }
     let mut workers: Vec<Worker<'_>> = (0..threads.max(1))
         .map(|_| Worker::new(&interner, wanted))
         .collect();
-    let first = workers[0].cache.beginning();
+    let opening = workers[0].open();
+    workers[0].end = opening
+        .broken
+        .map(|why| (0, 1, Vec::new(), End::Broken(why)));
+    let first = opening.state;
     let mut seen: Vec<NameSet> = (0..PARTS).map(|_| NameSet::default()).collect();
     let settled: Vec<Mutex<NameSet>> = (0..PARTS).map(|_| Mutex::default()).collect();
     let name = workers[0].cache.name_of(&first);
@@ -355,8 +369,10 @@ impl<'a> Worker<'a> {
                     break;
                 }
                 Ok((next, reached)) => {
-                    for goal in 0..GOALS.len() {
-                        self.goals[goal] += reached >> goal & 1;
+                    let mut left = reached;
+                    while left != 0 {
+                        self.goals[left.trailing_zeros() as usize] += 1;
+                        left &= left - 1;
                     }
                     if let Some(goal) = self.wanted.filter(|goal| reached >> goal & 1 == 1) {
                         let end = End::Reached(GOALS[goal]);
@@ -412,8 +428,9 @@ impl<'a> Worker<'a> {
             chosen.push(nth);
             at = parent;
         }
-        let mut state = self.cache.beginning();
-        let mut way = Vec::new();
+        let opening::Opening {
+            mut state, mut way, ..
+        } = self.open();
         let mut actions = Vec::new();
         for nth in chosen.into_iter().rev() {
             self.cache.actions(&state, &mut actions);
@@ -537,6 +554,9 @@ impl Cache<'_> {
                 actions.push(Action { node, event });
             }
         }
+        if let Some(setup) = self.interner.setup {
+            self.adapt(setup, state, actions);
+        }
     }
 
     /// The result of an action and the goals that it reaches. `None` if it changes nothing. New
@@ -561,7 +581,10 @@ impl Cache<'_> {
         fresh.extend(sent.filter(|&message| {
             let told = &self.message(message).value;
             let receiver = &self.node(state.nodes[told.to]).value;
-            !(state.messages.contains(&message) || told.is_dead(receiver, order))
+            let absent = |setup: &Setup| setup.absent.contains(&(told.to as u8));
+            !(self.interner.setup.is_some_and(absent)
+                || state.messages.contains(&message)
+                || told.is_dead(receiver, order))
         }));
         if outcome.next != node {
             let new = &self.node(outcome.next).value;
@@ -599,7 +622,12 @@ impl Cache<'_> {
                 fresh,
                 history: &self.history(state.history).value,
             };
-            look.judge()?
+            let (history, reached) = look.judge()?;
+            let leases = self
+                .interner
+                .setup
+                .map_or(Ok(0), |setup| look.leases(setup))?;
+            (history, reached | leases)
         };
         let reached = reached | outcome.reached;
         let node = outcome.next;

@@ -1,7 +1,4 @@
 //! Snapshots in files: the files of one node, and what its threads for them do.
-//!
-//! A piece is read or written within the step that makes it due. The simulator and the models of
-//! threads let other things happen meanwhile.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +6,15 @@ use biglock::raft::{Body, PartialSnapshot, PieceToSend, PieceToStore, Raft, Snap
 use biglock::{Message, Position};
 use bytes::Bytes;
 
+use super::machine::Host;
+
 /// The snapshot files on the disk of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct SnapshotDisk {
     complete: BTreeMap<Position, Bytes>,
     partial: Option<(PartialSnapshot, Vec<u8>)>,
+    /// The threads that use the files, if the node runs as it ships.
+    pub(super) host: Option<Box<Host>>,
 }
 
 impl SnapshotDisk {

@@ -1,10 +1,11 @@
 //! Nodes and messages with the facts that the search reads most often, computed once.
 
 use biglock::Message;
-use biglock::raft::{Answer, Appended, Body, NodeId, RoleKind, Term, Verdict};
+use biglock::raft::{Answer, Appended, Body, Entry, NodeId, RoleKind, Term, Verdict};
 
 use super::Order;
 use super::canonical_name::{self, FIRST_NODE};
+use super::event::Event;
 use super::laws;
 use super::machine::{self, Machine};
 
@@ -67,13 +68,27 @@ pub struct MessageSummary {
     pub refuses: bool,
 }
 
+/// The term and the hash of an entry.
+pub(super) fn fingerprint(entry: &Entry) -> (Term, u64) {
+    let names = canonical_name::names(entry, &[canonical_name::IDENTITY]);
+    (entry.term, names[0] as u64)
+}
+
 impl NodeSummary {
+    /// The event that ends its next piece of unfinished work.
+    pub(super) fn unfinished(&self) -> Option<Event> {
+        if self.writes {
+            Some(Event::Written)
+        } else if self.has_won {
+            Some(Event::Count)
+        } else {
+            Some(self.machine.host()?.busy().next()?.event())
+        }
+    }
+
     pub(super) fn new(machine: Machine) -> NodeSummary {
         let raft = &machine.raft;
-        let entries = raft.log().iter().map(|(_, entry)| {
-            let names = canonical_name::names(entry, &[canonical_name::IDENTITY]);
-            (entry.term, names[0] as u64)
-        });
+        let entries = raft.log().iter().map(|(_, entry)| fingerprint(entry));
         NodeSummary {
             leads: machine.leads(),
             term: raft.term(),
@@ -122,7 +137,7 @@ impl MessageSummary {
             asks_to_read: matches!(message.body.request(), Body::ReadIndex { .. }),
             vote: machine::vote(&message),
             answers: laws::asked_as(&message),
-            refuses: match message.body {
+            refuses: match *message.body.request() {
                 Body::PreVoteReply { answer, .. } | Body::VoteReply { answer } => {
                     answer != Answer::Granted
                 }
@@ -146,16 +161,21 @@ impl MessageSummary {
                 passed || term == receiver.durable.min(receiver.term) && receiver.role != asked_as
             }
             // A reply to a read does not depend on the role of its receiver.
-            None if matches!(self.message.body, Body::ReadIndexReply { .. }) => {
+            None if matches!(self.message.body.request(), Body::ReadIndexReply { .. }) => {
                 passed && !order.late_answers
             }
-            None => passed && !order.noise,
+            None => passed && !order.noise && !self.registers(receiver),
         }
     }
 
     /// Whether it can only inform its receiver of a newer term or of a refusal.
     pub fn is_noise(&self, receiver: &NodeSummary, order: &Order) -> bool {
         let late = order.late_answers && self.answers.is_some();
-        self.refuses || self.message.term < receiver.term && !late
+        self.refuses || self.message.term < receiver.term && !late && !self.registers(receiver)
+    }
+
+    /// Whether it is an introduction, which has no term, to a node that registers data folders.
+    fn registers(&self, receiver: &NodeSummary) -> bool {
+        matches!(self.message.body, Body::Introduction(_)) && receiver.machine.host().is_some()
     }
 }

@@ -63,6 +63,13 @@ impl Cluster {
                 "acknowledges the log of the leader of {term} up to entry {index}, and its disk equals that log up to entry {} (5.3, figure 2)",
                 self.matches(from, node, term)
             )),
+            Body::AppendReply { beat, .. } | Body::SnapshotReply { beat, .. }
+                if node.forgets_promises && beat.grants_lease() =>
+            {
+                refuse(format!(
+                    "sends {message}: a node that forgets its promise in a restart grants no lease"
+                ))
+            }
             _ => Ok(()),
         }
     }

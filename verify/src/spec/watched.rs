@@ -2,7 +2,7 @@
 //! simulator.
 
 use biglock::node::Recorder;
-use biglock::raft::{Payload, Raft, WriteId};
+use biglock::raft::{Checkpoint, Payload, Raft, WriteId};
 use biglock::{HardState, Position, RoleKind, Stored};
 
 use super::{Action, Cluster, Refused, refused};
@@ -12,6 +12,7 @@ use super::{Action, Cluster, Refused, refused};
 pub struct Watched {
     recorder: Recorder,
     glance: Option<Glance>,
+    checkpoint: Option<Checkpoint>,
 }
 
 /// A quick comparison: if these fields are equal, the node has not changed, and no record is
@@ -30,8 +31,28 @@ impl Watched {
     /// as its next step.
     ///
     /// # Errors
-    /// If no action explains it.
+    /// If no action explains it, or it breaks a property of [`Checkpoint`].
     pub fn step(
+        &mut self,
+        cluster: &mut Cluster,
+        raft: &Raft,
+        stopped: bool,
+    ) -> Result<Vec<Action>, Refused> {
+        let actions = self.refine(cluster, raft, stopped)?;
+        let checked = match &mut self.checkpoint {
+            Some(checkpoint) => checkpoint.advance(raft),
+            None => {
+                if let Some(node) = cluster.nodes.get_mut(&raft.id()) {
+                    node.forgets_promises = raft.settings().lease.is_none();
+                }
+                Checkpoint::start(raft).map(|first| self.checkpoint = Some(first))
+            }
+        };
+        checked.map_err(|property| refused(raft.id(), format!("breaks a property: {property}")))?;
+        Ok(actions)
+    }
+
+    fn refine(
         &mut self,
         cluster: &mut Cluster,
         raft: &Raft,

@@ -1,0 +1,234 @@
+//! Properties of a step that need its input or its messages. Those that need only the state are in
+//! [`Checkpoint`](biglock::raft::Checkpoint).
+
+use biglock::raft::{Answer, Appended, At, Beat, Body, Entry, Payload, Raft};
+use biglock::{Message, Time};
+
+use super::canonical_name::{FIRST_NODE, NOW};
+use super::machine::Machine;
+use super::setup::Setup;
+
+fn require(holds: bool, property: &str) -> Result<(), String> {
+    holds.then_some(()).ok_or_else(|| property.into())
+}
+
+fn is_unchanged(old: &Raft, new: &Raft) -> bool {
+    let facts = |raft: &Raft| (raft.before(), raft.log().last(), raft.election_deadline());
+    facts(old) == facts(new) && old.role() == new.role()
+}
+
+/// Whether a node without a clock has received a message from its leader just now, or leads.
+fn has_leader(raft: &Raft, now: Time) -> bool {
+    now == NOW && raft.leader().is_some() && !raft.leader_has_ended()
+}
+
+/// Checks the critical section in which a message arrived.
+pub(super) fn received(old: &Raft, new: &Raft, now: Time, message: &Message) -> Result<(), String> {
+    let votes = new.hard_state().voted_for.is_some() && new.hard_state() != old.hard_state();
+    match message.body.request() {
+        // These have a meaning in every term.
+        Body::ReadIndex { .. }
+        | Body::Introduction(_)
+        | Body::VoteReply {
+            answer: Answer::Removed { .. },
+        } => Ok(()),
+        _ if message.term < old.term() => require(
+            is_unchanged(old, new),
+            "a message of an earlier term changes nothing (5.1)",
+        ),
+        Body::PreVote { .. } if message.term == old.term() => require(
+            is_unchanged(old, new),
+            "a pre-vote changes nothing at the voter (dissertation, 9.6)",
+        ),
+        Body::RequestVote { handed_over, .. } if votes => {
+            require(
+                *handed_over || !old.settings().check_quorum || !has_leader(old, now),
+                "a node in contact with a leader refuses its vote (dissertation, 4.2.3)",
+            )?;
+            resets_timeout(new, now)
+        }
+        Body::InstallSnapshot { chunk, .. } if new.term() > old.term() => require(
+            new.snapshot_received()
+                .is_none_or(|it| it.received <= chunk.bytes.len() as u64),
+            "a partial snapshot ends with its term",
+        ),
+        // Its address was refused, or it was a repetition.
+        _ if is_unchanged(old, new) => Ok(()),
+        Body::AppendEntries { .. } | Body::InstallSnapshot { .. } => {
+            require(
+                new.leader() == Some(message.from),
+                "a node follows the leader of its term (5.2)",
+            )?;
+            resets_timeout(new, now)
+        }
+        Body::TimeoutNow => Ok(()),
+        _ => {
+            let deadlines = old.election_deadline().zip(new.election_deadline());
+            require(
+                deadlines.is_none_or(|(old, new)| old == new),
+                "only the leader and a granted vote reset the election timeout (figure 2)",
+            )?;
+            counts_reply(old, new, message)
+        }
+    }
+}
+
+fn resets_timeout(raft: &Raft, now: Time) -> Result<(), String> {
+    let earliest = now + raft.settings().election_timeout_min;
+    require(
+        raft.election_deadline()
+            .is_none_or(|deadline| deadline >= earliest),
+        "the leader and a granted vote reset the election timeout (figure 2)",
+    )
+}
+
+/// A leader learns no more from a reply than it contains.
+fn counts_reply(old: &Raft, new: &Raft, reply: &Message) -> Result<(), String> {
+    let (beat, matched) = match *reply.body.request() {
+        Body::AppendReply {
+            beat,
+            answer: Appended::Matched(index),
+        } => (beat, index),
+        Body::AppendReply { beat, .. } | Body::SnapshotReply { beat, .. } => (beat, 0),
+        _ => return Ok(()),
+    };
+    let known = |raft: &Raft| {
+        let beat = *raft.answered_beats().get(&reply.from)?;
+        Some((beat, raft.followers(NOW).get(&reply.from)?.matched))
+    };
+    let both = known(old).zip(known(new));
+    require(
+        both.is_none_or(|(old, new)| new.0 <= old.0.max(beat) && new.1 <= old.1.max(matched)),
+        "a leader counts only the beat and the entries that a follower has confirmed",
+    )
+}
+
+/// Checks a message that leaves in the step in which `request` arrived.
+pub(super) fn replied(
+    old: &Raft,
+    now: Time,
+    request: &Message,
+    reply: &Message,
+) -> Result<(), String> {
+    match (request.body.request(), reply.body.request()) {
+        (
+            Body::PreVote { last, .. },
+            Body::PreVoteReply {
+                answer: Answer::Granted,
+                ..
+            },
+        ) => require(
+            *last >= old.log().last()
+                && (request.term > old.term()
+                    || request.term == old.term() && !has_leader(old, now)),
+            "a pre-vote is granted only where a vote would be (dissertation, 9.6)",
+        ),
+        _ => Ok(()),
+    }
+}
+
+/// Checks a message that leaves.
+pub(super) fn sent(raft: &Raft, now: Time, message: &Message) -> Result<(), String> {
+    match message.body.request() {
+        Body::AppendReply {
+            beat,
+            answer: Appended::Stale,
+        } => require(
+            *beat == Beat::default(),
+            "a heartbeat round ends with its term",
+        ),
+        Body::AppendReply { beat, .. } | Body::SnapshotReply { beat, .. } => require(
+            !beat.grants_lease() || raft.settings().lease.is_some(),
+            "a node that forgets its promise in a restart grants no lease",
+        ),
+        Body::AppendEntries {
+            entries, commit, ..
+        } => {
+            let size: usize = entries.iter().map(Entry::size).sum();
+            require(
+                entries.len() <= 1 || size <= raft.settings().max_payload,
+                "several entries in a message do not exceed its limit",
+            )?;
+            require(
+                *commit <= raft.commit(),
+                "a leader announces only what it has committed",
+            )
+        }
+        Body::TimeoutNow => {
+            require(
+                raft.followers(now)
+                    .get(&message.to)
+                    .is_none_or(|target| target.lag == 0),
+                "the target of a transfer has the whole log (dissertation, 3.10)",
+            )?;
+            require(
+                !raft.holds_lease(now),
+                "a transfer ends the lease (dissertation, 6.4.1)",
+            )
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks that a message of another cluster would have no effect on this node.
+pub(super) fn ignores_stray(raft: &Raft, at: At, stray: &Message) -> Result<(), String> {
+    if stray.to != raft.id() {
+        return Ok(());
+    }
+    let mut new = raft.clone();
+    new.receive(at, stray.clone());
+    let introduces = |reply: &Message| matches!(reply.body, Body::Introduction(_));
+    let silent = new.take_reads().is_empty() && new.take_messages().iter().all(introduces);
+    require(
+        is_unchanged(raft, &new) && silent,
+        "a message of another cluster changes nothing",
+    )
+    .map_err(|property| format!("{property}: {stray}"))
+}
+
+/// Computes the registry again from the applied state and the entries after it.
+pub(super) fn uses_latest_registry(machine: &Machine, setup: &Setup) -> Result<(), String> {
+    let Machine {
+        raft, state, disk, ..
+    } = machine;
+    if raft.applied() < raft.log().before().index {
+        // It is in a snapshot that is not restored yet.
+        return Ok(());
+    }
+    let mut latest = state.registry().map(|(_, registry)| registry.clone());
+    for (_, entry) in raft.log().iter_from(raft.applied() + 1) {
+        match (&entry.payload, &mut latest) {
+            (Payload::Registry(registry), _) => latest = Some((**registry).clone()),
+            (Payload::Members(members), Some(latest)) => {
+                latest.folders.retain(|id, _| members.contains(*id));
+            }
+            _ => {}
+        }
+    }
+    require(
+        raft.registry() == latest.as_ref(),
+        "a node uses the latest registry in its log and snapshot",
+    )?;
+    let stored = disk
+        .identity
+        .as_ref()
+        .and_then(|identity| identity.registry.as_ref());
+    require(
+        !raft.is_durable() || stored.map(|it| it.0) >= state.registry().map(|it| it.0),
+        "the data folder has a copy of the applied registry",
+    )?;
+    let Some(registry) = latest else {
+        return Ok(());
+    };
+    require(
+        raft.members()
+            .voters()
+            .all(|id| registry.folders.contains_key(&id)),
+        "a member is registered before it votes",
+    )?;
+    let mut folders = registry.folders.iter();
+    require(
+        folders.all(|(id, folder)| *folder == Some(setup.folder((id.0 - FIRST_NODE) as usize))),
+        "a member that has lost nothing is registered with its own data folder",
+    )
+}
