@@ -133,6 +133,7 @@ impl Raft {
     /// Records a message from the leader of the current term: "if AppendEntries RPC received from
     /// new leader: convert to follower" (figure 2). A second leader in the same term would violate
     /// election safety (5.2). Returns the beat for the reply.
+    #[must_use = "a reply with the beat of the request may grant a lease without a promise"]
     pub(super) fn record_leader_contact(&mut self, at: At, from: NodeId, beat: Beat) -> Beat {
         let known = self.leader();
         assert!(

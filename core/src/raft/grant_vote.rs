@@ -58,6 +58,7 @@ impl Raft {
             self.become_follower(at, self.leader());
             self.reset_deadline(at);
             self.await_winner(at.now);
+            self.keep_promise();
         }
         self.send(from, Body::VoteReply { answer });
     }

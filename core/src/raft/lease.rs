@@ -65,6 +65,14 @@ impl Raft {
         self.promised = promise;
         self.deadline = self.deadline.max(at.now + promise);
     }
+
+    /// Keeps a new election deadline outside the promise. The vote request of a transfer is granted
+    /// within a promise, and may arrive after the first heartbeat of its winner.
+    pub(super) fn keep_promise(&mut self) {
+        if let Some(contact) = self.last_leader_contact {
+            self.deadline = self.deadline.max(contact + self.promised);
+        }
+    }
 }
 
 impl Beat {

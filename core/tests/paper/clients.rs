@@ -693,6 +693,41 @@ fn a_leader_does_not_rely_on_nodes_without_leases() {
     }
 }
 
+#[test]
+fn a_conflict_of_a_node_without_leases_grants_no_lease() {
+    let mut cluster = Cluster::with(3, |settings| {
+        settings.lease = Some(MIN / 2).filter(|_| settings.id == NodeId(1));
+    });
+    cluster.elect(1);
+    cluster.propose(1, b"lost");
+    cluster.wire.clear();
+    cluster.heartbeat(1);
+    cluster.deliver(1, 2);
+    cluster.deliver(2, 1);
+    cluster.read(1);
+    assert_eq!(cluster.served(1), [], "the leader has no lease");
+}
+
+#[test]
+fn a_late_vote_request_of_a_transfer_does_not_shorten_the_promise() {
+    let mut cluster = Cluster::with(3, |settings| {
+        settings.check_quorum = true;
+        settings.lease = Some(MIN / 20);
+        if settings.id == NodeId(3) {
+            (settings.election_timeout_min, settings.election_timeout_max) = (MIN / 10, MIN / 5);
+        }
+    });
+    cluster.pass(MAX);
+    cluster.time_out(1);
+    cluster.deliver_without(&[3]);
+    cluster.heartbeat(1);
+    cluster.deliver(1, 3);
+    let (last, handed_over) = (cluster.raft(3).log().last(), true);
+    cluster.tell(3, 1, 1, Body::RequestVote { last, handed_over });
+    assert_eq!((cluster.leader(3), cluster.vote(3)), (Some(1), Some(1)));
+    assert!(cluster.deadline(3) >= cluster.now + MIN);
+}
+
 /// 6.4.1: a lease "must ... expire before a leadership transfer": the target is elected
 /// immediately, regardless of the lease.
 #[test]

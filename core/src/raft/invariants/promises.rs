@@ -127,7 +127,8 @@ impl Raft {
         };
         let mut ends: Vec<Time> = self.members().voters().map(end).collect();
         ends.sort_unstable();
-        let end = ends[ends.len() - self.members().majority()];
+        let by_majority = ends.into_iter().nth_back(self.members().majority() - 1);
+        let end = by_majority.unwrap_or(Time::NEVER);
         require!(
             end == Time::NEVER || !self.holds_lease(end.max(leading.now)),
             "a lease never outlasts the promises of a majority (dissertation, 6.4.1)"
