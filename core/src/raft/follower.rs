@@ -60,7 +60,7 @@ pub enum Sending {
         sent: Option<u64>,
         /// Whether the follower has received nothing new since the last heartbeat.
         silent: bool,
-        /// The number of consecutive replies that confirmed nothing new.
+        /// The number of consecutive replies that confirmed nothing new, up to a small limit.
         repeated: u8,
     },
 }

@@ -380,7 +380,7 @@ impl Raft {
             } else if received == *acked {
                 // Chunks arrive, but not the next one. After one or two replies it may only be
                 // delayed. After more it is lost.
-                *repeated = repeated.saturating_add(1);
+                *repeated = (*repeated).min(REPLIES_UNTIL_LOST) + 1;
                 if *repeated == REPLIES_UNTIL_LOST {
                     *sent = Some(received).filter(|&sent| sent > 0);
                 }

@@ -46,6 +46,8 @@ pub(super) enum Move {
     Exchange(&'static [u8]),
     /// The messages in transit are lost.
     Lose,
+    /// The messages in transit do not arrive before the search.
+    Delay,
 }
 
 impl Setup {

@@ -3,7 +3,7 @@
 
 use super::promises::Promise;
 use crate::raft::{
-    Beat, Body, HardState, Leading, MAX_MEMBERS, NodeId, Position, Raft, Role, Sending,
+    Beat, HardState, Leading, MAX_MEMBERS, NodeId, Position, Raft, Role, Sending, Term,
 };
 
 /// What the properties need to know about the state before a step.
@@ -211,9 +211,10 @@ impl Raft {
     /// The same for everything that names its term.
     fn check_queued_terms(&self) -> Result<(), String> {
         let term = self.term();
+        // Introductions and probes have no term.
         let mut queued = self.durability.outbox.iter().map(|out| &out.message);
         require!(
-            queued.all(|it| it.term == term || matches!(it.body, Body::Introduction(_))),
+            queued.all(|it| it.term == term || it.term == Term(0)),
             "a queued message ends with its term"
         );
         if let Some(stored) = &self.stored {

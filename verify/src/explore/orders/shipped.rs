@@ -5,7 +5,7 @@ use biglock::raft::Change;
 
 use super::{NONE, node};
 use crate::explore::event::Event::{self, Beat, Campaign, Propose, Read, Snapshot, Transfer};
-use crate::explore::setup::Move::{self, Exchange, Lose, On};
+use crate::explore::setup::Move::{self, Delay, Exchange, Lose, On};
 use crate::explore::setup::Setup;
 use crate::explore::{Bounds, Order};
 
@@ -45,10 +45,12 @@ const FOUND: &[Move] = &[
 ];
 /// An entry is committed without the third node.
 const COMMIT: &[Move] = &[On(0, Propose), WITHOUT_THIRD];
-/// The leader takes a snapshot. For a live follower, its disk keeps the entries since the one before.
+/// The leader takes a snapshot. Its disk keeps the entries since the one before, if needed.
 const COMPACT: &[Move] = &[On(0, Snapshot)];
 /// A heartbeat is on its way to the third node.
 const BEAT: &[Move] = &[On(0, Beat), WITHOUT_THIRD];
+/// The third node refuses it, and what it lacks is on its way.
+const REFUSE: &[Move] = &[Exchange(&[2]), Exchange(&[0])];
 
 fn add(nth: u64) -> Change {
     Change::AddLearner {
@@ -205,6 +207,7 @@ pub(super) static SETUPS: &[Setup] = &[
                 Exchange(&[1, 2]),
             ],
         ],
+        absent: &[2],
         ..BASE
     },
     Setup {
@@ -216,7 +219,6 @@ pub(super) static SETUPS: &[Setup] = &[
             bounds: Bounds {
                 terms: 1,
                 campaigns: 1,
-                beats: 1,
                 crashes: 1,
                 ..NONE
             },
@@ -262,7 +264,6 @@ pub(super) static SETUPS: &[Setup] = &[
             bounds: Bounds {
                 terms: 2,
                 campaigns: 1,
-                proposals: 1,
                 ..NONE
             },
             goals: &[
@@ -272,7 +273,7 @@ pub(super) static SETUPS: &[Setup] = &[
             ],
             ..THREE
         },
-        opening: &[FOUND, &[On(1, Read), Lose]],
+        opening: &[FOUND, &[On(1, Read), On(0, Propose), Lose]],
         neighbour: Some(&NEIGHBOUR.order),
         ..BASE
     },
@@ -283,6 +284,7 @@ pub(super) static SETUPS: &[Setup] = &[
             bounds: Bounds {
                 terms: 1,
                 snapshots: 1,
+                crashes: 1,
                 ..NONE
             },
             goals: &[
@@ -292,12 +294,13 @@ pub(super) static SETUPS: &[Setup] = &[
             ],
             ..THREE
         },
-        // The third node refuses an entry that has overtaken another one, and is sent a snapshot.
-        opening: &[FOUND, COMMIT, COMPACT, COMMIT, BEAT],
-        absent: &[1],
+        // The third node refuses a heartbeat that has overtaken entries, and is sent a snapshot.
+        opening: &[FOUND, COMMIT, COMPACT, COMMIT, BEAT, &[Delay], BEAT, REFUSE],
+        absent: &[0, 1],
         disturbed: &[2],
         slow: &[2],
         log_on_disk: false,
+        leases: &[0],
         ..BASE
     },
     Setup {
@@ -307,6 +310,7 @@ pub(super) static SETUPS: &[Setup] = &[
             bounds: Bounds {
                 terms: 2,
                 snapshots: 1,
+                crashes: 1,
                 ..NONE
             },
             pre_vote: false,
@@ -324,9 +328,10 @@ pub(super) static SETUPS: &[Setup] = &[
             COMPACT,
             &[Lose],
             BEAT,
-            &[On(1, Campaign)],
+            REFUSE,
+            &[On(1, Campaign), WITHOUT_THIRD],
         ],
-        absent: &[1],
+        absent: &[0, 1],
         disturbed: &[2],
         slow: &[2],
         ..BASE
@@ -339,7 +344,6 @@ pub(super) static SETUPS: &[Setup] = &[
                 terms: 2,
                 campaigns: 1,
                 snapshots: 1,
-                beats: 1,
                 ..NONE
             },
             pre_vote: false,

@@ -48,6 +48,7 @@ impl Worker<'_> {
     }
 
     fn play(&mut self, setup: &Setup, opening: &mut Opening) -> Result<(), String> {
+        let mut delayed = Vec::new();
         for part in setup.opening {
             opening.sent.clear();
             for next in *part {
@@ -55,12 +56,14 @@ impl Worker<'_> {
                     Move::On(node, event) => self.act(opening, node, event)?,
                     Move::Exchange(nodes) => self.exchange(opening, nodes)?,
                     Move::Lose => opening.in_transit.clear(),
+                    Move::Delay => delayed.append(&mut opening.in_transit),
                 }
             }
         }
         let Opening {
             state, in_transit, ..
         } = opening;
+        in_transit.extend(delayed);
         let left = state.messages.iter().filter(|it| in_transit.contains(it));
         state.messages = left.copied().collect();
         // The bounds count from here.
