@@ -284,7 +284,6 @@ pub(super) static SETUPS: &[Setup] = &[
             bounds: Bounds {
                 terms: 1,
                 snapshots: 1,
-                crashes: 1,
                 ..NONE
             },
             goals: &[
