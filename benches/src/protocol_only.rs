@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use biglock::raft::{At, Raft, Role, Stored, Verdict, majority};
+use biglock::raft::{Raft, Role, StepContext, Stored, Verdict, majority};
 use biglock::{Message, Time};
 
 use crate::nodes::config;
@@ -27,7 +27,7 @@ impl ProtocolOnly {
         let raft = |node| {
             let mut config = config(node, nodes);
             config.pre_vote = pre_vote;
-            let at = At {
+            let at = StepContext {
                 now: Time::ZERO,
                 random: random.u64(..),
             };
@@ -126,8 +126,8 @@ impl ProtocolOnly {
         }
     }
 
-    fn at(&mut self, node: usize) -> At {
-        At {
+    fn at(&mut self, node: usize) -> StepContext {
+        StepContext {
             now: self.times[node],
             random: self.random.u64(..),
         }

@@ -17,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 pub mod codec;
+mod compat;
 mod cow_map;
 pub mod kv;
 pub mod lock;

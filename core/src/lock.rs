@@ -12,12 +12,15 @@ mod promise;
 mod step;
 pub mod sync;
 
-pub use brief_wait::look_briefly;
+pub use brief_wait::spin_wait;
 pub use clock::Clock;
-pub use monitor::{Guarded, Look, Monitor, Observer, Section};
+pub use monitor::{Guarded, Monitor, Observer, Section, WaitState};
 pub use outside::Outside;
-pub use promise::{Awaited, Promise, promise};
+pub use promise::{OneshotReceiver, Promise, promise};
 pub use step::Step;
 #[cfg(feature = "deadlock-detection")]
 pub use sync::find_deadlocks;
 pub use sync::{Activity, ThreadActivity};
+
+#[doc(hidden)]
+pub use crate::compat::names::lock::*;

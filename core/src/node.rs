@@ -33,10 +33,10 @@ mod threads;
 mod trace;
 mod watches;
 
-pub use applier::{Applier, Done, Job, Reply};
+pub use applier::{Applier, ApplyResult, Job, Reply};
 pub use commit_latency::CommitLatency;
 pub use config::{Config, ConfigError, MIN_PAYLOAD};
-pub use critical_sections::{Audience, Digest, NodeState, Work};
+pub use critical_sections::{Digest, NodeState, WaiterKind, Work};
 pub use error::{
     ChangeError, ProposeError, ReadError, StartError, Stopped, TransferError, Undecided, WaitError,
 };
@@ -44,34 +44,15 @@ pub use events::{Event, EventFinder, Events};
 pub use handle::Node;
 pub use leader_loss::{LeaderLoss, LostLeader};
 pub use metrics::{Metric, MetricKind, Metrics};
-pub use pending::{Decided, Served, SnapshotTaken, Tell, Told};
+pub use pending::{Completion, Decided, Responder, Served, SnapshotTaken};
 pub use proposal::{Proposal, SessionCall};
 pub use snapshot_threads::{OpenSnapshots, read_entries};
 pub use snapshots::{FrozenSnapshot, Pieces};
 pub use state_machine::{Applied, FrozenState, RestoreError, StateMachine};
 pub use status::{Leadership, NoLeader, Status, StatusDetails, Votes};
 pub use threads::NodeThreads;
-pub use trace::{Mark, Note, Record, Recorder, START, Visible};
-pub use watches::{Goal, Seen};
+pub use trace::{Mark, Note, Record, Recorder, START, TracedState};
+pub use watches::{Seen, WaitCondition};
 
-// These were part of this module in release fea88e8.
 #[doc(hidden)]
-pub use crate::lock::{Activity, ThreadActivity};
-#[cfg(feature = "redb")]
-#[doc(hidden)]
-#[allow(deprecated, reason = "users of the former name still need it")]
-pub use crate::storage::RedbStorage;
-#[doc(hidden)]
-pub use crate::storage::{Batch, MemoryStorage, Storage, StorageError, Stored, Suffix};
-#[doc(hidden)]
-pub use crate::transport::{Inbox, LocalNetwork, LocalTransport, Transport, TransportError};
-
-/// The former name of [`NodeThreads`].
-#[doc(hidden)]
-#[deprecated(note = "renamed to `NodeThreads`")]
-pub type Engine = NodeThreads;
-
-/// The former name of [`NodeState`].
-#[doc(hidden)]
-#[deprecated(note = "renamed to `NodeState`")]
-pub type Shared = NodeState;
+pub use crate::compat::names::node::*;

@@ -50,9 +50,9 @@ pub use durability::{Write, WriteId};
 pub use election::{Ballot, Tally, Verdict, Voters};
 pub use entries::Entries;
 pub use entry::{Entry, Payload, Position};
-pub use follower::{Follower, Sending};
+pub use follower::{Progress, ProgressState};
 pub use identity::{
-    Address, ClusterId, FolderId, Identity, Introduction, Mismatch, Registry, RegistryAt,
+    ClusterId, ExpectedIdentity, Identity, Introduction, Mismatch, Registry, RegistryAt, StorageId,
 };
 pub use invariants::{Before, Checkpoint};
 pub use leader_process::ProcessCheck;
@@ -60,16 +60,19 @@ pub use log::Log;
 pub use long_messages::LongMessages;
 pub use members::{BadChange, Change, MAX_ADDRESS, MAX_MEMBERS, Member, Members};
 pub use membership::ChangeRefused;
-pub use message::{Answer, Appended, Beat, Body, Conflict, Message, Refusal};
+pub use message::{AppendResult, Body, Conflict, HeartbeatRound, Message, Refusal, VoteResult};
 pub use progress::{FollowerProgress, SnapshotProgress};
 pub use proposal::ProposalRefused;
 pub use read::{ReadAnswer, ReadId, ReadRefused};
-pub use role::{Following, GaveUp, Leading, Role, RoleKind};
+pub use role::{FollowerState, GaveUp, LeaderState, Role, RoleKind};
 pub use session::{MAX_REPLY_BYTES, MAX_SESSIONS, SessionReply, SessionRequest, Sessions};
 pub use settings::Settings;
 pub use snapshot::{Chunk, Snapshot, SnapshotHead};
-pub use state::{At, HardState, NodeId, Raft, Term, majority};
+pub use state::{HardState, NodeId, Raft, StepContext, Term, majority};
 pub use state_version::StateVersion;
 pub use stored::{Batch, OtherMembers, Stored, Suffix};
-pub use stored_snapshot::{PartialSnapshot, PieceToSend, PieceToStore};
+pub use stored_snapshot::{IncomingChunk, OutgoingChunk, PartialSnapshot};
 pub use transfer::TransferRefused;
+
+#[doc(hidden)]
+pub use crate::compat::names::raft::*;

@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::Duration;
 
-use biglock::lock::{Guarded, Look, Monitor};
+use biglock::lock::{Guarded, Monitor, WaitState};
 use biglock::{Clock, Outside, Time};
 
 /// How long a test waits for an event before it fails.
@@ -69,12 +69,12 @@ fn sleeper(monitor: &Arc<Monitor<Two>>, looks: &Sender<Looked>, side: Side, unti
             section.wait_until(side, "round 9", |two, _| {
                 let _ = looks.send((side, two.round));
                 if two.round == 9 {
-                    Look::Ready(())
+                    WaitState::Ready(())
                 } else {
                     // Like every waiting thread, it sleeps no longer than the alarm of its
                     // audience.
                     let alarm = two.alarm.filter(|_| side == Side::Right);
-                    Look::NotBefore(until.into_iter().chain(alarm).min())
+                    WaitState::NotBefore(until.into_iter().chain(alarm).min())
                 }
             });
         });
@@ -205,7 +205,9 @@ fn sleeping_past_the_alarm_panics() {
     monitor.enter(&mut Outside::claim("sleeper"), "wait", |two| {
         two.alarm = Some(Time::from_millis(9));
         let late = Some(Time::from_millis(10));
-        two.wait_until(Side::Right, "too long", |_, _| Look::<()>::NotBefore(late));
+        two.wait_until(Side::Right, "too long", |_, _| {
+            WaitState::<()>::NotBefore(late)
+        });
     });
 }
 
@@ -221,8 +223,8 @@ fn a_change_back_after_a_wait_is_a_change() {
             section.wait_until(Side::Left, "a sign", |two, _| {
                 let _ = looked_too.send("changer");
                 match two.left {
-                    0 => Look::NotBefore(None),
-                    _ => Look::Ready(()),
+                    0 => WaitState::NotBefore(None),
+                    _ => WaitState::Ready(()),
                 }
             });
             section.right = 0;
@@ -238,8 +240,8 @@ fn a_change_back_after_a_wait_is_a_change() {
             section.wait_until(Side::Right, "the change back", |two, _| {
                 let _ = looked.send(if two.right == 0 { "woken" } else { "sleeper" });
                 match two.right {
-                    0 => Look::Ready(()),
-                    _ => Look::NotBefore(None),
+                    0 => WaitState::Ready(()),
+                    _ => WaitState::NotBefore(None),
                 }
             });
         });
@@ -273,8 +275,8 @@ fn a_lost_wake_up_fails_in_the_section_that_loses_it() {
                 section.wait_checked(Side::Left, "round 9", move |two, now| {
                     let by = two.alarm.unwrap_or(timeout);
                     match two.round == 9 || by <= now {
-                        true => Look::Ready(()),
-                        false => Look::NotBefore(Some(by)),
+                        true => WaitState::Ready(()),
+                        false => WaitState::NotBefore(Some(by)),
                     }
                 });
             });

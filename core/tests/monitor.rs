@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use biglock::lock::{Activity, Guarded, Look, Monitor, Observer, Section, Step};
+use biglock::lock::{Activity, Guarded, Monitor, Observer, Section, Step, WaitState};
 use biglock::{Clock, Outside, Time};
 
 /// How long a test waits for an event before it fails.
@@ -100,7 +100,7 @@ fn sleeps(step: Step) -> bool {
 fn waiter<R: Send + 'static>(
     monitor: &Arc<Monitor<Numbers>>,
     events: &Receiver<Event>,
-    look: impl FnMut(&mut Numbers, Time) -> Look<R> + Send + 'static,
+    look: impl FnMut(&mut Numbers, Time) -> WaitState<R> + Send + 'static,
 ) -> Receiver<R> {
     let (sender, result) = channel();
     let monitor = monitor.clone();
@@ -173,15 +173,15 @@ fn broadcasts_are_as_many_as_changes() {
 fn a_change_before_a_wait_wakes_the_others() {
     let (monitor, events) = watched();
     let first = waiter(&monitor, &events, |numbers, _| match numbers.seen {
-        0 => Look::NotBefore(None),
-        seen => Look::Ready(seen),
+        0 => WaitState::NotBefore(None),
+        seen => WaitState::Ready(seen),
     });
     let second = waiter(&monitor, &events, |numbers, _| {
         numbers.seen = numbers.seen.max(1);
         if numbers.seen < 2 {
-            Look::NotBefore(None)
+            WaitState::NotBefore(None)
         } else {
-            Look::Ready(numbers.seen)
+            WaitState::Ready(numbers.seen)
         }
     });
     assert_eq!(first.recv_timeout(PATIENCE), Ok(1));
@@ -197,8 +197,8 @@ fn a_change_before_a_wait_wakes_the_others() {
 fn a_waiter_that_changes_nothing_does_not_broadcast() {
     let (monitor, events) = watched();
     let waiting = waiter(&monitor, &events, |numbers, _| match numbers.seen {
-        0 => Look::NotBefore(None),
-        seen => Look::Ready(seen),
+        0 => WaitState::NotBefore(None),
+        seen => WaitState::Ready(seen),
     });
     monitor.enter(&mut Outside::claim("test"), "act", |numbers| {
         numbers.seen = 1
@@ -218,8 +218,8 @@ fn all_waiters_wake() {
     let (monitor, events) = watched();
     let wait = |_| {
         waiter(&monitor, &events, |numbers, _| match numbers.seen {
-            0 => Look::NotBefore(None),
-            seen => Look::Ready(seen),
+            0 => WaitState::NotBefore(None),
+            seen => WaitState::Ready(seen),
         })
     };
     let waiting: Vec<_> = (0..8).map(wait).collect();
@@ -239,9 +239,9 @@ fn a_waiter_tolerates_spurious_wake_ups() {
     let waiting = waiter(&monitor, &events, move |numbers, _| {
         looks += 1;
         if numbers.seen == 3 {
-            Look::Ready(looks)
+            WaitState::Ready(looks)
         } else {
-            Look::NotBefore(None)
+            WaitState::NotBefore(None)
         }
     });
     let mut outside = Outside::claim("test");
@@ -266,9 +266,9 @@ fn a_deadline_ends_a_wait_by_the_clock_and_not_before() {
     let by = Time::from_millis(10);
     let waiting = waiter(&monitor, &events, move |_, now| {
         if now >= by {
-            Look::Ready(now)
+            WaitState::Ready(now)
         } else {
-            Look::NotBefore(Some(by))
+            WaitState::NotBefore(Some(by))
         }
     });
     let mut outside = Outside::claim("time");
@@ -291,9 +291,9 @@ fn the_machines_clock_ends_a_wait_by_itself() {
         let by = section.now() + Duration::from_millis(2);
         let now = section.wait_until((), "the deadline", |_, now| {
             if now >= by {
-                Look::Ready(now)
+                WaitState::Ready(now)
             } else {
-                Look::NotBefore(Some(by))
+                WaitState::NotBefore(Some(by))
             }
         });
         assert!(section.now() >= by, "the section knows how late it is");
@@ -335,7 +335,7 @@ fn a_section_that_panics_gives_up_and_wakes_everyone() {
         (
             |section| {
                 section.broken = true;
-                section.wait_until((), "nothing", |_, _| Look::<()>::NotBefore(None));
+                section.wait_until((), "nothing", |_, _| WaitState::<()>::NotBefore(None));
             },
             "it is broken",
         ),
@@ -347,8 +347,8 @@ fn a_section_that_panics_gives_up_and_wakes_everyone() {
         });
         let wait = |_| {
             waiter(&monitor, &events, |numbers, _| match numbers.gave_up {
-                None => Look::NotBefore(None),
-                Some(section) => Look::Ready(section),
+                None => WaitState::NotBefore(None),
+                Some(section) => WaitState::Ready(section),
             })
         };
         let waiting: Vec<_> = (0..4).map(wait).collect();
@@ -419,8 +419,8 @@ fn shown(monitor: &Monitor<Numbers>, thread: &str) -> Vec<Activity> {
 fn the_board_shows_what_each_thread_waits_for() {
     let (monitor, events) = watched();
     let waiting = waiter(&monitor, &events, |numbers, _| match numbers.seen {
-        0 => Look::NotBefore(None),
-        seen => Look::Ready(seen),
+        0 => WaitState::NotBefore(None),
+        seen => WaitState::Ready(seen),
     });
     let mut outside = Outside::claim("test");
     // The waiting thread sleeps when this one has the lock.
@@ -473,7 +473,7 @@ fn the_observer_sees_each_step() {
     let (monitor, events) = watched();
     monitor.enter(&mut Outside::claim("test"), "act", |section| {
         section.seen = 4;
-        section.wait_until((), "nothing", |_, _| Look::Ready(()));
+        section.wait_until((), "nothing", |_, _| WaitState::Ready(()));
     });
     let seen: Vec<Event> = events.try_iter().collect();
     assert_eq!(
@@ -491,8 +491,8 @@ fn the_observer_sees_each_step() {
 fn the_observer_sees_which_threads_wake() {
     let (monitor, events) = watched();
     let is_two = |numbers: &mut Numbers, _| match numbers.seen {
-        2 => Look::Ready(()),
-        _ => Look::NotBefore(None),
+        2 => WaitState::Ready(()),
+        _ => WaitState::NotBefore(None),
     };
     let result = waiter(&monitor, &events, is_two);
     let wakes = |step| step == Step::Wakes("waiter");

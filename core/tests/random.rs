@@ -7,10 +7,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
 use biglock::lock::Guarded;
-use biglock::node::{Audience, NodeState, Tell};
+use biglock::node::{NodeState, Responder, WaiterKind};
 use biglock::raft::{
-    Answer, Appended, At, Ballot, Beat, Body, Change, Chunk, Members, Position, Raft, Refusal,
-    Role, SnapshotHead, Term,
+    AppendResult, Ballot, Body, Change, Chunk, HeartbeatRound, Members, Position, Raft, Refusal,
+    Role, SnapshotHead, StepContext, Term, VoteResult,
 };
 use biglock::{Applied, MemoryStorage, NodeId, Outside, RestoreError, StateMachine, Stopped, Time};
 use bytes::Bytes;
@@ -35,7 +35,7 @@ fn shared(random: &mut fastrand::Rng) -> NodeState {
     settings.check_quorum = random.bool();
     settings.snapshot_every = 200;
     settings.keep_entries = 2;
-    let at = At {
+    let at = StepContext {
         now: Time::ZERO,
         random: random.u64(..),
     };
@@ -66,30 +66,30 @@ impl StateMachine for Slow {
     }
 }
 
-fn at(random: &mut fastrand::Rng, now: Time) -> At {
+fn at(random: &mut fastrand::Rng, now: Time) -> StepContext {
     let random = random.u64(..);
-    At { now, random }
+    StepContext { now, random }
 }
 
 /// The data that the predicates of these waiters read, except the time.
-fn observable(shared: &NodeState, who: Audience, ballot: Option<&Ballot>) -> String {
+fn observable(shared: &NodeState, who: WaiterKind, ballot: Option<&Ballot>) -> String {
     let raft = &shared.raft;
     let stopped = shared.stopped().is_some();
     match who {
-        Audience::Election => {
+        WaiterKind::Election => {
             let verdict = ballot.map(|ballot| raft.verdict(ballot, Time::ZERO));
             format!("{verdict:?} {stopped}")
         }
         // Only the time decides whether the leader thread has work.
-        Audience::Leader => format!("{stopped}"),
-        Audience::Disk => format!("{} {stopped}", shared.has_write()),
-        Audience::Apply => format!("{} {stopped}", shared.has_apply_work()),
-        Audience::Snapshot => format!("{} {stopped}", shared.has_frozen()),
-        Audience::Transfer => {
+        WaiterKind::Leader => format!("{stopped}"),
+        WaiterKind::Disk => format!("{} {stopped}", shared.has_write()),
+        WaiterKind::Apply => format!("{} {stopped}", shared.has_apply_work()),
+        WaiterKind::Snapshot => format!("{} {stopped}", shared.has_frozen()),
+        WaiterKind::Transfer => {
             let (pieces, sends) = (shared.has_pieces(), shared.sends_snapshots());
             format!("{pieces} {sends} {stopped}")
         }
-        Audience::Callers => {
+        WaiterKind::Callers => {
             let transfer = raft.transferring_to();
             let (leadership, learners) = (shared.leadership(), raft.learners_led());
             format!("{leadership:?} {transfer:?} {learners:?} {stopped}")
@@ -98,13 +98,15 @@ fn observable(shared: &NodeState, who: Audience, ballot: Option<&Ballot>) -> Str
 }
 
 /// The time at which these waiters can continue without another change.
-fn due(shared: &NodeState, who: Audience, ballot: Option<&Ballot>) -> Option<Time> {
+fn due(shared: &NodeState, who: WaiterKind, ballot: Option<&Ballot>) -> Option<Time> {
     match who {
-        Audience::Election if ballot.is_some() => shared.raft.next_look(),
-        Audience::Election => shared.raft.election_deadline(),
-        Audience::Leader => shared.upkeep_due(),
-        Audience::Apply => shared.apply_pause_end(),
-        Audience::Disk | Audience::Snapshot | Audience::Transfer | Audience::Callers => None,
+        WaiterKind::Election if ballot.is_some() => shared.raft.next_look(),
+        WaiterKind::Election => shared.raft.election_deadline(),
+        WaiterKind::Leader => shared.upkeep_due(),
+        WaiterKind::Apply => shared.apply_pause_end(),
+        WaiterKind::Disk | WaiterKind::Snapshot | WaiterKind::Transfer | WaiterKind::Callers => {
+            None
+        }
     }
 }
 
@@ -115,10 +117,10 @@ fn any_body(random: &mut fastrand::Rng, raft: &Raft) -> Body {
         _ => 0,
     };
     let answer = match random.u32(..4) {
-        0 => Answer::Refused(Refusal::LogBehind),
-        _ => Answer::Granted,
+        0 => VoteResult::Refused(Refusal::LogBehind),
+        _ => VoteResult::Granted,
     };
-    let beat = Beat {
+    let beat = HeartbeatRound {
         round: random.u64(..4),
         sent: Time::ZERO,
     };
@@ -144,7 +146,7 @@ fn any_body(random: &mut fastrand::Rng, raft: &Raft) -> Body {
         6 => Body::ReadIndex { read: 1 },
         _ => Body::AppendReply {
             beat,
-            answer: Appended::Matched(end.index),
+            answer: AppendResult::Matched(end.index),
         },
     }
 }
@@ -201,7 +203,7 @@ fn the_digest_covers_everything_that_waiters_read() {
             let own = waits != ballot.is_some();
             for (nth, &who) in NodeState::AUDIENCES.iter().enumerate() {
                 let sees = observable(&shared, who, ballot.as_ref());
-                if sees != seen[nth] && !(own && who == Audience::Election) {
+                if sees != seen[nth] && !(own && who == WaiterKind::Election) {
                     changed[nth] += 1;
                     let concerned = NodeState::concerns(who, &digest, &shared.digest());
                     assert!(concerned, "{who:?}: {} became {sees} unseen", seen[nth]);
@@ -250,15 +252,15 @@ fn others_act(shared: &mut NodeState, now: Time, random: &mut fastrand::Rng) {
                 },
                 false => Change::Remove(id),
             };
-            drop(shared.change_members(now, &change, Tell::call(|_, _| {})));
+            drop(shared.change_members(now, &change, Responder::call(|_, _| {})));
         }
         55..60 => shared.upkeep(now),
         60..65 => {
-            let tell = Tell::call(|_, _| {});
+            let tell = Responder::call(|_, _| {});
             let _ = shared.propose(now, [(command(&[0; 40]), tell)]);
         }
-        65..69 => drop(shared.read(now, Tell::call(|_, _| {}))),
-        69..71 => drop(shared.want_snapshot(Tell::call(|_, _| {}))),
+        65..69 => drop(shared.read(now, Responder::call(|_, _| {}))),
+        69..71 => drop(shared.want_snapshot(Responder::call(|_, _| {}))),
         71..73 => drop(shared.transfer(now, NodeId(random.u64(1..=5)))),
         73..86 => {
             if let Some(write) = shared.raft.take_write() {

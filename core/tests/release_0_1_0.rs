@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use biglock::kv::{Command, Reply};
 use biglock::raft::{
-    Appended, At, Beat, Chunk, Conflict, GaveUp, Members, Raft, ReadAnswer, ReadId, Settings,
-    Suffix, Verdict,
+    AppendResult, Chunk, Conflict, GaveUp, HeartbeatRound, Members, Raft, ReadAnswer, ReadId,
+    Settings, StepContext, Suffix, Verdict,
 };
 use biglock::{
     Change, Entry, HardState, Member, NodeId, Payload, Position, Refusal, RoleKind, SessionReply,
@@ -63,13 +63,13 @@ fn of_role(role: RoleKind) -> &'static str {
     }
 }
 
-fn of_answer(answer: Appended) -> u64 {
+fn of_answer(answer: AppendResult) -> u64 {
     match answer {
-        Appended::Matched(index) => index,
-        Appended::Conflict(Conflict { prev, term, first }) => {
+        AppendResult::Matched(index) => index,
+        AppendResult::Conflict(Conflict { prev, term, first }) => {
             prev + first + term.map_or(0, |it| it.0)
         }
-        Appended::Stale => 0,
+        AppendResult::Stale => 0,
     }
 }
 
@@ -119,7 +119,7 @@ fn enums_can_be_matched_without_a_wildcard() {
     assert_eq!(of_reply(&SessionReply::Opened { session: 7 }), 7);
     assert_eq!(of_refusal(Refusal::LeaderAlive), 4);
     assert_eq!(of_role(RoleKind::Leader), RoleKind::Leader.to_string());
-    assert_eq!(of_answer(Appended::Matched(7)), 7);
+    assert_eq!(of_answer(AppendResult::Matched(7)), 7);
     assert_eq!(
         (of_end(GaveUp::Removed), of_verdict(Verdict::AskAgain)),
         (3, 5)
@@ -153,8 +153,8 @@ fn structs_can_be_written_with_all_fields() {
         keep_entries: 16,
     };
     let now = Time::ZERO;
-    let mut raft = Raft::new(At { now, random: 1 }, settings, Stored::default());
-    let ballot = raft.campaign(At { now, random: 1 });
+    let mut raft = Raft::new(StepContext { now, random: 1 }, settings, Stored::default());
+    let ballot = raft.campaign(StepContext { now, random: 1 });
     assert_eq!((raft.id(), ballot.is_pre_vote()), (ONE, true));
 
     let last = Position {
@@ -192,11 +192,11 @@ fn structs_can_be_written_with_all_fields() {
     assert_eq!(suffix.entries.len(), 1);
     let HardState { term, voted_for } = raft.hard_state();
     assert_eq!((term, voted_for), (Term(0), None));
-    let beat = Beat {
+    let beat = HeartbeatRound {
         round: 1,
         sent: now,
     };
-    assert!(beat > Beat::default());
+    assert!(beat > HeartbeatRound::default());
     let answer = ReadAnswer {
         id: ReadId(1),
         index: Some(1),

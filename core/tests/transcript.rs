@@ -9,7 +9,9 @@ mod common;
 use std::path::Path;
 use std::time::Duration;
 
-use biglock::raft::{Answer, Appended, Body, Members, Payload, Raft, RoleKind, Settings, Stored};
+use biglock::raft::{
+    AppendResult, Body, Members, Payload, Raft, RoleKind, Settings, Stored, VoteResult,
+};
 use biglock::{Message, NodeId, Time};
 use common::Server;
 
@@ -133,9 +135,9 @@ impl View {
 
 /// The fields of a message, with the names of figure 2.
 fn fields(message: &Message) -> String {
-    let answer = |answer: &Answer| match answer {
-        Answer::Granted => "granted".to_string(),
-        Answer::Refused(_) | Answer::Removed { .. } => answer.to_string(),
+    let answer = |answer: &VoteResult| match answer {
+        VoteResult::Granted => "granted".to_string(),
+        VoteResult::Refused(_) | VoteResult::Removed { .. } => answer.to_string(),
     };
     let body = match &message.body {
         Body::PreVote { last, .. } | Body::RequestVote { last, .. } => {
@@ -159,9 +161,9 @@ fn fields(message: &Message) -> String {
             )
         }
         Body::AppendReply { answer, .. } => match answer {
-            Appended::Matched(index) => format!("success, match index {index}"),
-            Appended::Conflict(conflict) => format!("no match at index {}", conflict.prev),
-            Appended::Stale => "the term is over".to_string(),
+            AppendResult::Matched(index) => format!("success, match index {index}"),
+            AppendResult::Conflict(conflict) => format!("no match at index {}", conflict.prev),
+            AppendResult::Stale => "the term is over".to_string(),
         },
         other => panic!("a healthy election has no {}", other.name()),
     };

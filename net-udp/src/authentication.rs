@@ -72,7 +72,7 @@ pub(crate) enum Refused {
 
 /// Authenticates what the socket of a single thread sends and receives. A transport calls the
 /// same functions, but has its [`Peers`] under its lock.
-pub(crate) struct Seal {
+pub(crate) struct Authenticator {
     keys: Keys,
     clock: Clock,
     peers: Peers,
@@ -83,11 +83,11 @@ thread_local! {
     static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-impl Seal {
+impl Authenticator {
     /// # Errors
     /// If the system provides no random numbers.
-    pub(crate) fn new(keys: Keys) -> io::Result<Seal> {
-        Ok(Seal {
+    pub(crate) fn new(keys: Keys) -> io::Result<Authenticator> {
+        Ok(Authenticator {
             keys,
             clock: Clock::monotonic(),
             peers: Peers::new(crate::random::number()?),

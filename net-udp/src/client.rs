@@ -18,9 +18,9 @@ use bytes::Bytes;
 
 use crate::NodeAddress;
 use crate::codec::{
-    AnyAsk, Listed, MAX_DATAGRAM, Outcome, Refused, SAFE_DATAGRAM, is_max_datagram,
+    AnyAsk, MAX_DATAGRAM, MemberInfo, Outcome, Refused, SAFE_DATAGRAM, is_max_datagram,
 };
-pub use error::{ClientError, Heard};
+pub use error::{ClientError, LastResponse};
 pub use kv::{KvClient, Swapped, kv_reader};
 pub use pool::{ClientPool, PoolCall};
 use retry::{Requester, Target};
@@ -258,7 +258,9 @@ impl Client {
     ///
     /// # Errors
     /// If there is no answer in time.
-    pub fn members(&mut self) -> Result<(BTreeMap<NodeId, Listed>, Option<NodeId>), ClientError> {
+    pub fn members(
+        &mut self,
+    ) -> Result<(BTreeMap<NodeId, MemberInfo>, Option<NodeId>), ClientError> {
         let until = self.until();
         self.list(until)
     }
@@ -266,7 +268,7 @@ impl Client {
     fn list(
         &mut self,
         until: Time,
-    ) -> Result<(BTreeMap<NodeId, Listed>, Option<NodeId>), ClientError> {
+    ) -> Result<(BTreeMap<NodeId, MemberInfo>, Option<NodeId>), ClientError> {
         match self
             .requester
             .request(AnyAsk::Members, Target::Any, until)?
@@ -330,7 +332,7 @@ impl Client {
     fn request_change(
         &mut self,
         ask: AnyAsk,
-        is_in_effect: impl Fn(&BTreeMap<NodeId, Listed>) -> bool,
+        is_in_effect: impl Fn(&BTreeMap<NodeId, MemberInfo>) -> bool,
     ) -> Result<(), ClientError> {
         let until = self.until();
         let outcome = self.requester.request(ask, Target::Leader, until)?;
@@ -412,7 +414,7 @@ impl Client {
 }
 
 /// Whether the change is already in effect.
-fn is_in_effect(change: &Change, members: &BTreeMap<NodeId, Listed>) -> bool {
+fn is_in_effect(change: &Change, members: &BTreeMap<NodeId, MemberInfo>) -> bool {
     let votes = |id| members.get(id).map(|member| member.voter);
     match change {
         // The request counts as fulfilled only if the member has the requested address. With
@@ -425,7 +427,7 @@ fn is_in_effect(change: &Change, members: &BTreeMap<NodeId, Listed>) -> bool {
 }
 
 /// Whether a member is listed with this address.
-fn listens_on(id: NodeId, address: &str, members: &BTreeMap<NodeId, Listed>) -> bool {
+fn listens_on(id: NodeId, address: &str, members: &BTreeMap<NodeId, MemberInfo>) -> bool {
     let there = members.get(&id).and_then(|member| member.address);
     // The members are listed with the current IP address of a host.
     let asked = address.parse::<NodeAddress>();

@@ -63,16 +63,20 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
 
-pub use client_messages::{AnyAsk, Ask, ClientReply, ClientRequest, Listed, Outcome, Refused};
+#[doc(hidden)]
+pub use crate::compat::codec_names::*;
+pub use client_messages::{
+    AnyAsk, ClientReply, ClientRequest, MemberInfo, Outcome, Refused, RequestBody,
+};
 pub use counters::Counters;
 pub use details::{
     Details, asks_for_details, decode_details, encode_details, encode_details_request,
 };
-pub(crate) use pieces::{BESIDE_PIECE, MAX_BITS, size_of};
 pub use pieces::{
-    Content, MAX_CONTENT, MAX_LONG, Part, Piece, Receipt, decode_content, decode_part,
+    Ack, Content, MAX_CONTENT, MAX_LONG, Part, Piece, decode_content, decode_part,
     messages_content, reply_content, request_content,
 };
+pub(crate) use pieces::{BESIDE_PIECE, MAX_BITS, size_of};
 pub use raft_messages::{Frame, Messages, encode_message};
 pub(crate) use raft_messages::{is_max_datagram, max_payload};
 pub use report::Report;

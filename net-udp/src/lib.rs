@@ -79,6 +79,7 @@ mod address;
 mod authentication;
 mod client;
 pub mod codec;
+mod compat;
 mod random;
 mod socket;
 mod status_query;
@@ -88,7 +89,8 @@ mod trouble;
 pub use address::{InvalidAddress, NodeAddress};
 pub use authentication::{KeyError, Keys};
 pub use client::{
-    Client, ClientConfig, ClientError, ClientPool, Heard, KvClient, PoolCall, Swapped, kv_reader,
+    Client, ClientConfig, ClientError, ClientPool, KvClient, LastResponse, PoolCall, Swapped,
+    kv_reader,
 };
 pub use codec::{Counters, Details, Report};
 pub use status_query::{
@@ -96,11 +98,14 @@ pub use status_query::{
 };
 pub use transport::{UdpConfig, UdpTransport};
 
+#[doc(hidden)]
+pub use compat::root_names::*;
+
 /// For the models of `cargo verify`. It may change with any release.
 #[doc(hidden)]
 pub mod internals {
     pub use crate::socket::{Datagrams, Received};
     pub use crate::transport::{
-        Audience, Lookup, ProcessChecks, Receiver, Sender, System, TransportState,
+        Lookup, ProcessChecks, Receiver, Sender, System, TransportState, WaiterKind,
     };
 }

@@ -14,10 +14,10 @@ mod reply_address;
 use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV6, UdpSocket};
 
-use biglock::lock::look_briefly;
+use biglock::lock::spin_wait;
 use socket2::{Domain, Protocol, SockRef, Type};
 
-use crate::authentication::{self, Keys, Refused, Seal};
+use crate::authentication::{self, Authenticator, Keys, Refused};
 use reply_address::ReplyAddresses;
 
 /// The length of a datagram, its source, and the own address to which it was sent if the socket
@@ -115,7 +115,7 @@ impl Datagrams for Socket {
         };
         if soon
             && cfg!(unix)
-            && let Some(received) = look_briefly(look)
+            && let Some(received) = spin_wait(look)
         {
             return Ok(received);
         }
@@ -154,14 +154,14 @@ impl Datagrams for Socket {
 /// A socket that one thread uses. It authenticates datagrams if there are keys.
 pub(crate) struct ClientSocket {
     pub(crate) plain: Socket,
-    seal: Option<Seal>,
+    seal: Option<Authenticator>,
 }
 
 impl ClientSocket {
     pub(crate) fn bind(address: SocketAddr, keys: Option<&Keys>) -> io::Result<ClientSocket> {
         Ok(ClientSocket {
             plain: Socket::bind(address)?,
-            seal: keys.cloned().map(Seal::new).transpose()?,
+            seal: keys.cloned().map(Authenticator::new).transpose()?,
         })
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use biglock::Clock;
 use thiserror::Error;
 
-use crate::authentication::{Keys, Seal};
+use crate::authentication::{Authenticator, Keys};
 use crate::codec::{self, Details, Invalid, Report, STATUS_DATAGRAM};
 
 /// Why a status request failed.
@@ -172,7 +172,7 @@ fn ask<T>(
     socket.connect(addr)?;
 
     let mut answer = [0; STATUS_DATAGRAM + 1];
-    let mut seal = keys.cloned().map(Seal::new).transpose()?;
+    let mut seal = keys.cloned().map(Authenticator::new).transpose()?;
     let send = |datagram: &[u8], _| socket.send(datagram).map(drop);
     let clock = Clock::monotonic();
     let start = clock.now();

@@ -41,7 +41,7 @@ pub use process_checks::ProcessChecks;
 pub use receiver::Receiver;
 pub use sender::Sender;
 use state::Subject;
-pub use state::{Audience, TransportState};
+pub use state::{TransportState, WaiterKind};
 use system::OperatingSystem;
 pub use system::System;
 

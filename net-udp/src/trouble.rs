@@ -2,9 +2,9 @@
 
 /// The latest failure, until a check succeeds.
 #[derive(Default)]
-pub(crate) struct Trouble(Option<String>);
+pub(crate) struct LastError(Option<String>);
 
-impl Trouble {
+impl LastError {
     /// Records the result of a check. Returns whether it failed for another reason than before.
     pub(crate) fn is_new<T, E: ToString>(&mut self, checked: &Result<T, E>) -> bool {
         let now = checked.as_ref().err().map(ToString::to_string);
@@ -19,7 +19,7 @@ mod tests {
 
     #[test]
     fn a_failure_is_new_once_until_it_ends_or_changes() {
-        let mut trouble = Trouble::default();
+        let mut trouble = LastError::default();
         let checks = [Ok(()), Err("a"), Err("a"), Err("b"), Ok(()), Err("b")];
         let new = checks.map(|checked| trouble.is_new(&checked));
         assert_eq!(new, [false, true, false, true, false, true]);

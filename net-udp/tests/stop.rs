@@ -11,7 +11,7 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use biglock::raft::{Beat, Body, Members, Payload, Position};
+use biglock::raft::{Body, HeartbeatRound, Members, Payload, Position};
 use biglock::{
     Batch, Clock, Config, Entry, Inbox, MemoryStorage, Message, Node, NodeId, Outside, Storage,
     StorageError, Stored, Term, Time, Transport, TransportError,
@@ -280,7 +280,7 @@ fn a_clone_that_was_not_started_does_not_stop_long_messages() {
         prev: Position::default(),
         entries: [entry].into_iter().collect(),
         commit: 0,
-        beat: Beat::default(),
+        beat: HeartbeatRound::default(),
     };
     let (from, to, term) = (NodeId(1), NodeId(2), Term(1));
     handle.send(

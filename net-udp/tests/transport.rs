@@ -9,7 +9,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::thread;
 use std::time::Duration;
 
-use biglock::raft::{Answer, Body, Position};
+use biglock::raft::{Body, Position, VoteResult};
 use biglock::{Clock, Config, MemoryStorage, Message, Node, NodeId, StartError, Term, Transport};
 use biglock_udp::codec::{self, Invalid, MAX_DATAGRAM, Request, SAFE_DATAGRAM};
 use biglock_udp::{QueryError, Report, UdpConfig, UdpTransport, query_details, query_status};
@@ -180,7 +180,7 @@ fn a_vote_reply_is_sent_to_the_address_of_the_peer() {
         to: NodeId(1),
         term: Term(9),
         body: Body::VoteReply {
-            answer: Answer::Granted,
+            answer: VoteResult::Granted,
         },
     };
     assert_eq!(decode(&buffer[..length]), Ok(vec![answer]));

@@ -66,7 +66,7 @@ pub mod summary;
 mod tests;
 
 #[doc(hidden)]
-pub use crate::former_names::explore_modules::*;
+pub use crate::compat::explore_modules::*;
 
 /// One configuration: what the search explores, within which bounds, and which goals it must reach.
 #[derive(Clone, Copy)]

@@ -19,13 +19,14 @@
 //! | [`cli`] | the command line |
 //! | `user_checks` | checks for programs that link Biglock |
 //!
-//! No two folders import each other: `folders_do_not_import_each_other` checks it.
+//! No two folders import each other: `core/tests/architecture` checks it.
 
 #![forbid(unsafe_code)]
 
 pub mod audit;
 pub mod bugs;
 pub mod cli;
+mod compat;
 #[cfg(biglock_loom)]
 pub mod course;
 /// The lesson that needs no model checker: its examples are tests of the documentation.
@@ -34,7 +35,6 @@ pub mod course {
     pub mod data_race;
 }
 pub mod explore;
-mod former_names;
 pub mod history;
 #[cfg(biglock_loom)]
 pub mod loom;
@@ -47,7 +47,4 @@ pub mod user_checks;
 pub use biglock_verify_report::{html_report, report, workers};
 
 #[doc(hidden)]
-pub use former_names::*;
-
-#[cfg(test)]
-mod folder_imports;
+pub use compat::*;

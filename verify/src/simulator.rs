@@ -48,15 +48,18 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use biglock::node::{Decided, Served, SnapshotTaken, Tell};
+use biglock::node::{Decided, Responder, Served, SnapshotTaken};
 use biglock::raft::{Members, Raft, Role, Settings};
 use biglock::{Entry, Message, NodeId, Outside, RoleKind, Term, Time};
 use bytes::Bytes;
 use fastrand::Rng;
 
 pub use client::{ClientId, Commands, Plan};
-pub use disk::{Disk, DiskHabits};
-pub use network::{Network, Traffic, Weather};
+pub use disk::{Disk, DiskFaults};
+pub use network::{LinkFaults, Network, Traffic};
+
+#[doc(hidden)]
+pub use crate::compat::simulator_names::*;
 
 use client::Clients;
 use event::{Event, Planned};
@@ -134,7 +137,7 @@ impl Sim {
 
     /// The same with other settings.
     pub fn with(seed: u64, nodes: u64, change: impl Fn(&mut Settings)) -> Sim {
-        let mut sim = Sim::of_machines(seed, nodes, DiskHabits::default(), change);
+        let mut sim = Sim::of_machines(seed, nodes, DiskFaults::default(), change);
         sim.start_all();
         sim
     }
@@ -143,7 +146,7 @@ impl Sim {
     pub fn of_machines(
         seed: u64,
         nodes: u64,
-        disks: DiskHabits,
+        disks: DiskFaults,
         change: impl Fn(&mut Settings),
     ) -> Sim {
         let mut sim = Sim {
@@ -152,7 +155,7 @@ impl Sim {
                 random: Rng::with_seed(seed),
                 planned: BinaryHeap::new(),
                 number: 0,
-                network: Network::new(Weather::fair()),
+                network: Network::new(LinkFaults::fair()),
                 laws: Laws::default(),
                 spec: crate::spec::Cluster::new(),
                 recording: Recording::default(),
@@ -170,7 +173,7 @@ impl Sim {
             outcomes: BTreeMap::new(),
             asked: BTreeSet::new(),
             drift: 0,
-            known: actions::Known::of(&Network::new(Weather::fair())),
+            known: actions::Known::of(&Network::new(LinkFaults::fair())),
         };
         let ids = (1..=nodes).map(NodeId);
         for id in ids.clone() {
@@ -186,7 +189,7 @@ impl Sim {
 
     /// Adds a machine without starting it. Without members in its settings, it waits to be added to
     /// the cluster.
-    pub fn add_machine(&mut self, settings: Settings, habits: DiskHabits) {
+    pub fn add_machine(&mut self, settings: Settings, habits: DiskFaults) {
         let (id, mut disk) = (settings.id, Disk::new(habits));
         // Two kinds of storages, so that each must understand the other one.
         if id.0 % 2 == 0 {
@@ -587,14 +590,14 @@ impl Context {
     fn ticket<T: 'static>(
         &mut self,
         outcome: impl FnOnce(T) -> Outcome + Send + 'static,
-    ) -> (Ticket, Tell<T>) {
+    ) -> (Ticket, Responder<T>) {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
         let mut waits = Waits {
             told: self.told.clone(),
             ticket: Some(ticket),
         };
-        let tell = Tell::call(move |_, value| waits.hear(outcome(value)));
+        let tell = Responder::call(move |_, value| waits.hear(outcome(value)));
         (ticket, tell)
     }
 

@@ -24,8 +24,8 @@ mod watched;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use biglock::node::{Mark, Record, START, Visible};
-use biglock::raft::{Answer, Appended, Body};
+use biglock::node::{Mark, Record, START, TracedState};
+use biglock::raft::{AppendResult, Body, VoteResult};
 use biglock::{Message, NodeId, Position, RoleKind, Term};
 
 pub use log::Log;
@@ -108,7 +108,7 @@ impl Node {
 
     /// Section 6: "a server always uses the latest configuration in its log". A snapshot contains
     /// the configuration of the entries that it replaced.
-    fn check_voters(&self, id: NodeId, now: &Visible) -> Result<(), Refused> {
+    fn check_voters(&self, id: NodeId, now: &TracedState) -> Result<(), Refused> {
         if self.voters() == now.voters {
             return Ok(());
         }
@@ -201,7 +201,7 @@ impl Cluster {
     pub fn start(
         &mut self,
         id: NodeId,
-        now: &Visible,
+        now: &TracedState,
         entries: &[Mark],
     ) -> Result<Vec<Action>, Refused> {
         let done = match self.nodes.contains_key(&id) {
@@ -261,7 +261,7 @@ impl Cluster {
     pub fn step(
         &mut self,
         id: NodeId,
-        now: &Visible,
+        now: &TracedState,
         entries: &[Mark],
     ) -> Result<Vec<Action>, Refused> {
         let Some(node) = self.nodes.get(&id).cloned() else {
@@ -283,7 +283,7 @@ impl Cluster {
                 self.requests.insert((term, from), *last);
             }
             Body::VoteReply {
-                answer: Answer::Granted,
+                answer: VoteResult::Granted,
             } => self.assume_vote(term, from, message.to),
             Body::AppendEntries {
                 prev,
@@ -311,7 +311,7 @@ impl Cluster {
                 self.assume_leader(term, from, &log, chunk.last.index);
             }
             Body::AppendReply {
-                answer: Appended::Matched(index),
+                answer: AppendResult::Matched(index),
                 ..
             } => self.acknowledge(from, term, *index),
             _ => {}
@@ -492,7 +492,7 @@ impl Cluster {
     }
 
     /// `Restart`: the node has what was durable, or the content of an unfinished write.
-    fn restart(&mut self, id: NodeId, now: &Visible) -> Result<(), Refused> {
+    fn restart(&mut self, id: NodeId, now: &TracedState) -> Result<(), Refused> {
         let node = &self.nodes[&id];
         let may_have_done_more = self.is_silent(id);
         let (term, vote) = (now.hard_state.term, now.hard_state.voted_for);

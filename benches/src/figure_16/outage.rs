@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use biglock::raft::{
-    At, Ballot, Beat, Body, Entry, HardState, Members, Payload, Position, Raft, Settings, Stored,
-    Term, WriteId,
+    Ballot, Body, Entry, HardState, HeartbeatRound, Members, Payload, Position, Raft, Settings,
+    StepContext, Stored, Term, WriteId,
 };
 use biglock::{Message, NodeId, Time};
 use fastrand::Rng;
@@ -108,7 +108,7 @@ impl Survivors {
             };
             // Server 1 has the longest log.
             let stored = Stored::new(vote).with_entries((id..SERVERS).map(entry));
-            let at = At {
+            let at = StepContext {
                 now: Time::ZERO,
                 random: random.u64(..),
             };
@@ -128,7 +128,7 @@ impl Survivors {
                 prev: Position::default(),
                 entries: Vec::new().into(),
                 commit: 0,
-                beat: Beat::default(),
+                beat: HeartbeatRound::default(),
             },
         };
         let arrival = Time::ZERO + conditions.message;
@@ -172,7 +172,12 @@ impl Survivors {
     }
 
     /// Runs one critical section of a server, then what follows from it.
-    fn step(&mut self, id: u64, random: &mut Rng, section: impl FnOnce(&mut Survivor, At)) {
+    fn step(
+        &mut self,
+        id: u64,
+        random: &mut Rng,
+        section: impl FnOnce(&mut Survivor, StepContext),
+    ) {
         let Conditions {
             message,
             own_write,
@@ -180,7 +185,7 @@ impl Survivors {
             ..
         } = self.conditions;
         let now = self.now;
-        let mut at = || At {
+        let mut at = || StepContext {
             now,
             random: random.u64(..),
         };
@@ -237,7 +242,7 @@ impl Survivor {
     }
 
     /// Does what is due: reports a finished write, or starts a campaign.
-    fn wake(&mut self, at: At) {
+    fn wake(&mut self, at: StepContext) {
         if let Some((_, write)) = self.writing.take_if(|(durable, _)| *durable <= at.now) {
             self.raft.written(write);
         }
@@ -250,7 +255,7 @@ impl Survivor {
     }
 
     /// Acts on decided votes. A pre-vote and the election that follows are at most two steps.
-    fn count_votes(&mut self, at: &mut impl FnMut() -> At) {
+    fn count_votes(&mut self, at: &mut impl FnMut() -> StepContext) {
         while let Some(ballot) = self.ballot.take_if(|_| self.raft.standing().is_some()) {
             self.ballot = self.raft.count_votes(at(), ballot);
         }

@@ -77,7 +77,7 @@ impl Backoff {
 
 /// Looks for an event at least once, and for a moment if the processor is not busy. Returns `None`
 /// if the event has not happened yet. The caller then sleeps until it has.
-pub fn look_briefly<T>(mut event: impl FnMut() -> Option<T>) -> Option<T> {
+pub fn spin_wait<T>(mut event: impl FnMut() -> Option<T>) -> Option<T> {
     let mut found = event();
     if found.is_none() && BACKOFF.permits_looking() {
         if LOOKING.fetch_add(1, Relaxed) < MAX_THREADS {
@@ -112,13 +112,13 @@ mod tests {
 
     #[test]
     fn an_event_that_has_happened_is_found() {
-        assert_eq!(look_briefly(|| Some(1)), Some(1));
+        assert_eq!(spin_wait(|| Some(1)), Some(1));
     }
 
     #[test]
     fn a_thread_gives_up_soon() {
         let mut looks = 0;
-        let found: Option<()> = look_briefly(|| {
+        let found: Option<()> = spin_wait(|| {
             looks += 1;
             None
         });

@@ -60,7 +60,7 @@ pub trait Guarded {
 
 /// The result of a waiting thread's predicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Look<R> {
+pub enum WaitState<R> {
     /// The condition holds; the wait ends.
     Ready(R),
     /// The condition does not hold. The thread checks it again after the next broadcast, and at
@@ -292,7 +292,7 @@ impl<S: Guarded> Section<'_, S> {
     }
 
     /// Releases the lock and sleeps, as one of this `audience`, until `look` returns
-    /// [`Look::Ready`]. Calls `look` again after every broadcast to the audience. `what` completes
+    /// [`WaitState::Ready`]. Calls `look` again after every broadcast to the audience. `what` completes
     /// the sentence "the thread waits for ...".
     ///
     /// Everything that was known before the wait may be outdated after it: `look` receives the
@@ -302,7 +302,7 @@ impl<S: Guarded> Section<'_, S> {
         &mut self,
         audience: S::Audience,
         what: &'static str,
-        look: impl FnMut(&mut S, Time) -> Look<R>,
+        look: impl FnMut(&mut S, Time) -> WaitState<R>,
     ) -> R {
         self.wait_in_loop(audience, what, look, || None)
     }
@@ -316,11 +316,11 @@ impl<S: Guarded> Section<'_, S> {
         &mut self,
         audience: S::Audience,
         what: &'static str,
-        look: impl Fn(&S, Time) -> Look<R> + Clone + Send + 'static,
+        look: impl Fn(&S, Time) -> WaitState<R> + Clone + Send + 'static,
     ) -> R {
         let copy = || -> Predicate<S> {
             let look = look.clone();
-            Box::new(move |state, now| matches!(look(state, now), Look::Ready(_)))
+            Box::new(move |state, now| matches!(look(state, now), WaitState::Ready(_)))
         };
         self.wait_in_loop(
             audience,
@@ -335,15 +335,15 @@ impl<S: Guarded> Section<'_, S> {
         &mut self,
         audience: S::Audience,
         what: &'static str,
-        mut look: impl FnMut(&mut S, Time) -> Look<R>,
+        mut look: impl FnMut(&mut S, Time) -> WaitState<R>,
         predicate: impl Fn() -> Option<Predicate<S>>,
     ) -> R {
         let monitor = self.monitor;
         let changed = monitor.condvar(audience);
         loop {
             let by = match look(&mut self.guard.state, self.now) {
-                Look::Ready(result) => return result,
-                Look::NotBefore(by) => by,
+                WaitState::Ready(result) => return result,
+                WaitState::NotBefore(by) => by,
             };
             self.settle();
             self.observe(Step::Waits(what));

@@ -19,7 +19,7 @@ pub struct Promise<T>(Option<Arc<Cell<T>>>);
 
 /// The half of the thread that waits. It is also a future, which returns `None` if the other half
 /// was dropped.
-pub struct Awaited<T>(Arc<Cell<T>>);
+pub struct OneshotReceiver<T>(Arc<Cell<T>>);
 
 struct Cell<T> {
     content: Mutex<Content<T>>,
@@ -37,17 +37,17 @@ enum Content<T> {
 }
 
 /// Creates a cell, and returns both halves.
-pub fn promise<T>() -> (Promise<T>, Awaited<T>) {
+pub fn promise<T>() -> (Promise<T>, OneshotReceiver<T>) {
     let cell = Arc::new(Cell {
         content: Mutex::new(Content::Empty { waited_for: false }),
         kept: Condvar::new(),
     });
-    (Promise(Some(cell.clone())), Awaited(cell))
+    (Promise(Some(cell.clone())), OneshotReceiver(cell))
 }
 
 impl<T> Promise<T> {
     /// Stores the answer and wakes the waiting thread.
-    pub fn keep(mut self, _: &Outside, value: T) {
+    pub fn fulfill(mut self, _: &Outside, value: T) {
         if let Some(cell) = self.0.take() {
             cell.fill(Content::Kept(value));
         }
@@ -83,7 +83,7 @@ impl<T> Cell<T> {
     }
 }
 
-impl<T> Awaited<T> {
+impl<T> OneshotReceiver<T> {
     /// Waits for the answer. Returns `None` if the other half was dropped.
     pub fn wait(self, _: &Outside) -> Option<T> {
         let mut former = None;
@@ -104,7 +104,7 @@ impl<T> Awaited<T> {
     ///
     /// # Errors
     /// This half, if the time is up. It can be used to wait again.
-    pub fn wait_for(self, _: &Outside, timeout: Duration) -> Result<Option<T>, Awaited<T>> {
+    pub fn wait_for(self, _: &Outside, timeout: Duration) -> Result<Option<T>, OneshotReceiver<T>> {
         let by = Time::ZERO + timeout;
         // Created only if the thread has to wait: a caller that collects replies that are already
         // there reads no clock.
@@ -129,7 +129,7 @@ impl<T> Awaited<T> {
     }
 }
 
-impl<T> Future for Awaited<T> {
+impl<T> Future for OneshotReceiver<T> {
     type Output = Option<T>;
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
@@ -169,7 +169,7 @@ mod tests {
         }
     }
 
-    fn poll<T>(awaited: &mut Awaited<T>, waker: &Arc<Woken>) -> Poll<Option<T>> {
+    fn poll<T>(awaited: &mut OneshotReceiver<T>, waker: &Arc<Woken>) -> Poll<Option<T>> {
         let waker = waker.clone().into();
         Pin::new(awaited).poll(&mut Context::from_waker(&waker))
     }
@@ -181,7 +181,7 @@ mod tests {
         let (promise, mut awaited) = promise();
         assert_eq!(poll(&mut awaited, &former), Poll::Pending);
         assert_eq!(poll(&mut awaited, &latest), Poll::Pending);
-        promise.keep(&outside, 1);
+        promise.fulfill(&outside, 1);
         let woken = [&former, &latest].map(|woken| woken.0.load(Ordering::Relaxed));
         assert_eq!(woken, [0, 1]);
         assert_eq!(poll(&mut awaited, &latest), Poll::Ready(Some(1)));
@@ -199,7 +199,7 @@ mod tests {
         assert_eq!(poll(&mut awaited, &waker), Poll::Pending);
         let waits =
             std::thread::Builder::new().spawn(move || awaited.wait(&Outside::claim("caller")));
-        promise.keep(&outside, 1);
+        promise.fulfill(&outside, 1);
         assert_eq!(waits.unwrap().join().unwrap(), Some(1));
     }
 
@@ -207,7 +207,7 @@ mod tests {
     #[test]
     fn a_waker_may_poll() {
         type Results = Vec<Poll<Option<u64>>>;
-        struct Polls(Mutex<(Awaited<u64>, Results)>);
+        struct Polls(Mutex<(OneshotReceiver<u64>, Results)>);
         impl Wake for Polls {
             fn wake(self: Arc<Self>) {
                 let waker = self.clone().into();
@@ -219,7 +219,7 @@ mod tests {
         let (promise, awaited) = promise();
         let polls = Arc::new(Polls(Mutex::new((awaited, Vec::new()))));
         polls.clone().wake();
-        promise.keep(&Outside::claim("test"), 1);
+        promise.fulfill(&Outside::claim("test"), 1);
         let seen = &polls.0.lock().unwrap().1;
         assert_eq!(*seen, [Poll::Pending, Poll::Ready(Some(1))]);
     }
@@ -232,7 +232,7 @@ mod tests {
         let answers = std::thread::Builder::new().spawn(move || {
             let outside = Outside::claim("answers");
             for (turn, request) in received.iter().enumerate() {
-                request.keep(&outside, turn);
+                request.fulfill(&outside, turn);
             }
         });
         let outside = Outside::claim("asks");
@@ -257,12 +257,12 @@ mod tests {
     fn an_answer_arrives_before_and_during_the_wait() {
         let outside = Outside::claim("test");
         let (promise, awaited) = promise();
-        promise.keep(&outside, 1);
+        promise.fulfill(&outside, 1);
         assert_eq!(awaited.wait(&outside), Some(1));
         let (promise, awaited) = super::promise();
         let waits =
             std::thread::Builder::new().spawn(move || awaited.wait(&Outside::claim("caller")));
-        promise.keep(&outside, 2);
+        promise.fulfill(&outside, 2);
         assert_eq!(waits.unwrap().join().unwrap(), Some(2));
     }
 

@@ -43,7 +43,7 @@ mod condvar {
     use std::sync::atomic::Ordering::Relaxed;
     use std::time::Duration;
 
-    use super::imp::{AtomicU32, MutexGuard, Sleepers, look_briefly, spins};
+    use super::imp::{AtomicU32, MutexGuard, Sleepers, spin_wait, spins};
 
     /// About a microsecond or two: the time from a broadcast until the end of its section.
     const RELEASE_SPINS: u32 = 60;
@@ -84,7 +84,7 @@ mod condvar {
             let happened = || self.broadcasts.load(Relaxed) != before;
             let mutex = MutexGuard::mutex(guard);
             MutexGuard::unlocked(guard, || {
-                look_briefly(|| happened().then_some(()));
+                spin_wait(|| happened().then_some(()));
                 // The broadcasting thread is about to release the lock. A thread that requests it
                 // earlier would yield its processor.
                 for _ in (0..RELEASE_SPINS).take_while(|_| mutex.is_locked()) {
@@ -117,7 +117,7 @@ mod shipped {
 
     use super::board::{Activity, ThreadActivity};
     use crate::lock::Step;
-    pub(super) use crate::lock::look_briefly;
+    pub(super) use crate::lock::spin_wait;
 
     /// Whether a thread that expects a broadcast soon spins before it sleeps.
     pub(super) fn spins() -> bool {

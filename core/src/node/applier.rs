@@ -53,7 +53,7 @@ pub enum Job {
 
 /// The result of a job.
 #[derive(Debug)]
-pub enum Done {
+pub enum ApplyResult {
     /// The state is that of the snapshot that ends at this index.
     Restored(u64),
     /// The entries were applied.
@@ -111,37 +111,37 @@ impl<M: StateMachine> Applier<M> {
     }
 
     /// Runs one job.
-    pub fn run(&mut self, _: &Outside, job: Job) -> Done {
+    pub fn run(&mut self, _: &Outside, job: Job) -> ApplyResult {
         match job {
             Job::Restore(snapshot) => match self.restore(&snapshot.data) {
-                Ok(()) => Done::Restored(snapshot.last.index),
-                Err(error) => Done::Failed(error),
+                Ok(()) => ApplyResult::Restored(snapshot.last.index),
+                Err(error) => ApplyResult::Failed(error),
             },
             Job::Apply { first, entries } => {
                 let numbered = (first..).zip(&entries);
                 let replies =
                     numbered.map(|(index, entry)| Ok((entry.term, self.apply(index, entry)?)));
                 match replies.collect() {
-                    Ok(replies) => Done::Applied { first, replies },
-                    Err(error) => Done::Failed(error),
+                    Ok(replies) => ApplyResult::Applied { first, replies },
+                    Err(error) => ApplyResult::Failed(error),
                 }
             }
             Job::Snapshot {
                 last,
                 time,
                 members,
-            } => Done::Taken(Snapshot {
+            } => ApplyResult::Taken(Snapshot {
                 last,
                 time,
                 members,
                 data: self.snapshot(),
             }),
-            Job::Freeze(head) => Done::Frozen(Box::new(FrozenSnapshot {
+            Job::Freeze(head) => ApplyResult::Frozen(Box::new(FrozenSnapshot {
                 head,
                 sessions: (*self.sessions).clone(),
                 state: self.machine.freeze(),
             })),
-            Job::RestoreStored(last) => Done::Unreadable(StorageError::new(format!(
+            Job::RestoreStored(last) => ApplyResult::Unreadable(StorageError::new(format!(
                 "the snapshot up to entry {} has no store",
                 last.index
             ))),
@@ -202,10 +202,10 @@ impl<M: StateMachine> Applier<M> {
     }
 
     /// Replaces the state with that of a stored snapshot.
-    pub fn restore_stored(&mut self, last: Position, data: &mut dyn Read) -> Done {
+    pub fn restore_stored(&mut self, last: Position, data: &mut dyn Read) -> ApplyResult {
         match self.restore_from(data) {
-            Ok(()) => Done::Restored(last.index),
-            Err(error) => Done::Failed(error),
+            Ok(()) => ApplyResult::Restored(last.index),
+            Err(error) => ApplyResult::Failed(error),
         }
     }
 

@@ -1,7 +1,7 @@
 //! The parts of the shared state that the apply thread uses: what to apply next, and its results.
 
 use super::snapshots::Taking;
-use super::{Applier, Done, Job, NodeState, Stopped, Work};
+use super::{Applier, ApplyResult, Job, NodeState, Stopped, Work};
 use crate::Time;
 
 /// The most bytes of entries that are applied in one go, so that their replies are not delayed for
@@ -97,29 +97,29 @@ impl NodeState {
     }
 
     /// Returns the replicated state after a job, with its result.
-    pub fn finish_job(&mut self, now: Time, applier: Applier, done: Done) {
+    pub fn finish_job(&mut self, now: Time, applier: Applier, done: ApplyResult) {
         self.now = now;
         let permits_more = self.raft.applied_version(applier.state_version());
         self.raft.applied_registry(applier.registry());
         let wants_later_rules = applier.wants_later_rules() || permits_more;
         self.applier = Some(applier);
         match done {
-            Done::Restored(index) => {
+            ApplyResult::Restored(index) => {
                 self.raft.set_applied(index);
                 self.pending.skipped(index);
             }
-            Done::Applied { first, replies } => {
+            ApplyResult::Applied { first, replies } => {
                 self.raft.set_applied(first + replies.len() as u64 - 1);
                 self.measures.counts.entries_applied += replies.len() as u64;
                 self.pending.applied(first, replies);
                 self.begin_apply_pause(now);
             }
-            Done::Taken(snapshot) => {
+            ApplyResult::Taken(snapshot) => {
                 self.raft.compact(snapshot);
             }
-            Done::Frozen(frozen) => self.taking = Taking::Frozen(frozen),
-            Done::Unreadable(error) => self.stop(Stopped::Storage(error)),
-            Done::Failed(error) => self.stop(Stopped::StateMachine(error)),
+            ApplyResult::Frozen(frozen) => self.taking = Taking::Frozen(frozen),
+            ApplyResult::Unreadable(error) => self.stop(Stopped::Storage(error)),
+            ApplyResult::Failed(error) => self.stop(Stopped::StateMachine(error)),
         }
         if wants_later_rules && self.stopped().is_none() {
             let at = self.at(now);

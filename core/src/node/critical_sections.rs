@@ -9,20 +9,20 @@ mod work;
 
 use std::collections::BTreeSet;
 
-pub use wake_ups::{Audience, Digest};
+pub use wake_ups::{Digest, WaiterKind};
 pub use work::Work;
 
 use super::applier::Applier;
 use super::apply_pause::ApplyPause;
 use super::events::EventLog;
 use super::measures::Measures;
-use super::pending::{Decided, PendingRequests, Served, SnapshotTaken, Tell};
+use super::pending::{Decided, PendingRequests, Responder, Served, SnapshotTaken};
 use super::snapshots::Taking;
 use super::watches::Watches;
 use super::{Leadership, ProposeError, ReadError, StateMachine, Stopped, Storage, StorageError};
 use crate::raft::{
-    At, Ballot, Change, ChangeRefused, Mismatch, NodeId, Payload, Position, ProcessCheck, Raft,
-    ReadId, TransferRefused, Write, WriteId,
+    Ballot, Change, ChangeRefused, Mismatch, NodeId, Payload, Position, ProcessCheck, Raft, ReadId,
+    StepContext, TransferRefused, Write, WriteId,
 };
 use crate::{Message, Time};
 
@@ -117,9 +117,9 @@ impl NodeState {
     }
 
     /// The input of every decision: the time, and a new random number.
-    pub(super) fn at(&mut self, now: Time) -> At {
+    pub(super) fn at(&mut self, now: Time) -> StepContext {
         self.now = now;
-        At {
+        StepContext {
             now,
             random: self.random.u64(..),
         }
@@ -208,12 +208,12 @@ impl NodeState {
             .give_up_uncommitted_reads(self.raft.commit(), now);
     }
 
-    /// Proposes these payloads. Each one's `Tell` receives the outcome. Those after a refused one
+    /// Proposes these payloads. Each one's `Responder` receives the outcome. Those after a refused one
     /// are not proposed. Returns how many were proposed, and the error of the refused one.
     pub fn propose(
         &mut self,
         now: Time,
-        proposals: impl IntoIterator<Item = (Payload, Tell<Decided>)>,
+        proposals: impl IntoIterator<Item = (Payload, Responder<Decided>)>,
     ) -> (usize, Result<(), ProposeError>) {
         let mut many = 0;
         if let Err(why) = self.check_running() {
@@ -239,7 +239,7 @@ impl NodeState {
     }
 
     /// Begins a linearizable read.
-    pub fn read(&mut self, now: Time, caller: Tell<Served>) -> Result<(), ReadError> {
+    pub fn read(&mut self, now: Time, caller: Responder<Served>) -> Result<(), ReadError> {
         self.measures.counts.reads += 1;
         match self.check_removal().and_then(|()| self.begin_read(now)) {
             Ok(id) => self.pending.add_read(id, caller),
@@ -276,7 +276,7 @@ impl NodeState {
         &mut self,
         now: Time,
         change: &Change,
-        caller: Tell<Decided>,
+        caller: Responder<Decided>,
     ) -> Result<(), ChangeRefused> {
         self.begin_change(now, caller, |raft, at| raft.change_members(at, change))
     }
@@ -285,8 +285,8 @@ impl NodeState {
     pub(super) fn begin_change(
         &mut self,
         now: Time,
-        caller: Tell<Decided>,
-        append: impl FnOnce(&mut Raft, At) -> Result<Position, ChangeRefused>,
+        caller: Responder<Decided>,
+        append: impl FnOnce(&mut Raft, StepContext) -> Result<Position, ChangeRefused>,
     ) -> Result<(), ChangeRefused> {
         if let Some(why) = &self.stopped {
             self.pending.refuse_stopped(caller, why);
@@ -317,14 +317,14 @@ impl NodeState {
     pub(super) fn begin_transfer(
         &mut self,
         now: Time,
-        begin: impl FnOnce(&mut Raft, At) -> Result<(), TransferRefused>,
+        begin: impl FnOnce(&mut Raft, StepContext) -> Result<(), TransferRefused>,
     ) -> Result<(), TransferRefused> {
         let at = self.at(now);
         begin(&mut self.raft, at)
     }
 
     /// Requests a snapshot.
-    pub fn want_snapshot(&mut self, caller: Tell<SnapshotTaken>) -> Result<(), Stopped> {
+    pub fn want_snapshot(&mut self, caller: Responder<SnapshotTaken>) -> Result<(), Stopped> {
         if let Err(why) = self.check_running() {
             self.pending.drop_later(caller);
             return Err(why);

@@ -10,7 +10,8 @@ use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 use super::{LostLeader, Stopped};
 use crate::Outside;
 use crate::raft::{
-    Answer, Body, GaveUp, HardState, Message, NodeId, Position, Raft, Refusal, Role, RoleKind, Term,
+    Body, GaveUp, HardState, Message, NodeId, Position, Raft, Refusal, Role, RoleKind, Term,
+    VoteResult,
 };
 
 /// An event of a node. Its text completes a sentence about the node: "votes for node 3".
@@ -34,7 +35,7 @@ pub enum Event {
     /// It refuses its vote to this node.
     Refuses(NodeId, Refusal),
     /// It answers the pre-vote of this node.
-    AnswersPreVote(NodeId, Answer),
+    AnswersPreVote(NodeId, VoteResult),
     /// It removed entries that differ from those of the leader. Its log now ends here.
     Replaces(Position),
     /// It appended the entries from the first to the second index.
@@ -66,11 +67,11 @@ impl fmt::Display for Event {
             Event::Follows(leader) => write!(f, "follows {leader}"),
             Event::Votes(candidate) => write!(f, "votes for {candidate}"),
             Event::Refuses(to, why) => write!(f, "refuses its vote to {to}: {why}"),
-            Event::AnswersPreVote(to, Answer::Granted) => write!(f, "would vote for {to}"),
-            Event::AnswersPreVote(to, Answer::Refused(why)) => {
+            Event::AnswersPreVote(to, VoteResult::Granted) => write!(f, "would vote for {to}"),
+            Event::AnswersPreVote(to, VoteResult::Refused(why)) => {
                 write!(f, "would not vote for {to}: {why}")
             }
-            Event::AnswersPreVote(to, Answer::Removed { .. }) => {
+            Event::AnswersPreVote(to, VoteResult::Removed { .. }) => {
                 write!(f, "would not vote for {to}: it was removed")
             }
             Event::Replaces(Position { term, index }) => write!(
@@ -179,7 +180,7 @@ impl EventFinder {
         let event = match message.body.request() {
             Body::PreVoteReply { answer, .. } => Event::AnswersPreVote(message.to, *answer),
             Body::VoteReply {
-                answer: Answer::Refused(why),
+                answer: VoteResult::Refused(why),
             } => Event::Refuses(message.to, *why),
             _ => return None,
         };

@@ -12,16 +12,15 @@ use bytes::Bytes;
 use self::futures::or_stopped;
 use super::apply_pause::APPLY_PAUSE;
 use super::events::log_start;
-use super::watches::Goal;
+use super::watches::WaitCondition;
 use super::{
     Batch, ChangeError, Config, ConfigError, Decided, Inbox, Leadership, MIN_PAYLOAD, Metrics,
-    NodeState, NodeThreads, Proposal, ProposeError, ReadError, SessionCall, StartError,
-    StateMachine, Status, Stopped, Storage, StorageError, Tell, TransferError, Transport,
-    WaitError,
+    NodeState, NodeThreads, Proposal, ProposeError, ReadError, Responder, SessionCall, StartError,
+    StateMachine, Status, Stopped, Storage, StorageError, TransferError, Transport, WaitError,
 };
 use crate::lock::sync::{JoinHandle, spawn};
 use crate::lock::{Monitor, Observer};
-use crate::raft::{At, Change, NodeId, Payload, Position, Raft, RoleKind, SessionRequest};
+use crate::raft::{Change, NodeId, Payload, Position, Raft, RoleKind, SessionRequest, StepContext};
 use crate::{Outside, ThreadActivity};
 
 /// A running node of a cluster.
@@ -112,7 +111,7 @@ impl Node {
             Some(seed) => fastrand::Rng::with_seed(seed),
             None => fastrand::Rng::with_seed(system_random()?),
         };
-        let at = At {
+        let at = StepContext {
             now: config.clock.now(),
             random: random.u64(..),
         };
@@ -220,7 +219,7 @@ impl Node {
     #[doc(alias = "Apply")]
     #[doc(alias = "client_write")]
     pub fn propose(&self, command: impl Into<Bytes>) -> Result<Proposal, ProposeError> {
-        let (caller, awaited) = Tell::promise();
+        let (caller, awaited) = Responder::promise();
         self.propose_one(Payload::Command(command.into()), caller)?;
         Ok(Proposal(awaited))
     }
@@ -235,7 +234,7 @@ impl Node {
         command: impl Into<Bytes>,
         then: impl FnOnce(&Outside, Decided) + Send + 'static,
     ) -> Result<(), ProposeError> {
-        self.propose_one(Payload::Command(command.into()), Tell::call(then))
+        self.propose_one(Payload::Command(command.into()), Responder::call(then))
     }
 
     /// Proposes a request to a client session. A command that is sent again with the same sequence
@@ -244,12 +243,16 @@ impl Node {
     /// # Errors
     /// As [`propose`](Node::propose).
     pub fn call(&self, request: SessionRequest) -> Result<SessionCall, ProposeError> {
-        let (caller, awaited) = Tell::promise();
+        let (caller, awaited) = Responder::promise();
         self.propose_one(Payload::Session(request.into()), caller)?;
         Ok(SessionCall(awaited))
     }
 
-    fn propose_one(&self, payload: Payload, caller: Tell<Decided>) -> Result<(), ProposeError> {
+    fn propose_one(
+        &self,
+        payload: Payload,
+        caller: Responder<Decided>,
+    ) -> Result<(), ProposeError> {
         let mut outside = Outside::caller();
         self.shared.propose(&mut outside, [(payload, caller)]).1
     }
@@ -266,7 +269,7 @@ impl Node {
         let many = commands.size_hint().0;
         let (mut proposals, mut awaited) = (Vec::with_capacity(many), Vec::with_capacity(many));
         for command in commands {
-            let (caller, one) = Tell::promise();
+            let (caller, one) = Responder::promise();
             proposals.push((Payload::Command(command.into()), caller));
             awaited.push(Proposal(one));
         }
@@ -301,7 +304,7 @@ impl Node {
     #[doc(alias = "ensure_linearizable")]
     pub fn read_barrier(&self) -> Result<(), ReadError> {
         let mut outside = Outside::caller();
-        let (caller, awaited) = Tell::promise();
+        let (caller, awaited) = Responder::promise();
         self.shared.read(&mut outside, caller)?;
         awaited.wait(&outside).unwrap_or(Err(ReadError::NoLeader))
     }
@@ -326,7 +329,7 @@ impl Node {
     /// If the node stops.
     pub fn snapshot(&self) -> Result<Position, Stopped> {
         let mut outside = Outside::caller();
-        let (caller, awaited) = Tell::promise();
+        let (caller, awaited) = Responder::promise();
         self.shared.snapshot(&mut outside, caller)?;
         awaited.wait(&outside).unwrap_or(Err(Stopped::Shutdown))
     }
@@ -436,7 +439,9 @@ impl Node {
     #[doc(alias = "applied_index_at_least")]
     pub fn wait_for_applied(&self, index: u64, timeout: Duration) -> Result<(), WaitError> {
         let mut outside = Outside::caller();
-        let applied = self.shared.watch(&mut outside, Goal::Applied(index));
+        let applied = self
+            .shared
+            .watch(&mut outside, WaitCondition::Applied(index));
         let seen = applied.wait_for(&outside, timeout);
         or_stopped(seen.map_err(|_| WaitError::TimedOut)?)?;
         Ok(())

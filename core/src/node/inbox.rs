@@ -24,7 +24,7 @@ impl Receive for NodeThreads {
 
 impl Inbox {
     /// The node behind this inbox, for a transport that also serves clients. Pass a callback
-    /// ([`Tell`](crate::node::Tell)) with each request, so that the receiving thread does not wait
+    /// ([`Responder`](crate::node::Responder)) with each request, so that the receiving thread does not wait
     /// for the reply.
     pub fn node(&self) -> &NodeThreads {
         let receiver: &dyn Any = self.receiver();

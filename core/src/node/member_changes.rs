@@ -1,13 +1,13 @@
 //! Changes of the members and transfers of the leadership, for the callers that wait for them.
 
-use super::pending::{Decided, Tell};
-use super::watches::{Goal, transferred};
+use super::pending::{Decided, Responder};
+use super::watches::{WaitCondition, transferred};
 use super::{
-    Audience, ChangeError, Leadership, Node, NodeState, NodeThreads, Stopped, TransferError,
-    Undecided,
+    ChangeError, Leadership, Node, NodeState, NodeThreads, Stopped, TransferError, Undecided,
+    WaiterKind,
 };
-use crate::lock::{Look, Section};
-use crate::raft::{At, Change, ChangeRefused, Position, Raft, TransferRefused};
+use crate::lock::{Section, WaitState};
+use crate::raft::{Change, ChangeRefused, Position, Raft, StepContext, TransferRefused};
 use crate::{NodeId, Outside, Term, Time};
 
 impl Node {
@@ -23,7 +23,7 @@ impl Node {
 
     pub(super) fn make_change(&self, change: &Change, force: bool) -> Result<(), ChangeError> {
         let (node, mut outside) = (self.internals(), Outside::caller());
-        let (caller, awaited) = Tell::promise();
+        let (caller, awaited) = Responder::promise();
         if force {
             node.await_first_commit(&mut outside)?;
             node.force_change(&mut outside, change, caller)?;
@@ -49,7 +49,7 @@ impl Node {
     /// As [`change_members`](Node::change_members).
     pub fn move_member(&self, id: u64, address: &str) -> Result<(), ChangeError> {
         let (node, mut outside) = (self.internals(), Outside::caller());
-        let (caller, awaited) = Tell::promise();
+        let (caller, awaited) = Responder::promise();
         node.await_first_commit(&mut outside)?;
         node.move_member(&mut outside, NodeId(id), address, caller)?;
         match awaited.wait(&outside) {
@@ -83,14 +83,14 @@ fn new_address(change: &Change) -> Option<(NodeId, &str)> {
 fn await_goal(
     section: &mut Section<'_, NodeState>,
     what: &'static str,
-    goal: Goal,
+    goal: WaitCondition,
 ) -> Result<(), Stopped> {
     let by = section.now() + section.raft.settings().patience();
-    section.wait_checked(Audience::Callers, what, move |state, now| {
+    section.wait_checked(WaiterKind::Callers, what, move |state, now| {
         match state.stopped() {
-            Some(why) => Look::Ready(Err(why.clone())),
-            None if goal.is_reached(&state.raft, now, by) => Look::Ready(Ok(())),
-            None => Look::NotBefore(Some(goal.next_timeout(&state.raft, now, by))),
+            Some(why) => WaitState::Ready(Err(why.clone())),
+            None if goal.is_reached(&state.raft, now, by) => WaitState::Ready(Ok(())),
+            None => WaitState::NotBefore(Some(goal.next_timeout(&state.raft, now, by))),
         }
     })
 }
@@ -104,7 +104,7 @@ impl NodeThreads {
     pub fn await_learner(&self, outside: &mut Outside, id: NodeId) -> Result<(), Stopped> {
         self.monitor()
             .enter(outside, "look who has caught up", |section| {
-                await_goal(section, "a learner", Goal::Learner(id))
+                await_goal(section, "a learner", WaitCondition::Learner(id))
             })
     }
 
@@ -119,7 +119,7 @@ impl NodeThreads {
         change: &Change,
         asked: Time,
     ) -> Result<(), Stopped> {
-        self.await_begin(outside, Goal::begin_of(change, asked))
+        self.await_begin(outside, WaitCondition::begin_of(change, asked))
     }
 
     /// Waits until a new leader has committed an entry of its own term. Waits for a few election
@@ -128,10 +128,10 @@ impl NodeThreads {
     /// # Errors
     /// If the node stopped.
     pub fn await_first_commit(&self, outside: &mut Outside) -> Result<(), Stopped> {
-        self.await_begin(outside, Goal::FIRST_COMMIT)
+        self.await_begin(outside, WaitCondition::FIRST_COMMIT)
     }
 
-    fn await_begin(&self, outside: &mut Outside, goal: Goal) -> Result<(), Stopped> {
+    fn await_begin(&self, outside: &mut Outside, goal: WaitCondition) -> Result<(), Stopped> {
         self.monitor()
             .enter(outside, "look whether a change may begin", |section| {
                 section.awaited_changes += 1;
@@ -149,7 +149,7 @@ impl NodeThreads {
         &self,
         outside: &mut Outside,
         change: &Change,
-        caller: Tell<Decided>,
+        caller: Responder<Decided>,
     ) -> Result<(), ChangeRefused> {
         let append = |raft: &mut Raft, at| raft.change_members(at, change);
         self.begin_change(outside, new_address(change), caller, append)
@@ -166,9 +166,9 @@ impl NodeThreads {
         outside: &mut Outside,
         change: &Change,
         asked: Time,
-        caller: Tell<Decided>,
+        caller: Responder<Decided>,
     ) -> Result<(), ChangeRefused> {
-        let append = |raft: &mut Raft, at: At| {
+        let append = |raft: &mut Raft, at: StepContext| {
             raft.check_majority_after(change, asked, at.now)?;
             raft.change_members(at, change)
         };
@@ -183,7 +183,7 @@ impl NodeThreads {
         &self,
         outside: &mut Outside,
         change: &Change,
-        caller: Tell<Decided>,
+        caller: Responder<Decided>,
     ) -> Result<(), ChangeRefused> {
         let append = |raft: &mut Raft, at| raft.force_change(at, change);
         self.begin_change(outside, new_address(change), caller, append)
@@ -198,7 +198,7 @@ impl NodeThreads {
         outside: &mut Outside,
         id: NodeId,
         address: &str,
-        caller: Tell<Decided>,
+        caller: Responder<Decided>,
     ) -> Result<(), ChangeRefused> {
         let append = |raft: &mut Raft, at| raft.move_member(at, id, address);
         self.begin_change(outside, Some((id, address)), caller, append)
@@ -210,8 +210,8 @@ impl NodeThreads {
         &self,
         outside: &mut Outside,
         address: Option<(NodeId, &str)>,
-        caller: Tell<Decided>,
-        append: impl FnOnce(&mut Raft, At) -> Result<Position, ChangeRefused>,
+        caller: Responder<Decided>,
+        append: impl FnOnce(&mut Raft, StepContext) -> Result<Position, ChangeRefused>,
     ) -> Result<(), ChangeRefused> {
         if let Some((id, address)) = address {
             let checked = self.transport().check_address(id, address);
@@ -224,7 +224,7 @@ impl NodeThreads {
                 let result = section.begin_change(now, caller, append);
                 (result, section.take_work())
             });
-        self.carry_out(outside, work);
+        self.run_effects(outside, work);
         result
     }
 
@@ -248,7 +248,7 @@ impl NodeThreads {
         to: NodeId,
         term: Term,
     ) -> Result<Leadership, TransferError> {
-        let goal = Goal::Transfer { to, term };
+        let goal = WaitCondition::Transfer { to, term };
         self.monitor().enter(outside, "look who leads", |section| {
             await_goal(section, "the transfer", goal)?;
             transferred(to, section.leadership())
@@ -276,7 +276,7 @@ impl NodeThreads {
     pub(super) fn hand_over(
         &self,
         outside: &mut Outside,
-        begin: impl FnOnce(&mut Raft, At) -> Result<(), TransferRefused>,
+        begin: impl FnOnce(&mut Raft, StepContext) -> Result<(), TransferRefused>,
     ) -> Result<Term, TransferError> {
         let (result, work) = self.monitor().enter(outside, "hand over", |section| {
             let now = section.now();
@@ -288,7 +288,7 @@ impl NodeThreads {
             };
             (result.map(|()| section.raft.term()), section.take_work())
         });
-        self.carry_out(outside, work);
+        self.run_effects(outside, work);
         result
     }
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::{Audience, Node, NodeThreads};
+use super::{Node, NodeThreads, WaiterKind};
 use crate::Outside;
-use crate::lock::Look;
+use crate::lock::WaitState;
 use crate::raft::TransferRefused;
 
 /// The longest wait for a successor. An election takes milliseconds.
@@ -40,16 +40,16 @@ impl NodeThreads {
         self.monitor().enter(outside, "look who leads", |section| {
             let timeout = section.raft.settings().election_timeout_min;
             let by = section.now() + timeout.min(LONGEST_WAIT);
-            section.wait_checked(Audience::Callers, "the transfer", move |state, now| {
+            section.wait_checked(WaiterKind::Callers, "the transfer", move |state, now| {
                 let raft = &state.raft;
                 let leads = raft.leader() == Some(raft.id());
                 let gave_up = leads && raft.transferring_to().is_none();
                 if raft.leader().is_some() && !leads {
-                    Look::Ready(true)
+                    WaitState::Ready(true)
                 } else if gave_up || by <= now || state.stopped().is_some() {
-                    Look::Ready(false)
+                    WaitState::Ready(false)
                 } else {
-                    Look::NotBefore(Some(by))
+                    WaitState::NotBefore(Some(by))
                 }
             })
         })

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, VecDeque};
 use super::applier::Reply;
 use super::watches::Seen;
 use super::{ReadError, Stopped, Undecided};
-use crate::lock::{Awaited, Promise, promise};
+use crate::lock::{OneshotReceiver, Promise, promise};
 use crate::raft::{Position, ReadAnswer, ReadId, Term, WriteId};
 use crate::{Outside, Time};
 
 /// How a caller receives a result: through a cell in which it waits, or through a callback.
-pub enum Tell<T> {
+pub enum Responder<T> {
     /// The caller waits for this promise.
     Promise(Promise<T>),
     /// This function is called without the lock, by the thread that has the result. It must be
@@ -24,28 +24,28 @@ pub enum Tell<T> {
 /// A callback that receives the result.
 type Then<T> = Box<dyn FnOnce(&Outside, T) + Send>;
 
-impl<T> Tell<T> {
+impl<T> Responder<T> {
     /// A promise, and the half on which the caller waits.
-    pub fn promise() -> (Tell<T>, Awaited<T>) {
+    pub fn promise() -> (Responder<T>, OneshotReceiver<T>) {
         let (promise, awaited) = promise();
-        (Tell::Promise(promise), awaited)
+        (Responder::Promise(promise), awaited)
     }
 
     /// A callback.
-    pub fn call(then: impl FnOnce(&Outside, T) + Send + 'static) -> Tell<T> {
-        Tell::Call(Box::new(then))
+    pub fn call(then: impl FnOnce(&Outside, T) + Send + 'static) -> Responder<T> {
+        Responder::Call(Box::new(then))
     }
 
     fn tell(self, outside: &Outside, value: T) {
         match self {
-            Tell::Promise(promise) => promise.keep(outside, value),
-            Tell::Call(then) => then(outside, value),
+            Responder::Promise(promise) => promise.fulfill(outside, value),
+            Responder::Call(then) => then(outside, value),
         }
     }
 
     /// Whether the caller no longer waits.
     pub(super) fn is_abandoned(&self) -> bool {
-        matches!(self, Tell::Promise(promise) if promise.is_abandoned())
+        matches!(self, Responder::Promise(promise) if promise.is_abandoned())
     }
 }
 
@@ -57,25 +57,25 @@ pub type Served = Result<(), ReadError>;
 pub type SnapshotTaken = Result<Position, Stopped>;
 
 /// A result and the caller that receives it, without the lock.
-pub enum Told {
+pub enum Completion {
     /// The outcome of a proposal.
-    Proposal(Tell<Decided>, Decided),
+    Proposal(Responder<Decided>, Decided),
     /// The outcome of a read.
-    Read(Tell<Served>, Served),
+    Read(Responder<Served>, Served),
     /// The outcome of a request for a snapshot.
-    Snapshot(Tell<SnapshotTaken>, SnapshotTaken),
+    Snapshot(Responder<SnapshotTaken>, SnapshotTaken),
     /// The end of a wait for a change of the node.
-    Seen(Tell<Seen>, Seen),
+    Seen(Responder<Seen>, Seen),
     /// A refused request, whose caller gets the error as a return value. The values are the user's,
     /// so they are not dropped with the lock held.
     Nothing(Box<dyn Send>),
 }
 
-impl Told {
+impl Completion {
     /// Delivers all results. First the callbacks run, in order. Then the cells are filled from the
     /// last to the first: a caller with several proposals waits for the first of them, and finds
     /// the other replies when it wakes, so it wakes only once.
-    pub fn tell_all(mut all: Vec<Told>, outside: &Outside) {
+    pub fn tell_all(mut all: Vec<Completion>, outside: &Outside) {
         let calls = all.extract_if(.., |told| told.is_call());
         calls.for_each(|told| told.tell(outside));
         all.into_iter().rev().for_each(|told| told.tell(outside));
@@ -83,22 +83,22 @@ impl Told {
 
     fn is_call(&self) -> bool {
         match self {
-            Told::Proposal(caller, _) => matches!(caller, Tell::Call(_)),
-            Told::Read(caller, _) => matches!(caller, Tell::Call(_)),
-            Told::Snapshot(caller, _) => matches!(caller, Tell::Call(_)),
-            Told::Seen(caller, _) => matches!(caller, Tell::Call(_)),
-            Told::Nothing(_) => false,
+            Completion::Proposal(caller, _) => matches!(caller, Responder::Call(_)),
+            Completion::Read(caller, _) => matches!(caller, Responder::Call(_)),
+            Completion::Snapshot(caller, _) => matches!(caller, Responder::Call(_)),
+            Completion::Seen(caller, _) => matches!(caller, Responder::Call(_)),
+            Completion::Nothing(_) => false,
         }
     }
 
     /// Delivers the result.
     pub fn tell(self, outside: &Outside) {
         match self {
-            Told::Proposal(caller, what) => caller.tell(outside, what),
-            Told::Read(caller, what) => caller.tell(outside, what),
-            Told::Snapshot(caller, what) => caller.tell(outside, what),
-            Told::Seen(caller, what) => caller.tell(outside, what),
-            Told::Nothing(caller) => drop(caller),
+            Completion::Proposal(caller, what) => caller.tell(outside, what),
+            Completion::Read(caller, what) => caller.tell(outside, what),
+            Completion::Snapshot(caller, what) => caller.tell(outside, what),
+            Completion::Seen(caller, what) => caller.tell(outside, what),
+            Completion::Nothing(caller) => drop(caller),
         }
     }
 }
@@ -107,7 +107,7 @@ impl Told {
 struct Proposed {
     index: u64,
     term: Term,
-    caller: Tell<Decided>,
+    caller: Responder<Decided>,
 }
 
 /// All callers that wait.
@@ -124,22 +124,22 @@ pub(super) struct PendingRequests {
     /// The commit index at the last call of `look_after`.
     committed: u64,
     /// Reads that have no index yet.
-    reads: BTreeMap<ReadId, Tell<Served>>,
+    reads: BTreeMap<ReadId, Responder<Served>>,
     /// Reads that have an index and wait until it is applied. Each has the time at which it is
     /// given up if its index is not committed on this node by then.
-    ready: BTreeMap<u64, Vec<(Time, Tell<Served>)>>,
+    ready: BTreeMap<u64, Vec<(Time, Responder<Served>)>>,
     /// Callers that wait for a snapshot, with the entry that it must contain.
-    snapshots: Vec<(u64, Tell<SnapshotTaken>)>,
+    snapshots: Vec<(u64, Responder<SnapshotTaken>)>,
     /// Callers whose snapshot was taken, and is not durable yet.
-    taken: Vec<(WriteId, Position, Tell<SnapshotTaken>)>,
+    taken: Vec<(WriteId, Position, Responder<SnapshotTaken>)>,
     /// Results that are delivered when the lock is released.
-    results: Vec<Told>,
+    results: Vec<Completion>,
     /// Results for callbacks that are left for the apply thread.
-    calls: Vec<Told>,
+    calls: Vec<Completion>,
 }
 
 impl PendingRequests {
-    pub(super) fn add_proposal(&mut self, at: Position, caller: Tell<Decided>) {
+    pub(super) fn add_proposal(&mut self, at: Position, caller: Responder<Decided>) {
         let Position { index, term } = at;
         let before = |other: &Proposed| (other.index, other.term) < (index, term);
         // At the end, unless an earlier leader's proposal, or a later one's, for the same index is
@@ -161,17 +161,17 @@ impl PendingRequests {
             .partition_point(|proposed| proposed.index <= index)
     }
 
-    pub(super) fn add_read(&mut self, id: ReadId, caller: Tell<Served>) {
+    pub(super) fn add_read(&mut self, id: ReadId, caller: Responder<Served>) {
         self.reads.insert(id, caller);
     }
 
-    pub(super) fn add_snapshot_request(&mut self, applied: u64, caller: Tell<SnapshotTaken>) {
+    pub(super) fn add_snapshot_request(&mut self, applied: u64, caller: Responder<SnapshotTaken>) {
         self.snapshots.push((applied, caller));
     }
 
     /// Keeps the values of a refused request until the lock is released.
     pub(super) fn drop_later(&mut self, caller: impl Send + 'static) {
-        self.results.push(Told::Nothing(Box::new(caller)));
+        self.results.push(Completion::Nothing(Box::new(caller)));
     }
 
     pub(super) fn has_snapshot_request(&self) -> bool {
@@ -187,12 +187,12 @@ impl PendingRequests {
         !self.results.is_empty()
     }
 
-    pub(super) fn take_results(&mut self) -> Vec<Told> {
+    pub(super) fn take_results(&mut self) -> Vec<Completion> {
         std::mem::take(&mut self.results)
     }
 
     /// Delivers this result when the lock is released.
-    pub(super) fn add_result(&mut self, told: Told) {
+    pub(super) fn add_result(&mut self, told: Completion) {
         self.results.push(told);
     }
 
@@ -203,7 +203,7 @@ impl PendingRequests {
     }
 
     /// Takes the callbacks that were left.
-    pub(super) fn take_calls(&mut self) -> Vec<Told> {
+    pub(super) fn take_calls(&mut self) -> Vec<Completion> {
         std::mem::take(&mut self.calls)
     }
 
@@ -237,7 +237,7 @@ impl PendingRequests {
                 None if index < first => Err(Undecided::Unknown),
                 None => Err(Undecided::Lost),
             };
-            self.results.push(Told::Proposal(caller, what));
+            self.results.push(Completion::Proposal(caller, what));
         }
         if newest > self.applied_term {
             self.applied_term = newest;
@@ -246,7 +246,7 @@ impl PendingRequests {
                 match later.term < newest {
                     true => {
                         let lost = Err(Undecided::Lost);
-                        self.results.push(Told::Proposal(later.caller, lost));
+                        self.results.push(Completion::Proposal(later.caller, lost));
                     }
                     false => self.proposals.push_back(later),
                 }
@@ -260,7 +260,8 @@ impl PendingRequests {
     pub(super) fn skipped(&mut self, index: u64) {
         let skipped = self.proposed_up_to(index);
         let skipped = self.proposals.drain(..skipped);
-        let unknown = |skipped: Proposed| Told::Proposal(skipped.caller, Err(Undecided::Unknown));
+        let unknown =
+            |skipped: Proposed| Completion::Proposal(skipped.caller, Err(Undecided::Unknown));
         self.results.extend(skipped.map(unknown));
         self.serve_reads(index);
     }
@@ -275,8 +276,8 @@ impl PendingRequests {
         match answer.index {
             None => self
                 .results
-                .push(Told::Read(caller, Err(ReadError::NoLeader))),
-            Some(index) if index <= applied => self.results.push(Told::Read(caller, Ok(()))),
+                .push(Completion::Read(caller, Err(ReadError::NoLeader))),
+            Some(index) if index <= applied => self.results.push(Completion::Read(caller, Ok(()))),
             Some(index) => {
                 let ready = self.ready.entry(index).or_default();
                 ready.push((give_up, caller));
@@ -297,7 +298,7 @@ impl PendingRequests {
         for (_, waiting) in self.ready.range_mut(commit + 1..) {
             let late = waiting.partition_point(|(until, _)| *until <= now);
             let late = waiting.drain(..late);
-            let late = late.map(|(_, caller)| Told::Read(caller, Err(ReadError::NoLeader)));
+            let late = late.map(|(_, caller)| Completion::Read(caller, Err(ReadError::NoLeader)));
             self.results.extend(late);
         }
         self.ready.retain(|_, waiting| !waiting.is_empty());
@@ -309,7 +310,7 @@ impl PendingRequests {
         {
             let served = first.remove().into_iter();
             self.results
-                .extend(served.map(|(_, caller)| Told::Read(caller, Ok(()))));
+                .extend(served.map(|(_, caller)| Completion::Read(caller, Ok(()))));
         }
     }
 
@@ -327,7 +328,7 @@ impl PendingRequests {
     /// write.
     pub(super) fn durable(&mut self, write: WriteId) {
         let durable = self.taken.extract_if(.., |(taken, ..)| *taken <= write);
-        let durable = durable.map(|(_, last, caller)| Told::Snapshot(caller, Ok(last)));
+        let durable = durable.map(|(_, last, caller)| Completion::Snapshot(caller, Ok(last)));
         self.results.extend(durable);
     }
 
@@ -356,7 +357,7 @@ impl PendingRequests {
         if self.abandon_at.is_some_and(|at| at <= now) {
             self.abandon_at = None;
             let undecided = self.proposals.split_off(self.proposed_up_to(commit));
-            let unknown = |one: Proposed| Told::Proposal(one.caller, Err(Undecided::Unknown));
+            let unknown = |one: Proposed| Completion::Proposal(one.caller, Err(Undecided::Unknown));
             self.results.extend(undecided.into_iter().map(unknown));
         }
     }
@@ -366,7 +367,7 @@ impl PendingRequests {
         self.results.splice(..0, self.calls.drain(..));
         let proposals = std::mem::take(&mut self.proposals).into_iter();
         let stopped =
-            |one: Proposed| Told::Proposal(one.caller, Err(Undecided::Stopped(why.clone())));
+            |one: Proposed| Completion::Proposal(one.caller, Err(Undecided::Stopped(why.clone())));
         self.results.extend(proposals.map(stopped));
         let reads = std::mem::take(&mut self.reads).into_values();
         let reads = reads.chain(
@@ -375,20 +376,20 @@ impl PendingRequests {
                 .flatten()
                 .map(|(_, caller)| caller),
         );
-        let stopped = |caller| Told::Read(caller, Err(ReadError::Stopped(why.clone())));
+        let stopped = |caller| Completion::Read(caller, Err(ReadError::Stopped(why.clone())));
         self.results.extend(reads.map(stopped));
         let taken = std::mem::take(&mut self.taken).into_iter();
         let snapshots = taken.map(|(_, _, caller)| caller);
         let asked = std::mem::take(&mut self.snapshots).into_iter();
         let snapshots = snapshots.chain(asked.map(|(_, caller)| caller));
-        let stopped = |caller| Told::Snapshot(caller, Err(why.clone()));
+        let stopped = |caller| Completion::Snapshot(caller, Err(why.clone()));
         self.results.extend(snapshots.map(stopped));
     }
 
     /// Answers a caller that arrived after the node had stopped.
-    pub(super) fn refuse_stopped(&mut self, caller: Tell<Decided>, why: &Stopped) {
+    pub(super) fn refuse_stopped(&mut self, caller: Responder<Decided>, why: &Stopped) {
         let stopped = Err(Undecided::Stopped(why.clone()));
-        self.results.push(Told::Proposal(caller, stopped));
+        self.results.push(Completion::Proposal(caller, stopped));
     }
 
     /// Checks that no caller waits for an entry that is applied, or on a stopped node.

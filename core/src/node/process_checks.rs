@@ -26,7 +26,7 @@ impl NodeThreads {
         if has_ended {
             log_end(outside, self.id(), check.node);
         }
-        self.carry_out(outside, work);
+        self.run_effects(outside, work);
     }
 }
 

@@ -11,20 +11,20 @@ use super::Undecided;
 use super::applier::Reply;
 use super::pending::Decided;
 use crate::Outside;
-use crate::lock::Awaited;
+use crate::lock::OneshotReceiver;
 use crate::raft::SessionReply;
 
 /// A proposed command. It continues even if the handle is dropped.
 ///
 /// It is also a future with the same outcome as [`wait`](Proposal::wait), for async code.
 #[must_use = "what becomes of a proposal is known only by waiting for it"]
-pub struct Proposal(pub(super) Awaited<Decided>);
+pub struct Proposal(pub(super) OneshotReceiver<Decided>);
 
 /// A proposed request to a client session. It continues even if the handle is dropped.
 ///
 /// It is also a future with the same outcome as [`wait`](SessionCall::wait), for async code.
 #[must_use = "what becomes of a request is known only by waiting for it"]
-pub struct SessionCall(pub(super) Awaited<Decided>);
+pub struct SessionCall(pub(super) OneshotReceiver<Decided>);
 
 impl Proposal {
     /// Waits for the outcome, and returns the reply of the state machine. The command is committed

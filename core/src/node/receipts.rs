@@ -21,7 +21,7 @@ mod tests {
     use super::*;
     use crate::lock::sync::CHECKED;
     use crate::lock::{Monitor, Observer, Step};
-    use crate::raft::{Answer, At, Body, Raft};
+    use crate::raft::{Body, Raft, StepContext, VoteResult};
     use crate::{Config, MemoryStorage, NodeId, Outside, Stored, Term};
 
     #[derive(Default)]
@@ -40,7 +40,7 @@ mod tests {
     #[test]
     fn the_observer_of_a_checked_build_gets_each_handled_message() {
         let settings = Config::new(1, [1, 2]).validate().unwrap();
-        let at = At {
+        let at = StepContext {
             now: Time::ZERO,
             random: 0,
         };
@@ -53,7 +53,7 @@ mod tests {
             to: NodeId(1),
             term: Term(0),
             body: Body::VoteReply {
-                answer: Answer::Granted,
+                answer: VoteResult::Granted,
             },
         };
         monitor.enter(&mut Outside::claim("receiver"), "receive", |section| {

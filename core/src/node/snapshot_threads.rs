@@ -9,10 +9,10 @@ use bytes::Bytes;
 use super::snapshots::{FrozenSnapshot, Pieces};
 use super::stop_on_panic::StopOnPanic;
 use super::threads::wait_for;
-use super::{Applier, Audience, Done, Job, NodeState, NodeThreads, Stopped, StorageError};
+use super::{Applier, ApplyResult, Job, NodeState, NodeThreads, Stopped, StorageError, WaiterKind};
 use crate::Outside;
 use crate::raft::{
-    Body, Entries, EntriesToRead, Message, PieceToSend, PieceToStore, Position, Term,
+    Body, Entries, EntriesToRead, IncomingChunk, Message, OutgoingChunk, Position, Term,
 };
 use crate::storage::{LogReader, SnapshotData, SnapshotStore};
 
@@ -56,7 +56,7 @@ impl NodeThreads {
             .enter(outside, "take a frozen state", |section| {
                 wait_for(
                     section,
-                    Audience::Snapshot,
+                    WaiterKind::Snapshot,
                     "a frozen state",
                     NodeState::has_frozen,
                 )?;
@@ -76,7 +76,7 @@ impl NodeThreads {
                     section.finish_snapshot(now, head, written);
                     section.take_work()
                 });
-            self.carry_out(outside, work);
+            self.run_effects(outside, work);
         }
         Ok(())
     }
@@ -111,7 +111,7 @@ impl NodeThreads {
                     // Also when the last transfer has ended, to close the files.
                     false => |state: &NodeState| state.has_pieces() || !state.sends_snapshots(),
                 };
-                wait_for(section, Audience::Transfer, "pieces of a snapshot", due)?;
+                wait_for(section, WaiterKind::Transfer, "pieces of a snapshot", due)?;
                 Ok(section.take_pieces())
             })?;
         let Some(store) = self.snapshot_store() else {
@@ -143,9 +143,9 @@ impl NodeThreads {
                     section.raft.entries_read(&wanted, found);
                     section.take_work()
                 });
-            self.carry_out(outside, work);
+            self.run_effects(outside, work);
         }
-        for PieceToStore { so_far, bytes } in to_store {
+        for IncomingChunk { so_far, bytes } in to_store {
             let guard = StopOnPanic::of(self, outside);
             let last = so_far.received + bytes.len() as u64 >= so_far.head.length;
             let written = store.receive(&so_far, &bytes);
@@ -160,7 +160,7 @@ impl NodeThreads {
                 section.finish_piece(now, &so_far, bytes.len(), written);
                 section.take_work()
             });
-            self.carry_out(outside, work);
+            self.run_effects(outside, work);
             if has_failed {
                 // The next pieces would follow a gap.
                 break;
@@ -193,11 +193,16 @@ impl NodeThreads {
     }
 
     /// Runs a job of the replicated state. A stored snapshot is opened for it.
-    pub(super) fn run_job(&self, outside: &Outside, applier: &mut Applier, job: Job) -> Done {
+    pub(super) fn run_job(
+        &self,
+        outside: &Outside,
+        applier: &mut Applier,
+        job: Job,
+    ) -> ApplyResult {
         match (job, self.snapshot_store()) {
             (Job::RestoreStored(last), Some(store)) => match store.open(last) {
                 Ok(mut data) => applier.restore_stored(last, &mut data),
-                Err(error) => Done::Unreadable(error),
+                Err(error) => ApplyResult::Unreadable(error),
             },
             (job, _) => applier.run(outside, job),
         }
@@ -296,9 +301,9 @@ impl Write for UntilStopped<'_> {
 fn read_piece(
     store: &dyn SnapshotStore,
     open: &mut OpenSnapshots,
-    piece: PieceToSend,
+    piece: OutgoingChunk,
 ) -> Option<Message> {
-    let PieceToSend {
+    let OutgoingChunk {
         mut message,
         last,
         offset,

@@ -11,7 +11,7 @@ use super::applier::encode_sessions;
 use super::{FrozenState, NodeState, Stopped, StorageError};
 use crate::Time;
 use crate::raft::{
-    EntriesToRead, PartialSnapshot, PieceToSend, PieceToStore, Position, Sessions, SnapshotHead,
+    EntriesToRead, IncomingChunk, OutgoingChunk, PartialSnapshot, Position, Sessions, SnapshotHead,
 };
 
 /// A frozen replicated state, and the metadata of its snapshot. The length is not known yet.
@@ -60,9 +60,9 @@ pub(super) enum Taking {
 #[derive(Debug, Default)]
 pub struct Pieces {
     /// Pieces to read and send.
-    pub to_send: Vec<PieceToSend>,
+    pub to_send: Vec<OutgoingChunk>,
     /// Received pieces to write, in order.
-    pub to_store: Vec<PieceToStore>,
+    pub to_store: Vec<IncomingChunk>,
     /// Entries to read and send.
     pub to_read: Vec<EntriesToRead>,
     /// The snapshots that are being sent. Files of others can be closed.

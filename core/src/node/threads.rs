@@ -5,14 +5,14 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::pending::{Decided, Served, SnapshotTaken, Tell, Told};
+use super::pending::{Completion, Decided, Responder, Served, SnapshotTaken};
 use super::stop_on_panic::StopOnPanic;
 use super::{
-    Audience, Leadership, NodeState, ProposeError, ReadError, Stopped, Storage, Transport,
-    WaitError, Work,
+    Leadership, NodeState, ProposeError, ReadError, Stopped, Storage, Transport, WaitError,
+    WaiterKind, Work,
 };
 use crate::lock::sync::Mutex;
-use crate::lock::{Look, Monitor, Section};
+use crate::lock::{Monitor, Section, WaitState};
 use crate::raft::{Ballot, Members, Mismatch, Payload};
 use crate::storage::{LogReader, SnapshotStore};
 use crate::{Message, NodeId, Outside, ThreadActivity, Time};
@@ -97,7 +97,7 @@ impl NodeThreads {
                 Ok((next, section.take_work()))
             })?,
         };
-        self.carry_out(outside, work);
+        self.run_effects(outside, work);
         Ok(ballot)
     }
 
@@ -116,20 +116,20 @@ impl NodeThreads {
     /// If the node stopped.
     pub fn leader_turn(&self, outside: &mut Outside) -> Result<(), Stopped> {
         let work = self.monitor.enter(outside, "send heartbeats", |section| {
-            section.wait_checked(Audience::Leader, "the next heartbeat", |state, now| {
+            section.wait_checked(WaiterKind::Leader, "the next heartbeat", |state, now| {
                 if let Some(why) = state.stopped() {
-                    return Look::Ready(Err(why.clone()));
+                    return WaitState::Ready(Err(why.clone()));
                 }
                 match state.upkeep_due() {
-                    Some(due) if due <= now => Look::Ready(Ok(())),
-                    due => Look::NotBefore(due.or_else(|| state.earliest_heartbeat(now))),
+                    Some(due) if due <= now => WaitState::Ready(Ok(())),
+                    due => WaitState::NotBefore(due.or_else(|| state.earliest_heartbeat(now))),
                 }
             })?;
             let now = section.now();
             section.upkeep(now);
             Ok(section.take_messages())
         })?;
-        self.carry_out(outside, work);
+        self.run_effects(outside, work);
         Ok(())
     }
 
@@ -150,7 +150,7 @@ impl NodeThreads {
             .enter(outside, "take what to write", |section| {
                 wait_for(
                     section,
-                    Audience::Disk,
+                    WaiterKind::Disk,
                     "something to write",
                     NodeState::has_write,
                 )?;
@@ -160,7 +160,7 @@ impl NodeThreads {
                 work.write = section.take_write();
                 Ok(work)
             })?;
-        self.carry_out(outside, work);
+        self.run_effects(outside, work);
         Ok(())
     }
 
@@ -183,7 +183,7 @@ impl NodeThreads {
                 work.job = job;
                 Ok(work)
             })?;
-        self.carry_out(outside, work);
+        self.run_effects(outside, work);
         Ok(())
     }
 
@@ -224,17 +224,17 @@ impl NodeThreads {
             }
             section.take_work_into(&mut work);
         });
-        self.carry_out(outside, work);
+        self.run_effects(outside, work);
         (dropped.len(), dropped.last().map(|(why, _)| *why))
     }
 
-    /// Proposes these payloads. Each one's `Tell` receives the outcome. Returns how many were
+    /// Proposes these payloads. Each one's `Responder` receives the outcome. Returns how many were
     /// proposed, and the error of the first refused one. Those after a refused one are not
-    /// proposed, and their `Tell`s receive nothing.
+    /// proposed, and their `Responder`s receive nothing.
     pub fn propose(
         &self,
         outside: &mut Outside,
-        proposals: impl IntoIterator<Item = (Payload, Tell<Decided>)>,
+        proposals: impl IntoIterator<Item = (Payload, Responder<Decided>)>,
     ) -> (usize, Result<(), ProposeError>) {
         // The caller's values are dropped without the lock if they are refused.
         let mut proposals = proposals.into_iter();
@@ -243,7 +243,7 @@ impl NodeThreads {
             let result = section.propose(now, &mut proposals);
             (result, section.take_work())
         });
-        self.carry_out(outside, work);
+        self.run_effects(outside, work);
         result
     }
 
@@ -251,13 +251,13 @@ impl NodeThreads {
     ///
     /// # Errors
     /// If it cannot begin; `caller` receives nothing then.
-    pub fn read(&self, outside: &mut Outside, caller: Tell<Served>) -> Result<(), ReadError> {
+    pub fn read(&self, outside: &mut Outside, caller: Responder<Served>) -> Result<(), ReadError> {
         let (result, work) = self.monitor.enter(outside, "read", |section| {
             let now = section.now();
             let result = section.read(now, caller);
             (result, section.take_work())
         });
-        self.carry_out(outside, work);
+        self.run_effects(outside, work);
         result
     }
 
@@ -268,7 +268,7 @@ impl NodeThreads {
     pub fn snapshot(
         &self,
         outside: &mut Outside,
-        caller: Tell<SnapshotTaken>,
+        caller: Responder<SnapshotTaken>,
     ) -> Result<(), Stopped> {
         let (result, work) = self
             .monitor
@@ -276,14 +276,14 @@ impl NodeThreads {
                 let result = section.want_snapshot(caller);
                 (result, section.take_work())
             });
-        self.carry_out(outside, work);
+        self.run_effects(outside, work);
         result
     }
 
     /// Does the work that a section returned, without the lock: logs, sends, answers callers,
     /// writes and applies. Returning the storage or the state machine can produce more work, which
     /// this method does too.
-    pub(super) fn carry_out(&self, outside: &mut Outside, mut work: Work) {
+    pub(super) fn run_effects(&self, outside: &mut Outside, mut work: Work) {
         let guard = StopOnPanic::of(self, outside);
         loop {
             self.report_changes(outside, &mut work);
@@ -294,7 +294,7 @@ impl NodeThreads {
                 self.transport.check_process(outside, check);
             }
             if !work.told.is_empty() {
-                Told::tell_all(take(&mut work.told), outside);
+                Completion::tell_all(take(&mut work.told), outside);
             }
             work.discarded.clear();
             if let Some((mut storage, write)) = work.write.take() {
@@ -342,7 +342,7 @@ impl NodeThreads {
         let work = self
             .monitor
             .enter(outside, "let callers go", |section| section.take_messages());
-        self.carry_out(outside, work);
+        self.run_effects(outside, work);
     }
 
     /// Takes the changes of the node from `work`, and passes them to the log and the transport.
@@ -424,7 +424,7 @@ impl NodeThreads {
             section.stop(why);
             (before, section.take_messages())
         });
-        Told::tell_all(work.told, outside);
+        Completion::tell_all(work.told, outside);
         work.events.log(outside, self.id);
         before
     }
@@ -470,14 +470,14 @@ impl NodeThreads {
 #[track_caller]
 pub(super) fn wait_for(
     section: &mut Section<'_, NodeState>,
-    audience: Audience,
+    audience: WaiterKind,
     what: &'static str,
     ready: fn(&NodeState) -> bool,
 ) -> Result<(), Stopped> {
     section.wait_checked(audience, what, move |state, _| match state.stopped() {
-        Some(why) => Look::Ready(Err(why.clone())),
-        None if ready(state) => Look::Ready(Ok(())),
-        None => Look::NotBefore(None),
+        Some(why) => WaitState::Ready(Err(why.clone())),
+        None if ready(state) => WaitState::Ready(Ok(())),
+        None => WaitState::NotBefore(None),
     })
 }
 
@@ -488,16 +488,16 @@ fn await_other_leadership(
     by: Option<Time>,
 ) -> Result<Leadership, WaitError> {
     let what = "a change of leadership";
-    section.wait_checked(Audience::Callers, what, move |state, now| {
+    section.wait_checked(WaiterKind::Callers, what, move |state, now| {
         let leadership = state.leadership();
         if let Some(why) = state.stopped() {
-            Look::Ready(Err(why.clone().into()))
+            WaitState::Ready(Err(why.clone().into()))
         } else if seen != Some(leadership) {
-            Look::Ready(Ok(leadership))
+            WaitState::Ready(Ok(leadership))
         } else if by.is_some_and(|by| by <= now) {
-            Look::Ready(Err(WaitError::TimedOut))
+            WaitState::Ready(Err(WaitError::TimedOut))
         } else {
-            Look::NotBefore(by)
+            WaitState::NotBefore(by)
         }
     })
 }
@@ -505,12 +505,12 @@ fn await_other_leadership(
 /// Waits until there is work for the apply thread.
 fn await_apply_work(section: &mut Section<'_, NodeState>) -> Result<(), Stopped> {
     loop {
-        section.wait_checked(Audience::Apply, "committed entries", |state, now| {
+        section.wait_checked(WaiterKind::Apply, "committed entries", |state, now| {
             let pause_is_over = state.apply_pause_end().is_some_and(|end| end <= now);
             match state.stopped() {
-                Some(why) => Look::Ready(Err(why.clone())),
-                None if state.has_apply_work() || pause_is_over => Look::Ready(Ok(())),
-                None => Look::NotBefore(state.apply_pause_end()),
+                Some(why) => WaitState::Ready(Err(why.clone())),
+                None if state.has_apply_work() || pause_is_over => WaitState::Ready(Ok(())),
+                None => WaitState::NotBefore(state.apply_pause_end()),
             }
         })?;
         let now = section.now();
@@ -523,27 +523,31 @@ fn await_apply_work(section: &mut Section<'_, NodeState>) -> Result<(), Stopped>
 
 /// Waits until the election deadline has passed.
 fn await_deadline(section: &mut Section<'_, NodeState>) -> Result<(), Stopped> {
-    section.wait_checked(Audience::Election, "the election deadline", |state, now| {
-        if let Some(why) = state.stopped() {
-            return Look::Ready(Err(why.clone()));
-        }
-        match state.raft.election_deadline() {
-            Some(deadline) if deadline <= now => Look::Ready(Ok(())),
-            deadline => Look::NotBefore(deadline),
-        }
-    })
+    section.wait_checked(
+        WaiterKind::Election,
+        "the election deadline",
+        |state, now| {
+            if let Some(why) = state.stopped() {
+                return WaitState::Ready(Err(why.clone()));
+            }
+            match state.raft.election_deadline() {
+                Some(deadline) if deadline <= now => WaitState::Ready(Ok(())),
+                deadline => WaitState::NotBefore(deadline),
+            }
+        },
+    )
 }
 
 /// Waits until the election of this ballot needs an action.
 fn await_decision(section: &mut Section<'_, NodeState>, ballot: &Ballot) -> Result<(), Stopped> {
     let campaign = ballot.campaign();
-    section.wait_checked(Audience::Election, "votes", move |state, now: Time| {
+    section.wait_checked(WaiterKind::Election, "votes", move |state, now: Time| {
         if let Some(why) = state.stopped() {
-            return Look::Ready(Err(why.clone()));
+            return WaitState::Ready(Err(why.clone()));
         }
         match state.raft.verdict_of(campaign, now) {
-            Some(_) => Look::Ready(Ok(())),
-            None => Look::NotBefore(state.raft.next_look()),
+            Some(_) => WaitState::Ready(Ok(())),
+            None => WaitState::NotBefore(state.raft.next_look()),
         }
     })
 }

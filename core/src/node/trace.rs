@@ -12,7 +12,7 @@ use crate::raft::{HardState, NodeId, Payload, Position, Raft, RoleKind, WriteId}
 
 /// The state of a node between two critical sections.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Visible {
+pub struct TracedState {
     /// Term and vote.
     pub hard_state: HardState,
     /// Whether term and vote are durable.
@@ -34,9 +34,9 @@ pub struct Visible {
     pub stopped: bool,
 }
 
-impl Visible {
+impl TracedState {
     /// The current state of this node.
-    pub fn of(raft: &Raft, stopped: bool) -> Visible {
+    pub fn of(raft: &Raft, stopped: bool) -> TracedState {
         let log = raft.log();
         let mut ends = Vec::new();
         let mut last = log.last();
@@ -48,7 +48,7 @@ impl Visible {
             last = Position { term, index };
         }
         ends.reverse();
-        Visible {
+        TracedState {
             hard_state: raft.hard_state(),
             hard_state_durable: raft.is_hard_state_durable(),
             role: raft.role().kind(),
@@ -77,7 +77,7 @@ impl Visible {
 
     /// The highest index up to which this log equals that of `old`, or the index before its first
     /// entry if they have none in common.
-    fn same_as(&self, old: &Visible) -> u64 {
+    fn same_as(&self, old: &TracedState) -> u64 {
         let mut index = self.last().index.min(old.last().index);
         while index > self.before.index && self.term_at(index) != old.term_at(index) {
             index -= 1;
@@ -123,7 +123,7 @@ pub struct Record {
     /// The name of the section. The first record after each start of a node is called [`START`].
     pub section: String,
     /// The state of the node when the lock was released.
-    pub now: Visible,
+    pub now: TracedState,
     /// The entries that were not in its log before.
     pub entries: Vec<Mark>,
 }
@@ -138,7 +138,7 @@ pub struct Note {
     thread: &'static str,
     section: &'static str,
     /// The state of the node.
-    pub now: Visible,
+    pub now: TracedState,
     entries: Vec<(Position, Payload)>,
 }
 
@@ -165,7 +165,7 @@ impl From<&Note> for Record {
 /// Collects the notes of a node from one start to the next.
 #[derive(Clone, Debug, Default)]
 pub struct Recorder {
-    seen: Option<(WriteId, Visible)>,
+    seen: Option<(WriteId, TracedState)>,
 }
 
 impl Recorder {
@@ -187,7 +187,7 @@ impl Recorder {
         let (now, first) = match self.seen.take() {
             // The log has not changed.
             Some((seen, old)) if seen == changes => {
-                let now = Visible {
+                let now = TracedState {
                     hard_state_durable: raft.is_hard_state_durable(),
                     role: raft.role().kind(),
                     log_durable: raft.durable_log(),
@@ -198,11 +198,11 @@ impl Recorder {
                 (now, None)
             }
             Some((_, old)) => {
-                let now = Visible::of(raft, stopped);
+                let now = TracedState::of(raft, stopped);
                 let first = now.same_as(&old) + 1;
                 (now, Some(first))
             }
-            None => (Visible::of(raft, stopped), Some(raft.log().first())),
+            None => (TracedState::of(raft, stopped), Some(raft.log().first())),
         };
         let entries = match first {
             None => Vec::new(),

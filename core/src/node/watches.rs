@@ -1,20 +1,20 @@
 //! Callers that wait for a change of the node, and have no thread for it: futures.
 //!
 //! A thread that waits on the lock evaluates its predicate whenever it wakes. Here, the section
-//! that makes the change evaluates the [`Goal`], and the caller gets the result in its cell.
+//! that makes the change evaluates the [`WaitCondition`], and the caller gets the result in its cell.
 
 use std::collections::BTreeMap;
 
 use super::critical_sections::leadership;
-use super::pending::{Tell, Told};
+use super::pending::{Completion, Responder};
 use super::{Leadership, NodeState, NodeThreads, Stopped, TransferError};
-use crate::lock::Awaited;
+use crate::lock::OneshotReceiver;
 use crate::raft::{Change, NodeId, Raft, Term};
 use crate::{Outside, Time};
 
 /// What a caller waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Goal {
+pub enum WaitCondition {
     /// The node knows a leader.
     Leader,
     /// Term or leader differ from these.
@@ -46,48 +46,48 @@ pub enum Goal {
 /// The leadership when the goal was reached, or the reason why it never will be.
 pub type Seen = Result<Leadership, Stopped>;
 
-impl Goal {
+impl WaitCondition {
     /// A new leader has committed an entry of its own term.
-    pub(super) const FIRST_COMMIT: Goal = Goal::MemberChange {
+    pub(super) const FIRST_COMMIT: WaitCondition = WaitCondition::MemberChange {
         without: None,
         asked: Time::ZERO,
     };
 
     /// The goal of a caller that requested `change` at `asked`.
-    pub(super) fn begin_of(change: &Change, asked: Time) -> Goal {
+    pub(super) fn begin_of(change: &Change, asked: Time) -> WaitCondition {
         let without = match change {
             Change::Remove(id) | Change::Demote(id) => Some(*id),
             _ => None,
         };
-        Goal::MemberChange { without, asked }
+        WaitCondition::MemberChange { without, asked }
     }
 
     /// Whether the wait ends now. `by` is the time at which a wait with a limit ends in any case.
     pub(super) fn is_reached(self, raft: &Raft, now: Time, by: Time) -> bool {
         match self {
-            Goal::Leader => raft.leader().is_some(),
-            Goal::Change(seen) => leadership(raft) != seen,
-            Goal::Applied(index) => index <= raft.applied(),
-            Goal::Learner(id) => by <= now || raft.learners_led().get(&id) != Some(&false),
-            Goal::MemberChange { without, asked } => {
+            WaitCondition::Leader => raft.leader().is_some(),
+            WaitCondition::Change(seen) => leadership(raft) != seen,
+            WaitCondition::Applied(index) => index <= raft.applied(),
+            WaitCondition::Learner(id) => by <= now || raft.learners_led().get(&id) != Some(&false),
+            WaitCondition::MemberChange { without, asked } => {
                 let is_early = match without.map(Change::Remove) {
                     Some(change) => raft.is_early(&change, asked, now),
                     None => raft.lacks_first_commit(),
                 };
                 by <= now || !is_early
             }
-            Goal::Transfer { to, term } => {
+            WaitCondition::Transfer { to, term } => {
                 // Rule 5: the transfer belongs to the term in which it began.
                 let going_on = raft.term() == term && raft.transferring_to() == Some(to);
                 by <= now || (!going_on && raft.leader().is_some())
             }
-            Goal::Stop => false,
+            WaitCondition::Stop => false,
         }
     }
 
     /// The next time at which the goal may be reached without a change of the node.
     pub(super) fn next_timeout(self, raft: &Raft, now: Time, by: Time) -> Time {
-        let Goal::MemberChange { asked, .. } = self else {
+        let WaitCondition::MemberChange { asked, .. } = self else {
             return by;
         };
         // From then on, the change is refused if too few voters have replied.
@@ -99,7 +99,9 @@ impl Goal {
     fn has_limit(self) -> bool {
         matches!(
             self,
-            Goal::Learner(_) | Goal::MemberChange { .. } | Goal::Transfer { .. }
+            WaitCondition::Learner(_)
+                | WaitCondition::MemberChange { .. }
+                | WaitCondition::Transfer { .. }
         )
     }
 }
@@ -116,11 +118,11 @@ pub(super) fn transferred(to: NodeId, seen: Leadership) -> Result<Leadership, Tr
 #[derive(Default)]
 pub(super) struct Watches {
     /// Those that wait for an entry, by its index.
-    applied: BTreeMap<u64, Vec<Tell<Seen>>>,
+    applied: BTreeMap<u64, Vec<Responder<Seen>>>,
     /// Those whose wait has a limit.
-    limited: Vec<(Goal, Time, Tell<Seen>)>,
+    limited: Vec<(WaitCondition, Time, Responder<Seen>)>,
     /// Those that wait for another leadership, or for the end of the node.
-    leadership: Vec<(Goal, Tell<Seen>)>,
+    leadership: Vec<(WaitCondition, Responder<Seen>)>,
     /// The leadership with which these were compared last.
     compared: Leadership,
     /// At this number of callers, those that no longer wait are removed.
@@ -138,9 +140,9 @@ impl Watches {
         !self.applied.is_empty()
     }
 
-    fn add(&mut self, goal: Goal, by: Time, caller: Tell<Seen>) {
+    fn add(&mut self, goal: WaitCondition, by: Time, caller: Responder<Seen>) {
         match goal {
-            Goal::Applied(index) => self.applied.entry(index).or_default().push(caller),
+            WaitCondition::Applied(index) => self.applied.entry(index).or_default().push(caller),
             _ if goal.has_limit() => self.limited.push((goal, by, caller)),
             _ => self.leadership.push((goal, caller)),
         }
@@ -157,7 +159,7 @@ impl Watches {
     }
 
     /// Removes the callers whose wait ends now.
-    fn take_reached(&mut self, raft: &Raft, now: Time) -> Vec<Tell<Seen>> {
+    fn take_reached(&mut self, raft: &Raft, now: Time) -> Vec<Responder<Seen>> {
         let mut reached = Vec::new();
         while let Some(first) = self.applied.first_entry()
             && *first.key() <= raft.applied()
@@ -177,7 +179,7 @@ impl Watches {
     }
 
     /// Removes all callers.
-    fn take_all(&mut self) -> Vec<Tell<Seen>> {
+    fn take_all(&mut self) -> Vec<Responder<Seen>> {
         let all = std::mem::take(self);
         let limited = all.limited.into_iter().map(|(.., caller)| caller);
         let leadership = all.leadership.into_iter().map(|(_, caller)| caller);
@@ -187,7 +189,7 @@ impl Watches {
 
     /// Removes the callers whose futures were dropped. The number of the others doubles until the
     /// next time, so a program that often gives up a wait leaves only a few behind.
-    fn take_abandoned(&mut self) -> Vec<Tell<Seen>> {
+    fn take_abandoned(&mut self) -> Vec<Responder<Seen>> {
         if self.len() < self.clean_at.max(64) {
             return Vec::new();
         }
@@ -209,16 +211,16 @@ impl Watches {
 
 impl NodeState {
     /// Lets a caller wait for this goal.
-    pub fn watch(&mut self, now: Time, goal: Goal, caller: Tell<Seen>) {
+    pub fn watch(&mut self, now: Time, goal: WaitCondition, caller: Responder<Seen>) {
         self.set_now(now);
         if let Some(why) = &self.stopped {
             let stopped = Err(why.clone());
-            return self.pending.add_result(Told::Seen(caller, stopped));
+            return self.pending.add_result(Completion::Seen(caller, stopped));
         }
         let by = now + self.raft.settings().patience();
         if goal.is_reached(&self.raft, now, by) {
             let seen = Ok(self.leadership());
-            return self.pending.add_result(Told::Seen(caller, seen));
+            return self.pending.add_result(Completion::Seen(caller, seen));
         }
         let abandoned = self.watches.take_abandoned();
         if !abandoned.is_empty() {
@@ -234,7 +236,7 @@ impl NodeState {
             return;
         }
         for caller in self.watches.take_reached(&self.raft, self.now) {
-            self.pending.add_result(Told::Seen(caller, Ok(seen)));
+            self.pending.add_result(Completion::Seen(caller, Ok(seen)));
         }
     }
 
@@ -246,7 +248,10 @@ impl NodeState {
             leadership,
             ..
         } = &self.watches;
-        let applied = applied.keys().take(1).map(|index| Goal::Applied(*index));
+        let applied = applied
+            .keys()
+            .take(1)
+            .map(|index| WaitCondition::Applied(*index));
         let unlimited = applied.chain(leadership.iter().map(|(goal, _)| *goal));
         let limited = limited.iter().map(|(goal, by, _)| (*goal, *by));
         for (goal, by) in unlimited.map(|goal| (goal, Time::NEVER)).chain(limited) {
@@ -266,15 +271,15 @@ impl NodeState {
     pub(super) fn stop_watches(&mut self, why: &Stopped) {
         for caller in self.watches.take_all() {
             let stopped = Err(why.clone());
-            self.pending.add_result(Told::Seen(caller, stopped));
+            self.pending.add_result(Completion::Seen(caller, stopped));
         }
     }
 }
 
 impl NodeThreads {
     /// Lets the caller wait for this goal, with or without a thread.
-    pub fn watch(&self, outside: &mut Outside, goal: Goal) -> Awaited<Seen> {
-        let (caller, awaited) = Tell::promise();
+    pub fn watch(&self, outside: &mut Outside, goal: WaitCondition) -> OneshotReceiver<Seen> {
+        let (caller, awaited) = Responder::promise();
         let work = self
             .monitor()
             .enter(outside, "watch for a change", |section| {
@@ -282,7 +287,7 @@ impl NodeThreads {
                 section.watch(now, goal, caller);
                 section.take_work()
             });
-        self.carry_out(outside, work);
+        self.run_effects(outside, work);
         awaited
     }
 }

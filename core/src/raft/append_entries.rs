@@ -1,25 +1,28 @@
 //! The follower's side of log replication (5.3): handling AppendEntries and sending the reply.
 
-use super::{Appended, At, Beat, Body, Conflict, Entries, Entry, NodeId, Position, Raft, Role};
+use super::{
+    AppendResult, Body, Conflict, Entries, Entry, HeartbeatRound, NodeId, Position, Raft, Role,
+    StepContext,
+};
 
 impl Raft {
     /// Answers a leader of an earlier term: "reply false if term < currentTerm" (figure 2). The
     /// term of the reply makes it step down. The reply repeats no beat: rounds are numbered per
     /// term, and the sender may lead again in a later one.
     pub(super) fn reply_stale_term(&mut self, from: NodeId) {
-        let (beat, answer) = (Beat::default(), Appended::Stale);
+        let (beat, answer) = (HeartbeatRound::default(), AppendResult::Stale);
         self.send(from, Body::AppendReply { beat, answer });
     }
 
     /// Handles AppendEntries (figure 2): follows the leader and appends its entries.
     pub(super) fn on_append_entries(
         &mut self,
-        at: At,
+        at: StepContext,
         from: NodeId,
         prev: Position,
         entries: Entries,
         leader_commit: u64,
-        beat: Beat,
+        beat: HeartbeatRound,
     ) {
         let beat = self.record_leader_contact(at, from, beat);
         if let Some(conflict) = self.find_conflict(prev) {
@@ -28,7 +31,7 @@ impl Raft {
                 // entries. This reply only shows that the node is alive.
                 return self.acknowledge(from, true);
             }
-            let answer = Appended::Conflict(conflict);
+            let answer = AppendResult::Conflict(conflict);
             return self.send(from, Body::AppendReply { beat, answer });
         }
         let heartbeat = entries.is_empty();
@@ -112,7 +115,7 @@ impl Raft {
         if following.reply_pending && !heartbeat {
             return;
         }
-        let answer = Appended::Matched(matched);
+        let answer = AppendResult::Matched(matched);
         self.send(leader, Body::AppendReply { beat, answer });
     }
 
@@ -125,7 +128,7 @@ impl Raft {
         {
             following.reply_pending = following.matched > durable;
             let (beat, matched) = (following.beat, following.matched.min(durable));
-            let answer = Appended::Matched(matched);
+            let answer = AppendResult::Matched(matched);
             self.send(leader, Body::AppendReply { beat, answer });
         }
     }
@@ -134,7 +137,12 @@ impl Raft {
     /// new leader: convert to follower" (figure 2). A second leader in the same term would violate
     /// election safety (5.2). Returns the beat for the reply.
     #[must_use = "a reply with the beat of the request may grant a lease without a promise"]
-    pub(super) fn record_leader_contact(&mut self, at: At, from: NodeId, beat: Beat) -> Beat {
+    pub(super) fn record_leader_contact(
+        &mut self,
+        at: StepContext,
+        from: NodeId,
+        beat: HeartbeatRound,
+    ) -> HeartbeatRound {
         let known = self.leader();
         assert!(
             known.is_none_or(|leader| leader == from),

@@ -1,6 +1,6 @@
 //! Advancing the commit index (5.3, 5.4.2).
 
-use super::{At, Follower, Leading, MAX_MEMBERS, Raft, Role, majority};
+use super::{LeaderState, MAX_MEMBERS, Progress, Raft, Role, StepContext, majority};
 
 impl Raft {
     /// Advances the commit index if the entries that became durable on this node complete a
@@ -9,7 +9,7 @@ impl Raft {
         if let Role::Leader(leading) = &self.role
             && self.durability.log > self.commit
         {
-            let at = At {
+            let at = StepContext {
                 now: leading.now,
                 random: 0,
             };
@@ -20,12 +20,12 @@ impl Raft {
     /// "If there exists an N such that N > commitIndex, a majority of matchIndex[i] >= N, and
     /// log[N].term == currentTerm: set commitIndex = N" (figure 2). An entry of an earlier term is
     /// never committed by counting (5.4.2).
-    pub(super) fn advance_commit(&mut self, at: At) {
+    pub(super) fn advance_commit(&mut self, at: StepContext) {
         let own = self.durability.log;
         let Some(leading) = self.role.leading() else {
             return;
         };
-        let matched = |follower: &Follower| follower.matched;
+        let matched = |follower: &Progress| follower.matched;
         let Some(majority) = self.reached_by_majority(leading, own, matched) else {
             return;
         };
@@ -40,9 +40,9 @@ impl Raft {
     /// The highest value that a majority of the voters has reached. `own` is this node's value.
     pub(super) fn reached_by_majority<T: Ord + Copy>(
         &self,
-        leading: &Leading,
+        leading: &LeaderState,
         own: T,
-        value: impl Fn(&Follower) -> T,
+        value: impl Fn(&Progress) -> T,
     ) -> Option<T> {
         let me = self.id();
         let members = self.members();

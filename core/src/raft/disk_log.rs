@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Entries, NodeId, Position, Raft, Role, Sending, Term};
+use super::{Entries, NodeId, Position, ProgressState, Raft, Role, Term};
 
 /// Entries that must be read for a follower.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -144,7 +144,7 @@ impl Raft {
         let live = live.filter(|follower| leading.now < follower.heard + patience);
         let needed = live.map(|follower| match &follower.sending {
             // The entry before the next one is read for its term.
-            Sending::Snapshot { snapshot, .. } => snapshot.last.index,
+            ProgressState::Snapshot { snapshot, .. } => snapshot.last.index,
             _ => follower.matched,
         });
         needed.min().unwrap_or(u64::MAX)
@@ -227,7 +227,7 @@ impl Raft {
         }
         // A reply may have changed the next index meanwhile.
         let expected = self.follower(to).is_some_and(|follower| {
-            follower.next == first && !matches!(follower.sending, Sending::Snapshot { .. })
+            follower.next == first && !matches!(follower.sending, ProgressState::Snapshot { .. })
         });
         if let Some((prev, entries)) = found
             && expected

@@ -8,7 +8,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
-    Answer, At, Body, Follower, HardState, Leading, NodeId, Payload, Raft, Refusal, Role, Term,
+    Body, HardState, LeaderState, NodeId, Payload, Progress, Raft, Refusal, Role, StepContext,
+    Term, VoteResult,
 };
 use crate::Time;
 
@@ -79,7 +80,7 @@ impl Raft {
     ///
     /// # Panics
     /// If this node leads.
-    pub fn campaign(&mut self, at: At) -> Ballot {
+    pub fn campaign(&mut self, at: StepContext) -> Ballot {
         assert!(
             !matches!(self.role, Role::Leader(_)),
             "a leader does not campaign"
@@ -107,7 +108,7 @@ impl Raft {
     /// Starts an election: "to begin an election, a follower increments its current term and
     /// transitions to candidate state. It then votes for itself and issues RequestVote RPCs" (5.2).
     /// This is one critical section, so that no other thread sees an intermediate state.
-    fn start_election(&mut self, at: At) -> Ballot {
+    fn start_election(&mut self, at: StepContext) -> Ballot {
         let term = Term(self.term().0.checked_add(1).expect("terms do not overflow"));
         self.set_hard_state(HardState {
             term,
@@ -171,7 +172,7 @@ impl Raft {
     ///
     /// Returns the ballot of the campaign that continues: the same one while votes are missing, or
     /// the election that follows a successful pre-vote.
-    pub fn count_votes(&mut self, at: At, ballot: Ballot) -> Option<Ballot> {
+    pub fn count_votes(&mut self, at: StepContext, ballot: Ballot) -> Option<Ballot> {
         match self.verdict(&ballot, at.now) {
             None => Some(ballot),
             Some(Verdict::Won) if ballot.is_pre_vote() => Some(self.start_election(at)),
@@ -196,7 +197,7 @@ impl Raft {
     }
 
     /// Counts the reply to a pre-vote request of the current attempt.
-    pub(super) fn on_pre_vote_reply(&mut self, from: NodeId, attempt: u64, answer: Answer) {
+    pub(super) fn on_pre_vote_reply(&mut self, from: NodeId, attempt: u64, answer: VoteResult) {
         let answer = self.check_removal(answer);
         if let Role::PreCandidate {
             attempt: mine,
@@ -209,7 +210,7 @@ impl Raft {
     }
 
     /// Counts a vote, or a refusal, for the current term.
-    pub(super) fn on_vote_reply(&mut self, from: NodeId, answer: Answer) {
+    pub(super) fn on_vote_reply(&mut self, from: NodeId, answer: VoteResult) {
         let answer = self.check_removal(answer);
         if let Role::Candidate { tally, .. } = &mut self.role {
             tally.count(from, answer);
@@ -230,12 +231,12 @@ impl Raft {
     /// "Upon election: send initial empty AppendEntries RPCs (heartbeat) to each server" (figure
     /// 2). Here they carry the no-op entry with which the term begins. Its commitment shows the
     /// leader which entries are committed (section 8).
-    fn become_leader(&mut self, at: At) {
+    fn become_leader(&mut self, at: StepContext) {
         let last = self.log.last().index;
         let me = self.id();
         let others = self.members().ids().filter(|&id| id != me);
-        let followers = others.map(|id| (id, Follower::new(last + 1, at.now)));
-        let leading = Leading {
+        let followers = others.map(|id| (id, Progress::new(last + 1, at.now)));
+        let leading = LeaderState {
             noop_index: last + 1,
             next_heartbeat: at.now + self.settings.heartbeat,
             followers: followers.collect(),
@@ -257,7 +258,7 @@ impl Raft {
         self.ask_for_folders();
     }
 
-    fn resend_vote_requests(&mut self, at: At) {
+    fn resend_vote_requests(&mut self, at: StepContext) {
         let again = at.now + self.settings.heartbeat;
         if let Role::PreCandidate { tally, .. } | Role::Candidate { tally, .. } = &mut self.role {
             tally.ask_again = again;
@@ -316,19 +317,19 @@ impl Tally {
 
     /// Counts one reply. A granted vote is final. A refusal is final too, except for
     /// [`Refusal::LeaderAlive`], which time may change.
-    fn count(&mut self, from: NodeId, answer: Answer) {
+    fn count(&mut self, from: NodeId, answer: VoteResult) {
         if self.granted.contains(&from) || self.has_refused(from) {
             return;
         }
         match answer {
-            Answer::Granted => {
+            VoteResult::Granted => {
                 self.refused.remove(&from);
                 self.granted.insert(from);
             }
-            Answer::Refused(why) => {
+            VoteResult::Refused(why) => {
                 self.refused.insert(from, why);
             }
-            Answer::Removed { .. } => {
+            VoteResult::Removed { .. } => {
                 self.refused.insert(from, Refusal::LogBehind);
                 self.removed.insert(from);
             }

@@ -6,12 +6,12 @@ mod tests;
 
 use std::collections::VecDeque;
 
-use super::{Beat, Conflict, Snapshot};
+use super::{Conflict, HeartbeatRound, Snapshot};
 use crate::Time;
 
 /// The leader's view of another server (figure 2: nextIndex and matchIndex).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Follower {
+pub struct Progress {
     /// "Index of the next log entry to send" (figure 2).
     pub next: u64,
     /// "Index of highest log entry known to be replicated" (figure 2), durably.
@@ -19,11 +19,11 @@ pub struct Follower {
     /// When its last reply arrived.
     pub heard: Time,
     /// The latest beat that it answered.
-    pub beat: Beat,
+    pub beat: HeartbeatRound,
     /// The highest commit index that the leader has sent to it.
     pub told: u64,
     /// How the leader sends to it.
-    pub sending: Sending,
+    pub sending: ProgressState,
     /// The last entry of the latest [long message](super::LongMessages).
     pub long: u64,
     /// The number of heartbeats since then, or since the follower confirmed new entries.
@@ -35,7 +35,7 @@ const HEARTBEATS_UNTIL_LOST: u8 = 10;
 
 /// How a leader sends to a follower.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Sending {
+pub enum ProgressState {
     /// The leader searches for the last index at which the logs match, with one message at a time.
     Probing {
         /// Whether a probe is unanswered.
@@ -65,17 +65,17 @@ pub enum Sending {
     },
 }
 
-impl Follower {
+impl Progress {
     /// The initial state: "nextIndex initialized to leader last log index + 1, matchIndex to 0"
     /// (figure 2).
-    pub(super) fn new(next: u64, now: Time) -> Follower {
-        Follower {
+    pub(super) fn new(next: u64, now: Time) -> Progress {
+        Progress {
             next,
             matched: 0,
             heard: now,
-            beat: Beat::default(),
+            beat: HeartbeatRound::default(),
             told: 0,
-            sending: Sending::Probing { asked: false },
+            sending: ProgressState::Probing { asked: false },
             long: 0,
             quiet: 0,
         }
@@ -105,25 +105,25 @@ impl Follower {
             self.quiet = 0;
         }
         match &mut self.sending {
-            Sending::Streaming { in_flight } => {
+            ProgressState::Streaming { in_flight } => {
                 while in_flight.front().is_some_and(|&last| last <= index) {
                     in_flight.pop_front();
                 }
             }
             // The match is lower than the probe because the rest is not durable yet. Another reply
             // follows.
-            Sending::Probing { .. } if self.matched + 1 >= self.next => self.stream(),
-            Sending::Probing { .. } => {}
-            Sending::Snapshot { snapshot, .. } if self.matched >= snapshot.last.index => {
+            ProgressState::Probing { .. } if self.matched + 1 >= self.next => self.stream(),
+            ProgressState::Probing { .. } => {}
+            ProgressState::Snapshot { snapshot, .. } if self.matched >= snapshot.last.index => {
                 self.stream();
             }
-            Sending::Snapshot { .. } => {}
+            ProgressState::Snapshot { .. } => {}
         }
         self.next = self.next.max(self.matched + 1);
     }
 
     fn stream(&mut self) {
-        self.sending = Sending::Streaming {
+        self.sending = ProgressState::Streaming {
             in_flight: VecDeque::new(),
         };
     }
@@ -134,16 +134,16 @@ impl Follower {
     pub(super) fn expects(&self, conflict: Conflict) -> bool {
         match self.sending {
             _ if conflict.prev <= self.matched => false,
-            Sending::Probing { .. } => conflict.prev == self.next - 1,
-            Sending::Streaming { .. } => true,
-            Sending::Snapshot { .. } => false,
+            ProgressState::Probing { .. } => conflict.prev == self.next - 1,
+            ProgressState::Streaming { .. } => true,
+            ProgressState::Snapshot { .. } => false,
         }
     }
 
     /// Starts to send a snapshot, because the log no longer has the entries that the follower
     /// needs.
     pub(super) fn begin_snapshot(&mut self, snapshot: Snapshot, stored: Option<u64>) {
-        self.sending = Sending::Snapshot {
+        self.sending = ProgressState::Snapshot {
             snapshot,
             stored,
             acked: 0,
@@ -158,7 +158,7 @@ impl Follower {
     /// replaces the current one, so that an unreachable follower does not keep an old snapshot in
     /// memory.
     pub(super) fn resend_chunks(&mut self, latest: Option<&Snapshot>, length: Option<u64>) {
-        if let Sending::Snapshot {
+        if let ProgressState::Snapshot {
             snapshot,
             stored,
             acked,

@@ -1,13 +1,15 @@
 //! The voter's side of an election (5.2, 5.4.1): granting or refusing votes and pre-votes.
 
-use super::{Answer, At, Body, HardState, Message, NodeId, Position, Raft, Refusal, Role, Term};
+use super::{
+    Body, HardState, Message, NodeId, Position, Raft, Refusal, Role, StepContext, Term, VoteResult,
+};
 use crate::Time;
 
 impl Raft {
     /// Replies whether this node would vote for the sender, and changes no term, vote or deadline.
     pub(super) fn on_pre_vote(
         &mut self,
-        at: At,
+        at: StepContext,
         from: NodeId,
         term: Term,
         attempt: u64,
@@ -29,7 +31,7 @@ impl Raft {
     /// Handles RequestVote (figure 2): grants at most one vote per term.
     pub(super) fn on_request_vote(
         &mut self,
-        at: At,
+        at: StepContext,
         from: NodeId,
         term: Term,
         last: Position,
@@ -50,7 +52,7 @@ impl Raft {
         };
         let answer = self.check_vote_request(from, term, last, has_objection, why);
         // A repeated request gets the same answer and changes nothing.
-        if answer == Answer::Granted && voted_for.is_none() {
+        if answer == VoteResult::Granted && voted_for.is_none() {
             self.set_hard_state(HardState {
                 term,
                 voted_for: Some(from),
@@ -72,9 +74,9 @@ impl Raft {
         last: Position,
         has_objection: bool,
         objection: Refusal,
-    ) -> Answer {
+    ) -> VoteResult {
         if term < self.term() {
-            Answer::Refused(Refusal::StaleTerm)
+            VoteResult::Refused(Refusal::StaleTerm)
         } else if has_objection {
             self.refuse(from, objection)
         } else if last < self.log.last() {
@@ -82,7 +84,7 @@ impl Raft {
             // candidate" (5.4.1).
             self.refuse(from, Refusal::LogBehind)
         } else {
-            Answer::Granted
+            VoteResult::Granted
         }
     }
 
@@ -91,7 +93,7 @@ impl Raft {
     /// update its term or grant its vote" (dissertation, 4.2.3). So a server that was removed or
     /// disconnected does not disturb the cluster. Requests of a leadership transfer are not
     /// ignored.
-    pub(super) fn ignores_vote_request(&self, at: At, message: &Message) -> bool {
+    pub(super) fn ignores_vote_request(&self, at: StepContext, message: &Message) -> bool {
         let request = matches!(
             message.body,
             Body::RequestVote {

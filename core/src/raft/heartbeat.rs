@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{At, Entries, Follower, GaveUp, NodeId, Position, Raft, Role, Sending};
+use super::{Entries, GaveUp, NodeId, Position, Progress, ProgressState, Raft, Role, StepContext};
 use crate::Time;
 
 impl Raft {
@@ -14,7 +14,7 @@ impl Raft {
     /// Does a leader's periodic work. Steps down if a majority no longer answers or the disk is
     /// stuck. Otherwise it sends heartbeats "to prevent election timeouts" (figure 2) and repeats
     /// lost messages. Does nothing unless this node leads.
-    pub fn heartbeat(&mut self, at: At) {
+    pub fn heartbeat(&mut self, at: StepContext) {
         if self.settings.check_quorum && !self.has_quorum_contact(at.now) {
             return self.step_down(at, GaveUp::NoQuorum);
         }
@@ -37,7 +37,7 @@ impl Raft {
     }
 
     /// Starts a new heartbeat round: sends one message to every follower.
-    pub(super) fn send_heartbeats(&mut self, at: At) {
+    pub(super) fn send_heartbeats(&mut self, at: StepContext) {
         if let Role::Leader(leading) = &mut self.role {
             leading.round += 1;
             leading.now = at.now;
@@ -55,12 +55,12 @@ impl Raft {
         match &mut follower.sending {
             // The last probe or its reply may be lost. The repetition carries no entries, because
             // the follower may be down.
-            Sending::Probing { asked } => {
+            ProgressState::Probing { asked } => {
                 let empty = *asked;
                 self.send_append(to, empty);
             }
             // The reply confirms all earlier entries, or shows that a message was lost.
-            Sending::Streaming { .. } => {
+            ProgressState::Streaming { .. } => {
                 let (index, last) = (follower.heartbeat_index(), follower.next - 1);
                 match self.log.term_at(index).filter(|_| index < last) {
                     Some(term) => {
@@ -70,7 +70,7 @@ impl Raft {
                     None => self.send_append(to, true),
                 }
             }
-            Sending::Snapshot { .. } => {
+            ProgressState::Snapshot { .. } => {
                 let before = self.durability.outbox.len();
                 self.send_chunks(to);
                 if self.durability.outbox.len() == before {
@@ -84,7 +84,7 @@ impl Raft {
     /// Steps down: "a leader in Raft steps down if an election timeout elapses without a successful
     /// round of heartbeats to a majority of its cluster" (dissertation, 6.2). The term and the vote
     /// stay the same.
-    pub(super) fn step_down(&mut self, at: At, why: GaveUp) {
+    pub(super) fn step_down(&mut self, at: StepContext, why: GaveUp) {
         self.become_follower(at, None);
         if let Role::Follower(following) = &mut self.role {
             following.gave_up = Some(why);
@@ -95,7 +95,7 @@ impl Raft {
         let Some(leading) = self.role.leading() else {
             return true;
         };
-        let heard = |follower: &Follower| follower.heard;
+        let heard = |follower: &Progress| follower.heard;
         let since = self.reached_by_majority(leading, now, heard);
         since.is_none_or(|since| now < since + self.settings.election_timeout_max)
     }

@@ -4,9 +4,9 @@
 //! node with the folder of another cluster has those of another log. Neither may count as the
 //! member whose number it has. The number and the address do not reveal them, so this is done:
 //!
-//! - Each data folder has a random number, the [`FolderId`].
+//! - Each data folder has a random number, the [`StorageId`].
 //! - The [`Registry`] is replicated like the members: it has the folder of each member.
-//! - Requests of candidates and leaders have an [`Address`]: the cluster and the folder for which
+//! - Requests of candidates and leaders have an [`ExpectedIdentity`]: the cluster and the folder for which
 //!   they are meant. **A node with another folder does not answer them.** So no vote and no
 //!   acknowledgement of another folder exists.
 //! - [Replies](super::reply_address) name the cluster, because they may go to a wrong address.
@@ -27,7 +27,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::reply_address::ReplyAddresses;
-use super::{At, Body, MAX_MEMBERS, Members, Message, NodeId, Payload, Raft};
+use super::{Body, MAX_MEMBERS, Members, Message, NodeId, Payload, Raft, StepContext};
 use crate::Time;
 
 /// The random number of a cluster. It is that of the data folder whose node first led it. Operators
@@ -38,12 +38,12 @@ pub struct ClusterId(pub u64);
 
 /// The random number of a data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct FolderId(pub u64);
+pub struct StorageId(pub u64);
 
-impl FolderId {
+impl StorageId {
     /// In place of the number of a folder that has lost acknowledged entries. No folder has it, so
     /// its node is refused until it is removed and added again.
-    pub const LOST: FolderId = FolderId(0);
+    pub const LOST: StorageId = StorageId(0);
 }
 
 /// The identity of a cluster, as its log contains it.
@@ -53,7 +53,7 @@ pub struct Registry {
     pub cluster: ClusterId,
     /// The data folder of each member. `None` if its storage has no number. A member that is
     /// missing has not told its folder yet.
-    pub folders: BTreeMap<NodeId, Option<FolderId>>,
+    pub folders: BTreeMap<NodeId, Option<StorageId>>,
 }
 
 impl Registry {
@@ -64,7 +64,7 @@ impl Registry {
         (limited != *self).then_some(limited)
     }
 
-    pub(super) fn folder(&self, id: NodeId) -> Option<FolderId> {
+    pub(super) fn folder(&self, id: NodeId) -> Option<StorageId> {
         self.folders.get(&id).copied().flatten()
     }
 }
@@ -76,7 +76,7 @@ pub type RegistryAt = (u64, Registry);
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Identity {
     /// The folder.
-    pub folder: FolderId,
+    pub folder: StorageId,
     /// The latest registry that the node knew to be committed. A copy of what the log or the
     /// snapshot contains, because a node may vote before it has restored its snapshot.
     pub registry: Option<RegistryAt>,
@@ -84,11 +84,11 @@ pub struct Identity {
 
 /// The cluster and the data folder that a request is meant for. What is unknown matches everything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Address {
+pub struct ExpectedIdentity {
     /// The cluster of the sender.
     pub cluster: Option<ClusterId>,
     /// The data folder by which the sender knows the receiver.
-    pub folder: Option<FolderId>,
+    pub folder: Option<StorageId>,
 }
 
 /// What a node tells another one about itself.
@@ -97,11 +97,11 @@ pub struct Introduction {
     /// Its cluster, if it knows that its registry is committed.
     pub cluster: Option<ClusterId>,
     /// Its data folder.
-    pub folder: Option<FolderId>,
+    pub folder: Option<StorageId>,
     /// Whether the receiver is in its registry.
     pub member: bool,
     /// The data folder by which it knows the receiver.
-    pub yours: Option<FolderId>,
+    pub yours: Option<StorageId>,
     /// Whether the receiver should introduce itself, too.
     pub asks: bool,
 }
@@ -159,7 +159,7 @@ impl fmt::Display for Mismatch {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub(super) struct Identities {
     /// The folder of this node.
-    pub(super) folder: Option<FolderId>,
+    pub(super) folder: Option<StorageId>,
     /// The latest registry that is known to be committed.
     committed: Option<RegistryAt>,
     /// Later ones in the log.
@@ -251,7 +251,7 @@ impl Identities {
     /// Whether a request with this address is meant for this node, whose number is `me`. A
     /// registered folder belongs to one cluster. Before it is registered, the node may lag behind
     /// the entry with which its cluster [recovered](ClusterId) under another number.
-    fn accepts(&self, me: NodeId, to: &Address) -> bool {
+    fn accepts(&self, me: NodeId, to: &ExpectedIdentity) -> bool {
         let registry = self.committed.as_ref().map(|(_, registry)| registry);
         let known = registry.and_then(|registry| registry.folder(me));
         match to.folder.zip(self.folder) {
@@ -263,7 +263,7 @@ impl Identities {
 
     fn mismatch(&self, id: NodeId, its: &Introduction) -> Option<Mismatch> {
         let known = self.registry().and_then(|registry| registry.folder(id));
-        let lost = Some(FolderId::LOST);
+        let lost = Some(StorageId::LOST);
         if differ(its.cluster, self.cluster()) {
             Some(Mismatch::OtherCluster)
         } else if differ(its.folder, known) {
@@ -296,7 +296,7 @@ impl Raft {
     }
 
     /// The data folder of this node, if its storage has a number.
-    pub fn folder(&self) -> Option<FolderId> {
+    pub fn folder(&self) -> Option<StorageId> {
         self.identities.folder
     }
 
@@ -428,10 +428,10 @@ impl Raft {
         message
     }
 
-    fn request_address(&self, to: NodeId) -> Address {
+    fn request_address(&self, to: NodeId) -> ExpectedIdentity {
         let registry = self.identities.registry();
         let registered = registry.and_then(|registry| registry.folder(to));
-        Address {
+        ExpectedIdentity {
             cluster: registry.map(|registry| registry.cluster),
             folder: registered.or(self.told_folder(to)),
         }
@@ -448,7 +448,7 @@ impl Raft {
 
     /// Checks which node a message is meant for. Returns the message if this node handles it. This
     /// comes before anything else: not even the term of another cluster has a meaning here.
-    pub(super) fn admit(&mut self, at: At, mut message: Message) -> Option<Message> {
+    pub(super) fn admit(&mut self, at: StepContext, mut message: Message) -> Option<Message> {
         let from = message.from;
         match message.body {
             Body::Introduction(its) => {
@@ -497,7 +497,7 @@ impl Raft {
         self.send(to, Body::Introduction(its));
     }
 
-    fn on_introduction(&mut self, at: At, from: NodeId, its: Introduction) {
+    fn on_introduction(&mut self, at: StepContext, from: NodeId, its: Introduction) {
         if its.asks {
             self.introduce(from, false);
         }

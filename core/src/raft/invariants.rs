@@ -1,7 +1,7 @@
 //! Invariants that are checked whenever a critical section ends or waits. A violation stops the
 //! node.
 
-use super::{HardState, NodeId, Raft, Role, Sending};
+use super::{HardState, NodeId, ProgressState, Raft, Role};
 
 macro_rules! require {
     ($holds:expr, $($sentence:tt)+) => {
@@ -149,7 +149,7 @@ impl Raft {
                          {follower:?}"
                     );
                     require!(
-                        !matches!(&follower.sending, Sending::Streaming { in_flight }
+                        !matches!(&follower.sending, ProgressState::Streaming { in_flight }
                             if in_flight.len() > self.settings.max_in_flight),
                         "at most max_in_flight messages to {id} are unanswered"
                     );

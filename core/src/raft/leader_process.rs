@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Answer, At, NodeId, Position, Raft, Refusal, Role, Term};
+use super::{NodeId, Position, Raft, Refusal, Role, StepContext, Term, VoteResult};
 use crate::Time;
 
 /// A question to the transport: has the process of this node ended?
@@ -84,7 +84,7 @@ impl Raft {
     }
 
     /// The question that is due now. [`process_ended`](Raft::process_ended) takes the answer.
-    pub fn check_process(&mut self, at: At) -> Option<ProcessCheck> {
+    pub fn check_process(&mut self, at: StepContext) -> Option<ProcessCheck> {
         self.process_check_due().filter(|&due| due <= at.now)?;
         self.leader_process.has_asked = true;
         // The answer to an early question has no effect. If the next one were early too, this node
@@ -104,7 +104,7 @@ impl Raft {
     /// The transport has found out that a process has ended. Returns whether this node takes its
     /// leader for ended because of it. Ignores answers about another leader, or from before its
     /// latest message.
-    pub fn process_ended(&mut self, at: At, check: ProcessCheck) -> bool {
+    pub fn process_ended(&mut self, at: StepContext, check: ProcessCheck) -> bool {
         let since = self.last_leader_contact;
         if self.process_check_due().is_none()
             || (self.leader(), self.term()) != (Some(check.node), check.term)
@@ -141,7 +141,7 @@ impl Raft {
     }
 
     /// Records a message from the leader, which belongs to this round of heartbeats.
-    pub(super) fn leader_process_runs(&mut self, at: At, leader: NodeId, round: u64) {
+    pub(super) fn leader_process_runs(&mut self, at: StepContext, leader: NodeId, round: u64) {
         if !self.leader_process.can_ask {
             return;
         }
@@ -180,9 +180,9 @@ impl Raft {
         term: Term,
         attempt: u64,
         last: Position,
-        answer: Answer,
+        answer: VoteResult,
     ) {
-        if answer == Answer::Refused(Refusal::LeaderAlive)
+        if answer == VoteResult::Refused(Refusal::LeaderAlive)
             && self.process_check_due().is_some()
             && self.members().votes(candidate)
         {

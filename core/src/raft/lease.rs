@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use super::{At, Beat, Raft};
+use super::{HeartbeatRound, Raft, StepContext};
 use crate::Time;
 
 /// The lower bits count the rounds. The upper ones are the promise in microseconds.
@@ -40,28 +40,28 @@ impl Raft {
 
     /// Promises not to vote for another node, and not to campaign, for as long as the leader relies
     /// on it. Returns the beat for the answer.
-    pub(super) fn promise(&mut self, at: At, beat: Beat) -> Beat {
+    pub(super) fn promise(&mut self, at: StepContext, beat: HeartbeatRound) -> HeartbeatRound {
         let asked = Duration::from_micros(beat.round >> COUNTER_BITS);
         self.make_promise(at, asked.min(LONGEST_PROMISE));
         match self.settings.lease {
             None if !asked.is_zero() => {
                 // Without leases, this node forgets its promise in a restart.
                 let sent = Time::from_nanos(beat.sent.as_nanos() | ENDS_WITH_RESTART);
-                Beat { sent, ..beat }
+                HeartbeatRound { sent, ..beat }
             }
             _ => beat,
         }
     }
 
     /// Keeps a promise that it may have made before a restart.
-    pub(super) fn promise_after_restart(&mut self, at: At) {
+    pub(super) fn promise_after_restart(&mut self, at: StepContext) {
         let has_answered = self.term().0 > 0;
         if self.settings.lease.is_some() && has_answered {
             self.make_promise(at, LONGEST_PROMISE);
         }
     }
 
-    fn make_promise(&mut self, at: At, promise: Duration) {
+    fn make_promise(&mut self, at: StepContext, promise: Duration) {
         self.promised = promise;
         self.deadline = self.deadline.max(at.now + promise);
     }
@@ -75,7 +75,7 @@ impl Raft {
     }
 }
 
-impl Beat {
+impl HeartbeatRound {
     /// When the leader sent the heartbeat, without the mark of the follower that answered it.
     pub(super) fn sent_at(self) -> Time {
         Time::from_nanos(self.sent.as_nanos() & !ENDS_WITH_RESTART)

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 
 use super::{
-    At, BadChange, Beat, Change, Follower, GaveUp, Leading, Members, NodeId, Payload, Position,
-    ProposalRefused, Raft, Role,
+    BadChange, Change, GaveUp, HeartbeatRound, LeaderState, Members, NodeId, Payload, Position,
+    Progress, ProposalRefused, Raft, Role, StepContext,
 };
 use crate::Time;
 
@@ -125,7 +125,11 @@ impl Raft {
     ///
     /// # Errors
     /// If this node refuses the change. Its state is unchanged.
-    pub fn change_members(&mut self, at: At, change: &Change) -> Result<Position, ChangeRefused> {
+    pub fn change_members(
+        &mut self,
+        at: StepContext,
+        change: &Change,
+    ) -> Result<Position, ChangeRefused> {
         self.append_change(at, change, false)
     }
 
@@ -134,13 +138,17 @@ impl Raft {
     ///
     /// # Errors
     /// If the change is invalid now. The state of this node is unchanged.
-    pub fn force_change(&mut self, at: At, change: &Change) -> Result<Position, ChangeRefused> {
+    pub fn force_change(
+        &mut self,
+        at: StepContext,
+        change: &Change,
+    ) -> Result<Position, ChangeRefused> {
         self.append_change(at, change, true)
     }
 
     fn append_change(
         &mut self,
-        at: At,
+        at: StepContext,
         change: &Change,
         force: bool,
     ) -> Result<Position, ChangeRefused> {
@@ -170,7 +178,7 @@ impl Raft {
     /// If this node refuses the change. Its state is unchanged.
     pub fn move_member(
         &mut self,
-        at: At,
+        at: StepContext,
         id: NodeId,
         address: &str,
     ) -> Result<Position, ChangeRefused> {
@@ -180,7 +188,7 @@ impl Raft {
     }
 
     /// Checks that this node leads, and that no other change is in progress.
-    fn check_no_change(&self) -> Result<&Leading, ChangeRefused> {
+    fn check_no_change(&self) -> Result<&LeaderState, ChangeRefused> {
         let Some(leading) = self.role.leading() else {
             return Err(ProposalRefused::NotLeader.into());
         };
@@ -196,7 +204,11 @@ impl Raft {
         Ok(leading)
     }
 
-    fn append_members(&mut self, at: At, members: Members) -> Result<Position, ChangeRefused> {
+    fn append_members(
+        &mut self,
+        at: StepContext,
+        members: Members,
+    ) -> Result<Position, ChangeRefused> {
         let pushed = self.push(at, Payload::Members(members));
         let position = pushed.map_err(|(why, _)| why)?;
         self.replicate_to_new_members(at);
@@ -257,20 +269,20 @@ impl Raft {
     }
 
     /// The last heartbeat that each follower of this leader has answered.
-    pub fn answered_beats(&self) -> BTreeMap<NodeId, Beat> {
+    pub fn answered_beats(&self) -> BTreeMap<NodeId, HeartbeatRound> {
         let followers = self.role.leading().map(|leading| &leading.followers);
         let beats = followers.into_iter().flatten();
         beats.map(|(id, follower)| (*id, follower.beat)).collect()
     }
 
     /// Whether a follower has replied lately.
-    fn is_live(&self, leading: &Leading, id: NodeId, now: Time) -> bool {
+    fn is_live(&self, leading: &LeaderState, id: NodeId, now: Time) -> bool {
         let heard = leading.followers.get(&id).map(|follower| follower.heard);
         heard.is_some_and(|heard| now < heard + self.settings.patience())
     }
 
     /// Whether a learner lacks so few entries that it may become a voter.
-    fn has_caught_up(&self, leading: &Leading, learner: NodeId) -> bool {
+    fn has_caught_up(&self, leading: &LeaderState, learner: NodeId) -> bool {
         let has = leading.followers.get(&learner).map_or(0, |f| f.matched);
         // An entry of the current term shows that the learner is reachable now.
         let has_caught_up =
@@ -293,12 +305,12 @@ impl Raft {
     }
 
     /// Starts replication to new members. A removed member stays until the removal is committed.
-    fn replicate_to_new_members(&mut self, at: At) {
+    fn replicate_to_new_members(&mut self, at: StepContext) {
         let (me, next) = (self.id(), self.log.last().index + 1);
         let members = self.members().clone();
         if let Role::Leader(leading) = &mut self.role {
             for id in members.ids().filter(|&id| id != me) {
-                let new = || Follower::new(next, at.now);
+                let new = || Progress::new(next, at.now);
                 leading.followers.entry(id).or_insert_with(new);
             }
         }
@@ -307,7 +319,7 @@ impl Raft {
     /// Completes a committed membership change: sends removed nodes a last heartbeat with the
     /// commit index and stops replication to them. If this leader was removed, it "steps down once
     /// Cnew is committed" (dissertation, 4.2.2).
-    pub(super) fn complete_member_change(&mut self, at: At) {
+    pub(super) fn complete_member_change(&mut self, at: StepContext) {
         if self.members_since() > self.commit {
             return;
         }

@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Address, Chunk, Entries, Introduction, NodeId, Position, Term, registration};
+use super::{Chunk, Entries, ExpectedIdentity, Introduction, NodeId, Position, Term, registration};
 use crate::Time;
 
 /// A message from one node to another. All messages are one-way. A reply is a separate message. The
@@ -42,7 +42,7 @@ pub enum Body {
         /// The attempt from the request.
         attempt: u64,
         /// The vote.
-        answer: Answer,
+        answer: VoteResult,
     },
     /// RequestVote (5.2, figure 2).
     RequestVote {
@@ -55,7 +55,7 @@ pub enum Body {
     /// The answer to [`Body::RequestVote`]. Its term identifies the election.
     VoteReply {
         /// The vote.
-        answer: Answer,
+        answer: VoteResult,
     },
     /// AppendEntries (5.3, figure 2). Without entries it is a heartbeat.
     AppendEntries {
@@ -66,22 +66,22 @@ pub enum Body {
         /// The leader's commit index.
         commit: u64,
         /// The leader's heartbeat round.
-        beat: Beat,
+        beat: HeartbeatRound,
     },
     /// The answer to [`Body::AppendEntries`].
     AppendReply {
         /// The latest beat received from the leader. The default value if the leader's term is
         /// over.
-        beat: Beat,
+        beat: HeartbeatRound,
         /// The result.
-        answer: Appended,
+        answer: AppendResult,
     },
     /// InstallSnapshot (section 7): one chunk of a snapshot.
     InstallSnapshot {
         /// The chunk.
         chunk: Chunk,
         /// The leader's heartbeat round.
-        beat: Beat,
+        beat: HeartbeatRound,
     },
     /// The answer to [`Body::InstallSnapshot`] while chunks are missing. When the complete snapshot
     /// is durable, a [`Body::AppendReply`] follows.
@@ -91,7 +91,7 @@ pub enum Body {
         /// The number of bytes received. The next chunk begins there.
         received: u64,
         /// The latest beat received from the leader.
-        beat: Beat,
+        beat: HeartbeatRound,
     },
     /// Asks the receiver to start an election immediately, for a leadership transfer (dissertation,
     /// 3.10).
@@ -113,7 +113,7 @@ pub enum Body {
     /// nodes refuse it.
     Addressed {
         /// The cluster and the folder.
-        to: Address,
+        to: ExpectedIdentity,
         /// The request or reply, which has no address of its own.
         #[serde(deserialize_with = "crate::codec::read_once")]
         request: Box<Body>,
@@ -128,7 +128,7 @@ pub enum Body {
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
 )]
-pub struct Beat {
+pub struct HeartbeatRound {
     /// The number of the round, unique within the term.
     pub round: u64,
     /// When this message was sent, by the leader's clock. The reply returns it; if the leader relies
@@ -138,7 +138,7 @@ pub struct Beat {
 
 /// The result of AppendEntries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Appended {
+pub enum AppendResult {
     /// The follower's log durably matches the leader's up to this index.
     Matched(u64),
     /// The follower's log has no matching entry before the new ones.
@@ -235,9 +235,9 @@ impl fmt::Display for Message {
                 write!(f, ": {first} to {last}")
             }
             Body::AppendReply { answer, .. } => match answer {
-                Appended::Matched(index) => write!(f, ": equal up to {index}"),
-                Appended::Conflict(at) => write!(f, ": conflict at {}", at.prev),
-                Appended::Stale => f.write_str(": the term has passed"),
+                AppendResult::Matched(index) => write!(f, ": equal up to {index}"),
+                AppendResult::Conflict(at) => write!(f, ": conflict at {}", at.prev),
+                AppendResult::Stale => f.write_str(": the term has passed"),
             },
             _ => Ok(()),
         }
@@ -246,7 +246,7 @@ impl fmt::Display for Message {
 
 /// A vote, or the refusal to vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Answer {
+pub enum VoteResult {
     /// The vote is granted.
     Granted,
     /// The vote is refused. The reason helps to explain why a cluster has no leader.
@@ -259,12 +259,12 @@ pub enum Answer {
     },
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for VoteResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Answer::Granted => f.write_str("granted"),
-            Answer::Refused(why) => write!(f, "refused, {why}"),
-            Answer::Removed { .. } => f.write_str("refused, the candidate was removed"),
+            VoteResult::Granted => f.write_str("granted"),
+            VoteResult::Refused(why) => write!(f, "refused, {why}"),
+            VoteResult::Removed { .. } => f.write_str("refused, the candidate was removed"),
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{NodeId, Raft, Sending};
+use super::{NodeId, ProgressState, Raft};
 use crate::Time;
 
 /// What a leader knows about another member.
@@ -43,7 +43,7 @@ impl Raft {
             // A beat of round 0 means that there was no reply.
             let has_replied = follower.matched > 0 || follower.beat.round > 0;
             let snapshot = match &follower.sending {
-                Sending::Snapshot {
+                ProgressState::Snapshot {
                     snapshot,
                     stored,
                     acked,

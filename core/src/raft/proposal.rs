@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use super::{At, Entry, Payload, Position, Raft, Role};
+use super::{Entry, Payload, Position, Raft, Role, StepContext};
 use crate::Time;
 
 /// Why a leader refused a proposal. Its state is unchanged.
@@ -37,7 +37,11 @@ impl Raft {
     ///
     /// # Errors
     /// If this node refuses the proposal. Its state is unchanged.
-    pub fn propose(&mut self, at: At, payload: Payload) -> Result<Position, ProposalRefused> {
+    pub fn propose(
+        &mut self,
+        at: StepContext,
+        payload: Payload,
+    ) -> Result<Position, ProposalRefused> {
         let position = self.push(at, payload).map_err(|(why, _)| why)?;
         self.send_entries();
         Ok(position)
@@ -51,7 +55,7 @@ impl Raft {
     /// that a caller that holds a lock can drop it after the unlock.
     pub fn push(
         &mut self,
-        at: At,
+        at: StepContext,
         payload: Payload,
     ) -> Result<Position, (ProposalRefused, Payload)> {
         match self.check_proposal(at, &payload) {
@@ -60,7 +64,11 @@ impl Raft {
         }
     }
 
-    fn check_proposal(&mut self, at: At, payload: &Payload) -> Result<(), ProposalRefused> {
+    fn check_proposal(
+        &mut self,
+        at: StepContext,
+        payload: &Payload,
+    ) -> Result<(), ProposalRefused> {
         let Role::Leader(leading) = &mut self.role else {
             return Err(ProposalRefused::NotLeader);
         };
@@ -83,7 +91,7 @@ impl Raft {
     }
 
     /// Appends an entry of the current term to the leader's log.
-    pub(super) fn append_entry(&mut self, at: At, payload: Payload) -> Position {
+    pub(super) fn append_entry(&mut self, at: StepContext, payload: Payload) -> Position {
         let term = self.term();
         let time = self.log_time(at);
         self.log.push(Entry {
@@ -98,7 +106,7 @@ impl Raft {
 
     /// The log time of a new entry. It continues from the last entry of the previous leader
     /// (dissertation, 6.3).
-    fn log_time(&self, at: At) -> Time {
+    fn log_time(&self, at: StepContext) -> Time {
         let since = match &self.role {
             Role::Leader(leading) => {
                 let (time, begin) = leading.log_clock;

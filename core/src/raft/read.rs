@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use thiserror::Error;
 
-use super::{At, Body, Follower, Leading, NodeId, Raft, Role, Sending};
+use super::{Body, LeaderState, NodeId, Progress, ProgressState, Raft, Role, StepContext};
 use crate::Time;
 
 /// Identifies a read by a caller of this node.
@@ -108,7 +108,7 @@ impl Raft {
     ///
     /// # Errors
     /// If too many reads are pending.
-    pub fn read(&mut self, at: At) -> Result<ReadId, ReadRefused> {
+    pub fn read(&mut self, at: StepContext) -> Result<ReadId, ReadRefused> {
         if self.own_reads.waiting.len() >= self.settings.max_reads {
             return Err(ReadRefused::Busy);
         }
@@ -145,7 +145,7 @@ impl Raft {
 
     /// Gives up expired reads and a silent leader, and repeats the request for the other reads if
     /// it is due.
-    pub fn retry(&mut self, at: At) {
+    pub fn retry(&mut self, at: StepContext) {
         if self
             .leader_expires()
             .is_some_and(|expires| expires <= at.now)
@@ -160,7 +160,7 @@ impl Raft {
 
     /// Requests a read index for all pending reads. The request names the latest one, whose read
     /// index is valid for all.
-    pub(super) fn request_read_index(&mut self, at: At) {
+    pub(super) fn request_read_index(&mut self, at: StepContext) {
         let Some(read) = self.own_reads.latest() else {
             return;
         };
@@ -178,7 +178,7 @@ impl Raft {
     }
 
     /// Gives up expired reads: there is no leader, or it is unreachable.
-    pub(super) fn give_up_reads(&mut self, at: At) {
+    pub(super) fn give_up_reads(&mut self, at: StepContext) {
         let waiting = self.own_reads.waiting.iter();
         let late = waiting.take_while(|(_, until)| **until <= at.now);
         if let Some((&latest, _)) = late.last() {
@@ -187,7 +187,7 @@ impl Raft {
     }
 
     /// Handles a node's request for the index that it must apply before a read.
-    pub(super) fn on_read_index(&mut self, at: At, from: NodeId, read: u64) {
+    pub(super) fn on_read_index(&mut self, at: StepContext, from: NodeId, read: u64) {
         if self.answers_version(from, read) {
             return;
         }
@@ -203,7 +203,7 @@ impl Raft {
     /// Handles the leader's reply to that request.
     pub(super) fn on_read_index_reply(
         &mut self,
-        at: At,
+        at: StepContext,
         from: NodeId,
         read: u64,
         index: Option<u64>,
@@ -222,7 +222,7 @@ impl Raft {
     }
 
     /// Answers the reads whose round a majority has answered, and starts a round for waiting reads.
-    pub(super) fn advance_reads(&mut self, at: At) {
+    pub(super) fn advance_reads(&mut self, at: StepContext) {
         loop {
             let commit = self.commit;
             let Some(leading) = self.role.leading() else {
@@ -284,8 +284,9 @@ impl Raft {
         let (read, index) = (latest.0, Some(index));
         self.send(reader, Body::ReadIndexReply { read, index });
         // The reader can serve its reads only when it knows that the index is committed.
-        let lags =
-            |f: &Follower| f.told < self.commit && matches!(f.sending, Sending::Streaming { .. });
+        let lags = |f: &Progress| {
+            f.told < self.commit && matches!(f.sending, ProgressState::Streaming { .. })
+        };
         if self.follower(reader).is_some_and(lags) {
             self.send_heartbeat(reader);
         }
@@ -293,26 +294,26 @@ impl Raft {
 
     /// Whether this leader holds a valid lease. A majority answered recent heartbeats, and these
     /// nodes refuse to vote for another node for a while (dissertation, 6.4.1).
-    pub(super) fn has_lease(&self, leading: &Leading, now: Time) -> bool {
+    pub(super) fn has_lease(&self, leading: &LeaderState, now: Time) -> bool {
         let Some(lease) = self.lease() else {
             return false;
         };
         // Round 0 means that the follower has not answered yet.
-        let promised = |f: &Follower| f.beat.round > 0 && f.beat.outlasts_restart();
-        let answered = |f: &Follower| promised(f).then_some(f.beat.sent);
+        let promised = |f: &Progress| f.beat.round > 0 && f.beat.outlasts_restart();
+        let answered = |f: &Progress| promised(f).then_some(f.beat.sent);
         let sent = self.reached_by_majority(leading, Some(now), answered);
         !leading.lease_void && sent.flatten().is_some_and(|sent| now < sent + lease)
     }
 
     /// Schedules a request to the next leader for the pending reads of this node's callers. Other
     /// nodes repeat their own requests.
-    pub(super) fn reschedule_reads(&mut self, at: At) {
+    pub(super) fn reschedule_reads(&mut self, at: StepContext) {
         let again = at.now + self.settings.heartbeat;
         self.own_reads.retry_at = self.own_reads.latest().map(|_| again);
     }
 
     /// Answers the pending reads of this node's callers after it became leader.
-    pub(super) fn resume_reads_as_leader(&mut self, at: At) {
+    pub(super) fn resume_reads_as_leader(&mut self, at: StepContext) {
         self.request_read_index(at);
     }
 }

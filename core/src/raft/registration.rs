@@ -9,7 +9,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{At, Beat, Body, ClusterId, Conflict, FolderId, NodeId, Payload, Raft, Registry, Role};
+use super::{
+    Body, ClusterId, Conflict, HeartbeatRound, NodeId, Payload, Raft, Registry, Role, StepContext,
+    StorageId,
+};
 
 /// A read index request with this number asks the receiver to introduce itself. Reads never have
 /// it.
@@ -39,7 +42,7 @@ const ROUNDS_PER_CHECK: u64 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Told {
-    folder: Option<FolderId>,
+    folder: Option<StorageId>,
     /// The heartbeat round in which the member told it. Later rounds have it as their address.
     round: u64,
 }
@@ -84,12 +87,12 @@ impl Raft {
     }
 
     /// The folder that a member has told this leader.
-    pub(super) fn told_folder(&self, id: NodeId) -> Option<FolderId> {
+    pub(super) fn told_folder(&self, id: NodeId) -> Option<StorageId> {
         self.role.leading()?.registration.told.get(&id)?.folder
     }
 
     /// Records the folder of a member that is not registered.
-    pub(super) fn folder_told(&mut self, at: At, from: NodeId, folder: Option<FolderId>) {
+    pub(super) fn folder_told(&mut self, at: StepContext, from: NodeId, folder: Option<StorageId>) {
         let missing = self.unregistered();
         let Role::Leader(leading) = &mut self.role else {
             return;
@@ -109,7 +112,7 @@ impl Raft {
     }
 
     /// Registers the members whose folders are confirmed. The first registry has all members.
-    pub(super) fn register_folders(&mut self, at: At) {
+    pub(super) fn register_folders(&mut self, at: StepContext) {
         let Some(leading) = self.role.leading() else {
             return;
         };
@@ -150,7 +153,7 @@ impl Raft {
     }
 
     /// Records a request to a follower that follows the entry at `prev`.
-    pub(super) fn check_folder(&mut self, to: NodeId, beat: Beat, prev: u64) {
+    pub(super) fn check_folder(&mut self, to: NodeId, beat: HeartbeatRound, prev: u64) {
         if self.registry().is_none() {
             return;
         }
@@ -178,7 +181,12 @@ impl Raft {
     }
 
     /// Whether this conflict proves that a follower has lost an entry which it had confirmed.
-    pub(super) fn has_lost_entries(&self, id: NodeId, beat: Beat, conflict: Conflict) -> bool {
+    pub(super) fn has_lost_entries(
+        &self,
+        id: NodeId,
+        beat: HeartbeatRound,
+        conflict: Conflict,
+    ) -> bool {
         let leading = self.role.leading();
         let check = leading.and_then(|leading| leading.registration.checks.get(&id));
         check.is_some_and(|check| check.request == Some((beat.round, conflict.prev)))
@@ -187,13 +195,13 @@ impl Raft {
     /// A follower lacks an entry that it had acknowledged: its folder is an old copy, or damaged.
     /// It may also have forgotten a vote, so no later leader may count it either. Only the reply to
     /// a certain request shows this, so a forged message cannot expel a node.
-    pub(super) fn expel_folder(&mut self, at: At, id: NodeId) {
+    pub(super) fn expel_folder(&mut self, at: StepContext, id: NodeId) {
         let known = self.registry().filter(|registry| {
             let folder = registry.folder(id);
-            folder.is_some_and(|folder| folder != FolderId::LOST) && self.knows_registry()
+            folder.is_some_and(|folder| folder != StorageId::LOST) && self.knows_registry()
         });
         if let Some(mut registry) = known.cloned() {
-            registry.folders.insert(id, Some(FolderId::LOST));
+            registry.folders.insert(id, Some(StorageId::LOST));
             let _ = self.propose(at, Payload::Registry(registry.into()));
         }
     }

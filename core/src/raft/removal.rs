@@ -5,7 +5,7 @@
 //! only a hint, which may be old or forged: the node asks again after a long pause, and any message
 //! from a leader of its cluster ends the pause.
 
-use super::{Answer, At, Body, NodeId, Raft, Refusal};
+use super::{Body, NodeId, Raft, Refusal, StepContext, VoteResult};
 
 /// A removed node asks again after this many of the longest election timeouts.
 const LONG_PAUSE: u32 = 100;
@@ -25,29 +25,29 @@ impl Raft {
 
     /// The answer to a candidate that gets no vote. It names the removal, if the candidate was
     /// removed.
-    pub(super) fn refuse(&self, candidate: NodeId, why: Refusal) -> Answer {
+    pub(super) fn refuse(&self, candidate: NodeId, why: Refusal) -> VoteResult {
         match self.removed_since(candidate) {
-            Some(since) => Answer::Removed { since },
-            None => Answer::Refused(why),
+            Some(since) => VoteResult::Removed { since },
+            None => VoteResult::Refused(why),
         }
     }
 
     /// Answers a vote request that is ignored otherwise, if the candidate was removed.
     pub(super) fn inform_if_removed(&mut self, candidate: NodeId) {
         if let Some(since) = self.removed_since(candidate) {
-            let answer = Answer::Removed { since };
+            let answer = VoteResult::Removed { since };
             self.send(candidate, Body::VoteReply { answer });
         }
     }
 
     /// Checks an answer that may name a removal. The voter may lag behind: it does not know yet
     /// that this node was added, or added again.
-    pub(super) fn check_removal(&self, answer: Answer) -> Answer {
+    pub(super) fn check_removal(&self, answer: VoteResult) -> VoteResult {
         match answer {
-            Answer::Removed { since }
+            VoteResult::Removed { since }
                 if self.members_since() > since && self.members().votes(self.id()) =>
             {
-                Answer::Refused(Refusal::LeaderAlive)
+                VoteResult::Refused(Refusal::LeaderAlive)
             }
             answer => answer,
         }
@@ -55,7 +55,7 @@ impl Raft {
 
     /// Learns from the answers to a campaign that failed whether this node was removed. If so many
     /// voters named a removal that it cannot win, it pauses.
-    pub(super) fn notice_removal(&mut self, at: At) {
+    pub(super) fn notice_removal(&mut self, at: StepContext) {
         let Some(tally) = self.role.tally() else {
             return;
         };

@@ -4,8 +4,8 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use super::{
-    Appended, At, Beat, Body, Conflict, Entries, Entry, Follower, NodeId, Position, Raft, Role,
-    Sending,
+    AppendResult, Body, Conflict, Entries, Entry, HeartbeatRound, NodeId, Position, Progress,
+    ProgressState, Raft, Role, StepContext,
 };
 
 /// How long the reply to a message may take for each further short message that is in flight.
@@ -40,16 +40,16 @@ impl Raft {
                 return;
             };
             match &follower.sending {
-                Sending::Probing { asked: true } => return,
-                Sending::Streaming { in_flight }
+                ProgressState::Probing { asked: true } => return,
+                ProgressState::Streaming { in_flight }
                     if in_flight.len() >= window || follower.next > last =>
                 {
                     return;
                 }
-                Sending::Snapshot { .. } => return self.send_chunks(to),
+                ProgressState::Snapshot { .. } => return self.send_chunks(to),
                 _ => {}
             }
-            let probing = matches!(follower.sending, Sending::Probing { .. });
+            let probing = matches!(follower.sending, ProgressState::Probing { .. });
             self.send_append(to, false);
             if probing || self.reads_entries_for(to) {
                 return;
@@ -69,7 +69,7 @@ impl Raft {
         let Some((leading, follower)) = self.role.leading().zip(self.follower(to)) else {
             return false;
         };
-        let Sending::Streaming { in_flight } = &follower.sending else {
+        let ProgressState::Streaming { in_flight } = &follower.sending else {
             return false;
         };
         let answered = leading.now.since(follower.beat.sent_at());
@@ -137,8 +137,8 @@ impl Raft {
             follower.long_message(prev.index + entries.len() as u64);
         }
         match &mut follower.sending {
-            Sending::Probing { asked } => *asked = true,
-            Sending::Streaming { in_flight } if !entries.is_empty() => {
+            ProgressState::Probing { asked } => *asked = true,
+            ProgressState::Streaming { in_flight } if !entries.is_empty() => {
                 follower.next += entries.len() as u64;
                 in_flight.push_back(follower.next - 1);
             }
@@ -164,15 +164,15 @@ impl Raft {
         long.is_some_and(|long| long.is_in_force()) && size() > self.settings.max_payload
     }
 
-    pub(super) fn beat(&self) -> Beat {
+    pub(super) fn beat(&self) -> HeartbeatRound {
         let leading = self.role.leading();
-        leading.map_or(Beat::default(), |leading| Beat {
+        leading.map_or(HeartbeatRound::default(), |leading| HeartbeatRound {
             round: leading.round,
             sent: leading.now,
         })
     }
 
-    pub(super) fn follower(&self, id: NodeId) -> Option<&Follower> {
+    pub(super) fn follower(&self, id: NodeId) -> Option<&Progress> {
         self.role.leading()?.followers.get(&id)
     }
 
@@ -180,10 +180,10 @@ impl Raft {
     /// is not one of its followers.
     pub(super) fn record_follower_contact(
         &mut self,
-        at: At,
+        at: StepContext,
         from: NodeId,
-        beat: Beat,
-    ) -> Option<&mut Follower> {
+        beat: HeartbeatRound,
+    ) -> Option<&mut Progress> {
         let Role::Leader(leading) = &mut self.role else {
             return None;
         };
@@ -195,9 +195,15 @@ impl Raft {
     }
 
     /// Records how far a follower's log matches, and sends what it needs next.
-    pub(super) fn on_append_reply(&mut self, at: At, from: NodeId, beat: Beat, answer: Appended) {
+    pub(super) fn on_append_reply(
+        &mut self,
+        at: StepContext,
+        from: NodeId,
+        beat: HeartbeatRound,
+        answer: AppendResult,
+    ) {
         let last = self.log.last().index;
-        if let Appended::Conflict(conflict) = answer
+        if let AppendResult::Conflict(conflict) = answer
             && self.has_lost_entries(from, beat, conflict)
         {
             return self.expel_folder(at, from);
@@ -206,15 +212,15 @@ impl Raft {
             return;
         };
         match answer {
-            Appended::Stale => return,
-            Appended::Matched(matched) => {
+            AppendResult::Stale => return,
+            AppendResult::Matched(matched) => {
                 assert!(
                     matched <= last,
                     "{from} confirmed entry {matched}, but the leader's log ends at {last}"
                 );
                 follower.record_match(matched);
             }
-            Appended::Conflict(conflict) => {
+            AppendResult::Conflict(conflict) => {
                 if !follower.expects(conflict) {
                     return self.advance_reads(at);
                 }
@@ -223,7 +229,7 @@ impl Raft {
                     && let Some(follower) = leading.followers.get_mut(&from)
                 {
                     follower.next = next.clamp(follower.matched + 1, last + 1);
-                    follower.sending = Sending::Probing { asked: false };
+                    follower.sending = ProgressState::Probing { asked: false };
                 }
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! A reply goes to the configured address of the node that asked. If that address is wrong, it
 //! reaches the node with the same number in another cluster, where it must not count as a vote or
-//! an acknowledgement. So a reply repeats the cluster in the [`Address`] of its request.
+//! an acknowledgement. So a reply repeats the cluster in the [`ExpectedIdentity`] of its request.
 //!
 //! A reply without an address comes from another cluster, or from a member of an earlier release.
 //! A node that knows its cluster holds such a reply back, and sends the member a *probe*: a
@@ -12,7 +12,9 @@
 
 use std::collections::BTreeMap;
 
-use super::{Address, Body, ClusterId, MAX_MEMBERS, Message, NodeId, Position, Raft, Term};
+use super::{
+    Body, ClusterId, ExpectedIdentity, MAX_MEMBERS, Message, NodeId, Position, Raft, Term,
+};
 
 /// What a node knows about the addresses of replies. Empty once all members know the cluster and
 /// address their replies.
@@ -47,9 +49,9 @@ impl Raft {
 
     /// The address of a reply. It names no folder: this node may lag behind the entry that
     /// registers the receiver.
-    pub(super) fn reply_address(&self, to: NodeId) -> Address {
+    pub(super) fn reply_address(&self, to: NodeId) -> ExpectedIdentity {
         let asked = self.identities.replies.asked.get(&to).copied();
-        Address {
+        ExpectedIdentity {
             cluster: asked.or(self.identities.cluster()),
             folder: None,
         }

@@ -9,14 +9,14 @@ use super::read::Reads;
 use super::registration::Registration;
 use super::state_version::Upgrade;
 use super::transfer::Transfer;
-use super::{Beat, Follower, NodeId, Tally};
+use super::{HeartbeatRound, NodeId, Progress, Tally};
 use crate::Time;
 
 /// A node's role (figure 4). Each variant holds the data that only this role uses.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// The node follows a leader, or waits for one.
-    Follower(Following),
+    Follower(FollowerState),
     /// The node runs a pre-vote: it asks whether it could win an election.
     PreCandidate {
         /// Identifies this pre-vote.
@@ -32,12 +32,12 @@ pub enum Role {
         handed_over: bool,
     },
     /// The node leads.
-    Leader(Leading),
+    Leader(LeaderState),
 }
 
 /// The state of a follower.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
-pub struct Following {
+pub struct FollowerState {
     /// The leader of the current term, once a message from it has arrived.
     pub leader: Option<NodeId>,
     /// Why this node stepped down, if it led this term before.
@@ -45,7 +45,7 @@ pub struct Following {
     /// When this node granted its vote, while it waits for the winner. Only with pre-vote.
     pub(super) voted: Option<Time>,
     /// The latest beat received from the leader.
-    pub(super) beat: Beat,
+    pub(super) beat: HeartbeatRound,
     /// The index up to which the log is known to match the leader's.
     pub(super) matched: u64,
     /// Whether a reply to the leader is pending until received entries are durable.
@@ -65,13 +65,13 @@ pub enum GaveUp {
 
 /// The state of a leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Leading {
+pub struct LeaderState {
     /// The index of the no-op entry with which the term began.
     pub(super) noop_index: u64,
     /// When the next heartbeats are due.
     pub(super) next_heartbeat: Time,
     /// The state "for each server" (figure 2): all voters and learners except this node.
-    pub(super) followers: BTreeMap<NodeId, Follower>,
+    pub(super) followers: BTreeMap<NodeId, Progress>,
     /// The number of the latest heartbeat round.
     pub(super) round: u64,
     /// The time of the latest input. Outgoing messages carry it as their send time.
@@ -119,7 +119,7 @@ impl fmt::Display for RoleKind {
 
 impl Role {
     pub(super) fn follower() -> Role {
-        Role::Follower(Following::default())
+        Role::Follower(FollowerState::default())
     }
 
     /// The name of the role.
@@ -141,7 +141,7 @@ impl Role {
     }
 
     /// The leader's state, if this is a leader.
-    pub fn leading(&self) -> Option<&Leading> {
+    pub fn leading(&self) -> Option<&LeaderState> {
         match self {
             Role::Leader(leading) => Some(leading),
             _ => None,

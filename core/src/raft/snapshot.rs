@@ -4,7 +4,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    At, Beat, Body, Entries, Follower, Leading, Log, Members, NodeId, Position, Raft, Role, Sending,
+    Body, Entries, HeartbeatRound, LeaderState, Log, Members, NodeId, Position, Progress,
+    ProgressState, Raft, Role, StepContext,
 };
 use crate::Time;
 
@@ -82,7 +83,11 @@ impl Raft {
         }
         // While a follower receives a snapshot, it falls behind. If a new snapshot removed the
         // entries in between, the follower would need that one too. So the limit is higher for now.
-        let sends = || self.role.leading().is_some_and(Leading::sends_snapshots);
+        let sends = || {
+            self.role
+                .leading()
+                .is_some_and(LeaderState::sends_snapshots)
+        };
         let (bytes, enough) = (self.bytes_since_snapshot(), self.settings.snapshot_every);
         let is_due = bytes >= enough && (bytes >= enough.saturating_mul(4) || !sends());
         is_due && self.knows_members() && self.applied > last
@@ -171,7 +176,7 @@ impl Raft {
         let live = leading.followers.values();
         let live = live.filter(|follower| leading.now < follower.heard + patience);
         let reached = live.map(|follower| match &follower.sending {
-            Sending::Snapshot { snapshot, .. } => snapshot.last.index,
+            ProgressState::Snapshot { snapshot, .. } => snapshot.last.index,
             _ => follower.matched,
         });
         reached.filter(|reached| *reached > 0).min()
@@ -194,7 +199,7 @@ impl Raft {
         let mut chunks = Vec::new();
         if let Role::Leader(leading) = &mut self.role
             && let Some(follower) = leading.followers.get_mut(&to)
-            && let Sending::Snapshot {
+            && let ProgressState::Snapshot {
                 snapshot,
                 stored,
                 acked,
@@ -253,8 +258,8 @@ impl Raft {
     /// Sends a chunk without data as a heartbeat to a follower that receives a snapshot.
     pub(super) fn send_empty_chunk(&mut self, to: NodeId) {
         let beat = self.beat();
-        if let Some(Follower {
-            sending: Sending::Snapshot {
+        if let Some(Progress {
+            sending: ProgressState::Snapshot {
                 snapshot, acked, ..
             },
             ..
@@ -271,7 +276,13 @@ impl Raft {
     }
 
     /// Handles a piece of the leader's snapshot (InstallSnapshot, figure 13).
-    pub(super) fn on_install_snapshot(&mut self, at: At, from: NodeId, chunk: Chunk, beat: Beat) {
+    pub(super) fn on_install_snapshot(
+        &mut self,
+        at: StepContext,
+        from: NodeId,
+        chunk: Chunk,
+        beat: HeartbeatRound,
+    ) {
         let beat = self.record_leader_contact(at, from, beat);
         let last = chunk.last;
         if last.index <= self.commit {
@@ -355,16 +366,16 @@ impl Raft {
     /// Records how much of a snapshot a follower has, and sends the next pieces.
     pub(super) fn on_snapshot_reply(
         &mut self,
-        at: At,
+        at: StepContext,
         from: NodeId,
         of: Position,
         received: u64,
-        beat: Beat,
+        beat: HeartbeatRound,
     ) {
         let Some(follower) = self.record_follower_contact(at, from, beat) else {
             return;
         };
-        if let Sending::Snapshot {
+        if let ProgressState::Snapshot {
             snapshot,
             acked,
             sent,
@@ -395,10 +406,10 @@ impl Raft {
     }
 }
 
-impl Leading {
+impl LeaderState {
     /// Whether a snapshot is being sent to any follower.
     pub fn sends_snapshots(&self) -> bool {
-        let sends = |f: &Follower| matches!(f.sending, Sending::Snapshot { .. });
+        let sends = |f: &Progress| matches!(f.sending, ProgressState::Snapshot { .. });
         self.followers.values().any(sends)
     }
 }

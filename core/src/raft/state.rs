@@ -13,8 +13,8 @@ use super::log::Discarded;
 use super::snapshot::Incoming;
 use super::stored_snapshot::StoredSnapshots;
 use super::{
-    Answer, Body, Following, Log, LongMessages, Members, Message, Payload, Role, Settings,
-    Snapshot, Stored,
+    Body, FollowerState, Log, LongMessages, Members, Message, Payload, Role, Settings, Snapshot,
+    Stored, VoteResult,
 };
 use crate::Time;
 
@@ -71,7 +71,7 @@ pub struct HardState {
 
 /// The time and the randomness that accompany every input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct At {
+pub struct StepContext {
     /// The current time.
     pub now: Time,
     /// A new random number that uses all 64 bits.
@@ -146,7 +146,7 @@ impl Raft {
     ///
     /// # Panics
     /// If the settings are invalid, or if the stored entries do not follow the stored snapshot.
-    pub fn new(at: At, settings: Settings, stored: Stored) -> Raft {
+    pub fn new(at: StepContext, settings: Settings, stored: Stored) -> Raft {
         let id = settings.id;
         assert!(
             settings.members.is_empty() || settings.members.contains(id),
@@ -226,7 +226,7 @@ impl Raft {
     /// # Panics
     /// If the message proves that an invariant is violated: two leaders in one term, or a conflict
     /// with a committed entry.
-    pub fn receive(&mut self, at: At, message: Message) {
+    pub fn receive(&mut self, at: StepContext, message: Message) {
         if message.to != self.id() || message.from == self.id() {
             return;
         }
@@ -261,7 +261,7 @@ impl Raft {
             } => self.on_append_entries(at, from, prev, entries, commit, beat),
             // The voter ignored the term of the request. A removal holds in every term.
             Body::VoteReply {
-                answer: answer @ Answer::Removed { .. },
+                answer: answer @ VoteResult::Removed { .. },
             } if !current => self.on_vote_reply(from, answer),
             Body::InstallSnapshot { chunk, beat } => {
                 self.on_install_snapshot(at, from, chunk, beat)
@@ -374,7 +374,7 @@ impl Raft {
     }
 
     /// Enters a later term, without a vote.
-    pub(super) fn enter_term(&mut self, at: At, term: Term) {
+    pub(super) fn enter_term(&mut self, at: StepContext, term: Term) {
         self.set_hard_state(HardState {
             term,
             voted_for: None,
@@ -389,12 +389,12 @@ impl Raft {
     /// Becomes or remains a follower in the current term. A leader that steps down chooses a new
     /// deadline. In other roles the deadline stays, because only a message from the leader or a
     /// granted vote resets it (5.2).
-    pub(super) fn become_follower(&mut self, at: At, leader: Option<NodeId>) {
+    pub(super) fn become_follower(&mut self, at: StepContext, leader: Option<NodeId>) {
         let old = std::mem::replace(&mut self.role, Role::follower());
         match old {
             // The known match with the leader's log remains valid while the leader is the same.
             Role::Follower(following) if following.leader == leader => {
-                self.role = Role::Follower(Following {
+                self.role = Role::Follower(FollowerState {
                     gave_up: None,
                     ..following
                 });
@@ -406,15 +406,15 @@ impl Raft {
             }
             _ => {}
         }
-        self.role = Role::Follower(Following {
+        self.role = Role::Follower(FollowerState {
             leader,
-            ..Following::default()
+            ..FollowerState::default()
         });
     }
 
     /// Chooses a new election deadline: "election timeouts are chosen randomly from a fixed
     /// interval" (5.2).
-    pub(super) fn reset_deadline(&mut self, at: At) {
+    pub(super) fn reset_deadline(&mut self, at: StepContext) {
         let Settings {
             election_timeout_min: min,
             election_timeout_max: max,

@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{At, Body, NodeId, Payload, Raft, Role};
+use super::{Body, NodeId, Payload, Raft, Role, StepContext};
 
 /// A version of the rules of the replicated state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -69,7 +69,7 @@ impl Raft {
     /// Raises the version of the replicated state to the latest, if this node leads and all members
     /// know it. Otherwise the next heartbeats ask them. Call it again after more entries were
     /// applied, as long as the state wants later rules.
-    pub fn raise_state_version(&mut self, at: At) {
+    pub fn raise_state_version(&mut self, at: StepContext) {
         if let Role::Leader(leading) = &mut self.role {
             leading.upgrade.get_or_insert_default();
         }
@@ -84,7 +84,7 @@ impl Raft {
 
     /// Asks the members which version they know, if the version is to be raised. Raises it if all
     /// of them have answered, and the entry was refused, as it is during a leadership transfer.
-    pub(super) fn ask_for_versions(&mut self, at: At) {
+    pub(super) fn ask_for_versions(&mut self, at: StepContext) {
         if let Some(upgrade) = self.upgrade() {
             upgrade.asked = ENOUGH.min(upgrade.asked + 1);
         }
@@ -119,7 +119,7 @@ impl Raft {
     /// this is one.
     pub(super) fn counts_version(
         &mut self,
-        at: At,
+        at: StepContext,
         from: NodeId,
         read: u64,
         known: Option<u64>,

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Beat, Body, Chunk, Message, NodeId, Position, Raft, Role, Sending, Snapshot, SnapshotHead, Term,
+    Body, Chunk, HeartbeatRound, Message, NodeId, Position, ProgressState, Raft, Role, Snapshot,
+    SnapshotHead, Term,
 };
 
 /// A snapshot that another node sends, and how much of it has arrived.
@@ -22,7 +23,7 @@ pub struct PartialSnapshot {
 
 /// A piece of a stored snapshot that is due to be sent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct PieceToSend {
+pub struct OutgoingChunk {
     /// The message. The data of its chunk is still missing.
     pub message: Message,
     /// The snapshot.
@@ -35,14 +36,14 @@ pub struct PieceToSend {
 
 /// A received piece of a snapshot that is due to be written.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct PieceToStore {
+pub struct IncomingChunk {
     /// The snapshot, and how much of it was there before this piece.
     pub so_far: PartialSnapshot,
     /// The data.
     pub bytes: Bytes,
 }
 
-impl PieceToStore {
+impl IncomingChunk {
     /// Whether the snapshot is complete with this piece.
     pub fn is_last(&self) -> bool {
         self.so_far.received + self.bytes.len() as u64 >= self.so_far.head.length
@@ -54,8 +55,8 @@ impl PieceToStore {
 pub(super) struct StoredSnapshots {
     /// The length of the latest snapshot, in bytes.
     pub(super) length: u64,
-    to_send: Vec<PieceToSend>,
-    to_store: Vec<PieceToStore>,
+    to_send: Vec<OutgoingChunk>,
+    to_store: Vec<IncomingChunk>,
     incoming: Option<IncomingPieces>,
 }
 
@@ -142,10 +143,10 @@ impl Raft {
     }
 
     /// The pieces that are due to be sent. Each is sent when its data has been read.
-    pub fn take_pieces_to_send(&mut self) -> Vec<PieceToSend> {
+    pub fn take_pieces_to_send(&mut self) -> Vec<OutgoingChunk> {
         let stored = self.stored.as_mut();
         let pieces = stored.map_or(Vec::new(), |stored| std::mem::take(&mut stored.to_send));
-        let address = |piece: PieceToSend| PieceToSend {
+        let address = |piece: OutgoingChunk| OutgoingChunk {
             message: self.address(piece.message),
             ..piece
         };
@@ -153,7 +154,7 @@ impl Raft {
     }
 
     /// The received pieces that are due to be written, in order.
-    pub fn take_pieces_to_store(&mut self) -> Vec<PieceToStore> {
+    pub fn take_pieces_to_store(&mut self) -> Vec<IncomingChunk> {
         let stored = self.stored.as_mut();
         stored.map_or(Vec::new(), |stored| std::mem::take(&mut stored.to_store))
     }
@@ -163,7 +164,7 @@ impl Raft {
         let followers = self.role.leading().into_iter();
         let followers = followers.flat_map(|leading| leading.followers.values());
         let sent = followers.filter_map(|follower| match &follower.sending {
-            Sending::Snapshot { snapshot, .. } => Some(snapshot.last),
+            ProgressState::Snapshot { snapshot, .. } => Some(snapshot.last),
             _ => None,
         });
         sent.collect()
@@ -188,7 +189,13 @@ impl Raft {
     }
 
     /// Queues a chunk whose data must be read first.
-    pub(super) fn send_piece(&mut self, to: NodeId, chunk: Chunk, beat: Beat, length: usize) {
+    pub(super) fn send_piece(
+        &mut self,
+        to: NodeId,
+        chunk: Chunk,
+        beat: HeartbeatRound,
+        length: usize,
+    ) {
         let (last, offset) = (chunk.last, chunk.offset);
         let message = Message {
             from: self.id(),
@@ -201,11 +208,11 @@ impl Raft {
         };
         // A repetition replaces a piece that a slow disk has not delivered yet. This bounds the
         // queue.
-        let same = |piece: &PieceToSend| {
+        let same = |piece: &OutgoingChunk| {
             (piece.message.to, piece.last, piece.offset) == (to, last, offset)
         };
         stored.to_send.retain(|piece| !same(piece));
-        stored.to_send.push(PieceToSend {
+        stored.to_send.push(OutgoingChunk {
             message,
             last,
             offset,
@@ -214,7 +221,7 @@ impl Raft {
     }
 
     /// Handles a chunk from the leader if snapshots are stored. A reply confirms what is written.
-    pub(super) fn receive_piece(&mut self, from: NodeId, chunk: Chunk, beat: Beat) {
+    pub(super) fn receive_piece(&mut self, from: NodeId, chunk: Chunk, beat: HeartbeatRound) {
         let (term, last) = (self.term(), chunk.last);
         let Some(stored) = &mut self.stored else {
             return;
@@ -249,7 +256,7 @@ impl Raft {
                 let so_far = incoming.partial.clone();
                 incoming.partial.received += chunk.bytes.len() as u64;
                 let bytes = chunk.bytes;
-                stored.to_store.push(PieceToStore { so_far, bytes });
+                stored.to_store.push(IncomingChunk { so_far, bytes });
                 // The reply is sent when the piece is written.
                 return;
             }

@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use super::{At, Body, Follower, NodeId, Raft, Role, Sending};
+use super::{Body, NodeId, Progress, ProgressState, Raft, Role, StepContext};
 use crate::Time;
 
 /// A transfer in progress. It is part of the leader's state, so it ends with the term at the
@@ -54,7 +54,7 @@ impl Raft {
     ///
     /// # Errors
     /// If this node refuses the transfer. Its state is unchanged.
-    pub fn transfer(&mut self, at: At, to: NodeId) -> Result<(), TransferRefused> {
+    pub fn transfer(&mut self, at: StepContext, to: NodeId) -> Result<(), TransferRefused> {
         self.check_target(at.now, to)?;
         self.force_transfer(at, to)
     }
@@ -64,7 +64,7 @@ impl Raft {
     ///
     /// # Errors
     /// If the transfer is invalid now. The state of this node is unchanged.
-    pub fn force_transfer(&mut self, at: At, to: NodeId) -> Result<(), TransferRefused> {
+    pub fn force_transfer(&mut self, at: StepContext, to: NodeId) -> Result<(), TransferRefused> {
         let until = at.now + self.settings.election_timeout_max;
         let votes = to != self.id() && self.members().votes(to);
         let Role::Leader(leading) = &mut self.role else {
@@ -93,7 +93,7 @@ impl Raft {
     /// one node receives TimeoutNow. Until then, the [successor](Raft::successor) is the target.
     ///
     /// Returns whether a transfer is in progress now, which may be an earlier one.
-    pub fn transfer_to_any(&mut self, at: At) -> bool {
+    pub fn transfer_to_any(&mut self, at: StepContext) -> bool {
         let successor = self.successor(at.now);
         if let Some(to) = successor.filter(|&to| self.check_target(at.now, to).is_ok())
             && let Role::Leader(leading) = &mut self.role
@@ -124,7 +124,7 @@ impl Raft {
             return Err(TransferRefused::Silent(to));
         }
         // A new leader does not know yet which entries the others have.
-        let is_known = !matches!(target.sending, Sending::Probing { .. });
+        let is_known = !matches!(target.sending, ProgressState::Probing { .. });
         let entries = self.log.last().index - target.matched;
         if is_known && entries > MAX_TARGET_LAG {
             return Err(TransferRefused::Behind { to, entries });
@@ -137,7 +137,7 @@ impl Raft {
     /// its term and replied within the shortest election timeout.
     pub fn successor(&self, now: Time) -> Option<NodeId> {
         let leading = self.role.leading()?;
-        let replies = |follower: &Follower| {
+        let replies = |follower: &Progress| {
             follower.matched >= leading.noop_index
                 && now < follower.heard + self.settings.election_timeout_min
         };
@@ -185,14 +185,14 @@ impl Raft {
         }
     }
 
-    pub(super) fn give_up_transfer(&mut self, at: At) {
+    pub(super) fn give_up_transfer(&mut self, at: StepContext) {
         if let Role::Leader(leading) = &mut self.role {
             leading.transfer = leading.transfer.filter(|transfer| at.now < transfer.until);
         }
     }
 
     /// The leader transfers its leadership to this node: the election deadline is now.
-    pub(super) fn on_timeout_now(&mut self, at: At, from: NodeId) {
+    pub(super) fn on_timeout_now(&mut self, at: StepContext, from: NodeId) {
         if self.leader() == Some(from) && self.may_campaign() {
             self.deadline = at.now;
             self.handed_over = true;

@@ -7,8 +7,8 @@
 //! vote, an entry or a snapshot may be wrong and still possible.
 
 use super::{
-    Appended, Beat, Body, Entries, MAX_MEMBERS, Members, Message, Payload, Position, Raft,
-    StateVersion, Term,
+    AppendResult, Body, Entries, HeartbeatRound, MAX_MEMBERS, Members, Message, Payload, Position,
+    Raft, StateVersion, Term,
 };
 use crate::Time;
 
@@ -52,7 +52,9 @@ impl Raft {
             Body::AppendReply { beat, answer } if term == self.term() => {
                 let last = self.log().last().index;
                 match answer {
-                    Appended::Matched(index) if self.role.leading().is_some() && *index > last => {
+                    AppendResult::Matched(index)
+                        if self.role.leading().is_some() && *index > last =>
+                    {
                         Some("it confirms an entry that does not exist")
                     }
                     _ => self.check_beat(*beat),
@@ -106,7 +108,7 @@ impl Raft {
     }
 
     /// Checks that this leader has begun the round that a reply names.
-    fn check_beat(&self, beat: Beat) -> Option<&'static str> {
+    fn check_beat(&self, beat: HeartbeatRound) -> Option<&'static str> {
         let leading = self.role.leading()?;
         let begun = beat.round <= leading.round && beat.sent_at() <= leading.now;
         (!begun).then_some("it answers a heartbeat that was never sent")
@@ -120,11 +122,11 @@ fn are_possible(members: &Members) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::{At, Chunk, Entry, NodeId, Settings, SnapshotHead, Stored};
+    use crate::raft::{Chunk, Entry, NodeId, Settings, SnapshotHead, StepContext, Stored};
 
-    fn at(millis: u64) -> At {
+    fn at(millis: u64) -> StepContext {
         let now = Time::from_millis(millis);
-        At { now, random: 1 }
+        StepContext { now, random: 1 }
     }
 
     fn entry(term: u64) -> Entry {
@@ -142,7 +144,7 @@ mod tests {
 
     fn append(term: u64, prev: Position, entries: &[Entry]) -> Message {
         let entries = entries.iter().cloned().collect();
-        let (commit, beat) = (2, Beat::default());
+        let (commit, beat) = (2, HeartbeatRound::default());
         message(
             term,
             Body::AppendEntries {
@@ -201,7 +203,7 @@ mod tests {
                 offset: 0,
                 bytes: Default::default(),
             };
-            let beat = Beat::default();
+            let beat = HeartbeatRound::default();
             message(5, Body::InstallSnapshot { chunk, beat })
         };
         let voters = || Members::voting([NodeId(1)]);
@@ -243,7 +245,7 @@ mod tests {
     fn a_leader_recognises_replies_to_what_it_never_sent() {
         let mut raft = follower();
         let ballot = raft.campaign(at(1000));
-        let answer = super::super::Answer::Granted;
+        let answer = super::super::VoteResult::Granted;
         let attempt = 1;
         raft.receive(at(1000), message(5, Body::PreVoteReply { attempt, answer }));
         let ballot = raft.count_votes(at(1000), ballot).expect("an election");
@@ -255,7 +257,7 @@ mod tests {
         let leading = raft.role().leading().expect("a leader");
         let (round, sent) = (leading.round, leading.now);
         let reply = |index, round, sent| {
-            let (beat, answer) = (Beat { round, sent }, Appended::Matched(index));
+            let (beat, answer) = (HeartbeatRound { round, sent }, AppendResult::Matched(index));
             message(6, Body::AppendReply { beat, answer })
         };
         assert_eq!(raft.contradiction(&reply(4, round, sent)), None);

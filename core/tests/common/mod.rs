@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use biglock::raft::{
-    Answer, Appended, At, Ballot, Beat, Body, Entry, Log, Members, Payload, Position, ProcessCheck,
-    Raft, ReadAnswer, ReadId, RoleKind, Settings, Snapshot, Write,
+    AppendResult, Ballot, Body, Entry, HeartbeatRound, Log, Members, Payload, Position,
+    ProcessCheck, Raft, ReadAnswer, ReadId, RoleKind, Settings, Snapshot, StepContext, VoteResult,
+    Write,
 };
 use biglock::{HardState, Message, NodeId, Stored, Term, Time};
 use bytes::Bytes;
@@ -45,7 +46,7 @@ impl Server {
     /// A server with this random seed. A server that restarts needs a different one.
     pub fn with_seed(settings: Settings, now: Time, disk: Stored, seed: u64) -> Server {
         let mut random = fastrand::Rng::with_seed(seed);
-        let at = At {
+        let at = StepContext {
             now,
             random: random.u64(..),
         };
@@ -60,8 +61,8 @@ impl Server {
     }
 
     /// The input for a step at this time.
-    pub fn at(&mut self, now: Time) -> At {
-        At {
+    pub fn at(&mut self, now: Time) -> StepContext {
+        StepContext {
             now,
             random: self.random.u64(..),
         }
@@ -355,7 +356,11 @@ impl Cluster {
     }
 
     /// Runs one critical section on this server.
-    pub fn with_raft<R>(&mut self, id: u64, section: impl FnOnce(&mut Raft, At) -> R) -> R {
+    pub fn with_raft<R>(
+        &mut self,
+        id: u64,
+        section: impl FnOnce(&mut Raft, StepContext) -> R,
+    ) -> R {
         let mut result = None;
         self.step(id, |server, now| {
             let at = server.at(now);
@@ -527,7 +532,7 @@ impl Server {
         }
         if self.raft.process_check_due().is_some_and(|due| due <= now) {
             // Without a random number, so that the others are the same as without questions.
-            self.asked = self.raft.check_process(At { now, random: 0 });
+            self.asked = self.raft.check_process(StepContext { now, random: 0 });
             return;
         }
         self.count_votes(now);
@@ -613,23 +618,23 @@ pub fn append(prev: &[u64], new: &[u64], commit: u64) -> Body {
         prev: last(prev),
         entries: entries(new).into(),
         commit,
-        beat: Beat::default(),
+        beat: HeartbeatRound::default(),
     }
 }
 
-pub fn appended(answer: Appended) -> Body {
-    let beat = Beat::default();
+pub fn appended(answer: AppendResult) -> Body {
+    let beat = HeartbeatRound::default();
     Body::AppendReply { beat, answer }
 }
 
 /// The reply of a follower whose log matches the leader's up to `index`.
 pub fn matched(index: u64) -> Body {
-    appended(Appended::Matched(index))
+    appended(AppendResult::Matched(index))
 }
 
 /// The reply to a leader whose term is over.
 pub fn stale() -> Body {
-    appended(Appended::Stale)
+    appended(AppendResult::Stale)
 }
 
 pub fn pre_vote(attempt: u64) -> Body {
@@ -641,7 +646,7 @@ pub fn pre_vote(attempt: u64) -> Body {
 
 pub fn granted() -> Body {
     Body::VoteReply {
-        answer: Answer::Granted,
+        answer: VoteResult::Granted,
     }
 }
 
@@ -650,9 +655,9 @@ pub fn grants(body: &Body) -> bool {
     matches!(
         body,
         Body::VoteReply {
-            answer: Answer::Granted
+            answer: VoteResult::Granted
         } | Body::PreVoteReply {
-            answer: Answer::Granted,
+            answer: VoteResult::Granted,
             ..
         }
     )

@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use biglock::lock::Monitor;
 use biglock::node::{Activity, NodeState};
-use biglock::raft::{At, Entry, Payload, Raft};
+use biglock::raft::{Entry, Payload, Raft, StepContext};
 use biglock::{
     Clock, Leadership, MemoryStorage, NoLeader, Outside, Stopped, Stored, Term, Time, WaitError,
 };
@@ -76,8 +76,8 @@ fn a_broken_invariant_panics_in_one_thread_only() {
     );
 }
 
-fn at(now: Time) -> At {
-    At { now, random: 0 }
+fn at(now: Time) -> StepContext {
+    StepContext { now, random: 0 }
 }
 
 /// No later section can repair this.

@@ -10,8 +10,8 @@ use std::time::Duration;
 use biglock::lock::{Monitor, Observer, Step};
 use biglock::node::{NodeState, NodeThreads};
 use biglock::raft::{
-    Appended, At, Beat, Body, Chunk, Entry, Members, Payload, Position, Raft, Sessions,
-    SnapshotHead,
+    AppendResult, Body, Chunk, Entry, HeartbeatRound, Members, Payload, Position, Raft, Sessions,
+    SnapshotHead, StepContext,
 };
 use biglock::{
     Applied, Batch, Clock, Config, HardState, Inbox, Leadership, MemoryStorage, Message, Node,
@@ -327,7 +327,7 @@ pub fn empty_snapshot(index: u64, term: u64) -> Body {
         offset: 0,
         bytes,
     };
-    let beat = Beat::default();
+    let beat = HeartbeatRound::default();
     Body::InstallSnapshot { chunk, beat }
 }
 
@@ -378,7 +378,7 @@ pub fn bench_of(
     let settings = config.validate().expect("a valid configuration");
     // Near the end of the range, so that later draws are earlier.
     let random = 149_000_000;
-    let at = At {
+    let at = StepContext {
         now: Time::ZERO,
         random,
     };
@@ -525,15 +525,15 @@ pub fn heartbeat() -> Body {
         prev: Position::default(),
         entries: Default::default(),
         commit: 0,
-        beat: Beat::default(),
+        beat: HeartbeatRound::default(),
     }
 }
 
 /// The answer of a follower whose log equals the leader's up to this index.
 pub fn matched(index: u64) -> Body {
     Body::AppendReply {
-        beat: Beat::default(),
-        answer: Appended::Matched(index),
+        beat: HeartbeatRound::default(),
+        answer: AppendResult::Matched(index),
     }
 }
 
@@ -551,12 +551,12 @@ pub fn append(index: u64, term: u64, new: &[u64], commit: u64) -> Body {
         },
         entries: new.iter().map(entry).collect(),
         commit,
-        beat: Beat::default(),
+        beat: HeartbeatRound::default(),
     }
 }
 
 pub fn granted() -> Body {
     Body::VoteReply {
-        answer: biglock::raft::Answer::Granted,
+        answer: biglock::raft::VoteResult::Granted,
     }
 }

@@ -407,7 +407,7 @@ fn a_reply_at_the_last_moment_is_not_lost() {
     let (filled, done) = channel();
     let keeper = begin("keep", move || {
         for cell in to_fill {
-            cell.keep(&Outside::claim("keeper"), 7);
+            cell.fulfill(&Outside::claim("keeper"), 7);
             filled.send(()).unwrap();
         }
     });

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use biglock::raft::{Answer, Body, Refusal};
+use biglock::raft::{Body, Refusal, VoteResult};
 use biglock::{MemoryStorage, NoLeader, NodeId, Status};
 
 use crate::harness::{Bench, Gate, PATIENCE, bench, bench_with, change, heartbeat, request_vote};
@@ -47,7 +47,7 @@ fn pre_votes_are_missing() {
     let Body::PreVote { attempt, .. } = bench.next_sent().body else {
         panic!("it asks for pre-votes");
     };
-    let no = Answer::Refused(Refusal::LeaderAlive);
+    let no = VoteResult::Refused(Refusal::LeaderAlive);
     bench.deliver(
         2,
         0,
@@ -61,7 +61,7 @@ fn pre_votes_are_missing() {
         0,
         Body::PreVoteReply {
             attempt,
-            answer: Answer::Granted,
+            answer: VoteResult::Granted,
         },
     );
     let NoLeader::PreVotesMissing(votes) = why(&bench) else {
@@ -83,7 +83,7 @@ fn votes_are_missing() {
     let bench = bench_with(3, MemoryStorage::new(), |config| config.pre_vote = false);
     bench.tick(300);
     bench.next_sent();
-    let answer = Answer::Refused(Refusal::VotedForAnother);
+    let answer = VoteResult::Refused(Refusal::VotedForAnother);
     bench.deliver(3, 1, Body::VoteReply { answer });
     assert!(matches!(why(&bench), NoLeader::VotesMissing(_)));
     assert_eq!(

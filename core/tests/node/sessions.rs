@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use biglock::node::{Applier, Done, Job};
+use biglock::node::{Applier, ApplyResult, Job};
 use biglock::raft::{
     Entry, MAX_REPLY_BYTES, Members, Payload, Position, SessionReply, SessionRequest, StateVersion,
 };
@@ -80,7 +80,7 @@ fn a_greedy_client_ends_only_its_own_session() {
     assert_eq!(run(&bench, call(honest, 1, 0)), once);
 }
 
-fn apply(applier: &mut Applier, first: u64, payloads: Vec<Payload>) -> Done {
+fn apply(applier: &mut Applier, first: u64, payloads: Vec<Payload>) -> ApplyResult {
     let entry = |payload| Entry {
         term: Term(1),
         time: Time::ZERO,
@@ -104,7 +104,7 @@ fn ended(applier: &mut Applier) -> u64 {
     ];
     apply(applier, 11, requests.map(session).into());
     let again = [call(11, 1, 1), call(12, 1, half)].map(session).into();
-    let Done::Applied { replies, .. } = apply(applier, 16, again) else {
+    let ApplyResult::Applied { replies, .. } = apply(applier, 16, again) else {
         panic!("not applied");
     };
     let expired = biglock::node::Reply::Session(SessionReply::Expired);
@@ -130,7 +130,7 @@ fn an_entry_changes_the_rule_and_a_snapshot_keeps_it() {
             members: Members::voting([NodeId(1)]),
         };
         let outside = Outside::claim("test");
-        let Done::Taken(snapshot) = applier.run(&outside, job) else {
+        let ApplyResult::Taken(snapshot) = applier.run(&outside, job) else {
             panic!("no snapshot");
         };
         let mut restored = new();
@@ -145,7 +145,8 @@ fn an_entry_changes_the_rule_and_a_snapshot_keeps_it() {
 fn a_node_that_does_not_know_the_version_stops() {
     let next = StateVersion(StateVersion::LATEST.0 + 1);
     let mut applier = Applier::new(Box::new(Verbose::default()) as Box<dyn StateMachine>);
-    let Done::Failed(error) = apply(&mut applier, 1, vec![Payload::StateVersion(next)]) else {
+    let ApplyResult::Failed(error) = apply(&mut applier, 1, vec![Payload::StateVersion(next)])
+    else {
         panic!("it was applied");
     };
     assert!(error.to_string().contains("install the release"), "{error}");

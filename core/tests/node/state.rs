@@ -2,7 +2,7 @@
 
 use std::sync::mpsc::channel;
 
-use biglock::node::{Applier, Done, Job, Reply};
+use biglock::node::{Applier, ApplyResult, Job, Reply};
 use biglock::raft::{Entry, Members, Payload, SessionReply, SessionRequest, Snapshot};
 use biglock::{
     Batch, Config, HardState, MemoryStorage, NodeId, Outside, Position, Stopped, Storage, Term,
@@ -197,7 +197,7 @@ fn a_snapshot_has_the_sessions() {
         time: Time::ZERO,
         members: Members::voting([NodeId(1)]),
     };
-    let Done::Taken(snapshot) = before.run(&outside, job) else {
+    let ApplyResult::Taken(snapshot) = before.run(&outside, job) else {
         panic!("no snapshot");
     };
 
@@ -207,7 +207,8 @@ fn a_snapshot_has_the_sessions() {
     let mut after = Applier::new(Box::new(keeper));
     after.run(&outside, Job::Restore(snapshot));
     let (first, entries) = (3, vec![entry(call)].into());
-    let Done::Applied { replies, .. } = after.run(&outside, Job::Apply { first, entries }) else {
+    let ApplyResult::Applied { replies, .. } = after.run(&outside, Job::Apply { first, entries })
+    else {
         panic!("not applied");
     };
     let once = Reply::Session(SessionReply::Done(b"x".to_vec().into()));

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use biglock::node::Tell;
-use biglock::raft::{Appended, Beat, Body, Change, ChangeRefused};
+use biglock::node::Responder;
+use biglock::raft::{AppendResult, Body, Change, ChangeRefused, HeartbeatRound};
 use biglock::{
     ChangeError, MemoryStorage, NoLeader, NodeId, Outside, Position, ReadError, Stopped, Term,
     TransferError, Undecided,
@@ -61,11 +61,11 @@ fn for_a_read() {
     let node = bench.node.clone();
     let waiting = begin("read", move || node.read_barrier());
     bench.until_left("read");
-    let beat = Beat {
+    let beat = HeartbeatRound {
         round: 9,
-        ..Beat::default()
+        ..HeartbeatRound::default()
     };
-    let answer = Appended::Matched(2);
+    let answer = AppendResult::Matched(2);
     bench.deliver(2, 1, Body::AppendReply { beat, answer });
     assert!(!waiting.has_ended());
     let node = bench.node.clone();
@@ -311,7 +311,7 @@ fn after_the_node_stopped() {
     // them, so the second one must refuse it too.
     let late = Arc::clone(&bench.node);
     let begun = ends("begun change", move || {
-        let (mut outside, (caller, awaited)) = (Outside::claim("caller"), Tell::promise());
+        let (mut outside, (caller, awaited)) = (Outside::claim("caller"), Responder::promise());
         let threads = late.internals();
         threads
             .change_members(&mut outside, &add(4), caller)

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use biglock::raft::{
-    Appended, Beat, Body, MAX_SESSIONS, Payload, ReadAnswer, ReadRefused, RoleKind, SessionReply,
-    SessionRequest, Sessions, Settings,
+    AppendResult, Body, HeartbeatRound, MAX_SESSIONS, Payload, ReadAnswer, ReadRefused, RoleKind,
+    SessionReply, SessionRequest, Sessions, Settings,
 };
 use biglock::{Message, NodeId, Term, Time, codec};
 use bytes::Bytes;
@@ -303,11 +303,11 @@ fn a_read_waits_until_the_leader_commits_an_entry_of_its_term() {
     cluster.wire.clear();
     let read = cluster.read(2);
     // Deliver replies to heartbeats, but lose the no-op entry.
-    let beat = Beat {
+    let beat = HeartbeatRound {
         round: 9,
         sent: cluster.now,
     };
-    let answer = Appended::Matched(2);
+    let answer = AppendResult::Matched(2);
     for id in [1, 3] {
         cluster.tell(2, id, 2, Body::AppendReply { beat, answer });
     }

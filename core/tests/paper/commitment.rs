@@ -1,7 +1,7 @@
 //! 5.4.2 and 5.4.3: which entries are committed, and when; and the leader's own disk (dissertation,
 //! 10.2.1).
 
-use biglock::raft::{Appended, Body, RoleKind};
+use biglock::raft::{AppendResult, Body, RoleKind};
 use biglock::{Message, Term};
 
 use crate::common::{Cluster, append, append_of, appended, as_append, command, matched};
@@ -49,7 +49,7 @@ fn a_reply_of_an_earlier_term_commits_nothing() {
     let Body::AppendReply { answer, .. } = late.body else {
         panic!("{late}");
     };
-    assert_eq!((late.term, answer), (Term(2), Appended::Matched(3)));
+    assert_eq!((late.term, answer), (Term(2), AppendResult::Matched(3)));
     cluster.wire.clear();
     // S3 leads term 3 with the votes of S4 and S5, and overwrites the entries of S1. S2 receives no
     // message.
@@ -303,7 +303,7 @@ fn a_deposed_leaders_write_commits_nothing() {
     cluster.stuck = Some(1);
     cluster.propose(1, b"x");
     cluster.tell(1, 2, 1, matched(1));
-    cluster.tell(1, 2, 2, appended(Appended::Stale));
+    cluster.tell(1, 2, 2, appended(AppendResult::Stale));
     cluster.release(1);
     assert_eq!(
         (cluster.role(1), cluster.commit(1)),

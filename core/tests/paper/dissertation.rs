@@ -1,7 +1,7 @@
 //! Additions of the dissertation: pre-vote (9.6), check-quorum (6.2), and ignoring candidates while
 //! there is a leader (4.2.3).
 
-use biglock::raft::{Answer, Body, Refusal, Role, RoleKind, Settings, majority};
+use biglock::raft::{Body, Refusal, Role, RoleKind, Settings, VoteResult, majority};
 use biglock::{Message, Time};
 
 use crate::common::{
@@ -33,7 +33,7 @@ fn attempt(cluster: &Cluster, id: u64) -> u64 {
 fn yes(attempt: u64) -> Body {
     Body::PreVoteReply {
         attempt,
-        answer: Answer::Granted,
+        answer: VoteResult::Granted,
     }
 }
 
@@ -75,8 +75,8 @@ fn a_pre_vote_is_refused_if_the_log_is_behind() {
             last: last(&[1, 2]),
         };
         let reply = cluster.tell(1, 2, 3, asked);
-        let why = Answer::Refused(Refusal::LogBehind);
-        let answer = if ok { Answer::Granted } else { why };
+        let why = VoteResult::Refused(Refusal::LogBehind);
+        let answer = if ok { VoteResult::Granted } else { why };
         assert_eq!(
             reply[0].body,
             Body::PreVoteReply { attempt: 1, answer },
@@ -92,11 +92,11 @@ fn a_pre_vote_is_refused_while_there_is_a_leader() {
     let mut cluster = with_pre_vote(3);
     cluster.tell(1, 2, 1, heartbeat());
     let heard = cluster.now;
-    let why = Answer::Refused(Refusal::LeaderAlive);
+    let why = VoteResult::Refused(Refusal::LeaderAlive);
     for (now, answer) in [
         (heard, why),
         (Time::from_nanos((heard + MIN).as_nanos() - 1), why),
-        (heard + MIN, Answer::Granted),
+        (heard + MIN, VoteResult::Granted),
     ] {
         cluster.now = now;
         let reply = cluster.tell(1, 3, 1, pre_vote(7));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use biglock::raft::{Appended, Body, Change, Conflict, Members, Payload};
+use biglock::raft::{AppendResult, Body, Change, Conflict, Members, Payload};
 use biglock::{NodeId, Term, Time};
 
 use crate::common::{
@@ -41,7 +41,7 @@ fn after_a_conflict_the_leader_skips_to_the_last_possible_match() {
             term: term.map(Term),
             first,
         };
-        let answer = cluster.tell(1, 2, 5, appended(Appended::Conflict(conflict)));
+        let answer = cluster.tell(1, 2, 5, appended(AppendResult::Conflict(conflict)));
         let ((prev, _), sent, _) = append_of(&answer[0]);
         assert_eq!(prev + 1, next, "{conflict:?}");
         assert_eq!(sent.len() as u64, 9 - next, "all from there on");

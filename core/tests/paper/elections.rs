@@ -1,6 +1,6 @@
 //! 5.2, leader election, sentence by sentence.
 
-use biglock::raft::{Answer, Body, Refusal, RoleKind, Verdict, majority};
+use biglock::raft::{Body, Refusal, RoleKind, Verdict, VoteResult, majority};
 use biglock::{Message, Term, Time};
 
 use crate::common::{
@@ -167,7 +167,7 @@ fn one_vote_in_a_term_first_come_first_served() {
     let mut cluster = Cluster::of(3);
     let first = cluster.tell(1, 2, 1, request_vote());
     let second = cluster.tell(1, 3, 1, request_vote());
-    let why = Answer::Refused(Refusal::VotedForAnother);
+    let why = VoteResult::Refused(Refusal::VotedForAnother);
     assert!(grants(&first[0].body));
     assert_eq!(second[0].body, Body::VoteReply { answer: why });
     assert_eq!(cluster.vote(1), Some(2));
@@ -338,7 +338,7 @@ fn a_candidate_restarts_its_timeout_and_waits_for_it() {
         2,
         1,
         Body::VoteReply {
-            answer: Answer::Refused(Refusal::VotedForAnother),
+            answer: VoteResult::Refused(Refusal::VotedForAnother),
         },
     );
     cluster.pass(HEARTBEAT);

@@ -1,6 +1,8 @@
 //! Figure 2, rule by rule, as far as elections go.
 
-use biglock::raft::{Answer, Appended, Body, Conflict, Position, Refusal, RoleKind, Verdict};
+use biglock::raft::{
+    AppendResult, Body, Conflict, Position, Refusal, RoleKind, Verdict, VoteResult,
+};
 use biglock::{HardState, Term};
 
 use crate::common::{
@@ -160,12 +162,12 @@ fn a_refused_append_entries_still_resets_the_timeout() {
     let own = [1, 1, 2];
     let no = |prev, term: Option<u64>, first| {
         let term = term.map(Term);
-        Appended::Conflict(Conflict { prev, term, first })
+        AppendResult::Conflict(Conflict { prev, term, first })
     };
-    let prevs: [(&[u64], Appended); 6] = [
-        (&[], Appended::Matched(0)),
-        (&[1, 1], Appended::Matched(2)),
-        (&[1, 1, 2], Appended::Matched(3)),
+    let prevs: [(&[u64], AppendResult); 6] = [
+        (&[], AppendResult::Matched(0)),
+        (&[1, 1], AppendResult::Matched(2)),
+        (&[1, 1, 2], AppendResult::Matched(3)),
         (&[1, 1, 1], no(3, Some(2), 3)),
         (&[1, 1, 2, 2], no(4, None, 4)),
         (&[1, 2], no(2, Some(1), 1)),
@@ -178,7 +180,7 @@ fn a_refused_append_entries_still_resets_the_timeout() {
         assert_eq!(cluster.leader(1), Some(2));
         assert!(cluster.deadline(1) >= cluster.now + MIN);
         let proved = match answer {
-            Appended::Matched(index) => index,
+            AppendResult::Matched(index) => index,
             _ => 0,
         };
         assert_eq!(cluster.raft(1).commit(), proved);
@@ -204,7 +206,7 @@ fn request_vote_of_an_earlier_term_is_refused() {
     let mut cluster = Cluster::of(3);
     cluster.tell(1, 2, 5, stale());
     let reply = cluster.tell(1, 3, 4, request_vote());
-    let why = Answer::Refused(Refusal::StaleTerm);
+    let why = VoteResult::Refused(Refusal::StaleTerm);
     assert_eq!(
         (&reply[0].body, reply[0].term),
         (&Body::VoteReply { answer: why }, Term(5))
@@ -258,7 +260,7 @@ fn only_the_current_leader_and_a_granted_vote_reset_the_timeout() {
             last: last(&[1, 1, 1]),
         },
         Body::VoteReply {
-            answer: Answer::Granted,
+            answer: VoteResult::Granted,
         },
         matched(0),
     ];
@@ -308,7 +310,7 @@ fn a_refused_candidate_waits_for_its_timeout() {
         let mut cluster = Cluster::of(n);
         cluster.time_out(1);
         let refusal = Body::VoteReply {
-            answer: Answer::Refused(Refusal::VotedForAnother),
+            answer: VoteResult::Refused(Refusal::VotedForAnother),
         };
         let mut decided = 0;
         for voter in 2..=n {

@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 
 use biglock::raft::{
-    Address, Answer, Appended, At, Beat, Body, Change, ClusterId, FolderId, Identity, Introduction,
-    Members, Mismatch, Payload, Raft, Registry, RoleKind,
+    AppendResult, Body, Change, ClusterId, ExpectedIdentity, HeartbeatRound, Identity,
+    Introduction, Members, Mismatch, Payload, Raft, Registry, RoleKind, StepContext, StorageId,
+    VoteResult,
 };
 use biglock::{NodeId, Stored, Term, Time};
 
 use crate::common::{Cluster, Server, append, granted, heartbeat, request_vote, settings};
 
-const START: At = At {
+const START: StepContext = StepContext {
     now: Time::ZERO,
     random: 0,
 };
@@ -19,7 +20,7 @@ const START: At = At {
 /// An empty data folder with this number.
 fn folder(number: u64) -> Stored {
     Stored::default().with_identity(Some(Identity {
-        folder: FolderId(number),
+        folder: StorageId(number),
         registry: None,
     }))
 }
@@ -43,7 +44,7 @@ fn registered() -> Cluster {
     cluster.deliver_all();
     for id in 1..=3 {
         let registry = cluster.raft(id).registry().expect("it is registered");
-        let folders = (1..=3).map(|id| (NodeId(id), Some(FolderId(10 * id))));
+        let folders = (1..=3).map(|id| (NodeId(id), Some(StorageId(10 * id))));
         assert_eq!(registry.folders, folders.collect::<BTreeMap<_, _>>());
     }
     cluster
@@ -151,7 +152,7 @@ fn a_lost_folder_is_replaced_by_removing_and_adding_the_node() {
     change(Change::AddLearner { id, address });
     change(Change::Promote(id));
     let registry = cluster.raft(3).registry().unwrap();
-    assert_eq!(registry.folders[&id], Some(FolderId(31)));
+    assert_eq!(registry.folders[&id], Some(StorageId(31)));
     assert_eq!(cluster.commit(3), cluster.end(1));
     assert_eq!(mismatches(&cluster, 1), []);
     // Its vote counts again.
@@ -261,16 +262,16 @@ fn no_reply_of_another_cluster_counts() {
     let mut cluster = committed();
     cluster.propose(1, b"one copy");
     cluster.lose(|_| true);
-    let (last, beat) = (cluster.raft(1).log().last(), Beat::default());
+    let (last, beat) = (cluster.raft(1).log().last(), HeartbeatRound::default());
     let replies = [
         granted(),
         Body::PreVoteReply {
             attempt: 1,
-            answer: Answer::Granted,
+            answer: VoteResult::Granted,
         },
         Body::AppendReply {
             beat,
-            answer: Appended::Matched(last.index),
+            answer: AppendResult::Matched(last.index),
         },
         Body::SnapshotReply {
             last,
@@ -282,7 +283,7 @@ fn no_reply_of_another_cluster_counts() {
             index: None,
         },
     ];
-    let to = Address {
+    let to = ExpectedIdentity {
         cluster: Some(ClusterId(7)),
         folder: None,
     };
@@ -312,7 +313,7 @@ fn a_stale_copy_of_the_registry_is_replaced_when_the_snapshot_is_restored() {
     let copy = &mut disk.identity.as_mut().unwrap().registry;
     let right = copy.clone();
     let (_, stale) = copy.as_mut().unwrap();
-    stale.folders.insert(NodeId(1), Some(FolderId(9)));
+    stale.folders.insert(NodeId(1), Some(StorageId(9)));
     let mut raft = Raft::new(START, settings(2, 3), disk);
     raft.applied_registry(in_snapshot.as_ref());
     raft.set_applied(raft.commit());
@@ -348,9 +349,9 @@ fn a_member_that_catches_up_is_not_reported_as_foreign() {
     let introduction = |cluster| {
         Body::Introduction(Introduction {
             cluster: Some(ClusterId(cluster)),
-            folder: Some(FolderId(30)),
+            folder: Some(StorageId(30)),
             member: true,
-            yours: Some(FolderId(9)),
+            yours: Some(StorageId(9)),
             asks: false,
         })
     };
@@ -388,7 +389,7 @@ fn a_forged_introduction_registers_no_folder() {
     cluster.elect(1);
     let forged = Introduction {
         cluster: None,
-        folder: Some(FolderId(666)),
+        folder: Some(StorageId(666)),
         member: true,
         yours: None,
         asks: false,
@@ -400,7 +401,7 @@ fn a_forged_introduction_registers_no_folder() {
         cluster.deliver_all();
     }
     let registry = cluster.raft(1).registry().expect("it is registered");
-    assert_eq!(registry.folders[&NodeId(3)], Some(FolderId(30)));
+    assert_eq!(registry.folders[&NodeId(3)], Some(StorageId(30)));
     // Later ones change nothing either.
     for to in 1..=3 {
         cluster.tell(
@@ -428,7 +429,7 @@ fn an_uncommitted_registry_refuses_no_leader() {
     cluster.elect(1);
     let registry = Registry {
         cluster: ClusterId(7),
-        folders: BTreeMap::from([(NodeId(2), Some(FolderId(77)))]),
+        folders: BTreeMap::from([(NodeId(2), Some(StorageId(77)))]),
     };
     cluster.with_raft(1, |raft, at| {
         raft.propose(at, Payload::Registry(registry.into()))
@@ -447,7 +448,7 @@ fn an_uncommitted_registry_refuses_no_leader() {
     let members = Members::voting((1..=3).map(NodeId));
     let registry = cluster.raft(1).registry().unwrap();
     assert!(registry.folders.keys().copied().eq(members.ids()));
-    assert_eq!(registry.folders[&NodeId(2)], Some(FolderId(20)));
+    assert_eq!(registry.folders[&NodeId(2)], Some(StorageId(20)));
 }
 
 /// The operator removes the lost node, but does not add it again.
@@ -515,7 +516,7 @@ fn a_late_conflict_expels_no_follower() {
         cluster.heartbeat(1);
     }
     let folders = &cluster.raft(1).registry().unwrap().folders;
-    assert_eq!(folders[&NodeId(3)], Some(FolderId(30)));
+    assert_eq!(folders[&NodeId(3)], Some(StorageId(30)));
 }
 
 /// A new member of a recovered cluster applies the registry of the lost cluster first. A registered
@@ -527,9 +528,9 @@ fn a_registered_folder_accepts_requests_of_one_cluster() {
     cluster.deliver_all();
     let lost = cluster.stored(3).identity.clone().unwrap().registry;
     let request = |folder| Body::Addressed {
-        to: Address {
+        to: ExpectedIdentity {
             cluster: Some(ClusterId(7)),
-            folder: Some(FolderId(folder)),
+            folder: Some(StorageId(folder)),
         },
         request: Box::new(request_vote()),
     };
@@ -538,7 +539,7 @@ fn a_registered_folder_accepts_requests_of_one_cluster() {
     cluster.restart_with(
         3,
         Stored::default().with_identity(Some(Identity {
-            folder: FolderId(31),
+            folder: StorageId(31),
             registry: lost,
         })),
     );
@@ -565,7 +566,7 @@ fn a_leader_registers_a_member_that_knows_only_the_lost_cluster() {
         folders: BTreeMap::new(),
     };
     let identity = Identity {
-        folder: FolderId(31),
+        folder: StorageId(31),
         registry: Some((1, lost)),
     };
     cluster.restart_with(3, Stored::default().with_identity(Some(identity)));
@@ -577,7 +578,7 @@ fn a_leader_registers_a_member_that_knows_only_the_lost_cluster() {
         cluster.deliver_all();
     }
     let registry = cluster.raft(3).registry().unwrap();
-    assert_eq!(registry.folders[&id], Some(FolderId(31)));
+    assert_eq!(registry.folders[&id], Some(StorageId(31)));
     assert_eq!(cluster.commit(3), cluster.end(2));
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use biglock::raft::{Appended, Beat, Body, Chunk, Members, Position, SnapshotHead};
+use biglock::raft::{AppendResult, Body, Chunk, HeartbeatRound, Members, Position, SnapshotHead};
 use biglock::{Message, NodeId, Term, Time};
 
 use super::section_7_snapshots::{behind, behind_with, cluster, data, is_chunk, offsets, set};
@@ -121,7 +121,7 @@ fn piece(index: u64, term: u64, from: u64, to: u64) -> Body {
             offset: from,
             bytes: (from as u8..to as u8).collect::<Vec<u8>>().into(),
         },
-        beat: Beat::default(),
+        beat: HeartbeatRound::default(),
     }
 }
 
@@ -238,7 +238,7 @@ fn a_snapshot_of_a_stale_leader_is_refused() {
         matches!(
             body,
             Body::AppendReply {
-                answer: Appended::Stale,
+                answer: AppendResult::Stale,
                 ..
             }
         )
@@ -274,7 +274,7 @@ fn a_snapshot_of_committed_entries_changes_nothing() {
     let reply = cluster.tell(1, 2, 1, whole(2, 1));
     assert!(matches!(
         reply[0].body,
-        Body::AppendReply { answer: Appended::Matched(i), .. } if i >= 2
+        Body::AppendReply { answer: AppendResult::Matched(i), .. } if i >= 2
     ));
     assert_eq!(
         (

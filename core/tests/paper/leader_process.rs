@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use biglock::raft::{Answer, Body, ProcessCheck, RoleKind, Settings};
+use biglock::raft::{Body, ProcessCheck, RoleKind, Settings, VoteResult};
 use biglock::{Message, NodeId, Time};
 
 use crate::common::{Cluster, HEARTBEAT, MAX, MIN, grants, heartbeat, pre_vote, request_vote_with};
@@ -222,7 +222,7 @@ fn the_first_answer_ends_no_leader() {
     // If it was right, the next answer counts.
     let mut dead = cluster.raft(2).clone();
     let due = dead.process_check_due().expect("it asks again");
-    let at = biglock::raft::At {
+    let at = biglock::raft::StepContext {
         now: due,
         random: 0,
     };
@@ -275,7 +275,7 @@ fn a_voter_that_waits_for_its_own_answer_grants_later() {
     assert!(cluster.process_ended(3, check));
     let granted = Body::PreVoteReply {
         attempt: 7,
-        answer: Answer::Granted,
+        answer: VoteResult::Granted,
     };
     let said = &cluster.said[before..];
     assert_eq!((said[0].to.0, &said[0].body), (2, &granted));

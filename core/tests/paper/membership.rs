@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use biglock::raft::{
-    Appended, BadChange, Body, Change, ChangeRefused, Entry, GaveUp, Members, Payload,
+    AppendResult, BadChange, Body, Change, ChangeRefused, Entry, GaveUp, Members, Payload,
     ProposalRefused, Role, RoleKind, Settings,
 };
 use biglock::{NodeId, Position, Term, Time};
@@ -546,7 +546,7 @@ fn votes_are_counted_by_the_latest_members() {
     cluster.tell(1, 2, 1, matched(2));
     assert_eq!(cluster.commit(1), 2);
 
-    cluster.tell(1, 2, 5, appended(Appended::Stale));
+    cluster.tell(1, 2, 5, appended(AppendResult::Stale));
     cluster.time_out(1);
     assert!(cluster.between(1, 3).is_empty());
     cluster.tell(1, 3, 6, granted());

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use biglock::raft::{
-    Answer, Body, Change, ChangeRefused, MAX_REPLY_BYTES, Refusal, SessionReply, SessionRequest,
-    Sessions, Snapshot,
+    Body, Change, ChangeRefused, MAX_REPLY_BYTES, Refusal, SessionReply, SessionRequest, Sessions,
+    Snapshot, VoteResult,
 };
 use biglock::{NodeId, Position, Time, codec};
 use bytes::Bytes;
@@ -19,7 +19,7 @@ fn protected(n: u64) -> Cluster {
     })
 }
 
-fn answer(cluster: &mut Cluster, from: u64, term: u64, body: Body) -> Option<Answer> {
+fn answer(cluster: &mut Cluster, from: u64, term: u64, body: Body) -> Option<VoteResult> {
     let said = cluster.tell(2, from, term, body);
     said.iter().find_map(|message| match message.body {
         Body::VoteReply { answer } => Some(answer),
@@ -43,7 +43,7 @@ fn a_vote_is_refused_while_there_is_a_leader_even_in_the_voters_term() {
     cluster.tell(2, 1, 1, heartbeat());
     cluster.tell(2, 5, 2, pre_vote(9));
     assert_eq!(cluster.term(2), 2, "a pre-vote of term 2 was here");
-    let refused = Some(Answer::Refused(Refusal::LeaderAlive));
+    let refused = Some(VoteResult::Refused(Refusal::LeaderAlive));
     let answered = answer(&mut cluster, 4, 2, request_vote());
     assert_eq!(
         answered, refused,
@@ -51,7 +51,7 @@ fn a_vote_is_refused_while_there_is_a_leader_even_in_the_voters_term() {
     );
     assert_eq!(cluster.vote(2), None);
     cluster.pass(MIN);
-    let granted = Some(Answer::Granted);
+    let granted = Some(VoteResult::Granted);
     assert_eq!(answer(&mut cluster, 4, 2, request_vote()), granted);
 }
 
@@ -61,7 +61,7 @@ fn a_vote_is_refused_while_there_is_a_leader_even_in_the_voters_term() {
 fn a_vote_for_a_transfer_target_is_not_refused() {
     let mut cluster = protected(5);
     cluster.tell(2, 1, 1, heartbeat());
-    let granted = Some(Answer::Granted);
+    let granted = Some(VoteResult::Granted);
     assert_eq!(answer(&mut cluster, 4, 2, handed_over()), granted);
 }
 

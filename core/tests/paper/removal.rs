@@ -2,7 +2,7 @@
 //! may be old or forged, so it does not silence the server for good.
 
 use biglock::NodeId;
-use biglock::raft::{Answer, Body, Change, RoleKind};
+use biglock::raft::{Body, Change, RoleKind, VoteResult};
 
 use crate::common::{Cluster, HEARTBEAT, MAX, heartbeat};
 
@@ -26,7 +26,7 @@ fn removed_while_down(pre_vote: bool) -> Cluster {
 }
 
 fn removed(since: u64) -> Body {
-    let answer = Answer::Removed { since };
+    let answer = VoteResult::Removed { since };
     Body::VoteReply { answer }
 }
 

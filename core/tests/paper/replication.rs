@@ -1,7 +1,7 @@
 //! 5.3, log replication, and duplicate requests (5.5).
 
 use biglock::Term;
-use biglock::raft::{Appended, Body, Conflict, Entry, Payload, Position, RoleKind};
+use biglock::raft::{AppendResult, Body, Conflict, Entry, Payload, Position, RoleKind};
 
 use crate::common::{
     Cluster, HEARTBEAT, MAX, append, append_of, appended, as_append, heartbeat, last, matched,
@@ -175,7 +175,7 @@ fn entries_without_a_matching_previous_entry_are_refused() {
     for prev in [&[1, 1, 1, 1][..], &[1, 2], &[2], &[1, 1, 2]] {
         let mut cluster = Cluster::with_logs(3, |_| {}, |_| vec![1, 1, 1]);
         let reply = cluster.tell(1, 2, 5, append(prev, &[5], 9));
-        let refused = Appended::Conflict(Conflict {
+        let refused = AppendResult::Conflict(Conflict {
             prev: last(prev).index,
             term: (prev.len() < 4).then_some(Term(1)),
             first: if prev.len() < 4 { 1 } else { 4 },
@@ -229,7 +229,7 @@ fn figure_7() {
                 matches!(
                     body,
                     Body::AppendReply {
-                        answer: Appended::Conflict(_),
+                        answer: AppendResult::Conflict(_),
                         ..
                     }
                 )
@@ -329,7 +329,7 @@ fn the_match_index_never_decreases() {
         term: None,
         first: 1,
     };
-    cluster.tell(1, 2, 1, appended(Appended::Conflict(old)));
+    cluster.tell(1, 2, 1, appended(AppendResult::Conflict(old)));
     let next = cluster.propose(1, b"x").index;
     cluster.tell(1, 2, 1, matched(next));
     assert_eq!(cluster.commit(1), next);
@@ -521,7 +521,7 @@ fn a_follower_that_lost_acknowledged_entries_is_probed_at_heartbeats_only() {
     }
     cluster.deliver_all();
     let conflict = |prev| {
-        appended(Appended::Conflict(Conflict {
+        appended(AppendResult::Conflict(Conflict {
             prev,
             term: None,
             first: 1,

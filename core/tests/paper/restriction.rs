@@ -1,6 +1,6 @@
 //! 5.4.1, election restriction: a candidate must hold all committed entries to win.
 
-use biglock::raft::{Answer, Body, Refusal, RoleKind};
+use biglock::raft::{Body, Refusal, RoleKind, VoteResult};
 
 use crate::common::{Cluster, grants, last, request_vote_with, stale};
 
@@ -39,7 +39,7 @@ fn the_request_includes_the_end_of_the_candidates_log() {
 fn a_voter_with_a_more_up_to_date_log_denies_its_vote() {
     let mut cluster = Cluster::with_logs(3, |_| {}, |_| vec![1, 2]);
     let replies = cluster.tell(1, 2, 10, request_vote_with(last(&[1])));
-    let why = Answer::Refused(Refusal::LogBehind);
+    let why = VoteResult::Refused(Refusal::LogBehind);
     assert_eq!(replies[0].body, Body::VoteReply { answer: why });
     assert_eq!(
         (cluster.term(1), cluster.vote(1)),

@@ -1,7 +1,7 @@
 //! Section 7, InstallSnapshot in chunks: how the leader reacts to each reply.
 
 use biglock::Message;
-use biglock::raft::{Beat, Body, Position};
+use biglock::raft::{Body, HeartbeatRound, Position};
 
 use crate::common::Cluster;
 
@@ -42,7 +42,7 @@ impl Sending {
     /// Server 3 confirms `received` bytes. Returns the chunks that are sent in response.
     fn has(&mut self, received: u64) -> Vec<(u64, bool)> {
         let last = self.last;
-        let beat = Beat::default();
+        let beat = HeartbeatRound::default();
         let body = Body::SnapshotReply {
             last,
             received,

@@ -1,7 +1,7 @@
 //! 5.1, Raft basics: terms, states and communication between servers.
 
 use biglock::Time;
-use biglock::raft::{Answer, Body, Refusal, RoleKind};
+use biglock::raft::{Body, Refusal, RoleKind, VoteResult};
 
 use crate::common::{
     Cluster, HEARTBEAT, MIN, granted, grants, heartbeat, matched, message, pre_vote, request_vote,
@@ -10,7 +10,7 @@ use crate::common::{
 
 /// One message of each kind.
 fn every_body() -> Vec<Body> {
-    let answer = Answer::Refused(Refusal::StaleTerm);
+    let answer = VoteResult::Refused(Refusal::StaleTerm);
     vec![
         pre_vote(1),
         Body::PreVoteReply { attempt: 1, answer },
@@ -177,7 +177,7 @@ fn a_candidate_or_leader_whose_term_is_out_of_date_reverts_to_follower() {
 /// "If a server receives a request with a stale term number, it rejects the request."
 #[test]
 fn a_request_with_a_stale_term_is_rejected() {
-    let refused = Answer::Refused(Refusal::StaleTerm);
+    let refused = VoteResult::Refused(Refusal::StaleTerm);
     let rejections = [
         (
             pre_vote(3),

@@ -10,7 +10,7 @@ use std::time::Duration;
 use thiserror::Error;
 
 use super::HASH;
-use crate::trouble::Trouble;
+use crate::trouble::LastError;
 
 /// The minimum length of a key, in characters. With hexadecimal digits, that is 128 bits.
 const MIN_KEY: usize = 32;
@@ -49,7 +49,7 @@ struct Shared {
 struct Current {
     keys: Derived,
     /// Why the file cannot be used.
-    trouble: Trouble,
+    trouble: LastError,
 }
 
 type Derived = Arc<[[u8; HASH]]>;
@@ -123,7 +123,7 @@ impl Keys {
     }
 
     fn of(file: Option<PathBuf>, keys: Derived) -> Keys {
-        let trouble = Trouble::default();
+        let trouble = LastError::default();
         let current = Mutex::new(Current { keys, trouble });
         Keys(Arc::new(Shared { file, current }))
     }

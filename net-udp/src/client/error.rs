@@ -30,7 +30,7 @@ pub enum ClientError {
         /// The timeout that was configured.
         timeout: Duration,
         /// The last response of any node.
-        heard: Heard,
+        heard: LastResponse,
         /// Whether the cluster may have executed the request, or may still execute it.
         may_have_run: bool,
     },
@@ -152,7 +152,7 @@ fn numbers(nodes: &BTreeSet<NodeId>) -> String {
 /// The last response that a client received before its timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Heard {
+pub enum LastResponse {
     /// No response at all.
     Nothing,
     /// This node is not the leader, and does not know the leader.
@@ -172,30 +172,30 @@ pub enum Heard {
     Removed(NodeId),
 }
 
-impl fmt::Display for Heard {
+impl fmt::Display for LastResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Heard::Nothing => f.write_str(
+            LastResponse::Nothing => f.write_str(
                 "no node responded; check that the nodes run, that these are their addresses, \
                  and that the cluster number and the keys are correct",
             ),
-            Heard::NoLeader(id) => write!(
+            LastResponse::NoLeader(id) => write!(
                 f,
                 "{id} knows no leader; check that a majority of the nodes runs"
             ),
-            Heard::SilentLeader { from, leader } => {
+            LastResponse::SilentLeader { from, leader } => {
                 write!(
                     f,
                     "{from} names {leader} as the leader, which does not respond; \
                      check that {leader} runs and can be reached"
                 )
             }
-            Heard::Busy(id) => write!(f, "{id} is busy; try again later"),
-            Heard::Undecided(id) => write!(
+            LastResponse::Busy(id) => write!(f, "{id} is busy; try again later"),
+            LastResponse::Undecided(id) => write!(
                 f,
                 "{id} accepted the request, but its outcome is unknown; check the state"
             ),
-            Heard::Removed(id) => write!(
+            LastResponse::Removed(id) => write!(
                 f,
                 "{id} was removed from the cluster; send the request to one of its members"
             ),

@@ -11,7 +11,7 @@ use crate::codec::{
     decode_part,
 };
 use crate::socket::{ClientSocket, Datagrams};
-use crate::transport::pieces::{Arrivals, LOOPBACK_DATAGRAM, Lane};
+use crate::transport::pieces::{FragmentSender, LOOPBACK_DATAGRAM, Reassembler};
 
 /// The sender id of a client.
 const CLIENT: NodeId = NodeId(0);
@@ -27,8 +27,8 @@ pub(super) struct LongRequests {
     cluster: u64,
     max_datagram: usize,
     safe_datagram: usize,
-    to: Option<(SocketAddr, Lane)>,
-    arrivals: Arrivals,
+    to: Option<(SocketAddr, FragmentSender)>,
+    arrivals: Reassembler,
     /// For the numbers of the lanes.
     random: Rng,
     /// Whether the node that gets the request has answered a greeting with its status.
@@ -61,7 +61,7 @@ impl LongRequests {
             max_datagram: socket.room(max_datagram),
             safe_datagram: socket.room(SAFE_DATAGRAM),
             to: None,
-            arrivals: Arrivals::new(MAX_INCOMPLETE, random.u32(..)),
+            arrivals: Reassembler::new(MAX_INCOMPLETE, random.u32(..)),
             random,
             old: false,
             receive_buffer: socket.plain.receive_buffer(),
@@ -77,7 +77,7 @@ impl LongRequests {
                 true => self.max_datagram.max(LOOPBACK_DATAGRAM),
                 false => self.max_datagram,
             };
-            let lane = Lane::new(longest, self.random.u32(..));
+            let lane = FragmentSender::new(longest, self.random.u32(..));
             self.to = Some((to, lane.with_safe_datagram(self.safe_datagram)));
         }
         if let Some((_, lane)) = &mut self.to {

@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::thread;
 
 use biglock::Outside;
-use biglock::lock::{Awaited, promise};
+use biglock::lock::{OneshotReceiver, promise};
 
 use super::ClientError;
 
@@ -70,7 +70,7 @@ impl<C: Send + 'static> ClientPool<C> {
         let (result, awaited) = promise();
         // Without any client, the call is dropped here, and the future finds that out.
         let _ = self.calls.send(Box::new(move |client, outside| {
-            result.keep(outside, call(client));
+            result.fulfill(outside, call(client));
         }));
         PoolCall(awaited)
     }
@@ -98,7 +98,7 @@ fn work<C>(mut client: C, waiting: &Mutex<Receiver<Call<C>>>) {
 /// Polling it panics if the closure has panicked, which also ends its client, or if the pool has no
 /// client left.
 #[must_use = "whether the call succeeded is known only by awaiting it"]
-pub struct PoolCall<T>(Awaited<T>);
+pub struct PoolCall<T>(OneshotReceiver<T>);
 
 impl<T> Future for PoolCall<T> {
     type Output = T;

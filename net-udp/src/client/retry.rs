@@ -20,7 +20,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 
 use super::long_requests::{Got, LongRequests};
-use super::{ClientConfig, ClientError, Heard};
+use super::{ClientConfig, ClientError, LastResponse};
 use crate::authentication::Keys;
 use crate::codec::{
     self, AnyAsk, ClientReply, ClientRequest, HEADER, MAX_DATAGRAM, MAX_LONG, Outcome, Refused,
@@ -110,7 +110,7 @@ struct PendingRequest {
     /// The additional time for the work on a long request.
     work: Duration,
     pause: Duration,
-    last_response: Heard,
+    last_response: LastResponse,
     /// The latest node that did not respond, and the time until which nodes that name it as the
     /// leader are ignored.
     silent: Option<(NodeId, Time)>,
@@ -186,7 +186,7 @@ impl Requester {
             wait: FIRST_WAIT,
             work: Duration::from_nanos(size as u64 * TIME_PER_BYTE),
             pause: FIRST_PAUSE,
-            last_response: Heard::Nothing,
+            last_response: LastResponse::Nothing,
             silent: None,
         };
         while self.now() < until {
@@ -325,25 +325,25 @@ impl Requester {
                     return None;
                 }
                 let from = asked;
-                pending.last_response = Heard::SilentLeader { from, leader };
+                pending.last_response = LastResponse::SilentLeader { from, leader };
                 self.pause(pending)
             }
             Outcome::NotLeader { .. } => {
-                pending.last_response = Heard::NoLeader(asked);
+                pending.last_response = LastResponse::NoLeader(asked);
                 self.next_node(pending.target);
                 self.pause(pending)
             }
             Outcome::Busy => {
-                pending.last_response = Heard::Busy(asked);
+                pending.last_response = LastResponse::Busy(asked);
                 self.pause(pending)
             }
             Outcome::Undecided => {
-                pending.last_response = Heard::Undecided(asked);
+                pending.last_response = LastResponse::Undecided(asked);
                 self.next_node(pending.target);
                 self.pause(pending)
             }
             Outcome::Refused(Refused::Removed) => {
-                pending.last_response = Heard::Removed(asked);
+                pending.last_response = LastResponse::Removed(asked);
                 self.next_node(pending.target);
                 self.pause(pending)
             }
@@ -476,7 +476,7 @@ impl Requester {
             }
             // A node may need longer than the client waits for it, for example to find out that
             // there is no leader. Its late answer is the reason if no other arrives.
-            if pending.last_response == Heard::Nothing {
+            if pending.last_response == LastResponse::Nothing {
                 pending.last_response = late_response(from, &outcome);
             }
         }
@@ -484,14 +484,14 @@ impl Requester {
 }
 
 /// What an answer that is not final tells about the cluster.
-fn late_response(from: NodeId, outcome: &Outcome) -> Heard {
+fn late_response(from: NodeId, outcome: &Outcome) -> LastResponse {
     match outcome {
-        Outcome::NotLeader { leader: None } => Heard::NoLeader(from),
-        Outcome::Busy => Heard::Busy(from),
-        Outcome::Undecided => Heard::Undecided(from),
-        Outcome::Refused(Refused::Removed) => Heard::Removed(from),
+        Outcome::NotLeader { leader: None } => LastResponse::NoLeader(from),
+        Outcome::Busy => LastResponse::Busy(from),
+        Outcome::Undecided => LastResponse::Undecided(from),
+        Outcome::Refused(Refused::Removed) => LastResponse::Removed(from),
         // The leader may still answer.
-        _ => Heard::Nothing,
+        _ => LastResponse::Nothing,
     }
 }
 

@@ -13,19 +13,19 @@ use crate::NodeAddress;
 
 /// A request of a client. Repetitions have the same number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClientRequest<A = Ask> {
+pub struct ClientRequest<A = RequestBody> {
     /// The random number that identifies the client.
     pub client: u64,
     /// The number of the request (the XID of lecture 2). The reply contains the same number.
     pub xid: u64,
-    /// The content of the request: an [`Ask`] or an [`AnyAsk`].
+    /// The content of the request: an [`RequestBody`] or an [`AnyAsk`].
     pub ask: A,
 }
 
 /// The content of a request that every release can decode. Its encoding is that of the same
 /// [`AnyAsk`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Ask {
+pub enum RequestBody {
     /// A request for the client's session (dissertation, chapter 6). For the leader.
     Session(SessionRequest),
     /// A linearizable read. The node's [reader](crate::UdpTransport::with_reader) interprets the
@@ -45,17 +45,17 @@ pub enum Ask {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum AnyAsk {
-    /// As [`Ask::Session`].
+    /// As [`RequestBody::Session`].
     Session(SessionRequest),
-    /// As [`Ask::Read`].
+    /// As [`RequestBody::Read`].
     Read(Bytes),
-    /// As [`Ask::Members`].
+    /// As [`RequestBody::Members`].
     Members,
-    /// As [`Ask::Change`].
+    /// As [`RequestBody::Change`].
     Change(Change),
-    /// As [`Ask::Transfer`].
+    /// As [`RequestBody::Transfer`].
     Transfer(NodeId),
-    /// As [`Ask::Snapshot`].
+    /// As [`RequestBody::Snapshot`].
     Snapshot,
     /// Changes the membership, even if the cluster may stop because of it. For the leader. Nodes of
     /// release 0.1.0 do not answer this request and the following ones.
@@ -93,7 +93,7 @@ pub enum Outcome {
     /// The members and the leader.
     Members {
         /// The members.
-        members: BTreeMap<NodeId, Listed>,
+        members: BTreeMap<NodeId, MemberInfo>,
         /// The leader, if the node knows it.
         leader: Option<NodeId>,
     },
@@ -216,7 +216,7 @@ impl Refused {
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Listed {
+pub struct MemberInfo {
     /// Whether it is a voter. Otherwise it is a learner.
     pub voter: bool,
     /// Its address, if the replying node knows it.

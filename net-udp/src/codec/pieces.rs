@@ -6,7 +6,7 @@
 //! | 5 | longer greeting | number (4), padding up to the length that is tried |
 //! | 6 | greeting reply | number (4), length that arrived (4), size of the receive buffer (4) |
 //! | 7 | piece | [`Piece`]: transfer (8), number (4), total (4), size (2), index (4), the bytes |
-//! | 8 | receipt | [`Receipt`]: transfer (8), copy (4), latest (4), next (4), a bit per later piece |
+//! | 8 | receipt | [`Ack`]: transfer (8), copy (4), latest (4), next (4), a bit per later piece |
 //!
 //! Before each payload, there is the id of the receiving node, or 0 if a client is the receiver or
 //! does not know the id (8 bytes), and the length of authentication data at the end of the datagram
@@ -84,7 +84,7 @@ impl<B: AsRef<[u8]>> Piece<B> {
 
 /// What the receiver has of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Receipt<B> {
+pub struct Ack<B> {
     /// The transfer.
     pub transfer: u64,
     /// Identifies the receiver's copy. It changes if the receiver lost its pieces.
@@ -119,7 +119,7 @@ pub enum Part<'a> {
     /// A part of a message.
     Piece(Piece<&'a [u8]>),
     /// What has arrived.
-    Receipt(Receipt<&'a [u8]>),
+    Receipt(Ack<&'a [u8]>),
 }
 
 impl Part<'_> {
@@ -246,7 +246,7 @@ pub fn decode_part(
             }
             Part::Piece(piece)
         }
-        _ => Part::Receipt(Receipt {
+        _ => Part::Receipt(Ack {
             transfer: u64::from_be_bytes(fields.take()?),
             copy: fields.number()?,
             latest: fields.number()?,

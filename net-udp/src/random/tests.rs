@@ -1,7 +1,7 @@
 use std::net::UdpSocket;
 use std::time::Duration;
 
-use biglock::raft::{Beat, Body};
+use biglock::raft::{Body, HeartbeatRound};
 use biglock::{
     Clock, Config, Entry, MemoryStorage, Message, Node, NodeId, Outside, Payload, Position, Term,
     Time, Transport,
@@ -84,7 +84,7 @@ fn a_seeded_program_gets_new_transfer_numbers() {
             }]
             .into(),
             commit: 0,
-            beat: Beat::default(),
+            beat: HeartbeatRound::default(),
         };
         transport.send(
             &Outside::caller(),

@@ -8,7 +8,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use biglock::node::{Decided, Reply, Served, SnapshotTaken, Tell};
+use biglock::node::{Decided, Reply, Responder, Served, SnapshotTaken};
 use biglock::raft::{Change, ChangeRefused, Payload, ProposalRefused, TransferRefused};
 use biglock::{
     Inbox, NoLeader, NodeId, Outside, ProposeError, ReadError, SessionRequest, Time, TransferError,
@@ -17,7 +17,9 @@ use bytes::Bytes;
 
 use super::link::{Link, with_buffer};
 use super::state::TransportState;
-use crate::codec::{self, AnyAsk, ClientReply, ClientRequest, Listed, MAX_LONG, Outcome, Refused};
+use crate::codec::{
+    self, AnyAsk, ClientReply, ClientRequest, MAX_LONG, MemberInfo, Outcome, Refused,
+};
 
 /// The maximum number of pending requests. Further ones are answered with [`Outcome::Busy`].
 const MAX_PENDING: usize = 65_536;
@@ -159,7 +161,7 @@ impl ClientRequests {
                 for (id, member) in state.addresses.members().iter() {
                     let (voter, address) = (member.voter, state.addresses.listed(id));
                     let address = address.or_else(|| self.address(state, id, client));
-                    members.insert(id, Listed { voter, address });
+                    members.insert(id, MemberInfo { voter, address });
                 }
             }
             _ => {}
@@ -205,9 +207,9 @@ fn too_large(size: usize, limit: usize) -> Outcome {
 /// operation cannot start, the clone is dropped, and the error is the outcome to send.
 impl OpenRequest {
     /// Sends the result of a session request.
-    fn session(&self) -> Tell<Decided> {
+    fn session(&self) -> Responder<Decided> {
         let open = self.clone();
-        Tell::call(move |outside, decided: Decided| {
+        Responder::call(move |outside, decided: Decided| {
             let outcome = match decided {
                 Ok(Reply::Session(reply)) => Outcome::Session(reply),
                 Ok(_) | Err(_) => Outcome::Undecided,
@@ -243,7 +245,7 @@ impl OpenRequest {
             };
             open.reply(outside, outcome);
         };
-        let started = inbox.node().read(outside, Tell::call(then));
+        let started = inbox.node().read(outside, Responder::call(then));
         started.map_err(|why| read_failed(&why))
     }
 
@@ -265,9 +267,9 @@ impl OpenRequest {
     }
 
     /// Sends the result of a change.
-    fn decided(&self) -> Tell<Decided> {
+    fn decided(&self) -> Responder<Decided> {
         let open = self.clone();
-        Tell::call(move |outside, decided: Decided| {
+        Responder::call(move |outside, decided: Decided| {
             let outcome = match decided {
                 Ok(_) => Outcome::Changed,
                 Err(_) => Outcome::Undecided,
@@ -342,7 +344,7 @@ impl OpenRequest {
             };
             open.reply(outside, outcome);
         };
-        let started = inbox.node().snapshot(outside, Tell::call(then));
+        let started = inbox.node().snapshot(outside, Responder::call(then));
         started.map_err(|_| not_leader(None))
     }
 

@@ -13,8 +13,8 @@ use biglock::{Message, NodeId, Time};
 use bytes::Bytes;
 use fastrand::Rng;
 
-use super::pieces::{LOOPBACK_DATAGRAM, Lane, Packet};
-use crate::codec::{Receipt, size_of};
+use super::pieces::{FragmentSender, LOOPBACK_DATAGRAM, Packet};
+use crate::codec::{Ack, size_of};
 
 /// The number of bytes of waiting messages that are sent together.
 const TOGETHER: usize = 1 << 20;
@@ -84,19 +84,19 @@ struct Lanes {
 }
 
 impl Lanes {
-    fn to(&mut self, address: SocketAddr) -> Lane {
+    fn to(&mut self, address: SocketAddr) -> FragmentSender {
         let longest = match address.ip().is_loopback() {
             true => self.max_datagram.max(LOOPBACK_DATAGRAM),
             false => self.max_datagram,
         };
-        Lane::new(longest, self.random.u32(..)).with_safe_datagram(self.safe_datagram)
+        FragmentSender::new(longest, self.random.u32(..)).with_safe_datagram(self.safe_datagram)
     }
 }
 
 /// The messages to one receiver.
 struct Queue {
     address: SocketAddr,
-    lane: Lane,
+    lane: FragmentSender,
     /// What the lane sends.
     content: Bytes,
     /// Whether the lane may have a datagram before its next timeout.
@@ -232,7 +232,7 @@ impl LongMessages {
         &mut self,
         now: Time,
         to: To,
-        receipt: &Receipt<&[u8]>,
+        receipt: &Ack<&[u8]>,
     ) -> (Packets, usize) {
         let mut arrived = 0;
         if let Some(queue) = self.to.get_mut(&to) {
@@ -345,7 +345,7 @@ impl LongMessages {
 }
 
 impl Queue {
-    fn new(lane: Lane, address: SocketAddr, now: Time) -> Queue {
+    fn new(lane: FragmentSender, address: SocketAddr, now: Time) -> Queue {
         Queue {
             address,
             lane,

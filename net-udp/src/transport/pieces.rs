@@ -1,7 +1,7 @@
 //! The transfer of messages that are longer than a datagram, as plain values without sockets,
 //! threads and clocks. Nodes and clients use the same ones.
 //!
-//! A [`Lane`] sends to one receiver, one message at a time. [`Arrivals`] puts the pieces together.
+//! A [`FragmentSender`] sends to one receiver, one message at a time. [`Reassembler`] puts the pieces together.
 //!
 //! - **Loss.** The receiver confirms each piece. The sender repeats what is missing when later
 //!   pieces have arrived, or after a time-out.
@@ -17,8 +17,8 @@ mod arrivals;
 mod lane;
 mod path;
 
-pub(crate) use arrivals::{Arrivals, Source};
-pub(crate) use lane::{Lane, Packet};
+pub(crate) use arrivals::{Reassembler, Source};
+pub(crate) use lane::{FragmentSender, Packet};
 pub(crate) use path::LOOPBACK_DATAGRAM;
 
 #[cfg(test)]

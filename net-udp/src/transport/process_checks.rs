@@ -12,11 +12,11 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-use biglock::lock::Look;
+use biglock::lock::WaitState;
 use biglock::{Inbox, Outside};
 
 use super::link::Link;
-use super::state::Audience;
+use super::state::WaiterKind;
 use super::system::System;
 use crate::authentication::Keys;
 use crate::status_query::QueryError;
@@ -31,16 +31,17 @@ impl ProcessChecks {
     /// Waits for a question, and answers it. Returns false when the transport stops.
     pub fn turn(&self, outside: &mut Outside) -> bool {
         let link = &*self.link;
-        let asked =
-            link.enter(outside, "take a process to check", |state| {
-                state.wait_checked(Audience::ProcessChecks, "a process to check", |state, _| {
-                    match state.stopping || state.process_check.is_some() {
-                        true => Look::Ready(()),
-                        false => Look::NotBefore(None),
-                    }
-                });
-                state.process_check.take().filter(|_| !state.stopping)
-            });
+        let asked = link.enter(outside, "take a process to check", |state| {
+            state.wait_checked(
+                WaiterKind::ProcessChecks,
+                "a process to check",
+                |state, _| match state.stopping || state.process_check.is_some() {
+                    true => WaitState::Ready(()),
+                    false => WaitState::NotBefore(None),
+                },
+            );
+            state.process_check.take().filter(|_| !state.stopping)
+        });
         let Some((address, check)) = asked else {
             return false;
         };
@@ -91,7 +92,7 @@ mod tests {
     use std::net::UdpSocket;
     use std::time::Duration;
 
-    use biglock::raft::{Answer, Body};
+    use biglock::raft::{Body, VoteResult};
     use biglock::{Clock, Config, MemoryStorage, Message, Node, NodeId, Term, Time};
 
     use super::*;
@@ -166,7 +167,7 @@ mod tests {
                 to: NodeId(1),
                 term: Term(1),
                 body: Body::VoteReply {
-                    answer: Answer::Granted,
+                    answer: VoteResult::Granted,
                 },
             };
             threads.receive(&mut outside, vote);

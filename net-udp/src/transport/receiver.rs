@@ -7,19 +7,19 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use biglock::lock::Look;
+use biglock::lock::WaitState;
 use biglock::raft::Body;
 use biglock::{Inbox, Message, NodeId, Outside, Time};
 
 use super::client_requests::{Batch, ClientRequests};
 use super::link::Link;
 use super::long_messages::To;
-use super::pieces::{Arrivals, Source};
+use super::pieces::{Reassembler, Source};
 use super::possible_terms::term_is_possible;
-use super::state::Audience;
+use super::state::WaiterKind;
 use crate::authentication::{self, RENEW, Refused};
 use crate::codec::{
-    self, AnyAsk, ClientRequest, Content, Details, Invalid, MAX_DATAGRAM, Part, Receipt, Report,
+    self, Ack, AnyAsk, ClientRequest, Content, Details, Invalid, MAX_DATAGRAM, Part, Report,
     Request, STATUS_DATAGRAM,
 };
 use crate::socket::Received;
@@ -56,8 +56,8 @@ pub struct Receiver {
     /// datagrams, because the lock is held while they are processed.
     bytes: usize,
     /// Incomplete long messages of nodes and of clients.
-    from_nodes: Arrivals,
-    from_clients: Arrivals,
+    from_nodes: Reassembler,
+    from_clients: Reassembler,
     /// Whether the latest datagram belongs to an election, so that another one follows soon.
     election: bool,
     /// Whether the latest datagram came soon after the one before.
@@ -82,8 +82,8 @@ impl Receiver {
             batch: Batch::new(),
             entries: Vec::new(),
             bytes: 0,
-            from_nodes: Arrivals::new(MAX_INCOMPLETE, random as u32),
-            from_clients: Arrivals::new(MAX_INCOMPLETE, (random >> 32) as u32),
+            from_nodes: Reassembler::new(MAX_INCOMPLETE, random as u32),
+            from_clients: Reassembler::new(MAX_INCOMPLETE, (random >> 32) as u32),
             election: false,
             soon: false,
             failures: 0,
@@ -140,11 +140,11 @@ impl Receiver {
         let now = self.link.enter(outside, "pause receiving", |state| {
             let until = state.now() + pause;
             let what = "the next attempt to receive";
-            state.wait_checked(Audience::Receiver, what, move |state, now| {
+            state.wait_checked(WaiterKind::Receiver, what, move |state, now| {
                 match state.stopping {
-                    true => Look::Ready(Err(Stopping)),
-                    false if until <= now => Look::Ready(Ok(now)),
-                    false => Look::NotBefore(Some(until)),
+                    true => WaitState::Ready(Err(Stopping)),
+                    false if until <= now => WaitState::Ready(Ok(now)),
+                    false => WaitState::NotBefore(Some(until)),
                 }
             })
         })?;
@@ -379,7 +379,7 @@ impl Receiver {
     /// Confirms the pieces that have arrived since the last call.
     fn confirm(&mut self, outside: &mut Outside) {
         for arrivals in [&mut self.from_nodes, &mut self.from_clients] {
-            arrivals.confirm(|(id, address), receipt: Receipt<&[u8]>| {
+            arrivals.confirm(|(id, address), receipt: Ack<&[u8]>| {
                 self.link
                     .send_part(outside, &Part::Receipt(receipt), id, address);
             });

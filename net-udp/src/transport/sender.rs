@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use biglock::lock::Look;
+use biglock::lock::WaitState;
 use biglock::{Inbox, Outside};
 use bytes::Bytes;
 
 use super::link::Link;
 use super::long_messages::Step;
 use super::lookups::Lookup;
-use super::state::Audience;
+use super::state::WaiterKind;
 use crate::codec::messages_content;
 
 /// The thread "sender".
@@ -25,11 +25,11 @@ impl Sender {
     pub fn turn(&self, outside: &mut Outside, start: impl FnOnce(Lookup, &mut Outside)) -> bool {
         let link = &*self.link;
         let work = link.enter(outside, "take what to send", |state| {
-            state.wait_checked(Audience::Sender, "something to send", |state, now| {
+            state.wait_checked(WaiterKind::Sender, "something to send", |state, now| {
                 let due = state.long.due().min(state.next_lookup());
                 match state.stopping || due <= now {
-                    true => Look::Ready(()),
-                    false => Look::NotBefore(Some(due)),
+                    true => WaitState::Ready(()),
+                    false => WaitState::NotBefore(Some(due)),
                 }
             });
             if let Some(section) = state.broken {

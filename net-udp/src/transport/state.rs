@@ -13,7 +13,7 @@ use super::addresses::Addresses;
 use super::long_messages::LongMessages;
 use crate::address::NodeAddress;
 use crate::authentication::Peers;
-use crate::trouble::Trouble;
+use crate::trouble::LastError;
 
 /// The maximum number of senders whose reply address is stored.
 const MAX_SENDERS: usize = 4096;
@@ -56,13 +56,13 @@ pub(super) enum Subject {
 pub(super) struct Schedule {
     /// When the next one begins: never while one runs.
     pub(super) due: Time,
-    pub(super) trouble: Trouble,
+    pub(super) trouble: LastError,
 }
 
 /// The threads that wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Audience {
+pub enum WaiterKind {
     /// It pauses after an error of the socket.
     Receiver,
     /// It waits for long messages, their timeouts, and the time of a lookup.
@@ -136,23 +136,23 @@ impl TransportState {
 /// passed, and the monitor wakes a thread that would sleep past it.
 impl Guarded for TransportState {
     type Digest = bool;
-    type Audience = Audience;
+    type Audience = WaiterKind;
 
-    const AUDIENCES: &[Audience] = &[
-        Audience::Receiver,
-        Audience::Sender,
-        Audience::ProcessChecks,
+    const AUDIENCES: &[WaiterKind] = &[
+        WaiterKind::Receiver,
+        WaiterKind::Sender,
+        WaiterKind::ProcessChecks,
     ];
 
     fn digest(&self) -> bool {
         self.stopping
     }
 
-    fn alarm(&self, audience: Audience) -> Option<Time> {
+    fn alarm(&self, audience: WaiterKind) -> Option<Time> {
         match audience {
-            Audience::Receiver => None,
-            Audience::Sender => Some(self.long.alarm().min(self.next_lookup())),
-            Audience::ProcessChecks => self.process_check.map(|_| Time::ZERO),
+            WaiterKind::Receiver => None,
+            WaiterKind::Sender => Some(self.long.alarm().min(self.next_lookup())),
+            WaiterKind::ProcessChecks => self.process_check.map(|_| Time::ZERO),
         }
     }
 

@@ -11,7 +11,7 @@ use biglock::{NodeId, SessionReply, SessionRequest};
 use biglock_udp::codec::{
     self, AnyAsk, ClientReply, ClientRequest, MAX_DATAGRAM, Outcome, SAFE_DATAGRAM,
 };
-use biglock_udp::{Client, ClientConfig, ClientError, Heard, KvClient};
+use biglock_udp::{Client, ClientConfig, ClientError, KvClient, LastResponse};
 use bytes::Bytes;
 
 use crate::bytes;
@@ -360,7 +360,7 @@ fn a_late_answer_is_the_reason_of_a_timeout() {
     let ClientError::TimedOut { heard, .. } = error else {
         panic!("{error}");
     };
-    assert_eq!(heard, Heard::NoLeader(NodeId(1)));
+    assert_eq!(heard, LastResponse::NoLeader(NodeId(1)));
 }
 
 #[test]

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use biglock::{Config, NodeId};
 use biglock_udp::codec::{MAX_DATAGRAM, SAFE_DATAGRAM};
-use biglock_udp::{ClientConfig, ClientError, Heard, KvClient, Swapped, UdpTransport};
+use biglock_udp::{ClientConfig, ClientError, KvClient, LastResponse, Swapped, UdpTransport};
 use bytes::Bytes;
 use cluster::{CLUSTER, Cluster, PATIENCE, Server, bind_with, loopback};
 
@@ -104,7 +104,7 @@ fn without_a_majority_a_call_times_out_and_may_still_run() {
     let ClientError::TimedOut { heard, .. } = error else {
         panic!("{error}");
     };
-    assert_eq!(heard, Heard::Nothing);
+    assert_eq!(heard, LastResponse::Nothing);
     assert!(error.to_string().contains("the nodes run"), "{error}");
 }
 

@@ -11,7 +11,9 @@ use biglock::{
     SessionRequest, Transport, TransportError,
 };
 use biglock_udp::UdpTransport;
-use biglock_udp::codec::{self, Ask, ClientReply, ClientRequest, Outcome, Refused, SAFE_DATAGRAM};
+use biglock_udp::codec::{
+    self, ClientReply, ClientRequest, Outcome, Refused, RequestBody, SAFE_DATAGRAM,
+};
 
 use crate::cluster::{CLUSTER, Cluster, PATIENCE, Server, bind, loopback};
 use crate::watchdog::start_node;
@@ -29,7 +31,7 @@ impl Raw {
         Raw { socket, xid: 0 }
     }
 
-    fn send(&self, ask: Ask) {
+    fn send(&self, ask: RequestBody) {
         let (client, xid) = (77, self.xid);
         let request = ClientRequest { client, xid, ask };
         let mut buffer = [0; 4000];
@@ -57,7 +59,7 @@ impl Raw {
         (xid, outcome)
     }
 
-    fn ask(&mut self, ask: Ask) -> Outcome {
+    fn ask(&mut self, ask: RequestBody) -> Outcome {
         self.xid += 1;
         self.send(ask);
         self.receive()
@@ -83,7 +85,7 @@ fn a_pending_duplicate_is_not_proposed_again() {
     let mut raw = Raw::to(server);
     let open = || {
         let patience = Duration::from_secs(60);
-        Ask::Session(SessionRequest::Open { patience })
+        RequestBody::Session(SessionRequest::Open { patience })
     };
     let before = server.node.status().last_log.index;
     raw.xid += 1;
@@ -149,7 +151,7 @@ fn simultaneous_requests_get_individual_answers() {
     };
     let mut raw = Raw::to(&server);
     let patience = Duration::from_secs(60);
-    let opened = raw.ask(Ask::Session(SessionRequest::Open { patience }));
+    let opened = raw.ask(RequestBody::Session(SessionRequest::Open { patience }));
     let Outcome::Session(SessionReply::Opened { session }) = opened else {
         panic!("{opened:?}");
     };
@@ -160,7 +162,7 @@ fn simultaneous_requests_get_individual_answers() {
             raw.xid = sequence;
             let length = if sequence % 3 == 2 { 2000 } else { 20 };
             let value = vec![b'x'; length];
-            raw.send(Ask::Session(SessionRequest::Call {
+            raw.send(RequestBody::Session(SessionRequest::Call {
                 session,
                 sequence,
                 seen: 1,
@@ -186,7 +188,7 @@ fn a_follower_names_the_leader_and_its_address() {
     for (id, server) in &cluster.nodes {
         // Every node knows the leader now, or will in a moment.
         server.node.wait_for_leader(PATIENCE).unwrap();
-        let close = Ask::Session(SessionRequest::Close { session: 9 });
+        let close = RequestBody::Session(SessionRequest::Close { session: 9 });
         match Raw::to(server).ask(close) {
             Outcome::NotLeader {
                 leader: Some((named, address)),
@@ -210,14 +212,17 @@ fn a_node_that_cannot_serve_a_request_returns_the_reason() {
     assert_ne!(server.node.status().role, RoleKind::Leader);
     let no_leader = Outcome::NotLeader { leader: None };
     for ask in [
-        Ask::Session(SessionRequest::Close { session: 1 }),
-        Ask::Change(Change::Remove(NodeId(2))),
-        Ask::Transfer(NodeId(2)),
+        RequestBody::Session(SessionRequest::Close { session: 1 }),
+        RequestBody::Change(Change::Remove(NodeId(2))),
+        RequestBody::Transfer(NodeId(2)),
     ] {
         assert_eq!(raw.ask(ask), no_leader);
     }
     // A snapshot does not need a leader.
-    assert!(matches!(raw.ask(Ask::Snapshot), Outcome::Snapshot(_)));
+    assert!(matches!(
+        raw.ask(RequestBody::Snapshot),
+        Outcome::Snapshot(_)
+    ));
 
     let transport = bind(1, loopback());
     let storage = biglock::MemoryStorage::new();
@@ -229,10 +234,13 @@ fn a_node_that_cannot_serve_a_request_returns_the_reason() {
     };
     server.node.wait_for_leader(PATIENCE).unwrap();
     let mut raw = Raw::to(&server);
-    let outcome = raw.ask(Ask::Read(b"a".as_slice().into()));
+    let outcome = raw.ask(RequestBody::Read(b"a".as_slice().into()));
     assert_eq!(outcome, Outcome::Refused(Refused::NoReads));
-    assert_eq!(raw.ask(Ask::Transfer(NodeId(1))), Outcome::Leads(NodeId(1)));
-    let outcome = raw.ask(Ask::Transfer(NodeId(9)));
+    assert_eq!(
+        raw.ask(RequestBody::Transfer(NodeId(1))),
+        Outcome::Leads(NodeId(1))
+    );
+    let outcome = raw.ask(RequestBody::Transfer(NodeId(9)));
     assert_eq!(outcome, Outcome::Refused(Refused::NotAVoter(NodeId(9))));
 }
 
@@ -248,7 +256,7 @@ fn a_member_whose_address_cannot_be_valid_is_not_added() {
             id: NodeId(2),
             address: address.into(),
         };
-        let outcome = raw.ask(Ask::Change(change.clone()));
+        let outcome = raw.ask(RequestBody::Change(change.clone()));
         let Outcome::Refused(Refused::Address { why }) = outcome else {
             panic!("{address}: {outcome:?}");
         };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use biglock::NodeId;
 use biglock::raft::{BadChange, Change};
-use biglock_udp::codec::{AnyAsk, ClientReply, ClientRequest, Listed, Outcome, Refused};
+use biglock_udp::codec::{AnyAsk, ClientReply, ClientRequest, MemberInfo, Outcome, Refused};
 use biglock_udp::{Client, ClientConfig, ClientError};
 
 use crate::cluster::{CLUSTER, PATIENCE};
@@ -30,7 +30,7 @@ fn client(fake: &Fake, nodes: u64, timeout: Duration) -> Client {
 /// `answer` receives the number of changes so far and the change, and returns the replies with
 /// their senders.
 fn lists(
-    four: Option<Listed>,
+    four: Option<MemberInfo>,
     mut answer: impl FnMut(u32, Change) -> Vec<(u64, Outcome)> + Send + 'static,
 ) -> Fake {
     let mut changes = 0;
@@ -38,7 +38,7 @@ fn lists(
         let ClientRequest { client, xid, ask } = request(datagram).unwrap();
         let replies = match ask {
             AnyAsk::Members => {
-                let one = Listed {
+                let one = MemberInfo {
                     voter: true,
                     address: Some(at(1)),
                 };
@@ -74,7 +74,7 @@ fn lists(
 fn a_refused_change_counts_as_made_only_if_the_members_show_it() {
     let listed = |voter, port: Option<u16>| {
         let address = port.map(at);
-        Some(Listed { voter, address })
+        Some(MemberInfo { voter, address })
     };
     let learner = || listed(false, Some(4));
     let voter = || listed(true, Some(4));
@@ -120,7 +120,7 @@ fn a_refused_change_counts_as_made_only_if_the_members_show_it() {
 fn a_refused_move_counts_as_made_only_if_the_member_has_the_address() {
     for (address, made) in [("127.0.0.1:4", true), ("127.0.0.1:9", false)] {
         let (voter, there) = (true, Some(at(4)));
-        let listed = Listed {
+        let listed = MemberInfo {
             voter,
             address: there,
         };
@@ -136,7 +136,7 @@ fn a_refused_move_counts_as_made_only_if_the_member_has_the_address() {
 fn a_learner_reported_as_behind_is_a_voter_if_the_members_show_it() {
     let promote = |voter| {
         let address = Some(at(4));
-        let fake = lists(Some(Listed { voter, address }), |_, _| {
+        let fake = lists(Some(MemberInfo { voter, address }), |_, _| {
             vec![(1, Outcome::Refused(Refused::CatchingUp { entries: 7 }))]
         });
         client(&fake, 1, PATIENCE).change_members(Change::Promote(FOUR))
@@ -175,7 +175,7 @@ fn a_refused_change_may_have_run_if_the_members_are_unknown() {
 /// the network duplicates the datagram that reports this.
 #[test]
 fn a_duplicated_not_leader_reply_does_not_settle_a_change() {
-    let four = Some(Listed {
+    let four = Some(MemberInfo {
         voter: false,
         address: Some(at(4)),
     });

@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 use std::path::Path;
 use std::process::Command;
 
-use biglock::raft::{Beat, Body, Chunk, Members, Position, SnapshotHead};
+use biglock::raft::{Body, Chunk, HeartbeatRound, Members, Position, SnapshotHead};
 use biglock::{Message, NodeId, Term, Time};
 use biglock_udp::codec;
 use rustix::process::Signal;
@@ -352,7 +352,7 @@ fn a_node_that_must_stop_prints_the_reason_and_fails() {
         term: Term(9),
         body: Body::InstallSnapshot {
             chunk,
-            beat: Beat::default(),
+            beat: HeartbeatRound::default(),
         },
     };
     let mut buffer = [0; codec::SAFE_DATAGRAM];

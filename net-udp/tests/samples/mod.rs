@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use biglock::raft::{
-    Address, Answer, Appended, BadChange, Beat, Body, Change, Chunk, ClusterId, Conflict, FolderId,
-    Introduction, Refusal, SnapshotHead,
+    AppendResult, BadChange, Body, Change, Chunk, ClusterId, Conflict, ExpectedIdentity,
+    HeartbeatRound, Introduction, Refusal, SnapshotHead, StorageId, VoteResult,
 };
 use biglock::{
     Entries, Entry, Members, Message, NodeId, Payload, Position, SessionReply, SessionRequest,
     Term, Time,
 };
 use biglock_udp::Report;
-use biglock_udp::codec::{AnyAsk, ClientReply, ClientRequest, Listed, Outcome, Refused};
+use biglock_udp::codec::{AnyAsk, ClientReply, ClientRequest, MemberInfo, Outcome, Refused};
 use serde_json::{Value, json};
 
 pub const CLUSTER: u64 = 0xC1;
@@ -32,7 +32,7 @@ pub const LAST: Position = Position {
     index: 5,
 };
 
-pub const BEAT: Beat = Beat {
+pub const BEAT: HeartbeatRound = HeartbeatRound {
     round: 9,
     sent: Time::from_nanos(10),
 };
@@ -79,7 +79,7 @@ fn call() -> SessionRequest {
 /// One message of every kind, with every kind of answer.
 pub fn messages() -> Vec<Message> {
     let (last, beat) = (LAST, BEAT);
-    let refused = Answer::Refused;
+    let refused = VoteResult::Refused;
     let append = |entries| Body::AppendEntries {
         prev: last,
         entries,
@@ -112,7 +112,7 @@ pub fn messages() -> Vec<Message> {
             handed_over: true,
         },
         Body::VoteReply {
-            answer: Answer::Granted,
+            answer: VoteResult::Granted,
         },
         append(Entries::default()),
         append(entries()),
@@ -141,10 +141,10 @@ pub fn messages() -> Vec<Message> {
     };
     bodies.extend(
         [
-            Appended::Matched(8),
-            Appended::Conflict(conflict(None)),
-            Appended::Conflict(conflict(Some(Term(2)))),
-            Appended::Stale,
+            AppendResult::Matched(8),
+            AppendResult::Conflict(conflict(None)),
+            AppendResult::Conflict(conflict(Some(Term(2)))),
+            AppendResult::Stale,
         ]
         .map(|answer| Body::AppendReply { beat, answer }),
     );
@@ -159,19 +159,19 @@ pub fn messages() -> Vec<Message> {
         }),
     );
     bodies.push(Body::VoteReply {
-        answer: Answer::Removed { since: 14 },
+        answer: VoteResult::Removed { since: 14 },
     });
     bodies.extend([
         Body::Addressed {
-            to: Address {
+            to: ExpectedIdentity {
                 cluster: Some(ClusterId(14)),
-                folder: Some(FolderId(15)),
+                folder: Some(StorageId(15)),
             },
             request: Box::new(Body::TimeoutNow),
         },
         Body::Introduction(Introduction {
             cluster: Some(ClusterId(14)),
-            folder: Some(FolderId(16)),
+            folder: Some(StorageId(16)),
             member: true,
             yours: None,
             asks: false,
@@ -215,7 +215,7 @@ pub fn asks() -> Vec<ClientRequest<AnyAsk>> {
 #[allow(dead_code, reason = "only some test targets use it")]
 pub fn outcomes() -> Vec<ClientReply> {
     let address = Some("10.0.0.7:4000".parse().unwrap());
-    let listed = Listed {
+    let listed = MemberInfo {
         voter: true,
         address,
     };

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use biglock::raft::{Beat, Body, Change, Chunk, SnapshotHead};
+use biglock::raft::{Body, Change, Chunk, HeartbeatRound, SnapshotHead};
 use biglock::{
     Entry, Members, Message, NodeId, Payload, Position, SessionRequest, Term, Time, Transport,
 };
@@ -20,7 +20,7 @@ const FAR: Position = Position {
     term: Term(MOST),
     index: MOST,
 };
-const BEAT: Beat = Beat {
+const BEAT: HeartbeatRound = HeartbeatRound {
     round: MOST,
     sent: Time::NEVER,
 };

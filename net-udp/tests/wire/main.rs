@@ -9,7 +9,7 @@ mod samples;
 
 use std::collections::BTreeMap;
 
-use biglock::raft::{Beat, Body, Entry, Payload, Position};
+use biglock::raft::{Body, Entry, HeartbeatRound, Payload, Position};
 use biglock::{Message, NodeId, Term, Time};
 use biglock_udp::Report;
 use biglock_udp::codec::{
@@ -211,7 +211,7 @@ fn the_commands_of_a_message_are_parts_of_one_copy() {
             prev: Position::default(),
             entries: (0..commands).map(entry).collect(),
             commit: 0,
-            beat: Beat::default(),
+            beat: HeartbeatRound::default(),
         },
     };
     let distances = |commands| {

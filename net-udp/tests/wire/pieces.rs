@@ -2,7 +2,7 @@
 
 use biglock::NodeId;
 use biglock_udp::codec::{
-    Content, HEADER, Invalid, MAX_CONTENT, MAX_DATAGRAM, Part, Piece, Receipt, Request,
+    Ack, Content, HEADER, Invalid, MAX_CONTENT, MAX_DATAGRAM, Part, Piece, Request,
     STATUS_DATAGRAM, decode_content, decode_part, decode_request, messages_content, reply_content,
     request_content,
 };
@@ -40,7 +40,7 @@ fn parts() -> Vec<Part<'static>> {
             buffer,
         },
         Part::Piece(last_piece()),
-        Part::Receipt(Receipt {
+        Part::Receipt(Ack {
             transfer: 5,
             copy: 6,
             latest: 7,

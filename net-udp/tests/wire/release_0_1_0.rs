@@ -4,16 +4,20 @@
 use biglock::{NodeId, SessionRequest};
 use biglock_udp::Swapped;
 use biglock_udp::codec::{
-    Ask, ClientRequest, Invalid, Listed, Outcome, Request, decode_request, encode_client_request,
+    ClientRequest, Invalid, MemberInfo, Outcome, Request, RequestBody, decode_request,
+    encode_client_request,
 };
 
 use crate::samples::CLUSTER;
 
-fn of_ask(ask: &Ask) -> usize {
+fn of_ask(ask: &RequestBody) -> usize {
     match ask {
-        Ask::Session(request) => request.command_len(),
-        Ask::Read(question) => question.len(),
-        Ask::Members | Ask::Change(_) | Ask::Transfer(_) | Ask::Snapshot => 0,
+        RequestBody::Session(request) => request.command_len(),
+        RequestBody::Read(question) => question.len(),
+        RequestBody::Members
+        | RequestBody::Change(_)
+        | RequestBody::Transfer(_)
+        | RequestBody::Snapshot => 0,
     }
 }
 
@@ -56,7 +60,7 @@ fn enums_can_be_matched_without_a_wildcard() {
     let request = ClientRequest {
         client: 1,
         xid: 2,
-        ask: Ask::Session(SessionRequest::Close { session: 3 }),
+        ask: RequestBody::Session(SessionRequest::Close { session: 3 }),
     };
     let mut buffer = [0; 100];
     let datagram = encode_client_request(&mut buffer, CLUSTER, &request).unwrap();
@@ -69,7 +73,7 @@ fn enums_can_be_matched_without_a_wildcard() {
     assert!(is_foreign(
         decode_request(datagram, CLUSTER + 1).unwrap_err()
     ));
-    let listed = Listed {
+    let listed = MemberInfo {
         voter: true,
         address: None,
     };

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use biglock::Time;
-use biglock::lock::{Guarded, Look, Monitor, Outside, Section};
+use biglock::lock::{Guarded, Monitor, Outside, Section, WaitState};
 
 /// The data that the threads of a lesson share.
 pub trait State: Clone + PartialEq + Send + 'static {
@@ -73,8 +73,8 @@ impl<S: State> Wait<S> for Section<'_, Held<S>> {
 
     fn wait_until_time(&mut self, what: &'static str, by: Time, ready: impl Fn(&S) -> bool) {
         self.wait_until((), what, |held, _| match held.time >= by || ready(held) {
-            true => Look::Ready(()),
-            false => Look::NotBefore(None),
+            true => WaitState::Ready(()),
+            false => WaitState::NotBefore(None),
         });
     }
 }

@@ -6,10 +6,11 @@ mod goals;
 mod start;
 mod work;
 
-use biglock::node::{Mark, Recorder, Visible};
+use biglock::node::{Mark, Recorder, TracedState};
 use biglock::raft::{
-    Answer, At, Ballot, Body, Change, Checkpoint, Entry, HardState, Members, NodeId, Payload,
-    Position, Raft, ReadAnswer, Role, Settings, Snapshot, SnapshotHead, Term, Verdict, Write,
+    Ballot, Body, Change, Checkpoint, Entry, HardState, Members, NodeId, Payload, Position, Raft,
+    ReadAnswer, Role, Settings, Snapshot, SnapshotHead, StepContext, Term, Verdict, VoteResult,
+    Write,
 };
 use biglock::{Message, Stored, Time};
 use bytes::Bytes;
@@ -107,7 +108,7 @@ pub struct Section {
     /// Whether the node has just started.
     pub starts: bool,
     /// The visible state.
-    pub now: Visible,
+    pub now: TracedState,
     /// The entries that were not in its log before.
     pub entries: Vec<Mark>,
 }
@@ -128,8 +129,8 @@ pub struct Stepped {
     pub sections: Vec<Section>,
 }
 
-fn at(now: Time) -> At {
-    At { now, random: 0 }
+fn at(now: Time) -> StepContext {
+    StepContext { now, random: 0 }
 }
 
 /// The number of every pre-vote. It is always the same, so that late replies count: a pre-vote
@@ -342,7 +343,7 @@ pub fn vote(message: &Message) -> Option<NodeId> {
     match message.body.request() {
         Body::RequestVote { .. } => Some(message.from),
         Body::VoteReply {
-            answer: Answer::Granted,
+            answer: VoteResult::Granted,
         } => Some(message.to),
         _ => None,
     }
@@ -368,7 +369,7 @@ struct Step<'a> {
 /// Collects the results of critical sections.
 struct Watched {
     recorder: Recorder,
-    last: Visible,
+    last: TracedState,
     sections: Vec<Section>,
 }
 
@@ -427,7 +428,7 @@ impl Step<'_> {
                 step_rules::received(self.old, &self.machine.raft, now, message)?;
             }
             Input::Campaign => {
-                let begin = At {
+                let begin = StepContext {
                     now: self.now,
                     random: ATTEMPT,
                 };
@@ -586,7 +587,7 @@ impl Step<'_> {
             return Ok(());
         };
         let ballot = ballot(term, attempt);
-        let begin = At {
+        let begin = StepContext {
             now: self.now,
             random: ATTEMPT,
         };
@@ -609,7 +610,7 @@ fn ballot(term: Term, attempt: Option<u64>) -> Ballot {
         voted_for: None,
     });
     let mut raft = Raft::new(at(NOW), settings, disk);
-    raft.campaign(At {
+    raft.campaign(StepContext {
         now: NOW,
         random: attempt.unwrap_or_default(),
     })

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use biglock::Outside;
-use biglock::node::{Applied, Applier, Done, Job, Reply, RestoreError, StateMachine};
+use biglock::node::{Applied, Applier, ApplyResult, Job, Reply, RestoreError, StateMachine};
 use biglock::raft::{
     Entry, Log, Payload, RegistryAt, SessionReply, SessionRequest, Snapshot, StateVersion,
 };
@@ -98,7 +98,7 @@ impl Replica {
         let before = self.served.machine().0.len();
         let outside = Outside::claim("apply");
         let done = self.served.run(&outside, Job::Apply { first, entries });
-        let Done::Applied { replies, .. } = done else {
+        let ApplyResult::Applied { replies, .. } = done else {
             return Err("the entries were not applied".into());
         };
         let runs = &self.served.machine().0;
@@ -134,7 +134,7 @@ impl Replica {
             members: head.members.clone(),
         };
         if self.served != Applier::new(Runs::default())
-            && let Done::Taken(taken) = self.served.run(&outside, job)
+            && let ApplyResult::Taken(taken) = self.served.run(&outside, job)
         {
             data.extend_from_slice(&taken.data);
         }
@@ -164,7 +164,7 @@ impl Replica {
         };
         let outside = Outside::claim("apply");
         match new.served.run(&outside, Job::Restore(served)) {
-            Done::Restored(_) => Ok(new),
+            ApplyResult::Restored(_) => Ok(new),
             other => Err(format!(
                 "a snapshot that was saved is not restored: {other:?}"
             )),

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use biglock::Time;
-use biglock::raft::{FolderId, Settings};
+use biglock::raft::{Settings, StorageId};
 
 use super::Order;
 use super::canonical_name::NOW;
@@ -61,8 +61,8 @@ impl Setup {
         moment.map_or(NOW, |millis| NOW + Duration::from_millis(10_000 + millis))
     }
 
-    pub fn folder(&self, nth: usize) -> FolderId {
-        FolderId(self.first_folder + nth as u64)
+    pub fn folder(&self, nth: usize) -> StorageId {
+        StorageId(self.first_folder + nth as u64)
     }
 
     /// Applies what differs from node to node.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use biglock::raft::{Body, PartialSnapshot, PieceToSend, PieceToStore, Raft, Snapshot};
+use biglock::raft::{Body, IncomingChunk, OutgoingChunk, PartialSnapshot, Raft, Snapshot};
 use biglock::{Message, Position};
 use bytes::Bytes;
 
@@ -41,7 +41,7 @@ impl SnapshotDisk {
     ///
     /// # Errors
     /// If the snapshot is no longer there.
-    pub fn read(&self, piece: PieceToSend) -> Result<Message, String> {
+    pub fn read(&self, piece: OutgoingChunk) -> Result<Message, String> {
         let mut message = piece.message;
         let data = self.complete.get(&piece.last);
         let data = data.ok_or("a snapshot that is sent was deleted")?;
@@ -56,8 +56,8 @@ impl SnapshotDisk {
     ///
     /// # Errors
     /// If it does not follow those before it.
-    pub fn write(&mut self, piece: &PieceToStore) -> Result<(), String> {
-        let PieceToStore { so_far, bytes } = piece;
+    pub fn write(&mut self, piece: &IncomingChunk) -> Result<(), String> {
+        let IncomingChunk { so_far, bytes } = piece;
         let before = self.partial.take().filter(|_| so_far.received > 0);
         let mut data = before.map_or(Vec::new(), |(_, data)| data);
         if data.len() as u64 != so_far.received {

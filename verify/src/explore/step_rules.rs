@@ -1,7 +1,9 @@
 //! Properties of a step that need its input or its messages. Those that need only the state are in
 //! [`Checkpoint`](biglock::raft::Checkpoint).
 
-use biglock::raft::{Answer, Appended, At, Beat, Body, Entry, Payload, Raft};
+use biglock::raft::{
+    AppendResult, Body, Entry, HeartbeatRound, Payload, Raft, StepContext, VoteResult,
+};
 use biglock::{Message, Time};
 
 use super::canonical_name::{FIRST_NODE, NOW};
@@ -30,7 +32,7 @@ pub(super) fn received(old: &Raft, new: &Raft, now: Time, message: &Message) -> 
         Body::ReadIndex { .. }
         | Body::Introduction(_)
         | Body::VoteReply {
-            answer: Answer::Removed { .. },
+            answer: VoteResult::Removed { .. },
         } => Ok(()),
         _ if message.term < old.term() => require(
             is_unchanged(old, new),
@@ -87,7 +89,7 @@ fn counts_reply(old: &Raft, new: &Raft, reply: &Message) -> Result<(), String> {
     let (beat, matched) = match *reply.body.request() {
         Body::AppendReply {
             beat,
-            answer: Appended::Matched(index),
+            answer: AppendResult::Matched(index),
         } => (beat, index),
         Body::AppendReply { beat, .. } | Body::SnapshotReply { beat, .. } => (beat, 0),
         _ => return Ok(()),
@@ -114,7 +116,7 @@ pub(super) fn replied(
         (
             Body::PreVote { last, .. },
             Body::PreVoteReply {
-                answer: Answer::Granted,
+                answer: VoteResult::Granted,
                 ..
             },
         ) => require(
@@ -132,9 +134,9 @@ pub(super) fn sent(raft: &Raft, now: Time, message: &Message) -> Result<(), Stri
     match message.body.request() {
         Body::AppendReply {
             beat,
-            answer: Appended::Stale,
+            answer: AppendResult::Stale,
         } => require(
-            *beat == Beat::default(),
+            *beat == HeartbeatRound::default(),
             "a heartbeat round ends with its term",
         ),
         Body::AppendReply { beat, .. } | Body::SnapshotReply { beat, .. } => require(
@@ -171,7 +173,7 @@ pub(super) fn sent(raft: &Raft, now: Time, message: &Message) -> Result<(), Stri
 }
 
 /// Checks that a message of another cluster would have no effect on this node.
-pub(super) fn ignores_stray(raft: &Raft, at: At, stray: &Message) -> Result<(), String> {
+pub(super) fn ignores_stray(raft: &Raft, at: StepContext, stray: &Message) -> Result<(), String> {
     if stray.to != raft.id() {
         return Ok(());
     }

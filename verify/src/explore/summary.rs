@@ -1,7 +1,7 @@
 //! Nodes and messages with the facts that the search reads most often, computed once.
 
 use biglock::Message;
-use biglock::raft::{Answer, Appended, Body, Entry, NodeId, RoleKind, Term, Verdict};
+use biglock::raft::{AppendResult, Body, Entry, NodeId, RoleKind, Term, Verdict, VoteResult};
 
 use super::Order;
 use super::canonical_name::{self, FIRST_NODE};
@@ -139,9 +139,9 @@ impl MessageSummary {
             answers: laws::asked_as(&message),
             refuses: match *message.body.request() {
                 Body::PreVoteReply { answer, .. } | Body::VoteReply { answer } => {
-                    answer != Answer::Granted
+                    answer != VoteResult::Granted
                 }
-                Body::AppendReply { answer, .. } => answer == Appended::Stale,
+                Body::AppendReply { answer, .. } => answer == AppendResult::Stale,
                 _ => false,
             },
             message,

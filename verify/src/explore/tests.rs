@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::Hash;
 
-use biglock::raft::{Beat, Follower, Members, Position, Raft, Role, Sending, Snapshot};
+use biglock::raft::{
+    HeartbeatRound, Members, Position, Progress, ProgressState, Raft, Role, Snapshot,
+};
 use biglock::{NodeId, RoleKind, Time};
 
 use super::canonical_name::{self, FIRST_NODE, IDENTITY, Renaming};
@@ -196,13 +198,13 @@ fn names_do_not_depend_on_what_the_nodes_are_called() {
 }
 
 /// A leader with two followers and a learner, one of which is sent a snapshot with members.
-fn followers(to: &Renaming, acked: u64) -> (BTreeMap<NodeId, Follower>, u64) {
+fn followers(to: &Renaming, acked: u64) -> (BTreeMap<NodeId, Progress>, u64) {
     let id = |nth: usize| NodeId(FIRST_NODE + u64::from(to[nth]));
-    let follower = |sending| Follower {
+    let follower = |sending| Progress {
         next: 4,
         matched: 3,
         heard: canonical_name::NOW,
-        beat: Beat::default(),
+        beat: HeartbeatRound::default(),
         told: 2,
         long: 0,
         quiet: 0,
@@ -214,7 +216,7 @@ fn followers(to: &Renaming, acked: u64) -> (BTreeMap<NodeId, Follower>, u64) {
         members: Members::voting((0..3).map(id)),
         data: vec![7; 11].into(),
     };
-    let sending = Sending::Snapshot {
+    let sending = ProgressState::Snapshot {
         snapshot,
         acked,
         sent: Some(9),
@@ -225,8 +227,8 @@ fn followers(to: &Renaming, acked: u64) -> (BTreeMap<NodeId, Follower>, u64) {
     let in_flight = [5, 6].into();
     let all = [
         (id(0), follower(sending)),
-        (id(1), follower(Sending::Streaming { in_flight })),
-        (id(2), follower(Sending::Probing { asked: true })),
+        (id(1), follower(ProgressState::Streaming { in_flight })),
+        (id(2), follower(ProgressState::Probing { asked: true })),
     ];
     (BTreeMap::from(all), 8)
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use biglock::lock::Step;
-use biglock::raft::{Answer, Body, HardState, RoleKind};
+use biglock::raft::{Body, HardState, RoleKind, VoteResult};
 use biglock::{Message, NodeId, Term};
 use roxmltree::{Document, Node};
 
@@ -73,7 +73,7 @@ fn a_receipt_names_its_message_with_its_term_and_its_sender() {
             to: NodeId(1),
             term: Term(2),
             body: Body::VoteReply {
-                answer: Answer::Granted,
+                answer: VoteResult::Granted,
             },
         },
     };

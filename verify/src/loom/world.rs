@@ -14,9 +14,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use biglock::lock::{Monitor, Outside};
-use biglock::node::{Decided, NodeState, NodeThreads, Tell};
+use biglock::node::{Decided, NodeState, NodeThreads, Responder};
 use biglock::raft::{
-    Answer, Appended, At, Beat, Body, Chunk, Raft, Sessions, Snapshot, SnapshotHead,
+    AppendResult, Body, Chunk, HeartbeatRound, Raft, Sessions, Snapshot, SnapshotHead, StepContext,
+    VoteResult,
 };
 use biglock::{
     Clock, Config, Entry, HardState, Members, Message, NodeId, Payload, Position, ProposeError,
@@ -240,7 +241,7 @@ impl World {
         let mut settings = config.validate().expect("models have valid configurations");
         settings.max_payload = MAX_PAYLOAD;
         let id = config.id;
-        let at = At {
+        let at = StepContext {
             now: spec.started,
             random: 0,
         };
@@ -311,7 +312,7 @@ impl World {
             ledger.votes.insert((of, by), to);
             ledger.spec.assume_vote(of, by, to);
         }
-        let answer = Answer::Granted;
+        let answer = VoteResult::Granted;
         message(voter, candidate, term, Body::VoteReply { answer })
     }
 
@@ -485,7 +486,7 @@ impl World {
         entries: Vec<Entry>,
         commit: u64,
     ) -> Message {
-        let beat = Beat::default();
+        let beat = HeartbeatRound::default();
         let body = Body::AppendEntries {
             prev,
             entries: entries.into(),
@@ -530,7 +531,7 @@ impl World {
             offset: 0,
             bytes: data,
         };
-        let beat = Beat::default();
+        let beat = HeartbeatRound::default();
         self.said(message(
             from,
             to,
@@ -543,7 +544,7 @@ impl World {
     /// This is recorded, so the leader may count it.
     pub fn acknowledged(&self, from: u64, to: u64, term: u64, index: u64) -> Message {
         self.ledger().acknowledge(Term(term), NodeId(from), index);
-        let (beat, answer) = (Beat::default(), Appended::Matched(index));
+        let (beat, answer) = (HeartbeatRound::default(), AppendResult::Matched(index));
         self.said(message(from, to, term, Body::AppendReply { beat, answer }))
     }
 
@@ -563,7 +564,7 @@ impl World {
             node,
             outside,
             command,
-            Tell::call(move |_, what| there.decided(command, &what)),
+            Responder::call(move |_, what| there.decided(command, &what)),
         )
     }
 
@@ -576,7 +577,7 @@ impl World {
         node: &NodeThreads,
         outside: &mut Outside,
         command: &'static str,
-        who: Tell<Decided>,
+        who: Responder<Decided>,
     ) -> Result<(), ProposeError> {
         let bytes = Bytes::from_static(command.as_bytes());
         self.ledger().proposed(bytes.clone());
@@ -615,7 +616,7 @@ impl World {
     /// # Errors
     /// If it is not served.
     pub fn read(&self, node: &NodeThreads, outside: &mut Outside) -> Result<(), ReadError> {
-        let (who, awaited) = Tell::promise();
+        let (who, awaited) = Responder::promise();
         let needed = self.ledger().known_committed();
         node.read(outside, who)?;
         awaited.wait(outside).expect("every read is answered")?;
@@ -678,7 +679,7 @@ pub fn heartbeat(from: u64, to: u64, term: u64) -> Message {
         prev: Position::default(),
         entries: Default::default(),
         commit: 0,
-        beat: Beat::default(),
+        beat: HeartbeatRound::default(),
     };
     message(from, to, term, body)
 }

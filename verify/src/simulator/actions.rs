@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use biglock::NodeId;
 
-use super::{Network, Sim, Weather};
+use super::{LinkFaults, Network, Sim};
 
 /// The state of the network that was recorded last.
 #[derive(Debug)]
 pub(super) struct Known {
     cut: BTreeSet<(NodeId, NodeId)>,
-    weather: Weather,
+    weather: LinkFaults,
     loses_acks: bool,
 }
 
@@ -79,10 +79,10 @@ impl Sim {
     }
 }
 
-fn weather(weather: &Weather) -> &'static str {
+fn weather(weather: &LinkFaults) -> &'static str {
     let loses = weather.lost_requests > 0.0 || weather.lost_replies > 0.0;
     match (loses, weather.late_replies > 0.0 || weather.reorders) {
-        _ if *weather == Weather::fair() => "the network is reliable",
+        _ if *weather == LinkFaults::fair() => "the network is reliable",
         (true, true) => "the network loses, delays and reorders messages",
         (true, false) => "the network loses messages",
         (false, true) => "the network delays and reorders messages",

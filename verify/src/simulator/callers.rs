@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
-use biglock::node::{Decided, Goal, NodeState, Seen, Served, SnapshotTaken, Tell};
+use biglock::node::{Decided, NodeState, Responder, Seen, Served, SnapshotTaken, WaitCondition};
 use biglock::raft::{Change, Payload, Raft};
 use biglock::{NodeId, Position, ProposeError, ReadError, Time, Undecided};
 
@@ -18,7 +18,7 @@ pub(super) enum Call {
     Change(Change),
     Read,
     Snapshot,
-    Watch(Goal),
+    Watch(WaitCondition),
 }
 
 /// What an accepted call waits for.
@@ -29,7 +29,7 @@ enum Awaits {
     Read(u64),
     /// A snapshot with this entry.
     Snapshot(u64),
-    Goal(Goal),
+    Goal(WaitCondition),
 }
 
 #[derive(Debug)]
@@ -110,9 +110,9 @@ struct Caller {
 }
 
 impl Caller {
-    fn tell<T: 'static>(&self, kind: fn(T) -> Returned) -> Tell<T> {
+    fn tell<T: 'static>(&self, kind: fn(T) -> Returned) -> Responder<T> {
         let (number, sender) = (self.number, self.sender.clone());
-        Tell::call(move |_, result| drop(sender.send((number, kind(result)))))
+        Responder::call(move |_, result| drop(sender.send((number, kind(result)))))
     }
 
     fn call(&mut self, node: &mut NodeState, now: Time, call: Call) -> Option<Awaits> {
@@ -257,13 +257,13 @@ impl Callers {
                 }
                 (Awaits::Goal(goal), Returned::Seen(Ok(seen))) => {
                     let is_reached = match goal {
-                        Goal::Leader => seen.leader.is_some(),
-                        Goal::Change(before) => *seen != before,
-                        Goal::Applied(index) => index <= raft.applied(),
-                        Goal::Transfer { to, .. } if !may_fail => seen.leader == Some(to),
-                        Goal::Transfer { .. } => seen.leader.is_some() || is_late,
-                        Goal::Learner(_) | Goal::MemberChange { .. } => true,
-                        Goal::Stop => false,
+                        WaitCondition::Leader => seen.leader.is_some(),
+                        WaitCondition::Change(before) => *seen != before,
+                        WaitCondition::Applied(index) => index <= raft.applied(),
+                        WaitCondition::Transfer { to, .. } if !may_fail => seen.leader == Some(to),
+                        WaitCondition::Transfer { .. } => seen.leader.is_some() || is_late,
+                        WaitCondition::Learner(_) | WaitCondition::MemberChange { .. } => true,
+                        WaitCondition::Stop => false,
                     };
                     let leads =
                         seen.leader.is_none() || seen.leader == context.spec.leader_of(seen.term);
@@ -292,10 +292,10 @@ impl Callers {
             let may_wait = match awaits {
                 Awaits::Entry(at) => at.index > raft.commit() && in_time(since.max(self.commit.1)),
                 Awaits::Snapshot(_) => false,
-                Awaits::Goal(Goal::Leader) => raft.leader().is_none(),
-                Awaits::Goal(Goal::Change(seen)) => node.leadership() == seen,
-                Awaits::Goal(Goal::Applied(index)) => index > raft.commit(),
-                Awaits::Goal(Goal::Stop) => true,
+                Awaits::Goal(WaitCondition::Leader) => raft.leader().is_none(),
+                Awaits::Goal(WaitCondition::Change(seen)) => node.leadership() == seen,
+                Awaits::Goal(WaitCondition::Applied(index)) => index > raft.commit(),
+                Awaits::Goal(WaitCondition::Stop) => true,
                 Awaits::Read(_) | Awaits::Goal(_) => in_time(since),
             };
             assert!(

@@ -5,14 +5,14 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use biglock::raft::{FolderId, Identity};
+use biglock::raft::{Identity, StorageId};
 use biglock::{Batch, Entries, Entry, LogReader, Outside, Storage, StorageError, Stored, Time};
 
 use crate::snapshot_files::SnapshotFiles;
 
 /// The behaviour of a disk from now on.
 #[derive(Clone, Debug)]
-pub struct DiskHabits {
+pub struct DiskFaults {
     /// How long a write and its sync take.
     pub latency: Range<Duration>,
     /// Whether a write takes no time, as in memory. The thread that has something to write then
@@ -24,10 +24,10 @@ pub struct DiskHabits {
     pub fails: bool,
 }
 
-impl Default for DiskHabits {
+impl Default for DiskFaults {
     /// A good disk: 0.1 to 2 ms per write.
-    fn default() -> DiskHabits {
-        DiskHabits {
+    fn default() -> DiskFaults {
+        DiskFaults {
             latency: Duration::from_micros(100)..Duration::from_millis(2),
             instant: false,
             stalled_until: Time::ZERO,
@@ -50,14 +50,14 @@ struct Platters {
     stored: Stored,
     /// All entries that a [`LogReader`] may read.
     entries: BTreeMap<u64, Entry>,
-    habits: DiskHabits,
+    habits: DiskFaults,
     writes: u64,
     has_failed: bool,
 }
 
 impl Disk {
     /// An empty disk.
-    pub fn new(habits: DiskHabits) -> Disk {
+    pub fn new(habits: DiskFaults) -> Disk {
         let platters = Platters {
             habits,
             ..Platters::default()
@@ -75,7 +75,7 @@ impl Disk {
     }
 
     /// With the number of a data folder.
-    pub(super) fn with_identity(self, folder: FolderId) -> Disk {
+    pub(super) fn with_identity(self, folder: StorageId) -> Disk {
         let registry = None;
         self.platters().stored.identity = Some(Identity { folder, registry });
         self
@@ -115,12 +115,12 @@ impl Disk {
     }
 
     /// The current behaviour.
-    pub fn habits(&self) -> DiskHabits {
+    pub fn habits(&self) -> DiskFaults {
         self.platters().habits.clone()
     }
 
     /// Changes the behaviour.
-    pub fn change(&self, change: impl FnOnce(&mut DiskHabits)) {
+    pub fn change(&self, change: impl FnOnce(&mut DiskFaults)) {
         change(&mut self.platters().habits);
     }
 

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use biglock::kv::KvStore;
-use biglock::node::{Audience, Job, Leadership, NodeState, Reply};
+use biglock::node::{Job, Leadership, NodeState, Reply, WaiterKind};
 use biglock::raft::{Body, Mismatch, Raft, Settings, Snapshot, WriteId};
 use biglock::{Entry, Message, NodeId, Position, Stored, Term, Time};
 
@@ -270,14 +270,14 @@ impl Awaited {
     }
 
     /// Checks that the section which has ended wakes the threads that see a difference.
-    pub(super) fn check_wake_ups(self, node: &NodeState, woken: impl Fn(Audience) -> bool) {
+    pub(super) fn check_wake_ups(self, node: &NodeState, woken: impl Fn(WaiterKind) -> bool) {
         let (id, now) = (node.raft.id(), Awaited::of(node));
         law!(
-            self.callers == now.callers || woken(Audience::Callers),
+            self.callers == now.callers || woken(WaiterKind::Callers),
             "lost wake-up: the leader, a transfer or a learner of {id} changes, and callers sleep"
         );
         law!(
-            !self.sends_snapshots || now.sends_snapshots || woken(Audience::Transfer),
+            !self.sends_snapshots || now.sends_snapshots || woken(WaiterKind::Transfer),
             "lost wake-up: {id} has sent its snapshots, and the transfer thread keeps them open"
         );
     }

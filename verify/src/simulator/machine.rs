@@ -15,8 +15,10 @@ use std::time::Duration;
 
 use biglock::kv::KvStore;
 use biglock::lock::Guarded;
-use biglock::node::{Applier, Audience, Done, EventFinder, Job, NodeState, Told, Work};
-use biglock::raft::{At, Ballot, Body, Members, ProcessCheck, Settings, Write};
+use biglock::node::{
+    Applier, ApplyResult, Completion, EventFinder, Job, NodeState, WaiterKind, Work,
+};
+use biglock::raft::{Ballot, Body, Members, ProcessCheck, Settings, StepContext, Write};
 use biglock::{
     Applied, FrozenState, Message, NodeId, RestoreError, StateMachine, Stopped, Storage, Time,
 };
@@ -136,7 +138,7 @@ impl Machine {
         let offset = Duration::from_millis(context.random.u64(..1_000_000));
         self.clock = Drifting::new(context.now, offset, drift);
         let stored = self.disk.clone().load(&context.outside);
-        let at = At {
+        let at = StepContext {
             now: self.clock.at(context.now),
             random: context.random.u64(..),
         };
@@ -357,7 +359,7 @@ impl Machine {
         job: Job,
     ) {
         let done = self.run_job(context, &mut applier, job);
-        if let Done::Applied { first, replies } = &done {
+        if let ApplyResult::Applied { first, replies } = &done {
             context.laws.applied(self.id, *first, replies);
         }
         self.report(context, thread, move |shared, now| {
@@ -388,12 +390,12 @@ impl Machine {
         let woken = |who| NodeState::concerns(who, &before, &after);
         awaited.check_wake_ups(&life.shared, woken);
         context.note_state(&life.shared);
-        life.woken.election |= woken(Audience::Election);
-        life.woken.leader |= woken(Audience::Leader);
-        life.woken.disk |= woken(Audience::Disk);
-        life.woken.apply |= woken(Audience::Apply);
-        life.woken.snapshot |= woken(Audience::Snapshot);
-        life.woken.transfer |= woken(Audience::Transfer);
+        life.woken.election |= woken(WaiterKind::Election);
+        life.woken.leader |= woken(WaiterKind::Leader);
+        life.woken.disk |= woken(WaiterKind::Disk);
+        life.woken.apply |= woken(WaiterKind::Apply);
+        life.woken.snapshot |= woken(WaiterKind::Snapshot);
+        life.woken.transfer |= woken(WaiterKind::Transfer);
         context
             .laws
             .after_section(&mut life.seen, &life.shared.raft, &self.disk);
@@ -428,7 +430,7 @@ impl Machine {
             life.members = members;
         }
         if !work.told.is_empty() {
-            Told::tell_all(work.told, &context.outside);
+            Completion::tell_all(work.told, &context.outside);
             let now = self.clock.at(context.now);
             life.callers
                 .check_results(context, &life.shared, &self.disk, now);

@@ -13,7 +13,7 @@ use super::between;
 
 /// The behaviour of a link.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Weather {
+pub struct LinkFaults {
     /// The delay of each message.
     pub delay: Range<Duration>,
     /// The share of lost requests.
@@ -32,10 +32,10 @@ pub struct Weather {
 
 const MILLI: Duration = Duration::from_millis(1);
 
-impl Weather {
+impl LinkFaults {
     /// No losses, short delays, and messages in order.
-    pub fn fair() -> Weather {
-        Weather {
+    pub fn fair() -> LinkFaults {
+        LinkFaults {
             delay: Duration::from_micros(100)..Duration::from_micros(400),
             lost_requests: 0.0,
             lost_replies: 0.0,
@@ -48,23 +48,23 @@ impl Weather {
 
     /// The course's "unreliable" network: delays of 0 to 26 ms, and 10 % of requests and of replies
     /// are lost.
-    pub fn unreliable() -> Weather {
-        Weather {
+    pub fn unreliable() -> LinkFaults {
+        LinkFaults {
             delay: Duration::ZERO..26 * MILLI,
             lost_requests: 0.1,
             lost_replies: 0.1,
             reorders: true,
-            ..Weather::fair()
+            ..LinkFaults::fair()
         }
     }
 
     /// The course's "long reordering" in addition: two thirds of the replies are late by 200 to
     /// 2,200 ms.
-    pub fn long_reordering() -> Weather {
-        Weather {
+    pub fn long_reordering() -> LinkFaults {
+        LinkFaults {
             late_replies: 2.0 / 3.0,
             late: 200 * MILLI..2200 * MILLI,
-            ..Weather::unreliable()
+            ..LinkFaults::unreliable()
         }
     }
 
@@ -110,11 +110,11 @@ pub struct Traffic {
 #[derive(Debug)]
 pub struct Network {
     /// The behaviour of links without a setting of their own.
-    pub weather: Weather,
+    pub weather: LinkFaults,
     /// Links with a setting of their own: from, to.
-    pub local_weather: BTreeMap<(NodeId, NodeId), Weather>,
+    pub local_weather: BTreeMap<(NodeId, NodeId), LinkFaults>,
     /// The behaviour of links between clients and nodes.
-    pub to_clients: Weather,
+    pub to_clients: LinkFaults,
     /// Whether only replies to AppendEntries are lost.
     pub loses_acks: bool,
     /// Links that are cut: from, to.
@@ -126,7 +126,7 @@ pub struct Network {
 
 impl Network {
     /// A network without cuts.
-    pub fn new(weather: Weather) -> Network {
+    pub fn new(weather: LinkFaults) -> Network {
         Network {
             to_clients: weather.clone(),
             weather,

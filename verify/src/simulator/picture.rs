@@ -2,7 +2,7 @@
 //! column. The actions of the test cross all columns.
 
 use biglock::node::Event;
-use biglock::raft::{Answer, Appended, Conflict, Refusal};
+use biglock::raft::{AppendResult, Conflict, Refusal, VoteResult};
 use biglock::{NodeId, Term, Time};
 
 use super::recording::{Entry, Received, Recording, Server, State, What};
@@ -221,16 +221,16 @@ fn text(what: &What) -> String {
         What::Received(NodeId(from), Term(term), what) => {
             let what = match what {
                 Received::VoteRequest => "vote request".into(),
-                Received::Vote(Answer::Granted) => "vote".into(),
-                Received::Vote(Answer::Refused(why)) => format!("no vote ({})", refusal(*why)),
-                Received::Vote(Answer::Removed { .. }) => "no vote (removed)".into(),
+                Received::Vote(VoteResult::Granted) => "vote".into(),
+                Received::Vote(VoteResult::Refused(why)) => format!("no vote ({})", refusal(*why)),
+                Received::Vote(VoteResult::Removed { .. }) => "no vote (removed)".into(),
                 Received::Heartbeat => "heartbeat".into(),
                 Received::Entries(first, last) => entries(*first, *last),
-                Received::Reply(Appended::Matched(index)) => format!("ok up to {index}"),
-                Received::Reply(Appended::Conflict(Conflict { prev, .. })) => {
+                Received::Reply(AppendResult::Matched(index)) => format!("ok up to {index}"),
+                Received::Reply(AppendResult::Conflict(Conflict { prev, .. })) => {
                     format!("conflict at {prev}")
                 }
-                Received::Reply(Appended::Stale) => "\"old term\"".into(),
+                Received::Reply(AppendResult::Stale) => "\"old term\"".into(),
                 Received::Snapshot => "snapshot".into(),
                 Received::TimeoutNow => "request to campaign".into(),
             };
@@ -249,8 +249,8 @@ fn did(event: &Event) -> String {
         Event::Follows(NodeId(leader)) => format!("follows {leader}"),
         Event::Votes(NodeId(candidate)) => format!("votes for {candidate}"),
         Event::Refuses(NodeId(to), why) => format!("no vote for {to} ({})", refusal(*why)),
-        Event::AnswersPreVote(NodeId(to), Answer::Granted) => format!("pre-vote for {to}"),
-        Event::AnswersPreVote(NodeId(to), Answer::Refused(why)) => {
+        Event::AnswersPreVote(NodeId(to), VoteResult::Granted) => format!("pre-vote for {to}"),
+        Event::AnswersPreVote(NodeId(to), VoteResult::Refused(why)) => {
             format!("no pre-vote for {to} ({})", refusal(*why))
         }
         Event::Replaces(last) => format!("removes conflicting entries, log now to {}", last.index),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use biglock::raft::{Address, Appended, At, Body, FolderId, Identity, Raft};
+use biglock::raft::{AppendResult, Body, ExpectedIdentity, Identity, Raft, StepContext, StorageId};
 use biglock::{Message, NodeId, Position, Stored, Term, Time};
 
 use super::goals::Reached;
@@ -17,7 +17,7 @@ pub(super) fn is_due(context: &Context, message: &Message) -> bool {
         message.body.request(),
         Body::AppendEntries { .. }
             | Body::AppendReply {
-                answer: Appended::Matched(_),
+                answer: AppendResult::Matched(_),
                 ..
             }
     );
@@ -78,7 +78,7 @@ impl Sim {
             return;
         }
         let identity = Identity {
-            folder: FolderId(u64::MAX),
+            folder: StorageId(u64::MAX),
             registry: None,
         };
         let empty = Stored::default().with_identity(Some(identity));
@@ -133,8 +133,8 @@ impl Sim {
 
 impl Machine {
     /// An input at this virtual time, with the shortest election timeout.
-    fn input(&self, time: Time) -> At {
-        At {
+    fn input(&self, time: Time) -> StepContext {
+        StepContext {
             now: self.clock(time),
             random: 0,
         }
@@ -159,7 +159,7 @@ impl Machine {
             // Another message may bring the term before the request does.
             for request in [request.clone(), Body::PreVote { attempt: 0, last }, request] {
                 let body = Body::Addressed {
-                    to: Address {
+                    to: ExpectedIdentity {
                         cluster: raft.registry().map(|it| it.cluster),
                         folder: raft.folder(),
                     },

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
 use biglock::node::{Event, EventFinder, NodeState};
-use biglock::raft::{Answer, Appended, Body};
+use biglock::raft::{AppendResult, Body, VoteResult};
 use biglock::{Message, NodeId, Position, RoleKind, Term, Time};
 
 /// How many events of a server, and how many actions, are kept.
@@ -66,12 +66,12 @@ pub(super) enum What {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Received {
     VoteRequest,
-    Vote(Answer),
+    Vote(VoteResult),
     Heartbeat,
     /// The entries from the first to the second index.
     Entries(u64, u64),
     /// The reply of a follower.
-    Reply(Appended),
+    Reply(AppendResult),
     Snapshot,
     TimeoutNow,
 }
@@ -206,7 +206,7 @@ impl What {
                     Received::Heartbeat
                         | Received::Entries(..)
                         | Received::Snapshot
-                        | Received::Reply(Appended::Matched(_))
+                        | Received::Reply(AppendResult::Matched(_))
                 )
         )
     }
@@ -232,8 +232,8 @@ impl What {
                     (Received::Heartbeat, Received::Heartbeat)
                     | (Received::Snapshot, Received::Snapshot)
                     | (
-                        Received::Reply(Appended::Matched(_)),
-                        Received::Reply(Appended::Matched(_)),
+                        Received::Reply(AppendResult::Matched(_)),
+                        Received::Reply(AppendResult::Matched(_)),
                     ) => *new,
                     _ => return None,
                 };

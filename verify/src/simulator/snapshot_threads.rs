@@ -3,8 +3,8 @@
 
 use std::collections::VecDeque;
 
-use biglock::node::{Applier, Done, FrozenSnapshot, Job, Pieces, read_entries};
-use biglock::raft::{At, Body, EntriesToRead, PieceToSend, PieceToStore, Raft};
+use biglock::node::{Applier, ApplyResult, FrozenSnapshot, Job, Pieces, read_entries};
+use biglock::raft::{Body, EntriesToRead, IncomingChunk, OutgoingChunk, Raft, StepContext};
 use biglock::{SnapshotStore, StorageError, Stored};
 
 use super::goals::Reached;
@@ -28,14 +28,14 @@ impl FileWork {
 }
 
 enum Transfer {
-    Send(PieceToSend),
+    Send(OutgoingChunk),
     Read(EntriesToRead),
-    Store(PieceToStore),
+    Store(IncomingChunk),
 }
 
 impl Machine {
     /// The rules of the node, with the content of its disk.
-    pub(super) fn load(&self, at: At, stored: Stored) -> Raft {
+    pub(super) fn load(&self, at: StepContext, stored: Stored) -> Raft {
         let settings = self.settings.clone();
         let length = stored.snapshot_length.unwrap_or_default();
         let mut raft = Raft::new(at, settings, stored);
@@ -56,11 +56,16 @@ impl Machine {
     }
 
     /// Runs a job of the apply thread. A snapshot in a file is read for it.
-    pub(super) fn run_job(&self, context: &Context, applier: &mut Applier, job: Job) -> Done {
+    pub(super) fn run_job(
+        &self,
+        context: &Context,
+        applier: &mut Applier,
+        job: Job,
+    ) -> ApplyResult {
         match (job, self.disk.files()) {
             (Job::RestoreStored(last), Some(files)) => match files.open(last) {
                 Ok(mut data) => applier.restore_stored(last, &mut data),
-                Err(error) => Done::Unreadable(error),
+                Err(error) => ApplyResult::Unreadable(error),
             },
             (job, _) => applier.run(&context.outside, job),
         }
@@ -155,7 +160,7 @@ impl Machine {
                     shared.take_work()
                 });
             }
-            Transfer::Store(PieceToStore { so_far, bytes }) => {
+            Transfer::Store(IncomingChunk { so_far, bytes }) => {
                 let written = self.usable(files).and_then(|files| {
                     files.receive(&so_far, &bytes)?;
                     match so_far.received + bytes.len() as u64 >= so_far.head.length {
@@ -215,7 +220,7 @@ impl Machine {
 }
 
 /// Completes a message with the data of its piece.
-fn read_piece(files: &SnapshotFiles, piece: PieceToSend) -> Option<biglock::Message> {
+fn read_piece(files: &SnapshotFiles, piece: OutgoingChunk) -> Option<biglock::Message> {
     let mut message = piece.message;
     let data = files.data(piece.last)?;
     let begin = usize::try_from(piece.offset).ok()?;

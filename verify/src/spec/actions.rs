@@ -1,7 +1,7 @@
 //! Finds the actions that explain a critical section, in the order in which a section performs
 //! them.
 
-use biglock::node::{Mark, Visible};
+use biglock::node::{Mark, TracedState};
 use biglock::{NodeId, RoleKind, Term};
 
 use super::{Action, Cluster, Log, Node, Refused, refused};
@@ -11,7 +11,7 @@ pub(super) fn explain(
     cluster: &mut Cluster,
     id: NodeId,
     node: Node,
-    now: &Visible,
+    now: &TracedState,
     entries: &[Mark],
 ) -> Result<Vec<Action>, Refused> {
     let mut step = Step {
@@ -120,7 +120,7 @@ impl Step<'_> {
     }
 
     /// Checks that nothing else has changed.
-    fn settle(mut self, role: RoleKind, now: &Visible) -> Result<Vec<Action>, Refused> {
+    fn settle(mut self, role: RoleKind, now: &TracedState) -> Result<Vec<Action>, Refused> {
         if self.node.role != role {
             return self.refuse(format!(
                 "becomes a {role} in {}, in which it is a {}: figure 4 has no such step",

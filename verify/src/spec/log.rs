@@ -1,7 +1,7 @@
 //! The terms of a log. The specification needs nothing else, because index and term identify an
 //! entry (log matching).
 
-use biglock::node::Visible;
+use biglock::node::TracedState;
 use biglock::{Position, Term};
 
 /// A log, as the last entry of each term in it. Terms never decrease along a log, so this
@@ -16,7 +16,7 @@ pub struct Log {
 
 impl Log {
     /// The log of a node.
-    pub fn of(node: &Visible) -> Log {
+    pub fn of(node: &TracedState) -> Log {
         Log {
             before: node.before,
             ends: node.log.clone(),

@@ -1,6 +1,6 @@
 //! Checks messages: their content must be durable (figure 2) and match the state of the sender.
 
-use biglock::raft::{Answer, Appended, Body};
+use biglock::raft::{AppendResult, Body, VoteResult};
 use biglock::{Members, Message, NodeId, Position, Term};
 
 use super::{Cluster, Node, Refused, refused};
@@ -35,7 +35,7 @@ impl Cluster {
                 ))
             }
             Body::VoteReply {
-                answer: Answer::Granted,
+                answer: VoteResult::Granted,
             } if vote != Some(to) => refuse(format!(
                 "grants {to} a vote in {term} that is not durable: after a crash it could vote again (5.2, figure 2)"
             )),
@@ -57,7 +57,7 @@ impl Cluster {
                 }
             }
             Body::AppendReply {
-                answer: Appended::Matched(index),
+                answer: AppendResult::Matched(index),
                 ..
             } if *index > self.matches(from, node, term) => refuse(format!(
                 "acknowledges the log of the leader of {term} up to entry {index}, and its disk equals that log up to entry {} (5.3, figure 2)",

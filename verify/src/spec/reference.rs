@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use biglock::node::{Applier, Done, Job, StateMachine};
+use biglock::node::{Applier, ApplyResult, Job, StateMachine};
 use biglock::raft::{Members, Payload, Raft, Snapshot};
 use biglock::{Entry, NodeId, Outside, Position};
 
@@ -130,7 +130,7 @@ impl Reference {
             members,
         };
         match applier.run(&outside, job) {
-            Done::Taken(snapshot) => Some(snapshot),
+            ApplyResult::Taken(snapshot) => Some(snapshot),
             _ => None,
         }
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use biglock::node::Visible;
+use biglock::node::TracedState;
 use biglock::raft::majority;
 use biglock::{NodeId, Position, RoleKind, Term};
 
@@ -75,7 +75,7 @@ impl Step<'_> {
     /// existing entry conflicts with a new one, delete the existing entry and all that follow it;
     /// append any new entries not already in the log" (5.3). 5.2: a candidate follows the leader of
     /// its term when a message of that leader arrives.
-    pub(super) fn accept_entries(&mut self, log: &Log, now: &Visible) -> Result<(), Refused> {
+    pub(super) fn accept_entries(&mut self, log: &Log, now: &TracedState) -> Result<(), Refused> {
         let (id, term, last) = (self.id, self.node.term, log.last());
         let differs = log.differs_at(&self.node.log);
         let same = last == self.node.log.last() && differs > last.index;
@@ -203,7 +203,7 @@ impl Step<'_> {
     }
 
     /// Figure 2, persistent state: it is on the disk, so messages may contain it.
-    pub(super) fn persist(&mut self, now: &Visible) -> Result<(), Refused> {
+    pub(super) fn persist(&mut self, now: &TracedState) -> Result<(), Refused> {
         let node = &mut self.node;
         let (old, old_log) = (node.durable, node.log_durable);
         if now.hard_state_durable {

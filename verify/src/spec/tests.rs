@@ -6,8 +6,8 @@ use biglock::{HardState, Members};
 use super::*;
 
 /// A node that has stored nothing.
-pub(super) fn blank() -> Visible {
-    Visible {
+pub(super) fn blank() -> TracedState {
+    TracedState {
         hard_state: HardState::default(),
         hard_state_durable: true,
         role: RoleKind::Follower,
@@ -35,7 +35,7 @@ pub(super) fn mark(at: Position) -> Mark {
 /// Three nodes and their states.
 struct Three {
     cluster: Cluster,
-    nodes: BTreeMap<u64, Visible>,
+    nodes: BTreeMap<u64, TracedState>,
 }
 
 impl Three {
@@ -53,7 +53,7 @@ impl Three {
         &mut self,
         id: u64,
         entries: &[Position],
-        change: impl FnOnce(&mut Visible),
+        change: impl FnOnce(&mut TracedState),
     ) -> Result<Vec<Action>, Refused> {
         let mut now = self.nodes[&id].clone();
         change(&mut now);
@@ -67,13 +67,13 @@ impl Three {
         &mut self,
         id: u64,
         entries: &[Position],
-        change: impl FnOnce(&mut Visible),
+        change: impl FnOnce(&mut TracedState),
     ) -> Vec<Action> {
         self.try_step(id, entries, change)
             .unwrap_or_else(|why| panic!("{why}"))
     }
 
-    fn refused(&mut self, id: u64, says: &str, change: impl FnOnce(&mut Visible)) {
+    fn refused(&mut self, id: u64, says: &str, change: impl FnOnce(&mut TracedState)) {
         let why = self.try_step(id, &[], change).expect_err(says).to_string();
         assert!(why.contains(says), "{says:?} is not in {why}");
     }
@@ -90,14 +90,14 @@ impl Three {
     }
 }
 
-pub(super) fn stand(id: u64, term: u64) -> impl FnOnce(&mut Visible) {
+pub(super) fn stand(id: u64, term: u64) -> impl FnOnce(&mut TracedState) {
     move |now| {
         now.role = RoleKind::Candidate;
         vote(term, Some(id))(now);
     }
 }
 
-pub(super) fn vote(term: u64, voted_for: Option<u64>) -> impl FnOnce(&mut Visible) {
+pub(super) fn vote(term: u64, voted_for: Option<u64>) -> impl FnOnce(&mut TracedState) {
     move |now| {
         now.hard_state = HardState {
             term: Term(term),
@@ -326,7 +326,7 @@ fn unsendable(cluster: &Cluster, (from, term): (u64, u64), body: Body, says: &st
 fn a_message_contains_only_what_is_durable() {
     let mut three = Three::new();
     let grants = || Body::VoteReply {
-        answer: Answer::Granted,
+        answer: VoteResult::Granted,
     };
     let asks = || Body::RequestVote {
         last: Position::default(),
@@ -377,7 +377,7 @@ fn a_follower_acknowledges_what_equals_the_log_of_the_leader() {
     three.step(2, &[at(1, 1)], |now| now.log = vec![at(1, 1)]);
     let matched = |index| Body::AppendReply {
         beat: Default::default(),
-        answer: Appended::Matched(index),
+        answer: AppendResult::Matched(index),
     };
     unsendable(
         &three.cluster,
@@ -418,7 +418,7 @@ fn a_snapshot_has_the_members_as_of_its_last_entry() {
         (now.log, now.log_durable) = (vec![at(1, 1)], 1)
     });
     three.step(1, &[], |now| now.commit = 1);
-    let change = |now: &mut Visible| {
+    let change = |now: &mut TracedState| {
         (now.log, now.log_durable) = (vec![at(1, 2)], 2);
         now.voters = both.clone();
     };
@@ -455,7 +455,7 @@ fn a_snapshot_has_the_members_as_of_its_last_entry() {
     let why = send(&three.cluster, &snapshot(&[NodeId(1)]));
     let why = why.expect_err("the log names two voters").why;
     assert!(why.contains("other members than the log did"), "{why}");
-    let installs = |now: &mut Visible| {
+    let installs = |now: &mut TracedState| {
         vote(1, None)(now);
         (now.before, now.commit) = (at(1, 2), 2);
         now.log_durable = 2;
@@ -469,7 +469,7 @@ fn a_snapshot_has_the_members_as_of_its_last_entry() {
         installs(now);
         now.voters = both.clone();
     });
-    let forgets = Visible {
+    let forgets = TracedState {
         voters: blank().voters,
         ..three.nodes[&3].clone()
     };
@@ -489,7 +489,7 @@ fn a_section_may_hear_leaders_of_two_terms() {
     three.step(3, &[], stand(3, 2));
     three.cluster.assume_vote(Term(2), NodeId(1), NodeId(3));
     three.step(3, &[], |now| now.role = RoleKind::Leader);
-    let hears = |now: &mut Visible| {
+    let hears = |now: &mut TracedState| {
         vote(2, None)(now);
         now.log = vec![at(1, 1)];
     };

@@ -345,7 +345,7 @@ pub(super) fn name(action: Action) -> String {
 
 #[cfg(test)]
 mod tests {
-    use biglock::node::Visible;
+    use biglock::node::TracedState;
     use biglock::raft::RoleKind;
 
     use super::super::tests::{at, blank, mark, stand, vote};
@@ -375,9 +375,9 @@ mod tests {
 
     /// The file of a node: for each run, the state at its start and after each section, with the
     /// new entry, and then the stop.
-    fn file(id: u64, lives: &[&[(Visible, Option<Position>)]]) -> (PathBuf, String) {
+    fn file(id: u64, lives: &[&[(TracedState, Option<Position>)]]) -> (PathBuf, String) {
         let mut text = String::new();
-        let mut write = |section: &str, now: &Visible, new: Option<Position>| {
+        let mut write = |section: &str, now: &TracedState, new: Option<Position>| {
             let record = Record {
                 node: NodeId(id),
                 thread: "receiver".into(),
@@ -397,7 +397,7 @@ mod tests {
         (format!("{id}.trace").into(), text)
     }
 
-    fn changed(now: &Visible, change: impl FnOnce(&mut Visible)) -> Visible {
+    fn changed(now: &TracedState, change: impl FnOnce(&mut TracedState)) -> TracedState {
         let mut now = now.clone();
         change(&mut now);
         now
@@ -423,7 +423,7 @@ mod tests {
     }
 
     /// Node 2 voted for node 1, has its entry, and has since been a candidate in term 2.
-    fn follower() -> Visible {
+    fn follower() -> TracedState {
         changed(&blank(), |now| {
             stand(2, 2)(now);
             (now.role, now.log, now.log_durable) = (RoleKind::Follower, vec![at(1, 1)], 1);

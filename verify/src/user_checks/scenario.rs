@@ -317,8 +317,8 @@ impl Scenario {
     /// wait, and at the end. It panics if it is broken. It must not use a monitor or a node,
     /// because it runs while their locks are held. An invariant of the data in a single monitor
     /// belongs in [`Guarded::check`].
-    pub fn law(&self, law: impl Fn() + Send + 'static) {
-        locked(&self.inner.laws).push(Box::new(law));
+    pub fn invariant(&self, check: impl Fn() + Send + 'static) {
+        locked(&self.inner.laws).push(Box::new(check));
     }
 
     /// Adds a check that runs after all threads have ended.

@@ -185,7 +185,7 @@ const JUDGED: &[Check] = &[
         |scenario| {
             before_the_gate(scenario, |outside| {
                 let (promise, awaited) = promise();
-                promise.keep(outside, 0);
+                promise.fulfill(outside, 0);
                 awaited.wait(outside).expect("it is kept")
             });
         },
@@ -308,7 +308,7 @@ const JUDGED: &[Check] = &[
         |scenario| {
             let sum = scenario.monitor(Sum(0), |sum| sum.0.to_string());
             let asked = sum.clone();
-            scenario.law(move || {
+            scenario.invariant(move || {
                 asked.enter(&mut Outside::claim("law"), "judge", |sum| {
                     assert!(sum.0 < 3)
                 })
@@ -413,7 +413,7 @@ fn claims_the_gate(scenario: &Scenario) {
     let sum = scenario.monitor(Sum(0), |sum| sum.0.to_string());
     let between = Arc::new(AtomicU64::new(0));
     let asks = between.clone();
-    scenario.law(move || {
+    scenario.invariant(move || {
         assert!(
             asks.load(Relaxed) == 0,
             "the invariant was checked in between"

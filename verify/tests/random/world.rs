@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use biglock::node::{Applied, Applier, Done, Job, RestoreError, StateMachine};
-use biglock::raft::{Answer, Body, Change, Members, Settings};
+use biglock::node::{Applied, Applier, ApplyResult, Job, RestoreError, StateMachine};
+use biglock::raft::{Body, Change, Members, Settings, VoteResult};
 use biglock::{Message, NodeId, Outside, Position, Stored, Time};
 use biglock_verify::spec::{Action, Cluster, Reference, Watched, is_on_disk};
 use bytes::Bytes;
@@ -260,7 +260,7 @@ impl World {
             time,
             members,
         };
-        let Done::Taken(snapshot) = state.served.run(&Outside::claim("apply"), job) else {
+        let ApplyResult::Taken(snapshot) = state.served.run(&Outside::claim("apply"), job) else {
             panic!("no snapshot was taken");
         };
         self.happened.snapshots += 1;
@@ -340,7 +340,7 @@ impl World {
         let stored = self.servers[&id].disk.hard_state.term;
         for message in &messages {
             let refuses =
-                matches!(message.body, Body::VoteReply { answer } if answer != Answer::Granted);
+                matches!(message.body, Body::VoteReply { answer } if answer != VoteResult::Granted);
             self.happened.refused_votes += u64::from(refuses);
             if let Err(refused) = self.spec.send(message, stored) {
                 panic!("{refused}");

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use biglock::Time;
-use biglock::raft::{At, HardState, Message, Payload, Raft, Role, Stored, Verdict};
+use biglock::raft::{HardState, Message, Payload, Raft, Role, StepContext, Stored, Verdict};
 
 use super::{LEADER, config};
 use crate::in_flight::Window;
@@ -15,7 +15,7 @@ use crate::{MeasuredCluster, NODES, command, number};
 const MAX_MESSAGE: usize = 1 << 20;
 
 /// The nodes' time stands still, so no deadline fires.
-const AT: At = At {
+const AT: StepContext = StepContext {
     now: Time::ZERO,
     random: 0,
 };

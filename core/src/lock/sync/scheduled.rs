@@ -99,7 +99,7 @@ pub(super) fn spins() -> bool {
 }
 
 /// Only the last iteration of a spin has an effect, and the checker runs it at every moment.
-pub(super) fn look_briefly<T>(mut event: impl FnMut() -> Option<T>) -> Option<T> {
+pub(super) fn spin_wait<T>(mut event: impl FnMut() -> Option<T>) -> Option<T> {
     event()
 }
 

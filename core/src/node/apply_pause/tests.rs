@@ -4,8 +4,8 @@ use std::sync::{Arc, OnceLock};
 
 use super::*;
 use crate::lock::{Observer, Step};
-use crate::node::Tell;
-use crate::raft::{Answer, At, Beat, Body, Payload, Raft, Term};
+use crate::node::Responder;
+use crate::raft::{Body, HeartbeatRound, Payload, Raft, StepContext, Term, VoteResult};
 use crate::{
     Clock, Config, Entry, LocalNetwork, MemoryStorage, Message, Node, NodeId, Outside, Stored,
 };
@@ -24,7 +24,7 @@ impl Follower {
         let mut stored = Stored::default();
         stored.hard_state.term.0 = 1;
         let now = Time::ZERO;
-        let raft = Raft::new(At { now, random: 0 }, settings, stored);
+        let raft = Raft::new(StepContext { now, random: 0 }, settings, stored);
         let (storage, machine) = (Box::new(MemoryStorage::new()), Box::new(()));
         let mut state = NodeState::new(raft, storage, machine, 0);
         state.run_user_code_apart(true);
@@ -67,14 +67,14 @@ impl Follower {
             prev,
             entries: vec![entry].into(),
             commit: prev.index + 1,
-            beat: Beat::default(),
+            beat: HeartbeatRound::default(),
         })
     }
 
     /// Wins an election. Returns the applied index before the votes are counted.
     fn win(&mut self) -> u64 {
         let ballot = self.state.campaign(self.now);
-        let answer = Answer::Granted;
+        let answer = VoteResult::Granted;
         let applied = self.receive(Body::VoteReply { answer });
         assert!(self.state.count_votes(self.now, ballot).is_none());
         applied
@@ -126,7 +126,7 @@ fn a_backlog_does_not_wait() {
 #[test]
 fn a_read_does_not_wait() {
     let mut follower = Follower::paused(usize::MAX);
-    let (caller, _awaited) = Tell::promise();
+    let (caller, _awaited) = Responder::promise();
     follower.state.read(follower.now, caller).unwrap();
     let Body::ReadIndex { read } = follower.state.take_work().messages[0].body else {
         panic!("it asks the leader");
@@ -156,8 +156,8 @@ fn no_pause_begins_before_the_apply_thread_has_caught_up() {
 fn the_proposals_of_a_deposed_leader_do_not_wait() {
     let mut node = Follower::new(usize::MAX);
     node.win();
-    let (caller, _awaited) = Tell::promise();
-    let (second_caller, _second_awaited) = Tell::promise();
+    let (caller, _awaited) = Responder::promise();
+    let (second_caller, _second_awaited) = Responder::promise();
     let proposals = [caller, second_caller].map(|tell| (Payload::Command("x".into()), tell));
     assert_eq!(node.state.propose(node.now, proposals).0, 2);
 
@@ -169,7 +169,7 @@ fn the_proposals_of_a_deposed_leader_do_not_wait() {
             prev,
             entries: Vec::new().into(),
             commit,
-            beat: Beat::default(),
+            beat: HeartbeatRound::default(),
         };
         node.state.receive(
             node.now,

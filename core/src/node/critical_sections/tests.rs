@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use super::*;
 use crate::lock::{Guarded, Monitor};
 use crate::node::Job;
-use crate::raft::{Beat, Body, Term};
+use crate::raft::{Body, HeartbeatRound, Term};
 use crate::{Config, Entry, MemoryStorage, Outside, Stored};
 
 /// A state that stays broken is detected once. Later sections read the reason, and must not panic
@@ -13,7 +13,7 @@ use crate::{Config, Entry, MemoryStorage, Outside, Stored};
 #[test]
 fn a_broken_state_is_found_once() {
     let settings = Config::new(1, [1]).validate().unwrap();
-    let at = At {
+    let at = StepContext {
         now: Time::ZERO,
         random: 0,
     };
@@ -40,7 +40,7 @@ fn a_broken_state_is_found_once() {
 /// Node 1 of three, with a storage in memory.
 fn one_of_three() -> NodeState {
     let settings = Config::new(1, [1, 2, 3]).validate().unwrap();
-    let at = At {
+    let at = StepContext {
         now: Time::ZERO,
         random: 0,
     };
@@ -65,7 +65,7 @@ fn follower() -> NodeState {
         prev: Position::default(),
         entries: Default::default(),
         commit: 0,
-        beat: Beat::default(),
+        beat: HeartbeatRound::default(),
     };
     shared.receive(Time::ZERO, from_leader(heartbeat));
     let (storage, write) = shared.take_work().write.expect("a new term");
@@ -94,7 +94,7 @@ fn entries(sizes: &[usize], commit: u64) -> Body {
         prev: Position::default(),
         entries: sizes.iter().map(entry).collect(),
         commit,
-        beat: Beat::default(),
+        beat: HeartbeatRound::default(),
     }
 }
 
@@ -136,7 +136,7 @@ fn forgotten_work_panics_when_the_section_ends() {
     shared.receive(Time::ZERO, from_leader(entries(&[1], 1)));
     assert!(error(&shared, &before).starts_with("entries must be applied"));
     // Work that takes time waits for the apply thread.
-    shared.want_snapshot(Tell::call(|_, _| {})).unwrap();
+    shared.want_snapshot(Responder::call(|_, _| {})).unwrap();
     assert_eq!(error(&shared, &before), "");
     shared.stop(Stopped::Shutdown);
     assert_eq!(
@@ -194,7 +194,7 @@ fn many_small_entries_are_applied_at_once_and_few_large_ones() {
 #[test]
 fn an_unanswered_read_is_repeated_when_that_is_due() {
     let mut shared = follower();
-    shared.read(Time::ZERO, Tell::call(|_, _| {})).unwrap();
+    shared.read(Time::ZERO, Responder::call(|_, _| {})).unwrap();
     let first = asked(&shared.take_work().messages);
     let due = shared.upkeep_due().expect("it is looked after");
     let heartbeat = shared.raft.settings().heartbeat;
@@ -213,7 +213,7 @@ fn a_refused_caller_is_dropped_without_the_lock() {
     let one = Arc::new(());
     let call = |one: &Arc<()>| {
         let one = one.clone();
-        Tell::call(move |_, _| drop(one))
+        Responder::call(move |_, _| drop(one))
     };
     let command = |caller| [(Payload::Noop, caller)];
     let (_, refused) = shared.propose(Time::ZERO, command(call(&one)));
@@ -222,10 +222,10 @@ fn a_refused_caller_is_dropped_without_the_lock() {
     assert!(shared.change_members(Time::ZERO, &add, call(&one)).is_err());
     shared.stop(Stopped::Shutdown);
     let late = one.clone();
-    let caller = Tell::call(move |_, _| drop(late));
+    let caller = Responder::call(move |_, _| drop(late));
     assert!(shared.read(Time::ZERO, caller).is_err());
     let late = one.clone();
-    let caller = Tell::call(move |_, _| drop(late));
+    let caller = Responder::call(move |_, _| drop(late));
     assert!(shared.want_snapshot(caller).is_err());
     // Elements that are not taken from the iterator stay with its owner.
     let mut proposals = command(call(&one)).into_iter();
@@ -257,7 +257,7 @@ fn a_refused_command_is_dropped_without_the_lock() {
     let command = Payload::Command(bytes::Bytes::from_owner(Owned {
         _lives: one.clone(),
     }));
-    let caller = Tell::call(|_, _| ());
+    let caller = Responder::call(|_, _| ());
     let (_, refused) = shared.propose(Time::ZERO, [(command, caller)]);
     assert!(refused.is_err(), "there is no leader");
     assert_eq!(Arc::strong_count(&one), 2, "it is still there");
@@ -270,7 +270,7 @@ fn a_refused_command_is_dropped_without_the_lock() {
 #[test]
 fn a_read_ends_although_its_index_is_never_committed_here() {
     let mut shared = follower();
-    let (caller, awaited) = Tell::promise();
+    let (caller, awaited) = Responder::promise();
     shared.read(Time::ZERO, caller).unwrap();
     let (read, index) = (asked(&shared.take_work().messages), Some(7));
     let answer = from_leader(Body::ReadIndexReply { read, index });
@@ -298,7 +298,7 @@ fn reads_at_one_index_have_their_own_timeouts() {
         let now = Time::ZERO + patience / 2 * half;
         shared.upkeep(now);
         let _ = shared.take_work();
-        shared.read(now, Tell::call(|_, _| {})).unwrap();
+        shared.read(now, Responder::call(|_, _| {})).unwrap();
         // The index is never committed here.
         let (read, index) = (asked(&shared.take_work().messages), Some(7));
         shared.receive(now, from_leader(Body::ReadIndexReply { read, index }));

@@ -1,7 +1,7 @@
 //! Which threads a critical section wakes, and the invariants that it checks at its end.
 //!
 //! The monitor takes a [`Digest`] of the state at the start and at the end of each section. It
-//! wakes the threads of each [`Audience`] that could see a difference.
+//! wakes the threads of each [`WaiterKind`] that could see a difference.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use super::super::{Leadership, Stopped};
 use super::NodeState;
 use crate::Time;
 use crate::lock::{Guarded, sync};
-use crate::raft::{Beat, Before, NodeId, Term, Verdict};
+use crate::raft::{Before, HeartbeatRound, NodeId, Term, Verdict};
 
 /// The kinds of waiting threads. Each waits for one kind of change.
 ///
 /// With a single condition variable, each new term woke all loops of every voter before it could
 /// answer: 70 futex calls per election instead of 24, and 15 us more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Audience {
+pub enum WaiterKind {
     /// The election thread.
     Election,
     /// The leader thread.
@@ -79,7 +79,7 @@ struct MemberChangesSee {
     learners: BTreeMap<NodeId, bool>,
     /// Only while a change of the members waits: whether this leader lacks the first commit of its
     /// term, and the latest heartbeat that each follower has answered.
-    change: Option<(bool, BTreeMap<NodeId, Beat>)>,
+    change: Option<(bool, BTreeMap<NodeId, HeartbeatRound>)>,
 }
 
 impl MemberChangesSee {
@@ -97,15 +97,15 @@ impl MemberChangesSee {
 
 impl Guarded for NodeState {
     type Digest = Digest;
-    type Audience = Audience;
-    const AUDIENCES: &'static [Audience] = &[
-        Audience::Election,
-        Audience::Leader,
-        Audience::Disk,
-        Audience::Apply,
-        Audience::Snapshot,
-        Audience::Transfer,
-        Audience::Callers,
+    type Audience = WaiterKind;
+    const AUDIENCES: &'static [WaiterKind] = &[
+        WaiterKind::Election,
+        WaiterKind::Leader,
+        WaiterKind::Disk,
+        WaiterKind::Apply,
+        WaiterKind::Snapshot,
+        WaiterKind::Transfer,
+        WaiterKind::Callers,
     ];
 
     fn digest(&self) -> Digest {
@@ -130,39 +130,42 @@ impl Guarded for NodeState {
     }
 
     #[inline]
-    fn alarm(&self, audience: Audience) -> Option<Time> {
+    fn alarm(&self, audience: WaiterKind) -> Option<Time> {
         match audience {
-            Audience::Election => self.raft.next_look(),
-            Audience::Leader => self.upkeep_due(),
-            Audience::Apply => self.apply_pause_end(),
+            WaiterKind::Election => self.raft.next_look(),
+            WaiterKind::Leader => self.upkeep_due(),
+            WaiterKind::Apply => self.apply_pause_end(),
             // These threads wait for no time. Each caller has its own timeout, which never moves
             // closer.
-            Audience::Disk | Audience::Snapshot | Audience::Transfer | Audience::Callers => None,
+            WaiterKind::Disk
+            | WaiterKind::Snapshot
+            | WaiterKind::Transfer
+            | WaiterKind::Callers => None,
         }
     }
 
-    fn is_due_soon(&self, audience: Audience) -> bool {
+    fn is_due_soon(&self, audience: WaiterKind) -> bool {
         match audience {
             // The votes follow the requests within a round trip.
-            Audience::Election => self.raft.campaign_running().is_some(),
+            WaiterKind::Election => self.raft.campaign_running().is_some(),
             // A caller often proposes its next command as soon as it has a reply. With an instant
             // storage, that command is committed some microseconds later.
-            Audience::Apply => self.instant_disk && self.raft.role().leading().is_some(),
+            WaiterKind::Apply => self.instant_disk && self.raft.role().leading().is_some(),
             _ => false,
         }
     }
 
     #[inline]
-    fn concerns(audience: Audience, before: &Digest, now: &Digest) -> bool {
+    fn concerns(audience: WaiterKind, before: &Digest, now: &Digest) -> bool {
         let news = match audience {
-            Audience::Election => before.election != now.election,
+            WaiterKind::Election => before.election != now.election,
             // It waits only for a time, which is its alarm.
-            Audience::Leader => false,
-            Audience::Disk => before.to_write != now.to_write,
-            Audience::Apply => before.to_apply != now.to_apply,
-            Audience::Snapshot => before.to_save != now.to_save,
-            Audience::Transfer => before.to_transfer != now.to_transfer,
-            Audience::Callers => before.callers != now.callers,
+            WaiterKind::Leader => false,
+            WaiterKind::Disk => before.to_write != now.to_write,
+            WaiterKind::Apply => before.to_apply != now.to_apply,
+            WaiterKind::Snapshot => before.to_save != now.to_save,
+            WaiterKind::Transfer => before.to_transfer != now.to_transfer,
+            WaiterKind::Callers => before.callers != now.callers,
         };
         news || before.stopped != now.stopped
     }

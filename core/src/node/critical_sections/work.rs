@@ -3,7 +3,7 @@
 //! Every section ends here, and most leave little. So each part first checks whether it has
 //! anything to do, and the frequent sections fill a [`Work`] in place: it is too large to move.
 
-use super::super::{Applier, Events, Job, Leadership, Storage, Told};
+use super::super::{Applier, Completion, Events, Job, Leadership, Storage};
 use super::NodeState;
 use crate::Message;
 use crate::raft::{Entries, Members, Mismatch, NodeId, Position, ProcessCheck, Role, Write};
@@ -16,7 +16,7 @@ pub struct Work {
     /// Messages to send now.
     pub messages: Vec<Message>,
     /// Callers whose wait is over, with their results.
-    pub told: Vec<Told>,
+    pub told: Vec<Completion>,
     /// A batch to write, and the storage. [`NodeState::finish_write`] takes the storage back.
     pub write: Option<(Box<dyn Storage>, Write)>,
     /// What to apply, and the replicated state. [`NodeState::finish_job`] takes the state back.

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use super::Node;
-use crate::lock::Awaited;
-use crate::node::watches::{Goal, Seen, transferred};
+use crate::lock::OneshotReceiver;
+use crate::node::watches::{Seen, WaitCondition, transferred};
 use crate::node::{
-    ChangeError, Decided, Leadership, NodeThreads, ReadError, Stopped, Tell, TransferError,
+    ChangeError, Decided, Leadership, NodeThreads, ReadError, Responder, Stopped, TransferError,
     Undecided,
 };
 use crate::raft::{Change, ChangeRefused, NodeId, Position};
@@ -19,7 +19,7 @@ use crate::{Outside, Term, Time};
 
 /// An operation that has begun, and the conversion of its result; or one that ended at once.
 enum Operation<X, T, F> {
-    Begun(Awaited<X>, F),
+    Begun(OneshotReceiver<X>, F),
     Ended(Option<T>),
 }
 
@@ -55,7 +55,7 @@ impl Node {
     pub fn read_barrier_async(
         &self,
     ) -> impl Future<Output = Result<(), ReadError>> + Send + Unpin + use<> {
-        let (caller, awaited) = Tell::promise();
+        let (caller, awaited) = Responder::promise();
         match self.shared.read(&mut Outside::caller(), caller) {
             Ok(()) => Operation::Begun(awaited, |served: Option<_>| {
                 served.unwrap_or(Err(ReadError::NoLeader))
@@ -71,7 +71,7 @@ impl Node {
     pub fn snapshot_async(
         &self,
     ) -> impl Future<Output = Result<Position, Stopped>> + Send + Unpin + use<> {
-        let (caller, awaited) = Tell::promise();
+        let (caller, awaited) = Responder::promise();
         match self.shared.snapshot(&mut Outside::caller(), caller) {
             Ok(()) => Operation::Begun(awaited, |taken: Option<_>| {
                 taken.unwrap_or(Err(Stopped::Shutdown))
@@ -152,7 +152,9 @@ impl Node {
     ) -> impl Future<Output = Result<Leadership, TransferError>> + Send + Unpin + use<> {
         match begun {
             Ok(term) => {
-                let ended = self.shared.watch(&mut outside, Goal::Transfer { to, term });
+                let ended = self
+                    .shared
+                    .watch(&mut outside, WaitCondition::Transfer { to, term });
                 Operation::Begun(ended, move |seen| transferred(to, or_stopped(seen)?))
             }
             Err(why) => Operation::Ended(Some(Err(why))),
@@ -167,7 +169,7 @@ impl Node {
     pub fn wait_for_leader_async(
         &self,
     ) -> impl Future<Output = Result<Leadership, Stopped>> + Send + Unpin + use<> {
-        self.watch(Goal::Leader)
+        self.watch(WaitCondition::Leader)
     }
 
     /// As [`wait_for_change`](Node::wait_for_change), for async code.
@@ -178,7 +180,7 @@ impl Node {
         &self,
         seen: Leadership,
     ) -> impl Future<Output = Result<Leadership, Stopped>> + Send + Unpin + use<> {
-        self.watch(Goal::Change(seen))
+        self.watch(WaitCondition::Change(seen))
     }
 
     /// As [`wait_for_applied`](Node::wait_for_applied), for async code.
@@ -191,13 +193,15 @@ impl Node {
     ) -> impl Future<Output = Result<(), Stopped>> + Send + Unpin + use<> {
         let applied = self
             .shared
-            .watch(&mut Outside::caller(), Goal::Applied(index));
+            .watch(&mut Outside::caller(), WaitCondition::Applied(index));
         Operation::Begun(applied, |seen| or_stopped(seen).map(drop))
     }
 
     /// As [`wait_until_stopped`](Node::wait_until_stopped), for async code.
     pub fn wait_until_stopped_async(&self) -> impl Future<Output = Stopped> + Send + Unpin + use<> {
-        let stopped = self.shared.watch(&mut Outside::caller(), Goal::Stop);
+        let stopped = self
+            .shared
+            .watch(&mut Outside::caller(), WaitCondition::Stop);
         Operation::Begun(stopped, |seen| {
             or_stopped(seen).err().unwrap_or(Stopped::Shutdown)
         })
@@ -205,7 +209,7 @@ impl Node {
 
     fn watch(
         &self,
-        goal: Goal,
+        goal: WaitCondition,
     ) -> impl Future<Output = Result<Leadership, Stopped>> + Send + Unpin + use<> {
         let reached = self.shared.watch(&mut Outside::caller(), goal);
         Operation::Begun(reached, or_stopped)
@@ -234,19 +238,19 @@ enum Request {
 }
 
 enum ChangeStep {
-    Learner(Awaited<Seen>),
+    Learner(OneshotReceiver<Seen>),
     /// Waits for a change that was requested at this time.
-    Early(Awaited<Seen>, Time),
-    Change(Awaited<Decided>),
+    Early(OneshotReceiver<Seen>, Time),
+    Change(OneshotReceiver<Decided>),
     Refused(Option<ChangeError>),
 }
 
 impl MemberChange {
     fn new(threads: &Arc<NodeThreads>, request: Request) -> MemberChange {
         let step = match &request {
-            Request::Change(Change::Promote(id)) => {
-                ChangeStep::Learner(threads.watch(&mut Outside::caller(), Goal::Learner(*id)))
-            }
+            Request::Change(Change::Promote(id)) => ChangeStep::Learner(
+                threads.watch(&mut Outside::caller(), WaitCondition::Learner(*id)),
+            ),
             _ => ChangeStep::ask(threads, &request),
         };
         MemberChange {
@@ -266,14 +270,14 @@ impl ChangeStep {
             return begun;
         };
         let goal = match request {
-            Request::Change(change) => Goal::begin_of(change, asked),
-            _ => Goal::FIRST_COMMIT,
+            Request::Change(change) => WaitCondition::begin_of(change, asked),
+            _ => WaitCondition::FIRST_COMMIT,
         };
         ChangeStep::Early(threads.watch(&mut Outside::caller(), goal), asked)
     }
 
     fn begin(threads: &NodeThreads, request: &Request, asked: Time) -> ChangeStep {
-        let (caller, awaited) = Tell::promise();
+        let (caller, awaited) = Responder::promise();
         let mut outside = Outside::caller();
         let begun = match request {
             Request::Change(change) => threads.guarded_change(&mut outside, change, asked, caller),

@@ -15,9 +15,9 @@ struct Desk {
 
 impl Desk {
     /// A caller of this name, which records its result.
-    fn caller<T: 'static>(&self, name: &'static str, text: fn(T) -> String) -> Tell<T> {
+    fn caller<T: 'static>(&self, name: &'static str, text: fn(T) -> String) -> Responder<T> {
         let results = self.results.clone();
-        Tell::call(move |_, what| {
+        Responder::call(move |_, what| {
             results
                 .lock()
                 .unwrap()
@@ -31,7 +31,7 @@ impl Desk {
         self.pending.add_proposal(Position { index, term }, caller);
     }
 
-    fn proposer(&self, name: &'static str) -> Tell<Decided> {
+    fn proposer(&self, name: &'static str) -> Responder<Decided> {
         self.caller(name, |what: Decided| match what {
             Ok(Reply::Command(reply)) => String::from_utf8(reply.to_vec()).unwrap(),
             Ok(other) => format!("{other:?}"),
@@ -74,7 +74,7 @@ impl Desk {
 
     /// The results since the last call, in order.
     fn results(&mut self) -> Vec<String> {
-        Told::tell_all(self.pending.take_results(), &Outside::claim("test"));
+        Completion::tell_all(self.pending.take_results(), &Outside::claim("test"));
         std::mem::take(&mut *self.results.lock().unwrap())
     }
 }
@@ -311,20 +311,20 @@ fn callbacks_run_first_and_cells_are_filled_from_the_last() {
     let mut desk = Desk::default();
     let outside = Outside::claim("test");
     let filled = desk.results.clone();
-    let (caller, awaited) = Tell::promise();
+    let (caller, awaited) = Responder::promise();
     desk.pending.add_proposal(at(1, 1), caller);
     desk.proposes("called", (2, 1));
     desk.proposes("called too", (3, 1));
     desk.applied(1, &[1, 1, 1]);
     let results = desk.pending.take_results();
-    let calls: Vec<bool> = results.iter().map(Told::is_call).collect();
+    let calls: Vec<bool> = results.iter().map(Completion::is_call).collect();
     assert_eq!(calls, [false, true, true]);
-    Told::tell_all(results, &outside);
+    Completion::tell_all(results, &outside);
     assert_eq!(
         *filled.lock().unwrap(),
         ["called: ran 2 of 1", "called too: ran 3 of 1"]
     );
     let reply = awaited.wait(&outside).unwrap().unwrap();
     assert_eq!(reply, Reply::Command(Bytes::from("ran 1 of 1")));
-    assert!(!Told::Nothing(Box::new(())).is_call());
+    assert!(!Completion::Nothing(Box::new(())).is_call());
 }

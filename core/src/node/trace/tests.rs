@@ -1,5 +1,7 @@
 use super::*;
-use crate::raft::{At, Beat, Body, Entry, Members, Message, Settings, Stored, Term};
+use crate::raft::{
+    Body, Entry, HeartbeatRound, Members, Message, Settings, StepContext, Stored, Term,
+};
 use crate::time::Time;
 
 fn at(term: u64, index: u64) -> Position {
@@ -25,7 +27,7 @@ fn node() -> Raft {
     Raft::new(AT, settings, stored)
 }
 
-const AT: At = At {
+const AT: StepContext = StepContext {
     now: Time::ZERO,
     random: 0,
 };
@@ -70,7 +72,7 @@ fn a_record_has_only_the_new_entries() {
     assert_eq!(new_entries(&commits), []);
     assert_eq!(
         commits.now,
-        Visible::of(&raft, false),
+        TracedState::of(&raft, false),
         "the short way and the long one"
     );
 
@@ -107,7 +109,7 @@ fn payloads_have_different_digests() {
 
 #[test]
 fn the_ends_of_the_terms_give_the_term_of_each_entry() {
-    let mut seen = Visible::of(&node(), false);
+    let mut seen = TracedState::of(&node(), false);
     (seen.before, seen.log) = (at(1, 2), vec![at(2, 3), at(3, 5)]);
     let terms: Vec<_> = (1..=6).map(|index| seen.term_at(index)).collect();
     let term = |term| Some(Term(term));
@@ -134,7 +136,7 @@ fn a_record_has_the_entries_that_replaced_others() {
             prev,
             entries: entries(terms),
             commit: 0,
-            beat: Beat::default(),
+            beat: HeartbeatRound::default(),
         },
     };
     let settings = Settings::new(NodeId(1), Members::voting((1..=3).map(NodeId)));
@@ -170,7 +172,7 @@ fn a_record_has_changes_that_are_not_written() {
     let _ballot = raft.campaign(AT);
     let asks = recorder.note("election", "campaign", &raft, false);
     assert_eq!(asks.now.role, RoleKind::PreCandidate);
-    assert_eq!(asks.now, Visible::of(&raft, false));
+    assert_eq!(asks.now, TracedState::of(&raft, false));
     let stopped = recorder.note("caller", "stop", &raft, true);
     assert!(stopped.now.stopped && !asks.now.stopped);
 }

@@ -4,9 +4,9 @@ use super::*;
 use crate::raft::{Members, Position, Term};
 
 /// The leader has eight entries, and probes whether the logs match up to the last one.
-fn asked() -> Follower {
-    let mut follower = Follower::new(9, Time::ZERO);
-    follower.sending = Sending::Probing { asked: true };
+fn asked() -> Progress {
+    let mut follower = Progress::new(9, Time::ZERO);
+    follower.sending = ProgressState::Probing { asked: true };
     follower
 }
 
@@ -20,8 +20,8 @@ fn snapshot(index: u64) -> Snapshot {
     }
 }
 
-fn is_streaming(follower: &Follower) -> bool {
-    matches!(follower.sending, Sending::Streaming { .. })
+fn is_streaming(follower: &Progress) -> bool {
+    matches!(follower.sending, ProgressState::Streaming { .. })
 }
 
 /// The confirmed index may be lower than the probed one, because the rest is not durable yet.
@@ -48,10 +48,10 @@ fn a_late_reply_does_not_lower_the_match() {
 fn a_reply_confirms_all_messages_up_to_its_index() {
     let mut follower = asked();
     let in_flight = [3, 5, 9].into();
-    follower.sending = Sending::Streaming { in_flight };
+    follower.sending = ProgressState::Streaming { in_flight };
     follower.record_match(5);
     let in_flight = [9].into();
-    assert_eq!(follower.sending, Sending::Streaming { in_flight });
+    assert_eq!(follower.sending, ProgressState::Streaming { in_flight });
 }
 
 /// The follower may already have some of the entries that the snapshot covers.
@@ -89,9 +89,9 @@ fn a_conflict_is_accepted_only_for_the_latest_probe() {
 
 /// The index of the snapshot, the confirmed bytes, the sent bytes, and whether the follower is
 /// silent.
-fn state(follower: &Follower) -> (u64, u64, Option<u64>, bool) {
+fn state(follower: &Progress) -> (u64, u64, Option<u64>, bool) {
     match &follower.sending {
-        Sending::Snapshot {
+        ProgressState::Snapshot {
             snapshot,
             acked,
             sent,
@@ -108,7 +108,7 @@ fn unconfirmed_snapshot_chunks_are_sent_again() {
     follower.begin_snapshot(snapshot(6), None);
     let latest = snapshot(8);
     let mut set = |a: u64, s: Option<u64>| {
-        if let Sending::Snapshot { acked, sent, .. } = &mut follower.sending {
+        if let ProgressState::Snapshot { acked, sent, .. } = &mut follower.sending {
             (*acked, *sent) = (a, s);
         }
         follower.resend_chunks(Some(&latest), None);
@@ -121,7 +121,7 @@ fn unconfirmed_snapshot_chunks_are_sent_again() {
     let newest = snapshot(9);
     let mut follower = asked();
     follower.begin_snapshot(snapshot(6), None);
-    if let Sending::Snapshot { acked, sent, .. } = &mut follower.sending {
+    if let ProgressState::Snapshot { acked, sent, .. } = &mut follower.sending {
         (*acked, *sent) = (4, Some(9));
     }
     follower.resend_chunks(Some(&newest), None);

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::Time;
-use crate::raft::{At, Beat, Body, Message, Raft, Role, Term};
+use crate::raft::{Body, HeartbeatRound, Message, Raft, Role, StepContext, Term};
 
 /// The longest promise that a leader of any release relies on.
 const LONGEST: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ impl Promise {
     }
 }
 
-impl Beat {
+impl HeartbeatRound {
     fn asked_promise(self) -> Duration {
         Duration::from_micros(self.round >> 40).min(LONGEST)
     }
@@ -65,7 +65,7 @@ impl Raft {
                 handed_over: false,
             },
         };
-        self.ignores_vote_request(At { now, random: 0 }, &request)
+        self.ignores_vote_request(StepContext { now, random: 0 }, &request)
     }
 
     /// A node with a term on its disk may have answered a leader.

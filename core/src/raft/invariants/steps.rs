@@ -3,7 +3,8 @@
 
 use super::promises::Promise;
 use crate::raft::{
-    Beat, HardState, Leading, MAX_MEMBERS, NodeId, Position, Raft, Role, Sending, Term,
+    HardState, HeartbeatRound, LeaderState, MAX_MEMBERS, NodeId, Position, ProgressState, Raft,
+    Role, Term,
 };
 
 /// What the properties need to know about the state before a step.
@@ -18,7 +19,7 @@ pub struct Checkpoint {
     growing: [u64; GROWING.len()],
     growing_in_term: [u64; GROWING_IN_TERM.len()],
     /// The match index and the latest beat of each follower. A follower has its own ones here.
-    matches: [Option<(NodeId, u64, Beat)>; MAX_MEMBERS],
+    matches: [Option<(NodeId, u64, HeartbeatRound)>; MAX_MEMBERS],
     promise: Option<Promise>,
 }
 
@@ -52,7 +53,7 @@ const GROWING: [Measure<Raft>; 7] = [
 ];
 
 /// What only grows while a node leads a term.
-const GROWING_IN_TERM: [Measure<Leading>; 3] = [
+const GROWING_IN_TERM: [Measure<LeaderState>; 3] = [
     ("the heartbeat round", |leading| leading.round),
     ("the first index of the term", |leading| leading.noop_index),
     ("the mark of a void lease", |leading| {
@@ -201,7 +202,7 @@ impl Raft {
         );
         if let Role::Follower(following) = &self.role {
             require!(
-                following.beat == Beat::default() && !following.reply_pending,
+                following.beat == HeartbeatRound::default() && !following.reply_pending,
                 "a reply that is due to a leader ends with its term"
             );
         }
@@ -264,19 +265,19 @@ impl Raft {
                 "the commit index that {id} was sent is not after that of its leader"
             );
             match &follower.sending {
-                Sending::Streaming { in_flight } => require!(
+                ProgressState::Streaming { in_flight } => require!(
                     in_flight
                         .iter()
                         .all(|&last| follower.matched < last && last < follower.next),
                     "the entries in flight to {id} are sent and not confirmed: {follower:?}"
                 ),
-                Sending::Snapshot {
+                ProgressState::Snapshot {
                     snapshot, stored, ..
                 } => require!(
                     snapshot.last < self.snapshot_end() || *stored == self.stored_length(),
                     "a snapshot is sent to {id} with its own length"
                 ),
-                Sending::Probing { .. } => {}
+                ProgressState::Probing { .. } => {}
             }
         }
         Ok(())

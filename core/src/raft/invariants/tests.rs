@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use super::super::durability::Outgoing;
-use super::super::role::{Following, Leading};
+use super::super::role::{FollowerState, LeaderState};
 use super::super::{
-    Appended, At, Beat, Body, Entry, Follower, Log, Members, Message, Payload, Position, Refusal,
-    Settings, Snapshot, Stored, Tally, Term, Voters, WriteId,
+    AppendResult, Body, Entry, HeartbeatRound, Log, Members, Message, Payload, Position, Progress,
+    Refusal, Settings, Snapshot, StepContext, Stored, Tally, Term, Voters, WriteId,
 };
 use super::*;
 use crate::Time;
@@ -19,7 +19,7 @@ impl Raft {
 }
 
 const ME: NodeId = NodeId(1);
-const AT: At = At {
+const AT: StepContext = StepContext {
     now: Time::ZERO,
     random: 0,
 };
@@ -61,8 +61,8 @@ fn tally(raft: &mut Raft) -> &mut Tally {
 }
 
 fn leads(others: &[u64]) -> Role {
-    let follower = |&id: &u64| (NodeId(id), Follower::new(1, Time::ZERO));
-    Role::Leader(Leading {
+    let follower = |&id: &u64| (NodeId(id), Progress::new(1, Time::ZERO));
+    Role::Leader(LeaderState {
         noop_index: 1,
         next_heartbeat: Time::ZERO,
         followers: others.iter().map(follower).collect(),
@@ -78,7 +78,7 @@ fn leads(others: &[u64]) -> Role {
     })
 }
 
-fn of_2(raft: &mut Raft) -> &mut Follower {
+fn of_2(raft: &mut Raft) -> &mut Progress {
     match &mut raft.role {
         Role::Leader(leading) => leading.followers.get_mut(&NodeId(2)).expect("it follows"),
         other => panic!("{other:?}"),
@@ -92,9 +92,9 @@ fn every_invariant_of_a_state_can_fail() {
         (
             follower(),
             |raft| {
-                raft.role = Role::Follower(Following {
+                raft.role = Role::Follower(FollowerState {
                     leader: Some(ME),
-                    ..Following::default()
+                    ..FollowerState::default()
                 })
             },
             "follow itself",
@@ -102,9 +102,9 @@ fn every_invariant_of_a_state_can_fail() {
         (
             follower(),
             |raft| {
-                raft.role = Role::Follower(Following {
+                raft.role = Role::Follower(FollowerState {
                     matched: 1,
-                    ..Following::default()
+                    ..FollowerState::default()
                 })
             },
             "match with the leader's log is within the log",
@@ -152,7 +152,7 @@ fn every_invariant_of_a_state_can_fail() {
         (
             leader(),
             |raft| {
-                of_2(raft).sending = Sending::Streaming {
+                of_2(raft).sending = ProgressState::Streaming {
                     in_flight: (1..=99).collect(),
                 }
             },
@@ -174,8 +174,8 @@ fn every_invariant_of_a_state_can_fail() {
                     to: NodeId(2),
                     term: Term(0),
                     body: Body::AppendReply {
-                        beat: Beat::default(),
-                        answer: Appended::Stale,
+                        beat: HeartbeatRound::default(),
+                        answer: AppendResult::Stale,
                     },
                 };
                 raft.durability.outbox.push_back(Outgoing {

@@ -24,13 +24,13 @@ fn append(index: u64, many: usize) -> Body {
         prev: Position { index, term },
         entries: vec![entry; many].into_iter().collect(),
         commit: 0,
-        beat: Beat::default(),
+        beat: HeartbeatRound::default(),
     }
 }
 
 #[test]
 fn a_message_shows_its_name_term_receiver_and_main_field() {
-    let beat = Beat::default();
+    let beat = HeartbeatRound::default();
     let prev = 7;
     let (term, first) = (None, 8);
     let reply = |answer| Body::AppendReply { beat, answer };
@@ -41,36 +41,36 @@ fn a_message_shows_its_name_term_receiver_and_main_field() {
         (append(4, 1), "AppendEntries of term 3 to node 2: 5 to 5"),
         (append(4, 3), "AppendEntries of term 3 to node 2: 5 to 7"),
         (
-            reply(Appended::Matched(9)),
+            reply(AppendResult::Matched(9)),
             "AppendReply of term 3 to node 2: equal up to 9",
         ),
         (
-            reply(Appended::Conflict(Conflict { prev, term, first })),
+            reply(AppendResult::Conflict(Conflict { prev, term, first })),
             "AppendReply of term 3 to node 2: conflict at 7",
         ),
         (
-            reply(Appended::Stale),
+            reply(AppendResult::Stale),
             "AppendReply of term 3 to node 2: the term has passed",
         ),
     ] {
         assert_eq!(said(body), words);
     }
     for (answer, words) in [
-        (Answer::Granted, "granted"),
+        (VoteResult::Granted, "granted"),
         (
-            Answer::Refused(Refusal::StaleTerm),
+            VoteResult::Refused(Refusal::StaleTerm),
             "refused, the term has passed",
         ),
         (
-            Answer::Refused(Refusal::VotedForAnother),
+            VoteResult::Refused(Refusal::VotedForAnother),
             "refused, it voted for another",
         ),
         (
-            Answer::Refused(Refusal::LogBehind),
+            VoteResult::Refused(Refusal::LogBehind),
             "refused, the candidate's log is behind",
         ),
         (
-            Answer::Refused(Refusal::LeaderAlive),
+            VoteResult::Refused(Refusal::LeaderAlive),
             "refused, it is in contact with a leader",
         ),
     ] {

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use super::removal::{self, Shrinking};
 use super::reserve::{self, Old};
-use super::shared::{Audience, DiskState, Shared};
+use super::shared::{DiskState, Shared, WaiterKind};
 use super::{snapshots, spare};
 use crate::Time;
-use crate::lock::Look;
+use crate::lock::WaitState;
 use crate::raft::Position;
 
 /// While there are old files, the thread checks so often whether the log is idle.
@@ -60,10 +60,10 @@ fn next_job(shared: &Shared, is_shrinking: bool, waits: bool) -> Option<Job> {
                 || state.has_request()
                 || check.is_some_and(|at| at <= now)
             {
-                true => Look::Ready(()),
-                false => Look::NotBefore(check),
+                true => WaitState::Ready(()),
+                false => WaitState::NotBefore(check),
             };
-            section.wait_checked(Audience::Background, "a job of the storage", due);
+            section.wait_checked(WaiterKind::Background, "a job of the storage", due);
         }
     })
 }

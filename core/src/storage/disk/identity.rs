@@ -14,7 +14,7 @@ use std::io::{self, ErrorKind, Read};
 use super::files::Folder;
 use super::problem::{damaged, not_ours, unreadable, unwritable};
 use super::record::checksum_of;
-use crate::raft::{FolderId, Identity, NodeId};
+use crate::raft::{Identity, NodeId, StorageId};
 use crate::{StorageError, codec};
 
 const FILE: &str = "identity.biglock";
@@ -32,8 +32,8 @@ pub(super) fn open(folder: &dyn Folder, node: NodeId) -> Result<Identity, Storag
         Err(error) if error.kind() == ErrorKind::NotFound => {
             let random = folder.random().map_err(unwritable(&path))?;
             let identity = Identity {
-                // Zero is `FolderId::LOST`.
-                folder: FolderId(random.max(1)),
+                // Zero is `StorageId::LOST`.
+                folder: StorageId(random.max(1)),
                 registry: None,
             };
             write(folder, node, &identity).map_err(unwritable(&path))?;

@@ -11,9 +11,9 @@
 use std::io;
 use std::time::Duration;
 
-use super::shared::{Audience, DiskState, Shared};
+use super::shared::{DiskState, Shared, WaiterKind};
 use crate::Time;
-use crate::lock::Look;
+use crate::lock::WaitState;
 
 /// The bytes by which the log may grow before there is no more time for pauses.
 #[derive(Clone, Copy, Debug)]
@@ -115,10 +115,10 @@ impl Parts {
             }
             let end = section.now() + section.now().since(begin) * self.pause;
             let ended = move |state: &DiskState, now| match state.closed || end <= now {
-                true => Look::Ready(()),
-                false => Look::NotBefore(Some(end)),
+                true => WaitState::Ready(()),
+                false => WaitState::NotBefore(Some(end)),
             };
-            section.wait_checked(Audience::Pausing, "the end of a pause for the log", ended);
+            section.wait_checked(WaiterKind::Pausing, "the end of a pause for the log", ended);
         });
         Ok(())
     }

@@ -64,14 +64,14 @@ pub(super) struct Old {
 
 /// The old files in a node's folder.
 #[derive(Debug, Default)]
-pub(super) struct Reserve {
+pub(super) struct RecycledFiles {
     /// In the order in which they became old.
     held: Vec<Old>,
     /// For each reader of a snapshot, the name of its file without the ending.
     readers: Vec<String>,
 }
 
-impl Reserve {
+impl RecycledFiles {
     pub(super) fn is_empty(&self) -> bool {
         self.held.is_empty()
     }

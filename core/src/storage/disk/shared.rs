@@ -16,11 +16,11 @@ use super::background::Retired;
 use super::files::Folder;
 use super::index::{Index, Place};
 use super::pace::Load;
-use super::reserve::Reserve;
+use super::reserve::RecycledFiles;
 use super::sizes::Sizes;
 use super::snapshots::Receiving;
 use super::spare::Spare;
-use crate::lock::{Guarded, Look, Monitor, Section};
+use crate::lock::{Guarded, Monitor, Section, WaitState};
 use crate::raft::Suffix;
 use crate::{Clock, Outside};
 
@@ -35,7 +35,7 @@ pub struct DiskState {
     pub(super) load: Load,
     pub(super) spare: Spare,
     pub(super) retired: Option<Retired>,
-    pub(super) reserve: Reserve,
+    pub(super) reserve: RecycledFiles,
     pub(super) receiving: Option<Receiving>,
     /// The number of [changes](Shared::change) in progress.
     changes: usize,
@@ -44,7 +44,7 @@ pub struct DiskState {
 
 /// The kinds of waiting threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Audience {
+pub enum WaiterKind {
     Background,
     Pausing,
     Closing,
@@ -68,8 +68,12 @@ impl DiskState {
 
 impl Guarded for DiskState {
     type Digest = Digest;
-    type Audience = Audience;
-    const AUDIENCES: &[Audience] = &[Audience::Background, Audience::Pausing, Audience::Closing];
+    type Audience = WaiterKind;
+    const AUDIENCES: &[WaiterKind] = &[
+        WaiterKind::Background,
+        WaiterKind::Pausing,
+        WaiterKind::Closing,
+    ];
 
     fn digest(&self) -> Digest {
         Digest {
@@ -80,12 +84,12 @@ impl Guarded for DiskState {
         }
     }
 
-    fn concerns(audience: Audience, before: &Digest, now: &Digest) -> bool {
+    fn concerns(audience: WaiterKind, before: &Digest, now: &Digest) -> bool {
         let closes = now.closed && !before.closed;
         match audience {
-            Audience::Background => closes || (now.has_request && !before.has_request),
-            Audience::Pausing => closes,
-            Audience::Closing => now.closed && before.is_changing && !now.is_changing,
+            WaiterKind::Background => closes || (now.has_request && !before.has_request),
+            WaiterKind::Pausing => closes,
+            WaiterKind::Closing => now.closed && before.is_changing && !now.is_changing,
         }
     }
 
@@ -167,10 +171,14 @@ impl Shared {
         self.enter("close the storage", |section| {
             section.closed = true;
             let ended = |state: &DiskState, _| match state.changes {
-                0 => Look::Ready(()),
-                _ => Look::NotBefore(None),
+                0 => WaitState::Ready(()),
+                _ => WaitState::NotBefore(None),
             };
-            section.wait_checked(Audience::Closing, "the end of all changes of files", ended);
+            section.wait_checked(
+                WaiterKind::Closing,
+                "the end of all changes of files",
+                ended,
+            );
         });
     }
 }

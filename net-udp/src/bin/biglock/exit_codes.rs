@@ -4,7 +4,7 @@ use std::error::Error as StdError;
 use std::fmt;
 use std::process::ExitCode;
 
-use biglock_udp::{ClientError, Heard, QueryError};
+use biglock_udp::{ClientError, LastResponse, QueryError};
 use thiserror::Error;
 
 use crate::error_text;
@@ -99,7 +99,7 @@ impl Failure {
         }
         if let Some(ClientError::TimedOut { heard, .. }) = cause.downcast_ref() {
             return Some(match heard {
-                Heard::NoLeader(_) | Heard::Removed(_) => Failure::NoLeader,
+                LastResponse::NoLeader(_) | LastResponse::Removed(_) => Failure::NoLeader,
                 _ => Failure::NoAnswer,
             });
         }

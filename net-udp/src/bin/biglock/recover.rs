@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
-use biglock::raft::{ClusterId, FolderId, Registry, Stored};
+use biglock::raft::{ClusterId, Registry, StorageId, Stored};
 use biglock::{
     Batch, DiskStorage, Entry, HardState, Member, Members, NodeId, Outside, Payload, Storage, Term,
 };
@@ -122,7 +122,7 @@ fn make_single(folder: &std::path::Path, id: NodeId) -> anyhow::Result<Found> {
 
 /// The write after which the node is the only member of a cluster with a new identity. Its entries
 /// are committed as soon as the node leads, and all entries before them with them.
-fn only_member(stored: &Stored, members: &Members, id: NodeId, folder: FolderId) -> Batch {
+fn only_member(stored: &Stored, members: &Members, id: NodeId, folder: StorageId) -> Batch {
     let last = stored.log.last();
     // No node of the old cluster led this term, as far as this one knows.
     let term = Term(stored.hard_state.term.max(last.term).0 + 1);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use biglock::{NodeId, Time};
 
-use crate::codec::{Invalid, MAX_CONTENT, Piece, Receipt};
+use crate::codec::{Ack, Invalid, MAX_CONTENT, Piece};
 
 /// The sender of a transfer: its id, or 0 for a client, and its address.
 pub(crate) type Source = (NodeId, SocketAddr);
@@ -22,7 +22,7 @@ const IDLE: Duration = Duration::from_secs(5);
 
 /// The messages that arrive in pieces. Each sender has one at a time.
 #[derive(Debug)]
-pub(crate) struct Arrivals {
+pub(crate) struct Reassembler {
     from: BTreeMap<Source, Arrival>,
     /// The memory in use, and its limit, in bytes.
     held: usize,
@@ -51,11 +51,11 @@ struct Arrival {
     complete: bool,
 }
 
-impl Arrivals {
+impl Reassembler {
     /// Uses up to `most` bytes, and always enough for one message. `random` distinguishes the copies
     /// from those before a restart.
-    pub(crate) fn new(most: usize, random: u32) -> Arrivals {
-        Arrivals {
+    pub(crate) fn new(most: usize, random: u32) -> Reassembler {
+        Reassembler {
             from: BTreeMap::new(),
             held: 0,
             most: most.max(MAX_CONTENT),
@@ -189,7 +189,7 @@ impl Arrivals {
     }
 
     /// The receipts for the pieces since the last call. `send` gets each.
-    pub(crate) fn confirm(&mut self, mut send: impl FnMut(Source, Receipt<&[u8]>)) {
+    pub(crate) fn confirm(&mut self, mut send: impl FnMut(Source, Ack<&[u8]>)) {
         for source in self.unconfirmed.drain(..) {
             let Some(arrival) = self.from.get(&source) else {
                 continue;
@@ -197,7 +197,7 @@ impl Arrivals {
             let bits = arrival.bits();
             send(
                 source,
-                Receipt {
+                Ack {
                     transfer: arrival.transfer,
                     copy: arrival.copy,
                     latest: arrival.latest,

@@ -7,7 +7,7 @@ use biglock::Time;
 use bytes::Bytes;
 
 use super::path::{Path, Round};
-use crate::codec::{BESIDE_PIECE, Part, Piece, Receipt, STATUS_DATAGRAM};
+use crate::codec::{Ack, BESIDE_PIECE, Part, Piece, STATUS_DATAGRAM};
 
 /// A piece is lost if one that was sent this much later has arrived. Networks rarely reorder more.
 const REORDERED: u32 = 3;
@@ -31,7 +31,7 @@ const TRY_LONGER: Duration = Duration::from_secs(30);
 
 /// Sends messages to one receiver, one after the other.
 #[derive(Debug)]
-pub(crate) struct Lane {
+pub(crate) struct FragmentSender {
     path: Path,
     /// The number of the next transfer.
     next: u64,
@@ -118,11 +118,11 @@ impl Packet {
     }
 }
 
-impl Lane {
+impl FragmentSender {
     /// A lane whose datagrams have up to `longest` bytes. `random` distinguishes it from the lanes
     /// of other processes at the same address.
-    pub(crate) fn new(longest: usize, random: u32) -> Lane {
-        Lane {
+    pub(crate) fn new(longest: usize, random: u32) -> FragmentSender {
+        FragmentSender {
             path: Path::new(longest),
             next: u64::from(random) << 32,
             contact: Contact::Unknown,
@@ -133,7 +133,7 @@ impl Lane {
     }
 
     /// Uses another length of datagrams that every network carries.
-    pub(crate) fn with_safe_datagram(mut self, length: usize) -> Lane {
+    pub(crate) fn with_safe_datagram(mut self, length: usize) -> FragmentSender {
         self.path.set_safe(length);
         self
     }
@@ -339,7 +339,7 @@ impl Lane {
     }
 
     /// Handles a receipt. Returns whether the message has arrived completely.
-    pub(crate) fn on_receipt(&mut self, now: Time, receipt: &Receipt<&[u8]>) -> bool {
+    pub(crate) fn on_receipt(&mut self, now: Time, receipt: &Ack<&[u8]>) -> bool {
         let Some(transfer) = &mut self.transfer else {
             return false;
         };
@@ -419,7 +419,7 @@ impl Transfer {
         }
     }
 
-    fn confirm(&mut self, now: Time, receipt: &Receipt<&[u8]>, path: &mut Path) {
+    fn confirm(&mut self, now: Time, receipt: &Ack<&[u8]>, path: &mut Path) {
         let before = self.missing;
         let next = (receipt.next as usize).min(self.arrived.len());
         for index in self.first..next {

@@ -58,8 +58,8 @@ struct World {
     /// When the network has sent what waits, per direction.
     free: [Time; 2],
     longest_wait: Duration,
-    lane: Lane,
-    arrivals: Arrivals,
+    lane: FragmentSender,
+    arrivals: Reassembler,
     /// The messages that arrived.
     got: Vec<Vec<u8>>,
 }
@@ -74,8 +74,8 @@ impl World {
             sent: 0,
             free: [Time::ZERO; 2],
             longest_wait: Duration::ZERO,
-            lane: Lane::new(longest, 7),
-            arrivals: Arrivals::new(0, 3),
+            lane: FragmentSender::new(longest, 7),
+            arrivals: Reassembler::new(0, 3),
             got: Vec::new(),
         }
     }
@@ -246,7 +246,7 @@ fn a_receiver_may_restart_during_a_transfer() {
                 break;
             }
             if step == restart {
-                world.arrivals = Arrivals::new(0, 1000 + seed as u32);
+                world.arrivals = Reassembler::new(0, 1000 + seed as u32);
             }
             assert!(world.step(), "seed {seed}: it stands still");
         }
@@ -354,7 +354,7 @@ fn piece(transfer: u64, index: u32, bytes: &[u8]) -> Piece<&[u8]> {
 fn memory_depends_on_what_arrived_and_is_limited() {
     let bytes = [7; SAFE_DATAGRAM - BESIDE_PIECE];
     let (now, most) = (Time::ZERO, 20 << 20);
-    let mut arrivals = Arrivals::new(most, 0);
+    let mut arrivals = Reassembler::new(most, 0);
     let heap = allocation_counter::measure(|| {
         for sender in 0..100 {
             for index in [0, 1, 2, 9, 14_000] {
@@ -387,7 +387,7 @@ fn memory_depends_on_what_arrived_and_is_limited() {
 #[test]
 fn a_piece_that_contradicts_the_others_is_refused() {
     let bytes = [7; 1000];
-    let mut arrivals = Arrivals::new(0, 0);
+    let mut arrivals = Reassembler::new(0, 0);
     let mut add = |piece: Piece<&[u8]>| arrivals.add(Time::ZERO, source(1), &piece);
     assert_eq!(add(piece(1, 0, &bytes)), Ok(None));
     let mut longer = piece(1, 1, &bytes);
@@ -400,7 +400,7 @@ fn a_piece_that_contradicts_the_others_is_refused() {
 #[test]
 fn a_late_piece_of_an_earlier_message_changes_nothing() {
     let bytes = [7; 1000];
-    let mut arrivals = Arrivals::new(0, 0);
+    let mut arrivals = Reassembler::new(0, 0);
     for (transfer, index) in [(5, 0), (4, 1)] {
         let piece = piece(transfer, index, &bytes);
         assert_eq!(arrivals.add(Time::ZERO, source(1), &piece), Ok(None));

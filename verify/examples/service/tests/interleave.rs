@@ -119,7 +119,7 @@ fn two_clients(scenario: &Scenario, withdraw: Withdraw) {
     // The amount that was paid, for the check. Not part of the program.
     let paid = Arc::new(AtomicU64::new(0));
     let sum = paid.clone();
-    scenario.law(move || {
+    scenario.invariant(move || {
         assert!(
             sum.load(Ordering::Relaxed) <= 10,
             "more was paid out than there was"

@@ -10,7 +10,7 @@ use super::host::HostId;
 
 /// What happens to each datagram on a link that is not cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Weather {
+pub struct LinkFaults {
     /// How many of a hundred datagrams are lost.
     pub lost: u8,
     /// How many of a hundred datagrams arrive twice.
@@ -20,7 +20,7 @@ pub struct Weather {
     pub delay_ms: u16,
 }
 
-impl Weather {
+impl LinkFaults {
     /// Chooses the delay of each copy of a datagram that arrives.
     fn copies(self, rng: &mut Rng) -> impl Iterator<Item = Duration> {
         let happens = |rng: &mut Rng, percent: u8| rng.u8(..100) < percent;
@@ -34,9 +34,9 @@ impl Weather {
     }
 }
 
-impl fmt::Display for Weather {
+impl fmt::Display for LinkFaults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if *self == Weather::default() {
+        if *self == LinkFaults::default() {
             return f.write_str("clear");
         }
         write!(
@@ -51,7 +51,7 @@ impl fmt::Display for Weather {
 #[derive(Debug, Default)]
 pub struct Links {
     /// The condition of the links that are not cut.
-    pub weather: Weather,
+    pub weather: LinkFaults,
     /// For each fault, the links that it cuts, each in one direction.
     cut: BTreeMap<usize, BTreeSet<(HostId, HostId)>>,
 }
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn datagrams_are_lost_repeated_and_delayed() {
-        let weather = Weather {
+        let weather = LinkFaults {
             lost: 20,
             repeated: 10,
             delay_ms: 50,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
-use super::links::Weather;
+use super::links::LinkFaults;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -123,9 +123,9 @@ pub fn round(seed: u64, number: u64, only: &[Kind]) -> Vec<Fault> {
 }
 
 /// The condition of the links during a fault of the kind [`Kind::Weather`].
-pub fn weather(seed: u64) -> Weather {
+pub fn weather(seed: u64) -> LinkFaults {
     let mut rng = Rng::with_seed(seed);
-    Weather {
+    LinkFaults {
         lost: rng.u8(1..=30) * rng.u8(..=1),
         repeated: rng.u8(1..=20) * rng.u8(..=1),
         delay_ms: rng.u16(1..=120),

@@ -25,7 +25,7 @@ use super::clients::Load;
 use super::cluster::{CLUSTER, Cluster, servers};
 use super::disk::{Disks, Stall};
 use super::host::HostId;
-use super::links::{Links, Weather};
+use super::links::{LinkFaults, Links};
 use super::members::Replacement;
 use super::plan::{self, Fault, Kind, Victim};
 use super::recovery::leader;
@@ -313,7 +313,7 @@ impl Run {
         };
         self.links().repair(number);
         if fault.kind == Kind::Weather {
-            self.links().weather = Weather::default();
+            self.links().weather = LinkFaults::default();
         }
         for id in nodes {
             match fault.kind {

@@ -1,8 +1,8 @@
 //! The start of a node, and its first disk.
 
 use biglock::raft::{
-    At, ClusterId, Entry, FolderId, HardState, Identity, LongMessages, Members, NodeId, Payload,
-    Raft, Registry, Settings, Term,
+    ClusterId, Entry, HardState, Identity, LongMessages, Members, NodeId, Payload, Raft, Registry,
+    Settings, StepContext, StorageId, Term,
 };
 use biglock::{Stored, Time};
 
@@ -47,7 +47,7 @@ impl Machine {
                 .map_or(NOW, |host| setup.time(host.ticks));
             files.host.get_or_insert_default().crash();
         }
-        let begin = At {
+        let begin = StepContext {
             now,
             random: 1000 * u64::from(lives),
         };
@@ -120,7 +120,7 @@ pub fn first_disk(order: &Order, nth: usize) -> Stored {
             registry: None,
         }));
     };
-    let folder = |nth: usize| FolderId(nth as u64 + 1);
+    let folder = |nth: usize| StorageId(nth as u64 + 1);
     if lost == nth {
         let identity = Identity {
             folder: folder(order.nodes),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use biglock::node::read_entries;
 use biglock::raft::{
-    Entries, EntriesToRead, Entry, PieceToSend, PieceToStore, Raft, Snapshot, SnapshotHead,
+    Entries, EntriesToRead, Entry, IncomingChunk, OutgoingChunk, Raft, Snapshot, SnapshotHead,
 };
 use biglock::{Batch, LogReader, Message, StorageError};
 use bytes::Bytes;
@@ -32,9 +32,9 @@ pub(in crate::explore) struct Host {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Transfer {
-    Send(PieceToSend),
+    Send(OutgoingChunk),
     Read(EntriesToRead),
-    Store(PieceToStore),
+    Store(IncomingChunk),
 }
 
 impl Host {

@@ -1,6 +1,6 @@
 //! A campaign, and what may happen between its critical sections.
 
-use biglock::raft::{Answer, At, Body, Refusal, RoleKind};
+use biglock::raft::{Body, Refusal, RoleKind, StepContext, VoteResult};
 use biglock::{Outside, Stopped, Time};
 
 use super::votes::{candidate, disturb, pass_time, pass_time_and_stop, receive, see_through};
@@ -80,7 +80,7 @@ pub const MODELS: &[Model] = &[
 fn higher_term(world: &World) {
     let node = world.node(NodeSpec::new(1, 3).wire(Wire::Direct));
     let _voter = world.node(NodeSpec::new(3, 3).wire(Wire::Direct));
-    let answer = Answer::Refused(Refusal::StaleTerm);
+    let answer = VoteResult::Refused(Refusal::StaleTerm);
     let arrives = world.choose([
         request(2, 1, 1),
         request(2, 1, 2),
@@ -125,7 +125,7 @@ fn rival(world: &World) {
     let (node, ballot) = candidate(world, NodeSpec::new(1, 3));
     // Node 2 was elected in term 1, by node 3.
     world.elected(2, 1, 3);
-    let answer = Answer::Refused(Refusal::VotedForAnother);
+    let answer = VoteResult::Refused(Refusal::VotedForAnother);
     let refused = |voter| message(voter, 1, 1, Body::VoteReply { answer });
     receive(world, &node, "receiver 2", [refused(2), heartbeat(2, 1, 1)]);
     receive(world, &node, "receiver 3", [refused(3)]);
@@ -173,7 +173,7 @@ fn ended_leader(world: &World) {
     let now = Time::from_millis(60);
     node.monitor().tick(&mut outside, now);
     let check = { node.monitor() }.enter(&mut outside, "send heartbeats", |section| {
-        section.raft.check_process(At { now, random: 0 })
+        section.raft.check_process(StepContext { now, random: 0 })
     });
     let check = check.expect("a heartbeat is missing");
     let told = node.clone();

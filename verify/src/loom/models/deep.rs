@@ -1,6 +1,6 @@
 //! Larger combinations of the other models. Each runs only if its whole name is given.
 
-use biglock::node::Tell;
+use biglock::node::Responder;
 
 use super::leading::leader;
 use super::reading::read_meanwhile;
@@ -35,7 +35,7 @@ fn reads(world: &World) {
     read_meanwhile(world, "caller a", &node);
     let (there, reads) = (world.clone(), node.clone());
     world.thread("caller b", move |outside| {
-        let (who, awaited) = Tell::promise();
+        let (who, awaited) = Responder::promise();
         if there.propose_then(&reads, outside, "a", who).is_err() {
             return;
         }

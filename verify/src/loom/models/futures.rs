@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Wake};
 
 use biglock::lock::sync::{Condvar, Mutex};
-use biglock::lock::{Awaited, promise};
-use biglock::node::Goal;
+use biglock::lock::{OneshotReceiver, promise};
+use biglock::node::WaitCondition;
 use biglock::{NodeId, Stopped};
 
 use super::votes::receive;
@@ -46,7 +46,7 @@ impl Wake for Bell {
 }
 
 /// Polls whenever the task is woken, until there is a result.
-pub(super) fn run<T>(world: &World, mut future: Awaited<T>) -> Option<T> {
+pub(super) fn run<T>(world: &World, mut future: OneshotReceiver<T>) -> Option<T> {
     let bell = Arc::new(Bell {
         rings: Mutex::new(false),
         rang: Condvar::new(),
@@ -85,7 +85,7 @@ fn reply(world: &World) {
     world.thread("keeper", move |outside| {
         node.stop(outside, Stopped::Shutdown);
         match kept {
-            true => ours.keep(outside, 1),
+            true => ours.fulfill(outside, 1),
             false => drop(ours),
         }
     });
@@ -95,7 +95,7 @@ fn leader(world: &World) {
     let node = world.node(NodeSpec::new(1, 3));
     let (there, awaits) = (world.clone(), node.clone());
     world.thread("task", move |outside| {
-        let seen = awaits.watch(outside, Goal::Leader);
+        let seen = awaits.watch(outside, WaitCondition::Leader);
         match run(&there, seen).expect("every wait has a result") {
             Ok(seen) => {
                 assert_eq!(seen.leader, Some(NodeId(2)), "a leader was awaited");

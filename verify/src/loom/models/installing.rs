@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use biglock::lock::promise;
-use biglock::node::{NodeThreads, SnapshotTaken, Tell};
+use biglock::node::{NodeThreads, Responder, SnapshotTaken};
 use biglock::{Outside, Stopped};
 
 use super::leading::leader;
@@ -115,14 +115,14 @@ fn request(world: &World, node: &Arc<NodeThreads>) {
         let (promise, awaited) = promise();
         let disk = there.clone();
         // The callback checks it. Later, the snapshot may exist anyway.
-        let who = Tell::call(move |outside, taken: SnapshotTaken| {
+        let who = Responder::call(move |outside, taken: SnapshotTaken| {
             let told = taken.as_ref().map_or(0, |last| last.index);
             let held = disk.disk(1).snapshot.map_or(0, |held| held.last.index);
             assert!(
                 held >= told,
                 "a snapshot up to entry {told} is reported, but the disk does not have it"
             );
-            promise.keep(outside, taken);
+            promise.fulfill(outside, taken);
         });
         wants.snapshot(outside, who).expect("nothing ends it");
         let taken = awaited
@@ -150,7 +150,7 @@ fn after_a_request(world: &World) {
     receive(world, &node, "receiver", [second]);
     let (there, wants) = (world.clone(), node.clone());
     world.thread("caller", move |outside| {
-        let (who, awaited) = Tell::promise();
+        let (who, awaited) = Responder::promise();
         wants.snapshot(outside, who).expect("nothing ends it");
         let taken = awaited.wait(outside).expect("each request has a result");
         there.reached(match taken.expect("nothing ends it").index {
@@ -171,7 +171,7 @@ fn over_a_proposal(world: &World) {
     );
     let mut outside = Outside::claim("caller");
     node.receive(&mut outside, world.acknowledged(2, 1, 1, 1));
-    let (who, awaited) = Tell::promise();
+    let (who, awaited) = Responder::promise();
     let proposed = world.propose_then(&node, &mut outside, "a", who);
     assert!(proposed.is_ok());
     world.elected(3, 2, 2);

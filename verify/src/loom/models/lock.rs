@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use biglock::lock::sync::set_spinning;
-use biglock::lock::{Guarded, Look, Monitor, Section, promise};
+use biglock::lock::{Guarded, Monitor, Section, WaitState, promise};
 use biglock::{NodeId, Time};
 
 use super::futures;
@@ -110,8 +110,8 @@ fn monitor(world: &World) -> Arc<Monitor<Shared>> {
 fn await_turn(section: &mut Section<'_, Shared>, audience: u8, turn: u8) {
     section.wait_checked(audience, "its turn", move |shared, _| {
         match shared.turn == turn {
-            true => Look::Ready(()),
-            false => Look::NotBefore(None),
+            true => WaitState::Ready(()),
+            false => WaitState::NotBefore(None),
         }
     });
     assert_eq!(
@@ -150,8 +150,8 @@ fn timers(world: &World) {
             monitor.enter(outside, "sleep", |section| {
                 section.wait_checked(audience, "its deadline", move |shared, now| {
                     match shared.deadline.unwrap_or(own).min(own) {
-                        deadline if deadline <= now => Look::Ready(()),
-                        deadline => Look::NotBefore(Some(deadline)),
+                        deadline if deadline <= now => WaitState::Ready(()),
+                        deadline => WaitState::NotBefore(Some(deadline)),
                     }
                 });
                 assert_eq!(
@@ -224,7 +224,7 @@ fn spinning_reply(world: &World) {
     world.thread("keeper", move |outside| {
         monitor.enter(outside, "start", |_| ());
         if let Some(reply) = reply {
-            promise.keep(outside, reply);
+            promise.fulfill(outside, reply);
         }
     });
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use biglock::node::{Goal, NodeThreads};
+use biglock::node::{NodeThreads, WaitCondition};
 use biglock::{Message, Outside, Time};
 
 use super::votes::receive;
@@ -73,7 +73,7 @@ fn with_a_caller(world: &World) {
         applies.apply_turn(outside).expect("it runs");
     });
     world.thread("caller", move |outside| {
-        let seen = node.watch(outside, Goal::Applied(3)).wait(outside);
+        let seen = node.watch(outside, WaitCondition::Applied(3)).wait(outside);
         assert!(
             matches!(seen, Some(Ok(_))),
             "the wait ends without an error"

@@ -53,7 +53,7 @@ fn answer_or_drop(
     outside: &Outside,
 ) {
     match kept {
-        true => half.keep(outside, answer),
+        true => half.fulfill(outside, answer),
         false => drop(half),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use biglock::node::{NodeThreads, Tell};
+use biglock::node::{NodeThreads, Responder};
 use biglock::raft::{Change, ChangeRefused, ProposalRefused};
 use biglock::{NodeId, Outside, Time};
 
@@ -50,7 +50,7 @@ fn promoting_at(world: &World) -> Arc<NodeThreads> {
     node.receive(&mut outside, world.acknowledged(2, 1, 1, 1));
     let (id, address) = (FOUR, String::new());
     let added = Change::AddLearner { id, address };
-    let begun = node.change_members(&mut outside, &added, Tell::call(|_, _| {}));
+    let begun = node.change_members(&mut outside, &added, Responder::call(|_, _| {}));
     begun.expect("it leads, and has committed an entry of its term");
     node.receive(&mut outside, world.acknowledged(2, 1, 1, 2));
 
@@ -60,7 +60,7 @@ fn promoting_at(world: &World) -> Arc<NodeThreads> {
             return there.reached("the node stopped");
         }
         let promoted = Change::Promote(FOUR);
-        let begun = promotes.change_members(outside, &promoted, Tell::call(|_, _| {}));
+        let begun = promotes.change_members(outside, &promoted, Responder::call(|_, _| {}));
         there.reached(match begun {
             Ok(()) => "promoted",
             Err(ChangeRefused::CatchingUp { .. } | ChangeRefused::Silent) => "given up",

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use biglock::node::{NodeThreads, Reply, Tell};
+use biglock::node::{NodeThreads, Reply, Responder};
 use biglock::{Payload, SessionReply, SessionRequest, Stopped, Time};
 use bytes::Bytes;
 
@@ -79,7 +79,7 @@ fn propose(
     outside: &mut biglock::Outside,
     command: &'static str,
 ) {
-    let (who, awaited) = Tell::promise();
+    let (who, awaited) = Responder::promise();
     match world.propose_then(node, outside, command, who) {
         Ok(()) => {
             let what = awaited.wait(outside).expect("every proposal is decided");
@@ -136,7 +136,7 @@ fn kept(world: &World) {
     node.receive(&mut outside, world.acknowledged(2, 1, 1, 1));
     // Both were proposed before the threads start, and node 3 has them. One caller waits, the other
     // has a callback.
-    let (who, awaited) = Tell::promise();
+    let (who, awaited) = Responder::promise();
     let proposed = world.propose_then(&node, &mut outside, "a", who);
     assert!(proposed.is_ok() && world.propose(&node, &mut outside, "b").is_ok());
     let there = world.clone();
@@ -183,7 +183,7 @@ fn own_disk(world: &World) {
     let (there, proposes) = (world.clone(), node.clone());
     let second = world.acknowledged(2, 1, 1, 2);
     world.thread("caller", move |outside| {
-        let (who, awaited) = Tell::promise();
+        let (who, awaited) = Responder::promise();
         let proposed = there.propose_then(&proposes, outside, "a", who);
         assert!(proposed.is_ok(), "nothing ends the leadership");
         // The follower is faster than the leader's disk.
@@ -205,7 +205,7 @@ fn repeated(world: &World) {
     let open = SessionRequest::Open {
         patience: std::time::Duration::from_secs(60),
     };
-    let (who, awaited) = Tell::promise();
+    let (who, awaited) = Responder::promise();
     let (_, opened) = node.propose(&mut outside, [(Payload::Session(open.into()), who)]);
     assert!(opened.is_ok());
     while node.status(&mut outside).applied_index < 2 {
@@ -225,7 +225,7 @@ fn repeated(world: &World) {
                 seen: 1,
                 command: Bytes::from_static(b"add one"),
             };
-            let (who, awaited) = Tell::promise();
+            let (who, awaited) = Responder::promise();
             let (_, proposed) = node.propose(outside, [(Payload::Session(call.into()), who)]);
             assert!(proposed.is_ok(), "nothing ends the leadership");
             let reply = SessionReply::Done(Bytes::from_static(b"add one"));

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use biglock::node::{NodeThreads, Tell};
+use biglock::node::{NodeThreads, Responder};
 use biglock::{
     Node, NodeId, Outside, ProposeError, ReadError, Stopped, TransferError, Undecided, WaitError,
 };
@@ -184,7 +184,7 @@ fn asked(world: &World) {
     world.thread("caller", move |outside| {
         let stopped = match what {
             "proposal" => {
-                let (who, awaited) = Tell::promise();
+                let (who, awaited) = Responder::promise();
                 match there.propose_then(&asks, outside, "a", who) {
                     Err(ProposeError::Stopped(_)) => false,
                     Err(other) => panic!("it leads until it stops: {other}"),
@@ -197,7 +197,7 @@ fn asked(world: &World) {
             }
             "read" => matches!(there.read(&asks, outside), Err(ReadError::Stopped(_))),
             "snapshot" => {
-                let (who, awaited) = Tell::promise();
+                let (who, awaited) = Responder::promise();
                 let asked = asks.snapshot(outside, who).is_ok();
                 asked
                     && awaited

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use biglock::node::{NodeThreads, SnapshotTaken, Tell};
+use biglock::node::{NodeThreads, Responder, SnapshotTaken};
 use biglock::{Outside, Stopped};
 
 use super::leading::leader;
@@ -70,7 +70,11 @@ fn follower(world: &World, files: &SnapshotFiles) -> Arc<NodeThreads> {
 }
 
 /// A node whose state is frozen after the first command, for this caller.
-fn frozen(world: &World, files: &SnapshotFiles, caller: Tell<SnapshotTaken>) -> Arc<NodeThreads> {
+fn frozen(
+    world: &World,
+    files: &SnapshotFiles,
+    caller: Responder<SnapshotTaken>,
+) -> Arc<NodeThreads> {
     let node = follower(world, files);
     let asked = node.snapshot(&mut Outside::claim("caller"), caller);
     asked.expect("it runs");
@@ -81,7 +85,7 @@ fn frozen(world: &World, files: &SnapshotFiles, caller: Tell<SnapshotTaken>) -> 
 
 fn while_applying(world: &World) {
     let there = world.clone();
-    let caller = Tell::call(move |_, taken: SnapshotTaken| {
+    let caller = Responder::call(move |_, taken: SnapshotTaken| {
         let Ok(taken) = taken else {
             return there.reached("stopped");
         };
@@ -103,7 +107,7 @@ fn while_applying(world: &World) {
 
 fn taken(world: &World) {
     let node = follower(world, &SnapshotFiles::default());
-    let (who, awaited) = Tell::promise();
+    let (who, awaited) = Responder::promise();
     let asked = node.snapshot(&mut Outside::claim("caller"), who);
     asked.expect("it runs");
     let (applies, saves) = (node.clone(), node.clone());
@@ -153,7 +157,7 @@ fn sent(world: &World) {
     let mut outside = Outside::claim("caller");
     node.receive(&mut outside, world.acknowledged(2, 1, 1, 1));
     node.apply_turn(&mut outside).expect("it runs");
-    let (who, _awaited) = Tell::promise();
+    let (who, _awaited) = Responder::promise();
     node.snapshot(&mut outside, who).expect("it runs");
     node.apply_turn(&mut outside).expect("it runs");
     node.snapshot_turn(&mut outside).expect("it runs");
@@ -173,7 +177,7 @@ fn sent(world: &World) {
 }
 
 fn shutdown(world: &World) {
-    let (who, awaited) = Tell::promise();
+    let (who, awaited) = Responder::promise();
     let node = frozen(world, &SnapshotFiles::default(), who);
     let (saves, waits) = (node.clone(), node.clone());
     world.thread("snapshot", move |outside| saves.snapshot_loop(outside));

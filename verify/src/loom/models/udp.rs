@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use biglock::lock::Guarded;
-use biglock::raft::At;
+use biglock::raft::StepContext;
 use biglock::{Members, NodeId, Outside, Time, Transport};
 
 use self::network::{LONG, Network, Peer, entry};
@@ -280,7 +280,7 @@ fn process_checks(world: &World) {
         .node
         .monitor()
         .enter(outside, "send heartbeats", |section| {
-            section.raft.check_process(At { now, random: 0 })
+            section.raft.check_process(StepContext { now, random: 0 })
         });
     let checks = Shared::new(Peer::new(process.clone()).checks);
     process.gate();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use biglock::node::NodeThreads;
-use biglock::raft::{Answer, Ballot, Body, Refusal};
+use biglock::raft::{Ballot, Body, Refusal, VoteResult};
 use biglock::{Message, NodeId, Outside, Stopped, Time};
 
 use crate::loom::harness::{GATED, Model};
@@ -137,7 +137,7 @@ fn expect_leader(world: &World, expected: bool) {
 }
 
 fn refusal(voter: u64, why: Refusal, term: u64) -> Message {
-    let answer = Answer::Refused(why);
+    let answer = VoteResult::Refused(why);
     message(voter, 1, term, Body::VoteReply { answer })
 }
 
@@ -238,7 +238,7 @@ fn pre_vote(world: &World) {
     let (node, ballot) = candidate(world, NodeSpec::new(1, 3).pre_vote());
     let ours = world.attempt_of(1);
     let attempt = world.choose([ours, ours.wrapping_add(1)]);
-    let answer = Answer::Granted;
+    let answer = VoteResult::Granted;
     let yes = message(2, 1, 0, Body::PreVoteReply { attempt, answer });
     receive(world, &node, "receiver", [yes.clone(), yes]);
     pass_time_and_stop(world, &node, &[NEXT_DEADLINE]);

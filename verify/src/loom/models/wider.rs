@@ -4,7 +4,7 @@
 mod callers;
 mod crashes;
 
-use biglock::raft::{Answer, Body, Refusal};
+use biglock::raft::{Body, Refusal, VoteResult};
 use biglock::{Message, NodeId, Term};
 
 use super::votes::{candidate, disturb, pass_time, pass_time_and_stop, receive, see_through};
@@ -69,7 +69,7 @@ fn votes_5(world: &World) {
     let kinds = [2, 3, 4, 5].map(|_| world.choose(["granted", "refused", "lost", "higher term"]));
     let answer = |(voter, kind): (u64, &str)| {
         let refusal = |why, term| {
-            let answer = Answer::Refused(why);
+            let answer = VoteResult::Refused(why);
             message(voter, 1, term, Body::VoteReply { answer })
         };
         match kind {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use biglock::node::{Decided, NodeState, Reply, Undecided};
-use biglock::raft::{Answer, Appended, Beat, Body, Chunk, Raft, RoleKind};
+use biglock::raft::{AppendResult, Body, Chunk, HeartbeatRound, Raft, RoleKind, VoteResult};
 use biglock::{Message, NodeId, Payload, Stored, Term};
 use bytes::Bytes;
 
@@ -160,12 +160,12 @@ impl Ledger {
             }
             Body::AppendReply { answer, .. } => {
                 *self.answers.entry(to).or_default() += 1;
-                if let Appended::Matched(index) = *answer {
+                if let AppendResult::Matched(index) = *answer {
                     self.acknowledge(term, from, index);
                 }
             }
             Body::VoteReply {
-                answer: Answer::Granted,
+                answer: VoteResult::Granted,
             } => {
                 self.votes.insert((term, from), to);
             }
@@ -224,8 +224,8 @@ impl Ledger {
             // Without the number of the round, because in a later term the reply would confirm a
             // request that it does not belong to.
             Body::AppendEntries { .. } if left_for > term => Body::AppendReply {
-                beat: Beat::default(),
-                answer: Appended::Stale,
+                beat: HeartbeatRound::default(),
+                answer: AppendResult::Stale,
             },
             Body::AppendEntries {
                 prev,
@@ -235,7 +235,7 @@ impl Ledger {
             } => {
                 let matched = prev.index + entries.len() as u64;
                 self.acknowledge(term, to, matched);
-                let answer = Appended::Matched(matched);
+                let answer = AppendResult::Matched(matched);
                 Body::AppendReply { beat, answer }
             }
             _ => return None,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use biglock::lock::{Observer, Step};
 use biglock::node::{NodeState, NodeThreads};
-use biglock::raft::{Entries, FolderId, Identity, PartialSnapshot, SnapshotHead};
+use biglock::raft::{Entries, Identity, PartialSnapshot, SnapshotHead, StorageId};
 use biglock::{
     Applied, Batch, Clock, Config, Inbox, LogReader, Members, Message, Node, NodeId, Outside,
     Payload, Position, RestoreError, SnapshotData, SnapshotStore, StateMachine, Storage,
@@ -96,7 +96,7 @@ impl Host {
     pub(crate) fn new(world: &World, id: u64) -> Host {
         let mut disk = Stored::default();
         disk.identity = Some(Identity {
-            folder: FolderId(id),
+            folder: StorageId(id),
             registry: None,
         });
         world.ledger().disks.insert(NodeId(id), disk);

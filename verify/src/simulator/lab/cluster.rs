@@ -7,7 +7,7 @@ use biglock::raft::{Payload, Settings};
 use biglock::{NodeId, Position, Term};
 use bytes::Bytes;
 
-use crate::simulator::{DiskHabits, Sim, Ticket, Weather};
+use crate::simulator::{DiskFaults, LinkFaults, Sim, Ticket};
 
 /// The "Raft election timeout" of the labs: a leader must exist within a second.
 pub const BUDGET: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ impl Cluster {
     /// The same in the course's unreliable network.
     pub fn unreliable(seed: u64, nodes: u64) -> Cluster {
         let mut cluster = Cluster::new(seed, nodes);
-        cluster.sim.network().weather = Weather::unreliable();
+        cluster.sim.network().weather = LinkFaults::unreliable();
         cluster
     }
 
@@ -44,7 +44,7 @@ impl Cluster {
     }
 
     /// The same with other disks.
-    pub fn on_disks(seed: u64, nodes: u64, disks: DiskHabits) -> Cluster {
+    pub fn on_disks(seed: u64, nodes: u64, disks: DiskFaults) -> Cluster {
         let mut sim = Sim::of_machines(seed, nodes, disks, |_| {});
         sim.start_all();
         Cluster::of(sim)

@@ -7,7 +7,7 @@ use biglock::NodeId;
 use super::cluster::{BUDGET, Cluster};
 use super::kv::anything;
 use super::load::{busy, conclude};
-use crate::simulator::{DiskHabits, Sim};
+use crate::simulator::{DiskFaults, Sim};
 
 /// Any machine loses power at any moment, also during a write. Data that was not synced is lost, or
 /// is on the disk without having been reported.
@@ -143,9 +143,9 @@ pub fn a_write_fails(seed: u64) {
 
 /// Writes take no time, so the thread that has something to write writes it itself.
 pub fn instant_disks(seed: u64) {
-    let disks = DiskHabits {
+    let disks = DiskFaults {
         instant: true,
-        ..DiskHabits::default()
+        ..DiskFaults::default()
     };
     let mut cluster = Cluster::on_disks(seed, 5, disks);
     for _ in 0..4 {

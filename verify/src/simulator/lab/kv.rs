@@ -8,7 +8,7 @@ use biglock::kv::Command;
 
 use super::cluster::{BUDGET, Cluster};
 use crate::simulator::linearizable;
-use crate::simulator::{ClientId, Plan, Sim, Weather};
+use crate::simulator::{ClientId, LinkFaults, Plan, Sim};
 
 /// The faults and the load of a test.
 #[derive(Clone, Copy)]
@@ -47,8 +47,8 @@ impl Test {
             }
         });
         if self.unreliable {
-            cluster.sim.network().weather = Weather::unreliable();
-            cluster.sim.network().to_clients = Weather::unreliable();
+            cluster.sim.network().weather = LinkFaults::unreliable();
+            cluster.sim.network().to_clients = LinkFaults::unreliable();
         }
         let mut next = 0;
         for _ in 0..3 {
@@ -84,7 +84,7 @@ impl Test {
             }
         }
         check(&mut cluster.sim);
-        cluster.sim.network().weather = Weather::fair();
+        cluster.sim.network().weather = LinkFaults::fair();
         cluster.finish();
     }
 

@@ -4,7 +4,7 @@ use biglock::NodeId;
 use bytes::Bytes;
 
 use super::cluster::{BUDGET, Cluster};
-use crate::simulator::{Outcome, Ticket, Weather};
+use crate::simulator::{LinkFaults, Outcome, Ticket};
 
 /// Restarts of all machines, of the leader and of followers: committed entries stay.
 pub fn persist_1(seed: u64) {
@@ -119,7 +119,7 @@ pub fn unreliable_agree(seed: u64) {
         }
         cluster.agree(1, true);
     }
-    cluster.sim.network().weather = Weather::fair();
+    cluster.sim.network().weather = LinkFaults::fair();
     cluster.agree(5, true);
     cluster.finish();
 }
@@ -132,7 +132,7 @@ pub fn figure_8_unreliable(seed: u64) {
     let mut up = 5;
     for round in 0..1000 {
         if round == 200 {
-            cluster.sim.network().weather = Weather::long_reordering();
+            cluster.sim.network().weather = LinkFaults::long_reordering();
         }
         let leader = propose_everywhere(&mut cluster);
         pause(&mut cluster);
@@ -194,7 +194,7 @@ fn churn(mut cluster: Cluster) {
         }
     }
     cluster.sleep(BUDGET);
-    cluster.sim.network().weather = Weather::fair();
+    cluster.sim.network().weather = LinkFaults::fair();
     cluster.sim.start_all();
     cluster.connect_all();
     let last = cluster.agree(5, true);

@@ -1,7 +1,7 @@
 //! 2D: log compaction.
 
 use super::cluster::{BUDGET, Cluster};
-use crate::simulator::{Sim, Weather};
+use crate::simulator::{LinkFaults, Sim};
 
 /// The size of the entries, in bytes, after which a snapshot is taken: about ten commands.
 const EVERY: usize = 500;
@@ -83,7 +83,7 @@ fn snapshots(seed: u64, trouble: Trouble) {
     } = trouble;
     let mut cluster = compacting(seed, 3);
     if unreliable {
-        cluster.sim.network().weather = Weather::unreliable();
+        cluster.sim.network().weather = LinkFaults::unreliable();
     }
     cluster.agree(3, true);
     let mut leader = cluster.check_one_leader();

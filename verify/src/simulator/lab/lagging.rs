@@ -8,7 +8,7 @@ use biglock::{Entry, NodeId};
 
 use super::cluster::{BUDGET, Cluster};
 use super::kv::{check, stop_clients};
-use crate::simulator::{Plan, Sim, Weather};
+use crate::simulator::{LinkFaults, Plan, Sim};
 
 /// The maximum size of unapplied entries and of a message, in bytes.
 const MOST: usize = 4000;
@@ -47,7 +47,7 @@ fn unapplied(sim: &Sim, id: NodeId) -> usize {
 pub fn a_follower_is_full(seed: u64) {
     let mut cluster = busy(seed, 3);
     if seed.is_multiple_of(2) {
-        cluster.sim.network().weather = Weather::unreliable();
+        cluster.sim.network().weather = LinkFaults::unreliable();
     }
     let leader = cluster.check_one_leader();
     let slow = cluster.after(leader, 1);
@@ -101,7 +101,7 @@ pub fn all_are_slow(seed: u64) {
 }
 
 fn finish(mut cluster: Cluster, slow: NodeId) {
-    cluster.sim.network().weather = Weather::fair();
+    cluster.sim.network().weather = LinkFaults::fair();
     cluster.connect_all();
     for id in cluster.ids() {
         cluster.sim.set_apply_time(id, None);

@@ -4,7 +4,7 @@ use biglock::NodeId;
 
 use super::cluster::Cluster;
 use super::kv::{anything, check, stop_clients};
-use crate::simulator::Weather;
+use crate::simulator::LinkFaults;
 
 /// A cluster with clients that run random commands.
 pub(super) fn busy(seed: u64, nodes: u64, clients: u64) -> Cluster {
@@ -21,8 +21,8 @@ pub(super) fn busy(seed: u64, nodes: u64, clients: u64) -> Cluster {
 /// Ends all faults, stops the clients, and checks their results.
 pub(super) fn conclude(mut cluster: Cluster) {
     let network = cluster.sim.network();
-    network.weather = Weather::fair();
-    network.to_clients = Weather::fair();
+    network.weather = LinkFaults::fair();
+    network.to_clients = LinkFaults::fair();
     network.local_weather.clear();
     network.loses_acks = false;
     cluster.connect_all();

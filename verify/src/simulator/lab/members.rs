@@ -7,7 +7,7 @@ use biglock::{NodeId, Undecided};
 
 use super::cluster::{BUDGET, Cluster};
 use super::kv::{anything, check, stop_clients};
-use crate::simulator::{DiskHabits, Outcome, Sim, Weather, lab_settings};
+use crate::simulator::{DiskFaults, LinkFaults, Outcome, Sim, lab_settings};
 
 fn add_learner(id: NodeId) -> Change {
     let address = String::new();
@@ -22,7 +22,7 @@ fn new_machine(cluster: &mut Cluster) -> NodeId {
         keep_entries: 5,
         ..lab_settings(id, Members::default())
     };
-    cluster.sim.add_machine(settings, DiskHabits::default());
+    cluster.sim.add_machine(settings, DiskFaults::default());
     cluster.sim.start(id);
     cluster.connect(id);
     id
@@ -83,7 +83,7 @@ fn is_so(members: &Members, change: &Change) -> bool {
 }
 
 fn conclude(mut cluster: Cluster) {
-    cluster.sim.network().weather = Weather::fair();
+    cluster.sim.network().weather = LinkFaults::fair();
     cluster.connect_all();
     cluster.sim.start_all();
     for client in cluster.sim.clients() {
@@ -129,7 +129,7 @@ pub fn changes_among_faults(seed: u64) {
     for id in [4, 5] {
         assert_eq!(new_machine(&mut cluster), NodeId(id));
     }
-    cluster.sim.network().weather = Weather::unreliable();
+    cluster.sim.network().weather = LinkFaults::unreliable();
     for _ in 0..30 {
         let ids = cluster.ids();
         let id = ids[cluster.sim.random().usize(..ids.len())];
@@ -160,7 +160,7 @@ pub fn changes_among_faults(seed: u64) {
             cluster.connect_all();
         }
     }
-    cluster.sim.network().weather = Weather::fair();
+    cluster.sim.network().weather = LinkFaults::fair();
     // Adds removed nodes again, so that clients find the leader at any node.
     for id in cluster.ids() {
         change(&mut cluster, &add_learner(id));
@@ -249,7 +249,7 @@ pub fn transfer(seed: u64) {
 /// always gets a leader again and accepts commands.
 pub fn transfer_among_faults(seed: u64) {
     let mut cluster = busy(seed, 5);
-    cluster.sim.network().weather = Weather::unreliable();
+    cluster.sim.network().weather = LinkFaults::unreliable();
     for _ in 0..20 {
         let ids = cluster.ids();
         let to = ids[cluster.sim.random().usize(..ids.len())];

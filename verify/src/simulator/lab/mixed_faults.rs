@@ -8,7 +8,7 @@ use biglock::{NodeId, Time, Undecided};
 use super::cluster::{BUDGET, Cluster};
 use super::kv::anything;
 use super::load::{busy, conclude, lead};
-use crate::simulator::{Outcome, Sim, Weather};
+use crate::simulator::{LinkFaults, Outcome, Sim};
 
 /// Clusters of 1 to 8 nodes. They continue without a minority, stop without a majority, and
 /// continue when all nodes are back.
@@ -213,7 +213,7 @@ pub fn clocks_drift(seed: u64) {
 /// runs twice.
 pub fn sessions_expire(seed: u64) {
     let mut cluster = Cluster::unreliable(seed, 3);
-    cluster.sim.network().to_clients = Weather::unreliable();
+    cluster.sim.network().to_clients = LinkFaults::unreliable();
     for _ in 0..4 {
         let mut plan = anything();
         plan.session = Duration::from_millis(400);
@@ -261,12 +261,12 @@ pub fn everything_at_once(seed: u64) {
             6 => cluster.sim.network().cut(id, other),
             7 => cluster.sim.heal(),
             8 => cluster.sim.stall_disk(id, Duration::from_secs(1)),
-            9 => cluster.sim.network().weather = Weather::unreliable(),
-            10 => cluster.sim.network().weather = Weather::fair(),
+            9 => cluster.sim.network().weather = LinkFaults::unreliable(),
+            10 => cluster.sim.network().weather = LinkFaults::fair(),
             11 => {
-                let bad = Weather {
+                let bad = LinkFaults {
                     repeated: 0.3,
-                    ..Weather::long_reordering()
+                    ..LinkFaults::long_reordering()
                 };
                 cluster.sim.network().local_weather.insert((id, other), bad);
             }
@@ -286,7 +286,7 @@ pub fn everything_at_once(seed: u64) {
 pub fn a_seed_replays(seed: u64) {
     let run = |seed| {
         let mut cluster = busy(seed, 3, 3);
-        cluster.sim.network().weather = Weather::unreliable();
+        cluster.sim.network().weather = LinkFaults::unreliable();
         cluster.sleep(3 * BUDGET);
         let leader = cluster.check_one_leader();
         cluster.restart(leader);

@@ -6,17 +6,17 @@ use biglock::kv::Command;
 
 use super::cluster::{BUDGET, Cluster};
 use super::load::{busy, conclude};
-use crate::simulator::{Plan, Sim, Weather};
+use crate::simulator::{LinkFaults, Plan, Sim};
 
 /// Every message arrives twice, and the second copy may arrive after later messages. This includes
 /// the requests of clients.
 pub fn every_message_twice(seed: u64) {
     let mut cluster = busy(seed, 3, 4);
-    let twice = Weather {
+    let twice = LinkFaults {
         delay: Duration::ZERO..Duration::from_millis(30),
         repeated: 1.0,
         reorders: true,
-        ..Weather::fair()
+        ..LinkFaults::fair()
     };
     cluster.sim.network().weather = twice.clone();
     cluster.sim.network().to_clients = twice;
@@ -37,9 +37,9 @@ pub fn snapshots_in_many_pieces(seed: u64) {
         settings.max_payload = 300;
         settings.max_in_flight = 2;
     });
-    cluster.sim.network().weather = Weather {
+    cluster.sim.network().weather = LinkFaults {
         repeated: 0.2,
-        ..Weather::unreliable()
+        ..LinkFaults::unreliable()
     };
     for name in 0..4 {
         let plan = Plan::new(move |random, number| {

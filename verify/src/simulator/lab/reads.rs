@@ -8,7 +8,7 @@ use biglock::kv::Command;
 
 use super::cluster::{BUDGET, Cluster};
 use super::kv::{anything, check, stop_clients};
-use crate::simulator::{Outcome, Plan, Sim, Weather};
+use crate::simulator::{LinkFaults, Outcome, Plan, Sim};
 
 /// Clients that write and read without a log entry, half of the time each, on a few keys.
 fn readers_and_writers(cluster: &mut Cluster) {
@@ -24,7 +24,7 @@ fn readers_and_writers(cluster: &mut Cluster) {
 }
 
 fn conclude(mut cluster: Cluster) {
-    cluster.sim.network().weather = Weather::fair();
+    cluster.sim.network().weather = LinkFaults::fair();
     cluster.connect_all();
     cluster.sim.start_all();
     stop_clients(&mut cluster);
@@ -77,9 +77,9 @@ pub fn read_index(seed: u64) {
 /// The same in the unreliable network, with repeated messages.
 pub fn read_index_unreliable(seed: u64) {
     let mut cluster = Cluster::new(seed, 5);
-    cluster.sim.network().weather = Weather {
+    cluster.sim.network().weather = LinkFaults {
         repeated: 0.2,
-        ..Weather::unreliable()
+        ..LinkFaults::unreliable()
     };
     readers_and_writers(&mut cluster);
     change_leaders(&mut cluster, 20);
@@ -98,7 +98,7 @@ pub fn lease(seed: u64) {
 /// The same in the unreliable network.
 pub fn lease_unreliable(seed: u64) {
     let mut cluster = leased(seed, 20_000);
-    cluster.sim.network().weather = Weather::unreliable();
+    cluster.sim.network().weather = LinkFaults::unreliable();
     readers_and_writers(&mut cluster);
     change_leaders(&mut cluster, 20);
     conclude(cluster);

@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use biglock::NodeId;
-use biglock::raft::{FolderId, Raft};
+use biglock::raft::{Raft, StorageId};
 
 use self::setup::Shared;
 use crate::simulator::goals::Goals;
@@ -90,7 +90,7 @@ pub fn an_old_copy_is_expelled(seed: u64) {
         "an old copy of a folder is not expelled",
         |sim| {
             let registry = sim.raft(leader).and_then(Raft::registry);
-            registry.is_some_and(|it| it.folders[&id] == Some(FolderId::LOST))
+            registry.is_some_and(|it| it.folders[&id] == Some(StorageId::LOST))
         },
     );
 }

@@ -1,7 +1,7 @@
 //! The turns of a node's threads, and the timers that wake them.
 
 use biglock::lock::Guarded;
-use biglock::node::Audience;
+use biglock::node::WaiterKind;
 use biglock::{Stopped, Time};
 
 use super::{LAG, Machine, Thread, Woken};
@@ -22,8 +22,8 @@ impl Machine {
                 return;
             };
             let due = |who| life.shared.alarm(who).is_some_and(|at: Time| at <= now);
-            let (election_due, leader_due) = (due(Audience::Election), due(Audience::Leader));
-            let apply_due = due(Audience::Apply);
+            let (election_due, leader_due) = (due(WaiterKind::Election), due(WaiterKind::Leader));
+            let apply_due = due(WaiterKind::Apply);
             let Woken {
                 election,
                 leader,
@@ -224,9 +224,9 @@ impl Machine {
                 .filter(|_| !self.is_blocked(thread))
         };
         let alarms = [
-            alarm(Audience::Election, Thread::Election),
-            alarm(Audience::Leader, Thread::Leader),
-            alarm(Audience::Apply, Thread::Apply).filter(|_| !life.is_applying()),
+            alarm(WaiterKind::Election, Thread::Election),
+            alarm(WaiterKind::Leader, Thread::Leader),
+            alarm(WaiterKind::Apply, Thread::Apply).filter(|_| !life.is_applying()),
         ];
         let Some(next) = alarms.into_iter().flatten().min() else {
             return;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use biglock::raft::Change;
 use biglock::{Clock, NodeId, Status, Time};
-use biglock_udp::codec::{Listed, Refused};
+use biglock_udp::codec::{MemberInfo, Refused};
 use biglock_udp::{Client, ClientError, Keys, NodeAddress, QueryError, query_status_with_keys};
 use comfy_table::{Table, presets};
 use serde_json::json;
@@ -163,7 +163,10 @@ fn relocate(cluster: &Cluster, client: &mut Client, node: &Peer) -> anyhow::Resu
 }
 
 /// Checks that the other members may be able to reach an address.
-fn check_not_hidden(addr: &NodeAddress, members: &BTreeMap<NodeId, Listed>) -> anyhow::Result<()> {
+fn check_not_hidden(
+    addr: &NodeAddress,
+    members: &BTreeMap<NodeId, MemberInfo>,
+) -> anyhow::Result<()> {
     let others = || members.values().filter_map(|member| member.address);
     let found = addr.resolve().unwrap_or_default();
     let mut found = found.into_iter();

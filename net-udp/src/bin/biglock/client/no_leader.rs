@@ -4,7 +4,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use biglock::{NoLeader, NodeId};
-use biglock_udp::{ClientError, Heard, Keys, query_status_with_keys};
+use biglock_udp::{ClientError, Keys, LastResponse, query_status_with_keys};
 
 use super::Cluster;
 use crate::value_parsers::Peer;
@@ -35,7 +35,7 @@ impl Reasons {
     pub fn print(&self, error: &anyhow::Error) {
         let without = error.chain().find_map(|cause| match cause.downcast_ref() {
             Some(ClientError::TimedOut {
-                heard: Heard::NoLeader(id),
+                heard: LastResponse::NoLeader(id),
                 ..
             }) => Some(*id),
             _ => None,

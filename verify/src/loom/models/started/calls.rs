@@ -230,7 +230,7 @@ pub(super) async fn make(
                     thread == "apply" || host.view().stopped,
                     "thread {thread} runs a callback"
                 );
-                promise.keep(outside, decided);
+                promise.fulfill(outside, decided);
             })?;
             awaited
                 .await

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::Wake;
 
 use biglock::lock::Guarded;
-use biglock::node::{NodeThreads, Tell};
+use biglock::node::{NodeThreads, Responder};
 use biglock::raft::RoleKind;
 use biglock::{Applied, FrozenState, Node, Outside, RestoreError, StateMachine, Stopped};
 use bytes::Bytes;
@@ -214,7 +214,7 @@ fn long_snapshot(world: &World) {
     let mut loops = Loops::default();
     loops.turn("disk", &node);
     loops.turn("apply", &node);
-    node.snapshot(outside, Tell::call(|_, _| ()))
+    node.snapshot(outside, Responder::call(|_, _| ()))
         .expect("it runs");
     loops.turn("apply", &node);
     pass_time_and_stop(world, &node, &[]);

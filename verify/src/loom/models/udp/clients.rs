@@ -6,7 +6,7 @@ use std::time::Duration;
 use biglock::raft::Change;
 use biglock::{Members, NodeId, Outside, SessionReply, SessionRequest, Stopped, Transport};
 use biglock_udp::codec::{
-    self, AnyAsk, ClientReply, ClientRequest, Content, Outcome, Part, Piece, Receipt, Refused,
+    self, Ack, AnyAsk, ClientReply, ClientRequest, Content, Outcome, Part, Piece, Refused,
     SAFE_DATAGRAM,
 };
 use bytes::Bytes;
@@ -165,7 +165,7 @@ impl Client {
                     }
                 }
                 let (transfer, latest) = (piece.transfer, piece.number);
-                self.send_part(Part::Receipt(Receipt {
+                self.send_part(Part::Receipt(Ack {
                     transfer,
                     copy: 1,
                     latest,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use biglock::raft::{Beat, Body, Chunk};
+use biglock::raft::{Body, Chunk, HeartbeatRound};
 use biglock::{Members, Message, NodeId, Outside, Transport};
 use biglock_udp::Keys;
 use biglock_udp::codec::{self, MAX_DATAGRAM, Part, SAFE_DATAGRAM, STATUS_DATAGRAM};
@@ -90,7 +90,7 @@ fn chunk(index: u64, offset: u64) -> Message {
         1,
         Body::InstallSnapshot {
             chunk,
-            beat: Beat::default(),
+            beat: HeartbeatRound::default(),
         },
     )
 }

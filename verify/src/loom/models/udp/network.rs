@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use biglock::raft::{Beat, Body};
+use biglock::raft::{Body, HeartbeatRound};
 use biglock::{Entry, Message, Outside, Payload, Term, Time, Transport};
 use biglock_udp::UdpConfig;
 use biglock_udp::codec::{MAX_DATAGRAM, SAFE_DATAGRAM};
@@ -101,7 +101,7 @@ pub(super) fn entry(term: u64, index: u64, length: usize) -> Message {
         }]
         .into(),
         commit: 0,
-        beat: Beat::default(),
+        beat: HeartbeatRound::default(),
     };
     message(1, 2, term, body)
 }

@@ -14,7 +14,7 @@ use biglock::{
     Applied, Clock, Config, Inbox, MemoryStorage, Message, Node, NodeId, Outside, RestoreError,
     StateMachine, Time, Transport, TransportError,
 };
-use biglock_udp::internals::{Audience, Datagrams, Received, System};
+use biglock_udp::internals::{Datagrams, Received, System, WaiterKind};
 use biglock_udp::{Keys, NodeAddress, QueryError, UdpConfig, UdpTransport};
 use bytes::Bytes;
 
@@ -146,7 +146,7 @@ impl Process {
         self.udp
             .monitor()
             .enter(&mut Outside::claim("time"), "read the timer", |state| {
-                let alarm = state.alarm(Audience::Sender).unwrap_or(Time::NEVER);
+                let alarm = state.alarm(WaiterKind::Sender).unwrap_or(Time::NEVER);
                 (alarm.since(state.now()), state.is_idle())
             })
     }

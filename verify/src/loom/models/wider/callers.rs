@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use biglock::node::{NodeThreads, Tell};
+use biglock::node::{NodeThreads, Responder};
 use biglock::{
     Node, NodeId, Outside, ProposeError, ReadError, Stopped, Time, TransferError, Undecided,
 };
@@ -106,7 +106,7 @@ fn two_writes(world: &World) {
     let has = world.acknowledged(2, 1, 1, 3);
     world.thread("caller", move |outside| {
         assert!(there.propose(&proposes, outside, "a").is_ok());
-        let (who, awaited) = Tell::promise();
+        let (who, awaited) = Responder::promise();
         assert!(there.propose_then(&proposes, outside, "b", who).is_ok());
         proposes.receive(outside, has);
         let what = awaited.wait(outside).expect("every proposal is decided");
@@ -130,7 +130,7 @@ fn ask(
 ) -> bool {
     match what {
         "proposal" => {
-            let (who, awaited) = Tell::promise();
+            let (who, awaited) = Responder::promise();
             match there.propose_then(node, outside, command, who) {
                 Err(ProposeError::Stopped(_)) => false,
                 Err(ProposeError::Transferring) => false,
@@ -144,7 +144,7 @@ fn ask(
         }
         "read" => matches!(there.read(node, outside), Err(ReadError::Stopped(_))),
         "snapshot" => {
-            let (who, awaited) = Tell::promise();
+            let (who, awaited) = Responder::promise();
             let asked = node.snapshot(outside, who).is_ok();
             asked
                 && awaited
@@ -249,7 +249,7 @@ fn installing(world: &World) {
     receive(world, &node, "receiver'", [snapshot]);
     let (there, wants) = (world.clone(), node.clone());
     world.thread("caller", move |outside| {
-        let (who, awaited) = Tell::promise();
+        let (who, awaited) = Responder::promise();
         wants.snapshot(outside, who).expect("nothing ends it");
         let taken = awaited
             .wait(outside)
@@ -273,8 +273,8 @@ fn shutdown_asked(world: &World) {
     world.settle();
     world.explore();
     let mut outside = Outside::claim("caller");
-    let (who, reply) = Tell::promise();
-    let (reads, read) = Tell::promise();
+    let (who, reply) = Responder::promise();
+    let (reads, read) = Responder::promise();
     let asked = match proposes {
         true => world.propose_then(&engine, &mut outside, "a", who).is_ok(),
         false => engine.read(&mut outside, reads).is_ok(),

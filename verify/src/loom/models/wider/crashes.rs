@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use biglock::node::{Decided, SnapshotTaken, Tell};
+use biglock::node::{Decided, Responder, SnapshotTaken};
 use biglock::raft::Body;
 use biglock::{Message, NodeId, Outside, Position, Stopped};
 
@@ -223,7 +223,7 @@ fn commit_crash(world: &World) {
     let (there, proposes, tells) = (world.clone(), node.clone(), told.clone());
     let second = world.acknowledged(2, 1, 1, 2);
     world.thread("caller", move |outside| {
-        let who = Tell::call(move |_, what: Decided| {
+        let who = Responder::call(move |_, what: Decided| {
             tells.store(what.is_ok(), Ordering::Relaxed);
         });
         let proposed = there.propose_then(&proposes, outside, "a", who);
@@ -273,7 +273,7 @@ fn snapshot_crash(world: &World) {
     let told = Arc::new(AtomicU64::new(0));
     let (wants, tells) = (node.clone(), told.clone());
     world.thread("caller", move |outside| {
-        let who = Tell::call(move |_, taken: SnapshotTaken| {
+        let who = Responder::call(move |_, taken: SnapshotTaken| {
             tells.store(taken.map_or(0, |last| last.index), Ordering::Relaxed);
         });
         // The request may come after the stop. Then the callback is never called.

@@ -6,7 +6,7 @@ use biglock::raft::{Change, Members, Raft};
 use super::{Focus, HEARTBEAT, Swarm, TIMEOUT};
 use crate::simulator::callers::Call;
 use crate::simulator::goals::Reached;
-use crate::simulator::{Sim, Weather, between};
+use crate::simulator::{LinkFaults, Sim, between};
 
 #[derive(Clone, Copy)]
 enum Fault {
@@ -132,7 +132,7 @@ impl Swarm {
 
     fn change_weather(&mut self, id: NodeId) {
         let lost = self.choose(&[0.0, 0.05, 0.2]);
-        let mut weather = Weather {
+        let mut weather = LinkFaults {
             delay: self.up_to(&[1, 4, 15]),
             lost_requests: lost,
             lost_replies: lost,

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use biglock::kv::Command;
-use biglock::node::{Goal, Leadership};
-use biglock::raft::{At, Change, Payload, Raft};
+use biglock::node::{Leadership, WaitCondition};
+use biglock::raft::{Change, Payload, Raft, StepContext};
 use biglock::{NodeId, SessionRequest};
 
 use super::{HEARTBEAT, Swarm, TIMEOUT};
@@ -37,12 +37,13 @@ impl Swarm {
     pub(super) fn with_raft<T>(
         &mut self,
         id: NodeId,
-        body: impl FnOnce(&mut Raft, At) -> T,
+        body: impl FnOnce(&mut Raft, StepContext) -> T,
     ) -> Option<T> {
         self.sim.raft(id)?;
         let random = self.sim.random().u64(..);
-        self.sim
-            .call(id, |node, now| body(&mut node.raft, At { now, random }))
+        self.sim.call(id, |node, now| {
+            body(&mut node.raft, StepContext { now, random })
+        })
     }
 
     /// Lets some time pass, with random calls.
@@ -112,17 +113,17 @@ impl Swarm {
         let (term, leader, commit) = (raft.term(), raft.leader(), raft.commit());
         let (other, asked) = (self.any_node(), self.sim.clock(id));
         let goal = self.choose(&[
-            Goal::Leader,
-            Goal::Change(Leadership { term, leader }),
-            Goal::Applied(commit),
-            Goal::Applied(commit + 1),
-            Goal::Applied(commit + 4),
-            Goal::Learner(other),
-            Goal::MemberChange {
+            WaitCondition::Leader,
+            WaitCondition::Change(Leadership { term, leader }),
+            WaitCondition::Applied(commit),
+            WaitCondition::Applied(commit + 1),
+            WaitCondition::Applied(commit + 4),
+            WaitCondition::Learner(other),
+            WaitCondition::MemberChange {
                 without: Some(other),
                 asked,
             },
-            Goal::Stop,
+            WaitCondition::Stop,
         ]);
         self.call(id, Call::Watch(goal));
     }
@@ -132,7 +133,7 @@ impl Swarm {
         let term = self.sim.term(id);
         self.sim.is_up(id)
             && self.sim.transfer(id, to).is_ok()
-            && self.call(id, Call::Watch(Goal::Transfer { to, term }))
+            && self.call(id, Call::Watch(WaitCondition::Transfer { to, term }))
     }
 
     /// Requests a change after a moment, and checks the guard that would precede it.

@@ -8,7 +8,7 @@ use biglock::raft::{Change, Members, Payload, Raft};
 
 use super::{HEARTBEAT, Swarm, TIMEOUT};
 use crate::simulator::callers::Call;
-use crate::simulator::{Event, Sim, Weather, linearizable};
+use crate::simulator::{Event, LinkFaults, Sim, linearizable};
 
 /// The leader, if all its members follow it and have applied its whole log.
 fn settled(sim: &Sim) -> Option<&Raft> {
@@ -79,7 +79,7 @@ impl Swarm {
     fn end_faults(&mut self) {
         self.sim.act("the faults end".into());
         self.sim.heal();
-        self.sim.network().weather = Weather::fair();
+        self.sim.network().weather = LinkFaults::fair();
         self.sim.network().local_weather.clear();
         self.sim.stop_clients();
         let planned = &mut self.sim.context.planned;

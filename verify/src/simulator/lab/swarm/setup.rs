@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use biglock::NodeId;
-use biglock::raft::{FolderId, LongMessages, Members, Settings};
+use biglock::raft::{LongMessages, Members, Settings, StorageId};
 
 use super::{Focus, HEARTBEAT, Swarm, TIMEOUT};
 use crate::simulator::features::Features;
 use crate::simulator::machine::Machine;
-use crate::simulator::{Disk, DiskHabits, Event, Sim};
+use crate::simulator::{Disk, DiskFaults, Event, Sim};
 
 /// The choices that hold for all nodes of a cluster.
 #[derive(Clone, Copy, Default)]
@@ -27,7 +27,7 @@ impl Swarm {
     /// Starts a cluster, and a node that waits to be added.
     pub(super) fn new(seed: u64, focus: Focus) -> Swarm {
         let seed = seed ^ ((focus as u64) << 56);
-        let mut sim = Sim::of_machines(seed, 0, DiskHabits::default(), |_| {});
+        let mut sim = Sim::of_machines(seed, 0, DiskFaults::default(), |_| {});
         sim.let_clocks_drift(30_000);
         let laws = &mut sim.context.laws;
         laws.probes = true;
@@ -67,16 +67,16 @@ impl Swarm {
     }
 
     pub(super) fn new_disk(&mut self) -> Disk {
-        let mut disk = Disk::new(DiskHabits {
+        let mut disk = Disk::new(DiskFaults {
             latency: self.up_to(&[1, 1, 4, 20]),
             instant: self.one_in(8),
-            ..DiskHabits::default()
+            ..DiskFaults::default()
         });
         if !self.one_in(4) {
             disk = disk.with_files();
         }
         match self.shared.identities {
-            true => disk.with_identity(FolderId(self.sim.random().u64(1..u64::MAX))),
+            true => disk.with_identity(StorageId(self.sim.random().u64(1..u64::MAX))),
             false => disk,
         }
     }

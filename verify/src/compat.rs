@@ -81,3 +81,16 @@ pub(crate) mod explore_modules {
         trace => explore::counterexample, "renamed to `explore::counterexample`";
     }
 }
+
+/// Former names in [`crate::simulator`].
+pub(crate) mod simulator_names {
+    pub use crate::simulator::{DiskFaults as DiskHabits, LinkFaults as Weather};
+}
+
+#[cfg(biglock_loom)]
+impl crate::user_checks::Scenario {
+    #[doc(hidden)]
+    pub fn law(&self, law: impl Fn() + Send + 'static) {
+        self.invariant(law);
+    }
+}
