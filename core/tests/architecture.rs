@@ -1,8 +1,8 @@
 //! The structure of the source: which part may use which, and whether the pages about it are
 //! current.
 
-#[path = "architecture/circles.rs"]
-mod circles;
+#[path = "architecture/import_cycles.rs"]
+mod import_cycles;
 #[path = "architecture/locks.rs"]
 mod locks;
 #[path = "architecture/pages.rs"]
