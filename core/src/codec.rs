@@ -9,12 +9,20 @@
 //! - a list, map, string or byte string is its length (8 bytes) and its elements.
 //!
 //! So a change to a type changes the format. Code that stores or sends data must write a version
-//! number first.
+//! number first. The public types of Biglock keep their bytes, and later releases decode them.
 //!
-//! bincode 2.0.1 is complete and pinned. The project is
-//! unmaintained, and version 3.0.0 contains no code. Only
-//! the serde front end is used, and the format is simple enough to implement by hand if bincode has
-//! to be replaced.
+//! # Batches of release 0.1.0
+//!
+//! A [`Batch`](crate::Batch) of release 0.1.0 has fewer fields. The functions here decode it, also
+//! within another value: they try the current layout first, then the former one. A current batch
+//! that is cut off one byte after its `snapshot` field equals a former batch without entries, so a
+//! storage must detect an incomplete write by a length or a checksum of its own.
+//!
+//! # bincode
+//!
+//! bincode 2.0.1 is complete and pinned. The project is unmaintained, and version 3.0.0 contains no
+//! code. Only the serde front end is used, and the format is simple enough to implement by hand if
+//! bincode has to be replaced.
 
 use std::cell::{Cell, RefCell};
 
@@ -29,12 +37,17 @@ use serde::de::{DeserializeOwned, Deserializer, Error, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::compat::encoding::with_either_layout;
+
 #[cfg(test)]
 mod tests;
 
 const CONFIG: Configuration<BigEndian, Fixint, NoLimit> = bincode::config::standard()
     .with_big_endian()
     .with_fixed_int_encoding();
+
+/// The most that [`decode`] allocates for a shorter input with a batch, in bytes.
+const MAX_CLAIM: usize = 1 << 30;
 
 /// Why bytes could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
@@ -88,7 +101,14 @@ pub fn encode_into<T: Serialize>(value: &T, buffer: &mut [u8]) -> Result<usize, 
 /// # Errors
 /// If the bytes are not exactly one value.
 pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Malformed> {
-    all_of(bytes, borrow_decode_from_slice(bytes, CONFIG))
+    let read = || all_of(bytes, borrow_decode_from_slice(bytes, CONFIG));
+    with_either_layout(read, || match bytes.len() < MAX_CLAIM {
+        true => all_of(
+            bytes,
+            borrow_decode_from_slice(bytes, limited::<MAX_CLAIM>()),
+        ),
+        false => read(),
+    })
 }
 
 /// Decodes a value from an untrusted source. If the data announces more than `LIMIT` bytes, this
@@ -99,7 +119,8 @@ pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Malformed> {
 pub fn decode_within<T: DeserializeOwned, const LIMIT: usize>(
     bytes: &[u8],
 ) -> Result<T, Malformed> {
-    all_of(bytes, decode_from_slice(bytes, limited::<LIMIT>()))
+    let read = || all_of(bytes, decode_from_slice(bytes, limited::<LIMIT>()));
+    with_either_layout(read, read)
 }
 
 /// Like [`decode_within`], but the decoded commands share the memory of `bytes` instead of being
@@ -112,9 +133,10 @@ pub fn decode_shared<T: DeserializeOwned, const LIMIT: usize>(
     bytes: &Bytes,
 ) -> Result<T, Malformed> {
     WHOLE.set(bytes.clone());
-    let read = borrow_decode_from_slice(bytes, limited::<LIMIT>());
+    let read = || all_of(bytes, borrow_decode_from_slice(bytes, limited::<LIMIT>()));
+    let value = with_either_layout(read, read);
     WHOLE.set(Bytes::new());
-    all_of(bytes, read)
+    value
 }
 
 thread_local! {

@@ -207,7 +207,7 @@ impl fmt::Display for OtherMembers {
 
 /// A set of changes that the storage must make durable atomically. They apply in this order: the
 /// first members, the term and vote, the snapshot, the log.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Default, Serialize)]
 #[non_exhaustive]
 pub struct Batch {
     /// The members with which the node first started. Only its first batch has them.
@@ -218,18 +218,15 @@ pub struct Batch {
     pub snapshot: Option<Snapshot>,
     /// The length of its data, if that is in the [`SnapshotStore`](crate::SnapshotStore) and not in
     /// `snapshot`.
-    #[serde(default)]
     pub snapshot_length: Option<u64>,
     /// Only together with a snapshot: a follower may still need the entries from this index on,
     /// although the snapshot covers them. The [`LogReader`](crate::LogReader) of the storage keeps
     /// them until the next snapshot. [`Stored`] does not contain them.
-    #[serde(default)]
     pub keep_from: Option<u64>,
     /// The changed end of the log.
     pub log: Option<Suffix>,
     /// The identity of the cluster, if it has changed. Only a storage with an
     /// [identity](crate::Storage::identity) gets it, and must return it from there.
-    #[serde(default)]
     pub registry: Option<RegistryAt>,
 }
 

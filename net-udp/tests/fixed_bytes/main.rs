@@ -1,0 +1,29 @@
+//! The bytes and the JSON that each release wrote, for every public type that can be serialised.
+
+#[path = "../../../core/tests/fixed_bytes/harness.rs"]
+mod harness;
+
+use biglock_udp::codec::{
+    AnyAsk, ClientReply, ClientRequest, Counters, Details, MemberInfo, Outcome, Refused, Report,
+    RequestBody,
+};
+
+use harness::{Checks, samples};
+
+const SAMPLES: &str = include_str!("samples.txt");
+
+#[test]
+fn every_public_type_keeps_its_bytes() {
+    let mut checks = Checks::of(samples(SAMPLES));
+    checks.check::<AnyAsk>();
+    checks.check::<ClientReply>();
+    checks.check::<ClientRequest>();
+    checks.check::<Counters>();
+    checks.check::<Details>();
+    checks.check::<MemberInfo>();
+    checks.check::<Outcome>();
+    checks.check::<Refused>();
+    checks.check::<Report>();
+    checks.check::<RequestBody>();
+    checks.assert_complete();
+}
