@@ -1,0 +1,226 @@
+//! `interface-diff RELEASED PRESENT`: prints what the released interface has and the present one
+//! lacks, and fails if there is any. Each folder contains the JSON of rustdoc for every crate.
+//!
+//! `public-api` lists an interface as lines of text. An addition that breaks programs must remove a
+//! line, too, so each type that a program can spell out completely gets a line with all its parts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::fs;
+use std::path::Path;
+use std::process::ExitCode;
+
+use public_api::PublicItem;
+use rustdoc_types::{
+    Attribute, Crate, FORMAT_VERSION, Id, Item, ItemEnum, StructKind, VariantKind,
+};
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+const CRATES: [&str; 2] = ["biglock", "biglock_udp"];
+
+/// Marker traits that a program on stable Rust cannot name.
+const UNSTABLE_TRAITS: [&str; 2] = ["::Freeze for", "::UnsafeUnpin for"];
+
+const ACCEPTED: &str = include_str!("../accepted.txt");
+
+/// The current name for each former name of a type.
+type Renames = BTreeMap<String, String>;
+
+#[derive(Default)]
+struct Interface {
+    lines: Vec<String>,
+    renames: Renames,
+}
+
+fn main() -> Result<ExitCode> {
+    let folders: Vec<String> = std::env::args().skip(1).collect();
+    let [released, present] = &folders[..] else {
+        return Err("usage: interface-diff RELEASED PRESENT".into());
+    };
+    let (released, present) = (Interface::read(released)?, Interface::read(present)?);
+    let required = released.comparable(&present.renames);
+    let offered = present.comparable(&present.renames);
+    let breaks: Vec<&String> = required
+        .difference(&offered)
+        .filter(|line| !ACCEPTED.lines().any(|accepted| accepted == *line))
+        .collect();
+    for line in &breaks {
+        println!("{line}");
+    }
+    println!(
+        "{} of {} lines no longer hold",
+        breaks.len(),
+        required.len()
+    );
+    Ok(ExitCode::from(u8::from(!breaks.is_empty())))
+}
+
+impl Interface {
+    fn read(folder: &str) -> Result<Interface> {
+        let mut interface = Interface::default();
+        for name in CRATES {
+            interface.add_crate(&Path::new(folder).join(name).with_extension("json"))?;
+        }
+        Ok(interface)
+    }
+
+    fn add_crate(&mut self, file: &Path) -> Result<()> {
+        let json = fs::read_to_string(file)?;
+        if !json.contains(&format!("\"format_version\":{FORMAT_VERSION}")) {
+            return Err(format!(
+                "this toolchain does not write format {FORMAT_VERSION} of rustdoc: \
+                 see .ci/interface-diff/Cargo.toml"
+            )
+            .into());
+        }
+        let docs: Crate = serde_json::from_str(&json)?;
+        let listing = public_api::Builder::from_rustdoc_json(file).omit_blanket_impls(true);
+        for listed in listing.build()?.items() {
+            let line = listed.to_string();
+            let is_negative_impl = line.starts_with("impl") && line.contains(" !");
+            if is_negative_impl
+                || is_method_of_trait_impl(&docs, listed)
+                || UNSTABLE_TRAITS.iter().any(|name| line.contains(name))
+            {
+                continue;
+            }
+            let item = docs.index.get(&listed.id());
+            if let Some(parts) = item.and_then(|item| all_parts(&docs, item)) {
+                self.lines.push(format!("{line} has exactly: {parts}"));
+            }
+            self.lines.push(line);
+        }
+        for item in docs.index.values() {
+            if let ItemEnum::Use(import) = &item.inner
+                && import.name.starts_with(char::is_uppercase)
+                && let Some(current) = import.source.rsplit("::").next()
+                && current != import.name
+            {
+                self.renames.insert(import.name.clone(), current.into());
+            }
+        }
+        Ok(())
+    }
+
+    /// The lines in a form that stays if a type moves or is renamed, and a line for each path by
+    /// which a program can import an item.
+    fn comparable(&self, renames: &Renames) -> BTreeSet<String> {
+        let mut lines = BTreeSet::new();
+        for line in &self.lines {
+            let own_path = words(line).find(|word| is_ours(word));
+            if let Some(path) = own_path
+                && !line.starts_with("impl")
+                && without_modules(path).len() == 1
+            {
+                lines.insert(format!("use {path}"));
+            }
+            let line: String = words(line).map(|word| canonical(word, renames)).collect();
+            lines.insert(with_sorted_bounds(&line));
+        }
+        lines
+    }
+}
+
+/// The line of the implementation implies such a method.
+fn is_method_of_trait_impl(docs: &Crate, listed: &PublicItem) -> bool {
+    let kind = |id: Id| docs.index.get(&id).map(|item| &item.inner);
+    matches!(
+        (listed.parent_id().and_then(kind), kind(listed.id())),
+        (Some(ItemEnum::Impl(parent)), Some(ItemEnum::Function(_))) if parent.trait_.is_some()
+    )
+}
+
+/// The variants of a closed enum, the fields of an open struct or variant, or the items that each
+/// implementation of a trait must have.
+fn all_parts(docs: &Crate, item: &Item) -> Option<String> {
+    if item.attrs.contains(&Attribute::NonExhaustive) {
+        return None;
+    }
+    let mut parts: Vec<Id> = match &item.inner {
+        ItemEnum::Enum(it) => it.variants.clone(),
+        ItemEnum::Struct(it) => match &it.kind {
+            StructKind::Unit => Vec::new(),
+            StructKind::Tuple(fields) => fields.iter().copied().collect::<Option<_>>()?,
+            StructKind::Plain {
+                fields,
+                has_stripped_fields,
+            } => (!has_stripped_fields).then(|| fields.clone())?,
+        },
+        ItemEnum::Variant(it) => match &it.kind {
+            VariantKind::Struct { fields, .. } => fields.clone(),
+            // Their own lines show all fields.
+            VariantKind::Plain | VariantKind::Tuple(_) => return None,
+        },
+        ItemEnum::Trait(it) => it.items.clone(),
+        _ => return None,
+    };
+    parts.retain(|id| !has_default(&docs.index[id]));
+    let names = parts.iter().filter_map(|id| docs.index[id].name.as_deref());
+    Some(Vec::from_iter(BTreeSet::from_iter(names)).join(", "))
+}
+
+fn has_default(item: &Item) -> bool {
+    match &item.inner {
+        ItemEnum::Function(function) => function.has_body,
+        ItemEnum::AssocConst { value, .. } => value.is_some(),
+        _ => false,
+    }
+}
+
+/// Splits a line into paths and the single characters between them.
+fn words(line: &str) -> impl Iterator<Item = &str> {
+    let in_path = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
+    line.split_inclusive(move |c| !in_path(c))
+        .flat_map(move |piece| {
+            let path = piece
+                .trim_end_matches(|c| !in_path(c))
+                .trim_end_matches(':');
+            [path, &piece[path.len()..]]
+        })
+}
+
+fn is_ours(path: &str) -> bool {
+    path.split_once("::")
+        .is_some_and(|(first, _)| CRATES.contains(&first))
+}
+
+/// The segments from the type on, or else the last one.
+fn without_modules(path: &str) -> Vec<&str> {
+    let mut segments: Vec<&str> = path.split("::").collect();
+    let of_type = segments
+        .iter()
+        .position(|it| it.starts_with(char::is_uppercase));
+    segments.split_off(of_type.unwrap_or(segments.len() - 1))
+}
+
+fn canonical(word: &str, renames: &Renames) -> String {
+    if !is_ours(word) {
+        return word.into();
+    }
+    let mut segments = without_modules(word);
+    if let Some(current) = renames.get(segments[0]) {
+        segments[0] = current;
+    }
+    segments.join("::")
+}
+
+/// rustdoc derives the bounds of an auto trait from the private fields, in no fixed order.
+fn with_sorted_bounds(line: &str) -> String {
+    let Some((head, clause)) = line
+        .split_once(" where ")
+        .filter(|_| line.starts_with("impl"))
+    else {
+        return line.into();
+    };
+    let mut sorted = BTreeSet::new();
+    for predicate in clause.split(", ") {
+        let (subject, bounds) = predicate.split_once(": ").unwrap_or(("", predicate));
+        sorted.extend(
+            bounds
+                .split(" + ")
+                .map(|bound| format!("{subject}: {bound}")),
+        );
+    }
+    format!("{head} where {}", Vec::from_iter(sorted).join(", "))
+}
