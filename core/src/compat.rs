@@ -1,3 +1,7 @@
 //! What exists only for the programs and the data of earlier releases.
 
 pub(crate) mod names;
+pub(crate) mod redb;
+pub mod rules;
+#[cfg(feature = "redb")]
+pub(crate) mod storage;

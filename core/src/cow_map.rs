@@ -1,4 +1,7 @@
 //! An ordered map whose clones take constant time (copy-on-write).
+//!
+//! The persistent maps of imbl and rpds are slower at what a store does all the time: replacing a
+//! value, and [releasing](CowMap::release_each) a clone while a snapshot is written.
 
 #[cfg(test)]
 pub(crate) mod tests;
@@ -7,21 +10,20 @@ use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::iter::FusedIterator;
-use std::slice;
 use std::sync::Arc;
 
+use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smallvec::{SmallVec, smallvec};
 
 /// The maximum number of elements of a node. With larger nodes, a search is hardly faster, and a
 /// change copies more.
-const MOST: usize = 11;
+const MAX_ELEMENTS: usize = 11;
 /// The minimum number of elements of a node other than the root.
-const FEWEST: usize = 4;
+const MIN_ELEMENTS: usize = 4;
 
 /// The elements of a node, in the order of their keys. There is room for one too many.
-type Elements<K, T> = SmallVec<[(K, T); MOST + 1]>;
+type Elements<K, T> = SmallVec<[(K, T); MAX_ELEMENTS + 1]>;
 
 /// A B+ tree whose clones share its nodes. A change copies only the nodes on the path to its key,
 /// and only if a clone shares them. The thread that drops the last clone of an old version frees
@@ -46,19 +48,24 @@ impl<K, V> CowMap<K, V> {
     }
 
     /// The pairs in the order of their keys.
-    pub(crate) fn iter(&self) -> Iter<'_, K, V> {
-        let mut iter = Iter {
-            parts: Vec::new(),
-            pairs: [].iter(),
-            left: self.len,
-        };
-        iter.enter(&self.root);
-        iter
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        // In reverse order. A map of one leaf needs no allocation.
+        let mut left: SmallVec<[&Node<K, V>; 1]> = smallvec![&*self.root];
+        let leaves = std::iter::from_fn(move || {
+            loop {
+                match left.pop()? {
+                    Node::Leaf(pairs) => return Some(pairs),
+                    Node::Inner(parts) => left.extend(parts.iter().rev().map(|(_, part)| &**part)),
+                }
+            }
+        });
+        let pairs = leaves.flatten().inspect(|_| count_step());
+        pairs.map(|(key, value)| (key, value))
     }
 
-    /// Calls `visit` with the pairs in the order of their keys, and ends with its first error. Keeps
-    /// only what is still to be visited. So a clone no longer copies the rest before it changes it,
-    /// and old values are freed early.
+    /// Calls `visit` with the pairs in the order of their keys, and ends with its first error.
+    /// Keeps only what is still to be visited. So a clone no longer copies the rest before it
+    /// changes it, and old values are freed early.
     pub(crate) fn release_each<E>(
         self,
         mut visit: impl FnMut(&K, &V) -> Result<(), E>,
@@ -193,7 +200,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
                 let at = part_of(parts, key);
                 let part = Arc::make_mut(&mut parts[at].1);
                 let old = part.remove(key);
-                if part.len() < FEWEST {
+                if part.len() < MIN_ELEMENTS {
                     // Join it with a neighbour. If the result is too large, halve it.
                     let left = at.min(parts.len() - 2);
                     let (low, right) = parts.remove(left + 1);
@@ -229,7 +236,7 @@ impl<K: Ord + Clone, V: Clone> Node<K, V> {
             elements.shrink_to_fit();
             (right[0].0.clone(), right)
         }
-        if self.len() <= MOST {
+        if self.len() <= MAX_ELEMENTS {
             return None;
         }
         let (low, right) = match self {
@@ -273,64 +280,6 @@ fn part_of<K: Borrow<Q>, T, Q: Ord + ?Sized>(parts: &Elements<K, T>, key: &Q) ->
     above.unwrap_or(parts.len() - 1)
 }
 
-/// The rest of an inner node.
-type Parts<'a, K, V> = slice::Iter<'a, (K, Arc<Node<K, V>>)>;
-
-/// The pairs of a [`CowMap`].
-pub(crate) struct Iter<'a, K, V> {
-    /// The rest of each inner node on the path to the current leaf.
-    parts: Vec<Parts<'a, K, V>>,
-    /// The rest of the current leaf.
-    pairs: slice::Iter<'a, (K, V)>,
-    left: usize,
-}
-
-impl<'a, K, V> Iter<'a, K, V> {
-    /// Goes to the first leaf of this subtree.
-    fn enter(&mut self, mut node: &'a Node<K, V>) {
-        loop {
-            match node {
-                Node::Leaf(pairs) => {
-                    self.pairs = pairs.iter();
-                    return;
-                }
-                Node::Inner(parts) => {
-                    node = &parts[0].1;
-                    self.parts.push(parts[1..].iter());
-                }
-            }
-        }
-    }
-}
-
-impl<'a, K, V> Iterator for Iter<'a, K, V> {
-    type Item = (&'a K, &'a V);
-
-    fn next(&mut self) -> Option<(&'a K, &'a V)> {
-        loop {
-            if let Some((key, value)) = self.pairs.next() {
-                count_step();
-                self.left -= 1;
-                return Some((key, value));
-            }
-            match self.parts.last_mut()?.next() {
-                Some((_, part)) => self.enter(part),
-                None => {
-                    self.parts.pop();
-                }
-            }
-        }
-    }
-
-    fn size_hint(&self) -> (usize, Option<usize>) {
-        (self.left, Some(self.left))
-    }
-}
-
-impl<K, V> ExactSizeIterator for Iter<'_, K, V> {}
-
-impl<K, V> FusedIterator for Iter<'_, K, V> {}
-
 impl<K, V> Default for CowMap<K, V> {
     fn default() -> CowMap<K, V> {
         let root = Arc::new(Node::Leaf(SmallVec::new()));
@@ -373,7 +322,11 @@ impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for CowMap<K, V> {
 /// Equal to the encoding of an ordinary map.
 impl<K: Serialize, V: Serialize> Serialize for CowMap<K, V> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_map(self.iter())
+        let mut map = to.serialize_map(Some(self.len))?;
+        for (key, value) in self.iter() {
+            map.serialize_entry(key, value)?;
+        }
+        map.end()
     }
 }
 

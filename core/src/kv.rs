@@ -46,12 +46,8 @@ use bytes::Bytes;
 
 pub use command::{Command, NotAReply, Reply};
 
-use self::snapshot::Frozen;
-use crate::cow_map::CowMap;
+use self::snapshot::{Frozen, Map};
 use crate::{Applied, FrozenState, RestoreError, StateMachine, codec};
-
-/// The pairs. A clone takes constant time.
-type Map = CowMap<Arc<str>, Bytes>;
 
 /// The store. A cheap handle: all clones share the same state. One clone becomes the node's state
 /// machine, the others read.

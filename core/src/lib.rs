@@ -12,9 +12,20 @@
 //!
 //! `UdpTransport` is in the package `biglock-udp`.
 //!
-//! [`Node`] has the methods that a program calls, and [`locking`] describes the threads.
+//! [`Node`] has the methods that a program calls. The page of each trait has an example, and links
+//! the types that an implementation needs.
+//!
+//! # Reading the source
+//!
+//! 1. [`raft`] introduces the protocol of the paper, and lists its files in reading order.
+//! 2. [`node`] does the same for the threads that run it, and for the state under the lock.
+//! 3. [`locking`] describes which thread waits for what, and which thread wakes it.
 
 #![forbid(unsafe_code)]
+
+// The unit tests share a harness with the tests in `tests/`, which names the crate.
+#[cfg(all(test, feature = "redb"))]
+extern crate self as biglock;
 
 pub mod codec;
 mod compat;
@@ -26,6 +37,9 @@ pub mod raft;
 mod storage;
 mod time;
 mod transport;
+
+#[doc(no_inline)]
+pub use bytes::Bytes;
 
 #[doc(inline)]
 pub use lock::Clock;
@@ -41,36 +55,32 @@ pub use raft::{
     Change, FollowerProgress, NodeId, Position, RoleKind, SessionReply, SessionRequest,
     SnapshotProgress, Term,
 };
-#[cfg(feature = "redb")]
-#[allow(deprecated, reason = "users of the former name still need it")]
-pub use storage::RedbStorage;
 pub use storage::{
     DiskStorage, LogReader, MemoryStorage, SnapshotData, SnapshotStore, Storage, StorageError,
 };
 pub use time::Time;
-// Models of a transport stand in for the node with it.
-#[doc(hidden)]
-pub use transport::Receive;
 pub use transport::{Inbox, LocalNetwork, LocalTransport, Transport, TransportError};
 
-// Documented in `lock` and `raft`.
-#[doc(hidden)]
+// What an implementation of `Storage` or `Transport` needs. Documented in `lock` and `raft`.
+#[doc(no_inline)]
 pub use lock::{Activity, Outside, ThreadActivity};
-#[doc(hidden)]
+#[doc(no_inline)]
 pub use raft::{
     Batch, Entries, Entry, HardState, Member, Members, Message, Payload, Refusal, Snapshot,
     SnapshotHead, Stored,
 };
 
+// For the models.
 #[doc(hidden)]
-pub use storage::disk_parts;
+pub use {storage::disk_parts, transport::Receive};
 
-/// The former name of [`raft`].
 #[doc(hidden)]
-#[deprecated(note = "renamed to `biglock::raft`")]
-pub mod rules {
-    pub use crate::raft::*;
-}
+#[allow(deprecated, reason = "users of the former name still need it")]
+pub use compat::rules;
+#[cfg(feature = "redb")]
+#[doc(hidden)]
+#[allow(deprecated, reason = "users of the former name still need it")]
+pub use compat::storage::RedbStorage;
 
 /// Which thread waits for what, and which thread wakes it.
 #[doc = include_str!("../LOCKING.md")]

@@ -14,3 +14,25 @@ mod identity;
 mod log_reader;
 #[path = "common/watchdog.rs"]
 mod watchdog;
+
+use std::path::Path;
+
+use biglock::Batch;
+use tempfile::TempDir;
+
+/// The log of a folder that was never compacted.
+const FILE: &str = "log-000000000001.biglock";
+
+fn folder() -> TempDir {
+    // A storage has threads of its own.
+    watchdog::set_limit(watchdog::LIMIT);
+    tempfile::tempdir().unwrap()
+}
+
+/// Writes these batches to the storage of node 1.
+fn fill(folder: &Path, batches: &[Batch]) {
+    let mut storage = harness::open(folder, 1);
+    for batch in batches {
+        harness::write(&mut storage, batch);
+    }
+}

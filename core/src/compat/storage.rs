@@ -4,13 +4,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{
-    Batch, DiskStorage, Identity, LogReader, SnapshotStore, Storage, StorageError, Stored,
-};
-use crate::Outside;
-use crate::raft::NodeId;
+use crate::raft::{Batch, Identity, NodeId, Stored};
+use crate::{DiskStorage, LogReader, Outside, SnapshotStore, Storage, StorageError};
 
 /// The former name of [`DiskStorage`]. It opens the same folders.
+#[doc(hidden)]
 #[derive(Debug)]
 #[deprecated(note = "renamed to `DiskStorage`, which needs no feature for new folders")]
 pub struct RedbStorage(DiskStorage);

@@ -15,7 +15,7 @@ type Map = CowMap<u32, u64>;
 type Model = BTreeMap<u32, u64>;
 
 fn assert_equal(map: &Map, model: &Model) {
-    assert_eq!(map.iter().len(), model.len());
+    assert_eq!(map.len(), model.len());
     assert!(map.iter().eq(model.iter()), "{map:?} {model:?}");
     assert_eq!(map.first(), model.first_key_value());
     assert_eq!(*map, model.clone().into_iter().collect());
@@ -26,15 +26,15 @@ fn assert_equal(map: &Map, model: &Model) {
 
 /// Checks the shape of a subtree with keys from `low` on. Returns its depth.
 fn depth(node: &Node<u32, u64>, low: u32, is_root: bool) -> usize {
-    assert!(node.len() <= MOST);
+    assert!(node.len() <= MAX_ELEMENTS);
     match node {
         Node::Leaf(pairs) => {
-            assert!(is_root || pairs.len() >= FEWEST);
+            assert!(is_root || pairs.len() >= MIN_ELEMENTS);
             assert!(pairs.iter().all(|(key, _)| *key >= low));
             1
         }
         Node::Inner(parts) => {
-            assert!(parts.len() >= if is_root { 2 } else { FEWEST });
+            assert!(parts.len() >= if is_root { 2 } else { MIN_ELEMENTS });
             let depths = parts.iter().enumerate().map(|(at, (key, part))| {
                 let low = if at == 0 { low } else { *key };
                 depth(part, low, false)

@@ -125,7 +125,7 @@ pub struct NotAReply(Malformed);
 impl Command {
     /// Reads the bytes that [`Bytes::from`] wrote.
     pub(super) fn decode(command: &[u8]) -> Result<Command, Malformed> {
-        codec::decode_within::<_, LARGEST>(command)
+        codec::decode_within::<_, MAX_LENGTH>(command)
     }
 }
 
@@ -135,10 +135,10 @@ impl Reply {
     /// # Errors
     /// If the reply is not from a [`KvStore`](super::KvStore).
     pub fn decode(reply: &[u8]) -> Result<Reply, NotAReply> {
-        codec::decode_within::<_, LARGEST>(reply).map_err(NotAReply)
+        codec::decode_within::<_, MAX_LENGTH>(reply).map_err(NotAReply)
     }
 }
 
 /// The largest accepted command or reply, in bytes. Without a limit, one wrong length could
 /// allocate all memory.
-const LARGEST: usize = 64 << 20;
+const MAX_LENGTH: usize = 64 << 20;

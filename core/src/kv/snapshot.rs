@@ -1,36 +1,42 @@
-//! The snapshots of the store, written and read in pieces.
+//! The snapshots of the store, written and read in blocks.
 //!
 //! The format is that of [`codec::encode`](crate::codec::encode) for [`FORMAT`] and a map. Equal
 //! states have equal snapshots, because the map is ordered.
 
 use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::sync::Arc;
 
-use super::Map;
+use bytes::Bytes;
+
 use crate::codec::Malformed;
+use crate::cow_map::CowMap;
 use crate::{FrozenState, RestoreError};
 
 /// The first field of a snapshot: its owner and version.
 const FORMAT: &str = "biglock::kv 1";
 /// The largest accepted length of that field, in bytes.
-const LONGEST_FORMAT: u64 = 100;
+const MAX_FORMAT: u64 = 100;
 
-/// The size of the pieces in bytes.
-pub(super) const PIECE: usize = 64 << 10;
+/// The size of the blocks in bytes.
+pub(super) const BLOCK: usize = 64 << 10;
+
+/// The pairs of a store. A clone takes constant time.
+pub(super) type Map = CowMap<Arc<str>, Bytes>;
 
 type Input<'a> = BufReader<&'a mut dyn Read>;
 
 /// The state at the time of a snapshot, until it is written.
 ///
 /// The store copies what it changes only as long as this has it, too. So each part is released when
-/// it is written: with changes all over the store, the copies take a quarter of the memory that they
-/// would take if the whole state stayed until the end.
+/// it is written: with changes all over the store, the copies take a quarter of the memory that
+/// they would take if the whole state stayed until the end.
 pub(super) struct Frozen(pub(super) Option<Map>);
 
 impl FrozenState for Frozen {
     fn write_to(&mut self, output: &mut dyn Write) -> io::Result<()> {
         let map = self.0.take();
         let map = map.ok_or_else(|| io::Error::other("this frozen state was already written"))?;
-        let mut output = BufWriter::with_capacity(PIECE, output);
+        let mut output = BufWriter::with_capacity(BLOCK, output);
         write_bytes(&mut output, FORMAT.as_bytes())?;
         output.write_all(&(map.len() as u64).to_be_bytes())?;
         map.release_each(|key, value| {
@@ -44,14 +50,14 @@ impl FrozenState for Frozen {
 fn write_bytes(output: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
     output.write_all(&(bytes.len() as u64).to_be_bytes())?;
     bytes
-        .chunks(PIECE)
-        .try_for_each(|piece| output.write_all(piece))
+        .chunks(BLOCK)
+        .try_for_each(|block| output.write_all(block))
 }
 
 /// Reads a whole snapshot.
 pub(super) fn read(input: &mut dyn Read) -> Result<Map, RestoreError> {
-    let mut input = BufReader::with_capacity(PIECE, input);
-    let format = read_text(&mut input, LONGEST_FORMAT).map_err(unreadable)?;
+    let mut input = BufReader::with_capacity(BLOCK, input);
+    let format = read_text(&mut input, MAX_FORMAT).map_err(unreadable)?;
     if format != FORMAT {
         return Err(RestoreError::new(format!(
             "the snapshot is of the format {format:?} and this store reads {FORMAT:?}: run the version that wrote it"
@@ -95,12 +101,12 @@ fn read_number(input: &mut Input<'_>) -> io::Result<u64> {
 
 /// Reads a length and so many bytes. Damaged data may contain any length, so the memory grows with
 /// the bytes that are there.
-fn read_bytes(input: &mut Input<'_>, longest: u64) -> io::Result<Vec<u8>> {
+fn read_bytes(input: &mut Input<'_>, max: u64) -> io::Result<Vec<u8>> {
     let length = read_number(input)?;
-    if length > longest {
+    if length > max {
         return Err(malformed(Malformed::Nonsense));
     }
-    let mut bytes = Vec::with_capacity(length.min(PIECE as u64) as usize);
+    let mut bytes = Vec::with_capacity(length.min(BLOCK as u64) as usize);
     input.take(length).read_to_end(&mut bytes)?;
     if bytes.len() as u64 != length {
         return Err(malformed(Malformed::Truncated));
@@ -109,8 +115,8 @@ fn read_bytes(input: &mut Input<'_>, longest: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn read_text(input: &mut Input<'_>, longest: u64) -> io::Result<String> {
-    let bytes = read_bytes(input, longest)?;
+fn read_text(input: &mut Input<'_>, max: u64) -> io::Result<String> {
+    let bytes = read_bytes(input, max)?;
     String::from_utf8(bytes).map_err(|_| malformed(Malformed::Nonsense))
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::io::{self, Write};
 
-use super::snapshot::PIECE;
+use super::snapshot::BLOCK;
 use super::*;
 use crate::Time;
 
@@ -200,7 +200,7 @@ fn the_format_of_snapshots_stays() {
         apply(&store, Command::put(key.clone(), value.clone()));
         pairs.insert(key, Bytes::from(value));
     }
-    let long = vec![7; 3 * PIECE + 1];
+    let long = vec![7; 3 * BLOCK + 1];
     apply(&store, Command::put("long", long.clone()));
     pairs.insert("long".into(), long.into());
 
@@ -222,14 +222,14 @@ struct Busy {
 }
 
 impl Write for Busy {
-    fn write(&mut self, piece: &[u8]) -> io::Result<usize> {
+    fn write(&mut self, block: &[u8]) -> io::Result<usize> {
         let key = self.written.len().to_string();
         apply(&self.store, Command::put(key, "new"));
         apply(&self.store, Command::delete("0"));
         assert_eq!(self.store.get("0"), None);
-        self.largest = self.largest.max(piece.len());
-        self.written.extend_from_slice(piece);
-        Ok(piece.len())
+        self.largest = self.largest.max(block.len());
+        self.written.extend_from_slice(block);
+        Ok(block.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -242,7 +242,7 @@ impl Write for Busy {
 fn commands_and_reads_go_on_while_a_frozen_state_is_written() {
     let mut store = KvStore::new();
     for key in 0..100 {
-        apply(&store, Command::put(key.to_string(), vec![7; PIECE / 5]));
+        apply(&store, Command::put(key.to_string(), vec![7; BLOCK / 5]));
     }
     let snapshot = store.snapshot();
     let mut frozen = store.freeze();
@@ -253,7 +253,7 @@ fn commands_and_reads_go_on_while_a_frozen_state_is_written() {
     };
     frozen.write_to(&mut output).unwrap();
     assert!(output.written == snapshot, "it has the state of the freeze");
-    assert!(output.largest <= PIECE, "it is written in pieces");
+    assert!(output.largest <= BLOCK, "it is written in blocks");
     assert!(store.len() > 100);
     assert!(frozen.write_to(&mut output).is_err(), "it was released");
 }
@@ -274,7 +274,7 @@ impl Read for Slow<'_> {
 }
 
 #[test]
-fn a_snapshot_is_read_in_pieces() {
+fn a_snapshot_is_read_in_blocks() {
     let mut store = KvStore::new();
     apply(&store, Command::put("key", "value"));
     apply(&store, Command::put("other", vec![7; 1000]));

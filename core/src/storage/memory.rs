@@ -1,5 +1,8 @@
-use super::{Batch, Storage, Stored};
-use crate::{Outside, StorageError};
+//! The storage in memory.
+
+use super::{Storage, StorageError};
+use crate::Outside;
+use crate::raft::{Batch, Stored};
 
 /// A storage in memory, for tests, benchmarks and models. **A node that restarts with an empty
 /// storage may vote twice in a term**, so it must not return under the same id.

@@ -1,6 +1,7 @@
 //! The inbox: where a transport delivers arriving messages.
 
 use std::any::Any;
+use std::fmt;
 use std::sync::Arc;
 
 use crate::Outside;
@@ -11,6 +12,12 @@ use crate::raft::Message;
 #[derive(Clone)]
 pub struct Inbox {
     receiver: Arc<dyn Receive>,
+}
+
+impl fmt::Debug for Inbox {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Inbox").finish_non_exhaustive()
+    }
 }
 
 /// The receiving side of a node. With this trait the transport does not depend on the node, which

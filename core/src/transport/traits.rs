@@ -1,15 +1,9 @@
-//! The transport: how messages leave a node and arrive at it.
-
-mod error;
-mod inbox;
-mod local;
+//! What a node needs from its network.
 
 use std::sync::Arc;
 
-pub use error::TransportError;
-pub use inbox::{Inbox, Receive};
-pub use local::{LocalNetwork, LocalTransport};
-
+use super::error::TransportError;
+use super::inbox::Inbox;
 use crate::Outside;
 use crate::raft::{LongMessages, Members, Message, NodeId, ProcessCheck};
 
@@ -18,6 +12,58 @@ use crate::raft::{LongMessages, Members, Message, NodeId, ProcessCheck};
 ///
 /// The node calls it without its lock, so it may block. The calling thread does nothing else
 /// meanwhile, so dropping a message is better than blocking for long.
+///
+/// A transport sends each [`Message`] to the node that it names, and delivers it to the [`Inbox`]
+/// there. [`Outside`] shows that the calling thread holds no lock, and [`codec`](crate::codec)
+/// turns a message into bytes. Only `start`, `send`, `max_payload` and `stop` are required.
+///
+/// # Example
+///
+/// A transport that encodes and decodes each message, and lets a [`LocalNetwork`] carry it:
+///
+/// [`LocalNetwork`]: crate::LocalNetwork
+///
+/// ```
+/// use std::time::Duration;
+/// use biglock::{Config, Inbox, LocalNetwork, LocalTransport, MemoryStorage, Message, Node};
+/// use biglock::{Outside, Transport, TransportError, codec};
+///
+/// struct Encoding(LocalTransport);
+///
+/// impl Transport for Encoding {
+///     fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
+///         // Starts a thread that calls `inbox.deliver` with each message that arrives.
+///         self.0.start(inbox)
+///     }
+///
+///     fn send(&self, outside: &Outside, messages: &[Message]) {
+///         for message in messages {
+///             let bytes = codec::encode(message);
+///             // The receiving side drops what it cannot decode.
+///             if let Ok(message) = codec::decode(&bytes) {
+///                 self.0.send(outside, &[message]);
+///             }
+///         }
+///     }
+///
+///     fn max_payload(&self) -> usize {
+///         self.0.max_payload()
+///     }
+///
+///     fn stop(&self, outside: &Outside) {
+///         self.0.stop(outside);
+///     }
+/// }
+///
+/// let network = LocalNetwork::new();
+/// let start = |id| {
+///     let transport = Encoding(network.transport(id));
+///     Node::start(Config::new(id, [1, 2]), MemoryStorage::new(), transport, ())
+/// };
+/// let nodes = [start(1)?, start(2)?];
+/// nodes[0].wait_for_leader(Duration::from_secs(30))?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub trait Transport: Send + Sync {
     /// Starts to deliver arriving messages to `inbox`, from the transport's own threads. Called
     /// once.
@@ -31,7 +77,7 @@ pub trait Transport: Send + Sync {
     fn send(&self, outside: &Outside, messages: &[Message]);
 
     /// The most bytes of entries, or of a snapshot, that one message may carry: the sum of
-    /// [`Entry::size`](crate::raft::Entry::size), or the length of a piece. At least
+    /// [`Entry::size`](crate::raft::Entry::size), or the length of a chunk. At least
     /// [`MIN_PAYLOAD`](crate::node::MIN_PAYLOAD).
     fn max_payload(&self) -> usize;
 

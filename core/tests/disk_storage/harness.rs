@@ -1,4 +1,7 @@
 //! Opens storages, and changes their files behind their back.
+//!
+//! The tests of `compat/redb` compile this file, too. The parent module chooses the format: it
+//! names the `FILE` of the log, and can create a `folder` and `fill` it.
 
 use std::fs;
 use std::path::Path;
@@ -10,15 +13,9 @@ use biglock::{
 };
 use tempfile::TempDir;
 
-/// The log of a folder that was never compacted.
-pub const FILE: &str = "log-000000000001.biglock";
-pub const WRITES: &str = "biglock.writes";
+pub(super) use super::{FILE, folder};
 
-pub fn folder() -> TempDir {
-    // A storage has threads of its own.
-    crate::watchdog::set_limit(crate::watchdog::LIMIT);
-    tempfile::tempdir().unwrap()
-}
+pub const WRITES: &str = "biglock.writes";
 
 pub fn open(folder: &Path, id: u64) -> DiskStorage {
     DiskStorage::open(folder, id).unwrap()
@@ -92,16 +89,10 @@ pub fn vote(storage: &mut DiskStorage, hard_state: HardState) {
 /// A folder with a snapshot up to entry 2, and the entries 3, 4 and 5.
 pub fn filled() -> TempDir {
     let folder = folder();
-    let mut storage = open(folder.path(), 1);
     let entries = ["one", "two", "three", "four", "five"].map(|command| entry(1, command));
-    let hard_state = state(2, Some(1));
-    write(
-        &mut storage,
-        &Batch::new(hard_state).with_log(1, entries.to_vec()),
-    );
-    write(
-        &mut storage,
-        &Batch::new(hard_state).with_snapshot(snapshot(1, 2, "onetwo")),
-    );
+    let vote = Batch::new(state(2, Some(1)));
+    let log = vote.clone().with_log(1, entries.to_vec());
+    let snapshot = vote.with_snapshot(snapshot(1, 2, "onetwo"));
+    super::fill(folder.path(), &[log, snapshot]);
     folder
 }

@@ -8,31 +8,29 @@
 
 use std::path::Path;
 
-use super::files::Folder;
-use super::opening::segments;
-use super::problem::{unreadable, unwritable};
-use super::recovery;
-use super::segment::{self, Segment};
-use super::shared::Shared;
-use super::snapshots::Snapshots;
-use super::state::{Change, Progress, State};
 use crate::StorageError;
-use crate::raft::{NodeId, Position, Stored, Suffix};
+use crate::raft::{Batch, NodeId, Stored};
+use crate::storage::disk::error::{unreadable, unwritable};
+use crate::storage::disk::log::recovery;
+use crate::storage::disk::log::segment::{self, Segment};
+use crate::storage::disk::log::state::{Change, Progress, State};
+use crate::storage::disk::shared::Shared;
+use crate::storage::disk::snapshot::store::Snapshots;
 
 /// The database in the folder of an earlier version.
-pub(in crate::storage) const DATABASE: &str = "biglock.redb";
+pub(super) const DATABASE: &str = "biglock.redb";
 
 /// The size of the entries in one record, in bytes.
 const RECORD: usize = 1 << 20;
 
 /// The contents of a database.
 #[derive(Debug)]
-pub(in crate::storage) struct OldContents {
+pub(super) struct OldContents {
     /// The number of writes so far.
-    pub(in crate::storage) writes: u64,
-    pub(in crate::storage) stored: Stored,
+    pub(super) writes: u64,
+    pub(super) stored: Stored,
     /// A sentence about an interrupted write that is not in `stored`, if there is one.
-    pub(in crate::storage) dropped: Option<String>,
+    pub(super) dropped: Option<String>,
 }
 
 /// If the folder has a database, moves its contents into the log. `read` reads the database without
@@ -41,7 +39,7 @@ pub(in crate::storage) struct OldContents {
 /// # Errors
 /// If the database cannot be read, nothing was changed. After any other error, the folder still has
 /// all contents, and the next call starts again.
-pub(super) fn migrate(
+pub(super) fn run(
     shared: &Shared,
     id: NodeId,
     read: impl FnOnce(&Path) -> Result<OldContents, StorageError>,
@@ -53,55 +51,37 @@ pub(super) fn migrate(
     }
     let database = folder.path(DATABASE);
     let old = read(&database)?;
-    let records = records(id, &old);
-    let end = records.last().map_or(old.writes, |(number, _)| *number);
-    let logs = segments(folder)?;
-    let newer = match logs.first() {
-        Some(first) if *first > old.writes => {
-            recovery::read(shared, &logs, id)?.state.now.writes > end
-        }
-        _ => false,
-    };
-    if !newer {
+    let changes = changes(&old.stored);
+    let segments = segment::list(folder)?;
+    let log_is_newer = segments.first().is_some_and(|first| *first > old.writes)
+        && recovery::read(shared, &segments, id)?.state.now.writes
+            > old.writes + changes.len() as u64;
+    if !log_is_newer {
         if let Some(snapshot) = &old.stored.snapshot {
             Snapshots::new(shared).put(snapshot)?;
         }
-        let state = state(id, &old);
-        write(folder, &logs, &state, &records)
-            .map_err(unwritable(&folder.path(&segment::name(old.writes + 1))))?;
+        let path = folder.path(&segment::name(old.writes + 1));
+        for first in segments {
+            folder
+                .remove(&segment::name(first))
+                .map_err(unwritable(&path))?;
+        }
+        Segment::create(folder, &state(id, &old), &changes).map_err(unwritable(&path))?;
+        // Users filter by this target.
         tracing::info!(
+            target: "biglock::storage::disk::migration",
             "moved the contents of {} into the current format",
             database.display()
         );
     }
     let removed = folder.remove(DATABASE).and_then(|()| folder.sync());
     removed.map_err(unwritable(&database))?;
-    Ok(old.dropped.filter(|_| !newer))
-}
-
-/// Replaces these segments by one with this state and these records.
-fn write(
-    folder: &dyn Folder,
-    logs: &[u64],
-    state: &State,
-    records: &[(u64, Change)],
-) -> std::io::Result<()> {
-    for first in logs {
-        folder.remove(&segment::name(*first))?;
-    }
-    let mut segment = Segment::create(folder, state)?;
-    let mut buffer = Vec::new();
-    for (number, change) in records {
-        segment.encode(&mut buffer, *number, change);
-        segment.put(&mut buffer)?;
-    }
-    segment.finish(folder)
+    Ok(old.dropped.filter(|_| !log_is_newer))
 }
 
 /// The state without the entries of the log.
 fn state(id: NodeId, old: &OldContents) -> State {
-    let snapshot = old.stored.snapshot.as_ref();
-    let snapshot = snapshot.map_or(Position::default(), |snapshot| snapshot.last);
+    let snapshot = old.stored.log.before();
     State {
         node: id,
         founders: old.stored.founders.clone(),
@@ -114,22 +94,18 @@ fn state(id: NodeId, old: &OldContents) -> State {
     }
 }
 
-/// The entries of the log, as numbered records.
-fn records(id: NodeId, old: &OldContents) -> Vec<(u64, Change)> {
-    let log = &old.stored.log;
-    let mut first = state(id, old).now.last + 1;
-    let mut records = Vec::new();
-    while first <= log.last().index {
-        let entries = log.share(first, RECORD);
+/// The entries of the log, as the contents of records.
+fn changes(stored: &Stored) -> Vec<Change> {
+    let (mut first, mut changes) = (stored.log.first(), Vec::new());
+    while first <= stored.log.last().index {
+        let entries = stored.log.share(first, RECORD);
         let next = first + entries.len() as u64;
-        let change = Change {
-            hard_state: old.stored.hard_state,
-            founders: None,
-            snapshot: None,
-            log: Some(Suffix { first, entries }),
-        };
-        records.push((old.writes + 1 + records.len() as u64, change));
+        changes.push(
+            Batch::new(stored.hard_state)
+                .with_log(first, entries)
+                .into(),
+        );
         first = next;
     }
-    records
+    changes
 }

@@ -2,248 +2,194 @@
 //!
 //! | table | key | value |
 //! |---|---|---|
-//! | `hard_state` | none | the version, one byte, then [`State`] |
-//! | `snapshot` | 0, then 1, 2, ... | the snapshot without its data, then the data in pieces |
+//! | `hard_state` | none | the version, one byte, then the [`State`] |
+//! | `snapshot` | 0, then 1, 2, ... | the snapshot without its data, then the data in blocks |
 //! | `log` | the index | the entry |
+//!
+//! | version | fields of the state |
+//! |---|---|
+//! | 1 | node, term, whether the node voted, its vote or zero; the other tables do not exist |
+//! | 2 | node, [`Progress`] |
+//! | 3 | node, [`Progress`], the members with which the node started |
 //!
 //! The only record of the first table states what the others must contain, so a missing record is
 //! always detected. All values are encoded by [`codec`], with numbers in network byte order. No
 //! version writes these records any more, so they do not change.
 
-#[cfg(test)]
-pub(super) mod writer;
+use redb::{Database, ReadOnlyTable, ReadableDatabase, TableDefinition, TableError, TableHandle};
 
-use redb::{
-    Database, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, TableError,
-    TableHandle,
-};
-use serde::{Deserialize, Serialize};
-use thiserror::Error;
+use crate::codec::{self, Malformed};
+use crate::raft::{Entry, NodeId, Position, Snapshot, SnapshotHead, Stored, Term};
+use crate::storage::disk::error::{other_owner, unknown_format};
+use crate::storage::disk::log::replay::{check_term, missing};
+use crate::storage::disk::log::state::{Progress, State};
 
-use super::snapshot;
-use crate::codec;
-use crate::raft::{Entry, HardState, Members, NodeId, Position, Stored};
+type Definition<K> = TableDefinition<'static, K, &'static [u8]>;
+type Table<K> = ReadOnlyTable<K, &'static [u8]>;
 
 /// The value is a slice, so that a record of another version can have any length.
-const STATE: TableDefinition<'_, (), &[u8]> = TableDefinition::new("hard_state");
-const SNAPSHOT: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("snapshot");
-const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
+pub(super) const STATE: Definition<()> = TableDefinition::new("hard_state");
+pub(super) const SNAPSHOT: Definition<u64> = TableDefinition::new("snapshot");
+pub(super) const LOG: Definition<u64> = TableDefinition::new("log");
 
-/// The version of all records.
-const VERSION: u8 = 3;
-/// The last version without the members with which a node started.
-const NO_FOUNDERS: u8 = 2;
-/// The version of early Biglock 0.1.0, which had no log. It has only the first table.
-const TERM_AND_VOTE: u8 = 1;
+/// The key of the snapshot without its data. The blocks of the data follow.
+pub(super) const HEAD: u64 = 0;
 
 /// The largest accepted size of a record, in bytes. With a damaged length, reading then returns an
 /// error and does not exhaust the memory.
-pub(super) const MOST: usize = 1 << 30;
-
-/// Term and vote, the members with which the node started, and what the other tables must contain.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct State {
-    /// The node that owns the database.
-    node: NodeId,
-    pub(super) hard_state: HardState,
-    /// The number of batches that were written.
-    pub(super) writes: u64,
-    /// The last entry in the snapshot, or all zero if there is none. The log begins after it.
-    pub(super) snapshot: Position,
-    /// The index of the last entry, or that of the snapshot's end if the log is empty.
-    pub(super) last: u64,
-    /// The members with which the node started, if it has started.
-    founders: Option<Members>,
-}
+const MAX_RECORD: usize = 1 << 30;
 
 /// The reason why a database cannot be read.
-#[derive(Debug, Error)]
+#[derive(Debug)]
 pub(super) enum Problem {
     /// It is sound, and cannot be used by this node. The text includes the remedy.
-    #[error("{0}")]
-    NotOurs(String),
-    #[error("{0}")]
+    Refused(String),
     Damaged(String),
-    #[error("{0}")]
-    Unreadable(#[from] redb::Error),
+    Unreadable(redb::Error),
 }
 
-impl Problem {
-    pub(super) fn damaged(what: impl Into<String>) -> Problem {
-        Problem::Damaged(what.into())
-    }
-}
-
-impl From<redb::StorageError> for Problem {
-    fn from(error: redb::StorageError) -> Problem {
+impl<E: Into<redb::Error>> From<E> for Problem {
+    fn from(error: E) -> Problem {
         Problem::Unreadable(error.into())
     }
 }
 
-impl State {
-    /// The state of a new node.
-    pub(super) fn new(node: NodeId) -> State {
-        State {
-            node,
-            hard_state: HardState::default(),
-            writes: 0,
-            snapshot: Position::default(),
-            last: 0,
-            founders: None,
-        }
-    }
-
-    /// The index of the first entry, or of the next one if the log is empty.
-    fn first(&self) -> u64 {
-        self.snapshot.index + 1
-    }
-
-    fn decode(value: &[u8], id: NodeId) -> Result<State, Problem> {
-        let state = match value {
-            [VERSION, rest @ ..] => codec::decode(rest)
-                .map_err(|why| Problem::damaged(format!("its first record: {why}")))?,
-            [NO_FOUNDERS, rest @ ..] => no_founders(rest)?,
-            [TERM_AND_VOTE, rest @ ..] => term_and_vote(rest)?,
-            _ => {
-                let version = value.first().copied().unwrap_or_default();
-                return Err(Problem::NotOurs(format!(
-                    "it is of format {version}, and this version of Biglock knows formats {TERM_AND_VOTE} to {VERSION}; use the version that wrote it"
-                )));
-            }
-        };
-        if state.node != id {
-            return Err(Problem::NotOurs(format!(
-                "it belongs to {}, and this is {id}; correct the id, or give this node a folder of its own",
-                state.node
-            )));
-        }
-        Ok(state)
-    }
-}
-
-/// Reads the same fields without the last one.
-fn no_founders(value: &[u8]) -> Result<State, Problem> {
-    let (node, hard_state, writes, snapshot, last) =
-        codec::decode(value).map_err(|why| Problem::damaged(format!("its first record: {why}")))?;
-    Ok(State {
-        node,
-        hard_state,
-        writes,
-        snapshot,
-        last,
-        founders: None,
-    })
-}
-
-/// Reads node, term, whether the node voted, and its vote or zero.
-fn term_and_vote(value: &[u8]) -> Result<State, Problem> {
-    let old: (NodeId, crate::raft::Term, bool, NodeId) =
-        codec::decode(value).map_err(|why| Problem::damaged(format!("its one record: {why}")))?;
-    let (node, term, voted, candidate) = old;
-    let mut state = State::new(node);
-    state.hard_state = HardState {
-        term,
-        voted_for: voted.then_some(candidate),
-    };
-    Ok(state)
+/// The problem with a `record` that cannot be decoded.
+fn malformed(record: &str) -> impl Fn(Malformed) -> Problem {
+    move |why| Problem::Damaged(format!("{record}: {why}"))
 }
 
 /// Reads the first table.
 pub(super) fn read_state(database: &Database, id: NodeId) -> Result<State, Problem> {
-    let transaction = database.begin_read().map_err(redb::Error::from)?;
-    let value = match open(&transaction, STATE)? {
-        None => None,
-        Some(table) => table.get(())?.map(|value| value.value().to_vec()),
+    let record = open(database, STATE)?.map(|table| table.get(()));
+    let Some(record) = record.transpose()?.flatten() else {
+        let why = "it is a database, but none of Biglock's; give the node a folder of its own";
+        return Err(Problem::Refused(why.into()));
     };
-    let value = value.ok_or_else(|| {
-        Problem::NotOurs(
-            "it is a database, but none of Biglock's; give the node a folder of its own".into(),
-        )
-    })?;
-    State::decode(&value, id)
+    let state = decode_state(record.value())?;
+    match state.node == id {
+        true => Ok(state),
+        false => Err(Problem::Refused(other_owner(state.node, id))),
+    }
+}
+
+fn decode_state(record: &[u8]) -> Result<State, Problem> {
+    let (version, fields) = record.split_first().unwrap_or((&0, &[]));
+    let (node, now, founders) = match version {
+        1 => {
+            let (node, term, voted, vote): (NodeId, Term, bool, NodeId) =
+                codec::decode(fields).map_err(malformed("its one record"))?;
+            let mut now = Progress::default();
+            now.hard_state.term = term;
+            now.hard_state.voted_for = voted.then_some(vote);
+            (node, now, None)
+        }
+        2 => {
+            let (node, now) = codec::decode(fields).map_err(malformed("its first record"))?;
+            (node, now, None)
+        }
+        3 => codec::decode(fields).map_err(malformed("its first record"))?,
+        _ => return Err(Problem::Refused(unknown_format(*version, "formats 1 to 3"))),
+    };
+    Ok(State {
+        node,
+        founders,
+        now,
+    })
 }
 
 /// Reads the other tables, and checks them against the first.
-pub(super) fn read(database: &Database, state: &State) -> Result<Stored, Problem> {
-    let transaction = database.begin_read().map_err(redb::Error::from)?;
-    let snapshot = match open(&transaction, SNAPSHOT)? {
-        None => None,
-        Some(table) => snapshot::get(&table)?,
-    };
+pub(super) fn read_stored(database: &Database, state: &State) -> Result<Stored, Problem> {
+    let now = &state.now;
+    let snapshot = open(database, SNAPSHOT)?.map_or(Ok(None), read_snapshot)?;
     let found = snapshot.as_ref().map_or(Position::default(), |s| s.last);
-    if found != state.snapshot {
-        return Err(Problem::damaged(format!(
+    if found != now.snapshot {
+        return Err(Problem::Damaged(format!(
             "its snapshot should be up to entry {}, and is up to entry {}",
-            state.snapshot.index, found.index
+            now.snapshot.index, found.index
         )));
     }
-    let entries = match open(&transaction, LOG)? {
-        None => Vec::new(),
-        Some(table) => read_log(&table, state)?,
-    };
-    let next = state.first() + entries.len() as u64;
-    if next <= state.last {
-        return Err(missing(next, state));
+    let entries = open(database, LOG)?.map_or(Ok(Vec::new()), |table| read_log(table, now))?;
+    let next = now.snapshot.index + 1 + entries.len() as u64;
+    if next <= now.last {
+        return Err(Problem::Damaged(missing(next, now)));
     }
-    Ok(Stored::new(state.hard_state)
+    Ok(Stored::new(now.hard_state)
         .with_founders(state.founders.clone())
         .with_snapshot(snapshot)
         .with_entries(entries))
 }
 
-fn read_log(
-    table: &impl ReadableTable<u64, &'static [u8]>,
-    state: &State,
-) -> Result<Vec<Entry>, Problem> {
-    let mut entries = Vec::new();
-    let mut term = state.snapshot.term;
-    for (expected, record) in (state.first()..).zip(table.range::<u64>(..)?) {
+fn read_snapshot(table: Table<u64>) -> Result<Option<Snapshot>, Problem> {
+    let mut records = table.range::<u64>(..)?;
+    let Some((key, value)) = records.next().transpose()? else {
+        return Ok(None);
+    };
+    if key.value() != HEAD {
+        let what = "the head of the snapshot is missing";
+        return Err(Problem::Damaged(what.into()));
+    }
+    let head: SnapshotHead = codec::decode_within::<_, MAX_RECORD>(value.value())
+        .map_err(malformed("the head of the snapshot"))?;
+    let mut data = Vec::new();
+    for (number, record) in (HEAD + 1..).zip(records) {
+        let (key, block) = record?;
+        if key.value() != number {
+            let what = format!("piece {number} of the snapshot is missing");
+            return Err(Problem::Damaged(what));
+        }
+        if number == HEAD + 1 {
+            // One allocation, limited in case the length is damaged.
+            data.reserve_exact(head.length.min(MAX_RECORD as u64) as usize);
+        }
+        data.extend_from_slice(block.value());
+    }
+    let (found, length) = (data.len() as u64, head.length);
+    if found != length {
+        let what = format!("the snapshot has {found} bytes instead of {length}");
+        return Err(Problem::Damaged(what));
+    }
+    Ok(Some(Snapshot {
+        last: head.last,
+        time: head.time,
+        members: head.members,
+        data: data.into(),
+    }))
+}
+
+fn read_log(table: Table<u64>, now: &Progress) -> Result<Vec<Entry>, Problem> {
+    let (first, last) = (now.snapshot.index + 1, now.last);
+    let (mut entries, mut term) = (Vec::new(), now.snapshot.term);
+    for (expected, record) in (first..).zip(table.range::<u64>(..)?) {
         let (index, value) = record?;
         let index = index.value();
-        if index > expected && expected <= state.last {
-            return Err(missing(expected, state));
+        if index > expected && expected <= last {
+            return Err(Problem::Damaged(missing(expected, now)));
         }
-        if index != expected || index > state.last {
-            return Err(Problem::damaged(format!(
-                "it has an entry {index}, and should have entries {} to {}",
-                state.first(),
-                state.last
-            )));
+        if index != expected || index > last {
+            let what =
+                format!("it has an entry {index}, and should have entries {first} to {last}");
+            return Err(Problem::Damaged(what));
         }
-        let entry: Entry = codec::decode_within::<_, MOST>(value.value())
-            .map_err(|why| Problem::damaged(format!("entry {index}: {why}")))?;
-        if entry.term < term || entry.term > state.hard_state.term {
-            return Err(Problem::damaged(format!(
-                "entry {index} is of {}, which can't be: the one before is of {term}, and the node is in {}",
-                entry.term, state.hard_state.term
-            )));
-        }
+        let entry: Entry = codec::decode_within::<_, MAX_RECORD>(value.value())
+            .map_err(|why| Problem::Damaged(format!("entry {index}: {why}")))?;
+        check_term(index, entry.term, term, now).map_err(Problem::Damaged)?;
         term = entry.term;
         entries.push(entry);
     }
     Ok(entries)
 }
 
-fn missing(index: u64, state: &State) -> Problem {
-    Problem::damaged(format!(
-        "entry {index} is missing: it should have entries {} to {}",
-        state.first(),
-        state.last
-    ))
-}
-
 /// Opens a table, if it exists. Redb creates a table at its first write.
-fn open<K: redb::Key + 'static, V: redb::Value + 'static>(
-    transaction: &ReadTransaction,
-    table: TableDefinition<'_, K, V>,
-) -> Result<Option<redb::ReadOnlyTable<K, V>>, Problem> {
-    match transaction.open_table(table) {
+fn open<K: redb::Key>(
+    database: &Database,
+    table: Definition<K>,
+) -> Result<Option<Table<K>>, Problem> {
+    let name = table.name();
+    match database.begin_read()?.open_table(table) {
         Ok(open) => Ok(Some(open)),
         Err(TableError::TableDoesNotExist(_)) => Ok(None),
         Err(TableError::Storage(error)) => Err(error.into()),
-        Err(error) => Err(Problem::damaged(format!(
-            "its table {}: {error}",
-            table.name()
-        ))),
+        Err(error) => Err(Problem::Damaged(format!("its table {name}: {error}"))),
     }
 }

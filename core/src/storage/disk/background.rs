@@ -4,27 +4,27 @@
 //! writes the log must not wait for that, because votes wait for that thread. A large file is freed
 //! in many jobs, so the next segment does not wait for it either.
 
-use std::io;
+use std::io::{self, SeekFrom};
 use std::time::Duration;
 
-use super::removal::{self, Shrinking};
-use super::reserve::{self, Old};
-use super::shared::{DiskState, Shared, WaiterKind};
-use super::{snapshots, spare};
+use super::log::spare::{self, Prepared, Spare};
+use super::shared::{DiskState, Retired, Shared, WaiterKind};
+use super::snapshot::format;
+use super::space::pace::Growth;
+use super::space::recycled_files::{Kind, RecycledFile};
+use super::space::recycling;
+use super::space::removal::{self, Shrinking};
 use crate::Time;
 use crate::lock::WaitState;
-use crate::raft::Position;
 
 /// While there are old files, the thread checks so often whether the log is idle.
 const IDLE_CHECK: Duration = Duration::from_millis(250);
 
-/// The files that a durable snapshot has replaced.
-#[derive(Debug, Default)]
-pub(super) struct Retired {
-    pub(super) segments: Vec<String>,
-    /// All snapshots before this one.
-    pub(super) before: Position,
-}
+/// So many zeros are written at once, and are durable before the next ones.
+static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
+
+/// The last segment has room for half of the next one. It must not be full before that is prepared.
+const GROWTH: Growth = Growth { min: 0, divisor: 2 };
 
 enum Job {
     Retire(Retired),
@@ -32,8 +32,8 @@ enum Job {
     Prepare(u64),
     /// Free the next part of a file that has no name any more.
     Shrink,
-    /// Free a part of a file of the reserve.
-    Free(Old),
+    /// Free a part of an old file.
+    Free(RecycledFile),
 }
 
 /// Runs jobs until the storage closes. Unless it `waits`, it also returns when no job is due.
@@ -54,8 +54,8 @@ fn next_job(shared: &Shared, is_shrinking: bool, waits: bool) -> Option<Job> {
             if job.is_some() || section.closed || !waits {
                 return job;
             }
-            // Only this thread adds to the reserve.
-            let check = (!section.reserve.is_empty()).then(|| now + IDLE_CHECK);
+            // Only this thread adds old files.
+            let check = (!section.recycled.is_empty()).then(|| now + IDLE_CHECK);
             let due = move |state: &DiskState, now| match state.closed
                 || state.has_request()
                 || check.is_some_and(|at| at <= now)
@@ -82,10 +82,10 @@ fn take_job(state: &mut DiskState, now: Time, is_shrinking: bool) -> Option<Job>
     match state.spare.requested() {
         Some(length) => Some(Job::Prepare(length)),
         None if is_shrinking => Some(Job::Shrink),
-        None => state
-            .reserve
-            .take_unneeded(state.load.rate_at(now))
-            .map(Job::Free),
+        None => {
+            let rate = state.load.rate_at(now);
+            state.recycled.take_unneeded(rate).map(Job::Free)
+        }
     }
 }
 
@@ -93,19 +93,56 @@ fn run_job(shared: &Shared, job: Job, unlinked: &mut Vec<Shrinking>) -> io::Resu
     match job {
         Job::Retire(retired) => {
             // A reader that has one of the segments open finds the old records, or none with the
-            // former seal. Then it fails, as if it had come later.
+            // former salt. Then it fails, as if it had come later.
             let mut names = retired.segments;
-            names.extend(snapshots::before(&*shared.folder, retired.before)?);
-            for surplus in reserve::keep(shared, names)? {
+            names.extend(format::complete_before(&*shared.folder, retired.before)?);
+            for surplus in recycling::keep(shared, names)? {
                 unlinked.extend(removal::unlink(shared, &surplus)?);
             }
         }
-        Job::Prepare(length) => spare::prepare(shared, length),
+        Job::Prepare(length) => prepare_spare(shared, length),
         Job::Shrink => {
-            let rest = unlinked.pop().and_then(Shrinking::free_part);
+            let rest = unlinked.pop().and_then(|file| file.free_part(shared));
             unlinked.extend(rest);
         }
-        Job::Free(old) => reserve::free_part(shared, old)?,
+        Job::Free(old) => recycling::free_part(shared, old)?,
     }
     Ok(())
+}
+
+/// Prepares the file for the next segment, with at least this length.
+fn prepare_spare(shared: &Shared, length: u64) {
+    let spare = match create_spare(shared, length) {
+        Ok(prepared) => Spare::Ready(prepared),
+        // A write of the log will fail too, and has a caller that can report it.
+        Err(error) => {
+            // Users filter by this target.
+            const TARGET: &str = "biglock::storage::disk::spare";
+            tracing::debug!(target: TARGET, "can't prepare the next file of the log: {error}");
+            let _ = shared.folder.remove(spare::NAME);
+            Spare::Failed
+        }
+    };
+    shared.enter("offer the next segment", |state| state.spare = spare);
+}
+
+fn create_spare(shared: &Shared, length: u64) -> io::Result<Prepared> {
+    let mut file = recycling::recycle_or_create(shared, Kind::Segment, spare::NAME)?;
+    // The zeros follow what it has.
+    let used = file.length()?;
+    file.seek(SeekFrom::Start(used))?;
+    let mut pacer = shared.pacer();
+    pacer.growth = GROWTH;
+    for offset in (used..length).step_by(ZEROS.len()) {
+        let part = (length - offset).min(ZEROS.len() as u64);
+        shared.run_paced(&mut pacer, part, || {
+            file.write_all(&ZEROS[..part as usize])?;
+            file.sync()
+        })?;
+    }
+    Ok(Prepared {
+        file,
+        length: length.max(used),
+        was_used: used > 0,
+    })
 }

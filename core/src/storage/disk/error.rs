@@ -1,69 +1,73 @@
 //! The errors of the storage. Each names the file, the cause and the remedy in one text, because
 //! errors are also sent over the network.
 
-use std::error::Error as StdError;
 use std::fmt::Display;
+use std::io;
 use std::path::Path;
 
 use crate::StorageError;
-use crate::raft::Term;
+use crate::raft::NodeId;
 
 /// The remedy for a node that lost its storage.
-pub(in crate::storage) const REPLACE: &str = "remove this node from the cluster and let it join under a new id, with a new folder: its vote is lost";
-
-pub(in crate::storage) type Cause = Box<dyn StdError + Send + Sync>;
+pub(crate) const REPLACE: &str = "remove this node from the cluster and let it join under a new id, with a new folder: its vote is lost";
 
 /// An error with the failed operation, the cause and the remedy.
-pub(in crate::storage) fn failed<E: Into<Cause>>(
-    what: impl Fn() -> String,
-    remedy: &str,
-) -> impl Fn(E) -> StorageError {
-    move |cause| StorageError::new(format!("{}: {} ({remedy})", what(), cause.into()))
+pub(crate) fn failed(action: &str, file: &Path, cause: impl Display, remedy: &str) -> StorageError {
+    let file = file.display();
+    StorageError::new(format!("can't {action} {file}: {cause} ({remedy})"))
 }
 
 /// The error for a file that cannot be written.
-pub(super) fn unwritable<E: Into<Cause>>(file: &Path) -> impl Fn(E) -> StorageError {
-    failed(
-        move || format!("can't write {}", file.display()),
-        "check that the disk has room and is sound, then start the node again",
-    )
+pub(crate) fn unwritable<E: Display>(file: &Path) -> impl Fn(E) -> StorageError {
+    let remedy = "check that the disk has room and is sound, then start the node again";
+    move |cause| failed("write", file, cause, remedy)
 }
 
 /// The error for a file that cannot be read.
-pub(super) fn unreadable<E: Into<Cause>>(file: &Path) -> impl Fn(E) -> StorageError {
+pub(crate) fn unreadable<E: Display>(file: &Path) -> impl Fn(E) -> StorageError {
     move |cause| {
-        StorageError::new(format!(
-            "can't read {}: {} (check the disk, and that this user may read and write the file; if it is damaged, {REPLACE})",
-            file.display(),
-            cause.into()
-        ))
+        let remedy = format!(
+            "check the disk, and that this user may read and write the file; if it is damaged, {REPLACE}"
+        );
+        failed("read", file, cause, &remedy)
     }
 }
 
+/// The error for a file that this node cannot use. `why` includes the remedy.
+pub(crate) fn refused(file: &Path, why: impl Display) -> StorageError {
+    StorageError::new(format!("{}: {why}", file.display()))
+}
+
 /// The error for a file whose content is damaged or lost.
-pub(in crate::storage) fn damaged(file: &Path, what: impl Display) -> StorageError {
-    StorageError::new(format!(
-        "{}: it is damaged: {what} (check the disk; {REPLACE})",
-        file.display()
-    ))
+pub(crate) fn damaged(file: &Path, what: impl Display) -> StorageError {
+    let why = format!("it is damaged: {what} (check the disk; {REPLACE})");
+    refused(file, why)
 }
 
-/// The error for a sound file that this node cannot use. `what` includes the remedy.
-pub(in crate::storage) fn not_ours(file: &Path, what: impl Display) -> StorageError {
-    StorageError::new(format!("{}: {what}", file.display()))
+/// As [`unreadable`], but a file that ends too early is damaged: this `part` of it is missing.
+pub(super) fn truncated(file: &Path, part: &str) -> impl Fn(io::Error) -> StorageError {
+    move |error| match error.kind() {
+        io::ErrorKind::UnexpectedEof => damaged(file, format!("its {part} is missing")),
+        _ => unreadable(file)(error),
+    }
 }
 
-/// The warning about a last `write` that is not whole. It cannot state that the write was not
-/// acknowledged: a power failure can revert the [file](super::writes) that would show it.
-pub(in crate::storage) fn dropped(
-    file: &Path,
-    write: &str,
-    term: Term,
-    last: u64,
-    writes: u64,
-) -> String {
+/// The error for a call that breaks the contract of the storage.
+pub(super) fn misused(file: &Path, what: impl Display) -> StorageError {
+    let why = format!("{what} (this is a bug in Biglock; please report it)");
+    refused(file, why)
+}
+
+/// Why a node refuses a format. `known` names the formats that it reads.
+pub(crate) fn unknown_format(version: u8, known: &str) -> String {
     format!(
-        "{}: it seems that a crash cut off {write}, which is dropped; what is kept: {term} and the log up to entry {last}, as of write {writes} (after a power failure, an acknowledged write that the disk has damaged looks the same)",
-        file.display()
+        "it is of format {version}, and this version of Biglock knows {known}; use the version that wrote it"
+    )
+}
+
+/// Why the node `id` refuses the log of `owner`.
+pub(crate) fn other_owner(owner: NodeId, id: NodeId) -> String {
+    format!(
+        "it belongs to {owner}, and this is {id}; correct the id, or give this node a folder of its own"
     )
 }

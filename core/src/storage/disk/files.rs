@@ -24,7 +24,7 @@ pub trait File: Read + Write + Seek + Send + fmt::Debug {
         self.seek(SeekFrom::End(0))
     }
 
-    /// The number of names of the file, in this folder and in others, if the system tells it.
+    /// The number of names of the file, in this folder and in others, if the system reports it.
     fn names(&self) -> u64 {
         0
     }
@@ -53,7 +53,7 @@ pub trait Folder: Send + Sync + fmt::Debug {
     /// Returns when all names are durable. Syncing a file does not do that.
     fn sync(&self) -> io::Result<()>;
 
-    /// A number for an identity or a seal, which no other folder or file has.
+    /// A number for an identity or a salt, which no other folder or file has.
     fn random(&self) -> io::Result<u64>;
 }
 
@@ -80,11 +80,11 @@ impl File for fs::File {
 
 /// A folder of the file system.
 #[derive(Debug)]
-pub(in crate::storage) struct RealFolder(PathBuf);
+pub(crate) struct RealFolder(PathBuf);
 
 impl RealFolder {
     /// Creates the folder and its parents, if they do not exist, with durable names.
-    pub(in crate::storage) fn make(path: &Path) -> io::Result<RealFolder> {
+    pub(crate) fn make(path: &Path) -> io::Result<RealFolder> {
         make(path)?;
         // A relative path must not change its meaning with the current folder of the process.
         Ok(RealFolder(path::absolute(path)?))
@@ -104,20 +104,12 @@ impl Folder for RealFolder {
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .open(self.path(name))?;
-        Ok(Box::new(file))
+        Ok(Box::new(read_write().open(self.path(name))?))
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .open(self.path(name))?;
+        let path = self.path(name);
+        let file = read_write().create(true).truncate(true).open(path)?;
         Ok(Box::new(file))
     }
 
@@ -136,6 +128,13 @@ impl Folder for RealFolder {
     fn random(&self) -> io::Result<u64> {
         getrandom::u64().map_err(io::Error::other)
     }
+}
+
+/// The options with which the storage opens each file.
+pub(crate) fn read_write() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true);
+    options
 }
 
 /// Creates the folder and those above it that do not exist yet, and makes their names durable.

@@ -11,9 +11,9 @@
 
 use std::io::{self, ErrorKind, Read};
 
+use super::error::{damaged, refused, unreadable, unwritable};
 use super::files::Folder;
-use super::problem::{damaged, not_ours, unreadable, unwritable};
-use super::record::checksum_of;
+use super::log::record::checksum_of;
 use crate::raft::{Identity, NodeId, StorageId};
 use crate::{StorageError, codec};
 
@@ -47,23 +47,19 @@ pub(super) fn open(folder: &dyn Folder, node: NodeId) -> Result<Identity, Storag
         return Err(damaged(&path, "it does not begin like an identity"));
     };
     if version != VERSION {
-        return Err(not_ours(
-            &path,
-            format!("it is of format {version}; use the version of Biglock that wrote it"),
-        ));
+        let why = format!("it is of format {version}; use the version of Biglock that wrote it");
+        return Err(refused(&path, why));
     }
     if checksum != checksum_of(0, payload) {
         return Err(damaged(&path, "its checksum does not match"));
     }
     let (owner, identity): (NodeId, Identity) =
         codec::decode(payload).map_err(|why| damaged(&path, why))?;
-    match owner == node {
-        true => Ok(identity),
-        false => Err(not_ours(
-            &path,
-            format!("it belongs to {owner}, and this is {node}; move only whole folders"),
-        )),
+    if owner != node {
+        let why = format!("it belongs to {owner}, and this is {node}; move only whole folders");
+        return Err(refused(&path, why));
     }
+    Ok(identity)
 }
 
 /// Replaces the identity, and returns when it is durable.

@@ -6,22 +6,21 @@
 //! | thread | waits for | woken by |
 //! |---|---|---|
 //! | the [background](super::background) thread | a job | a write, closing, its timer |
-//! | one that works on a large file | the end of a [pause](super::pace) | closing, its timer |
+//! | one with a large file | the end of a [pause](Shared::run_paced) | closing, its timer |
 //! | the one that closes the storage | the end of all [changes](Shared::change) | the last change |
 
 use std::sync::Arc;
 use std::{fmt, io};
 
-use super::background::Retired;
 use super::files::Folder;
-use super::index::{Index, Place};
-use super::pace::Load;
-use super::reserve::RecycledFiles;
+use super::log::index::{Index, Place};
+use super::log::spare::Spare;
 use super::sizes::Sizes;
-use super::snapshots::Receiving;
-use super::spare::Spare;
+use super::snapshot::blocks::Receiving;
+use super::space::pace::{Load, Pacer};
+use super::space::recycled_files::RecycledFiles;
 use crate::lock::{Guarded, Monitor, Section, WaitState};
-use crate::raft::Suffix;
+use crate::raft::{Position, Suffix};
 use crate::{Clock, Outside};
 
 /// The state that the threads of a storage share.
@@ -35,11 +34,19 @@ pub struct DiskState {
     pub(super) load: Load,
     pub(super) spare: Spare,
     pub(super) retired: Option<Retired>,
-    pub(super) reserve: RecycledFiles,
+    pub(super) recycled: RecycledFiles,
     pub(super) receiving: Option<Receiving>,
     /// The number of [changes](Shared::change) in progress.
     changes: usize,
     pub(super) closed: bool,
+}
+
+/// The files that a durable snapshot has replaced.
+#[derive(Debug, Default)]
+pub(super) struct Retired {
+    pub(super) segments: Vec<String>,
+    /// All snapshots before this one.
+    pub(super) before: Position,
 }
 
 /// The kinds of waiting threads.
@@ -51,7 +58,7 @@ pub enum WaiterKind {
 }
 
 /// What waiting threads observe, and what the invariants compare.
-#[derive(PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 pub struct Digest {
     has_request: bool,
     is_preparing: bool,
@@ -111,8 +118,8 @@ impl Guarded for DiskState {
 
 /// One thread's access to the folder and to the lock.
 #[derive(Clone)]
-pub(super) struct Shared {
-    pub(super) folder: Arc<dyn Folder>,
+pub(crate) struct Shared {
+    pub(crate) folder: Arc<dyn Folder>,
     pub(super) sizes: Sizes,
     pub(super) monitor: Arc<Monitor<DiskState>>,
     /// The name of the thread in panics and diagrams.
@@ -155,7 +162,7 @@ impl Shared {
     ///
     /// # Errors
     /// If the storage is closed. Another node may use the folder then.
-    pub(super) fn change(&self) -> io::Result<Changing> {
+    pub(super) fn change(&self) -> io::Result<ChangeGuard> {
         self.enter("begin a change of files", |state| {
             if state.closed {
                 return Err(io::Error::other("the storage is closed"));
@@ -163,7 +170,40 @@ impl Shared {
             state.changes += 1;
             Ok(())
         })?;
-        Ok(Changing(self.clone()))
+        Ok(ChangeGuard(self.clone()))
+    }
+
+    /// The bytes that were written to the log so far.
+    pub(super) fn log_bytes(&self) -> u64 {
+        self.enter("measure the log", |state| state.load.bytes)
+    }
+
+    /// The pacer for a large file whose first part begins now.
+    pub(super) fn pacer(&self) -> Pacer {
+        Pacer::new(self.log_bytes())
+    }
+
+    /// Writes or frees a `part` of so many bytes, and leaves the disk to the log after that.
+    pub(super) fn run_paced(
+        &self,
+        pacer: &mut Pacer,
+        bytes: u64,
+        part: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let begin = self.monitor.clock().now();
+        part()?;
+        self.enter("leave the disk to the log", |section| {
+            if !pacer.pauses_after(bytes, section.load.bytes) {
+                return;
+            }
+            let end = section.now() + section.now().since(begin) * pacer.pause;
+            let ended = move |state: &DiskState, now| match state.closed || end <= now {
+                true => WaitState::Ready(()),
+                false => WaitState::NotBefore(Some(end)),
+            };
+            section.wait_checked(WaiterKind::Pausing, "the end of a pause for the log", ended);
+        });
+        Ok(())
     }
 
     /// Refuses further changes, ends all pauses, and waits for the changes in progress.
@@ -191,9 +231,9 @@ impl fmt::Debug for Shared {
 
 /// A [change](Shared::change) in progress.
 #[must_use]
-pub(super) struct Changing(Shared);
+pub(super) struct ChangeGuard(Shared);
 
-impl Drop for Changing {
+impl Drop for ChangeGuard {
     fn drop(&mut self) {
         self.0
             .enter("end a change of files", |state| state.changes -= 1);

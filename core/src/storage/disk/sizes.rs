@@ -1,6 +1,7 @@
 //! The sizes at which the storage divides, prepares and frees its files.
 
-use super::pieces::PIECE;
+/// The data in one block of a snapshot, in bytes.
+pub(super) const BLOCK: usize = 64 << 10;
 
 /// All in bytes. Tests and models use small ones, so that a short workload reaches every path.
 #[derive(Clone, Copy, Debug)]
@@ -20,10 +21,10 @@ pub struct Sizes {
     pub freed: u64,
     /// The same while the log is idle.
     pub freed_when_idle: u64,
-    /// The least distance between two places of the index in the same segment. A reader skips the
+    /// The minimum distance between two places of the index in the same segment. A reader skips the
     /// records in between.
     pub stride: u64,
-    /// The data in one piece of a snapshot. It is part of the format.
+    /// The data in one block of a snapshot. It is part of the format.
     pub piece: usize,
 }
 
@@ -38,7 +39,7 @@ impl Default for Sizes {
             freed: 1 << 20,
             freed_when_idle: 32 << 20,
             stride: 64 << 10,
-            piece: PIECE,
+            piece: BLOCK,
         }
     }
 }

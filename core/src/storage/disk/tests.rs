@@ -1,27 +1,35 @@
 //! A disk that fails, and a machine that crashes: the state in which the storage opens afterwards.
 
-mod crashes;
+pub(crate) mod crashes;
 mod damage;
 mod failures;
 mod fake_disk;
-mod migration;
 mod numbers;
-mod reserve;
+mod pace;
+mod recycling;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::files::File;
-use super::*;
-use crate::Time;
-use crate::raft::{Entry, HardState, Members, Payload, Position, Snapshot, Term};
-pub(super) use fake_disk::FakeDisk;
+use super::files::{File, Folder, RealFolder};
+use super::log::write_numbers::{self, WriteNumbers};
+use super::log::{segment, spare};
+use super::shared::Shared;
+use super::sizes::{BLOCK, Sizes};
+use super::space::removal;
+use super::{DiskStorage, background};
+use crate::raft::{
+    Batch, Entry, HardState, Members, NodeId, Payload, Position, Snapshot, Stored, Term,
+};
+use crate::{Clock, Outside, SnapshotStore, Storage, StorageError, Time};
+pub(crate) use fake_disk::FakeDisk;
 
-const NODE: NodeId = NodeId(1);
+pub(crate) const NODE: NodeId = NodeId(1);
 const LONG: u64 = 64 << 20;
 
-fn open(disk: &FakeDisk) -> Result<DiskStorage, StorageError> {
+pub(crate) fn open(disk: &FakeDisk) -> Result<DiskStorage, StorageError> {
     DiskStorage::open_in(
         Arc::new(disk.clone()),
         NODE,
@@ -30,16 +38,16 @@ fn open(disk: &FakeDisk) -> Result<DiskStorage, StorageError> {
     )
 }
 
-pub(super) fn shared(folder: impl Folder + 'static) -> Shared {
+pub(crate) fn shared(folder: impl Folder + 'static) -> Shared {
     Shared::new(Arc::new(folder), Sizes::default(), Clock::manual())
 }
 
-pub(super) fn log_written(shared: &Shared, bytes: usize) {
+fn log_written(shared: &Shared, bytes: usize) {
     let now = shared.monitor.clock().now();
     shared.enter("write", |state| state.load.add(now, bytes));
 }
 
-pub(super) fn pass_time(shared: &Shared) {
+fn pass_time(shared: &Shared) {
     let later = shared.monitor.clock().now() + Duration::from_secs(60);
     shared.monitor.tick(&mut outside(), later);
 }
@@ -92,18 +100,18 @@ fn open_with(disk: &FakeDisk, segments: Segments) -> Result<DiskStorage, Storage
     Ok(storage)
 }
 
-fn outside() -> Outside {
+pub(crate) fn outside() -> Outside {
     Outside::claim("test")
 }
 
-fn vote(term: u64) -> Batch {
+pub(crate) fn vote(term: u64) -> Batch {
     Batch::new(HardState {
         term: Term(term),
         voted_for: Some(NodeId(2)),
     })
 }
 
-fn entries(term: u64, many: u64, size: usize) -> Vec<Entry> {
+pub(crate) fn entries(term: u64, many: u64, size: usize) -> Vec<Entry> {
     let entry = |number| Entry {
         term: Term(term),
         time: Time::from_nanos(number),
@@ -112,7 +120,7 @@ fn entries(term: u64, many: u64, size: usize) -> Vec<Entry> {
     (0..many).map(entry).collect()
 }
 
-fn snapshot(term: u64, index: u64, size: usize) -> Snapshot {
+pub(crate) fn snapshot(term: u64, index: u64, size: usize) -> Snapshot {
     Snapshot {
         last: Position {
             term: Term(term),
@@ -124,10 +132,10 @@ fn snapshot(term: u64, index: u64, size: usize) -> Snapshot {
     }
 }
 
-/// The batches of a storage's life: the founding members, appended entries, a replaced end, one that
-/// is cut off, a snapshot in the middle of the log, one of several pieces beyond its end, and an
-/// empty one.
-fn life() -> Vec<Batch> {
+/// The batches of a storage's life: the founding members, appended entries, a replaced end, one
+/// that is cut off, a snapshot in the middle of the log, one of several blocks beyond its end, and
+/// an empty one.
+pub(crate) fn life() -> Vec<Batch> {
     vec![
         vote(1).with_founders(Members::voting([NODE, NodeId(2)])),
         vote(1).with_log(1, entries(1, 1, 100)),
@@ -138,15 +146,15 @@ fn life() -> Vec<Batch> {
         vote(3).with_snapshot(snapshot(2, 70, 300)),
         vote(3).with_log(85, entries(3, 8, 100)),
         vote(4)
-            .with_snapshot(snapshot(3, 120, pieces::PIECE + 1))
+            .with_snapshot(snapshot(3, 120, BLOCK + 1))
             .with_log(121, entries(4, 40, 40)),
         vote(4).with_snapshot(snapshot(4, 160, 0)),
         vote(5).with_log(161, entries(5, 3, 20)),
     ]
 }
 
-/// The batches of a busy storage: entries and a snapshot, again and again. Each snapshot has another
-/// length than the two before.
+/// The batches of a busy storage: entries and a snapshot, again and again. Each snapshot has
+/// another length than the two before.
 fn cycles() -> Vec<Batch> {
     let cycle = |cycle: u64| {
         let first = cycle * 60;
@@ -154,7 +162,7 @@ fn cycles() -> Vec<Batch> {
             let entries = entries(cycle, 10, 100);
             vote(cycle).with_log(first + 10 * part - 59, entries)
         };
-        let size = pieces::PIECE * (1 + cycle as usize % 3) + 1;
+        let size = BLOCK * (1 + cycle as usize % 3) + 1;
         let snapshot = vote(cycle).with_snapshot(snapshot(cycle, first - 10, size));
         (0..6_u64).map(log).chain([snapshot])
     };
@@ -162,7 +170,7 @@ fn cycles() -> Vec<Batch> {
 }
 
 /// The contents after each number of writes.
-fn states(life: Vec<Batch>) -> Vec<Stored> {
+pub(crate) fn states(life: Vec<Batch>) -> Vec<Stored> {
     let mut states = vec![Stored::default()];
     for batch in life {
         let mut next = states[states.len() - 1].clone();

@@ -1,7 +1,14 @@
 //! The move of an earlier version's database into the log, on a disk that fails.
 
-use super::super::migration::{DATABASE, OldContents, migrate};
-use super::*;
+use std::sync::Arc;
+
+use crate::compat::redb::migration::{self, DATABASE, OldContents};
+use crate::storage::disk::files::Folder;
+use crate::storage::disk::log::write_numbers::WriteNumbers;
+use crate::storage::disk::tests::{
+    FakeDisk, NODE, crashes, entries, life, open, outside, shared, states, vote,
+};
+use crate::{DiskStorage, Storage, StorageError};
 
 /// The contents of a database after this many writes of a storage's life.
 fn contents(writes: usize) -> OldContents {
@@ -20,7 +27,7 @@ fn contents(writes: usize) -> OldContents {
 
 /// Opens a folder whose database has the contents after this many writes.
 fn open_old(disk: &FakeDisk, writes: usize) -> Result<DiskStorage, StorageError> {
-    migrate(&shared(disk.clone()), NODE, |_| Ok(contents(writes)))?;
+    migration::run(&shared(disk.clone()), NODE, |_| Ok(contents(writes)))?;
     open(disk)
 }
 
@@ -28,7 +35,7 @@ fn old_folder(writes: usize) -> FakeDisk {
     let disk = FakeDisk::default();
     disk.put(DATABASE, b"the database");
     if writes > 0 {
-        let (mut numbers, _) = Writes::open(Arc::new(disk.clone())).unwrap();
+        let (mut numbers, _) = WriteNumbers::open(Arc::new(disk.clone())).unwrap();
         numbers.acknowledge(writes as u64).unwrap();
     }
     disk.take_tape();
@@ -99,7 +106,7 @@ fn further_writes_to_the_database_count() {
 fn a_database_that_cannot_be_read_is_not_changed() {
     let disk = old_folder(4);
     let before = disk.state();
-    migrate(&shared(disk.clone()), NODE, |_| {
+    migration::run(&shared(disk.clone()), NODE, |_| {
         Err(StorageError::new("it is damaged"))
     })
     .unwrap_err();

@@ -6,7 +6,7 @@ use super::state::Change;
 
 /// For each part of the log, the place from which it can be read.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub(super) struct Index {
+pub(crate) struct Index {
     places: VecDeque<Place>,
     /// The index after the last entry.
     end: u64,
@@ -17,18 +17,18 @@ pub(super) struct Index {
 /// A part of the log. It ends where the next one begins. Its records follow each other in one
 /// segment, and none of them replaces an entry of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(crate) struct Place {
     /// The index of the first entry.
-    pub(super) first: u64,
+    pub(crate) first: u64,
     /// The first write of the segment.
-    pub(super) segment: u64,
+    pub(crate) segment: u64,
     /// The offset of the record that begins with that entry.
-    pub(super) offset: u64,
+    pub(crate) offset: u64,
 }
 
 impl Index {
     /// Adds a record that was written at this offset. Places are at least `stride` bytes apart.
-    pub(super) fn add(&mut self, change: &Change, segment: u64, offset: u64, stride: u64) {
+    pub(crate) fn add(&mut self, change: &Change, segment: u64, offset: u64, stride: u64) {
         let Some(suffix) = &change.log else {
             return;
         };
@@ -57,7 +57,7 @@ impl Index {
     }
 
     /// Removes the places that have no entry after `index`.
-    pub(super) fn drop_to(&mut self, index: u64) {
+    pub(crate) fn drop_to(&mut self, index: u64) {
         while let Some(next) = self.places.get(1)
             && next.first <= index + 1
         {
@@ -69,7 +69,7 @@ impl Index {
     }
 
     /// The place from which the entry at `index` can be read, and the index after its last entry.
-    pub(super) fn find(&self, index: u64) -> Option<(Place, u64)> {
+    pub(crate) fn find(&self, index: u64) -> Option<(Place, u64)> {
         let after = self.places.partition_point(|place| place.first <= index);
         let end = self.places.get(after).map_or(self.end, |next| next.first);
         let place = *self.places.get(after.checked_sub(1)?)?;
@@ -77,7 +77,7 @@ impl Index {
     }
 
     /// The first write of the oldest segment that has an entry of the log.
-    pub(super) fn oldest_segment(&self) -> Option<u64> {
+    pub(crate) fn oldest_segment(&self) -> Option<u64> {
         self.places.front().map(|place| place.segment)
     }
 }

@@ -2,20 +2,18 @@
 
 use std::io::{BufReader, Seek, SeekFrom};
 
-use bytes::Bytes;
-
 use super::index::Place;
-use super::problem::{damaged, unreadable};
-use super::segment;
-use super::shared::Shared;
 use super::state::Change;
+use super::{record, segment};
 use crate::raft::{Entries, Entry, Suffix};
-use crate::{LogReader, StorageError, codec};
+use crate::storage::disk::error::{damaged, refused, unreadable};
+use crate::storage::disk::shared::Shared;
+use crate::{LogReader, StorageError};
 
 /// Reads the entries of the log. The index has only durable records.
 #[derive(Debug)]
-pub(super) struct Reader {
-    pub(super) shared: Shared,
+pub(crate) struct Reader {
+    pub(crate) shared: Shared,
 }
 
 impl LogReader for Reader {
@@ -46,10 +44,8 @@ impl LogReader for Reader {
             }
         }
         if found.entries.is_empty() {
-            return Err(StorageError::new(format!(
-                "{}: the log does not have entry {first}",
-                self.shared.folder.path("").display()
-            )));
+            let why = format!("the log does not have entry {first}");
+            return Err(refused(&self.shared.folder.path(""), why));
         }
         Ok(found.entries.into())
     }
@@ -69,19 +65,18 @@ impl Reader {
         let name = segment::name(place.segment);
         let path = self.shared.folder.path(&name);
         let opened = self.shared.folder.open(&name).and_then(|mut file| {
-            let seal = segment::read_seal(&mut file)?;
+            let salt = segment::read_salt(&mut file)?;
             file.seek(SeekFrom::Start(place.offset))?;
-            Ok((BufReader::with_capacity(stride as usize, file), seal))
+            Ok((BufReader::with_capacity(stride as usize, file), salt))
         });
-        let (mut file, seal) = opened.map_err(unreadable(&path))?;
+        let (mut file, salt) = opened.map_err(unreadable(&path))?;
         while found.next < end && !found.is_complete() {
-            let record = segment::read_record(&mut file, seal).map_err(unreadable(&path))?;
+            let record = record::read(&mut file, salt).map_err(unreadable(&path))?;
             let Some((header, payload)) = record else {
                 return Err(damaged(&path, format!("entry {} is missing", found.next)));
             };
-            let change: Change =
-                codec::decode_shared::<_, { usize::MAX }>(&Bytes::from(payload))
-                    .map_err(|why| damaged(&path, format!("write {}: {why}", header.number)))?;
+            let change = Change::decode(payload)
+                .map_err(|why| damaged(&path, format!("write {}: {why}", header.number)))?;
             let Some(log) = change.log else {
                 continue;
             };

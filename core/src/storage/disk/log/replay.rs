@@ -2,13 +2,13 @@
 
 use std::collections::VecDeque;
 
-use super::state::Change;
-use crate::raft::{Entries, HardState, Log, Position};
+use super::state::{Change, Progress};
+use crate::raft::{Entries, Log, Position, Term};
 
 /// The entries of the log, as the records have them. The first ones may be missing until a snapshot
 /// covers them, because their segment was deleted.
 #[derive(Debug, Default)]
-pub(super) struct Replayed {
+pub(crate) struct Replayed {
     parts: VecDeque<Part>,
 }
 
@@ -41,7 +41,7 @@ impl Part {
 
 impl Replayed {
     /// Applies a record. `snapshot` is the latest one after that.
-    pub(super) fn apply(&mut self, change: Change, snapshot: Position) {
+    pub(crate) fn apply(&mut self, change: Change, snapshot: Position) {
         if change.snapshot.is_some() {
             while let Some(part) = self.parts.pop_front() {
                 if let Some(rest) = part.cut(snapshot.index + 1, u64::MAX) {
@@ -66,41 +66,48 @@ impl Replayed {
         self.parts.extend(new.cut(snapshot.index + 1, u64::MAX));
     }
 
-    /// Appends the entries to `log`, which ends where they should begin, and checks that the last
-    /// one has the index `last`.
+    /// Appends the entries to `log`, which ends where they should begin, and checks them against
+    /// the state.
     ///
     /// # Errors
     /// If an entry is missing, or has an impossible term.
-    pub(super) fn append_to(
-        self,
-        log: &mut Log,
-        last: u64,
-        hard_state: HardState,
-    ) -> Result<(), String> {
-        let begin = log.last().index + 1;
+    pub(crate) fn append_to(self, log: &mut Log, now: &Progress) -> Result<(), String> {
         for part in self.parts {
             let Position { mut term, index } = log.last();
             if part.first != index + 1 {
-                return Err(missing(index + 1, begin, last));
+                return Err(missing(index + 1, now));
             }
             for (index, entry) in (part.first..).zip(&part.entries) {
-                if entry.term < term || entry.term > hard_state.term {
-                    return Err(format!(
-                        "entry {index} is of {}, which can't be: the one before is of {term}, and the node is in {}",
-                        entry.term, hard_state.term
-                    ));
-                }
+                check_term(index, entry.term, term, now)?;
                 term = entry.term;
             }
             log.append(part.entries);
         }
         match log.last().index {
-            index if index < last => Err(missing(index + 1, begin, last)),
+            index if index < now.last => Err(missing(index + 1, now)),
             _ => Ok(()),
         }
     }
 }
 
-fn missing(index: u64, first: u64, last: u64) -> String {
+/// Checks that the `term` of an entry lies between that of the entry `before` and that of the node.
+pub(crate) fn check_term(
+    index: u64,
+    term: Term,
+    before: Term,
+    now: &Progress,
+) -> Result<(), String> {
+    let current = now.hard_state.term;
+    if term < before || term > current {
+        return Err(format!(
+            "entry {index} is of {term}, which can't be: the one before is of {before}, and the node is in {current}"
+        ));
+    }
+    Ok(())
+}
+
+/// The description of a log that lacks this entry.
+pub(crate) fn missing(index: u64, now: &Progress) -> String {
+    let (first, last) = (now.snapshot.index + 1, now.last);
     format!("entry {index} is missing: it should have entries {first} to {last}")
 }

@@ -1,17 +1,26 @@
 //! What the log adds up to: everything that is stored, except for the entries and the snapshot.
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::codec::{self, Malformed};
 use crate::raft::{Batch, HardState, Members, NodeId, Position, Suffix};
 
 /// The content of a record of the log: a batch, in which the snapshot is only named.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::storage) struct Change {
-    pub(super) hard_state: HardState,
-    pub(super) founders: Option<Members>,
+pub(crate) struct Change {
+    pub(crate) hard_state: HardState,
+    pub(crate) founders: Option<Members>,
     /// The last entry that a new snapshot covers. It names the file.
-    pub(super) snapshot: Option<Position>,
-    pub(super) log: Option<Suffix>,
+    pub(crate) snapshot: Option<Position>,
+    pub(crate) log: Option<Suffix>,
+}
+
+impl Change {
+    /// Decodes the payload of a record. The entries share its memory.
+    pub(crate) fn decode(payload: Vec<u8>) -> Result<Change, Malformed> {
+        codec::decode_shared::<_, { usize::MAX }>(&Bytes::from(payload))
+    }
 }
 
 impl From<Batch> for Change {
@@ -27,29 +36,29 @@ impl From<Batch> for Change {
 
 /// The state after some write. Each segment begins with it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct State {
+pub(crate) struct State {
     /// The node that owns the folder.
-    pub(super) node: NodeId,
+    pub(crate) node: NodeId,
     /// The members with which the node started, if it has started.
-    pub(super) founders: Option<Members>,
-    pub(super) now: Progress,
+    pub(crate) founders: Option<Members>,
+    pub(crate) now: Progress,
 }
 
-/// The part of the state that most writes change.
+/// The part of the state that most writes change. Formats 2 and 3 have the same fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(super) struct Progress {
-    pub(super) hard_state: HardState,
+pub(crate) struct Progress {
+    pub(crate) hard_state: HardState,
     /// The number of writes so far. They are numbered from 1.
-    pub(super) writes: u64,
+    pub(crate) writes: u64,
     /// The last entry in the snapshot, or all zero if there is none. The log begins after it.
-    pub(super) snapshot: Position,
+    pub(crate) snapshot: Position,
     /// The index of the last entry, or that of the snapshot's end if the log is empty.
-    pub(super) last: u64,
+    pub(crate) last: u64,
 }
 
 impl State {
     /// The state of a new node.
-    pub(super) fn new(node: NodeId) -> State {
+    pub(crate) fn new(node: NodeId) -> State {
         State {
             node,
             founders: None,
@@ -58,7 +67,7 @@ impl State {
     }
 
     /// Applies a change whose result is `next`.
-    pub(super) fn advance(&mut self, change: &Change, next: Progress) {
+    pub(crate) fn advance(&mut self, change: &Change, next: Progress) {
         if change.founders.is_some() {
             self.founders.clone_from(&change.founders);
         }
@@ -71,7 +80,7 @@ impl Progress {
     ///
     /// # Errors
     /// If the log would have a gap, or the snapshot would be older.
-    pub(super) fn after(&self, change: &Change) -> Result<Progress, String> {
+    pub(crate) fn after(&self, change: &Change) -> Result<Progress, String> {
         let mut next = *self;
         next.hard_state = change.hard_state;
         next.writes += 1;

@@ -14,26 +14,27 @@
 //! has no database if the file shows a write.
 
 use std::io::{self, Read};
+use std::path::Path;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::files::{File, Folder};
-use super::state::Change;
+use super::state::{Change, Progress};
 use crate::codec;
 use crate::raft::{Position, Term};
+use crate::storage::disk::files::{File, Folder};
 
-pub(in crate::storage) const FILE: &str = "biglock.writes";
+pub(crate) const FILE: &str = "biglock.writes";
 
 const VERSION: u8 = 1;
 
 /// Writes are numbered from 1.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
-pub(in crate::storage) struct Last {
+pub(crate) struct LastWrites {
     /// The last durable write. All before it are durable, too.
-    pub(in crate::storage) acknowledged: u64,
+    pub(crate) acknowledged: u64,
     /// The last write that began.
-    pub(in crate::storage) begun: u64,
+    pub(crate) begun: u64,
     /// The term in that write.
     term: Term,
     /// The last entry of the snapshot in that write, or all zero.
@@ -44,9 +45,9 @@ pub(in crate::storage) struct Last {
     entries: u64,
 }
 
-impl Last {
+impl LastWrites {
     /// The contents of the last write that began, as text.
-    pub(in crate::storage) fn contents(&self) -> String {
+    fn contents(&self) -> String {
         let mut text = self.term.to_string();
         if self.snapshot != Position::default() {
             text += &format!(", a snapshot up to entry {}", self.snapshot.index);
@@ -61,18 +62,50 @@ impl Last {
     }
 }
 
+/// Compares the log in `file`, which ends with the state `now`, with the `last` writes, if they are
+/// known. `is_torn` is whether the file itself shows an interrupted write.
+///
+/// Returns a warning about an interrupted write. It cannot state that the write was not
+/// acknowledged: a power failure can revert the numbers that would show it.
+///
+/// # Errors
+/// If an acknowledged write is missing.
+pub(crate) fn check(
+    file: &Path,
+    now: &Progress,
+    last: Option<&LastWrites>,
+    is_torn: bool,
+) -> Result<Option<String>, String> {
+    let (writes, acknowledged) = (now.writes, last.map_or(0, |last| last.acknowledged));
+    if writes < acknowledged {
+        return Err(format!(
+            "write {acknowledged} was acknowledged, and it has only what was there after write {writes}: it lost the rest, or is an old copy"
+        ));
+    }
+    let write = match last.filter(|last| last.begun > writes) {
+        Some(last) => format!("write {} ({})", last.begun, last.contents()),
+        None if is_torn => "the last write".to_owned(),
+        None => return Ok(None),
+    };
+    let (file, term, last) = (file.display(), now.hard_state.term, now.last);
+    Ok(Some(format!(
+        "{file}: it seems that a crash cut off {write}, which is dropped; what is kept: {term} and the log up to entry {last}, as of write {writes} (after a power failure, an acknowledged write that the disk has damaged looks the same)"
+    )))
+}
+
+/// The open file.
 #[derive(Debug)]
-pub(in crate::storage) struct Writes {
+pub(crate) struct WriteNumbers {
     folder: Arc<dyn Folder>,
     /// `None` until the file is written, if it does not exist or cannot be used.
     file: Option<Box<dyn File>>,
-    last: Last,
+    last: LastWrites,
 }
 
-impl Writes {
+impl WriteNumbers {
     /// Reads the file, without changing it. Also returns its contents, unless it is missing, torn
     /// or of another version.
-    pub(in crate::storage) fn open(folder: Arc<dyn Folder>) -> io::Result<(Writes, Option<Last>)> {
+    pub(crate) fn open(folder: Arc<dyn Folder>) -> io::Result<(WriteNumbers, Option<LastWrites>)> {
         let mut file = match folder.open(FILE) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             file => Some(file?),
@@ -83,7 +116,7 @@ impl Writes {
             file.take(4096).read_to_end(&mut bytes)?;
         }
         let last = decode(&bytes);
-        let writes = Writes {
+        let writes = WriteNumbers {
             folder,
             file: file.filter(|_| last.is_some()),
             last: last.clone().unwrap_or_default(),
@@ -92,9 +125,9 @@ impl Writes {
     }
 
     /// Records that this write begins.
-    pub(in crate::storage) fn begin(&mut self, number: u64, change: &Change) -> io::Result<()> {
+    pub(crate) fn begin(&mut self, number: u64, change: &Change) -> io::Result<()> {
         let log = change.log.as_ref();
-        self.last = Last {
+        self.last = LastWrites {
             acknowledged: self.last.acknowledged,
             begun: number,
             term: change.hard_state.term,
@@ -106,7 +139,7 @@ impl Writes {
     }
 
     /// Records that this write and all before it are durable.
-    pub(in crate::storage) fn acknowledge(&mut self, number: u64) -> io::Result<()> {
+    pub(crate) fn acknowledge(&mut self, number: u64) -> io::Result<()> {
         // From the first write on, the file shows that the folder is in use.
         let first = self.last.acknowledged == 0 && number > 0;
         if (self.last.acknowledged, self.last.begun) != (number, number) || self.file.is_none() {
@@ -135,16 +168,15 @@ impl Writes {
 }
 
 /// The contents are stored twice, to detect a torn or damaged file.
-fn encode(last: &Last) -> Vec<u8> {
+fn encode(last: &LastWrites) -> Vec<u8> {
     let mut once = vec![VERSION];
     once.extend(codec::encode(last));
     once.repeat(2)
 }
 
-fn decode(bytes: &[u8]) -> Option<Last> {
+fn decode(bytes: &[u8]) -> Option<LastWrites> {
     let (once, again) = bytes.split_at(bytes.len() / 2);
     let (version, rest) = once.split_first()?;
-    (once == again && *version == VERSION)
-        .then(|| codec::decode(rest).ok())
-        .flatten()
+    let is_sound = once == again && *version == VERSION;
+    is_sound.then(|| codec::decode(rest).ok())?
 }

@@ -5,23 +5,33 @@
 
 use std::io;
 
-use super::files::{File, Folder};
-use super::pace::Parts;
-use super::shared::Shared;
+use super::pace::Pacer;
+use crate::storage::disk::files::{File, Folder};
+use crate::storage::disk::shared::Shared;
 
-/// A file that has lost its name, and still has its blocks.
-pub(super) struct Shrinking {
+/// A file that is freed in parts.
+pub(crate) struct Shrinking {
     file: Box<dyn File>,
     left: u64,
-    parts: Parts,
+    pacer: Pacer,
 }
 
 impl Shrinking {
     /// Frees a part. Returns the rest, unless the system is to free it at once.
-    pub(super) fn free_part(mut self) -> Option<Shrinking> {
-        let last_part = self.parts.shared.sizes.freed;
-        self.left = cut_part(&mut *self.file, self.left, last_part, &mut self.parts).ok()?;
+    pub(crate) fn free_part(mut self, shared: &Shared) -> Option<Shrinking> {
+        let last_part = shared.sizes.freed;
+        self.cut_part(shared, last_part).ok()?;
         (self.left > last_part).then_some(self)
+    }
+
+    /// Shortens the file by one part, but not below `min`.
+    fn cut_part(&mut self, shared: &Shared, min: u64) -> io::Result<()> {
+        let part = shared.sizes.freed;
+        self.left = min.max(self.left.saturating_sub(part));
+        shared.run_paced(&mut self.pacer, part, || {
+            self.file.shorten(self.left)?;
+            self.file.sync()
+        })
     }
 }
 
@@ -30,7 +40,7 @@ impl Shrinking {
 ///
 /// # Errors
 /// If the file keeps its name.
-pub(super) fn unlink(shared: &Shared, name: &str) -> io::Result<Option<Shrinking>> {
+pub(crate) fn unlink(shared: &Shared, name: &str) -> io::Result<Option<Shrinking>> {
     let file = shared.folder.open(name);
     shared.folder.remove(name)?;
     // Now nothing else can open it.
@@ -38,68 +48,48 @@ pub(super) fn unlink(shared: &Shared, name: &str) -> io::Result<Option<Shrinking
         return Ok(None);
     };
     let left = file.length().unwrap_or(0);
-    let is_read = || shared.enter("check for readers", |state| state.reserve.is_read(name));
+    let is_read = || shared.enter("check for readers", |state| state.recycled.is_read(name));
     // A copy of the folder may consist of hard links to its files.
     if left <= shared.sizes.freed || is_read() || file.names() > 0 {
         return Ok(None);
     }
-    let parts = Parts::new(shared);
-    Ok(Some(Shrinking { file, left, parts }))
+    let pacer = shared.pacer();
+    Ok(Some(Shrinking { file, left, pacer }))
 }
 
 /// Deletes a file, with all its parts.
-pub(super) fn remove(shared: &Shared, name: &str) -> io::Result<()> {
+pub(crate) fn remove(shared: &Shared, name: &str) -> io::Result<()> {
     let mut rest = unlink(shared, name)?;
     while let Some(file) = rest {
-        rest = file.free_part();
+        rest = file.free_part(shared);
     }
     Ok(())
 }
 
-/// Removes everything from this offset on.
-pub(super) fn shorten(shared: &Shared, file: &mut dyn File, length: u64) -> io::Result<()> {
-    let mut left = file.length()?;
-    let mut parts = None;
-    while left > length {
-        let parts = parts.get_or_insert_with(|| Parts::new(shared));
-        left = cut_part(file, left, length, parts)?;
+/// Removes everything from this offset on, and returns the file.
+pub(crate) fn shorten(
+    shared: &Shared,
+    mut file: Box<dyn File>,
+    length: u64,
+) -> io::Result<Box<dyn File>> {
+    let left = file.length()?;
+    if left <= length {
+        return Ok(file);
     }
-    Ok(())
-}
-
-/// Shortens a file of this `length` by one part, but not below `least`. Returns its new length.
-fn cut_part(file: &mut dyn File, length: u64, least: u64, parts: &mut Parts) -> io::Result<u64> {
-    let part = parts.shared.sizes.freed;
-    let left = least.max(length.saturating_sub(part));
-    parts.run(part, || file.shorten(left).and_then(|()| file.sync()))?;
-    Ok(left)
+    let pacer = shared.pacer();
+    let mut shrinking = Shrinking { file, left, pacer };
+    while shrinking.left > length {
+        shrinking.cut_part(shared, length)?;
+    }
+    Ok(shrinking.file)
 }
 
 /// Logs that old files stay. They are deleted when the folder is opened again.
-pub(super) fn report(folder: &dyn Folder, error: &io::Error) {
+pub(crate) fn report(folder: &dyn Folder, error: &io::Error) {
     let folder = folder.path("");
-    tracing::warn!("can't delete old files in {}: {error}", folder.display());
-}
-
-#[cfg(all(test, unix))]
-mod tests {
-    use std::fs;
-
-    use super::*;
-    use crate::storage::disk::files::RealFolder;
-    use crate::storage::disk::tests::shared;
-
-    /// Programs for backups create hard links instead of copies.
-    #[test]
-    fn a_hard_link_to_a_deleted_file_keeps_its_content() {
-        let temporary = tempfile::tempdir().unwrap();
-        let folder = RealFolder::make(&temporary.path().join("data")).unwrap();
-        let (file, link) = (folder.path("log"), temporary.path().join("copy"));
-        let shared = shared(folder);
-        let content = vec![7; 3 * shared.sizes.freed as usize];
-        fs::write(&file, &content).unwrap();
-        fs::hard_link(&file, &link).unwrap();
-        remove(&shared, "log").unwrap();
-        assert!(!file.exists() && fs::read(link).unwrap() == content);
-    }
+    // Users filter by this target.
+    tracing::warn!(
+        target: "biglock::storage::disk::removal",
+        "can't delete old files in {}: {error}", folder.display()
+    );
 }

@@ -4,7 +4,7 @@ use super::fake_disk::State;
 use super::*;
 
 /// Different states that a crash can leave, each with a name for the error message.
-pub(super) fn crashes(state: &State, random: &mut fastrand::Rng) -> Vec<(String, State)> {
+pub(crate) fn crashes(state: &State, random: &mut fastrand::Rng) -> Vec<(String, State)> {
     let all = state.pending();
     let mut crashes: Vec<(String, State)> = Vec::new();
     let mut add = |name: String, state: State| {
@@ -160,8 +160,8 @@ fn an_old_record_in_the_place_of_the_next_one_does_not_count() {
     assert!(disk.state().created() < 15, "files were overwritten");
 }
 
-/// A torn write stays in its segment until that is no longer needed. The segment that replaced it may
-/// lose its name before.
+/// A torn write stays in its segment until that is no longer needed. The segment that replaced it
+/// may lose its name before.
 #[test]
 fn a_torn_write_that_was_replaced_does_not_count() {
     let (disk, mut storage) = lived(ONE, 3);

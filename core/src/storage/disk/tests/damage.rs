@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// Opens a folder that may be damaged, and returns its contents. If it is refused, the error names a
-/// file and the remedy, and nothing was changed.
+/// Opens a folder that may be damaged, and returns its contents. If it is refused, the error names
+/// a file and the remedy, and nothing was changed.
 fn look(disk: &FakeDisk, name: &str) -> Option<(Stored, Option<String>)> {
     let before = disk.state();
     match open(disk) {
@@ -32,7 +32,7 @@ fn a_record_that_is_cut_off_at_any_byte_is_dropped_and_reported() {
     for number in 0..life().len() {
         let (before, storage) = lived(ONE, number);
         let begin = storage.segment.end as usize;
-        let acknowledged = before.content(writes::FILE);
+        let acknowledged = before.content(write_numbers::FILE);
         drop(storage);
         let (disk, storage) = lived(ONE, number + 1);
         let end = storage.segment.end as usize;
@@ -47,7 +47,7 @@ fn a_record_that_is_cut_off_at_any_byte_is_dropped_and_reported() {
         // The file before the record was acknowledged. The first write creates it.
         let begun = match number {
             0 => Vec::new(),
-            _ => begun(&acknowledged, &disk.content(writes::FILE)),
+            _ => begun(&acknowledged, &disk.content(write_numbers::FILE)),
         };
         let states = states(life());
         for at in (begin..=end)
@@ -67,7 +67,7 @@ fn a_record_that_is_cut_off_at_any_byte_is_dropped_and_reported() {
                     cut.resize(whole.len(), 0);
                 }
                 disk.put(&name, &cut);
-                disk.put(writes::FILE, &begun);
+                disk.put(write_numbers::FILE, &begun);
                 let (found, dropped) = look(&disk, &name_of).expect(&name_of);
                 // The last bytes of a record may be zeros.
                 let complete =
@@ -158,7 +158,7 @@ fn damage_before_the_end_is_no_interrupted_write() {
         let mut flipped = whole.clone();
         flipped[at] ^= 0x10;
         disk.put(&name, &flipped);
-        disk.remove(writes::FILE).unwrap();
+        disk.remove(write_numbers::FILE).unwrap();
         assert_eq!(look(&disk, &format!("byte {at}")), None, "byte {at}");
     }
 }
@@ -173,7 +173,7 @@ fn a_dropped_write_is_reported_as_possibly_acknowledged() {
             storage.write(&outside(), batch).unwrap();
         }
         storage.write(&outside(), vote(8)).unwrap();
-        assert_eq!(segment::was_used(storage.segment.seal), segments.prepared);
+        assert_eq!(segment::was_used(storage.segment.salt), segments.prepared);
         let disk = FakeDisk::new(disk.state().crashed(|_, _| false));
         let name = segment::name(storage.segment.first);
         let mut content = disk.content(&name);

@@ -132,9 +132,9 @@ fn a_snapshot_without_room_is_an_error_and_leaves_no_file() {
     for ignored in [false, true] {
         let (disk, mut storage) = lived(ONE, 2);
         let before = disk.names().unwrap();
-        disk.limit(Some(pieces::PIECE * 3 / 2));
+        disk.limit(Some(BLOCK * 3 / 2));
         let mut state = |output: &mut dyn Write| {
-            let mut output = BufWriter::with_capacity(pieces::PIECE, output);
+            let mut output = BufWriter::with_capacity(BLOCK, output);
             let written = (0..4_000).try_for_each(|_| output.write_all(&[7; 100]));
             if ignored { Ok(()) } else { written }
         };

@@ -5,7 +5,8 @@ use std::io::Read;
 
 use super::*;
 use crate::raft::{PartialSnapshot, SnapshotHead};
-use crate::storage::disk::reserve::{Kind, free_part, keep, recycle};
+use crate::storage::disk::space::recycled_files::Kind;
+use crate::storage::disk::space::recycling::{free_part, keep, recycle};
 
 /// Freeing files and allocating others delays the syncs of the log.
 #[test]
@@ -49,7 +50,8 @@ fn an_old_segment_becomes_the_next_one_as_it_is() {
     assert!(storage.load(&outside()).unwrap() == expected);
 }
 
-/// The last segment of a node that was stopped or killed has room, also if what follows is not empty.
+/// The last segment of a node that was stopped or killed has room, also if what follows is not
+/// empty.
 #[test]
 fn a_sound_folder_opens_on_a_full_disk() {
     for is_killed in [false, true] {
@@ -57,7 +59,7 @@ fn a_sound_folder_opens_on_a_full_disk() {
         for batch in cycles() {
             storage.write(&outside(), batch).unwrap();
         }
-        assert!(segment::was_used(storage.segment.seal));
+        assert!(segment::was_used(storage.segment.salt));
         let killed = FakeDisk::new(disk.state());
         drop(storage);
         let disk = if is_killed { killed } else { disk };
@@ -71,7 +73,7 @@ fn a_sound_folder_opens_on_a_full_disk() {
 fn a_snapshot_that_is_read_is_not_overwritten() {
     let (_, mut storage) = lived(ONE, 2);
     let mut take = |index| {
-        let next = vote(3).with_snapshot(snapshot(1, index, 2 * pieces::PIECE));
+        let next = vote(3).with_snapshot(snapshot(1, index, 2 * BLOCK));
         storage.write(&outside(), next).unwrap();
         storage.snapshots.open(snapshot(1, index, 0).last).unwrap()
     };
@@ -81,7 +83,7 @@ fn a_snapshot_that_is_read_is_not_overwritten() {
     }
     let mut read = Vec::new();
     first.read_to_end(&mut read).unwrap();
-    assert!(read == snapshot(1, 1, 2 * pieces::PIECE).data);
+    assert!(read == snapshot(1, 1, 2 * BLOCK).data);
 }
 
 /// A follower gets the latest snapshot while the next one is taken. That needs no third file.
@@ -90,7 +92,7 @@ fn a_reader_of_the_latest_snapshot_keeps_no_other_one() {
     let (disk, mut storage) = lived(ONE, 2);
     let (mut reader, mut created) = (None, Vec::new());
     for index in 1..8 {
-        let next = vote(3).with_snapshot(snapshot(1, index, 2 * pieces::PIECE));
+        let next = vote(3).with_snapshot(snapshot(1, index, 2 * BLOCK));
         storage.write(&outside(), next).unwrap();
         created.push(disk.state().created());
         reader = Some(storage.snapshots.open(snapshot(1, index, 0).last).unwrap());
@@ -99,13 +101,13 @@ fn a_reader_of_the_latest_snapshot_keeps_no_other_one() {
     assert_eq!(created[3..], [created[3]; 4]);
 }
 
-/// After a restart, a transfer goes on after the pieces that are sound. Those of an old snapshot are
-/// sound, too.
+/// After a restart, a transfer goes on after the blocks that are sound. Those of an old snapshot
+/// are sound, too.
 #[test]
-fn no_old_piece_counts_as_received() {
+fn no_old_block_counts_as_received() {
     let (disk, mut storage) = lived(ONE, 2);
     for index in 1..3 {
-        let next = vote(3).with_snapshot(snapshot(1, index, 3 * pieces::PIECE));
+        let next = vote(3).with_snapshot(snapshot(1, index, 3 * BLOCK));
         storage.write(&outside(), next).unwrap();
     }
     let so_far = PartialSnapshot {
@@ -113,18 +115,18 @@ fn no_old_piece_counts_as_received() {
         head: SnapshotHead {
             last: snapshot(3, 99, 0).last,
             time: Time::from_nanos(5),
-            // As long as before, so that the pieces have the same places.
+            // As long as before, so that the blocks have the same places.
             members: snapshot(3, 99, 0).members,
-            length: 3 * pieces::PIECE as u64,
+            length: 3 * BLOCK as u64,
         },
         received: 0,
     };
     let store = storage.snapshot_store().unwrap();
-    store.receive(&so_far, &[7; pieces::PIECE]).unwrap();
+    store.receive(&so_far, &[7; BLOCK]).unwrap();
     drop((store, storage));
     let mut storage = open(&disk).unwrap();
     let partial = storage.snapshot_store().unwrap().partial().unwrap();
-    assert_eq!(partial.received, pieces::PIECE as u64);
+    assert_eq!(partial.received, BLOCK as u64);
 }
 
 /// Programs for backups create hard links instead of copies.
@@ -177,7 +179,7 @@ fn old_files_are_freed_when_the_log_is_idle() {
     assert_eq!(length().sum::<u64>(), 78);
 
     let mut left = Vec::new();
-    while let Some(old) = shared.enter("be idle", |state| state.reserve.take_unneeded(0.0)) {
+    while let Some(old) = shared.enter("be idle", |state| state.recycled.take_unneeded(0.0)) {
         free_part(&shared, old).unwrap();
         left.push(length().sum::<u64>());
     }
@@ -214,4 +216,17 @@ fn real() -> (tempfile::TempDir, Shared) {
     let temporary = tempfile::tempdir().unwrap();
     let folder = RealFolder::make(&temporary.path().join("data")).unwrap();
     (temporary, shared(folder))
+}
+
+/// Programs for backups create hard links instead of copies.
+#[cfg(unix)]
+#[test]
+fn a_hard_link_to_a_deleted_file_keeps_its_content() {
+    let (temporary, shared) = real();
+    let (file, link) = (shared.folder.path("log"), temporary.path().join("copy"));
+    let content = vec![7; 3 * shared.sizes.freed as usize];
+    fs::write(&file, &content).unwrap();
+    fs::hard_link(&file, &link).unwrap();
+    removal::remove(&shared, "log").unwrap();
+    assert!(!file.exists() && fs::read(link).unwrap() == content);
 }

@@ -1,7 +1,10 @@
 //! The move of a whole folder.
 
-use super::harness::{FILE, filled, load, old, open, snapshot, state};
-use super::*;
+use super::crashes::life;
+use super::harness::{filled, load, open, snapshot, state};
+use super::{FILE, old};
+use crate::raft::{Members, Stored};
+use crate::storage::disk::tests::{NODE, entries, vote};
 use crate::{Outside, Storage};
 
 #[test]

@@ -1,9 +1,8 @@
 //! The formats 1 to 3 of the records.
 
-use super::harness::{
-    FILE, LOG, SNAPSHOT, edit, entry, folder, get_state, load, old, open, put_state, refusal,
-    refused, snapshot, state,
-};
+use super::harness::{entry, load, open, refusal, refused, snapshot, state};
+use super::{FILE, edit, folder, get_state, old, put_state};
+use crate::compat::redb::tables::{LOG, SNAPSHOT};
 use crate::raft::{Batch, Members, NodeId, Stored};
 
 #[test]

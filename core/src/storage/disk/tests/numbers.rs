@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn read(disk: &FakeDisk) -> (Writes, Option<(u64, u64)>) {
-    let (writes, last) = Writes::open(Arc::new(disk.clone())).unwrap();
+fn read(disk: &FakeDisk) -> (WriteNumbers, Option<(u64, u64)>) {
+    let (writes, last) = WriteNumbers::open(Arc::new(disk.clone())).unwrap();
     (writes, last.map(|last| (last.acknowledged, last.begun)))
 }
 
@@ -18,11 +18,11 @@ fn a_write_that_only_began_was_not_acknowledged() {
     assert_eq!(read(&disk).1, Some((1, 1)));
 
     // The contents are stored twice, and count only if both copies are equal.
-    let whole = disk.content(writes::FILE);
+    let whole = disk.content(write_numbers::FILE);
     for at in 0..whole.len() {
         let mut damaged = whole.clone();
         damaged[at] ^= 1;
-        disk.put(writes::FILE, &damaged);
+        disk.put(write_numbers::FILE, &damaged);
         assert_eq!(read(&disk).1, None, "byte {at}");
     }
 }

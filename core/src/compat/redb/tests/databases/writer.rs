@@ -5,20 +5,24 @@ use std::sync::Arc;
 
 use redb::{Builder, Database, Durability, Table, WriteTransaction};
 
-use super::{LOG, SNAPSHOT, STATE, State, VERSION};
 use crate::codec;
+use crate::compat::redb::database::CACHE;
+use crate::compat::redb::migration::DATABASE;
+use crate::compat::redb::tables::{HEAD, LOG, SNAPSHOT, STATE, read_state};
 use crate::raft::{Batch, HardState, NodeId, Snapshot, SnapshotHead};
 use crate::storage::disk::files::RealFolder;
-use crate::storage::disk::migration::DATABASE;
-use crate::storage::disk::writes::Writes;
-use crate::storage::redb::CACHE;
-use crate::storage::redb::snapshot::{HEAD, PIECE};
+use crate::storage::disk::log::state::{Change, Progress, State};
+use crate::storage::disk::log::write_numbers::WriteNumbers;
+
+/// The size of a block of a snapshot, in bytes. Redb stores a value in a power of two of pages, and
+/// needs a few bytes of them itself.
+pub const BLOCK: usize = (1 << 20) - 512;
 
 /// The storage of an earlier version, in a folder.
 pub struct OldStorage {
     pub database: Database,
     pub state: State,
-    writes: Writes,
+    writes: WriteNumbers,
 }
 
 impl OldStorage {
@@ -32,7 +36,7 @@ impl OldStorage {
             let nothing = Batch::new(HardState::default());
             commit(&database, &state, &state, &nothing).unwrap();
         } else {
-            state = super::read_state(&database, id).unwrap();
+            state = read_state(&database, id).unwrap();
         }
         OldStorage::over(database, state, folder)
     }
@@ -40,7 +44,7 @@ impl OldStorage {
     /// Uses this database, and the folder for the file with the numbers of the writes.
     pub fn over(database: Database, state: State, folder: &Path) -> OldStorage {
         let folder = RealFolder::make(folder).unwrap();
-        let (writes, _) = Writes::open(Arc::new(folder)).unwrap();
+        let (writes, _) = WriteNumbers::open(Arc::new(folder)).unwrap();
         OldStorage {
             database,
             state,
@@ -50,57 +54,20 @@ impl OldStorage {
 
     /// Writes a batch, durably, completely or not at all.
     pub fn write(&mut self, batch: &Batch) -> Result<(), redb::Error> {
-        let next = self.state.after(batch).unwrap();
-        self.writes
-            .begin(next.writes, &batch.clone().into())
-            .unwrap();
+        let change = Change::from(batch.clone());
+        let mut next = self.state.clone();
+        next.advance(&change, self.state.now.after(&change).unwrap());
+        self.writes.begin(next.now.writes, &change).unwrap();
         commit(&self.database, &self.state, &next, batch)?;
-        self.writes.acknowledge(next.writes).unwrap();
+        self.writes.acknowledge(next.now.writes).unwrap();
         self.state = next;
         Ok(())
     }
 }
 
-impl State {
-    /// The state after this batch.
-    ///
-    /// # Errors
-    /// If the log would have a gap.
-    fn after(&self, batch: &Batch) -> Result<State, String> {
-        let mut next = self.clone();
-        next.hard_state = batch.hard_state;
-        next.writes += 1;
-        if batch.founders.is_some() {
-            next.founders.clone_from(&batch.founders);
-        }
-        if let Some(snapshot) = &batch.snapshot {
-            if snapshot.last.index < self.snapshot.index.max(1) {
-                return Err(format!(
-                    "a snapshot up to entry {} can't take the place of one up to entry {}",
-                    snapshot.last.index, self.snapshot.index
-                ));
-            }
-            next.snapshot = snapshot.last;
-            next.last = next.last.max(snapshot.last.index);
-        }
-        if let Some(suffix) = &batch.log {
-            if suffix.first == 0 || suffix.first > next.last + 1 {
-                return Err(format!(
-                    "entry {} can't follow entry {}",
-                    suffix.first, next.last
-                ));
-            }
-            let last = suffix.first - 1 + suffix.entries.len() as u64;
-            next.last = last.max(next.snapshot.index);
-        }
-        Ok(next)
-    }
-
-    fn encode(&self) -> Vec<u8> {
-        let mut value = vec![VERSION];
-        value.extend(codec::encode(self));
-        value
-    }
+/// The record of format 3.
+fn encode(state: &State) -> Vec<u8> {
+    codec::encode(&(3_u8, state.node, state.now, &state.founders))
 }
 
 /// Writes one batch, durably, completely or not at all.
@@ -118,31 +85,32 @@ fn commit(
     transaction.set_two_phase_commit(false);
     transaction
         .open_table(STATE)?
-        .insert((), after.encode().as_slice())?;
+        .insert((), encode(after).as_slice())?;
     if let Some(snapshot) = &batch.snapshot {
         put(&mut transaction.open_table(SNAPSHOT)?, snapshot)?;
     }
     if batch.snapshot.is_some() || batch.log.is_some() {
-        write_log(&transaction, before, after, batch)?;
+        write_log(&transaction, &before.now, &after.now, batch)?;
     }
     Ok(transaction.commit()?)
 }
 
 fn write_log(
     transaction: &WriteTransaction,
-    before: &State,
-    after: &State,
+    before: &Progress,
+    after: &Progress,
     batch: &Batch,
 ) -> Result<(), redb::Error> {
+    let first = |state: &Progress| state.snapshot.index + 1;
     // The existing entries before this index stay.
     let end = batch.log.as_ref().map_or(u64::MAX, |suffix| suffix.first);
-    let stay = after.first().max(before.first())..end.min(before.last + 1);
-    if stay.is_empty() && before.first() <= before.last {
+    let stay = first(after).max(first(before))..end.min(before.last + 1);
+    if stay.is_empty() && first(before) <= before.last {
         transaction.delete_table(LOG)?;
     }
     let mut table = transaction.open_table(LOG)?;
     if !stay.is_empty() {
-        if before.first() < stay.start {
+        if first(before) < stay.start {
             table.retain_in(..stay.start, |_, _| false)?;
         }
         if stay.end <= before.last {
@@ -152,7 +120,7 @@ fn write_log(
     if let Some(suffix) = &batch.log {
         // Entries that the snapshot contains are not stored again.
         for (index, entry) in (suffix.first..).zip(&suffix.entries) {
-            if index >= after.first() {
+            if index >= first(after) {
                 table.insert(index, codec::encode(entry).as_slice())?;
             }
         }
@@ -170,8 +138,8 @@ fn put(table: &mut Table<'_, u64, &[u8]>, snapshot: &Snapshot) -> Result<(), red
     };
     table.retain(|_, _| false)?;
     table.insert(HEAD, codec::encode(&head).as_slice())?;
-    for (number, piece) in (HEAD + 1..).zip(snapshot.data.chunks(PIECE)) {
-        table.insert(number, piece)?;
+    for (number, block) in (HEAD + 1..).zip(snapshot.data.chunks(BLOCK)) {
+        table.insert(number, block)?;
     }
     Ok(())
 }

@@ -5,10 +5,9 @@ use std::path::Path;
 
 use redb::Database;
 
-use super::harness::{
-    FILE, LOG, SNAPSHOT, WRITES, edit, entry, filled, folder, load, old, open, refusal, refused,
-    snapshot, state,
-};
+use super::harness::{WRITES, entry, filled, load, open, refusal, refused, snapshot, state};
+use super::{FILE, edit, folder, old};
+use crate::compat::redb::tables::{LOG, SNAPSHOT};
 use crate::raft::{Batch, Stored};
 
 #[test]
@@ -86,11 +85,11 @@ fn an_incomplete_snapshot_is_refused_and_not_changed() {
         let batch = batch.with_snapshot(snapshot(1, 4, vec![5; 3_000_000]));
         old(folder, 1).write(&batch).unwrap();
     };
-    for (piece, expected) in [(0, "head"), (1, "piece 1"), (2, "piece 2"), (3, "3000000")] {
+    for (block, expected) in [(0, "head"), (1, "piece 1"), (2, "piece 2"), (3, "3000000")] {
         let folder = filled();
         large(folder.path());
         edit(folder.path(), SNAPSHOT, |table| {
-            table.remove(piece).unwrap();
+            table.remove(block).unwrap();
         });
         refused(folder.path(), &["snapshot", expected, "new id"]);
     }

@@ -1,31 +1,23 @@
-//! Databases as earlier versions left them: what is read of them, and what is refused.
-//!
-//! Among them are those that a machine left that crashed during a write.
+//! The databases that a machine leaves if it crashes during a write.
 //!
 //! The disk here records what redb writes between two syncs. A crash may leave any part of that, in
 //! any order, down to single sectors. Each such file is then opened as a file.
 
-mod damage;
-mod formats;
-mod harness;
-mod migration;
-
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::{fs, io};
 
-use bytes::Bytes;
 use redb::{Builder, StorageBackend};
 
-use super::records::State;
-use super::records::writer::OldStorage;
-use super::*;
-use crate::Time;
-use crate::raft::{Batch, Entry, HardState, Members, Payload, Position, Snapshot, Stored, Term};
+use super::writer::{BLOCK, OldStorage};
+use crate::compat::redb::database::{self, CACHE};
+use crate::compat::redb::migration::DATABASE;
+use crate::raft::{Batch, Stored};
 use crate::storage::disk::files::RealFolder;
-use crate::storage::disk::migration::DATABASE;
-use crate::storage::disk::writes::Writes;
+use crate::storage::disk::log::state::State;
+use crate::storage::disk::log::write_numbers::{LastWrites, WriteNumbers};
+use crate::storage::disk::tests::{NODE, entries, snapshot, vote};
 
-const NODE: NodeId = NodeId(1);
 const SECTOR: usize = 512;
 
 #[derive(Clone, Debug)]
@@ -107,36 +99,8 @@ fn store(disk: &Disk) -> (OldStorage, tempfile::TempDir) {
 }
 
 /// The file with the numbers of the writes.
-fn numbers(folder: &Path) -> (Writes, Option<Last>) {
-    Writes::open(Arc::new(RealFolder::make(folder).unwrap())).unwrap()
-}
-
-fn vote(term: u64) -> Batch {
-    Batch::new(HardState {
-        term: Term(term),
-        voted_for: Some(NodeId(2)),
-    })
-}
-
-fn entries(term: u64, many: u64, size: usize) -> Vec<Entry> {
-    let entry = |number| Entry {
-        term: Term(term),
-        time: Time::from_nanos(number),
-        payload: Payload::Command(vec![(number * 7 + term) as u8; size].into()),
-    };
-    (0..many).map(entry).collect()
-}
-
-fn snapshot(term: u64, index: u64, size: usize) -> Snapshot {
-    Snapshot {
-        last: Position {
-            term: Term(term),
-            index,
-        },
-        time: Time::from_nanos(5),
-        members: Members::voting([NODE, NodeId(2)]),
-        data: Bytes::from_iter((0..size).map(|at| (at / 3) as u8 ^ index as u8)),
-    }
+fn numbers(folder: &Path) -> (WriteNumbers, Option<LastWrites>) {
+    WriteNumbers::open(Arc::new(RealFolder::make(folder).unwrap())).unwrap()
 }
 
 #[test]
@@ -162,15 +126,15 @@ fn a_full_disk_is_an_error_and_what_was_acknowledged_is_there() {
     // Both when the process is killed then, and when it ends normally.
     for _ in 0..2 {
         fs::write(&file, &disk.tape.lock().unwrap().now).unwrap();
-        let examined = examine::examine(&file, NODE, None).unwrap();
+        let examined = database::read(&file, NODE, None).unwrap();
         assert!(examined.stored == acknowledged);
         drop(std::mem::replace(&mut storage, store(&Disk::default()).0));
     }
 }
 
 /// The batches of a storage's life: appended entries, a replaced end, one that is cut off, a
-/// snapshot in the middle of the log, one of several pieces beyond its end, and an empty one.
-fn life() -> Vec<Batch> {
+/// snapshot in the middle of the log, one of several blocks beyond its end, and an empty one.
+pub(super) fn life() -> Vec<Batch> {
     vec![
         vote(1),
         vote(1).with_log(1, entries(1, 1, 100)),
@@ -180,7 +144,7 @@ fn life() -> Vec<Batch> {
         vote(3).with_log(91, vec![]),
         vote(3).with_snapshot(snapshot(2, 70, 3_000)),
         vote(4)
-            .with_snapshot(snapshot(3, 120, snapshot::PIECE + 1))
+            .with_snapshot(snapshot(3, 120, BLOCK + 1))
             .with_log(121, entries(4, 40, 40)),
         vote(4).with_snapshot(snapshot(4, 160, 0)),
     ]
@@ -281,8 +245,10 @@ fn after_a_crash_a_write_is_complete_or_absent() {
             let name = format!("write {number}, {name}");
             fs::write(&file, &image).unwrap();
             // The first write creates the tables. Before it there was no storage.
-            let examined = match examine::examine(&file, NODE, begun.as_ref()) {
-                Err(Problem::NotOurs(_)) if number == 1 => continue,
+            let examined = match database::read(&file, NODE, begun.as_ref()) {
+                Err(error) if number == 1 && error.to_string().contains("none of Biglock's") => {
+                    continue;
+                }
                 examined => examined.unwrap_or_else(|error| panic!("{name}: {error}")),
             };
             if examined.writes == number {
@@ -299,11 +265,11 @@ fn after_a_crash_a_write_is_complete_or_absent() {
                 }
                 // The same if the crash also took the file beside the database. The database itself
                 // may have enough evidence.
-                let examined = examine::examine(&file, NODE, None).unwrap();
+                let examined = database::read(&file, NODE, None).unwrap();
                 assert_eq!(examined.stored, before, "{name}");
                 cut_off += usize::from(examined.dropped.is_some());
                 // If the write was acknowledged, the state is damage and no interrupted write.
-                let error = examine::examine(&file, NODE, acknowledged.as_ref()).err();
+                let error = database::read(&file, NODE, acknowledged.as_ref()).err();
                 let error = error.expect("an acknowledged write is lost").to_string();
                 assert!(
                     error.contains(&format!("write {number} was acknowledged")),
@@ -313,7 +279,7 @@ fn after_a_crash_a_write_is_complete_or_absent() {
         }
         // With all sectors, the write is complete.
         fs::write(&file, &disk.tape.lock().unwrap().now).unwrap();
-        let examined = examine::examine(&file, NODE, acknowledged.as_ref()).unwrap();
+        let examined = database::read(&file, NODE, acknowledged.as_ref()).unwrap();
         assert_eq!((examined.stored, examined.dropped), (now.clone(), None));
     }
     assert!(
@@ -324,7 +290,7 @@ fn after_a_crash_a_write_is_complete_or_absent() {
 
 /// A database with a shorter life, closed normally or killed; its contents, and the numbers of its
 /// writes.
-fn lived(killed: bool) -> (Vec<u8>, Stored, Option<Last>) {
+fn lived(killed: bool) -> (Vec<u8>, Stored, Option<LastWrites>) {
     let original = tempfile::tempdir().unwrap();
     let mut storage = OldStorage::open(original.path(), NODE);
     let mut stored = Stored::default();
@@ -353,9 +319,9 @@ fn damage_never_hides_an_acknowledged_write() {
     for killed in [false, true] {
         let (image, stored, last) = lived(killed);
         let mut refused = 0;
-        let mut look = |name: String, image: &[u8]| {
+        let mut check = |name: String, image: &[u8]| {
             fs::write(&file, image).unwrap();
-            match examine::examine(&file, NODE, last.as_ref()) {
+            match database::read(&file, NODE, last.as_ref()) {
                 Ok(examined) => assert_eq!(examined.stored, stored, "{name}"),
                 Err(_) => refused += 1,
             }
@@ -367,14 +333,14 @@ fn damage_never_hides_an_acknowledged_write() {
         for at in (0..320).step_by(3).chain(somewhere.take(120)) {
             let mut image = image.clone();
             image[at] ^= 1 << (at % 8);
-            look(format!("killed: {killed}, byte {at}"), &image);
+            check(format!("killed: {killed}, byte {at}"), &image);
         }
         // Whole pages of random bytes. No checksum covers the pages in which redb keeps its own
         // state.
         for page in (0..24).chain((24..image.len() / 4096).step_by(8)) {
             let mut image = image.clone();
             image[page * 4096..][..64].fill(0xff);
-            look(format!("killed: {killed}, page {page}"), &image);
+            check(format!("killed: {killed}, page {page}"), &image);
         }
         for length in [
             0,
@@ -386,7 +352,7 @@ fn damage_never_hides_an_acknowledged_write() {
             image.len() - 4096,
             image.len() - 1,
         ] {
-            look(
+            check(
                 format!("killed: {killed}, cut to {length}"),
                 &image[..length],
             );
@@ -414,8 +380,8 @@ fn a_flipped_byte_in_a_record_is_refused() {
             image[at + 50] ^= 1;
         }
         fs::write(&file, &image).unwrap();
-        let error = examine::examine(&file, NODE, last.as_ref()).err();
-        let error = unreadable(&file)(error.expect("a record is damaged")).to_string();
+        let error = database::read(&file, NODE, last.as_ref()).err();
+        let error = error.expect("a record is damaged").to_string();
         assert!(
             error.contains(DATABASE) && error.contains("new id"),
             "{error}"

@@ -1,21 +1,19 @@
-//! The overlay visible the written bytes, and the file does not change.
+//! The overlay returns the written bytes, and the file does not change.
 
 use std::fs;
+use std::path::Path;
 
-use super::*;
+use redb::StorageBackend;
+use redb::backends::FileBackend;
+
+use crate::compat::redb::overlay::Overlay;
+use crate::storage::disk::files::read_write;
 
 fn overlay(path: &Path) -> Overlay {
-    let file = OpenOptions::new().read(true).write(true).open(path);
-    let file = file.expect("it is there");
+    let file = read_write().open(path).expect("it is there");
     let length = file.metadata().expect("it has one").len();
-    Overlay(Arc::new(OverlayFile {
-        below: FileBackend::new(file).expect("no other process uses it"),
-        changes: Mutex::new(Changes {
-            length,
-            visible: length,
-            writes: Vec::new(),
-        }),
-    }))
+    let file = FileBackend::new(file).expect("no other process uses it");
+    Overlay::new(file, length)
 }
 
 #[test]
@@ -33,14 +31,14 @@ fn the_overlay_behaves_like_a_file() {
             match random.u8(0..3) {
                 0 => {
                     let new = random.usize(0..150);
-                    overlay.set_len(new as u64).expect("it is overlay");
+                    overlay.set_len(new as u64).expect("it is in memory");
                     visible.resize(new, 0);
                 }
                 _ if length > 0 => {
                     let from = random.usize(0..length);
                     let to = random.usize(from..length) + 1;
                     let bytes: Vec<u8> = (from..to).map(|_| random.u8(..)).collect();
-                    overlay.write(from as u64, &bytes).expect("it is overlay");
+                    overlay.write(from as u64, &bytes).expect("it is in memory");
                     visible[from..to].copy_from_slice(&bytes);
                 }
                 _ => {}

@@ -1,0 +1,99 @@
+//! Lets redb repair a database in memory, so that reading it never changes the file.
+
+use std::io;
+use std::ops::Bound;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use redb::backends::FileBackend;
+use redb::{BackendError, StorageBackend};
+
+/// A view of a file that keeps writes in memory. Clones share them.
+#[derive(Clone, Debug)]
+pub(super) struct Overlay {
+    below: Arc<FileBackend>,
+    changes: Arc<Mutex<Changes>>,
+}
+
+#[derive(Debug)]
+struct Changes {
+    length: u64,
+    /// How many bytes of the file are visible. Bytes that were cut off do not return.
+    visible: u64,
+    /// The writes, in order. A repair makes about a dozen.
+    writes: Vec<(u64, Vec<u8>)>,
+}
+
+impl Overlay {
+    /// A view of a file of this length.
+    pub(super) fn new(below: FileBackend, length: u64) -> Overlay {
+        let changes = Changes {
+            length,
+            visible: length,
+            writes: Vec::new(),
+        };
+        let (below, changes) = (Arc::new(below), Arc::new(Mutex::new(changes)));
+        Overlay { below, changes }
+    }
+
+    fn changes(&self) -> MutexGuard<'_, Changes> {
+        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl StorageBackend for Overlay {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.changes().length)
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        let changes = self.changes();
+        let end = offset + out.len() as u64;
+        if end > changes.length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        let below = changes.visible.clamp(offset, end) - offset;
+        let (below, beyond) = out.split_at_mut(below as usize);
+        self.below.read(offset, below)?;
+        beyond.fill(0);
+        for (start, bytes) in &changes.writes {
+            let from = offset.max(*start);
+            let to = end.min(start + bytes.len() as u64);
+            if from < to {
+                out[(from - offset) as usize..(to - offset) as usize]
+                    .copy_from_slice(&bytes[(from - start) as usize..(to - start) as usize]);
+            }
+        }
+        Ok(())
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        let mut changes = self.changes();
+        changes.visible = changes.visible.min(length);
+        for (start, bytes) in &mut changes.writes {
+            bytes.truncate(length.saturating_sub(*start) as usize);
+        }
+        changes.length = length;
+        Ok(())
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        self.changes().writes.push((offset, data.to_vec()));
+        Ok(())
+    }
+
+    fn close(&self) -> io::Result<()> {
+        self.below.close()
+    }
+
+    fn try_lock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<bool, BackendError> {
+        self.below.try_lock_range(start, end)
+    }
+
+    fn unlock_range(&self, start: Bound<u64>, end: Bound<u64>) -> Result<(), BackendError> {
+        self.below.unlock_range(start, end)
+    }
+}

@@ -1,0 +1,5 @@
+//! The folders of earlier releases.
+
+#[cfg(feature = "redb")]
+mod databases;
+mod interrupted_migration;

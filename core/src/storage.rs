@@ -1,0 +1,24 @@
+//! The storage of a node: everything that must survive a crash.
+
+pub(crate) mod disk;
+mod error;
+mod memory;
+mod traits;
+
+pub use disk::DiskStorage;
+pub use error::StorageError;
+pub use memory::MemoryStorage;
+pub use traits::{LogReader, SnapshotData, SnapshotStore, Storage};
+
+#[cfg(feature = "redb")]
+#[allow(deprecated, reason = "users of the former name still need it")]
+pub use crate::compat::storage::RedbStorage;
+pub use crate::raft::{Batch, Stored, Suffix};
+
+/// What the models need to run a [`DiskStorage`] over a fake file system. It may change.
+#[doc(hidden)]
+pub mod disk_parts {
+    pub use super::disk::files::{File, Folder};
+    pub use super::disk::shared::DiskState;
+    pub use super::disk::sizes::Sizes;
+}

@@ -1,0 +1,49 @@
+//! The storage on disk.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `log-N.biglock` | a [segment](log::segment) of the log: everything written from write N on |
+//! | `log.next` | the file for the next segment, [prepared](log::spare) while the log is busy |
+//! | `*.old` | a file that is no longer needed, and will be [recycled](space::recycling) |
+//! | `snapshot-I-T.biglock` | a [snapshot] up to the entry with index I and term T |
+//! | `identity.biglock` | the [identity] of the folder and of its cluster |
+//! | `biglock.writes` | the [numbers](log::write_numbers) of the last begun and durable writes |
+//! | `lock` | locked by the process that uses the folder |
+//! | `biglock.redb` | a database of format 1 to 3, until it is [migrated](crate::compat::redb) |
+//!
+//! Each batch is one record at the end of the log, and one sync. A snapshot is durable in its own
+//! file before the record that names it is written. The log is never changed but at its end, and
+//! segments are no longer needed when a snapshot covers their entries.
+//!
+//! Read [`storage`] for the path of a write, and [`opening`] for the start. The storage has
+//! [one lock](shared) and [one thread](background).
+//!
+//! # After a crash
+//!
+//! Every write was durable before the next one began, so a crash can only damage the last record.
+//! It is dropped if it is not whole, unless it is known to be acknowledged. Other damage is an
+//! error: an acknowledged write that is missing, or a damaged record before another one.
+//!
+//! If it is unknown whether the last write was acknowledged, its record may exist only in the cache
+//! of the operating system: Linux keeps it there after a failed sync, and never writes it. The same
+//! can be true for the blocks behind it. So the storage does not trust them, and begins a new
+//! segment. The new segment repeats that record, is durable before anything relies on it, and takes
+//! the place of the end of the one before.
+//!
+//! The disk must write a sector of 512 bytes completely or not at all.
+
+mod background;
+pub(crate) mod error;
+pub(crate) mod files;
+mod identity;
+pub(crate) mod log;
+mod opening;
+pub(crate) mod shared;
+pub(crate) mod sizes;
+pub(crate) mod snapshot;
+mod space;
+mod storage;
+#[cfg(test)]
+pub(crate) mod tests;
+
+pub use storage::DiskStorage;

@@ -1,0 +1,89 @@
+//! The list of the old files that wait to be [recycled](super::recycling), and of their readers.
+
+/// Files are kept if the log will grow by more than their length in so many seconds.
+const KEEP_SECONDS: f64 = 300.0;
+
+/// The part of a file's name that stays when the file becomes old.
+pub(super) fn stem(name: &str) -> &str {
+    name.split('.').next().unwrap_or(name)
+}
+
+/// What a file contained, and what it can contain again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Segment,
+    Snapshot,
+}
+
+impl Kind {
+    pub(super) fn of(name: &str) -> Kind {
+        match name.starts_with("log-") {
+            true => Kind::Segment,
+            false => Kind::Snapshot,
+        }
+    }
+}
+
+/// An old file.
+#[derive(Debug)]
+pub(crate) struct RecycledFile {
+    pub(super) name: String,
+    pub(super) length: u64,
+    /// Whether a reader may have it open. Set when it is taken from the list.
+    pub(super) is_read: bool,
+}
+
+/// The old files in a node's folder.
+#[derive(Debug, Default)]
+pub(crate) struct RecycledFiles {
+    /// In the order in which they became old.
+    pub(super) held: Vec<RecycledFile>,
+    /// For each reader of a snapshot, the name of its file without the ending.
+    pub(super) readers: Vec<String>,
+}
+
+impl RecycledFiles {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.held.is_empty()
+    }
+
+    /// Whether a reader may have this file open. If the file has lost its name, no further one can
+    /// follow.
+    pub(crate) fn is_read(&self, name: &str) -> bool {
+        self.readers.iter().any(|read| read == stem(name))
+    }
+
+    /// Takes a file, unless a log that grows by `rate` bytes a second will need all of them soon.
+    pub(crate) fn take_unneeded(&mut self, rate: f64) -> Option<RecycledFile> {
+        let length: u64 = self.held.iter().map(|old| old.length).sum();
+        let last = self.held.len().checked_sub(1)?;
+        let is_needed = length > 0 && rate * KEEP_SECONDS > length as f64;
+        (!is_needed).then(|| self.take_at(last))
+    }
+
+    pub(super) fn take(&mut self, kind: Kind) -> Option<RecycledFile> {
+        let fits = |old: &RecycledFile| Kind::of(&old.name) == kind;
+        let at = self.held.iter().position(fits)?;
+        Some(self.take_at(at))
+    }
+
+    fn take_at(&mut self, at: usize) -> RecycledFile {
+        let old = self.held.remove(at);
+        let is_read = self.is_read(&old.name);
+        RecycledFile { is_read, ..old }
+    }
+
+    /// Adds a file. One snapshot is enough, so this returns the name of the one before.
+    pub(super) fn add(&mut self, name: String, length: u64) -> Option<String> {
+        let surplus = match Kind::of(&name) {
+            Kind::Snapshot => self.take(Kind::Snapshot),
+            Kind::Segment => None,
+        };
+        self.held.push(RecycledFile {
+            name,
+            length,
+            is_read: false,
+        });
+        surplus.map(|old| old.name)
+    }
+}

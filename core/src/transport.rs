@@ -1,0 +1,11 @@
+//! The transport: how messages leave a node and arrive at it.
+
+mod error;
+mod inbox;
+mod local;
+mod traits;
+
+pub use error::TransportError;
+pub use inbox::{Inbox, Receive};
+pub use local::{LocalNetwork, LocalTransport};
+pub use traits::Transport;
