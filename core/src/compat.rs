@@ -2,3 +2,7 @@
 
 pub(crate) mod encoding;
 pub(crate) mod names;
+pub(crate) mod redb;
+pub mod rules;
+#[cfg(feature = "redb")]
+pub(crate) mod storage;

@@ -1,0 +1,279 @@
+//! Saves, opens, receives and deletes the snapshots of a folder.
+
+use std::io::{self, Read, Write};
+
+use super::blocks::{BlockFile, Receiving, Unfinished};
+use super::format::{
+    COMPLETE, UNFINISHED, encode_head, name, partial_name, partial_position, position, read_head,
+};
+use super::reader::Reader;
+use super::writer::Writer;
+use crate::raft::{PartialSnapshot, Position, Snapshot, SnapshotHead};
+use crate::storage::disk::error::{damaged, misused, unreadable, unwritable};
+use crate::storage::disk::files::File;
+use crate::storage::disk::shared::Shared;
+use crate::storage::disk::space::recycled_files::Kind;
+use crate::storage::disk::space::recycling::{self, ReadGuard};
+use crate::storage::disk::space::removal;
+use crate::{SnapshotData, SnapshotStore, StorageError};
+
+/// The pauses while this node writes its own snapshot, in multiples of the time before them.
+/// Several nodes may share a disk, and take their snapshots at the same time.
+const PAUSE: u32 = 3;
+
+/// The snapshots in a node's folder.
+#[derive(Debug)]
+pub(crate) struct Snapshots {
+    shared: Shared,
+}
+
+impl Snapshots {
+    pub(crate) fn new(shared: &Shared) -> Snapshots {
+        let shared = shared.clone();
+        Snapshots { shared }
+    }
+
+    /// Writes a snapshot whose data is in memory, durably.
+    pub(crate) fn put(&self, snapshot: &Snapshot) -> Result<(), StorageError> {
+        let head = SnapshotHead {
+            last: snapshot.last,
+            time: snapshot.time,
+            members: snapshot.members.clone(),
+            length: 0,
+        };
+        self.save(&head, &mut |to| to.write_all(&snapshot.data))?;
+        Ok(())
+    }
+
+    /// Checks that a complete snapshot is there, and reads its head.
+    pub(crate) fn head(&self, last: Position) -> Result<SnapshotHead, StorageError> {
+        self.reader(last).map(|(head, _)| head)
+    }
+
+    /// Reads all data of a snapshot.
+    pub(crate) fn data(&self, last: Position) -> Result<Vec<u8>, StorageError> {
+        let (head, mut reader) = self.reader(last)?;
+        let mut data = Vec::new();
+        data.reserve_exact(usize::try_from(head.length).unwrap_or(0));
+        let path = self.shared.folder.path(&name(last, COMPLETE));
+        reader.read_to_end(&mut data).map_err(unreadable(&path))?;
+        Ok(data)
+    }
+
+    fn reader(&self, last: Position) -> Result<(SnapshotHead, Reader), StorageError> {
+        let name = name(last, COMPLETE);
+        let path = self.shared.folder.path(&name);
+        // Before the file is opened, so that nothing deletes its data from then on.
+        let guard = ReadGuard::begin(&self.shared, &name);
+        let mut file = match self.shared.folder.open(&name) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Err(damaged(&path, "it is missing"));
+            }
+            file => file.map_err(unreadable(&path))?,
+        };
+        let length = file.length().map_err(unreadable(&path))?;
+        let (head, begin) = read_head(&mut *file, &path)?;
+        let blocks = self.blocks(file, begin);
+        let (expected, index) = (blocks.end(head.length), head.last.index);
+        if head.last != last || length != expected {
+            let what = format!("it has {length} bytes instead of {expected}, up to entry {index}");
+            return Err(damaged(&path, what));
+        }
+        let reader = Reader::new(blocks, path, head.length, guard);
+        Ok((head, reader))
+    }
+
+    fn blocks(&self, file: Box<dyn File>, begin: u64) -> BlockFile {
+        let size = self.shared.sizes.piece;
+        BlockFile { file, begin, size }
+    }
+
+    /// Deletes everything but the snapshot `last`, and what may be received of a later one.
+    pub(crate) fn delete_others(&self, last: Position) -> io::Result<()> {
+        self.delete(|name| {
+            position(name, COMPLETE).is_some_and(|position| position != last)
+                || position(name, UNFINISHED).is_some()
+                || partial_position(name).is_some_and(|(part, _)| part.index <= last.index)
+        })
+    }
+
+    fn delete(&self, which: impl Fn(&str) -> bool) -> io::Result<()> {
+        let names = self.shared.folder.names()?;
+        let mut old = names.iter().filter(|name| which(name));
+        old.try_for_each(|name| removal::remove(&self.shared, name))
+    }
+
+    /// Writes the head at the beginning of a file. The blocks follow it.
+    fn write_head(&self, mut file: Box<dyn File>, head: &SnapshotHead) -> io::Result<BlockFile> {
+        let bytes = encode_head(head);
+        file.write_at(0, &bytes)?;
+        Ok(self.blocks(file, bytes.len() as u64))
+    }
+
+    /// Writes the last block.
+    fn finish(&self, mut data: Unfinished) -> io::Result<Box<dyn File>> {
+        Writer::new(&self.shared, &mut data).finish()?;
+        Ok(data.blocks.file)
+    }
+
+    /// Makes a written file durable, and gives it its final name.
+    fn publish(&self, mut file: Box<dyn File>, from: &str, last: Position) -> io::Result<()> {
+        file.sync()?;
+        self.shared.folder.rename(from, &name(last, COMPLETE))?;
+        self.shared.folder.sync()
+    }
+
+    /// Removes a failed file. After a failed sync, the cache may have bytes that the disk does
+    /// not have, and the next sync succeeds. So no later start may continue the file.
+    fn discard(&self, name: &str) {
+        let _ = self.shared.folder.remove(name);
+    }
+
+    fn write_new(
+        &self,
+        name: &str,
+        head: &SnapshotHead,
+        state: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<u64> {
+        let shared = &self.shared;
+        let changing = shared.change()?;
+        let file = recycling::recycle_or_create(shared, Kind::Snapshot, name)?;
+        let blocks = self.write_head(file, head)?;
+        drop(changing);
+        let mut data = Unfinished::new(blocks, 0, shared.pacer());
+        data.pacer.pause = PAUSE;
+        state(&mut Writer::new(shared, &mut data))?;
+        let _changing = shared.change()?;
+        let mut head = head.clone();
+        head.length = data.length();
+        let end = data.blocks.end(head.length);
+        // A recycled file may have old bytes behind the data.
+        let mut file = removal::shorten(shared, self.finish(data)?, end)?;
+        // The length has a fixed width.
+        file.write_at(0, &encode_head(&head))?;
+        self.publish(file, name, head.last)?;
+        Ok(head.length)
+    }
+
+    /// Replaces all partial snapshots by an empty one.
+    fn begin_receiving(&self, name: &str, new: &PartialSnapshot) -> io::Result<Receiving> {
+        self.delete(|name| partial_position(name).is_some())?;
+        // No recycled file: its blocks must be those of this snapshot, also after a crash.
+        let blocks = self.write_head(self.shared.folder.create(name)?, &new.head)?;
+        Ok(Receiving {
+            term: new.term,
+            head: new.head.clone(),
+            data: Unfinished::new(blocks, 0, self.shared.pacer()),
+        })
+    }
+
+    /// Exchanges the snapshot that is being received. Call it during a [change](Shared::change), so
+    /// that a closed storage keeps no file open.
+    fn swap_receiving(&self, new: Option<Receiving>) -> Option<Receiving> {
+        self.shared.enter("exchange the partial snapshot", |state| {
+            std::mem::replace(&mut state.receiving, new)
+        })
+    }
+}
+
+impl SnapshotStore for Snapshots {
+    fn save(
+        &self,
+        head: &SnapshotHead,
+        state: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<u64, StorageError> {
+        let unfinished = name(head.last, UNFINISHED);
+        let own = Snapshots::new(&self.shared.for_thread("snapshot"));
+        own.write_new(&unfinished, head, state).map_err(|error| {
+            if let Ok(_changing) = own.shared.change() {
+                self.discard(&unfinished);
+            }
+            unwritable(&self.shared.folder.path(&unfinished))(error)
+        })
+    }
+
+    fn open(&self, last: Position) -> Result<Box<dyn SnapshotData>, StorageError> {
+        let (_, reader) = self.reader(last)?;
+        Ok(Box::new(reader))
+    }
+
+    fn receive(&self, so_far: &PartialSnapshot, chunk: &[u8]) -> Result<(), StorageError> {
+        let (term, head, received) = (so_far.term, &so_far.head, so_far.received);
+        let partial = partial_name(head.last, term);
+        let path = self.shared.folder.path(&partial);
+        let _changing = self.shared.change().map_err(unwritable(&path))?;
+        let mut receiving = self.swap_receiving(None);
+        if received == 0 {
+            drop(receiving);
+            let begun = self.begin_receiving(&partial, so_far);
+            receiving = Some(begun.map_err(unwritable(&path))?);
+        }
+        let continues = |known: &&mut Receiving| {
+            (known.term, &known.head, known.data.length()) == (term, head, received)
+        };
+        let written = match receiving.as_mut().filter(continues) {
+            Some(known) => Writer::new(&self.shared, &mut known.data)
+                .write_all(chunk)
+                .inspect_err(|_| self.discard(&partial))
+                .map_err(unwritable(&path)),
+            None => {
+                let what = format!("the piece at {received} does not continue it");
+                Err(misused(&path, what))
+            }
+        };
+        self.swap_receiving(receiving);
+        written
+    }
+
+    fn complete(&self, head: &SnapshotHead) -> Result<(), StorageError> {
+        let path = self.shared.folder.path(&name(head.last, COMPLETE));
+        let _changing = self.shared.change().map_err(unwritable(&path))?;
+        let whole = |known: &Receiving| (&known.head, known.data.length()) == (head, head.length);
+        let Some(received) = self.swap_receiving(None).filter(whole) else {
+            return Err(misused(&path, "it has not been received"));
+        };
+        let partial = partial_name(head.last, received.term);
+        self.finish(received.data)
+            .and_then(|file| self.publish(file, &partial, head.last))
+            .inspect_err(|_| self.discard(&partial))
+            .map_err(unwritable(&self.shared.folder.path(&partial)))
+    }
+
+    fn partial(&self) -> Option<PartialSnapshot> {
+        let _changing = self.shared.change().ok()?;
+        let (folder, size) = (&self.shared.folder, self.shared.sizes.piece as u64);
+        let names = folder.names().ok()?;
+        let (name, (_, term)) = names
+            .iter()
+            .find_map(|name| Some((name, partial_position(name)?)))?;
+        let path = folder.path(name);
+        let mut file = folder.open(name).ok()?;
+        // This fails if the system could not write the file earlier. Its cache may still have the
+        // bytes.
+        file.sync().inspect_err(|_| self.discard(name)).ok()?;
+        let length = file.length().ok()?;
+        let (head, begin) = read_head(&mut *file, &path).ok()?;
+        let blocks = self.blocks(file, begin);
+        // At least one byte is missing, so that another chunk arrives and completes it.
+        let max = head.length.saturating_sub(1) / size;
+        let whole = blocks.whole_blocks(length).min(max);
+        let guard = ReadGuard::begin(&self.shared, name);
+        let mut reader = Reader::new(blocks, path, head.length, guard);
+        let sound = (0..whole).take_while(|number| reader.load(*number).is_ok());
+        let sound = sound.count() as u64;
+        if sound == 0 {
+            return None;
+        }
+        let blocks = self.blocks(folder.open(name).ok()?, begin);
+        self.swap_receiving(Some(Receiving {
+            term,
+            head: head.clone(),
+            data: Unfinished::new(blocks, sound, self.shared.pacer()),
+        }));
+        Some(PartialSnapshot {
+            term,
+            head,
+            received: sound * size,
+        })
+    }
+}

@@ -1,0 +1,161 @@
+//! What a node needs from its network.
+
+use std::sync::Arc;
+
+use super::error::TransportError;
+use super::inbox::Inbox;
+use crate::Outside;
+use crate::raft::{LongMessages, Members, Message, NodeId, ProcessCheck};
+
+/// Carries messages between nodes. It may lose, delay, duplicate and reorder them. It must not
+/// alter or invent any.
+///
+/// The node calls it without its lock, so it may block. The calling thread does nothing else
+/// meanwhile, so dropping a message is better than blocking for long.
+///
+/// A transport sends each [`Message`] to the node that it names, and delivers it to the [`Inbox`]
+/// there. [`Outside`] shows that the calling thread holds no lock, and [`codec`](crate::codec)
+/// turns a message into bytes. Only `start`, `send`, `max_payload` and `stop` are required.
+///
+/// # Example
+///
+/// A transport that encodes and decodes each message, and lets a [`LocalNetwork`] carry it:
+///
+/// [`LocalNetwork`]: crate::LocalNetwork
+///
+/// ```
+/// use std::time::Duration;
+/// use biglock::{Config, Inbox, LocalNetwork, LocalTransport, MemoryStorage, Message, Node};
+/// use biglock::{Outside, Transport, TransportError, codec};
+///
+/// struct Encoding(LocalTransport);
+///
+/// impl Transport for Encoding {
+///     fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
+///         // Starts a thread that calls `inbox.deliver` with each message that arrives.
+///         self.0.start(inbox)
+///     }
+///
+///     fn send(&self, outside: &Outside, messages: &[Message]) {
+///         for message in messages {
+///             let bytes = codec::encode(message);
+///             // The receiving side drops what it cannot decode.
+///             if let Ok(message) = codec::decode(&bytes) {
+///                 self.0.send(outside, &[message]);
+///             }
+///         }
+///     }
+///
+///     fn max_payload(&self) -> usize {
+///         self.0.max_payload()
+///     }
+///
+///     fn stop(&self, outside: &Outside) {
+///         self.0.stop(outside);
+///     }
+/// }
+///
+/// let network = LocalNetwork::new();
+/// let start = |id| {
+///     let transport = Encoding(network.transport(id));
+///     Node::start(Config::new(id, [1, 2]), MemoryStorage::new(), transport, ())
+/// };
+/// let nodes = [start(1)?, start(2)?];
+/// nodes[0].wait_for_leader(Duration::from_secs(30))?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+pub trait Transport: Send + Sync {
+    /// Starts to deliver arriving messages to `inbox`, from the transport's own threads. Called
+    /// once.
+    ///
+    /// # Errors
+    /// If it cannot start. The node does not start then.
+    fn start(&self, inbox: Inbox) -> Result<(), TransportError>;
+
+    /// Sends each message to the node that it names. Called from any thread. Drop what cannot be
+    /// sent: the protocol repeats it.
+    fn send(&self, outside: &Outside, messages: &[Message]);
+
+    /// The most bytes of entries, or of a snapshot, that one message may carry: the sum of
+    /// [`Entry::size`](crate::raft::Entry::size), or the length of a chunk. At least
+    /// [`MIN_PAYLOAD`](crate::node::MIN_PAYLOAD).
+    fn max_payload(&self) -> usize;
+
+    /// The higher limits of a transport that can also carry messages longer than
+    /// [`max_payload`](Transport::max_payload). The nodes of earlier releases cannot receive such
+    /// messages, so these limits apply once all members [know](crate::raft::StateVersion) them.
+    /// Such a transport must send a long message again until it has arrived. `None` by default.
+    fn long_messages(&self) -> Option<LongMessages> {
+        None
+    }
+
+    /// The members of the cluster have changed: the node may send messages to these. Called from
+    /// any thread. The addresses are those of
+    /// [`Change::AddLearner`](crate::raft::Change::AddLearner) and
+    /// [`Node::move_member`](crate::Node::move_member). They are empty for the members with which
+    /// the cluster started, until they move.
+    fn members_changed(&self, _: &Outside, _members: &Members) {}
+
+    /// Checks an address before it is written to the log, where it stays: that of a new member, or
+    /// the new one of a member that moves. By default, every address is valid.
+    ///
+    /// # Errors
+    /// Why no node could send to this address, and how to correct it.
+    fn check_address(&self, _node: NodeId, _address: &str) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// Whether this transport can find out that the process of another node has ended. If so, the
+    /// node calls [`check_process`](Transport::check_process). `false` by default.
+    fn checks_processes(&self) -> bool {
+        false
+    }
+
+    /// Finds out whether the process of a node has ended, without waiting for it. If it has, passes
+    /// `check` to [`Inbox::process_ended`]. Otherwise, or if that cannot be known, does nothing. A
+    /// follower calls this when a heartbeat of its leader is missing. So the cluster need not wait
+    /// for the election timeout.
+    fn check_process(&self, _: &Outside, _check: ProcessCheck) {}
+
+    /// Stops delivering: joins the transport's threads and drops the inbox. Called once, when the
+    /// node shuts down or could not start.
+    fn stop(&self, outside: &Outside);
+}
+
+impl<T: Transport + ?Sized> Transport for Arc<T> {
+    fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
+        (**self).start(inbox)
+    }
+
+    fn send(&self, outside: &Outside, messages: &[Message]) {
+        (**self).send(outside, messages);
+    }
+
+    fn max_payload(&self) -> usize {
+        (**self).max_payload()
+    }
+
+    fn long_messages(&self) -> Option<LongMessages> {
+        (**self).long_messages()
+    }
+
+    fn members_changed(&self, outside: &Outside, members: &Members) {
+        (**self).members_changed(outside, members);
+    }
+
+    fn check_address(&self, node: NodeId, address: &str) -> Result<(), String> {
+        (**self).check_address(node, address)
+    }
+
+    fn checks_processes(&self) -> bool {
+        (**self).checks_processes()
+    }
+
+    fn check_process(&self, outside: &Outside, check: ProcessCheck) {
+        (**self).check_process(outside, check);
+    }
+
+    fn stop(&self, outside: &Outside) {
+        (**self).stop(outside);
+    }
+}
