@@ -110,8 +110,8 @@ struct Context {
     fingerprint: u64,
     /// The situations that occurred.
     reached: goals::Goals,
-    /// The sent messages, if another cluster gets them, too.
-    misdirected: Option<Vec<(Time, Message)>>,
+    /// All sent messages, if they may arrive again, or in another cluster.
+    sent: Option<Vec<(Time, Message)>>,
 }
 
 /// A cluster with its clients.
@@ -166,7 +166,7 @@ impl Sim {
                 at_once: 0,
                 fingerprint: 0,
                 reached: goals::Goals::default(),
-                misdirected: None,
+                sent: None,
             },
             machines: BTreeMap::new(),
             clients: Clients::default(),
@@ -577,8 +577,8 @@ impl Context {
             panic!("{refused}");
         }
         self.mix(message.to.0 ^ message.term.0 << 8);
-        if let Some(misdirected) = &mut self.misdirected {
-            misdirected.push((self.now, message.clone()));
+        if let Some(sent) = &mut self.sent {
+            sent.push((self.now, message.clone()));
         }
         let arrivals = self.network.carry(&mut self.random, self.now, &message);
         for at in arrivals {

@@ -123,10 +123,9 @@ impl Swarm {
     /// Runs another cluster, with or without identities. Some of its messages will arrive here.
     fn misdirect(&mut self) {
         let mut other = Swarm::new(self.sim.random().u64(..), Focus::Snapshots);
-        other.sim.context.misdirected = Some(Vec::new());
         other.cause_faults(20);
         let start = self.sim.now();
-        for (sent, message) in other.sim.context.misdirected.take().unwrap_or_default() {
+        for (sent, message) in other.sim.context.sent.take().unwrap_or_default() {
             if self.one_in(3) {
                 let at = start + sent.since(biglock::Time::ZERO);
                 self.sim.context.at(at, Event::Foreign(message));

@@ -1,12 +1,12 @@
 //! The faults of a swarm test, and the actions of its operator.
 
-use biglock::NodeId;
+use biglock::{Message, NodeId};
 use biglock::raft::{Change, Members, Raft};
 
 use super::{Focus, HEARTBEAT, Swarm, TIMEOUT};
 use crate::simulator::callers::Call;
 use crate::simulator::goals::Reached;
-use crate::simulator::{LinkFaults, Sim, between};
+use crate::simulator::{Event, LinkFaults, Sim, between};
 
 #[derive(Clone, Copy)]
 enum Fault {
@@ -24,6 +24,8 @@ enum Fault {
     ChangeMembers,
     Replace,
     Outage,
+    Replay,
+    Diverge,
     Repair,
 }
 
@@ -44,6 +46,8 @@ impl Swarm {
             Transfer,
             ChangeMembers,
             Outage,
+            Replay,
+            Diverge,
         ];
         kinds.retain(|_| self.one_in(2));
         kinds.extend(match self.focus {
@@ -118,6 +122,8 @@ impl Swarm {
                 self.sim.heal();
             }
             Fault::Outage => {}
+            Fault::Replay => self.replay(id),
+            Fault::Diverge => self.diverge(),
             Fault::Repair => {
                 self.sim.heal();
                 self.ids().into_iter().for_each(|id| self.start(id));
@@ -128,6 +134,60 @@ impl Swarm {
     pub(super) fn isolate(&mut self, id: NodeId) {
         let others: Vec<NodeId> = self.sim.ids().filter(|&other| other != id).collect();
         self.sim.partition(&[&others]);
+    }
+
+    /// Old messages arrive again, while calls wait, and possibly in a later run of their receiver.
+    fn replay(&mut self, id: NodeId) {
+        if self.one_in(2) {
+            self.cause(Fault::Restart, id);
+        }
+        self.call(id, Call::Read);
+        let sent = self.sim.context.sent.iter().flatten().rev();
+        let old = sent.filter(|(_, it)| it.to == id).take(200);
+        let old: Vec<Message> = old.map(|(_, message)| message.clone()).collect();
+        let mut kinds = Vec::new();
+        for message in old {
+            // Rare kinds of messages get their share.
+            let kind = message.body.name();
+            if !kinds.contains(&kind) || self.one_in(16) {
+                kinds.push(kind);
+                let delays = self.up_to(&[1, 30]);
+                let at = self.sim.now() + between(self.sim.random(), &delays);
+                self.sim.context.at(at, Event::Deliver(message));
+            }
+        }
+    }
+
+    /// An isolated leader appends entries of every kind, and its successor others in their place.
+    fn diverge(&mut self) {
+        let old = self.any_leader();
+        self.isolate(old);
+        self.append_any(old);
+        let is_next = |sim: &Sim, id| id != old && sim.leads(id) && sim.term(id) > sim.term(old);
+        let next = |sim: &Sim| sim.ids().find(|&id| is_next(sim, id));
+        self.sim.run_until(TIMEOUT * 2, |sim| next(sim).is_some());
+        if let Some(next) = next(&self.sim) {
+            self.sim.run_for(HEARTBEAT);
+            self.append_any(next);
+        }
+        self.sim.heal();
+    }
+
+    /// Lets a leader append up to two commands and a change of the members.
+    fn append_any(&mut self, leader: NodeId) {
+        for _ in 0..self.choose(&[0, 0, 1, 1, 2]) {
+            let payload = self.payload(leader);
+            self.call(leader, Call::Propose(payload));
+        }
+        let (id, address) = (self.any_node(), format!("host {}", self.sim.random().u8(..)));
+        match self.one_in(2) {
+            true => drop(self.with_raft(leader, |raft, at| raft.move_member(at, id, &address))),
+            false => {
+                let changes = [Change::AddLearner { id, address }, Change::Demote(id)];
+                let change = self.choose(&changes);
+                self.call(leader, Call::Change(change));
+            }
+        }
     }
 
     fn change_weather(&mut self, id: NodeId) {

@@ -70,7 +70,7 @@ impl Swarm {
     }
 
     /// A command or a request to a session. The clients use other keys.
-    fn payload(&mut self, id: NodeId) -> Payload {
+    pub(super) fn payload(&mut self, id: NodeId) -> Payload {
         let size = self.choose(&[1, 10, 10, 60, 120, 400]);
         let key = self.choose(&["a", "b", "c"]);
         let value = format!("{:size$}", self.sim.random().u8(..));

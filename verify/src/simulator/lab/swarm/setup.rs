@@ -29,6 +29,7 @@ impl Swarm {
         let seed = seed ^ ((focus as u64) << 56);
         let mut sim = Sim::of_machines(seed, 0, DiskFaults::default(), |_| {});
         sim.let_clocks_drift(30_000);
+        sim.context.sent = Some(Vec::new());
         let laws = &mut sim.context.laws;
         laws.probes = true;
         laws.sessions = Some(Default::default());
@@ -88,6 +89,9 @@ impl Swarm {
         self.sim.context.spec.replace_folder(id);
         for life in self.sim.machines.values_mut().flat_map(|it| &mut it.life) {
             life.inbox.retain(|message| message.from != id);
+        }
+        if let Some(sent) = &mut self.sim.context.sent {
+            sent.retain(|(_, it)| it.from != id && it.to != id);
         }
         self.sim.context.planned.retain(|Reverse(planned)| {
             !matches!(&planned.event, Event::Deliver(it) if it.from == id || it.to == id)
