@@ -1,26 +1,39 @@
 //! **When** something may happen: the one big lock, and the only access to it.
 //!
 //! This module knows nothing about Raft. [`Monitor`] owns the shared state and its condition
-//! variables. [`Outside`] is a thread's permission to block, which entering the monitor borrows.
-//! [`Clock`] is the source of time. The rules that these types enforce are in [`crate::locking`].
+//! variables, and [`Guarded`] is what it needs to know about that state. [`Outside`] is a thread's
+//! permission to block, which entering the monitor borrows. [`Clock`] is the source of time. The
+//! rules that these types enforce are in [`crate::locking`].
 
-mod brief_wait;
+mod activity;
 mod clock;
+mod debug;
+mod guarded;
 mod monitor;
+mod observer;
+mod oneshot;
 mod outside;
-mod promise;
-mod step;
+mod spin;
+#[doc(hidden)]
 pub mod sync;
 
-pub use brief_wait::spin_wait;
+pub use activity::{Activity, ThreadActivity};
 pub use clock::Clock;
-pub use monitor::{Guarded, Monitor, Observer, Section, WaitState};
+pub(crate) use debug::opaque_debug;
+pub use guarded::{Guarded, WaitState};
+pub use monitor::{Monitor, Section};
+pub use oneshot::{OneshotReceiver, Promise, promise};
 pub use outside::Outside;
-pub use promise::{OneshotReceiver, Promise, promise};
-pub use step::Step;
 #[cfg(feature = "deadlock-detection")]
+#[doc(inline)]
 pub use sync::find_deadlocks;
-pub use sync::{Activity, ThreadActivity};
+
+// For the checker and for the UDP transport.
+#[doc(hidden)]
+pub use {
+    observer::{Observer, Step},
+    spin::spin_wait,
+};
 
 #[doc(hidden)]
 pub use crate::compat::names::lock::*;

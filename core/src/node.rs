@@ -1,58 +1,86 @@
-//! A running node: its threads, and the state that they share.
+//! A running node: the lock and the threads around the protocol.
 //!
-//! [`Node`] is the handle for users. [`NodeThreads`] contains the loops of its threads and
-//! everything that they share. [`NodeState`] is the part behind the lock. All decisions of the
-//! protocol are methods of [`Raft`](crate::raft::Raft).
+//! [`Raft`](crate::raft::Raft) decides, but it cannot wait, send or write. A node keeps it behind
+//! one lock, and a fixed number of threads do the rest. Programs use [`Node`]. A transport that
+//! also serves clients uses [`NodeThreads`] and [`Responder`].
+//!
+//! Each thread repeats the same steps:
+//!
+//! 1. It takes the lock, and waits for its event: a deadline, entries to write, entries to apply.
+//! 2. It passes the event to `Raft`, and takes the resulting work.
+//! 3. It releases the lock, and does the work: it sends, answers callers, writes and applies.
+//! 4. It takes the lock again, and reports the result of a write or of the state machine.
+//!
+//! # The source
+//!
+//! | `core/src/node/` | runs | content |
+//! |---|---|---|
+//! | `state/` | **under the lock** | the shared state, and the body of each critical section |
+//! | `threads/` | outside it | the loop of each thread, one per file |
+//! | `handle/` | outside it | the methods of [`Node`], in the threads of the user |
+//! | `work/` | outside it | what a section hands to its thread: messages, jobs, replies |
+//! | `observe/` | on both sides | status, metrics, log and traces |
+//!
+//! # Reading order
+//!
+//! The page of [`raft`](crate::raft) leads through election, replication and commit as a plain
+//! value. These files run that value. The others can wait.
+//!
+//! | file in `core/src` | shows |
+//! |---|---|
+//! | `lock/monitor.rs` | the lock: `enter` runs a section, `settle` wakes the waiting threads |
+//! | `node/threads.rs` | what the threads share, and the form of a loop, a section and a wait |
+//! | `node/threads/election.rs` | the election timeout, and the count of the votes |
+//! | `node/threads/leader.rs` | heartbeats |
+//! | `node/threads/receive.rs` | one section for each arriving message |
+//! | `node/threads/disk.rs` | one sync for all new entries |
+//! | `node/threads/apply.rs` | committed entries reach the state machine |
+//! | `node/threads/effects.rs` | steps 3 and 4, which all threads share |
+//!
+//! The sections of these loops call `Raft` in `state/protocol.rs`, `state/disk.rs` and
+//! `state/apply.rs`. [`locking`](crate::locking) lists each wait and the sections that end it.
 
-mod applier;
-mod apply_pause;
-mod apply_work;
-mod commit_latency;
 mod config;
-mod critical_sections;
 mod error;
-mod events;
 mod handle;
-mod inbox;
-mod leader_loss;
-mod measures;
-mod member_changes;
-mod metrics;
-mod orderly_end;
-mod pending;
-mod process_checks;
-mod proposal;
-mod receipts;
-mod reports;
-mod snapshot_threads;
-mod snapshots;
+mod observe;
+mod state;
 mod state_machine;
-mod status;
-mod stop_on_panic;
 mod threads;
-mod trace;
-mod watches;
+mod work;
 
-pub use applier::{Applier, ApplyResult, Job, Reply};
-pub use commit_latency::CommitLatency;
 pub use config::{Config, ConfigError, MIN_PAYLOAD};
-pub use critical_sections::{Digest, NodeState, WaiterKind, Work};
 pub use error::{
     ChangeError, ProposeError, ReadError, StartError, Stopped, TransferError, Undecided, WaitError,
 };
-pub use events::{Event, EventFinder, Events};
 pub use handle::Node;
-pub use leader_loss::{LeaderLoss, LostLeader};
-pub use metrics::{Metric, MetricKind, Metrics};
-pub use pending::{Completion, Decided, Responder, Served, SnapshotTaken};
-pub use proposal::{Proposal, SessionCall};
-pub use snapshot_threads::{OpenSnapshots, read_entries};
-pub use snapshots::{FrozenSnapshot, Pieces};
+pub use handle::proposal::{Proposal, SessionCall};
+pub use observe::commit_latency::CommitLatency;
+pub use observe::leader_loss::{LeaderLoss, LostLeader};
+pub use observe::metrics::{Metric, MetricKind, Metrics};
+pub use observe::no_leader::{NoLeader, Votes};
+pub use observe::status::{Leadership, Status, StatusDetails};
 pub use state_machine::{Applied, FrozenState, RestoreError, StateMachine};
-pub use status::{Leadership, NoLeader, Status, StatusDetails, Votes};
 pub use threads::NodeThreads;
-pub use trace::{Mark, Note, Record, Recorder, START, TracedState};
-pub use watches::{Seen, WaitCondition};
+pub use work::applier::Reply;
+pub use work::responder::{Decided, Responder, Served, SnapshotTaken};
+
+// For the checker.
+#[doc(hidden)]
+pub use {
+    observe::events::{Event, EventFinder},
+    observe::log::Events,
+    observe::trace::{Mark, Note, Record, Recorder, START, TracedState},
+    state::NodeState,
+    state::snapshots::Pieces,
+    state::wait_condition::WaitCondition,
+    state::wake_ups::{Digest, WaiterKind},
+    threads::transfer::{OpenSnapshots, read_entries},
+    work::Work,
+    work::applier::{Applier, ApplyResult, Job},
+    work::responder::{Completion, Seen},
+    work::snapshot_data::FrozenSnapshot,
+};
 
 #[doc(hidden)]
 pub use crate::compat::names::node::*;

@@ -59,15 +59,15 @@ impl Guarded for Two {
 }
 
 /// A thread checked its predicate, in this round.
-type Looked = (Side, u64);
+type Checked = (Side, u64);
 
 /// A thread that checks its predicate whenever it wakes. The predicate is false until round 9.
-fn sleeper(monitor: &Arc<Monitor<Two>>, looks: &Sender<Looked>, side: Side, until: Option<Time>) {
-    let (monitor, looks) = (monitor.clone(), looks.clone());
+fn sleeper(monitor: &Arc<Monitor<Two>>, checks: &Sender<Checked>, side: Side, until: Option<Time>) {
+    let (monitor, checks) = (monitor.clone(), checks.clone());
     let sleep = move || {
         monitor.enter(&mut Outside::claim("sleeper"), "wait", |section| {
             section.wait_until(side, "round 9", |two, _| {
-                let _ = looks.send((side, two.round));
+                let _ = checks.send((side, two.round));
                 if two.round == 9 {
                     WaitState::Ready(())
                 } else {
@@ -96,11 +96,11 @@ fn wakes_of(
     until: Option<Time>,
     act: impl FnOnce(&Monitor<Two>, &mut Outside),
 ) {
-    let (sender, looks) = channel();
+    let (sender, checks) = channel();
     let monitor = watchdog::monitor(Monitor::with_clock(Two::default(), Clock::manual()));
     for &side in asleep {
         sleeper(&monitor, &sender, side, until);
-        assert_eq!(looks.recv_timeout(PATIENCE), Ok((side, 0)));
+        assert_eq!(checks.recv_timeout(PATIENCE), Ok((side, 0)));
     }
     let mut outside = Outside::claim("test");
     // All threads sleep when this one has the lock.
@@ -108,19 +108,19 @@ fn wakes_of(
     act(&monitor, &mut outside);
     let mut woken = Vec::new();
     while woken.len() < expected.len() {
-        woken.push(look(&looks, 1));
+        woken.push(next_check(&checks, 1));
     }
     monitor.enter(&mut outside, "end", |two| two.round = 9);
     monitor.disturb(&mut outside);
     for _ in asleep {
-        look(&looks, 9);
+        next_check(&checks, 9);
     }
     let same = woken.len() == expected.len() && expected.iter().all(|side| woken.contains(side));
     assert!(same, "{woken:?} were woken, and not {expected:?}");
 }
 
-fn look(looks: &Receiver<Looked>, round: u64) -> Side {
-    let (side, when) = looks.recv_timeout(PATIENCE).expect("a thread wakes");
+fn next_check(checks: &Receiver<Checked>, round: u64) -> Side {
+    let (side, when) = checks.recv_timeout(PATIENCE).expect("a thread wakes");
     assert_eq!(when, round, "{side:?} was woken too");
     side
 }
@@ -216,12 +216,12 @@ fn sleeping_past_the_alarm_panics() {
 #[test]
 fn a_change_back_after_a_wait_is_a_change() {
     let monitor = watchdog::monitor(Monitor::with_clock(Two::default(), Clock::manual()));
-    let (looked, looks) = channel();
-    let (looked_too, woken) = (looked.clone(), monitor.clone());
+    let (checked, checks) = channel();
+    let (checked_too, woken) = (checked.clone(), monitor.clone());
     let change_back = move || {
         woken.enter(&mut Outside::claim("changer"), "change back", |section| {
             section.wait_until(Side::Left, "a sign", |two, _| {
-                let _ = looked_too.send("changer");
+                let _ = checked_too.send("changer");
                 match two.left {
                     0 => WaitState::NotBefore(None),
                     _ => WaitState::Ready(()),
@@ -231,14 +231,14 @@ fn a_change_back_after_a_wait_is_a_change() {
         });
     };
     thread::Builder::new().spawn(change_back).expect("a thread");
-    assert_eq!(looks.recv_timeout(PATIENCE), Ok("changer"));
+    assert_eq!(checks.recv_timeout(PATIENCE), Ok("changer"));
     let mut outside = Outside::claim("test");
     monitor.enter(&mut outside, "change", |two| two.right = 1);
     let sleeper = monitor.clone();
     let wait = move || {
         sleeper.enter(&mut Outside::claim("sleeper"), "wait", |section| {
             section.wait_until(Side::Right, "the change back", |two, _| {
-                let _ = looked.send(if two.right == 0 { "woken" } else { "sleeper" });
+                let _ = checked.send(if two.right == 0 { "woken" } else { "sleeper" });
                 match two.right {
                     0 => WaitState::Ready(()),
                     _ => WaitState::NotBefore(None),
@@ -247,11 +247,11 @@ fn a_change_back_after_a_wait_is_a_change() {
         });
     };
     thread::Builder::new().spawn(wait).expect("a thread");
-    assert_eq!(looks.recv_timeout(PATIENCE), Ok("sleeper"));
+    assert_eq!(checks.recv_timeout(PATIENCE), Ok("sleeper"));
     monitor.enter(&mut outside, "give the sign", |two| two.left = 1);
-    assert_eq!(looks.recv_timeout(PATIENCE), Ok("changer"));
+    assert_eq!(checks.recv_timeout(PATIENCE), Ok("changer"));
     assert_eq!(
-        looks.recv_timeout(PATIENCE),
+        checks.recv_timeout(PATIENCE),
         Ok("woken"),
         "a thread wakes when a change is reverted"
     );

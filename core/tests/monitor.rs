@@ -100,14 +100,14 @@ fn sleeps(step: Step) -> bool {
 fn waiter<R: Send + 'static>(
     monitor: &Arc<Monitor<Numbers>>,
     events: &Receiver<Event>,
-    look: impl FnMut(&mut Numbers, Time) -> WaitState<R> + Send + 'static,
+    predicate: impl FnMut(&mut Numbers, Time) -> WaitState<R> + Send + 'static,
 ) -> Receiver<R> {
     let (sender, result) = channel();
     let monitor = monitor.clone();
     let wait = move || {
         let mut outside = Outside::claim("waiter");
         let found = monitor.enter(&mut outside, "wait", |section| {
-            section.wait_until((), "a sign", look)
+            section.wait_until((), "a sign", predicate)
         });
         let _ = sender.send(found);
     };
@@ -235,11 +235,11 @@ fn all_waiters_wake() {
 #[test]
 fn a_waiter_tolerates_spurious_wake_ups() {
     let (monitor, events) = watched();
-    let mut looks = 0;
+    let mut checks = 0;
     let waiting = waiter(&monitor, &events, move |numbers, _| {
-        looks += 1;
+        checks += 1;
         if numbers.seen == 3 {
-            WaitState::Ready(looks)
+            WaitState::Ready(checks)
         } else {
             WaitState::NotBefore(None)
         }
@@ -256,7 +256,7 @@ fn a_waiter_tolerates_spurious_wake_ups() {
     assert_eq!(
         waiting.recv_timeout(PATIENCE),
         Ok(6),
-        "one look each, and no more"
+        "one check each, and no more"
     );
 }
 

@@ -30,8 +30,6 @@ mod log;
 mod measures;
 #[path = "node/member_changes.rs"]
 mod member_changes;
-#[path = "node/orderly_end.rs"]
-mod orderly_end;
 #[path = "node/proposals.rs"]
 mod proposals;
 #[path = "node/reasons.rs"]
@@ -40,6 +38,8 @@ mod reasons;
 mod sessions;
 #[path = "node/shutdown.rs"]
 mod shutdown;
+#[path = "node/shutdown_transfer.rs"]
+mod shutdown_transfer;
 #[path = "node/state.rs"]
 mod state;
 #[path = "node/stored_snapshots.rs"]

@@ -5,79 +5,11 @@ use std::ops::{Deref, DerefMut};
 use std::panic::Location;
 use std::sync::Arc;
 
-use super::sync::{self, Activity, Board, CHECKED, Condvar, Mutex, MutexGuard, ThreadActivity};
-use super::{Clock, Outside, Step};
+use super::sync::{self, Board, CHECKED, Condvar, Mutex, MutexGuard};
+use super::{
+    Activity, Clock, Guarded, Observer, Outside, Step, ThreadActivity, WaitState, opaque_debug,
+};
 use crate::Time;
-
-/// A state that a [`Monitor`] can guard.
-pub trait Guarded {
-    /// The part of the state that waiting threads observe. The monitor broadcasts exactly when it
-    /// has changed.
-    type Digest: PartialEq;
-
-    /// The kinds of waiting threads. Each audience waits for one kind of change and has its own
-    /// condition variable on the one lock. A thread that wakes without need delays every thread
-    /// that wants the lock after it.
-    type Audience: Copy + PartialEq + 'static;
-
-    /// All audiences.
-    const AUDIENCES: &'static [Self::Audience];
-
-    /// The observable part of the current state.
-    fn digest(&self) -> Self::Digest;
-
-    /// Whether this audience can observe the difference between two unequal digests. If so, the
-    /// monitor broadcasts to it. Returning `true` without need costs a wake-up; returning `false`
-    /// by mistake loses one. The default is `true`.
-    fn concerns(_: Self::Audience, _before: &Self::Digest, _now: &Self::Digest) -> bool {
-        true
-    }
-
-    /// The next time at which the passing of time changes something for this audience. If it moves
-    /// closer while a thread sleeps until later, the monitor broadcasts to that thread's audience.
-    fn alarm(&self, _: Self::Audience) -> Option<Time> {
-        None
-    }
-
-    /// Whether the change for which this audience waits is expected within some microseconds. The
-    /// thread then looks for it for a moment before it sleeps. The default is `false`.
-    fn is_due_soon(&self, _: Self::Audience) -> bool {
-        false
-    }
-
-    /// Checks the invariants. `before` is the digest from the start of the section. Called whenever
-    /// a thread leaves the section or waits in it.
-    ///
-    /// # Errors
-    /// A sentence that names the broken invariant. The section then panics, and the monitor calls
-    /// [`give_up`](Guarded::give_up).
-    fn check(&self, before: &Self::Digest) -> Result<(), String>;
-
-    /// Called when `section` panicked or broke an invariant. The state may be inconsistent from now
-    /// on, and every waiting thread must be released.
-    fn give_up(&mut self, section: &'static str);
-}
-
-/// The result of a waiting thread's predicate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WaitState<R> {
-    /// The condition holds; the wait ends.
-    Ready(R),
-    /// The condition does not hold. The thread checks it again after the next broadcast, and at
-    /// this time at the latest.
-    NotBefore(Option<Time>),
-}
-
-/// Observes critical sections, for models and traces. The monitor calls it with the lock held, so
-/// it must only take notes.
-pub trait Observer<S>: Send + Sync {
-    /// `thread` made a `step` in `section`. `state` is the state at that step, or `None` for
-    /// [`Step::Wants`] and [`Step::Wakes`].
-    fn observe(&self, thread: &'static str, section: &'static str, step: Step, state: Option<&S>);
-
-    /// `thread` handles this input in its current section. Only checked builds call it.
-    fn handles(&self, _thread: &'static str, _input: &dyn Any) {}
-}
 
 /// One lock, its condition variables, and the state that they guard. [`Monitor::enter`] is the only
 /// access to the state.
@@ -89,6 +21,8 @@ pub struct Monitor<S: Guarded> {
     board: Board,
     observer: Option<Arc<dyn Observer<S>>>,
 }
+
+opaque_debug!(Monitor<S> where S: Guarded);
 
 /// The data behind the lock.
 struct Held<S: Guarded> {
@@ -146,6 +80,7 @@ impl<S: Guarded> Monitor<S> {
     }
 
     /// The same monitor with an observer.
+    #[doc(hidden)]
     pub fn observed_by(mut self, observer: Arc<dyn Observer<S>>) -> Monitor<S> {
         self.observer = Some(observer);
         self
@@ -182,14 +117,14 @@ impl<S: Guarded> Monitor<S> {
             place,
             thread,
             token,
-            in_order: false,
+            is_complete: false,
         };
         section.observe(Step::Entered);
         result = body(&mut section);
         let broadcast = section.settle();
         section.check_sleepers();
         section.observe(Step::Left(broadcast));
-        section.in_order = true;
+        section.is_complete = true;
         drop(section);
         if outside.lasting {
             self.board.set(thread, token, Activity::OutsideAfter(name));
@@ -222,8 +157,13 @@ impl<S: Guarded> Monitor<S> {
 
     /// Wakes every waiting thread without a reason. Each of them must tolerate it: the system may
     /// cause spurious wake-ups too.
+    #[doc(hidden)]
     pub fn disturb(&self, outside: &mut Outside) {
-        self.enter(outside, "disturb the others", |section| section.wake_all());
+        self.enter(outside, "disturb the others", |section| {
+            for &audience in S::AUDIENCES {
+                section.wake(audience);
+            }
+        });
     }
 
     /// Reports a step to the model checker and to the observer.
@@ -275,8 +215,10 @@ pub struct Section<'a, S: Guarded> {
     thread: &'static str,
     token: u64,
     /// Set when the section ends normally. Not set if it is dropped by a panic.
-    in_order: bool,
+    is_complete: bool,
 }
+
+opaque_debug!(Section<'_, S> where S: Guarded);
 
 impl<S: Guarded> Section<'_, S> {
     /// The time at which the lock was taken, or taken again after a wait.
@@ -284,27 +226,27 @@ impl<S: Guarded> Section<'_, S> {
         self.now
     }
 
-    /// Tells the observer what this section handles. Does nothing in the shipped build.
+    /// Reports to the observer what this section handles. Does nothing in the shipped build.
     pub(crate) fn handles(&self, input: &dyn Any) {
         if CHECKED && let Some(observer) = &self.monitor.observer {
             observer.handles(self.thread, input);
         }
     }
 
-    /// Releases the lock and sleeps, as one of this `audience`, until `look` returns
-    /// [`WaitState::Ready`]. Calls `look` again after every broadcast to the audience. `what` completes
+    /// Releases the lock and sleeps, as one of this `audience`, until `predicate` returns
+    /// [`WaitState::Ready`]. Calls it again after every broadcast to the audience. `what` completes
     /// the sentence "the thread waits for ...".
     ///
-    /// Everything that was known before the wait may be outdated after it: `look` receives the
-    /// current state and time.
+    /// Everything that was known before the wait may be outdated after it: `predicate` receives
+    /// the current state and time.
     #[track_caller]
     pub fn wait_until<R>(
         &mut self,
         audience: S::Audience,
         what: &'static str,
-        look: impl FnMut(&mut S, Time) -> WaitState<R>,
+        predicate: impl FnMut(&mut S, Time) -> WaitState<R>,
     ) -> R {
-        self.wait_in_loop(audience, what, look, || None)
+        self.wait_in_loop(audience, what, predicate, || None)
     }
 
     /// As [`wait_until`](Section::wait_until), for a predicate that only reads the state and the
@@ -316,18 +258,14 @@ impl<S: Guarded> Section<'_, S> {
         &mut self,
         audience: S::Audience,
         what: &'static str,
-        look: impl Fn(&S, Time) -> WaitState<R> + Clone + Send + 'static,
+        predicate: impl Fn(&S, Time) -> WaitState<R> + Clone + Send + 'static,
     ) -> R {
         let copy = || -> Predicate<S> {
-            let look = look.clone();
-            Box::new(move |state, now| matches!(look(state, now), WaitState::Ready(_)))
+            let predicate = predicate.clone();
+            Box::new(move |state, now| matches!(predicate(state, now), WaitState::Ready(_)))
         };
-        self.wait_in_loop(
-            audience,
-            what,
-            |state, now| look(state, now),
-            || CHECKED.then(copy),
-        )
+        let check = |state: &mut S, now| predicate(state, now);
+        self.wait_in_loop(audience, what, check, || CHECKED.then(copy))
     }
 
     #[track_caller]
@@ -335,21 +273,19 @@ impl<S: Guarded> Section<'_, S> {
         &mut self,
         audience: S::Audience,
         what: &'static str,
-        mut look: impl FnMut(&mut S, Time) -> WaitState<R>,
-        predicate: impl Fn() -> Option<Predicate<S>>,
+        mut predicate: impl FnMut(&mut S, Time) -> WaitState<R>,
+        copy: impl Fn() -> Option<Predicate<S>>,
     ) -> R {
         let monitor = self.monitor;
         let changed = monitor.condvar(audience);
         loop {
-            let by = match look(&mut self.guard.state, self.now) {
+            let by = match predicate(&mut self.guard.state, self.now) {
                 WaitState::Ready(result) => return result,
                 WaitState::NotBefore(by) => by,
             };
             self.settle();
             self.observe(Step::Waits(what));
-            monitor
-                .board
-                .set(self.thread, self.token, Activity::WaitsFor(what));
+            self.publish(Activity::WaitsFor(what));
             let (thread, token) = (self.thread, self.token);
             let until = by.unwrap_or(Time::NEVER);
             let alarm = self.guard.state.alarm(audience).unwrap_or(Time::NEVER);
@@ -363,7 +299,7 @@ impl<S: Guarded> Section<'_, S> {
                 token,
                 until,
                 what,
-                predicate: predicate(),
+                predicate: copy(),
             });
             self.check_sleepers();
             let timeout = monitor.clock.timeout(by);
@@ -372,9 +308,7 @@ impl<S: Guarded> Section<'_, S> {
                 false => changed.wait(&mut self.guard, timeout),
             }
             self.guard.asleep.retain(|sleeper| sleeper.token != token);
-            monitor
-                .board
-                .set(self.thread, self.token, Activity::Inside(self.name));
+            self.publish(Activity::Inside(self.name));
             self.now = monitor.clock.now();
             self.before = self.guard.state.digest();
             self.observe(Step::Woke);
@@ -421,18 +355,12 @@ impl<S: Guarded> Section<'_, S> {
         }
     }
 
+    /// Whether a thread of this audience would sleep past the audience's alarm.
     fn oversleeps(&self, audience: S::Audience) -> bool {
-        if self
-            .guard
-            .asleep
-            .iter()
-            .all(|sleeper| sleeper.audience != audience)
-        {
-            return false;
-        }
-        let alarm = self.guard.state.alarm(audience).unwrap_or(Time::NEVER);
-        let late = |sleeper: &Sleeper<S>| sleeper.audience == audience && sleeper.until > alarm;
-        self.guard.asleep.iter().any(late)
+        let Held { state, asleep } = &*self.guard;
+        let sleepers = asleep.iter().filter(|sleeper| sleeper.audience == audience);
+        let latest = sleepers.map(|sleeper| sleeper.until).max();
+        latest.is_some_and(|until| state.alarm(audience).is_some_and(|alarm| alarm < until))
     }
 
     /// Broadcasts to this audience.
@@ -447,10 +375,8 @@ impl<S: Guarded> Section<'_, S> {
         });
     }
 
-    fn wake_all(&mut self) {
-        S::AUDIENCES
-            .iter()
-            .for_each(|&audience| self.wake(audience));
+    fn publish(&self, activity: Activity) {
+        self.monitor.board.set(self.thread, self.token, activity);
     }
 
     fn observe(&self, step: Step) {
@@ -475,7 +401,7 @@ impl<S: Guarded> DerefMut for Section<'_, S> {
 
 impl<S: Guarded> Drop for Section<'_, S> {
     fn drop(&mut self) {
-        if !self.in_order {
+        if !self.is_complete {
             self.guard.state.give_up(self.name);
             // Not `wake`: the observer must not be called during a panic.
             self.guard.asleep.clear();

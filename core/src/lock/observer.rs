@@ -1,6 +1,19 @@
-//! The steps of a thread in a critical section.
+//! Observes the steps of threads in critical sections, for models and traces.
 
-/// A step of a thread in a critical section, as an [`Observer`](super::Observer) receives it.
+use std::any::Any;
+
+/// Observes critical sections, for models and traces. The monitor calls it with the lock held, so
+/// it must only take notes.
+pub trait Observer<S>: Send + Sync {
+    /// `thread` made a `step` in `section`. `state` is the state at that step, or `None` for
+    /// [`Step::Wants`] and [`Step::Wakes`].
+    fn observe(&self, thread: &'static str, section: &'static str, step: Step, state: Option<&S>);
+
+    /// `thread` handles this input in its current section. Only checked builds call it.
+    fn handles(&self, _thread: &'static str, _input: &dyn Any) {}
+}
+
+/// A step of a thread in a critical section, as an [`Observer`] receives it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {

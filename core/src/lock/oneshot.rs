@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use super::Outside;
 use super::sync::{Condvar, Mutex};
+use super::{Clock, Outside, opaque_debug};
 use crate::Time;
 
 /// The half of the thread that answers. If it is dropped, the wait ends without an answer.
@@ -21,26 +21,31 @@ pub struct Promise<T>(Option<Arc<Cell<T>>>);
 /// was dropped.
 pub struct OneshotReceiver<T>(Arc<Cell<T>>);
 
+opaque_debug!(Promise<T> where T);
+opaque_debug!(OneshotReceiver<T> where T);
+
 struct Cell<T> {
     content: Mutex<Content<T>>,
-    kept: Condvar,
+    filled: Condvar,
 }
 
 enum Content<T> {
+    /// No value has arrived. `waited_for`: a thread waits for it.
     Empty {
         waited_for: bool,
     },
     /// A task waits, and this wakes it.
     Polled(Waker),
-    Kept(T),
-    Broken,
+    Filled(T),
+    /// The promise was dropped, or the value was taken.
+    Closed,
 }
 
 /// Creates a cell, and returns both halves.
 pub fn promise<T>() -> (Promise<T>, OneshotReceiver<T>) {
     let cell = Arc::new(Cell {
         content: Mutex::new(Content::Empty { waited_for: false }),
-        kept: Condvar::new(),
+        filled: Condvar::new(),
     });
     (Promise(Some(cell.clone())), OneshotReceiver(cell))
 }
@@ -49,7 +54,7 @@ impl<T> Promise<T> {
     /// Stores the answer and wakes the waiting thread.
     pub fn fulfill(mut self, _: &Outside, value: T) {
         if let Some(cell) = self.0.take() {
-            cell.fill(Content::Kept(value));
+            cell.fill(Content::Filled(value));
         }
     }
 
@@ -63,7 +68,7 @@ impl<T> Promise<T> {
 impl<T> Drop for Promise<T> {
     fn drop(&mut self) {
         if let Some(cell) = self.0.take() {
-            cell.fill(Content::Broken);
+            cell.fill(Content::Closed);
         }
     }
 }
@@ -73,7 +78,7 @@ impl<T> Cell<T> {
         let mut content = self.content.lock();
         let former = std::mem::replace(&mut *content, new);
         if matches!(former, Content::Empty { waited_for: true }) {
-            self.kept.notify_all();
+            self.filled.notify_all();
         }
         // The waker is code of the async program, and may poll at once.
         drop(content);
@@ -90,11 +95,11 @@ impl<T> OneshotReceiver<T> {
         let mut content = self.0.content.lock();
         loop {
             match std::mem::replace(&mut *content, Content::Empty { waited_for: true }) {
-                Content::Kept(value) => return Some(value),
-                Content::Broken => return None,
+                Content::Filled(value) => return Some(value),
+                Content::Closed => return None,
                 // A task polled before. Its waker is dropped without the lock.
                 Content::Polled(waker) => drop(former.replace(waker)),
-                Content::Empty { .. } => self.0.kept.wait_soon(&mut content, None),
+                Content::Empty { .. } => self.0.filled.wait_soon(&mut content, None),
             }
         }
     }
@@ -112,16 +117,18 @@ impl<T> OneshotReceiver<T> {
         let mut content = self.0.content.lock();
         loop {
             match std::mem::replace(&mut *content, Content::Empty { waited_for: true }) {
-                Content::Kept(value) => return Ok(Some(value)),
-                Content::Broken => return Ok(None),
+                Content::Filled(value) => return Ok(Some(value)),
+                Content::Closed => return Ok(None),
                 Content::Polled(waker) => drop(former.replace(waker)),
                 Content::Empty { .. } => {}
             }
-            let clock = clock.get_or_insert_with(super::Clock::monotonic);
+            let clock = clock.get_or_insert_with(Clock::monotonic);
             if by <= clock.now() {
                 break;
             }
-            self.0.kept.wait_soon(&mut content, clock.timeout(Some(by)));
+            self.0
+                .filled
+                .wait_soon(&mut content, clock.timeout(Some(by)));
         }
         *content = Content::Empty { waited_for: false };
         drop(content);
@@ -140,12 +147,14 @@ impl<T> Future for OneshotReceiver<T> {
             Content::Empty { .. } | Content::Polled(_) => {
                 std::mem::replace(&mut *content, Content::Polled(waker))
             }
-            Content::Kept(_) | Content::Broken => std::mem::replace(&mut *content, Content::Broken),
+            Content::Filled(_) | Content::Closed => {
+                std::mem::replace(&mut *content, Content::Closed)
+            }
         };
         drop(content);
         match former {
-            Content::Kept(value) => Poll::Ready(Some(value)),
-            Content::Broken => Poll::Ready(None),
+            Content::Filled(value) => Poll::Ready(Some(value)),
+            Content::Closed => Poll::Ready(None),
             Content::Empty { .. } | Content::Polled(_) => Poll::Pending,
         }
     }
@@ -169,23 +178,27 @@ mod tests {
         }
     }
 
-    fn poll<T>(awaited: &mut OneshotReceiver<T>, waker: &Arc<Woken>) -> Poll<Option<T>> {
+    fn poll<T>(receiver: &mut OneshotReceiver<T>, waker: &Arc<Woken>) -> Poll<Option<T>> {
         let waker = waker.clone().into();
-        Pin::new(awaited).poll(&mut Context::from_waker(&waker))
+        Pin::new(receiver).poll(&mut Context::from_waker(&waker))
     }
 
     #[test]
     fn the_latest_waker_is_called_once() {
         let outside = Outside::claim("test");
         let (former, latest) = (Arc::default(), Arc::default());
-        let (promise, mut awaited) = promise();
-        assert_eq!(poll(&mut awaited, &former), Poll::Pending);
-        assert_eq!(poll(&mut awaited, &latest), Poll::Pending);
+        let (promise, mut receiver) = promise();
+        assert_eq!(poll(&mut receiver, &former), Poll::Pending);
+        assert_eq!(poll(&mut receiver, &latest), Poll::Pending);
         promise.fulfill(&outside, 1);
         let woken = [&former, &latest].map(|woken| woken.0.load(Ordering::Relaxed));
         assert_eq!(woken, [0, 1]);
-        assert_eq!(poll(&mut awaited, &latest), Poll::Ready(Some(1)));
-        assert_eq!(poll(&mut awaited, &latest), Poll::Ready(None), "it is gone");
+        assert_eq!(poll(&mut receiver, &latest), Poll::Ready(Some(1)));
+        assert_eq!(
+            poll(&mut receiver, &latest),
+            Poll::Ready(None),
+            "it is gone"
+        );
     }
 
     /// A task polls, and then a thread waits for the same reply.
@@ -193,12 +206,12 @@ mod tests {
     fn a_thread_takes_over_from_a_task() {
         let outside = Outside::claim("test");
         let waker = Arc::default();
-        let (promise, mut awaited) = promise();
-        assert_eq!(poll(&mut awaited, &waker), Poll::Pending);
-        let mut awaited = awaited.wait_for(&outside, Duration::ZERO).unwrap_err();
-        assert_eq!(poll(&mut awaited, &waker), Poll::Pending);
+        let (promise, mut receiver) = promise();
+        assert_eq!(poll(&mut receiver, &waker), Poll::Pending);
+        let mut receiver = receiver.wait_for(&outside, Duration::ZERO).unwrap_err();
+        assert_eq!(poll(&mut receiver, &waker), Poll::Pending);
         let waits =
-            std::thread::Builder::new().spawn(move || awaited.wait(&Outside::claim("caller")));
+            std::thread::Builder::new().spawn(move || receiver.wait(&Outside::claim("caller")));
         promise.fulfill(&outside, 1);
         assert_eq!(waits.unwrap().join().unwrap(), Some(1));
     }
@@ -216,15 +229,15 @@ mod tests {
                 polls.1.push(poll);
             }
         }
-        let (promise, awaited) = promise();
-        let polls = Arc::new(Polls(Mutex::new((awaited, Vec::new()))));
+        let (promise, receiver) = promise();
+        let polls = Arc::new(Polls(Mutex::new((receiver, Vec::new()))));
         polls.clone().wake();
         promise.fulfill(&Outside::claim("test"), 1);
         let seen = &polls.0.lock().unwrap().1;
         assert_eq!(*seen, [Poll::Pending, Poll::Ready(Some(1))]);
     }
 
-    /// Some replies arrive while the caller only looks for them, and some while it sleeps. None is
+    /// Some replies arrive while the caller spins, and some while it sleeps. None is
     /// lost.
     #[test]
     fn each_of_many_replies_ends_its_wait() {
@@ -237,9 +250,9 @@ mod tests {
         });
         let outside = Outside::claim("asks");
         for turn in 0..10_000 {
-            let (promise, awaited) = promise();
+            let (promise, receiver) = promise();
             requests.send(promise).unwrap();
-            assert_eq!(awaited.wait(&outside), Some(turn));
+            assert_eq!(receiver.wait(&outside), Some(turn));
         }
         drop(requests);
         answers.unwrap().join().unwrap();
@@ -247,21 +260,21 @@ mod tests {
 
     #[test]
     fn a_dropped_half_is_noticed() {
-        let (promise, awaited) = promise::<u64>();
+        let (promise, receiver) = promise::<u64>();
         assert!(!promise.is_abandoned());
-        drop(awaited);
+        drop(receiver);
         assert!(promise.is_abandoned());
     }
 
     #[test]
     fn an_answer_arrives_before_and_during_the_wait() {
         let outside = Outside::claim("test");
-        let (promise, awaited) = promise();
+        let (promise, receiver) = promise();
         promise.fulfill(&outside, 1);
-        assert_eq!(awaited.wait(&outside), Some(1));
-        let (promise, awaited) = super::promise();
+        assert_eq!(receiver.wait(&outside), Some(1));
+        let (promise, receiver) = super::promise();
         let waits =
-            std::thread::Builder::new().spawn(move || awaited.wait(&Outside::claim("caller")));
+            std::thread::Builder::new().spawn(move || receiver.wait(&Outside::claim("caller")));
         promise.fulfill(&outside, 2);
         assert_eq!(waits.unwrap().join().unwrap(), Some(2));
     }
@@ -270,13 +283,13 @@ mod tests {
     #[test]
     fn a_dropped_promise_ends_the_wait() {
         let outside = Outside::claim("test");
-        let (promise, awaited) = promise::<u64>();
+        let (promise, receiver) = promise::<u64>();
         drop(promise);
-        assert_eq!(awaited.wait(&outside), None);
-        let (promise, awaited) = super::promise::<u64>();
-        let awaited = awaited.wait_for(&outside, Duration::ZERO).unwrap_err();
+        assert_eq!(receiver.wait(&outside), None);
+        let (promise, receiver) = super::promise::<u64>();
+        let receiver = receiver.wait_for(&outside, Duration::ZERO).unwrap_err();
         let waits =
-            std::thread::Builder::new().spawn(move || awaited.wait(&Outside::claim("caller")));
+            std::thread::Builder::new().spawn(move || receiver.wait(&Outside::claim("caller")));
         drop(promise);
         assert_eq!(waits.unwrap().join().unwrap(), None);
     }

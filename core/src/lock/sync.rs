@@ -6,6 +6,10 @@
 //! threads that are spawned and joined. This is the part of loom that was validated. There is no
 //! `try_lock`, no `notify_one` and no park.
 //!
+//! The facade has one atomic: the counter of broadcasts on which `Condvar::wait_soon` spins. The
+//! checked build replaces it with a mutex, because loom misses some orders of atomic operations. So
+//! the models check the protocol of the spin, but not the memory order of the shipped counter.
+//!
 //! Reference counts are std's `Arc` in both builds: no code relies on the memory order of their
 //! operations.
 
@@ -14,7 +18,7 @@ use self::scheduled as imp;
 #[cfg(not(biglock_loom))]
 use self::shipped as imp;
 
-pub use board::{Activity, ThreadActivity};
+pub use super::activity::{Activity, ThreadActivity};
 pub(crate) use imp::{Board, report_step};
 // For the transport, whose threads the checker schedules too.
 #[doc(hidden)]
@@ -74,7 +78,7 @@ mod condvar {
         }
 
         /// The same for a thread that expects the broadcast soon. Before it sleeps, it releases the
-        /// lock and looks for the broadcast for a moment.
+        /// lock and spins until the broadcast, for a moment at most.
         #[track_caller]
         pub fn wait_soon<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Option<Duration>) {
             if !spins() {
@@ -91,7 +95,7 @@ mod condvar {
                     std::hint::spin_loop();
                 }
             });
-            // The lock is held again, so no broadcast can come between this look and the sleep.
+            // The lock is held again, so no broadcast can come between this check and the sleep.
             if !happened() {
                 self.wait(guard, timeout);
             }
@@ -115,9 +119,8 @@ mod shipped {
     pub(super) use parking_lot::Condvar as Sleepers;
     pub(crate) use parking_lot::{Mutex, MutexGuard};
 
-    use super::board::{Activity, ThreadActivity};
-    use crate::lock::Step;
     pub(super) use crate::lock::spin_wait;
+    use crate::lock::{Activity, Step, ThreadActivity};
 
     /// Whether a thread that expects a broadcast soon spins before it sleeps.
     pub(super) fn spins() -> bool {
@@ -136,6 +139,7 @@ mod shipped {
     }
 
     /// A spawned thread that must be joined.
+    #[derive(Debug)]
     pub struct JoinHandle(thread::JoinHandle<()>);
 
     impl JoinHandle {
@@ -210,44 +214,3 @@ mod shipped {
 
 #[cfg(biglock_loom)]
 mod scheduled;
-
-mod board {
-    use std::fmt;
-
-    /// The activity of a thread at the time of the call.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    #[non_exhaustive]
-    pub enum Activity {
-        /// It waits for the lock, for the section of this name.
-        WantsLock(&'static str),
-        /// It holds the lock, in the section of this name.
-        Inside(&'static str),
-        /// It sleeps on a condition variable until this has happened.
-        WaitsFor(&'static str),
-        /// It left the section of this name, and does without the lock what that section requested.
-        OutsideAfter(&'static str),
-    }
-
-    impl fmt::Display for Activity {
-        fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            match self {
-                Activity::WantsLock(section) => write!(f, "wants the lock, to {section}"),
-                Activity::Inside(section) => write!(f, "holds the lock, to {section}"),
-                Activity::WaitsFor(what) => write!(f, "waits for {what}"),
-                Activity::OutsideAfter(section) => {
-                    write!(f, "is outside the lock, after it was there to {section}")
-                }
-            }
-        }
-    }
-
-    /// A thread of a node, and its activity.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    #[non_exhaustive]
-    pub struct ThreadActivity {
-        /// The thread's name.
-        pub thread: &'static str,
-        /// Its activity.
-        pub activity: Activity,
-    }
-}

@@ -77,9 +77,9 @@ pub struct Config {
     pub max_unapplied_bytes: usize,
     /// The most reads that wait on this node. Default: 65,536.
     pub max_pending_reads: usize,
-    /// After how many bytes of entries the node takes a snapshot, which replaces them in the log. If
-    /// the storage has files for snapshots, as [`DiskStorage`](crate::DiskStorage) does, it waits
-    /// until the entries take about as many bytes as the latest snapshot. Default: 64 MiB.
+    /// After how many bytes of entries the node takes a snapshot, which replaces them in the log.
+    /// If the storage has files for snapshots, as [`DiskStorage`](crate::DiskStorage) does, it
+    /// waits until the entries take about as many bytes as the latest snapshot. Default: 64 MiB.
     #[doc(alias = "SnapshotThreshold")]
     pub snapshot_after_bytes: usize,
     /// How many entries before the end of a snapshot stay in memory, for followers that are
@@ -93,6 +93,7 @@ pub struct Config {
     pub clock: Clock,
     joins: bool,
 
+    // For earlier releases. `compat/node.rs` reads them.
     /// The former name of [`heartbeat_interval`](Config::heartbeat_interval).
     /// Used only if that field has its default.
     #[doc(hidden)]
@@ -196,7 +197,13 @@ impl Config {
         settings.pre_vote = self.pre_vote;
         settings.check_quorum = self.check_quorum;
         settings.lease = self.lease;
-        self.copy_renamed(&mut settings);
+        settings.heartbeat = self.heartbeat_interval;
+        settings.max_in_flight = self.max_inflight_messages;
+        settings.max_unapplied = self.max_unapplied_bytes;
+        settings.max_reads = self.max_pending_reads;
+        settings.snapshot_every = self.snapshot_after_bytes;
+        settings.keep_entries = self.trailing_entries;
+        self.apply_former_fields(&mut settings);
 
         let heartbeat = settings.heartbeat;
         if heartbeat.is_zero() {
@@ -220,32 +227,6 @@ impl Config {
             return Err(ConfigError::NothingInFlight);
         }
         Ok(settings)
-    }
-
-    /// Copies the settings that have two names.
-    #[allow(deprecated, reason = "the one place that reads the former names")]
-    fn copy_renamed(&self, to: &mut Settings) {
-        fn either<T: PartialEq>(new: T, former: T, default: T) -> T {
-            if new == default { former } else { new }
-        }
-        to.heartbeat = either(self.heartbeat_interval, self.heartbeat, HEARTBEAT_INTERVAL);
-        to.max_in_flight = either(
-            self.max_inflight_messages,
-            self.max_in_flight,
-            MAX_INFLIGHT_MESSAGES,
-        );
-        to.max_unapplied = either(
-            self.max_unapplied_bytes,
-            self.max_unapplied,
-            MAX_UNAPPLIED_BYTES,
-        );
-        to.max_reads = either(self.max_pending_reads, self.max_reads, MAX_PENDING_READS);
-        to.snapshot_every = either(
-            self.snapshot_after_bytes,
-            self.snapshot_every,
-            SNAPSHOT_AFTER_BYTES,
-        );
-        to.keep_entries = either(self.trailing_entries, self.keep_entries, TRAILING_ENTRIES);
     }
 }
 
@@ -281,8 +262,8 @@ pub enum ConfigError {
     NoHeartbeat,
     /// One lost heartbeat would start an election.
     #[error(
-        "a heartbeat every {heartbeat:?} is too slow for election timeouts from {min:?}: one that is lost would start an \
-         election; make it at most half"
+        "a heartbeat every {heartbeat:?} is too slow for election timeouts from {min:?}: one that \
+         is lost would start an election; make it at most half"
     )]
     HeartbeatTooSlow {
         /// The heartbeat.
@@ -292,13 +273,14 @@ pub enum ConfigError {
     },
     /// A lease is only as good as the promise of the others not to vote meanwhile.
     #[error(
-        "a lease needs check_quorum, on every node: without it the others may elect another leader at any time"
+        "a lease needs check_quorum, on every node: without it the others may elect another \
+         leader at any time"
     )]
     LeaseWithoutQuorum,
     /// The lease would outlast the others' promise.
     #[error(
-        "a lease of {lease:?} is too long for election timeouts from {min:?}: make it at most nine tenths, and shorter if clocks \
-         drift apart"
+        "a lease of {lease:?} is too long for election timeouts from {min:?}: make it at most \
+         nine tenths, and shorter if clocks drift apart"
     )]
     LeaseTooLong {
         /// The lease.

@@ -96,8 +96,8 @@ pub enum ProposeError {
     /// to earlier proposals. Or a new leader does not know yet whether all members can receive such
     /// a [long](crate::raft::LongMessages) command. Try again shortly.
     #[error(
-        "the node is busy: too many bytes wait to be committed and applied, or the members have not \
-         confirmed yet that they receive long commands; try again shortly"
+        "the node is busy: too many bytes wait to be committed and applied, or the members have \
+         not confirmed yet that they receive long commands; try again shortly"
     )]
     Busy,
     /// The command does not fit into the largest message of the transport.

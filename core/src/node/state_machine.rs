@@ -17,6 +17,38 @@ use crate::Time;
 /// as [`kv::KvStore`](crate::kv::KvStore) does.
 ///
 /// If it panics, the node stops.
+///
+/// ```
+/// use biglock::{Applied, RestoreError, StateMachine};
+/// use bytes::Bytes;
+///
+/// /// Counts the commands, and replies with the count.
+/// struct Counter(u64);
+///
+/// impl StateMachine for Counter {
+///     fn apply(&mut self, _: Applied, _command: &[u8]) -> Bytes {
+///         self.0 += 1;
+///         self.0.to_string().into()
+///     }
+///
+///     fn snapshot(&mut self) -> Bytes {
+///         Bytes::copy_from_slice(&self.0.to_be_bytes())
+///     }
+///
+///     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+///         let bytes = snapshot.try_into().map_err(|_| RestoreError::new("expected 8 bytes"))?;
+///         self.0 = u64::from_be_bytes(bytes);
+///         Ok(())
+///     }
+/// }
+///
+/// # use biglock::{Config, LocalNetwork, MemoryStorage, Node};
+/// # let (config, transport) = (Config::new(1, [1]), LocalNetwork::new().transport(1));
+/// let node = Node::start(config, MemoryStorage::new(), transport, Counter(0))?;
+/// # node.wait_for_leader(std::time::Duration::from_secs(10))?;
+/// assert_eq!(node.propose("count")?.wait()?, "1");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub trait StateMachine: Send {
     /// Applies one committed command, and returns the reply for the caller that proposed it. **It
     /// must be deterministic**: the same commands must produce the same states and replies on every
@@ -52,7 +84,7 @@ pub trait StateMachine: Send {
         Box::new(self.snapshot())
     }
 
-    /// As [`restore`](StateMachine::restore), but reads the snapshot piece by piece. By default it
+    /// As [`restore`](StateMachine::restore), but reads the snapshot as a stream. By default it
     /// reads the whole snapshot into memory and calls `restore`.
     ///
     /// # Errors
@@ -66,9 +98,27 @@ pub trait StateMachine: Send {
 }
 
 /// The state of a [`StateMachine`] at one log index. It does not change any more.
+///
+/// ```
+/// use std::io::{self, Write};
+/// use std::sync::Arc;
+///
+/// /// The lines of a state machine. `freeze` clones the list, which copies no text.
+/// struct FrozenLines(Vec<Arc<str>>);
+///
+/// impl biglock::FrozenState for FrozenLines {
+///     fn write_to(&mut self, output: &mut dyn Write) -> io::Result<()> {
+///         self.0.drain(..).try_for_each(|line| writeln!(output, "{line}"))
+///     }
+/// }
+/// # let mut output = Vec::new();
+/// # biglock::FrozenState::write_to(&mut FrozenLines(vec!["a".into(), "b".into()]), &mut output)?;
+/// # assert_eq!(output, b"a\nb\n");
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub trait FrozenState: Send {
     /// Writes the whole state, in the format that [`StateMachine::restore`] reads. The output may
-    /// block on a disk, so write in pieces rather than build the whole text in memory.
+    /// block on a disk, so write it part by part instead of building it in memory.
     ///
     /// A node calls it once. So it may release each part that it has written. As long as this view
     /// keeps a part, the state machine needs memory for another copy of all that it changes there.
@@ -119,8 +169,8 @@ impl RestoreError {
         }
     }
 
-    /// The error for a snapshot that the storage cannot read. The message has the text of the cause,
-    /// because that names the file and the remedy.
+    /// The error for a snapshot that the storage cannot read. The message has the text of the
+    /// cause, because that names the file and the remedy.
     pub(crate) fn unreadable(why: io::Error) -> RestoreError {
         RestoreError::new(format!(
             "the snapshot cannot be read, check the disk: {why}"

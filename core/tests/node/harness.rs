@@ -307,7 +307,7 @@ pub fn snapshot_of(state: &[u8]) -> Bytes {
     [&length[..], &sessions, state].concat().into()
 }
 
-/// InstallSnapshot in one piece: of a [`Keeper`] that has kept nothing, after this entry, in a
+/// InstallSnapshot in one chunk: of a [`Keeper`] that has kept nothing, after this entry, in a
 /// cluster of three.
 pub fn empty_snapshot(index: u64, term: u64) -> Body {
     let last = Position {

@@ -30,12 +30,12 @@ struct Contents {
     partial: Mutex<Option<(PartialSnapshot, Vec<u8>)>>,
     /// All entries that were written, and the first one that a reader may have.
     entries: Mutex<(u64, BTreeMap<u64, Entry>)>,
-    /// The offsets at which pieces were received.
+    /// The offsets at which chunks were received.
     offsets: Mutex<Vec<u64>>,
     /// Receives each snapshot that is being saved, and waits for the test.
     gate: Mutex<Option<(Sender<SnapshotHead>, Receiver<()>)>>,
-    /// The number of received pieces after which the disk fails.
-    pieces_left: Mutex<Option<usize>>,
+    /// The number of received chunks after which the disk fails.
+    chunks_left: Mutex<Option<usize>>,
 }
 
 impl Disk {
@@ -133,8 +133,8 @@ impl SnapshotStore for Disk {
         Ok(Box::new(Cursor::new(data)))
     }
 
-    fn receive(&self, so_far: &PartialSnapshot, piece: &[u8]) -> Result<(), StorageError> {
-        if let Some(left) = &mut *self.0.pieces_left.lock().unwrap() {
+    fn receive(&self, so_far: &PartialSnapshot, chunk: &[u8]) -> Result<(), StorageError> {
+        if let Some(left) = &mut *self.0.chunks_left.lock().unwrap() {
             *left = left
                 .checked_sub(1)
                 .ok_or_else(|| StorageError::new("the disk is gone"))?;
@@ -149,9 +149,9 @@ impl SnapshotStore for Disk {
         assert_eq!(
             data.len() as u64,
             so_far.received,
-            "the pieces arrive in order"
+            "the chunks arrive in order"
         );
-        data.extend_from_slice(piece);
+        data.extend_from_slice(chunk);
         let received = data.len() as u64;
         let so_far = PartialSnapshot {
             received,
@@ -294,8 +294,8 @@ fn leader_with_snapshot(network: &LocalNetwork, disk: &Disk) -> (Arc<Node>, Kept
 fn a_follower_receives_a_snapshot_in_pieces_and_continues_after_a_restart() {
     let network = LocalNetwork::new();
     let (first, second) = (Disk::default(), Disk::default());
-    // The disk of the learner fails after the first piece.
-    *second.0.pieces_left.lock().unwrap() = Some(1);
+    // The disk of the learner fails after the first chunk.
+    *second.0.chunks_left.lock().unwrap() = Some(1);
     let (leader, all) = leader_with_snapshot(&network, &first);
     let (node, _) = start(&network, Config::joining(2), &second);
     let stopped = {
@@ -310,7 +310,7 @@ fn a_follower_receives_a_snapshot_in_pieces_and_continues_after_a_restart() {
     let received = second.partial().expect("a part of it").received;
     assert!(received > 0);
 
-    *second.0.pieces_left.lock().unwrap() = None;
+    *second.0.chunks_left.lock().unwrap() = None;
     second.0.offsets.lock().unwrap().clear();
     let (node, kept) = start(&network, Config::joining(2), &second);
     let promote = leader.clone();

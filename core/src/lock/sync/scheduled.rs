@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use loom::{sync as checked, thread};
 
-use super::board::{Activity, ThreadActivity};
-use crate::lock::Step;
+use crate::lock::{Activity, Step, ThreadActivity};
 
 /// In words. Loom's default is 32 kB, which an assertion that formats a message overflows.
 const STACK: usize = 0x8000;

@@ -8,34 +8,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use super::Node;
+use super::leadership::transferred;
+use super::member_changes::{Request, change_outcome};
+use super::operation::{Operation, or_stopped};
 use crate::lock::OneshotReceiver;
-use crate::node::watches::{Seen, WaitCondition, transferred};
 use crate::node::{
-    ChangeError, Decided, Leadership, NodeThreads, ReadError, Responder, Stopped, TransferError,
-    Undecided,
+    ChangeError, Decided, Leadership, NodeThreads, ReadError, Seen, Stopped, TransferError,
+    WaitCondition,
 };
 use crate::raft::{Change, ChangeRefused, NodeId, Position};
 use crate::{Outside, Term, Time};
-
-/// An operation that has begun, and the conversion of its result; or one that ended at once.
-enum Operation<X, T, F> {
-    Begun(OneshotReceiver<X>, F),
-    Ended(Option<T>),
-}
-
-impl<X, T: Unpin, F: Fn(Option<X>) -> T + Unpin> Future for Operation<X, T, F> {
-    type Output = T;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        match &mut *self {
-            Operation::Begun(awaited, convert) => Pin::new(awaited).poll(context).map(&*convert),
-            Operation::Ended(outcome) => {
-                let outcome = outcome.take();
-                Poll::Ready(outcome.expect("a future is not polled after it has ended"))
-            }
-        }
-    }
-}
 
 /// The calls for async code. Each operation begins with the call, and continues if the future is
 /// dropped. [`propose`](Node::propose) and [`call`](Node::call) return futures, too.
@@ -43,11 +25,19 @@ impl Node {
     /// As [`read_barrier`](Node::read_barrier), for async code.
     ///
     /// ```
-    /// # use biglock::{Node, ReadError, kv::KvStore};
-    /// async fn fruit(node: &Node, store: &KvStore) -> Result<Option<bytes::Bytes>, ReadError> {
-    ///     node.read_barrier_async().await?;
-    ///     Ok(store.get("fruit"))
-    /// }
+    /// # use std::time::Duration;
+    /// # use biglock::{kv::{Command, KvStore}, *};
+    /// # let (network, store) = (LocalNetwork::new(), KvStore::new());
+    /// # let (config, storage) = (Config::new(1, [1]), MemoryStorage::new());
+    /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
+    /// # tokio::runtime::Builder::new_current_thread().build()?.block_on(async {
+    /// node.wait_for_leader_async().await?;
+    /// node.propose(Command::put("fruit", "apple"))?.await?;
+    /// node.read_barrier_async().await?;
+    /// assert_eq!(store.get("fruit").unwrap(), "apple");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # })?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     ///
     /// # Errors
@@ -55,13 +45,7 @@ impl Node {
     pub fn read_barrier_async(
         &self,
     ) -> impl Future<Output = Result<(), ReadError>> + Send + Unpin + use<> {
-        let (caller, awaited) = Responder::promise();
-        match self.shared.read(&mut Outside::caller(), caller) {
-            Ok(()) => Operation::Begun(awaited, |served: Option<_>| {
-                served.unwrap_or(Err(ReadError::NoLeader))
-            }),
-            Err(why) => Operation::Ended(Some(Err(why))),
-        }
+        self.begin_read(&mut Outside::caller())
     }
 
     /// As [`snapshot`](Node::snapshot), for async code.
@@ -71,13 +55,7 @@ impl Node {
     pub fn snapshot_async(
         &self,
     ) -> impl Future<Output = Result<Position, Stopped>> + Send + Unpin + use<> {
-        let (caller, awaited) = Responder::promise();
-        match self.shared.snapshot(&mut Outside::caller(), caller) {
-            Ok(()) => Operation::Begun(awaited, |taken: Option<_>| {
-                taken.unwrap_or(Err(Stopped::Shutdown))
-            }),
-            Err(why) => Operation::Ended(Some(Err(why))),
-        }
+        self.begin_snapshot(&mut Outside::caller())
     }
 
     /// As [`change_members`](Node::change_members), for async code.
@@ -126,9 +104,8 @@ impl Node {
         &self,
         to: u64,
     ) -> impl Future<Output = Result<Leadership, TransferError>> + Send + Unpin + use<> {
-        let (mut outside, to) = (Outside::caller(), NodeId(to));
-        let begun = self.shared.begin_transfer(&mut outside, to);
-        self.await_transfer(outside, to, begun)
+        let to = NodeId(to);
+        self.watch_transfer(to, self.shared.begin_transfer(&mut Outside::caller(), to))
     }
 
     /// As [`force_transfer_leadership`](Node::force_transfer_leadership), for async code.
@@ -139,26 +116,17 @@ impl Node {
         &self,
         to: u64,
     ) -> impl Future<Output = Result<Leadership, TransferError>> + Send + Unpin + use<> {
-        let (mut outside, to) = (Outside::caller(), NodeId(to));
-        let begun = self.shared.force_transfer(&mut outside, to);
-        self.await_transfer(outside, to, begun)
+        let to = NodeId(to);
+        self.watch_transfer(to, self.shared.force_transfer(&mut Outside::caller(), to))
     }
 
-    fn await_transfer(
+    fn watch_transfer(
         &self,
-        mut outside: Outside,
         to: NodeId,
         begun: Result<Term, TransferError>,
     ) -> impl Future<Output = Result<Leadership, TransferError>> + Send + Unpin + use<> {
-        match begun {
-            Ok(term) => {
-                let ended = self
-                    .shared
-                    .watch(&mut outside, WaitCondition::Transfer { to, term });
-                Operation::Begun(ended, move |seen| transferred(to, or_stopped(seen)?))
-            }
-            Err(why) => Operation::Ended(Some(Err(why))),
-        }
+        let ended = begun.map(|term| self.watch(WaitCondition::Transfer { to, term }));
+        Operation::new(ended, move |seen| transferred(to, or_stopped(seen)?))
     }
 
     /// As [`wait_for_leader`](Node::wait_for_leader), for async code. Use the timeout of your
@@ -169,7 +137,7 @@ impl Node {
     pub fn wait_for_leader_async(
         &self,
     ) -> impl Future<Output = Result<Leadership, Stopped>> + Send + Unpin + use<> {
-        self.watch(WaitCondition::Leader)
+        Operation::Begun(self.watch(WaitCondition::Leader), or_stopped)
     }
 
     /// As [`wait_for_change`](Node::wait_for_change), for async code.
@@ -180,7 +148,7 @@ impl Node {
         &self,
         seen: Leadership,
     ) -> impl Future<Output = Result<Leadership, Stopped>> + Send + Unpin + use<> {
-        self.watch(WaitCondition::Change(seen))
+        Operation::Begun(self.watch(WaitCondition::Change(seen)), or_stopped)
     }
 
     /// As [`wait_for_applied`](Node::wait_for_applied), for async code.
@@ -191,34 +159,15 @@ impl Node {
         &self,
         index: u64,
     ) -> impl Future<Output = Result<(), Stopped>> + Send + Unpin + use<> {
-        let applied = self
-            .shared
-            .watch(&mut Outside::caller(), WaitCondition::Applied(index));
+        let applied = self.watch(WaitCondition::Applied(index));
         Operation::Begun(applied, |seen| or_stopped(seen).map(drop))
     }
 
     /// As [`wait_until_stopped`](Node::wait_until_stopped), for async code.
     pub fn wait_until_stopped_async(&self) -> impl Future<Output = Stopped> + Send + Unpin + use<> {
-        let stopped = self
-            .shared
-            .watch(&mut Outside::caller(), WaitCondition::Stop);
-        Operation::Begun(stopped, |seen| {
-            or_stopped(seen).err().unwrap_or(Stopped::Shutdown)
-        })
+        let why = |seen| or_stopped(seen).err().unwrap_or(Stopped::Shutdown);
+        Operation::Begun(self.watch(WaitCondition::Stop), why)
     }
-
-    fn watch(
-        &self,
-        goal: WaitCondition,
-    ) -> impl Future<Output = Result<Leadership, Stopped>> + Send + Unpin + use<> {
-        let reached = self.shared.watch(&mut Outside::caller(), goal);
-        Operation::Begun(reached, or_stopped)
-    }
-}
-
-/// The result of a wait. Only a node that has ended drops a caller without one.
-pub(super) fn or_stopped(seen: Option<Seen>) -> Seen {
-    seen.unwrap_or(Err(Stopped::Shutdown))
 }
 
 /// A change of the members. It waits until the learner has caught up, if it promotes one, and until
@@ -229,20 +178,13 @@ struct MemberChange {
     step: ChangeStep,
 }
 
-/// The requested change.
-enum Request {
-    Change(Change),
-    /// A change that is made even if the cluster may stop because of it.
-    Force(Change),
-    Move(NodeId, String),
-}
-
 enum ChangeStep {
+    /// Waits until the learner has caught up.
     Learner(OneshotReceiver<Seen>),
-    /// Waits for a change that was requested at this time.
+    /// Waits until a change that was requested at this time may begin.
     Early(OneshotReceiver<Seen>, Time),
-    Change(OneshotReceiver<Decided>),
-    Refused(Option<ChangeError>),
+    /// Waits until the change is committed, unless it was refused.
+    Commit(Operation<Decided, Result<(), ChangeError>>),
 }
 
 impl MemberChange {
@@ -263,61 +205,38 @@ impl MemberChange {
 
 impl ChangeStep {
     /// Begins the change. If it is too early, waits until it may begin.
-    fn ask(threads: &NodeThreads, request: &Request) -> ChangeStep {
-        let asked = threads.monitor().clock().now();
-        let begun = ChangeStep::begin(threads, request, asked);
-        let ChangeStep::Refused(Some(ChangeError::Refused(ChangeRefused::TooEarly))) = begun else {
-            return begun;
-        };
-        let goal = match request {
-            Request::Change(change) => WaitCondition::begin_of(change, asked),
-            _ => WaitCondition::FIRST_COMMIT,
-        };
-        ChangeStep::Early(threads.watch(&mut Outside::caller(), goal), asked)
+    fn ask(node: &NodeThreads, request: &Request) -> ChangeStep {
+        let (asked, outside) = (node.monitor.clock().now(), &mut Outside::caller());
+        match request.begin(node, outside, asked) {
+            Err(ChangeRefused::TooEarly) => {
+                ChangeStep::Early(node.watch(outside, request.condition(asked)), asked)
+            }
+            begun => ChangeStep::commit(begun),
+        }
     }
 
-    fn begin(threads: &NodeThreads, request: &Request, asked: Time) -> ChangeStep {
-        let (caller, awaited) = Responder::promise();
-        let mut outside = Outside::caller();
-        let begun = match request {
-            Request::Change(change) => threads.guarded_change(&mut outside, change, asked, caller),
-            Request::Force(change) => threads.force_change(&mut outside, change, caller),
-            Request::Move(id, address) => threads.move_member(&mut outside, *id, address, caller),
-        };
-        match begun {
-            Ok(()) => ChangeStep::Change(awaited),
-            Err(why) => ChangeStep::Refused(Some(why.into())),
-        }
+    fn commit(begun: Result<OneshotReceiver<Decided>, impl Into<ChangeError>>) -> ChangeStep {
+        ChangeStep::Commit(Operation::new(begun.map_err(Into::into), change_outcome))
     }
 }
 
 impl Future for MemberChange {
     type Output = Result<(), ChangeError>;
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.get_mut();
+        let (node, request) = (&this.threads, &this.request);
         loop {
-            self.step = match &mut self.step {
-                ChangeStep::Learner(awaited) => match ready!(Pin::new(awaited).poll(context)) {
-                    Some(Err(why)) => ChangeStep::Refused(Some(why.into())),
-                    _ => ChangeStep::ask(&self.threads, &self.request),
+            this.step = match &mut this.step {
+                ChangeStep::Learner(watch) => match ready!(Pin::new(watch).poll(context)) {
+                    Some(Err(why)) => ChangeStep::commit(Err(why)),
+                    _ => ChangeStep::ask(node, request),
                 },
-                ChangeStep::Early(awaited, asked) => {
-                    let asked = *asked;
-                    match ready!(Pin::new(awaited).poll(context)) {
-                        Some(Err(why)) => ChangeStep::Refused(Some(why.into())),
-                        _ => ChangeStep::begin(&self.threads, &self.request, asked),
-                    }
-                }
-                ChangeStep::Change(awaited) => {
-                    let decided = ready!(Pin::new(awaited).poll(context));
-                    let decided = decided.unwrap_or(Err(Undecided::Unknown));
-                    return Poll::Ready(decided.map(drop).map_err(ChangeError::from));
-                }
-                ChangeStep::Refused(why) => {
-                    let why = why.take();
-                    let why = why.expect("a future is not polled after it has ended");
-                    return Poll::Ready(Err(why));
-                }
+                ChangeStep::Early(watch, asked) => match ready!(Pin::new(watch).poll(context)) {
+                    Some(Err(why)) => ChangeStep::commit(Err(why)),
+                    _ => ChangeStep::commit(request.begin(node, &mut Outside::caller(), *asked)),
+                },
+                ChangeStep::Commit(change) => return Pin::new(change).poll(context),
             };
         }
     }

@@ -1,16 +1,58 @@
-//! Changes of the members and transfers of the leadership, for the callers that wait for them.
+//! Changes of the members.
 
-use super::pending::{Decided, Responder};
-use super::watches::{WaitCondition, transferred};
-use super::{
-    ChangeError, Leadership, Node, NodeState, NodeThreads, Stopped, TransferError, Undecided,
+use super::Node;
+use crate::lock::{OneshotReceiver, Section, WaitState};
+use crate::node::{
+    ChangeError, Decided, NodeState, NodeThreads, Responder, Stopped, Undecided, WaitCondition,
     WaiterKind,
 };
-use crate::lock::{Section, WaitState};
-use crate::raft::{Change, ChangeRefused, Position, Raft, StepContext, TransferRefused};
-use crate::{NodeId, Outside, Term, Time};
+use crate::raft::{Change, ChangeRefused, Position, Raft, StepContext};
+use crate::{NodeId, Outside, Time};
 
 impl Node {
+    /// Adds, promotes, demotes or removes one node (dissertation, 4.1). Call it on the leader. It
+    /// returns when the change is committed. A new leader first waits until an entry of its term is
+    /// committed. [`move_member`](Node::move_member) gives a member another address.
+    ///
+    /// To add a node, start it with [`Config::joining`](crate::Config::joining), add it here as a
+    /// learner, and promote it. `Promote` waits a few election timeouts until the learner has
+    /// caught up. After that it fails with [`CatchingUp`](ChangeRefused::CatchingUp), which
+    /// contains the number of missing entries; call it again.
+    ///
+    /// A change after which the cluster could stop is refused: a learner that does not reply is not
+    /// promoted, and a voter is neither removed nor demoted unless a majority of the others
+    /// replies. [`force_change_members`](Node::force_change_members) makes such a change.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use biglock::{kv::{Command, KvStore}, *};
+    /// # let (network, store) = (LocalNetwork::new(), KvStore::new());
+    /// # let (config, storage) = (Config::new(1, [1]), MemoryStorage::new());
+    /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
+    /// # node.wait_for_leader(Duration::from_secs(10))?;
+    /// let (config, storage) = (Config::joining(2), MemoryStorage::new());
+    /// let _second = Node::start(config, storage, network.transport(2), KvStore::new())?;
+    ///
+    /// let (id, address) = (NodeId(2), String::new()); // a `LocalNetwork` needs no address
+    /// node.change_members(&Change::AddLearner { id, address })?;
+    /// node.change_members(&Change::Promote(id))?;
+    /// assert!(node.status().members.contains(&id));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// If the change cannot begin, or if it began and is not known to be committed.
+    #[doc(alias = "add_learner")]
+    #[doc(alias = "change_membership")]
+    #[doc(alias = "ProposeConfChange")]
+    #[doc(alias = "AddVoter")]
+    #[doc(alias = "AddNonvoter")]
+    #[doc(alias = "DemoteVoter")]
+    #[doc(alias = "RemoveServer")]
+    pub fn change_members(&self, change: &Change) -> Result<(), ChangeError> {
+        self.make_change(&Request::Change(change.clone()))
+    }
+
     /// As [`change_members`](Node::change_members), even if the cluster may stop because of the
     /// change. It then returns an error after a few election timeouts, and **the change stays in
     /// the log**: start the missing nodes.
@@ -18,27 +60,7 @@ impl Node {
     /// # Errors
     /// As [`change_members`](Node::change_members).
     pub fn force_change_members(&self, change: &Change) -> Result<(), ChangeError> {
-        self.make_change(change, true)
-    }
-
-    pub(super) fn make_change(&self, change: &Change, force: bool) -> Result<(), ChangeError> {
-        let (node, mut outside) = (self.internals(), Outside::caller());
-        let (caller, awaited) = Responder::promise();
-        if force {
-            node.await_first_commit(&mut outside)?;
-            node.force_change(&mut outside, change, caller)?;
-        } else {
-            if let Change::Promote(id) = change {
-                node.await_learner(&mut outside, *id)?;
-            }
-            let asked = node.monitor().clock().now();
-            node.await_change(&mut outside, change, asked)?;
-            node.guarded_change(&mut outside, change, asked, caller)?;
-        }
-        match awaited.wait(&outside) {
-            Some(decided) => Ok(decided.map(|_| ())?),
-            None => Err(Undecided::Unknown.into()),
-        }
+        self.make_change(&Request::Force(change.clone()))
     }
 
     /// Gives a member another address in the log. It keeps its number, its role and its data, and
@@ -48,51 +70,56 @@ impl Node {
     /// # Errors
     /// As [`change_members`](Node::change_members).
     pub fn move_member(&self, id: u64, address: &str) -> Result<(), ChangeError> {
-        let (node, mut outside) = (self.internals(), Outside::caller());
-        let (caller, awaited) = Responder::promise();
-        node.await_first_commit(&mut outside)?;
-        node.move_member(&mut outside, NodeId(id), address, caller)?;
-        match awaited.wait(&outside) {
-            Some(decided) => Ok(decided.map(|_| ())?),
-            None => Err(Undecided::Unknown.into()),
-        }
+        self.make_change(&Request::Move(NodeId(id), address.into()))
     }
 
-    /// As [`transfer_leadership`](Node::transfer_leadership), also to a node that does not reply or
-    /// lacks many entries.
-    ///
-    /// # Errors
-    /// As [`transfer_leadership`](Node::transfer_leadership).
-    pub fn force_transfer_leadership(&self, to: u64) -> Result<Leadership, TransferError> {
-        let (to, mut outside) = (NodeId(to), Outside::caller());
-        let term = self.internals().force_transfer(&mut outside, to)?;
-        self.internals().await_transfer(&mut outside, to, term)
+    fn make_change(&self, request: &Request) -> Result<(), ChangeError> {
+        let (node, outside) = (&self.shared, &mut Outside::caller());
+        if let Request::Change(Change::Promote(id)) = request {
+            node.await_learner(outside, *id)?;
+        }
+        let asked = node.monitor.clock().now();
+        node.await_begin(outside, request.condition(asked))?;
+        change_outcome(request.begin(node, outside, asked)?.wait(outside))
     }
 }
 
-/// The node that the change writes an address for, and this address.
-fn new_address(change: &Change) -> Option<(NodeId, &str)> {
-    match change {
-        Change::AddLearner { id, address } => Some((*id, address)),
-        _ => None,
+/// The requested change.
+pub(super) enum Request {
+    Change(Change),
+    /// A change that is made even if the cluster may stop because of it.
+    Force(Change),
+    Move(NodeId, String),
+}
+
+impl Request {
+    /// When the change may begin, if it was requested at `asked`.
+    pub(super) fn condition(&self, asked: Time) -> WaitCondition {
+        match self {
+            Request::Change(change) => WaitCondition::begin_of(change, asked),
+            _ => WaitCondition::FIRST_COMMIT,
+        }
+    }
+
+    pub(super) fn begin(
+        &self,
+        node: &NodeThreads,
+        outside: &mut Outside,
+        asked: Time,
+    ) -> Result<OneshotReceiver<Decided>, ChangeRefused> {
+        let (caller, receiver) = Responder::promise();
+        match self {
+            Request::Change(change) => node.guarded_change(outside, change, asked, caller)?,
+            Request::Force(change) => node.force_change(outside, change, caller)?,
+            Request::Move(id, address) => node.move_member(outside, *id, address, caller)?,
+        }
+        Ok(receiver)
     }
 }
 
-/// Waits until `goal` is reached, for a few election timeouts at most.
-#[track_caller]
-fn await_goal(
-    section: &mut Section<'_, NodeState>,
-    what: &'static str,
-    goal: WaitCondition,
-) -> Result<(), Stopped> {
-    let by = section.now() + section.raft.settings().patience();
-    section.wait_checked(WaiterKind::Callers, what, move |state, now| {
-        match state.stopped() {
-            Some(why) => WaitState::Ready(Err(why.clone())),
-            None if goal.is_reached(&state.raft, now, by) => WaitState::Ready(Ok(())),
-            None => WaitState::NotBefore(Some(goal.next_timeout(&state.raft, now, by))),
-        }
-    })
+pub(super) fn change_outcome(decided: Option<Decided>) -> Result<(), ChangeError> {
+    decided.unwrap_or(Err(Undecided::Unknown))?;
+    Ok(())
 }
 
 impl NodeThreads {
@@ -102,9 +129,9 @@ impl NodeThreads {
     /// # Errors
     /// If the node stopped.
     pub fn await_learner(&self, outside: &mut Outside, id: NodeId) -> Result<(), Stopped> {
-        self.monitor()
+        self.monitor
             .enter(outside, "look who has caught up", |section| {
-                await_goal(section, "a learner", WaitCondition::Learner(id))
+                await_condition(section, "a learner", WaitCondition::Learner(id))
             })
     }
 
@@ -131,11 +158,11 @@ impl NodeThreads {
         self.await_begin(outside, WaitCondition::FIRST_COMMIT)
     }
 
-    fn await_begin(&self, outside: &mut Outside, goal: WaitCondition) -> Result<(), Stopped> {
-        self.monitor()
+    fn await_begin(&self, outside: &mut Outside, until: WaitCondition) -> Result<(), Stopped> {
+        self.monitor
             .enter(outside, "look whether a change may begin", |section| {
                 section.awaited_changes += 1;
-                let end = await_goal(section, "replies", goal);
+                let end = await_condition(section, "replies", until);
                 section.awaited_changes -= 1;
                 end
             })
@@ -214,81 +241,33 @@ impl NodeThreads {
         append: impl FnOnce(&mut Raft, StepContext) -> Result<Position, ChangeRefused>,
     ) -> Result<(), ChangeRefused> {
         if let Some((id, address)) = address {
-            let checked = self.transport().check_address(id, address);
+            let checked = self.transport.check_address(id, address);
             checked.map_err(|why| ChangeRefused::Address { why })?;
         }
-        let (result, work) = self
-            .monitor()
-            .enter(outside, "change the members", |section| {
-                let now = section.now();
-                let result = section.begin_change(now, caller, append);
-                (result, section.take_work())
-            });
-        self.run_effects(outside, work);
-        result
-    }
-
-    /// Transfers the leadership to `to`, and waits until the transfer succeeds or ends otherwise.
-    ///
-    /// # Errors
-    /// If the transfer cannot begin, if it was given up and this node stays the leader, if a third
-    /// node became the leader, or if the node stopped.
-    pub fn transfer(&self, outside: &mut Outside, to: NodeId) -> Result<Leadership, TransferError> {
-        let term = self.begin_transfer(outside, to)?;
-        self.await_transfer(outside, to, term)
-    }
-
-    /// Waits until the transfer to `to` that began in `term` succeeds or ends otherwise.
-    ///
-    /// # Errors
-    /// As [`transfer`](NodeThreads::transfer).
-    pub fn await_transfer(
-        &self,
-        outside: &mut Outside,
-        to: NodeId,
-        term: Term,
-    ) -> Result<Leadership, TransferError> {
-        let goal = WaitCondition::Transfer { to, term };
-        self.monitor().enter(outside, "look who leads", |section| {
-            await_goal(section, "the transfer", goal)?;
-            transferred(to, section.leadership())
+        self.run_section(outside, "change the members", |state, now| {
+            state.begin_change(now, caller, append)
         })
     }
+}
 
-    /// Begins a transfer of the leadership, and returns the term in which it began. Its outcome is
-    /// visible in the [`Leadership`].
-    ///
-    /// # Errors
-    /// If the transfer cannot begin, or the node stopped.
-    pub fn begin_transfer(&self, outside: &mut Outside, to: NodeId) -> Result<Term, TransferError> {
-        self.hand_over(outside, |raft, at| raft.transfer(at, to))
+/// The node that the change writes an address for, and this address.
+fn new_address(change: &Change) -> Option<(NodeId, &str)> {
+    match change {
+        Change::AddLearner { id, address } => Some((*id, address)),
+        _ => None,
     }
+}
 
-    /// As [`begin_transfer`](NodeThreads::begin_transfer), but also to a node that is silent or
-    /// lacks many entries.
-    ///
-    /// # Errors
-    /// If the transfer cannot begin, or the node stopped.
-    pub fn force_transfer(&self, outside: &mut Outside, to: NodeId) -> Result<Term, TransferError> {
-        self.hand_over(outside, |raft, at| raft.force_transfer(at, to))
-    }
-
-    pub(super) fn hand_over(
-        &self,
-        outside: &mut Outside,
-        begin: impl FnOnce(&mut Raft, StepContext) -> Result<(), TransferRefused>,
-    ) -> Result<Term, TransferError> {
-        let (result, work) = self.monitor().enter(outside, "hand over", |section| {
-            let now = section.now();
-            let result = match section.stopped().cloned() {
-                Some(why) => Err(why.into()),
-                None => section
-                    .begin_transfer(now, begin)
-                    .map_err(TransferError::from),
-            };
-            (result.map(|()| section.raft.term()), section.take_work())
-        });
-        self.run_effects(outside, work);
-        result
-    }
+/// Waits until `condition` holds, for a few election timeouts at most.
+#[track_caller]
+pub(super) fn await_condition(
+    section: &mut Section<'_, NodeState>,
+    what: &'static str,
+    condition: WaitCondition,
+) -> Result<(), Stopped> {
+    let by = section.now() + section.raft.settings().patience();
+    section.wait_or_stop(WaiterKind::Callers, what, move |state, now| {
+        let recheck = condition.next_timeout(&state.raft, now, by);
+        WaitState::ready_if(condition.is_reached(&state.raft, now, by), Some(recheck))
+    })
 }

@@ -1,30 +1,192 @@
-//! The handles of proposals in progress. A thread waits for one, or a task awaits it.
+//! Proposals, and their handles. A thread waits for a handle, or a task awaits it.
 
-use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Undecided;
-use super::applier::Reply;
-use super::pending::Decided;
+use super::Node;
 use crate::Outside;
-use crate::lock::OneshotReceiver;
-use crate::raft::SessionReply;
+use crate::lock::{OneshotReceiver, opaque_debug};
+use crate::node::{Decided, NodeThreads, ProposeError, Reply, Responder, Undecided};
+use crate::raft::{Payload, SessionReply, SessionRequest};
+
+impl Node {
+    /// Proposes a command to the cluster and returns at once; [`Proposal::wait`] returns the reply
+    /// of the state machine. Any number of proposals may be in progress, from any number of
+    /// threads.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use biglock::{kv::{Command, KvStore}, *};
+    /// # let (network, store) = (LocalNetwork::new(), KvStore::new());
+    /// # let (config, storage) = (Config::new(1, [1]), MemoryStorage::new());
+    /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
+    /// # node.wait_for_leader(Duration::from_secs(10))?;
+    /// let proposal = node.propose(Command::put("fruit", "apple"))?;
+    /// proposal.wait()?; // committed, and applied on this node
+    /// assert_eq!(store.get("fruit").unwrap(), "apple");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// If this node cannot propose the command, usually because it is not the leader. The command
+    /// is in no log then.
+    #[doc(alias = "Apply")]
+    #[doc(alias = "client_write")]
+    pub fn propose(&self, command: impl Into<Bytes>) -> Result<Proposal, ProposeError> {
+        let (caller, receiver) = Responder::promise();
+        self.propose_one(Payload::Command(command.into()), caller)?;
+        Ok(Proposal(receiver))
+    }
+
+    /// Proposes a command, and calls `then` with its outcome. The apply thread runs `then`,
+    /// so the next commands wait for it: keep it short.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use biglock::{kv::{Command, KvStore}, *};
+    /// # let (network, store) = (LocalNetwork::new(), KvStore::new());
+    /// # let (config, storage) = (Config::new(1, [1]), MemoryStorage::new());
+    /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
+    /// # node.wait_for_leader(Duration::from_secs(10))?;
+    /// let (sender, outcomes) = std::sync::mpsc::channel();
+    /// node.propose_then(Command::put("fruit", "apple"), move |_, outcome| {
+    ///     let _ = sender.send(outcome);
+    /// })?;
+    /// assert!(outcomes.recv()?.is_ok());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// As [`propose`](Node::propose); `then` is not called then.
+    pub fn propose_then(
+        &self,
+        command: impl Into<Bytes>,
+        then: impl FnOnce(&Outside, Decided) + Send + 'static,
+    ) -> Result<(), ProposeError> {
+        self.propose_one(Payload::Command(command.into()), Responder::call(then))
+    }
+
+    /// Proposes several commands in one critical section, and in as few messages as possible.
+    /// Returns the proposals that were made, in order, and the error of the first refused command.
+    /// The commands after a refused one are not proposed.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use biglock::{kv::{Command, KvStore}, *};
+    /// # let (network, store) = (LocalNetwork::new(), KvStore::new());
+    /// # let (config, storage) = (Config::new(1, [1]), MemoryStorage::new());
+    /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
+    /// # node.wait_for_leader(Duration::from_secs(10))?;
+    /// let commands = ["a", "b", "c"].map(|letter| Command::append("word", letter));
+    /// let (proposals, refusal) = node.propose_all(commands);
+    /// for proposal in proposals {
+    ///     proposal.wait()?;
+    /// }
+    /// refusal?;
+    /// assert_eq!(store.get("word").unwrap(), "abc");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn propose_all<C: Into<Bytes>>(
+        &self,
+        commands: impl IntoIterator<Item = C>,
+    ) -> (Vec<Proposal>, Result<(), ProposeError>) {
+        // The iterator is the caller's code: it runs before the lock is taken.
+        let commands = commands.into_iter();
+        let count = commands.size_hint().0;
+        let (mut proposals, mut handles) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        for command in commands {
+            let (caller, receiver) = Responder::promise();
+            proposals.push((Payload::Command(command.into()), caller));
+            handles.push(Proposal(receiver));
+        }
+        let mut outside = Outside::caller();
+        let (count, result) = self.shared.propose(&mut outside, proposals);
+        handles.truncate(count);
+        (handles, result)
+    }
+
+    /// Proposes a request to a client session. A command that is sent again with the same sequence
+    /// number runs once, and returns the same reply (section 8; dissertation, 6.3).
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use biglock::{kv::{Command, KvStore}, *};
+    /// # let (network, store) = (LocalNetwork::new(), KvStore::new());
+    /// # let (config, storage) = (Config::new(1, [1]), MemoryStorage::new());
+    /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
+    /// # node.wait_for_leader(Duration::from_secs(10))?;
+    /// let open = SessionRequest::Open { patience: Duration::from_secs(60) };
+    /// let SessionReply::Opened { session } = node.call(open)?.wait()? else {
+    ///     panic!("the reply to `Open` is `Opened`");
+    /// };
+    /// let command = Command::append("word", "a").into();
+    /// let request = SessionRequest::Call { session, sequence: 1, seen: 1, command };
+    /// node.call(request.clone())?.wait()?;
+    /// node.call(request)?.wait()?; // a retry, as after a lost reply
+    /// assert_eq!(store.get("word").unwrap(), "a");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// As [`propose`](Node::propose).
+    pub fn call(&self, request: SessionRequest) -> Result<SessionCall, ProposeError> {
+        let (caller, receiver) = Responder::promise();
+        self.propose_one(Payload::Session(request.into()), caller)?;
+        Ok(SessionCall(receiver))
+    }
+
+    /// The length of the longest command that can be proposed, in bytes.
+    pub fn max_command_bytes(&self) -> usize {
+        let (monitor, outside) = (&self.shared.monitor, &mut Outside::caller());
+        monitor.enter(outside, "look at the settings", |state| {
+            state.raft.max_command()
+        })
+    }
+
+    fn propose_one(
+        &self,
+        payload: Payload,
+        caller: Responder<Decided>,
+    ) -> Result<(), ProposeError> {
+        let mut outside = Outside::caller();
+        self.shared.propose(&mut outside, [(payload, caller)]).1
+    }
+}
+
+impl NodeThreads {
+    /// Proposes these payloads. Each one's `Responder` receives the outcome. Returns how many were
+    /// proposed, and the error of the first refused one. Those after a refused one are not
+    /// proposed, and their `Responder`s receive nothing.
+    pub fn propose(
+        &self,
+        outside: &mut Outside,
+        proposals: impl IntoIterator<Item = (Payload, Responder<Decided>)>,
+    ) -> (usize, Result<(), ProposeError>) {
+        // The caller's values are dropped without the lock if they are refused.
+        let mut proposals = proposals.into_iter();
+        self.run_section(outside, "propose", |state, now| {
+            state.propose(now, &mut proposals)
+        })
+    }
+}
 
 /// A proposed command. It continues even if the handle is dropped.
 ///
 /// It is also a future with the same outcome as [`wait`](Proposal::wait), for async code.
 #[must_use = "what becomes of a proposal is known only by waiting for it"]
-pub struct Proposal(pub(super) OneshotReceiver<Decided>);
+pub struct Proposal(OneshotReceiver<Decided>);
 
 /// A proposed request to a client session. It continues even if the handle is dropped.
 ///
 /// It is also a future with the same outcome as [`wait`](SessionCall::wait), for async code.
 #[must_use = "what becomes of a request is known only by waiting for it"]
-pub struct SessionCall(pub(super) OneshotReceiver<Decided>);
+pub struct SessionCall(OneshotReceiver<Decided>);
+
+opaque_debug!(Proposal);
+opaque_debug!(SessionCall);
 
 impl Proposal {
     /// Waits for the outcome, and returns the reply of the state machine. The command is committed
@@ -102,17 +264,5 @@ fn session(end: Option<Decided>) -> Result<SessionReply, Undecided> {
         Some(Ok(Reply::Session(reply))) => Ok(reply),
         Some(Err(why)) => Err(why),
         Some(Ok(_)) | None => Err(Undecided::Unknown),
-    }
-}
-
-impl fmt::Debug for Proposal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Proposal").finish_non_exhaustive()
-    }
-}
-
-impl fmt::Debug for SessionCall {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SessionCall").finish_non_exhaustive()
     }
 }

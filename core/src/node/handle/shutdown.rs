@@ -1,23 +1,89 @@
-//! A leader that is shut down first transfers its leadership.
+//! Shutdown. A leader first transfers its leadership.
 
 use std::time::Duration;
 
-use super::{Node, NodeThreads, WaiterKind};
+use super::Node;
 use crate::Outside;
 use crate::lock::WaitState;
+use crate::node::{NodeThreads, Stopped, WaitError, WaiterKind};
 use crate::raft::TransferRefused;
 
 /// The longest wait for a successor. An election takes milliseconds.
-const LONGEST_WAIT: Duration = Duration::from_secs(1);
+const MAX_TRANSFER_WAIT: Duration = Duration::from_secs(1);
 
 impl Node {
-    /// Transfers the leadership before this node stops, unless the current thread is one that the
-    /// transfer needs. With a [manual clock](crate::Clock::manual) the wait might not end.
-    pub(super) fn hand_over(&self, outside: &mut Outside) {
+    /// Shuts the node down: every waiting call returns [`Stopped::Shutdown`]. When this returns,
+    /// all threads have ended, and a write in progress is complete. The storage contains everything
+    /// that the node has acknowledged. It can be called more than once and from several threads:
+    /// the first call does the work, the others return at once, perhaps before the first is done.
+    ///
+    /// A leader first transfers its leadership to the first voter that confirms the complete log,
+    /// so that the cluster hardly notices. It waits for that until the shortest election timeout
+    /// has passed, and a second at most. Dropping the handle stops the node without a transfer.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use biglock::{kv::{Command, KvStore}, *};
+    /// # let (network, store) = (LocalNetwork::new(), KvStore::new());
+    /// # let (config, storage) = (Config::new(1, [1]), MemoryStorage::new());
+    /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
+    /// node.shutdown()?;
+    /// let refused = node.propose(Command::delete("fruit"));
+    /// assert!(matches!(refused, Err(ProposeError::Stopped(Stopped::Shutdown))));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// The reason, if the node had already stopped for another reason.
+    pub fn shutdown(&self) -> Result<(), Stopped> {
+        // The transfer needs the node's own threads. With a manual clock its wait might not end.
         let is_own = self.joinable().iter().any(|thread| thread.is_current());
-        if !is_own && !self.internals().monitor().clock().is_manual() {
-            self.internals().hand_over_leadership(outside);
+        if !is_own && !self.shared.monitor.clock().is_manual() {
+            self.shared.hand_over_leadership(&mut Outside::caller());
         }
+        self.stop()
+    }
+
+    /// Waits until the node has stopped, and returns the reason.
+    pub fn wait_until_stopped(&self) -> Stopped {
+        let mut outside = Outside::caller();
+        loop {
+            let never = self.shared.await_leadership(&mut outside, None, |_| false);
+            if let Err(WaitError::Stopped(why)) = never {
+                return why;
+            }
+        }
+    }
+
+    /// Stops the node at once.
+    fn stop(&self) -> Result<(), Stopped> {
+        let mut outside = Outside::caller();
+        let before = self.shared.stop(&mut outside, Stopped::Shutdown);
+        let threads = std::mem::take(&mut *self.joinable());
+        if !threads.is_empty() {
+            for thread in threads {
+                // A thread that drops its own node cannot join itself. It ends when it returns.
+                if !thread.is_current() {
+                    thread.join();
+                }
+            }
+            self.shared.transport.stop(&outside);
+            // Closed here and not when the last handle is dropped, so that the caller can open the
+            // storage again.
+            let monitor = &self.shared.monitor;
+            drop(monitor.enter(&mut outside, "give the disk back", |it| it.take_storage()));
+        }
+        match before {
+            None | Some(Stopped::Shutdown) => Ok(()),
+            Some(why) => Err(why),
+        }
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        // A reason for an earlier stop is of no interest here.
+        let _ = self.stop();
     }
 }
 
@@ -37,9 +103,9 @@ impl NodeThreads {
 
     /// Waits until another node leads, the transfer is given up, or time is up.
     fn await_successor(&self, outside: &mut Outside) -> bool {
-        self.monitor().enter(outside, "look who leads", |section| {
+        self.monitor.enter(outside, "look who leads", |section| {
             let timeout = section.raft.settings().election_timeout_min;
-            let by = section.now() + timeout.min(LONGEST_WAIT);
+            let by = section.now() + timeout.min(MAX_TRANSFER_WAIT);
             section.wait_checked(WaiterKind::Callers, "the transfer", move |state, now| {
                 let raft = &state.raft;
                 let leads = raft.leader() == Some(raft.id());

@@ -36,7 +36,7 @@ const MAX_OPEN: usize = 4096;
 /// Measures how long commits take. Costs a comparison per critical section, and a few numbers per
 /// proposal.
 #[derive(Debug, Default)]
-pub(super) struct CommitTimer {
+pub(crate) struct CommitTimer {
     /// The last index of each proposal that is not committed yet, and the time of the proposal.
     open: VecDeque<(u64, Time)>,
     /// The end of the log after the last section.
@@ -47,8 +47,8 @@ pub(super) struct CommitTimer {
 }
 
 impl CommitTimer {
-    /// Looks at the log at the end of a section that began `now`.
-    pub(super) fn look(&mut self, raft: &Raft, now: Time) {
+    /// Checks the log at the end of a section that began `now`.
+    pub(crate) fn section_ends(&mut self, raft: &Raft, now: Time) {
         let last = raft.log().last().index;
         let appended = std::mem::replace(&mut self.last, last) < last;
         if raft.role().leading().is_none() {
@@ -74,14 +74,14 @@ impl CommitTimer {
     }
 
     /// The latest measurements, in any order.
-    pub(super) fn recent(&self) -> Vec<Duration> {
+    pub(crate) fn recent(&self) -> Vec<Duration> {
         self.recent.clone()
     }
 }
 
 impl CommitLatency {
     /// Summarises measurements. `None` if there are none.
-    pub(super) fn of(mut measured: Vec<Duration>) -> Option<CommitLatency> {
+    pub(crate) fn of(mut measured: Vec<Duration>) -> Option<CommitLatency> {
         measured.sort_unstable();
         let within = |percent: usize| measured.get((measured.len() * percent).div_ceil(100) - 1);
         Some(CommitLatency {

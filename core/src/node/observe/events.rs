@@ -5,10 +5,6 @@
 
 use std::fmt;
 
-use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
-
-use super::{LostLeader, Stopped};
-use crate::Outside;
 use crate::raft::{
     Body, GaveUp, HardState, Message, NodeId, Position, Raft, Refusal, Role, RoleKind, Term,
     VoteResult,
@@ -87,63 +83,78 @@ impl fmt::Display for Event {
     }
 }
 
-/// Finds the events of a node: compares its state with that of the last call.
-#[derive(Clone, Debug)]
-pub struct EventFinder {
-    seen: Seen,
-    /// The last answer to a vote request. A candidate repeats its request to a voter that is in
-    /// contact with a leader, and gets the same answer with each heartbeat interval.
-    answered: Option<(NodeId, Term, Body)>,
-}
-
-/// The part of the state that events describe.
+/// The part of the state that events and counters describe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Seen {
-    hard_state: HardState,
-    role: RoleKind,
+pub(super) struct Observed {
+    pub(super) hard_state: HardState,
+    pub(super) role: RoleKind,
     campaign: Option<(Term, Option<u64>)>,
-    leader: Option<NodeId>,
+    pub(super) leader: Option<NodeId>,
+    pub(super) leader_has_ended: bool,
     last: Position,
-    commit: u64,
+    pub(super) commit: u64,
     snapshot: u64,
 }
 
-impl Seen {
-    fn of(raft: &Raft) -> Seen {
-        Seen {
+impl Observed {
+    pub(super) fn of(raft: &Raft) -> Observed {
+        Observed {
             hard_state: raft.hard_state(),
             role: raft.role().kind(),
             campaign: raft.campaign_running(),
             leader: raft.leader(),
+            leader_has_ended: raft.leader_has_ended(),
             last: raft.log().last(),
             commit: raft.commit(),
             snapshot: raft.snapshot().map_or(0, |snapshot| snapshot.last.index),
         }
     }
+
+    /// The pre-vote or the election that began since `old`.
+    pub(super) fn campaign_since(&self, old: &Observed) -> Option<Event> {
+        let (_, attempt) = self.campaign.filter(|_| self.campaign != old.campaign)?;
+        Some(attempt.map_or(Event::Election, |_| Event::PreVote))
+    }
+
+    /// The snapshot that was taken or received since `old`.
+    pub(super) fn snapshot_since(&self, old: &Observed) -> Option<Event> {
+        // A node takes snapshots of committed entries.
+        (self.snapshot > old.snapshot).then_some(match self.snapshot > old.commit {
+            true => Event::ReceivesSnapshot(self.snapshot),
+            false => Event::TakesSnapshot(self.snapshot),
+        })
+    }
+}
+
+/// Finds the events of a node: compares its state with that of the last call.
+#[derive(Clone, Debug)]
+pub struct EventFinder {
+    seen: Observed,
+    /// The last answer to a vote request. A candidate repeats its request to a voter that is in
+    /// contact with a leader, and gets the same answer with each heartbeat interval.
+    answered: Option<(NodeId, Term, Body)>,
 }
 
 impl EventFinder {
     /// Begins with the current state.
     pub fn new(raft: &Raft) -> EventFinder {
         EventFinder {
-            seen: Seen::of(raft),
+            seen: Observed::of(raft),
             answered: None,
         }
     }
 
     /// Reports what has changed since the last call.
     pub fn compare(&mut self, raft: &Raft, mut report: impl FnMut(Event)) {
-        let now = Seen::of(raft);
+        let now = Observed::of(raft);
         if now == self.seen {
             return;
         }
         let old = std::mem::replace(&mut self.seen, now);
         let me = raft.id();
         let HardState { term, voted_for } = now.hard_state;
-        let campaigns = now.campaign.filter(|_| now.campaign != old.campaign);
-        match campaigns {
-            Some((_, Some(_))) => report(Event::PreVote),
-            Some((_, None)) => report(Event::Election),
+        match now.campaign_since(&old) {
+            Some(event) => report(event),
             None if term != old.hard_state.term => report(Event::NewTerm(term)),
             None => {}
         }
@@ -192,13 +203,9 @@ impl EventFinder {
     }
 }
 
-fn compare_logs(old: &Seen, now: &Seen, raft: &Raft, mut report: impl FnMut(Event)) {
-    if now.snapshot > old.snapshot {
-        // A node takes snapshots of committed entries.
-        report(match now.snapshot > old.commit {
-            true => Event::ReceivesSnapshot(now.snapshot),
-            false => Event::TakesSnapshot(now.snapshot),
-        });
+fn compare_logs(old: &Observed, now: &Observed, raft: &Raft, mut report: impl FnMut(Event)) {
+    if let Some(event) = now.snapshot_since(old) {
+        report(event);
     }
     let log = raft.log();
     let before = log.before().index;
@@ -212,125 +219,4 @@ fn compare_logs(old: &Seen, now: &Seen, raft: &Raft, mut report: impl FnMut(Even
     if now.commit > old.commit {
         report(Event::Commits(now.commit));
     }
-}
-
-/// The events of one critical section.
-#[derive(Debug, Default)]
-pub struct Events {
-    /// The term of the node at the end of the section.
-    term: Term,
-    all: Vec<Event>,
-    /// Set in the section that lost the leader.
-    lost: Option<Box<LostLeader>>,
-    /// Set in the section that stopped the node.
-    stopped: Option<Box<Stopped>>,
-}
-
-impl Events {
-    /// Adds the loss of the leader, which is logged even if the log does not want other events.
-    pub(super) fn with_loss(self, lost: Option<LostLeader>) -> Events {
-        let lost = lost.map(Box::new);
-        Events { lost, ..self }
-    }
-
-    /// Logs what a section of this node changed. The log may block, so this takes the thread's
-    /// permission. Call it before the messages of the section leave. Then each line comes after
-    /// those about its causes, also in the log of several nodes.
-    pub(super) fn log(&self, _: &Outside, node: NodeId) {
-        // This may run because the subscriber panicked. A second panic would end the process.
-        if std::thread::panicking() {
-            return;
-        }
-        if let Some(LostLeader {
-            leader, term, why, ..
-        }) = self.lost.as_deref()
-        {
-            let (node, term, leader) = (node.0, term.0, leader.0);
-            tracing::info!(
-                target: LOG_TARGET,
-                node, term, leader, message = %format_args!("lost its leader: {why}")
-            );
-        }
-        let (NodeId(node), Term(term)) = (node, self.term);
-        for event in &self.all {
-            // The line about the leadership has the same content.
-            if !matches!(event, Event::Follows(_)) {
-                tracing::debug!(target: LOG_TARGET, node, term, message = %event);
-            }
-        }
-        if let Some(why) = &self.stopped {
-            tracing::debug!(target: LOG_TARGET, node, term, message = %why);
-        }
-    }
-}
-
-/// Finds the events that a node logs. Costs nothing unless the log wants them.
-pub(super) struct EventLog {
-    finder: Option<EventFinder>,
-    stopped: bool,
-}
-
-impl EventLog {
-    pub(super) fn new(raft: &Raft) -> EventLog {
-        EventLog {
-            finder: wanted().then(|| EventFinder::new(raft)),
-            stopped: false,
-        }
-    }
-
-    /// The events of the section that ends now, in which the node decided to send these messages.
-    pub(super) fn take(
-        &mut self,
-        raft: &Raft,
-        messages: &[Message],
-        stopped: Option<&Stopped>,
-    ) -> Events {
-        if !wanted() {
-            self.finder = None;
-            return Events::default();
-        }
-        let finder = self.finder.get_or_insert_with(|| EventFinder::new(raft));
-        let mut all = Vec::new();
-        finder.compare(raft, |event| all.push(event));
-        all.extend(messages.iter().filter_map(|message| finder.answer(message)));
-        let is_new = stopped.is_some() && !std::mem::replace(&mut self.stopped, true);
-        Events {
-            term: raft.term(),
-            all,
-            lost: None,
-            stopped: stopped.filter(|_| is_new).cloned().map(Box::new),
-        }
-    }
-}
-
-/// Logs that a node was removed from its cluster, or belongs to it again.
-pub(super) fn log_removal(_: &Outside, node: NodeId, removed: bool) {
-    let node = node.0;
-    match removed {
-        true => tracing::warn!(
-            target: LOG_TARGET, node,
-            "this node was removed from the cluster: stop it; to add it again, start it with an \
-             empty data folder"
-        ),
-        false => tracing::info!(target: LOG_TARGET, node, "this node belongs to the cluster again"),
-    }
-}
-
-/// Whether any subscriber may want debug lines. This reads one number and calls no subscriber,
-/// which could block: the caller holds the lock.
-fn wanted() -> bool {
-    STATIC_MAX_LEVEL >= LevelFilter::DEBUG && LevelFilter::current() >= LevelFilter::DEBUG
-}
-
-/// The log target of these lines. Node and term come first, so that the lines are easy to compare.
-const LOG_TARGET: &str = "biglock::node";
-
-/// Logs that a node starts, and with how much of the log.
-pub(super) fn log_start(_: &Outside, raft: &Raft) {
-    let (node, term) = (raft.id().0, raft.term().0);
-    let data = match raft.log().last().index {
-        0 if term == 0 => "no data".into(),
-        last => format!("a log up to entry {last}"),
-    };
-    tracing::debug!(target: LOG_TARGET, node, term, message = %format_args!("starts with {data}"));
 }

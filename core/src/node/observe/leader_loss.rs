@@ -68,7 +68,7 @@ pub(super) struct RaisedBy {
 
 impl LeaderLoss {
     /// The reason for the loss in the section that ends now. `has_ended`: the leader's process was
-    /// taken for ended before that section.
+    /// considered crashed before that section.
     pub(super) fn of(raft: &Raft, raised: Option<RaisedBy>, has_ended: bool) -> LeaderLoss {
         match (raised, raft.role()) {
             (Some(RaisedBy { from, transferred }), _) => match transferred {
@@ -81,12 +81,9 @@ impl LeaderLoss {
                 Some(GaveUp::Removed) => LeaderLoss::Removed,
                 None => LeaderLoss::NoHeartbeat,
             },
-            (
-                None,
-                Role::Candidate {
-                    handed_over: true, ..
-                },
-            ) => LeaderLoss::Transferred(raft.id()),
+            (None, Role::Candidate { handed_over, .. }) if *handed_over => {
+                LeaderLoss::Transferred(raft.id())
+            }
             (None, _) if has_ended => LeaderLoss::ProcessEnded,
             (None, _) => LeaderLoss::NoHeartbeat,
         }

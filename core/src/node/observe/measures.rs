@@ -4,15 +4,16 @@
 use std::time::Duration;
 
 use super::commit_latency::CommitTimer;
+use super::events::{Event, Observed};
 use super::leader_loss::{LeaderLoss, LostLeader, RaisedBy};
-use super::{Leadership, Metrics};
+use super::metrics::Metrics;
 use crate::Time;
-use crate::raft::{Body, Message, Raft, RoleKind, Term, Write};
+use crate::raft::{Body, Message, Raft, RoleKind, Write};
 
-pub(super) struct Measures {
+pub(crate) struct Measures {
     /// The counters. The gauges are read when they are asked for.
-    pub(super) counts: Metrics,
-    pub(super) commits: CommitTimer,
+    pub(crate) counts: Metrics,
+    pub(crate) commits: CommitTimer,
     /// The leader that was lost last, and when.
     lost: Option<(Time, LostLeader)>,
     /// The message that raised the term in this section.
@@ -21,35 +22,12 @@ pub(super) struct Measures {
     write_began: Time,
     /// When the snapshot began that the node is taking.
     snapshot_began: Option<Time>,
-    seen: Seen,
-}
-
-/// The part of the state after the last section that the counters need.
-#[derive(Clone, Copy)]
-struct Seen {
-    leadership: Leadership,
-    role: RoleKind,
-    campaign: Option<(Term, Option<u64>)>,
-    commit: u64,
-    snapshot: u64,
-    leader_has_ended: bool,
-}
-
-impl Seen {
-    fn of(raft: &Raft, leadership: Leadership) -> Seen {
-        Seen {
-            leadership,
-            role: raft.role().kind(),
-            campaign: raft.campaign_running(),
-            commit: raft.commit(),
-            snapshot: raft.snapshot().map_or(0, |snapshot| snapshot.last.index),
-            leader_has_ended: raft.leader_has_ended(),
-        }
-    }
+    /// The state after the last section.
+    seen: Observed,
 }
 
 impl Measures {
-    pub(super) fn new(raft: &Raft, leadership: Leadership) -> Measures {
+    pub(crate) fn new(raft: &Raft) -> Measures {
         Measures {
             counts: Metrics::default(),
             commits: CommitTimer::default(),
@@ -57,28 +35,22 @@ impl Measures {
             raised: None,
             write_began: Time::ZERO,
             snapshot_began: None,
-            seen: Seen::of(raft, leadership),
+            seen: Observed::of(raft),
         }
     }
 
     /// Notes the sender of a message if it will raise the term.
-    pub(super) fn receives(&mut self, raft: &Raft, message: &Message) {
+    pub(crate) fn receives(&mut self, raft: &Raft, message: &Message) {
         self.counts.messages_received += 1;
         if message.term > raft.term() {
             let (from, body) = (message.from, message.body.request());
-            let asked = matches!(
-                body,
-                Body::RequestVote {
-                    handed_over: true,
-                    ..
-                }
-            );
+            let asked = matches!(body, Body::RequestVote { handed_over, .. } if *handed_over);
             let transferred = asked || raft.transferring_to() == Some(from);
             self.raised = Some(RaisedBy { from, transferred });
         }
     }
 
-    pub(super) fn write_begins(&mut self, raft: &Raft, write: &Write, now: Time) {
+    pub(crate) fn write_begins(&mut self, raft: &Raft, write: &Write, now: Time) {
         self.write_began = now;
         let entries = write.batch.log.as_ref().map_or(0, |log| log.entries.len());
         self.counts.writes += 1;
@@ -86,51 +58,44 @@ impl Measures {
         self.counts.bytes_written += raft.bytes_being_written();
     }
 
-    pub(super) fn write_ends(&mut self, now: Time) {
+    pub(crate) fn write_ends(&mut self, now: Time) {
         self.counts.write_time += now.since(self.write_began);
     }
 
     /// Compares the state at the end of a section with that after the last one. Returns the leader
     /// if it was lost.
-    pub(super) fn section_ends(
+    pub(crate) fn section_ends(
         &mut self,
         raft: &Raft,
-        leadership: Leadership,
         now: Time,
         takes_snapshot: bool,
     ) -> Option<LostLeader> {
-        self.commits.look(raft, now);
-        self.snapshot_began = match takes_snapshot {
-            true => self.snapshot_began.or(Some(now)),
-            false => None,
-        };
-        let new = Seen::of(raft, leadership);
+        self.commits.section_ends(raft, now);
+        self.snapshot_began = takes_snapshot.then_some(self.snapshot_began.unwrap_or(now));
+        let new = Observed::of(raft);
         let old = std::mem::replace(&mut self.seen, new);
-        let raised = self.raised.take();
-        let raised = raised.filter(|_| new.leadership.term > old.leadership.term);
+        let term = old.hard_state.term;
+        let raised = self.raised.take().filter(|_| raft.term() > term);
         let counts = &mut self.counts;
-        match new.campaign.filter(|_| new.campaign != old.campaign) {
-            Some((_, Some(_))) => counts.pre_votes_started += 1,
-            Some((_, None)) => counts.elections_started += 1,
+        match new.campaign_since(&old) {
+            Some(Event::PreVote) => counts.pre_votes_started += 1,
+            Some(_) => counts.elections_started += 1,
             None => {}
         }
         if new.role == RoleKind::Leader && old.role != RoleKind::Leader {
             counts.elections_won += 1;
         }
         counts.entries_committed += new.commit - old.commit;
-        if new.snapshot > old.snapshot {
-            // A node takes snapshots of committed entries.
-            match new.snapshot > old.commit {
-                true => counts.snapshots_received += 1,
-                false => counts.snapshots_taken += 1,
-            }
+        match new.snapshot_since(&old) {
+            Some(Event::ReceivesSnapshot(_)) => counts.snapshots_received += 1,
+            Some(_) => counts.snapshots_taken += 1,
+            None => {}
         }
-        if new.leadership == old.leadership {
+        if (raft.term(), new.leader) == (term, old.leader) {
             return None;
         }
-        let Leadership { term, leader } = old.leadership;
-        counts.leaders_seen += u64::from(new.leadership.leader.is_some());
-        let leader = leader.filter(|_| new.leadership.leader != leader)?;
+        counts.leaders_seen += u64::from(new.leader.is_some());
+        let leader = old.leader.filter(|_| new.leader != old.leader)?;
         counts.leaders_lost += 1;
         let lost = LostLeader {
             leader,
@@ -143,14 +108,14 @@ impl Measures {
     }
 
     /// The leader that was lost last.
-    pub(super) fn lost_leader(&self, now: Time) -> Option<LostLeader> {
+    pub(crate) fn lost_leader(&self, now: Time) -> Option<LostLeader> {
         let (at, lost) = self.lost?;
         let ago = now.since(at);
         Some(LostLeader { ago, ..lost })
     }
 
     /// How long the node has been taking a snapshot.
-    pub(super) fn taking_snapshot(&self, now: Time) -> Option<Duration> {
+    pub(crate) fn taking_snapshot(&self, now: Time) -> Option<Duration> {
         self.snapshot_began.map(|began| now.since(began))
     }
 }

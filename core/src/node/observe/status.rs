@@ -1,7 +1,5 @@
 //! A consistent snapshot of a node's state.
 
-mod details;
-mod serialized;
 #[cfg(test)]
 mod tests;
 
@@ -11,10 +9,14 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::details::StatusDetails;
-use self::serialized::{Original, Serialized};
-use crate::Time;
-use crate::raft::{GaveUp, Mismatch, NodeId, Position, Raft, Refusal, Role, RoleKind, Term};
+use super::commit_latency::CommitLatency;
+use super::leader_loss::LostLeader;
+use super::no_leader::NoLeader;
+use crate::compat::node_fields::Original;
+use crate::raft::{
+    FollowerProgress, Mismatch, NodeId, Position, Raft, RoleKind, SnapshotProgress, Term,
+};
+use crate::time::optional_micros;
 
 /// The current term and its leader, as known to one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
@@ -25,16 +27,24 @@ pub struct Leadership {
     pub leader: Option<NodeId>,
 }
 
+impl Leadership {
+    pub(crate) fn of(raft: &Raft) -> Leadership {
+        let (term, leader) = (raft.term(), raft.leader());
+        Leadership { term, leader }
+    }
+}
+
 /// The state of a node. All fields are read in one critical section, so they are consistent.
+///
+/// Comparison and serialization leave out [`details`](Status::details), which can be serialized on
+/// its own.
 ///
 /// Five fields were renamed, and their former names still work: `last`, `commit`, `applied`,
 /// `snapshot`, `durable_log`. An assignment to one name does not change what the other one reads.
-/// Comparison and serialization use the name that was assigned; if both were, the new name. They
-/// leave out [`details`](Status::details), which can be serialized on its own.
+/// Comparison and serialization use the name that was assigned; if both were, the new name.
 #[doc(alias = "Stats")]
 #[doc(alias = "RaftMetrics")]
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(from = "Serialized", into = "Serialized")]
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Status {
     /// The node.
@@ -75,8 +85,9 @@ pub struct Status {
     /// The nodes with which it does not work together, because their data folders do not fit. The
     /// serialized form does not have them.
     pub mismatches: BTreeMap<NodeId, Mismatch>,
-    original: Original,
 
+    // For earlier releases. `compat/node_status.rs` fills, compares and serializes them.
+    pub(crate) original: Original,
     /// The former name of [`last_log`](Status::last_log).
     #[doc(hidden)]
     #[deprecated(note = "renamed to `last_log`, whose changes it does not show")]
@@ -99,141 +110,36 @@ pub struct Status {
     pub durable_log: u64,
 }
 
-/// The reason why a node knows no leader.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// How replication, log and snapshots of a node are doing.
+#[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[non_exhaustive]
-pub enum NoLeader {
-    /// It waits for a message from a leader, or for its own election timeout (5.2).
-    Waiting {
-        /// The time until it starts an election.
-        campaigns_in: Duration,
-    },
-    /// It was the leader, and stepped down because it received no messages from a majority
-    /// (dissertation, 6.2). It starts an election after its election timeout.
-    LostQuorum {
-        /// The time until it starts an election.
-        campaigns_in: Duration,
-    },
-    /// It was the leader, and stepped down because a write took so long that it considers its disk
-    /// stuck.
-    StuckDisk,
-    /// It does not vote, and waits for a message from a leader.
-    NotAVoter,
-    /// It asks the voters whether they would elect it, and has no majority yet (dissertation, 9.6).
-    PreVotesMissing(Votes),
-    /// Its own vote is not durable yet. It sends no messages before that.
-    VoteNotDurable,
-    /// It asks for votes, and has no majority yet (5.2).
-    VotesMissing(Votes),
-    /// The node has stopped.
-    Stopped {
-        /// The reason.
-        why: String,
-    },
-    /// It was removed from the cluster: its log shows the removal, or the voters refused it for
-    /// this reason.
-    Removed,
-    /// These members do not accept its data folder, or it does not accept theirs.
-    Mismatched(BTreeMap<NodeId, Mismatch>),
-}
-
-/// The votes in a running election.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Votes {
-    /// How many votes are needed.
-    pub needed: usize,
-    /// The voters that granted their vote.
-    pub granted: BTreeSet<NodeId>,
-    /// The voters that refused, and their reasons.
-    pub refused: BTreeMap<NodeId, Refusal>,
-    /// The voters that have not answered.
-    pub silent: BTreeSet<NodeId>,
+pub struct StatusDetails {
+    /// What a leader knows about the other members. Empty if the node does not lead.
+    pub followers: BTreeMap<NodeId, FollowerProgress>,
+    /// The number of log entries in memory.
+    pub log_entries: u64,
+    /// Their size, in bytes.
+    pub log_bytes: u64,
+    /// The size of the latest snapshot, in bytes.
+    pub snapshot_bytes: u64,
+    /// How long the node has been writing another snapshot, if it does.
+    #[serde(rename = "writing_snapshot_us", with = "optional_micros")]
+    pub writing_snapshot: Option<Duration>,
+    /// The snapshot that the node receives from a leader.
+    pub receiving_snapshot: Option<SnapshotProgress>,
+    /// How long the latest commits took while the node was the leader.
+    pub commit_latency: Option<CommitLatency>,
+    /// The leader that the node lost last, and the reason.
+    pub lost_leader: Option<LostLeader>,
 }
 
 impl Status {
-    pub(super) fn of(raft: &Raft, now: Time) -> Status {
-        let mismatches = raft.mismatches(now);
-        let status = Status::from(Serialized {
-            id: raft.id(),
-            members: raft.members().voters().collect(),
-            learners: raft.members().learners().collect(),
-            members_committed: raft.members_since() <= raft.commit(),
-            term: raft.term(),
-            role: raft.role().kind(),
-            leader: raft.leader(),
-            no_leader: NoLeader::of(raft, now),
-            voted_for: raft.hard_state().voted_for,
-            durable: raft.is_hard_state_durable(),
-            last: raft.log().last(),
-            commit: raft.commit(),
-            applied: raft.applied(),
-            snapshot: raft.snapshot().map_or(Position::default(), |s| s.last),
-            durable_log: raft.durable_log(),
-            transferring_to: raft.transferring_to(),
-        });
-        Status {
-            mismatches,
-            ..status
-        }
-    }
-
     /// The current term and its leader.
     pub fn leadership(&self) -> Leadership {
-        Leadership {
-            term: self.term,
-            leader: self.leader,
-        }
+        let (term, leader) = (self.term, self.leader);
+        Leadership { term, leader }
     }
 }
-
-impl NoLeader {
-    fn of(raft: &Raft, now: Time) -> Option<NoLeader> {
-        if raft.leader().is_none() && raft.is_refused(now) {
-            return Some(NoLeader::Mismatched(raft.mismatches(now)));
-        }
-        let campaigns = raft.election_deadline();
-        let campaigns_in = campaigns.unwrap_or(now).since(now);
-        match raft.role() {
-            Role::Leader(_) => None,
-            Role::Follower(following) if following.leader.is_some() => None,
-            _ if raft.is_removed() => Some(NoLeader::Removed),
-            Role::Follower(_) if campaigns.is_none() => Some(NoLeader::NotAVoter),
-            Role::Follower(following) => Some(match following.gave_up {
-                Some(GaveUp::NoQuorum) => NoLeader::LostQuorum { campaigns_in },
-                Some(GaveUp::StuckDisk) => NoLeader::StuckDisk,
-                Some(GaveUp::Removed) | None => NoLeader::Waiting { campaigns_in },
-            }),
-            Role::PreCandidate { .. } => Votes::of(raft).map(NoLeader::PreVotesMissing),
-            Role::Candidate { .. } if !raft.is_hard_state_durable() => {
-                Some(NoLeader::VoteNotDurable)
-            }
-            Role::Candidate { .. } => Votes::of(raft).map(NoLeader::VotesMissing),
-        }
-    }
-}
-
-impl Votes {
-    fn of(raft: &Raft) -> Option<Votes> {
-        let tally = raft.role().tally()?;
-        let members = raft.members();
-        let silent = |id: &NodeId| !tally.granted.contains(id) && !tally.refused.contains_key(id);
-        Some(Votes {
-            needed: members.majority(),
-            granted: tally.granted.clone(),
-            refused: tally.refused.clone(),
-            silent: members.voters().filter(silent).collect(),
-        })
-    }
-}
-
-impl PartialEq for Status {
-    fn eq(&self, other: &Status) -> bool {
-        Serialized::from(self.clone()) == Serialized::from(other.clone())
-    }
-}
-
-impl Eq for Status {}
 
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -243,67 +149,5 @@ impl fmt::Display for Status {
             (None, Some(why)) => write!(f, "no leader: {why}"),
             (None, None) => f.write_str("no leader"),
         }
-    }
-}
-
-impl fmt::Display for NoLeader {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            NoLeader::Waiting { campaigns_in } => write!(
-                f,
-                "waits for a leader, and starts an election in {campaigns_in:.0?} (5.2)"
-            ),
-            NoLeader::LostQuorum { campaigns_in } => write!(
-                f,
-                "stepped down because no majority answered, and starts an election in {campaigns_in:.0?} \
-                 (dissertation, 6.2)"
-            ),
-            NoLeader::StuckDisk => f.write_str("stepped down because its disk is stuck"),
-            NoLeader::NotAVoter => f.write_str("does not vote, and waits for a leader"),
-            NoLeader::PreVotesMissing(votes) => {
-                write!(
-                    f,
-                    "asks the voters whether they would elect it (dissertation, 9.6): {votes}"
-                )
-            }
-            NoLeader::VoteNotDurable => f.write_str("its own vote is not durable yet"),
-            NoLeader::VotesMissing(votes) => write!(f, "asks for votes (5.2): {votes}"),
-            NoLeader::Stopped { why } => f.write_str(why),
-            NoLeader::Removed => f.write_str("this node was removed from the cluster"),
-            NoLeader::Mismatched(all) => {
-                let mut semicolon = "";
-                for (id, why) in all {
-                    write!(f, "{semicolon}{id} {why}")?;
-                    semicolon = "; ";
-                }
-                let any = |what| all.values().any(|why| *why == what);
-                f.write_str(if any(Mismatch::ThisLost) {
-                    // The right folder is refused, too: while the copy ran, it may have voted.
-                    ". Remove this node from the cluster and add it again with an empty folder"
-                } else if any(Mismatch::ThisFolder) {
-                    ". Start this node with the folder that it had; if that is lost, remove the \
-                     node from the cluster and add it again with an empty one"
-                } else if any(Mismatch::NoMember) {
-                    ". To make it a member, start it with an empty folder so that it joins, and \
-                     add it to the cluster"
-                } else {
-                    ". If the cluster was created anew, start this node with an empty folder; \
-                     otherwise check the addresses of the nodes"
-                })
-            }
-        }
-    }
-}
-
-impl fmt::Display for Votes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "has {} of {}", self.granted.len(), self.needed)?;
-        for (id, why) in &self.refused {
-            write!(f, "; {id} refused, {why}")?;
-        }
-        for id in &self.silent {
-            write!(f, "; {id} has not answered")?;
-        }
-        Ok(())
     }
 }

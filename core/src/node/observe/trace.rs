@@ -204,17 +204,11 @@ impl Recorder {
             }
             None => (TracedState::of(raft, stopped), Some(raft.log().first())),
         };
-        let entries = match first {
-            None => Vec::new(),
-            Some(first) => raft
-                .log()
-                .iter_from(first)
-                .map(|(index, entry)| {
-                    let term = entry.term;
-                    (Position { term, index }, entry.payload.clone())
-                })
-                .collect(),
-        };
+        let mut entries = Vec::new();
+        for (index, entry) in first.iter().flat_map(|first| raft.log().iter_from(*first)) {
+            let term = entry.term;
+            entries.push((Position { term, index }, entry.payload.clone()));
+        }
         self.seen = Some((changes, now.clone()));
         Note {
             node: raft.id(),

@@ -1,12 +1,12 @@
-//! The parts of the shared state that the apply thread uses: what to apply next, and its results.
+//! The sections that lend the state machine to a thread with its next job, and take it back.
 
-use super::snapshots::Taking;
-use super::{Applier, ApplyResult, Job, NodeState, Stopped, Work};
+use super::{NodeState, Taking};
 use crate::Time;
+use crate::node::{Applier, ApplyResult, Job, Stopped, Work};
 
 /// The most bytes of entries that are applied in one go, so that their replies are not delayed for
 /// long.
-const APPLY_AT_ONCE: usize = 256 << 10;
+const MAX_JOB_BYTES: usize = 256 << 10;
 
 impl NodeState {
     /// Leaves all code of the user to the apply thread from now on, so that it delays no vote and
@@ -91,7 +91,7 @@ impl NodeState {
         let last = shared.map_or(commit, |shared| shared.min(commit));
         // Entries that follow are left for the next job: a follower learns that the last entries
         // are committed when the next ones arrive.
-        let entries = self.raft.log().share_until(first, last, APPLY_AT_ONCE);
+        let entries = self.raft.log().share_until(first, last, MAX_JOB_BYTES);
         let job = Job::Apply { first, entries };
         self.applier.take().map(|applier| (applier, job))
     }

@@ -9,21 +9,8 @@ use std::time::Duration;
 use super::NodeState;
 use crate::Time;
 
-/// The length of a pause in a running node.
-pub(super) const APPLY_PAUSE: Duration = Duration::from_millis(2);
-
 /// Entries of this size, in bytes, are worth a wake-up.
 const WORTH_WAKING: usize = 16 << 10;
-
-/// When the apply thread pauses. By default it never does.
-#[derive(Debug, Default)]
-pub(super) struct ApplyPause {
-    length: Duration,
-    /// The node is busy if a job ends before this time.
-    busy_until: Time,
-    /// The end of the current pause.
-    end: Option<Time>,
-}
 
 impl NodeState {
     /// Lets the apply thread of a busy follower pause for this time between two jobs, unless a
@@ -49,9 +36,7 @@ impl NodeState {
 
     /// Begins a pause after a job, if the node is busy and the apply thread has caught up.
     pub(super) fn begin_apply_pause(&mut self, now: Time) {
-        let ApplyPause {
-            length, busy_until, ..
-        } = self.apply_pause;
+        let (length, busy_until) = (self.apply_pause.length, self.apply_pause.busy_until);
         let is_done = !self.instant_state && !self.has_entries();
         let pauses = now < busy_until && is_done && self.entries_can_wait();
         let end = pauses.then(|| now + length);

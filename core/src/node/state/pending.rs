@@ -4,110 +4,24 @@
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::mem::take;
 
-use super::applier::Reply;
-use super::watches::Seen;
-use super::{ReadError, Stopped, Undecided};
-use crate::lock::{OneshotReceiver, Promise, promise};
+use crate::Time;
+use crate::node::{
+    Completion, Decided, ReadError, Reply, Responder, Served, SnapshotTaken, Stopped, Undecided,
+};
 use crate::raft::{Position, ReadAnswer, ReadId, Term, WriteId};
-use crate::{Outside, Time};
-
-/// How a caller receives a result: through a cell in which it waits, or through a callback.
-pub enum Responder<T> {
-    /// The caller waits for this promise.
-    Promise(Promise<T>),
-    /// This function is called without the lock, by the thread that has the result. It must be
-    /// short.
-    Call(Then<T>),
-}
-
-/// A callback that receives the result.
-type Then<T> = Box<dyn FnOnce(&Outside, T) + Send>;
-
-impl<T> Responder<T> {
-    /// A promise, and the half on which the caller waits.
-    pub fn promise() -> (Responder<T>, OneshotReceiver<T>) {
-        let (promise, awaited) = promise();
-        (Responder::Promise(promise), awaited)
-    }
-
-    /// A callback.
-    pub fn call(then: impl FnOnce(&Outside, T) + Send + 'static) -> Responder<T> {
-        Responder::Call(Box::new(then))
-    }
-
-    fn tell(self, outside: &Outside, value: T) {
-        match self {
-            Responder::Promise(promise) => promise.fulfill(outside, value),
-            Responder::Call(then) => then(outside, value),
-        }
-    }
-
-    /// Whether the caller no longer waits.
-    pub(super) fn is_abandoned(&self) -> bool {
-        matches!(self, Responder::Promise(promise) if promise.is_abandoned())
-    }
-}
-
-/// The outcome of a proposal.
-pub type Decided = Result<Reply, Undecided>;
-/// The outcome of a read.
-pub type Served = Result<(), ReadError>;
-/// The outcome of a request for a snapshot.
-pub type SnapshotTaken = Result<Position, Stopped>;
-
-/// A result and the caller that receives it, without the lock.
-pub enum Completion {
-    /// The outcome of a proposal.
-    Proposal(Responder<Decided>, Decided),
-    /// The outcome of a read.
-    Read(Responder<Served>, Served),
-    /// The outcome of a request for a snapshot.
-    Snapshot(Responder<SnapshotTaken>, SnapshotTaken),
-    /// The end of a wait for a change of the node.
-    Seen(Responder<Seen>, Seen),
-    /// A refused request, whose caller gets the error as a return value. The values are the user's,
-    /// so they are not dropped with the lock held.
-    Nothing(Box<dyn Send>),
-}
-
-impl Completion {
-    /// Delivers all results. First the callbacks run, in order. Then the cells are filled from the
-    /// last to the first: a caller with several proposals waits for the first of them, and finds
-    /// the other replies when it wakes, so it wakes only once.
-    pub fn tell_all(mut all: Vec<Completion>, outside: &Outside) {
-        let calls = all.extract_if(.., |told| told.is_call());
-        calls.for_each(|told| told.tell(outside));
-        all.into_iter().rev().for_each(|told| told.tell(outside));
-    }
-
-    fn is_call(&self) -> bool {
-        match self {
-            Completion::Proposal(caller, _) => matches!(caller, Responder::Call(_)),
-            Completion::Read(caller, _) => matches!(caller, Responder::Call(_)),
-            Completion::Snapshot(caller, _) => matches!(caller, Responder::Call(_)),
-            Completion::Seen(caller, _) => matches!(caller, Responder::Call(_)),
-            Completion::Nothing(_) => false,
-        }
-    }
-
-    /// Delivers the result.
-    pub fn tell(self, outside: &Outside) {
-        match self {
-            Completion::Proposal(caller, what) => caller.tell(outside, what),
-            Completion::Read(caller, what) => caller.tell(outside, what),
-            Completion::Snapshot(caller, what) => caller.tell(outside, what),
-            Completion::Seen(caller, what) => caller.tell(outside, what),
-            Completion::Nothing(caller) => drop(caller),
-        }
-    }
-}
 
 /// A caller that proposed the entry with this index and term.
 struct Proposed {
-    index: u64,
-    term: Term,
+    at: Position,
     caller: Responder<Decided>,
+}
+
+impl Proposed {
+    fn fail(self, why: Undecided) -> Completion {
+        Completion::Proposal(self.caller, Err(why))
+    }
 }
 
 /// All callers that wait.
@@ -121,7 +35,7 @@ pub(super) struct PendingRequests {
     /// When undecided proposals are given up: some time after this node stopped being the leader,
     /// or after its commit index advanced for the last time.
     abandon_at: Option<Time>,
-    /// The commit index at the last call of `look_after`.
+    /// The commit index at the last call of `update_timeout`.
     committed: u64,
     /// Reads that have no index yet.
     reads: BTreeMap<ReadId, Responder<Served>>,
@@ -140,25 +54,17 @@ pub(super) struct PendingRequests {
 
 impl PendingRequests {
     pub(super) fn add_proposal(&mut self, at: Position, caller: Responder<Decided>) {
-        let Position { index, term } = at;
-        let before = |other: &Proposed| (other.index, other.term) < (index, term);
+        let before = |other: &Proposed| (other.at.index, other.at.term) < (at.index, at.term);
         // At the end, unless an earlier leader's proposal, or a later one's, for the same index is
         // already there.
         let place = self.proposals.partition_point(before);
-        self.proposals.insert(
-            place,
-            Proposed {
-                index,
-                term,
-                caller,
-            },
-        );
+        self.proposals.insert(place, Proposed { at, caller });
     }
 
     /// The number of proposals for entries up to this index. They are at the front.
     fn proposed_up_to(&self, index: u64) -> usize {
         self.proposals
-            .partition_point(|proposed| proposed.index <= index)
+            .partition_point(|proposed| proposed.at.index <= index)
     }
 
     pub(super) fn add_read(&mut self, id: ReadId, caller: Responder<Served>) {
@@ -188,23 +94,23 @@ impl PendingRequests {
     }
 
     pub(super) fn take_results(&mut self) -> Vec<Completion> {
-        std::mem::take(&mut self.results)
+        take(&mut self.results)
     }
 
     /// Delivers this result when the lock is released.
-    pub(super) fn add_result(&mut self, told: Completion) {
-        self.results.push(told);
+    pub(super) fn add_result(&mut self, result: Completion) {
+        self.results.push(result);
     }
 
     /// Leaves the callbacks among the results for the apply thread.
     pub(super) fn leave_calls(&mut self) {
-        let calls = self.results.extract_if(.., |told| told.is_call());
+        let calls = self.results.extract_if(.., |result| result.is_call());
         self.calls.extend(calls);
     }
 
     /// Takes the callbacks that were left.
     pub(super) fn take_calls(&mut self) -> Vec<Completion> {
-        std::mem::take(&mut self.calls)
+        take(&mut self.calls)
     }
 
     /// Whether callbacks wait for the apply thread.
@@ -223,12 +129,8 @@ impl PendingRequests {
         self.results.reserve(decided);
         // Both are in the order of the log.
         let mut replies = (first..).zip(replies).peekable();
-        for Proposed {
-            index,
-            term,
-            caller,
-        } in self.proposals.drain(..decided)
-        {
+        for Proposed { at, caller } in self.proposals.drain(..decided) {
+            let Position { index, term } = at;
             while replies.next_if(|(at, _)| *at < index).is_some() {}
             // Take the reply only if index and term match. Otherwise the proposal that it belongs
             // to may follow.
@@ -242,12 +144,9 @@ impl PendingRequests {
         if newest > self.applied_term {
             self.applied_term = newest;
             // All remaining proposals have a higher index than the applied entries.
-            for later in std::mem::take(&mut self.proposals) {
-                match later.term < newest {
-                    true => {
-                        let lost = Err(Undecided::Lost);
-                        self.results.push(Completion::Proposal(later.caller, lost));
-                    }
+            for later in take(&mut self.proposals) {
+                match later.at.term < newest {
+                    true => self.results.push(later.fail(Undecided::Lost)),
                     false => self.proposals.push_back(later),
                 }
             }
@@ -260,27 +159,24 @@ impl PendingRequests {
     pub(super) fn skipped(&mut self, index: u64) {
         let skipped = self.proposed_up_to(index);
         let skipped = self.proposals.drain(..skipped);
-        let unknown =
-            |skipped: Proposed| Completion::Proposal(skipped.caller, Err(Undecided::Unknown));
-        self.results.extend(skipped.map(unknown));
+        self.results
+            .extend(skipped.map(|it| it.fail(Undecided::Unknown)));
         self.serve_reads(index);
     }
 
     /// Handles the protocol's answer to a read. `applied` is the index up to which the state
-    /// machine has applied. If the read's index is not committed on this node at `give_up`, the
+    /// machine has applied. If the read's index is not committed on this node at `deadline`, the
     /// read fails.
-    pub(super) fn read_answered(&mut self, answer: ReadAnswer, applied: u64, give_up: Time) {
+    pub(super) fn read_answered(&mut self, answer: ReadAnswer, applied: u64, deadline: Time) {
         let Some(caller) = self.reads.remove(&answer.id) else {
             return;
         };
         match answer.index {
-            None => self
-                .results
-                .push(Completion::Read(caller, Err(ReadError::NoLeader))),
-            Some(index) if index <= applied => self.results.push(Completion::Read(caller, Ok(()))),
+            None => self.add_result(Completion::Read(caller, Err(ReadError::NoLeader))),
+            Some(index) if index <= applied => self.add_result(Completion::Read(caller, Ok(()))),
             Some(index) => {
                 let ready = self.ready.entry(index).or_default();
-                ready.push((give_up, caller));
+                ready.push((deadline, caller));
             }
         }
     }
@@ -317,11 +213,12 @@ impl PendingRequests {
     /// Records the latest snapshot and the write that makes it durable, for the callers whose
     /// request it covers.
     pub(super) fn snapshot_taken(&mut self, covered: u64, last: Position, write: WriteId) {
-        let done = self
+        for (_, caller) in self
             .snapshots
-            .extract_if(.., |(asked, _)| *asked <= covered);
-        self.taken
-            .extend(done.map(|(_, caller)| (write, last, caller)));
+            .extract_if(.., |(asked, _)| *asked <= covered)
+        {
+            self.taken.push((write, last, caller));
+        }
     }
 
     /// Answers the callers whose snapshot is durable: the storage contains everything up to this
@@ -334,18 +231,16 @@ impl PendingRequests {
 
     /// Sets the time at which uncommitted proposals are given up. Without it a caller could wait
     /// for ever: the next leader may be unreachable, or the followers of this leader may be stuck.
-    pub(super) fn update_timeout(&mut self, leads: bool, commit: u64, give_up: Time) {
+    pub(super) fn update_timeout(&mut self, leads: bool, commit: u64, deadline: Time) {
         // Committed proposals wait only for this node's state machine.
-        let waits = self
-            .proposals
-            .back()
-            .is_some_and(|last| last.index > commit);
+        let last = self.proposals.back();
+        let waits = last.is_some_and(|last| last.at.index > commit);
         let advances = leads && commit > self.committed;
         self.committed = commit;
         self.abandon_at = match self.abandon_at {
             _ if !waits => None,
             Some(at) if !advances => Some(at),
-            _ => Some(give_up),
+            _ => Some(deadline),
         };
     }
 
@@ -357,7 +252,7 @@ impl PendingRequests {
         if self.abandon_at.is_some_and(|at| at <= now) {
             self.abandon_at = None;
             let undecided = self.proposals.split_off(self.proposed_up_to(commit));
-            let unknown = |one: Proposed| Completion::Proposal(one.caller, Err(Undecided::Unknown));
+            let unknown = |one: Proposed| one.fail(Undecided::Unknown);
             self.results.extend(undecided.into_iter().map(unknown));
         }
     }
@@ -365,28 +260,21 @@ impl PendingRequests {
     /// Ends the wait of all callers, because the node has stopped.
     pub(super) fn stop(&mut self, why: &Stopped) {
         self.results.splice(..0, self.calls.drain(..));
-        let proposals = std::mem::take(&mut self.proposals).into_iter();
-        let stopped =
-            |one: Proposed| Completion::Proposal(one.caller, Err(Undecided::Stopped(why.clone())));
-        self.results.extend(proposals.map(stopped));
-        let reads = std::mem::take(&mut self.reads).into_values();
-        let reads = reads.chain(
-            std::mem::take(&mut self.ready)
-                .into_values()
-                .flatten()
-                .map(|(_, caller)| caller),
-        );
-        let stopped = |caller| Completion::Read(caller, Err(ReadError::Stopped(why.clone())));
-        self.results.extend(reads.map(stopped));
-        let taken = std::mem::take(&mut self.taken).into_iter();
-        let snapshots = taken.map(|(_, _, caller)| caller);
-        let asked = std::mem::take(&mut self.snapshots).into_iter();
-        let snapshots = snapshots.chain(asked.map(|(_, caller)| caller));
+        for proposed in take(&mut self.proposals) {
+            self.refuse_stopped(proposed.caller, why);
+        }
+        let reads = take(&mut self.reads).into_values();
+        let ready = take(&mut self.ready).into_values().flatten();
+        for caller in reads.chain(ready.map(|(_, caller)| caller)) {
+            self.add_result(Completion::Read(caller, Err(why.clone().into())));
+        }
+        let taken = self.taken.drain(..).map(|(.., caller)| caller);
+        let asked = self.snapshots.drain(..).map(|(_, caller)| caller);
         let stopped = |caller| Completion::Snapshot(caller, Err(why.clone()));
-        self.results.extend(snapshots.map(stopped));
+        self.results.extend(taken.chain(asked).map(stopped));
     }
 
-    /// Answers a caller that arrived after the node had stopped.
+    /// Answers the caller of a proposal, because the node has stopped.
     pub(super) fn refuse_stopped(&mut self, caller: Responder<Decided>, why: &Stopped) {
         let stopped = Err(Undecided::Stopped(why.clone()));
         self.results.push(Completion::Proposal(caller, stopped));
@@ -394,7 +282,7 @@ impl PendingRequests {
 
     /// Checks that no caller waits for an entry that is applied, or on a stopped node.
     pub(super) fn check(&self, applied: u64, stopped: bool) -> Result<(), String> {
-        let proposal = self.proposals.front().map(|first| first.index);
+        let proposal = self.proposals.front().map(|first| first.at.index);
         let mut awaited = proposal.iter().chain(self.ready.keys().next());
         if let Some(index) = awaited.find(|index| **index <= applied) {
             return Err(format!(

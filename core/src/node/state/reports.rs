@@ -1,52 +1,57 @@
-//! What a node reports about itself to its user.
+//! The sections that read the status and the metrics.
 
-use super::commit_latency::CommitLatency;
-use super::status::{NoLeader, StatusDetails};
-use super::{Leadership, Metrics, NodeState, NodeThreads, Status};
-use crate::Outside;
-use crate::raft::RoleKind;
+use std::time::Duration;
 
-impl NodeThreads {
-    /// The state of the node, from one critical section.
-    pub fn status(&self, outside: &mut Outside) -> Status {
-        let (mut status, commits) =
-            self.monitor()
-                .enter(outside, "look at the status", |section| {
-                    let now = section.now();
-                    let mut status = Status::of(&section.raft, now);
-                    status.details = StatusDetails::of(section, now);
-                    if let Some(why) = section.stopped() {
-                        status.role = section.role();
-                        (status.leader, status.transferring_to) = (None, None);
-                        status.details.followers.clear();
-                        status.no_leader = Some(NoLeader::Stopped {
-                            why: why.to_string(),
-                        });
-                    }
-                    (status, section.measures.commits.recent())
-                });
-        status.details.commit_latency = CommitLatency::of(commits);
-        status
-    }
-
-    /// The role and the leadership, which cost less than the whole status.
-    pub(super) fn role(&self, outside: &mut Outside) -> (RoleKind, Leadership) {
-        self.monitor()
-            .enter(outside, "look at the role", |section| {
-                (section.role(), section.leadership())
-            })
-    }
-
-    /// The counters of the node, and its current numbers.
-    pub fn metrics(&self, outside: &mut Outside) -> Metrics {
-        self.monitor()
-            .enter(outside, "read the metrics", |section| section.metrics())
-    }
-}
+use super::NodeState;
+use crate::Time;
+use crate::compat::node_status::StatusRecord;
+use crate::node::{Metrics, NoLeader, Status, StatusDetails};
+use crate::raft::{Position, RoleKind};
 
 impl NodeState {
+    /// The status without the latency of commits, and the measurements from which the caller
+    /// computes that without the lock.
+    pub(crate) fn status(&self, now: Time) -> (Status, Vec<Duration>) {
+        let raft = &self.raft;
+        let mut status = Status::from(StatusRecord {
+            id: raft.id(),
+            members: raft.members().voters().collect(),
+            learners: raft.members().learners().collect(),
+            members_committed: raft.members_since() <= raft.commit(),
+            term: raft.term(),
+            role: self.role(),
+            leader: self.leadership().leader,
+            no_leader: NoLeader::of(raft, now),
+            voted_for: raft.hard_state().voted_for,
+            durable: raft.is_hard_state_durable(),
+            last_log: raft.log().last(),
+            commit_index: raft.commit(),
+            applied_index: raft.applied(),
+            last_snapshot: raft.snapshot().map_or(Position::default(), |s| s.last),
+            durable_index: raft.durable_log(),
+            transferring_to: raft.transferring_to(),
+        });
+        status.mismatches = raft.mismatches(now);
+        status.details = StatusDetails {
+            followers: raft.followers(now),
+            log_entries: raft.log().last().index - raft.log().before().index,
+            log_bytes: raft.log().bytes() as u64,
+            snapshot_bytes: raft.snapshot_bytes(),
+            writing_snapshot: self.measures.taking_snapshot(now),
+            receiving_snapshot: raft.snapshot_received(),
+            commit_latency: None,
+            lost_leader: self.measures.lost_leader(now),
+        };
+        if let Some(why) = self.stopped().map(ToString::to_string) {
+            status.transferring_to = None;
+            status.details.followers.clear();
+            status.no_leader = Some(NoLeader::Stopped { why });
+        }
+        (status, self.measures.commits.recent())
+    }
+
     /// The role that users see: a leader that has stopped leads no longer.
-    fn role(&self) -> RoleKind {
+    pub(crate) fn role(&self) -> RoleKind {
         match self.raft.role().kind() {
             RoleKind::Leader if self.stopped().is_some() => RoleKind::Follower,
             role => role,
@@ -68,5 +73,10 @@ impl NodeState {
             waiting_callers: self.waiting_callers() as u64,
             ..self.measures.counts
         }
+    }
+
+    /// How many callers wait for a reply, a read, a snapshot or, without a thread, for a change.
+    pub fn waiting_callers(&self) -> usize {
+        self.pending.len() + self.watches.len()
     }
 }

@@ -1,67 +1,22 @@
-//! Snapshots in files: the parts of the shared state that the snapshot thread and the transfer
-//! thread use.
+//! Snapshots in files: the sections of the snapshot thread and of the transfer thread.
 //!
 //! The apply thread freezes the state, and goes on with the next commands. The **snapshot thread**
-//! writes the frozen state to a file. The **transfer thread** reads the pieces that a leader sends,
+//! writes the frozen state to a file. The **transfer thread** reads the chunks that a leader sends,
 //! and writes those that a follower receives. So no other thread waits for a snapshot.
 
-use std::io::{self, Write};
-
-use super::applier::encode_sessions;
-use super::{FrozenState, NodeState, Stopped, StorageError};
-use crate::Time;
+use super::{NodeState, Taking};
+use crate::node::{FrozenSnapshot, Stopped};
 use crate::raft::{
-    EntriesToRead, IncomingChunk, OutgoingChunk, PartialSnapshot, Position, Sessions, SnapshotHead,
+    EntriesToRead, IncomingChunk, OutgoingChunk, PartialSnapshot, Position, SnapshotHead,
 };
+use crate::{StorageError, Time};
 
-/// A frozen replicated state, and the metadata of its snapshot. The length is not known yet.
-pub struct FrozenSnapshot {
-    /// The metadata.
-    pub head: SnapshotHead,
-    /// The client sessions.
-    pub(super) sessions: Sessions,
-    /// The state of the user's state machine.
-    pub(super) state: Box<dyn FrozenState>,
-}
-
-impl FrozenSnapshot {
-    /// Writes the data of the snapshot. The state may release it meanwhile.
-    ///
-    /// # Errors
-    /// Those of `output`.
-    pub fn write_to(&mut self, output: &mut dyn Write) -> io::Result<()> {
-        output.write_all(&encode_sessions(&self.sessions))?;
-        self.state.write_to(output)
-    }
-}
-
-impl std::fmt::Debug for FrozenSnapshot {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let head = &self.head;
-        f.debug_struct("FrozenSnapshot")
-            .field("head", head)
-            .finish_non_exhaustive()
-    }
-}
-
-/// How far this node is with a snapshot of its own.
-#[derive(Default)]
-pub(super) enum Taking {
-    /// It takes none.
-    #[default]
-    Nothing,
-    /// The state is frozen, and the snapshot thread has not taken it yet.
-    Frozen(Box<FrozenSnapshot>),
-    /// The snapshot thread writes it.
-    Writing,
-}
-
-/// The pieces for the transfer thread.
+/// The chunks for the transfer thread.
 #[derive(Debug, Default)]
 pub struct Pieces {
-    /// Pieces to read and send.
+    /// Chunks to read and send.
     pub to_send: Vec<OutgoingChunk>,
-    /// Received pieces to write, in order.
+    /// Received chunks to write, in order.
     pub to_store: Vec<IncomingChunk>,
     /// Entries to read and send.
     pub to_read: Vec<EntriesToRead>,
@@ -100,7 +55,7 @@ impl NodeState {
         mut head: SnapshotHead,
         written: Result<u64, StorageError>,
     ) {
-        self.set_now(now);
+        self.now = now;
         self.taking = Taking::Nothing;
         match written {
             Ok(length) => {
@@ -122,7 +77,7 @@ impl NodeState {
         self.raft.stores_snapshots() && !self.raft.snapshots_sent().is_empty()
     }
 
-    /// Takes the pieces that are due, for the transfer thread.
+    /// Takes the chunks that are due, for the transfer thread.
     pub fn take_pieces(&mut self) -> Pieces {
         let to_send = self.raft.take_pieces_to_send();
         self.measures.counts.messages_sent += to_send.len() as u64;
@@ -134,7 +89,7 @@ impl NodeState {
         }
     }
 
-    /// Records that a received piece was written.
+    /// Records that a received chunk was written.
     pub fn finish_piece(
         &mut self,
         now: Time,
@@ -142,7 +97,7 @@ impl NodeState {
         length: usize,
         written: Result<(), StorageError>,
     ) {
-        self.set_now(now);
+        self.now = now;
         match written {
             Ok(()) => self.raft.piece_stored(so_far, length),
             Err(error) => self.stop(Stopped::Storage(error)),

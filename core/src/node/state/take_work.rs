@@ -1,42 +1,11 @@
-//! The work that a critical section leaves for its thread.
+//! The end of a critical section: collects the work that it leaves for its thread.
 //!
 //! Every section ends here, and most leave little. So each part first checks whether it has
 //! anything to do, and the frequent sections fill a [`Work`] in place: it is too large to move.
 
-use super::super::{Applier, Completion, Events, Job, Leadership, Storage};
 use super::NodeState;
-use crate::Message;
-use crate::raft::{Entries, Members, Mismatch, NodeId, Position, ProcessCheck, Role, Write};
-
-/// The work that a section leaves for its thread, to do without the lock, in this order: send,
-/// answer callers, write, apply.
-#[must_use = "what a section decided has to be carried out"]
-#[derive(Default)]
-pub struct Work {
-    /// Messages to send now.
-    pub messages: Vec<Message>,
-    /// Callers whose wait is over, with their results.
-    pub told: Vec<Completion>,
-    /// A batch to write, and the storage. [`NodeState::finish_write`] takes the storage back.
-    pub write: Option<(Box<dyn Storage>, Write)>,
-    /// What to apply, and the replicated state. [`NodeState::finish_job`] takes the state back.
-    pub job: Option<(Applier, Job)>,
-    /// The new leadership, if it changed, for the log. The number, starting at 1, gives the order
-    /// of changes that two threads log at the same time.
-    pub news: Option<(u64, Leadership)>,
-    /// What changed, for the log at level debug. Empty unless that is enabled.
-    pub events: Events,
-    /// The new members, if they changed, for the transport. Numbered like `news`.
-    pub members: Option<(u64, Members)>,
-    /// Whether this node was removed from its cluster, if that changed, for the log.
-    pub removal: Option<bool>,
-    /// Entries that left the log, to be freed.
-    pub discarded: Vec<Entries>,
-    /// Nodes whose data folders do not fit to this one, for the log.
-    pub mismatches: Vec<(NodeId, Mismatch)>,
-    /// A question for the transport.
-    pub process_check: Option<ProcessCheck>,
-}
+use crate::node::Work;
+use crate::raft::{Members, Mismatch, NodeId, Position, Role};
 
 /// A malicious sender can invent nodes. Later ones are not logged.
 const MAX_MISMATCHES: usize = 64;
@@ -64,7 +33,7 @@ impl NodeState {
     }
 
     /// As [`take_work`](NodeState::take_work). `work` must be empty, except for a job, which stays.
-    pub(in crate::node) fn take_work_into(&mut self, work: &mut Work) {
+    pub(crate) fn take_work_into(&mut self, work: &mut Work) {
         self.take_messages_into(work);
         if self.has_write() && (self.instant_disk || !self.raft.is_hard_state_durable()) {
             work.write = self.take_write();
@@ -87,17 +56,16 @@ impl NodeState {
             work.events = self.events.take(&self.raft, &[], self.stopped.as_ref());
             return;
         }
-        let now = self.leadership();
-        if now != self.logged {
-            self.changes += 1;
-            self.logged = now;
-            work.news = Some((self.changes, now));
+        let leadership = self.leadership();
+        if leadership != self.reported.leadership {
+            self.reported.leadership = leadership;
+            self.reported.leadership_changes += 1;
+            work.news = Some((self.reported.leadership_changes, leadership));
         }
         work.messages = self.raft.take_messages();
         self.measures.counts.messages_sent += work.messages.len() as u64;
         let taking = self.takes_snapshot();
-        let measures = &mut self.measures;
-        let lost = measures.section_ends(&self.raft, now, self.now, taking);
+        let lost = self.measures.section_ends(&self.raft, self.now, taking);
         let events = self.events.take(&self.raft, &work.messages, None);
         work.events = events.with_loss(lost);
         work.members = self.take_members();
@@ -111,13 +79,13 @@ impl NodeState {
 
     fn collect_answers(&mut self) {
         let applied = self.raft.applied();
-        let give_up = self.now + self.raft.settings().patience();
+        let deadline = self.now + self.raft.settings().patience();
         for answer in self.raft.take_reads() {
-            self.pending.read_answered(answer, applied, give_up);
+            self.pending.read_answered(answer, applied, deadline);
         }
         let leads = matches!(self.raft.role(), Role::Leader(_));
         self.pending
-            .update_timeout(leads, self.raft.commit(), give_up);
+            .update_timeout(leads, self.raft.commit(), deadline);
         if self.pending.awaits_snapshots() {
             self.settle_snapshots();
         }
@@ -127,12 +95,9 @@ impl NodeState {
     /// The mismatches that are new.
     #[cold]
     fn take_mismatches(&mut self) -> Vec<(NodeId, Mismatch)> {
-        let mut all = self
-            .raft
-            .mismatches(self.now)
-            .into_iter()
-            .collect::<Vec<_>>();
-        all.retain(|new| self.mismatches.len() < MAX_MISMATCHES && self.mismatches.insert(*new));
+        let logged = &mut self.reported.mismatches;
+        let mut all = Vec::from_iter(self.raft.mismatches(self.now));
+        all.retain(|new| logged.len() < MAX_MISMATCHES && logged.insert(*new));
         all
     }
 
@@ -140,16 +105,16 @@ impl NodeState {
         let index = self.raft.members_since();
         let term = self.raft.log().term_at(index).unwrap_or_default();
         let named = Some(Position { term, index });
-        (self.members_reported != named).then(|| {
-            self.members_reported = named;
-            self.members_changes += 1;
-            (self.members_changes, self.raft.members().clone())
+        (self.reported.members != named).then(|| {
+            self.reported.members = named;
+            self.reported.members_changes += 1;
+            (self.reported.members_changes, self.raft.members().clone())
         })
     }
 
     fn take_removal(&mut self) -> Option<bool> {
         let removed = self.raft.is_removed();
-        let logged = std::mem::replace(&mut self.removal_logged, removed);
+        let logged = std::mem::replace(&mut self.reported.removed, removed);
         (logged != removed).then_some(removed)
     }
 }

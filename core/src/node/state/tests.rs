@@ -4,9 +4,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::*;
 use crate::lock::{Guarded, Monitor};
-use crate::node::Job;
-use crate::raft::{Body, HeartbeatRound, Term};
-use crate::{Config, Entry, MemoryStorage, Outside, Stored};
+use crate::node::{Digest, Job, ReadError, Responder};
+use crate::raft::{Body, Change, HeartbeatRound, Payload, Term};
+use crate::{Config, Entry, MemoryStorage, Message, Outside, Stored};
 
 /// A state that stays broken is detected once. Later sections read the reason, and must not panic
 /// too.

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use super::super::{Leadership, Stopped};
 use super::NodeState;
 use crate::Time;
 use crate::lock::{Guarded, sync};
+use crate::node::{Leadership, Stopped};
 use crate::raft::{Before, HeartbeatRound, NodeId, Term, Verdict};
 
 /// The kinds of waiting threads. Each waits for one kind of change.
@@ -39,7 +39,7 @@ pub enum WaiterKind {
 pub struct Digest {
     /// No thread waits for this part. The invariants compare it.
     before: Before,
-    election: ElectionSees,
+    election: ElectionDigest,
     /// Whether there is work for the disk thread.
     to_write: bool,
     /// Whether there is work for the apply thread.
@@ -49,13 +49,13 @@ pub struct Digest {
     /// Whether there is work for the transfer thread, and whether snapshots are being sent.
     to_transfer: (bool, bool),
     /// The part that callers observe.
-    callers: CallersSee,
+    callers: CallersDigest,
     /// Whether the node has stopped, for all audiences.
     stopped: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct ElectionSees {
+struct ElectionDigest {
     /// The running election, if there is one.
     campaign: Option<(Term, Option<u64>)>,
     /// Its result, once it is decided. Single votes are not part of the digest.
@@ -63,16 +63,16 @@ struct ElectionSees {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct CallersSee {
+struct CallersDigest {
     leadership: Leadership,
     /// The target of a running leadership transfer.
     transfer: Option<NodeId>,
     /// Only on a leader with learners, and while a change of the members waits.
-    members: Option<Box<MemberChangesSee>>,
+    members: Option<Box<MembersDigest>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct MemberChangesSee {
+struct MembersDigest {
     /// The index of the entry with the current members.
     since: u64,
     /// The learners of this leader, and whether each may be promoted.
@@ -82,11 +82,11 @@ struct MemberChangesSee {
     change: Option<(bool, BTreeMap<NodeId, HeartbeatRound>)>,
 }
 
-impl MemberChangesSee {
+impl MembersDigest {
     #[cold]
-    fn of(state: &NodeState) -> Box<MemberChangesSee> {
+    fn of(state: &NodeState) -> Box<MembersDigest> {
         let raft = &state.raft;
-        Box::new(MemberChangesSee {
+        Box::new(MembersDigest {
             since: raft.members_since(),
             learners: raft.learners_led(),
             change: (state.awaited_changes > 0)
@@ -111,7 +111,7 @@ impl Guarded for NodeState {
     fn digest(&self) -> Digest {
         Digest {
             before: self.raft.before(),
-            election: ElectionSees {
+            election: ElectionDigest {
                 campaign: self.raft.campaign_running(),
                 standing: self.raft.standing(),
             },
@@ -119,11 +119,11 @@ impl Guarded for NodeState {
             to_apply: self.has_apply_work(),
             to_save: self.has_frozen(),
             to_transfer: (self.has_pieces(), self.sends_snapshots()),
-            callers: CallersSee {
+            callers: CallersDigest {
                 leadership: self.leadership(),
                 transfer: self.raft.transferring_to(),
                 members: (self.awaited_changes > 0 || self.raft.leads_learners())
-                    .then(|| MemberChangesSee::of(self)),
+                    .then(|| MembersDigest::of(self)),
             },
             stopped: self.stopped.is_some(),
         }
@@ -157,7 +157,7 @@ impl Guarded for NodeState {
 
     #[inline]
     fn concerns(audience: WaiterKind, before: &Digest, now: &Digest) -> bool {
-        let news = match audience {
+        let changed = match audience {
             WaiterKind::Election => before.election != now.election,
             // It waits only for a time, which is its alarm.
             WaiterKind::Leader => false,
@@ -167,7 +167,7 @@ impl Guarded for NodeState {
             WaiterKind::Transfer => before.to_transfer != now.to_transfer,
             WaiterKind::Callers => before.callers != now.callers,
         };
-        news || before.stopped != now.stopped
+        changed || before.stopped != now.stopped
     }
 
     fn check(&self, before: &Digest) -> Result<(), String> {
@@ -198,5 +198,23 @@ impl Guarded for NodeState {
 
     fn give_up(&mut self, section: &'static str) {
         self.stop(Stopped::Broken { section });
+    }
+}
+
+impl NodeState {
+    /// Checks that no stored watch has a condition that holds, and that a timer ends each watch
+    /// with a deadline.
+    pub(super) fn check_watches(&self) -> Result<(), String> {
+        for (goal, deadline) in self.watches.conditions() {
+            if self.stopped.is_some() || goal.is_reached(&self.raft, self.now, deadline) {
+                return Err(format!(
+                    "lost wake-up: a task still waits for the goal {goal:?}, which is reached"
+                ));
+            }
+            if deadline < self.upkeep_due().unwrap_or(Time::NEVER) {
+                return Err(format!("no timer ends the wait for the goal {goal:?}"));
+            }
+        }
+        Ok(())
     }
 }

@@ -1,11 +1,77 @@
-//! The requests of a transport to its node.
+//! The receiving threads. They belong to the transport, and reach the node through its [`Inbox`].
 
 use std::any::Any;
 
-use super::threads::Senders;
-use super::{NodeThreads, Status, Stopped};
-use crate::transport::{Inbox, Receive};
-use crate::{Message, Outside, ThreadActivity};
+use super::NodeThreads;
+use crate::node::observe::log::log_leader_crash;
+use crate::node::{Status, Stopped};
+use crate::raft::ProcessCheck;
+use crate::{Inbox, Message, Outside, Receive, ThreadActivity};
+
+/// Whether the transport knows that its messages come unchanged from nodes of the cluster.
+#[derive(Clone, Copy)]
+enum Senders {
+    /// It does. A message that no correct node can have sent breaks an invariant.
+    Proven,
+    /// It does not. Such a message is dropped.
+    Unproven,
+}
+
+impl NodeThreads {
+    /// Handles one message in the thread that received it: one critical section for the whole
+    /// handler, then the resulting work without the lock.
+    #[doc(hidden)]
+    pub fn receive(&self, outside: &mut Outside, message: Message) {
+        self.receive_from(outside, Senders::Proven, [message]);
+    }
+
+    /// Handles several messages that arrived together. One critical section runs all handlers one
+    /// after the other. They share one write, and one answer where that is possible.
+    #[doc(hidden)]
+    pub fn receive_all(&self, outside: &mut Outside, messages: Vec<Message>) {
+        self.receive_from(outside, Senders::Proven, messages);
+    }
+
+    /// The one path on which messages reach the node. Returns the number of dropped messages, and
+    /// the latest reason.
+    fn receive_from(
+        &self,
+        outside: &mut Outside,
+        senders: Senders,
+        messages: impl IntoIterator<Item = Message>,
+    ) -> (usize, Option<&'static str>) {
+        // A message may be long, so it is freed without the lock.
+        let mut dropped = Vec::new();
+        self.run_section(outside, "handle a message", |section, now| {
+            for message in messages {
+                if let Senders::Unproven = senders
+                    && let Some(why) = section.raft.contradiction(&message)
+                {
+                    dropped.push((why, message));
+                } else {
+                    section.handles(&message);
+                    section.receive(now, message);
+                }
+            }
+        });
+        (dropped.len(), dropped.last().map(|(why, _)| *why))
+    }
+
+    /// Handles the transport's report that the process of a node has crashed.
+    #[doc(hidden)]
+    pub fn process_ended(&self, outside: &mut Outside, check: ProcessCheck) {
+        let monitor = &self.monitor;
+        let (has_crashed, work) = monitor.enter(outside, "note that a process ended", |section| {
+            let now = section.now();
+            (section.process_ended(now, check), section.take_work())
+        });
+        // Before the lines about the consequences.
+        if has_crashed {
+            log_leader_crash(outside, self.id, check.node);
+        }
+        self.run_effects(outside, work);
+    }
+}
 
 impl Receive for NodeThreads {
     fn receive(&self, outside: &mut Outside, message: Message) {
@@ -24,20 +90,13 @@ impl Receive for NodeThreads {
 
 impl Inbox {
     /// The node behind this inbox, for a transport that also serves clients. Pass a callback
-    /// ([`Responder`](crate::node::Responder)) with each request, so that the receiving thread does not wait
-    /// for the reply.
+    /// ([`Responder`](crate::node::Responder)) with each request, so that the receiving thread does
+    /// not wait for the reply.
     pub fn node(&self) -> &NodeThreads {
         let receiver: &dyn Any = self.receiver();
         receiver
             .downcast_ref()
             .expect("only a node makes an inbox, of its threads")
-    }
-
-    /// The former name of [`Inbox::node`].
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `Inbox::node`")]
-    pub fn engine(&self) -> &NodeThreads {
-        self.node()
     }
 
     /// As [`deliver_all`](Inbox::deliver_all), for messages whose sender is not proven. Drops those
@@ -51,6 +110,13 @@ impl Inbox {
             .receive_from(outside, Senders::Unproven, messages)
     }
 
+    /// Reports that the process of a node has ended, in answer to
+    /// [`Transport::check_process`](crate::Transport::check_process). A wrong report costs one
+    /// pre-vote at most, as long as the node exchanges messages with its leader.
+    pub fn process_ended(&self, outside: &mut Outside, check: ProcessCheck) {
+        self.node().process_ended(outside, check);
+    }
+
     /// The state of the node, for requests over the network.
     pub fn status(&self, outside: &mut Outside) -> Status {
         self.node().status(outside)
@@ -59,5 +125,56 @@ impl Inbox {
     /// The activity of each thread of the node.
     pub fn threads(&self) -> Vec<ThreadActivity> {
         self.node().threads()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use super::*;
+    use crate::lock::sync::CHECKED;
+    use crate::lock::{Monitor, Observer, Step};
+    use crate::node::NodeState;
+    use crate::raft::{Body, Raft, StepContext, VoteResult};
+    use crate::{Config, LocalNetwork, MemoryStorage, NodeId, Stored, Term, Time};
+
+    #[derive(Default)]
+    struct Handled(Mutex<Vec<Message>>);
+
+    impl Observer<NodeState> for Handled {
+        fn observe(&self, _: &'static str, _: &'static str, _: Step, _: Option<&NodeState>) {}
+
+        fn handles(&self, thread: &'static str, input: &dyn Any) {
+            assert_eq!(thread, "receiver");
+            let message = input.downcast_ref::<Message>().cloned();
+            self.0.lock().unwrap().extend(message);
+        }
+    }
+
+    #[test]
+    fn the_observer_of_a_checked_build_gets_each_handled_message() {
+        let settings = Config::new(1, [1, 2]).validate().unwrap();
+        let at = StepContext {
+            now: Time::ZERO,
+            random: 0,
+        };
+        let raft = Raft::new(at, settings, Stored::default());
+        let state = NodeState::new(raft, Box::new(MemoryStorage::new()), Box::new(()), 0);
+        let handled = Arc::new(Handled::default());
+        let monitor = Monitor::new(state).observed_by(handled.clone());
+        let message = Message {
+            from: NodeId(2),
+            to: NodeId(1),
+            term: Term(0),
+            body: Body::VoteReply {
+                answer: VoteResult::Granted,
+            },
+        };
+        let transport = Arc::new(LocalNetwork::new().transport(1));
+        let node = NodeThreads::new(monitor, NodeId(1), transport);
+        node.receive(&mut Outside::claim("receiver"), message.clone());
+        let expected: Vec<Message> = CHECKED.then_some(message).into_iter().collect();
+        assert_eq!(*handled.0.lock().unwrap(), expected);
     }
 }

@@ -4,12 +4,13 @@ use std::io::Read;
 
 use bytes::Bytes;
 
-use super::{Applied, FrozenSnapshot, RestoreError, StateMachine, StorageError};
+use super::snapshot_data::{check_version, encode_sessions, read_sessions, split_sessions};
+use crate::node::{Applied, FrozenSnapshot, RestoreError, StateMachine};
 use crate::raft::{
     Entries, Entry, Members, Payload, Position, Registry, RegistryAt, SessionReply, Sessions,
     Snapshot, SnapshotHead, StateVersion, Term,
 };
-use crate::{Outside, Time, codec};
+use crate::{Outside, StorageError, Time};
 
 /// The replicated state. **The thread that takes it applies until it returns it**, so commands are
 /// applied in order. A node has a boxed state machine. A model that explores states uses one that
@@ -20,9 +21,6 @@ pub struct Applier<M = Box<dyn StateMachine>> {
     /// Boxed, because each job moves the applier.
     sessions: Box<Sessions>,
 }
-
-/// The largest accepted size of a session table, in bytes.
-const MAX_TABLE: usize = 1 << 28;
 
 /// A job for the replicated state.
 #[derive(Debug)]
@@ -100,23 +98,19 @@ impl<M: StateMachine> Applier<M> {
     }
 
     /// The version of the replicated state.
-    #[doc(hidden)]
     pub fn state_version(&self) -> StateVersion {
         self.sessions.version()
     }
 
     /// Whether the [version](StateVersion) of the replicated state should be raised.
-    pub(super) fn wants_later_rules(&self) -> bool {
+    pub(crate) fn wants_later_rules(&self) -> bool {
         self.sessions.wants_later_rules()
     }
 
     /// Runs one job.
     pub fn run(&mut self, _: &Outside, job: Job) -> ApplyResult {
         match job {
-            Job::Restore(snapshot) => match self.restore(&snapshot.data) {
-                Ok(()) => ApplyResult::Restored(snapshot.last.index),
-                Err(error) => ApplyResult::Failed(error),
-            },
+            Job::Restore(snapshot) => self.restore(&snapshot).unwrap_or_else(ApplyResult::Failed),
             Job::Apply { first, entries } => {
                 let numbered = (first..).zip(&entries);
                 let replies =
@@ -188,7 +182,6 @@ impl<M: StateMachine> Applier<M> {
     }
 
     /// The identity of the cluster.
-    #[doc(hidden)]
     pub fn registry(&self) -> Option<&RegistryAt> {
         self.sessions.registry()
     }
@@ -203,89 +196,18 @@ impl<M: StateMachine> Applier<M> {
 
     /// Replaces the state with that of a stored snapshot.
     pub fn restore_stored(&mut self, last: Position, data: &mut dyn Read) -> ApplyResult {
-        match self.restore_from(data) {
-            Ok(()) => ApplyResult::Restored(last.index),
-            Err(error) => ApplyResult::Failed(error),
-        }
+        let restored = read_sessions(data).and_then(|sessions| {
+            self.machine.restore_from(data)?;
+            *self.sessions = sessions;
+            Ok(ApplyResult::Restored(last.index))
+        });
+        restored.unwrap_or_else(ApplyResult::Failed)
     }
 
-    fn restore_from(&mut self, data: &mut dyn Read) -> Result<(), RestoreError> {
-        let unreadable = RestoreError::unreadable;
-        let mut head = [0; HEAD];
-        data.read_exact(&mut head).map_err(unreadable)?;
-        let (version, length) = read_head(head)?;
-        let mut sessions = Vec::new();
-        let read = data.take(length as u64).read_to_end(&mut sessions);
-        if read.map_err(unreadable)? != length {
-            return Err(damaged());
-        }
-        let sessions = decode_sessions(version, &sessions)?;
-        self.machine.restore_from(data)?;
-        *self.sessions = sessions;
-        Ok(())
-    }
-
-    fn restore(&mut self, data: &[u8]) -> Result<(), RestoreError> {
-        let (head, rest) = data.split_first_chunk().ok_or_else(damaged)?;
-        let (version, length) = read_head(*head)?;
-        let (sessions, state) = rest.split_at_checked(length).ok_or_else(damaged)?;
-        let sessions = decode_sessions(version, sessions)?;
+    fn restore(&mut self, snapshot: &Snapshot) -> Result<ApplyResult, RestoreError> {
+        let (sessions, state) = split_sessions(&snapshot.data)?;
         self.machine.restore(state)?;
         *self.sessions = sessions;
-        Ok(())
+        Ok(ApplyResult::Restored(snapshot.last.index))
     }
-}
-
-/// The length of the head of the sessions in a snapshot, in bytes: the version of the replicated
-/// state, counted from 0, and the length of the encoded table. Release 0.1.0 reads both as one
-/// length, so it takes a later version for damage and refuses the snapshot.
-const HEAD: usize = 8;
-
-/// The encoded sessions, with their head.
-pub(super) fn encode_sessions(sessions: &Sessions) -> Vec<u8> {
-    let table = match sessions.version() >= StateVersion::REGISTRY {
-        true => codec::encode(&(sessions, sessions.registry())),
-        false => codec::encode(sessions),
-    };
-    let mut head = (table.len() as u64).to_be_bytes();
-    head[0] = sessions.version().0 - StateVersion::FIRST.0;
-    [&head, table.as_slice()].concat()
-}
-
-fn read_head(mut head: [u8; HEAD]) -> Result<(StateVersion, usize), RestoreError> {
-    let version = StateVersion(StateVersion::FIRST.0.saturating_add(head[0]));
-    check_version(version)?;
-    head[0] = 0;
-    let length = usize::try_from(u64::from_be_bytes(head)).map_err(|_| damaged())?;
-    match length > MAX_TABLE {
-        true => Err(damaged()),
-        false => Ok((version, length)),
-    }
-}
-
-fn decode_sessions(version: StateVersion, table: &[u8]) -> Result<Sessions, RestoreError> {
-    // Damaged bytes may contain any length.
-    if version >= StateVersion::REGISTRY {
-        let read = codec::decode_within::<(Sessions, Option<RegistryAt>), MAX_TABLE>(table);
-        let (sessions, registry) = read.map_err(|_| damaged())?;
-        return Ok(sessions.with_version(version).with_registry(registry));
-    }
-    let sessions = codec::decode_within::<Sessions, MAX_TABLE>(table).map_err(|_| damaged())?;
-    Ok(sessions.with_version(version))
-}
-
-/// A node that applied later entries by earlier rules would have another state than the others.
-fn check_version(version: StateVersion) -> Result<(), RestoreError> {
-    match version <= StateVersion::LATEST {
-        true => Ok(()),
-        false => Err(RestoreError::new(format!(
-            "the replicated state has version {} and this release of Biglock knows versions up to {}: install the release that the other nodes run",
-            version.0,
-            StateVersion::LATEST.0
-        ))),
-    }
-}
-
-fn damaged() -> RestoreError {
-    RestoreError::new("the snapshot's table of sessions is damaged")
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use super::*;
 use crate::lock::{Observer, Step};
 use crate::node::Responder;
+use crate::node::handle::start::APPLY_PAUSE;
 use crate::raft::{Body, HeartbeatRound, Payload, Raft, StepContext, Term, VoteResult};
 use crate::{
     Clock, Config, Entry, LocalNetwork, MemoryStorage, Message, Node, NodeId, Outside, Stored,

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 
 use super::*;
+use crate::Outside;
 
 /// Waiting callers, and the results that they received.
 #[derive(Default)]

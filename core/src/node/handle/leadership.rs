@@ -1,0 +1,213 @@
+//! The leadership: which node leads, waits for a change, and transfers.
+
+use std::time::Duration;
+
+use super::Node;
+use super::member_changes::await_condition;
+use crate::Outside;
+use crate::lock::WaitState;
+use crate::node::{
+    Leadership, NodeThreads, TransferError, WaitCondition, WaitError, WaiterKind::Callers,
+};
+use crate::raft::{NodeId, Raft, RoleKind, StepContext, Term, TransferRefused};
+
+impl Node {
+    /// Whether this node is the leader of its current term. Another node may already lead a later
+    /// term: use [`read_barrier`](Node::read_barrier) before a read. A stopped node does not lead.
+    pub fn is_leader(&self) -> bool {
+        self.role().0 == RoleKind::Leader
+    }
+
+    /// The current term and its leader, as known to this node.
+    #[doc(alias = "leader")]
+    #[doc(alias = "LeaderWithID")]
+    #[doc(alias = "current_leader")]
+    pub fn leadership(&self) -> Leadership {
+        self.role().1
+    }
+
+    /// The role and the leadership, which cost less than the whole status.
+    fn role(&self) -> (RoleKind, Leadership) {
+        let monitor = &self.shared.monitor;
+        monitor.enter(&mut Outside::caller(), "look at the role", |state| {
+            (state.role(), state.leadership())
+        })
+    }
+
+    /// Waits until this node knows a leader.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use biglock::{kv::{Command, KvStore}, *};
+    /// # let (network, store) = (LocalNetwork::new(), KvStore::new());
+    /// # let (config, storage) = (Config::new(1, [1]), MemoryStorage::new());
+    /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
+    /// let leadership = node.wait_for_leader(Duration::from_secs(10))?;
+    /// assert_eq!(leadership.leader, Some(NodeId(1)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// [`WaitError::TimedOut`] after `timeout`, [`WaitError::Stopped`] if the node stops first.
+    pub fn wait_for_leader(&self, timeout: Duration) -> Result<Leadership, WaitError> {
+        let known = |leadership: Leadership| leadership.leader.is_some();
+        self.shared
+            .await_leadership(&mut Outside::caller(), Some(timeout), known)
+    }
+
+    /// Waits until the leadership differs from `seen`: until the term or its leader has changed.
+    /// The comparison runs under the lock, so a change before the call is not missed. A change that
+    /// is reverted before this thread wakes may be missed.
+    ///
+    /// # Errors
+    /// [`WaitError::TimedOut`] after `timeout`, if there is one; [`WaitError::Stopped`] if the node
+    /// stops first.
+    #[doc(alias = "LeaderCh")]
+    pub fn wait_for_change(
+        &self,
+        seen: Leadership,
+        timeout: Option<Duration>,
+    ) -> Result<Leadership, WaitError> {
+        let changed = |leadership: Leadership| leadership != seen;
+        let mut outside = Outside::caller();
+        self.shared.await_leadership(&mut outside, timeout, changed)
+    }
+
+    /// Transfers the leadership to another voter (dissertation, 3.10), and returns when that node
+    /// is the leader. Call it on the leader. Until then nothing can be proposed. If the other node
+    /// does not win an election within the longest election timeout, this node stays the leader. A
+    /// transfer to a node that does not reply or lacks many entries is refused;
+    /// [`force_transfer_leadership`](Node::force_transfer_leadership) tries it.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use biglock::{kv::{Command, KvStore}, *};
+    /// # let (network, store) = (LocalNetwork::new(), KvStore::new());
+    /// # let (config, storage) = (Config::new(1, [1]), MemoryStorage::new());
+    /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
+    /// # node.wait_for_leader(Duration::from_secs(10))?;
+    /// # let (config, storage) = (Config::joining(2), MemoryStorage::new());
+    /// # let _second = Node::start(config, storage, network.transport(2), KvStore::new())?;
+    /// # node.change_members(&Change::AddLearner { id: NodeId(2), address: String::new() })?;
+    /// # node.change_members(&Change::Promote(NodeId(2)))?;
+    /// let leadership = node.transfer_leadership(2)?;
+    /// assert_eq!(leadership.leader, Some(NodeId(2)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// If the transfer cannot begin, fails, or the node stops.
+    #[doc(alias = "LeadershipTransfer")]
+    #[doc(alias = "MoveLeader")]
+    pub fn transfer_leadership(&self, to: u64) -> Result<Leadership, TransferError> {
+        self.shared.transfer(&mut Outside::caller(), NodeId(to))
+    }
+
+    /// As [`transfer_leadership`](Node::transfer_leadership), also to a node that does not reply or
+    /// lacks many entries.
+    ///
+    /// # Errors
+    /// As [`transfer_leadership`](Node::transfer_leadership).
+    pub fn force_transfer_leadership(&self, to: u64) -> Result<Leadership, TransferError> {
+        let (to, mut outside) = (NodeId(to), Outside::caller());
+        let term = self.shared.force_transfer(&mut outside, to)?;
+        self.shared.await_transfer(&mut outside, to, term)
+    }
+}
+
+impl NodeThreads {
+    /// Waits until `found` returns true for the current leadership.
+    ///
+    /// # Errors
+    /// If the node stopped, or if `timeout` passed first.
+    pub fn await_leadership(
+        &self,
+        outside: &mut Outside,
+        timeout: Option<Duration>,
+        found: impl Fn(Leadership) -> bool,
+    ) -> Result<Leadership, WaitError> {
+        self.monitor.enter(outside, "look who leads", |section| {
+            let by = timeout.map(|timeout| section.now() + timeout);
+            // `found` is borrowed, so other threads cannot evaluate it: wait for each change.
+            let mut seen = None;
+            loop {
+                section.wait_or_stop(Callers, "a change of leadership", move |state, now| {
+                    let timed_out = by.is_some_and(|by| by <= now);
+                    WaitState::ready_if(seen != Some(state.leadership()) || timed_out, by)
+                })?;
+                let leadership = section.leadership();
+                if seen.replace(leadership) == Some(leadership) {
+                    return Err(WaitError::TimedOut);
+                }
+                if found(leadership) {
+                    return Ok(leadership);
+                }
+            }
+        })
+    }
+
+    /// Transfers the leadership to `to`, and waits until the transfer succeeds or ends otherwise.
+    ///
+    /// # Errors
+    /// If the transfer cannot begin, if it was given up and this node stays the leader, if a third
+    /// node became the leader, or if the node stopped.
+    pub fn transfer(&self, outside: &mut Outside, to: NodeId) -> Result<Leadership, TransferError> {
+        let term = self.begin_transfer(outside, to)?;
+        self.await_transfer(outside, to, term)
+    }
+
+    /// Begins a transfer of the leadership, and returns the term in which it began. Its outcome is
+    /// visible in the [`Leadership`].
+    ///
+    /// # Errors
+    /// If the transfer cannot begin, or the node stopped.
+    pub fn begin_transfer(&self, outside: &mut Outside, to: NodeId) -> Result<Term, TransferError> {
+        self.hand_over(outside, |raft, at| raft.transfer(at, to))
+    }
+
+    /// As [`begin_transfer`](NodeThreads::begin_transfer), but also to a node that is silent or
+    /// lacks many entries.
+    ///
+    /// # Errors
+    /// If the transfer cannot begin, or the node stopped.
+    pub fn force_transfer(&self, outside: &mut Outside, to: NodeId) -> Result<Term, TransferError> {
+        self.hand_over(outside, |raft, at| raft.force_transfer(at, to))
+    }
+
+    pub(super) fn hand_over(
+        &self,
+        outside: &mut Outside,
+        begin: impl FnOnce(&mut Raft, StepContext) -> Result<(), TransferRefused>,
+    ) -> Result<Term, TransferError> {
+        self.run_section(outside, "hand over", |state, now| {
+            state.check_running()?;
+            state.begin_transfer(now, begin)?;
+            Ok(state.raft.term())
+        })
+    }
+
+    /// Waits until the transfer to `to` that began in `term` succeeds or ends otherwise.
+    ///
+    /// # Errors
+    /// As [`transfer`](NodeThreads::transfer).
+    pub fn await_transfer(
+        &self,
+        outside: &mut Outside,
+        to: NodeId,
+        term: Term,
+    ) -> Result<Leadership, TransferError> {
+        let condition = WaitCondition::Transfer { to, term };
+        self.monitor.enter(outside, "look who leads", |section| {
+            await_condition(section, "the transfer", condition)?;
+            transferred(to, section.leadership())
+        })
+    }
+}
+
+/// The result of a transfer of the leadership to this node that ended with this leadership.
+pub(super) fn transferred(to: NodeId, seen: Leadership) -> Result<Leadership, TransferError> {
+    match seen.leader == Some(to) {
+        true => Ok(seen),
+        false => Err(TransferError::Failed(seen)),
+    }
+}

@@ -1,0 +1,68 @@
+//! A request in progress. A thread waits for its outcome, or a task polls it.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use super::Node;
+use crate::Outside;
+use crate::lock::OneshotReceiver;
+use crate::node::{Leadership, NodeThreads, Responder, Seen, Stopped, WaitCondition};
+
+/// A request that has begun, and the conversion of its reply; or one that was refused.
+pub(super) enum Operation<X, T, F = fn(Option<X>) -> T> {
+    Begun(OneshotReceiver<X>, F),
+    Refused(Option<T>),
+}
+
+const POLLED_AGAIN: &str = "a future is not polled after it has ended";
+
+impl<X, T, E, F: Fn(Option<X>) -> Result<T, E>> Operation<X, Result<T, E>, F> {
+    /// `convert` receives `None` if the node drops the request without a reply.
+    pub(super) fn new(begun: Result<OneshotReceiver<X>, E>, convert: F) -> Self {
+        match begun {
+            Ok(receiver) => Operation::Begun(receiver, convert),
+            Err(why) => Operation::Refused(Some(Err(why))),
+        }
+    }
+
+    pub(super) fn wait(self, outside: &Outside) -> Result<T, E> {
+        match self {
+            Operation::Begun(receiver, convert) => convert(receiver.wait(outside)),
+            Operation::Refused(outcome) => outcome.expect(POLLED_AGAIN),
+        }
+    }
+}
+
+impl<X, T: Unpin, F: Fn(Option<X>) -> T + Unpin> Future for Operation<X, T, F> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        match &mut *self {
+            Operation::Begun(receiver, convert) => Pin::new(receiver).poll(context).map(&*convert),
+            Operation::Refused(outcome) => Poll::Ready(outcome.take().expect(POLLED_AGAIN)),
+        }
+    }
+}
+
+/// The result of a watch. Only a node that has stopped drops a caller without one.
+pub(super) fn or_stopped(seen: Option<Seen>) -> Result<Leadership, Stopped> {
+    seen.unwrap_or(Err(Stopped::Shutdown))
+}
+
+impl Node {
+    pub(super) fn watch(&self, condition: WaitCondition) -> OneshotReceiver<Seen> {
+        self.shared.watch(&mut Outside::caller(), condition)
+    }
+}
+
+impl NodeThreads {
+    /// Lets the caller wait until this condition holds, with or without a thread.
+    #[doc(hidden)]
+    pub fn watch(&self, outside: &mut Outside, condition: WaitCondition) -> OneshotReceiver<Seen> {
+        let (caller, receiver) = Responder::promise();
+        self.run_section(outside, "watch for a change", |state, now| {
+            state.watch(now, condition, caller);
+        });
+        receiver
+    }
+}

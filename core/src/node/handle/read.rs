@@ -1,0 +1,86 @@
+//! Reads: waits until the local state machine is recent enough.
+
+use std::time::Duration;
+
+use super::Node;
+use super::operation::{Operation, or_stopped};
+use crate::Outside;
+use crate::node::{NodeThreads, ReadError, Responder, Served, WaitCondition, WaitError};
+
+impl Node {
+    /// Makes a read linearizable (section 8; dissertation, 6.4): when this returns, the state
+    /// machine of this node has applied every command that was committed before the call. Works on
+    /// any node. It costs a message to the leader, and writes nothing to the log. It always
+    /// returns.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use biglock::{kv::{Command, KvStore}, *};
+    /// # let (network, store) = (LocalNetwork::new(), KvStore::new());
+    /// # let (config, storage) = (Config::new(1, [1]), MemoryStorage::new());
+    /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
+    /// # node.wait_for_leader(Duration::from_secs(10))?;
+    /// # node.propose(Command::put("fruit", "apple"))?.wait()?;
+    /// node.read_barrier()?;
+    /// assert_eq!(store.get("fruit").unwrap(), "apple");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// If no leader answers for several election timeouts, too many reads are waiting, or the node
+    /// stops.
+    #[doc(alias = "ReadIndex")]
+    #[doc(alias = "VerifyLeader")]
+    #[doc(alias = "ensure_linearizable")]
+    pub fn read_barrier(&self) -> Result<(), ReadError> {
+        let mut outside = Outside::caller();
+        self.begin_read(&mut outside).wait(&outside)
+    }
+
+    pub(super) fn begin_read(&self, outside: &mut Outside) -> Operation<Served, Served> {
+        let (caller, receiver) = Responder::promise();
+        let begun = self.shared.read(outside, caller).map(|()| receiver);
+        Operation::new(begun, |served| served.unwrap_or(Err(ReadError::NoLeader)))
+    }
+
+    /// Waits until the state machine of this node has applied the entry with this index, for at
+    /// most `timeout` of the machine's time. A client that has seen a reply on one node can read
+    /// its own write on another one in this way, without a message to the leader.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use biglock::{kv::{Command, KvStore}, *};
+    /// # let (network, store) = (LocalNetwork::new(), KvStore::new());
+    /// # let (config, storage) = (Config::new(1, [1]), MemoryStorage::new());
+    /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
+    /// # node.wait_for_leader(Duration::from_secs(10))?;
+    /// # let leader = &node;
+    /// leader.propose(Command::put("fruit", "apple"))?.wait()?;
+    /// let index = leader.status().applied_index;
+    ///
+    /// node.wait_for_applied(index, Duration::from_secs(10))?; // on any node
+    /// assert_eq!(store.get("fruit").unwrap(), "apple");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// [`WaitError::TimedOut`] after `timeout`, [`WaitError::Stopped`] if the node stops first.
+    #[doc(alias = "Barrier")]
+    #[doc(alias = "applied_index_at_least")]
+    pub fn wait_for_applied(&self, index: u64, timeout: Duration) -> Result<(), WaitError> {
+        let applied = self.watch(WaitCondition::Applied(index));
+        let seen = applied.wait_for(&Outside::caller(), timeout);
+        or_stopped(seen.map_err(|_| WaitError::TimedOut)?)?;
+        Ok(())
+    }
+}
+
+impl NodeThreads {
+    /// Begins a linearizable read.
+    ///
+    /// # Errors
+    /// If it cannot begin; `caller` receives nothing then.
+    pub fn read(&self, outside: &mut Outside, caller: Responder<Served>) -> Result<(), ReadError> {
+        self.run_section(outside, "read", |state, now| state.read(now, caller))
+    }
+}

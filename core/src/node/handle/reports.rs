@@ -1,0 +1,78 @@
+//! What a node reports about itself to its user.
+
+use super::Node;
+use crate::node::{CommitLatency, Metrics, NodeThreads, Status};
+use crate::{Outside, ThreadActivity};
+
+impl Node {
+    /// The state of the node. Does not wait for disk or network.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use biglock::{kv::{Command, KvStore}, *};
+    /// # let (network, store) = (LocalNetwork::new(), KvStore::new());
+    /// # let (config, storage) = (Config::new(1, [1]), MemoryStorage::new());
+    /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
+    /// # node.wait_for_leader(Duration::from_secs(10))?;
+    /// let status = node.status();
+    /// assert_eq!((status.role, status.leader), (RoleKind::Leader, Some(NodeId(1))));
+    /// println!("{status}"); // node 1: leader in term 1, led by node 1
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias = "Stats")]
+    pub fn status(&self) -> Status {
+        self.shared.status(&mut Outside::caller())
+    }
+
+    /// What the node has counted since it started, and its current numbers, for a metrics system.
+    /// Does not wait for disk or network.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use biglock::{kv::{Command, KvStore}, *};
+    /// # let (network, store) = (LocalNetwork::new(), KvStore::new());
+    /// # let (config, storage) = (Config::new(1, [1]), MemoryStorage::new());
+    /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
+    /// # node.wait_for_leader(Duration::from_secs(10))?;
+    /// node.propose(Command::put("fruit", "apple"))?.wait()?;
+    /// assert_eq!(node.metrics().proposals, 1);
+    /// for metric in node.metrics().all() {
+    ///     println!("{} {}", metric.name, metric.value);
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn metrics(&self) -> Metrics {
+        self.shared.metrics(&mut Outside::caller())
+    }
+
+    /// The activity of each thread of the node. Does not take the lock, so it returns even if a
+    /// thread never releases it.
+    pub fn threads(&self) -> Vec<ThreadActivity> {
+        self.shared.threads()
+    }
+
+    /// The value that the node's threads share: for model checkers, and to advance a
+    /// [manual clock](crate::Clock::manual) with `internals().monitor().tick(..)`.
+    pub fn internals(&self) -> &NodeThreads {
+        &self.shared
+    }
+}
+
+impl NodeThreads {
+    /// The state of the node, from one critical section.
+    pub fn status(&self, outside: &mut Outside) -> Status {
+        let (mut status, commits) = self
+            .monitor
+            .enter(outside, "look at the status", |section| {
+                section.status(section.now())
+            });
+        status.details.commit_latency = CommitLatency::of(commits);
+        status
+    }
+
+    /// The counters of the node, and its current numbers.
+    pub fn metrics(&self, outside: &mut Outside) -> Metrics {
+        self.monitor
+            .enter(outside, "read the metrics", |section| section.metrics())
+    }
+}

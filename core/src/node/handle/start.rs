@@ -1,0 +1,188 @@
+//! The start of a node: loads the storage, builds the shared state, and spawns the threads.
+
+use std::any::{Any, TypeId};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Node;
+use crate::lock::sync::spawn;
+use crate::lock::{Monitor, Observer};
+use crate::node::observe::log::log_start;
+use crate::node::{
+    Config, ConfigError, MIN_PAYLOAD, NodeState, NodeThreads, StartError, StateMachine,
+};
+use crate::raft::{Batch, Raft, StepContext};
+use crate::{Inbox, Outside, Storage, StorageError, Transport};
+
+/// For how long the apply thread of a busy follower pauses.
+pub(crate) const APPLY_PAUSE: Duration = Duration::from_millis(2);
+
+impl Node {
+    /// Starts a node: loads the contents of `storage`, and spawns the election thread, the leader
+    /// thread, the disk thread, the apply thread, and the threads that `transport` needs to
+    /// receive. A storage with files for snapshots adds the snapshot thread and the transfer
+    /// thread. The number of threads does not depend on the size of the cluster. `state_machine`
+    /// must be freshly created: the node restores the latest snapshot into it, if there is one, and
+    /// replays the log after it.
+    ///
+    /// If the storage is new, the node first writes the [members](Config::members) to it.
+    ///
+    /// ```
+    /// use biglock::{Config, LocalNetwork, MemoryStorage, Node, kv::KvStore};
+    ///
+    /// let network = LocalNetwork::new();
+    /// let mut nodes = Vec::new();
+    /// for id in [1, 2, 3] {
+    ///     let (config, storage) = (Config::new(id, [1, 2, 3]), MemoryStorage::new());
+    ///     nodes.push(Node::start(config, storage, network.transport(id), KvStore::new())?);
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// If the settings are invalid, the storage cannot be read or belongs to a cluster with other
+    /// members, the transport cannot start, or the system cannot create a thread. No thread keeps
+    /// running then.
+    pub fn start(
+        config: Config,
+        storage: impl Storage + 'static,
+        transport: impl Transport + 'static,
+        state_machine: impl StateMachine + 'static,
+    ) -> Result<Node, StartError> {
+        Node::start_observed(config, storage, transport, state_machine, None)
+    }
+
+    /// As [`start`](Node::start), with an `observer` of each critical section, for traces. The node
+    /// calls the observer with the lock held, so it must only take notes: its cost is added to
+    /// every critical section.
+    ///
+    /// # Errors
+    /// As [`start`](Node::start).
+    #[doc(hidden)]
+    pub fn start_observed(
+        config: Config,
+        storage: impl Storage + 'static,
+        transport: impl Transport + 'static,
+        state_machine: impl StateMachine + 'static,
+        observer: Option<Arc<dyn Observer<NodeState>>>,
+    ) -> Result<Node, StartError> {
+        Node::assemble(config, storage, transport, state_machine, observer).and_then(Node::run)
+    }
+
+    /// All of a start except its threads, which are more than a model can run at once.
+    #[doc(hidden)]
+    pub fn assemble(
+        config: Config,
+        mut storage: impl Storage + 'static,
+        transport: impl Transport + 'static,
+        state_machine: impl StateMachine + 'static,
+        observer: Option<Arc<dyn Observer<NodeState>>>,
+    ) -> Result<Arc<NodeThreads>, StartError> {
+        let mut settings = config.validate()?;
+        settings.max_payload = transport.max_payload();
+        if settings.max_payload < MIN_PAYLOAD {
+            let max_payload = settings.max_payload;
+            return Err(ConfigError::MessagesTooSmall { max_payload }.into());
+        }
+        let outside = Outside::caller();
+        let snapshots = storage.snapshot_store();
+        let log_reader = snapshots.as_ref().and_then(|_| storage.log_reader());
+        let mut stored = storage.load(&outside)?;
+        if !stored.is_whole() {
+            let why = "the log that it loads does not begin where its snapshot ends";
+            return Err(StorageError::new(why).into());
+        }
+        settings.members = stored.founded_by(&settings.members)?;
+        if stored.founders.is_none() {
+            // Before the node sends its first message.
+            let first = Batch::new(stored.hard_state).with_founders(settings.members.clone());
+            storage.write(&outside, first)?;
+        }
+        stored.identity = storage.identity(&outside)?;
+        let mut random = fastrand::Rng::with_seed(config.seed.map_or_else(system_random, Ok)?);
+        let at = StepContext {
+            now: config.clock.now(),
+            random: random.u64(..),
+        };
+        let snapshot_length = stored.snapshot_length.unwrap_or_default();
+        let mut raft = Raft::new(at, settings, stored);
+        if let Some(limits) = transport.long_messages() {
+            raft.allow_long_messages(limits);
+        }
+        if transport.checks_processes() {
+            raft.allow_process_checks();
+        }
+        if let Some(snapshots) = &snapshots {
+            raft.store_snapshots(snapshot_length, snapshots.partial());
+        }
+        if log_reader.is_some() {
+            raft.read_log_from_disk();
+        }
+        // Random even with a seed: a late answer to a read from before a restart must not match a
+        // read from after it.
+        raft.number_reads_from(system_random()?);
+        // The unit state machine has no code that could hold up the thread that calls it.
+        let is_unit = state_machine.type_id() == TypeId::of::<()>();
+        let machine = Box::new(state_machine);
+        log_start(&outside, &raft);
+        let mut state = NodeState::new(raft, Box::new(storage), machine, random.u64(..));
+        state.run_user_code_apart(!is_unit);
+        if !config.clock.is_manual() {
+            state.allow_apply_pauses(APPLY_PAUSE);
+        }
+        let mut monitor = Monitor::with_clock(state, config.clock);
+        if let Some(observer) = observer {
+            monitor = monitor.observed_by(observer);
+        }
+        let mut threads = NodeThreads::new(monitor, config.id, Arc::new(transport));
+        (threads.snapshots, threads.log_reader) = (snapshots, log_reader);
+        Ok(Arc::new(threads))
+    }
+
+    /// Starts the threads of a node. [`Node::start`] calls this; models build the [`NodeThreads`]
+    /// themselves.
+    ///
+    /// # Errors
+    /// If the transport cannot start or the system cannot create a thread.
+    #[doc(hidden)]
+    pub fn run(shared: Arc<NodeThreads>) -> Result<Node, StartError> {
+        let node = Node::over(shared.clone());
+        // If one of these fails, dropping `node` stops and joins the threads before it.
+        node.spawn("election", NodeThreads::election_loop)?;
+        node.spawn("leader", NodeThreads::leader_loop)?;
+        node.spawn("disk", NodeThreads::disk_loop)?;
+        node.spawn("apply", NodeThreads::apply_loop)?;
+        if shared.snapshots.is_some() {
+            node.spawn("snapshot", NodeThreads::snapshot_loop)?;
+            node.spawn("transfer", NodeThreads::transfer_loop)?;
+        }
+        shared.transport.start(Inbox::new(shared.clone()))?;
+        Ok(node)
+    }
+
+    /// A handle without threads, for models, which run only some of the loops. Dropping the handle
+    /// stops the node.
+    #[doc(hidden)]
+    pub fn over(shared: Arc<NodeThreads>) -> Node {
+        let joinable = Default::default();
+        Node { shared, joinable }
+    }
+
+    fn spawn(
+        &self,
+        name: &'static str,
+        body: fn(&NodeThreads, &mut Outside),
+    ) -> Result<(), StartError> {
+        let shared = self.shared.clone();
+        let thread = spawn(name, move || body(&shared, &mut Outside::claim(name)))
+            .map_err(StartError::Thread)?;
+        self.joinable().push(thread);
+        Ok(())
+    }
+}
+
+/// A number from the system's random source. The program may have seeded that of `fastrand`.
+fn system_random() -> Result<u64, StorageError> {
+    getrandom::u64()
+        .map_err(|why| StorageError::new(format!("can't read the system's random source: {why}")))
+}

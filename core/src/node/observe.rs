@@ -1,0 +1,12 @@
+//! What a node reports about itself: status, metrics, log and traces. The protocol depends on none
+//! of it. A critical section only copies and counts; sorting and logging run without the lock.
+
+pub(super) mod commit_latency;
+pub(super) mod events;
+pub(super) mod leader_loss;
+pub(super) mod log;
+pub(super) mod measures;
+pub(super) mod metrics;
+pub(super) mod no_leader;
+pub(super) mod status;
+pub(super) mod trace;

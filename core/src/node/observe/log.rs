@@ -1,0 +1,149 @@
+//! The lines that a node logs. A subscriber may block, so each function that logs takes the
+//! thread's permission. Users filter by the targets, so these do not follow the module paths.
+
+use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
+
+use super::events::{Event, EventFinder};
+use crate::Outside;
+use crate::node::{Leadership, LostLeader, Stopped};
+use crate::raft::{Message, Mismatch, NodeId, Raft, Term};
+
+/// The log target of these lines. Node and term come first, so that the lines are easy to compare.
+const LOG_TARGET: &str = "biglock::node";
+
+/// The events of one critical section.
+#[derive(Debug, Default)]
+pub struct Events {
+    /// The term of the node at the end of the section.
+    term: Term,
+    all: Vec<Event>,
+    /// Set in the section that lost the leader.
+    lost: Option<Box<LostLeader>>,
+    /// Set in the section that stopped the node.
+    stopped: Option<Box<Stopped>>,
+}
+
+impl Events {
+    /// Adds the loss of the leader, which is logged even if the log does not want other events.
+    pub(crate) fn with_loss(self, lost: Option<LostLeader>) -> Events {
+        let lost = lost.map(Box::new);
+        Events { lost, ..self }
+    }
+
+    /// Logs what a section of this node changed. Call it before the messages of the section leave.
+    /// Then each line comes after those about its causes, also in the log of several nodes.
+    pub(crate) fn log(&self, _: &Outside, node: NodeId) {
+        // This may run because the subscriber panicked. A second panic would end the process.
+        if std::thread::panicking() {
+            return;
+        }
+        if let Some(lost) = &self.lost {
+            let (node, term, leader, why) = (node.0, lost.term.0, lost.leader.0, lost.why);
+            tracing::info!(
+                target: LOG_TARGET,
+                node, term, leader, message = %format_args!("lost its leader: {why}")
+            );
+        }
+        let (NodeId(node), Term(term)) = (node, self.term);
+        for event in &self.all {
+            // The line about the leadership has the same content.
+            if !matches!(event, Event::Follows(_)) {
+                tracing::debug!(target: LOG_TARGET, node, term, message = %event);
+            }
+        }
+        if let Some(why) = &self.stopped {
+            tracing::debug!(target: LOG_TARGET, node, term, message = %why);
+        }
+    }
+}
+
+/// Finds the events that a node logs. Costs nothing unless the log wants them.
+pub(crate) struct EventLog {
+    finder: Option<EventFinder>,
+    stopped: bool,
+}
+
+impl EventLog {
+    pub(crate) fn new(raft: &Raft) -> EventLog {
+        EventLog {
+            finder: wanted().then(|| EventFinder::new(raft)),
+            stopped: false,
+        }
+    }
+
+    /// The events of the section that ends now, in which the node decided to send these messages.
+    pub(crate) fn take(
+        &mut self,
+        raft: &Raft,
+        messages: &[Message],
+        stopped: Option<&Stopped>,
+    ) -> Events {
+        if !wanted() {
+            self.finder = None;
+            return Events::default();
+        }
+        let finder = self.finder.get_or_insert_with(|| EventFinder::new(raft));
+        let mut all = Vec::new();
+        finder.compare(raft, |event| all.push(event));
+        all.extend(messages.iter().filter_map(|message| finder.answer(message)));
+        let is_new = stopped.is_some() && !std::mem::replace(&mut self.stopped, true);
+        Events {
+            term: raft.term(),
+            all,
+            lost: None,
+            stopped: stopped.filter(|_| is_new).cloned().map(Box::new),
+        }
+    }
+}
+
+/// Whether any subscriber may want debug lines. This reads one number and calls no subscriber,
+/// which could block: the caller holds the lock.
+fn wanted() -> bool {
+    STATIC_MAX_LEVEL >= LevelFilter::DEBUG && LevelFilter::current() >= LevelFilter::DEBUG
+}
+
+/// Logs that a node starts, and with how much of the log.
+pub(crate) fn log_start(_: &Outside, raft: &Raft) {
+    let (node, term) = (raft.id().0, raft.term().0);
+    let data = match raft.log().last().index {
+        0 if term == 0 => "no data".into(),
+        last => format!("a log up to entry {last}"),
+    };
+    tracing::debug!(target: LOG_TARGET, node, term, message = %format_args!("starts with {data}"));
+}
+
+/// Logs a change of the leadership, with its number.
+pub(crate) fn log_leadership(_: &Outside, node: NodeId, change: u64, leadership: Leadership) {
+    const TARGET: &str = "biglock::node::engine";
+    let (node, term) = (node.0, leadership.term.0);
+    match leadership.leader {
+        Some(NodeId(leader)) => {
+            tracing::info!(target: TARGET, node, change, term, leader, "leader")
+        }
+        None => tracing::info!(target: TARGET, node, change, term, "no leader"),
+    }
+}
+
+/// Logs that the process of the leader has crashed.
+pub(crate) fn log_leader_crash(_: &Outside, NodeId(node): NodeId, NodeId(leader): NodeId) {
+    const TARGET: &str = "biglock::node::process_checks";
+    tracing::info!(target: TARGET, node, leader, "the process of the leader has ended");
+}
+
+/// Logs that another node does not work together with this one.
+pub(crate) fn log_mismatch(_: &Outside, NodeId(node): NodeId, other: NodeId, why: Mismatch) {
+    tracing::warn!(target: "biglock::identity", node, message = %format_args!("{other} {why}"));
+}
+
+/// Logs that a node was removed from its cluster, or belongs to it again.
+pub(crate) fn log_removal(_: &Outside, node: NodeId, removed: bool) {
+    let node = node.0;
+    match removed {
+        true => tracing::warn!(
+            target: LOG_TARGET, node,
+            "this node was removed from the cluster: stop it; to add it again, start it with an \
+             empty data folder"
+        ),
+        false => tracing::info!(target: LOG_TARGET, node, "this node belongs to the cluster again"),
+    }
+}

@@ -1,0 +1,164 @@
+//! Why a node knows no leader.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Time;
+use crate::raft::{GaveUp, Mismatch, NodeId, Raft, Refusal, Role};
+
+/// The reason why a node knows no leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum NoLeader {
+    /// It waits for a message from a leader, or for its own election timeout (5.2).
+    Waiting {
+        /// The time until it starts an election.
+        campaigns_in: Duration,
+    },
+    /// It was the leader, and stepped down because it received no messages from a majority
+    /// (dissertation, 6.2). It starts an election after its election timeout.
+    LostQuorum {
+        /// The time until it starts an election.
+        campaigns_in: Duration,
+    },
+    /// It was the leader, and stepped down because a write took so long that it considers its disk
+    /// stuck.
+    StuckDisk,
+    /// It does not vote, and waits for a message from a leader.
+    NotAVoter,
+    /// It asks the voters whether they would elect it, and has no majority yet (dissertation, 9.6).
+    PreVotesMissing(Votes),
+    /// Its own vote is not durable yet. It sends no messages before that.
+    VoteNotDurable,
+    /// It asks for votes, and has no majority yet (5.2).
+    VotesMissing(Votes),
+    /// The node has stopped.
+    Stopped {
+        /// The reason.
+        why: String,
+    },
+    /// It was removed from the cluster: its log shows the removal, or the voters refused it for
+    /// this reason.
+    Removed,
+    /// These members do not accept its data folder, or it does not accept theirs.
+    Mismatched(BTreeMap<NodeId, Mismatch>),
+}
+
+/// The votes in a running election.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Votes {
+    /// How many votes are needed.
+    pub needed: usize,
+    /// The voters that granted their vote.
+    pub granted: BTreeSet<NodeId>,
+    /// The voters that refused, and their reasons.
+    pub refused: BTreeMap<NodeId, Refusal>,
+    /// The voters that have not answered.
+    pub silent: BTreeSet<NodeId>,
+}
+
+impl NoLeader {
+    pub(crate) fn of(raft: &Raft, now: Time) -> Option<NoLeader> {
+        if raft.leader().is_none() && raft.is_refused(now) {
+            return Some(NoLeader::Mismatched(raft.mismatches(now)));
+        }
+        let campaigns = raft.election_deadline();
+        let campaigns_in = campaigns.unwrap_or(now).since(now);
+        match raft.role() {
+            Role::Leader(_) => None,
+            Role::Follower(following) if following.leader.is_some() => None,
+            _ if raft.is_removed() => Some(NoLeader::Removed),
+            Role::Follower(_) if campaigns.is_none() => Some(NoLeader::NotAVoter),
+            Role::Follower(following) => Some(match following.gave_up {
+                Some(GaveUp::NoQuorum) => NoLeader::LostQuorum { campaigns_in },
+                Some(GaveUp::StuckDisk) => NoLeader::StuckDisk,
+                Some(GaveUp::Removed) | None => NoLeader::Waiting { campaigns_in },
+            }),
+            Role::PreCandidate { .. } => Votes::of(raft).map(NoLeader::PreVotesMissing),
+            Role::Candidate { .. } if !raft.is_hard_state_durable() => {
+                Some(NoLeader::VoteNotDurable)
+            }
+            Role::Candidate { .. } => Votes::of(raft).map(NoLeader::VotesMissing),
+        }
+    }
+}
+
+impl Votes {
+    fn of(raft: &Raft) -> Option<Votes> {
+        let tally = raft.role().tally()?;
+        let members = raft.members();
+        let silent = |id: &NodeId| !tally.granted.contains(id) && !tally.refused.contains_key(id);
+        Some(Votes {
+            needed: members.majority(),
+            granted: tally.granted.clone(),
+            refused: tally.refused.clone(),
+            silent: members.voters().filter(silent).collect(),
+        })
+    }
+}
+
+impl fmt::Display for NoLeader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            NoLeader::Waiting { campaigns_in } => write!(
+                f,
+                "waits for a leader, and starts an election in {campaigns_in:.0?} (5.2)"
+            ),
+            NoLeader::LostQuorum { campaigns_in } => write!(
+                f,
+                "stepped down because no majority answered, and starts an election in \
+                 {campaigns_in:.0?} (dissertation, 6.2)"
+            ),
+            NoLeader::StuckDisk => f.write_str("stepped down because its disk is stuck"),
+            NoLeader::NotAVoter => f.write_str("does not vote, and waits for a leader"),
+            NoLeader::PreVotesMissing(votes) => {
+                write!(
+                    f,
+                    "asks the voters whether they would elect it (dissertation, 9.6): {votes}"
+                )
+            }
+            NoLeader::VoteNotDurable => f.write_str("its own vote is not durable yet"),
+            NoLeader::VotesMissing(votes) => write!(f, "asks for votes (5.2): {votes}"),
+            NoLeader::Stopped { why } => f.write_str(why),
+            NoLeader::Removed => f.write_str("this node was removed from the cluster"),
+            NoLeader::Mismatched(all) => {
+                let mut semicolon = "";
+                for (id, why) in all {
+                    write!(f, "{semicolon}{id} {why}")?;
+                    semicolon = "; ";
+                }
+                let any = |what| all.values().any(|why| *why == what);
+                f.write_str(if any(Mismatch::ThisLost) {
+                    // The right folder is refused, too: while the copy ran, it may have voted.
+                    ". Remove this node from the cluster and add it again with an empty folder"
+                } else if any(Mismatch::ThisFolder) {
+                    ". Start this node with the folder that it had; if that is lost, remove the \
+                     node from the cluster and add it again with an empty one"
+                } else if any(Mismatch::NoMember) {
+                    ". To make it a member, start it with an empty folder so that it joins, and \
+                     add it to the cluster"
+                } else {
+                    ". If the cluster was created anew, start this node with an empty folder; \
+                     otherwise check the addresses of the nodes"
+                })
+            }
+        }
+    }
+}
+
+impl fmt::Display for Votes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "has {} of {}", self.granted.len(), self.needed)?;
+        for (id, why) in &self.refused {
+            write!(f, "; {id} refused, {why}")?;
+        }
+        for id in &self.silent {
+            write!(f, "; {id} has not answered")?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,57 @@
+//! The sections that lend the storage to a thread, and take it back.
+
+use super::NodeState;
+use crate::node::{Stopped, Work};
+use crate::raft::{Write, WriteId};
+use crate::{Storage, StorageError, Time};
+
+impl NodeState {
+    /// Whether there is work for the disk thread.
+    pub fn has_write(&self) -> bool {
+        self.stopped.is_none() && self.storage.is_some() && !self.raft.is_durable()
+    }
+
+    /// Takes what the disk thread does next.
+    pub(crate) fn take_disk_work(&mut self, now: Time) -> Work {
+        self.now = now;
+        let mut work = self.take_messages();
+        work.write = self.take_write();
+        work
+    }
+
+    /// Takes everything that is to be written, and the storage.
+    pub fn take_write(&mut self) -> Option<(Box<dyn Storage>, Write)> {
+        if self.stopped.is_some() || self.storage.is_none() {
+            return None;
+        }
+        let write = self.raft.take_write()?;
+        self.measures.write_begins(&self.raft, &write, self.now);
+        self.storage.take().map(|storage| (storage, write))
+    }
+
+    /// Returns the storage after a write, with the number of the write and its result. After an
+    /// error the node stops and retries nothing.
+    pub fn finish_write(
+        &mut self,
+        now: Time,
+        storage: Box<dyn Storage>,
+        id: WriteId,
+        result: Result<(), StorageError>,
+    ) {
+        self.now = now;
+        self.storage = Some(storage);
+        match result {
+            Ok(()) => self.raft.written(id),
+            Err(error) => self.stop(Stopped::Storage(error)),
+        }
+        self.measures.write_ends(now);
+    }
+
+    /// Takes the storage from a stopped node. Returns nothing while a thread still writes.
+    pub fn take_storage(&mut self) -> Option<Box<dyn Storage>> {
+        match self.stopped {
+            Some(_) => self.storage.take(),
+            None => None,
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! The sections that drive the protocol: messages, elections and heartbeats.
+
+use super::NodeState;
+use crate::raft::{Ballot, ProcessCheck};
+use crate::{Message, Time};
+
+impl NodeState {
+    /// Handles a message.
+    pub fn receive(&mut self, now: Time, message: Message) {
+        if self.stopped.is_none() {
+            let at = self.at(now);
+            self.measures.receives(&self.raft, &message);
+            self.raft.receive(at, message);
+        }
+    }
+
+    /// Starts an election, because the election deadline has passed.
+    pub fn campaign(&mut self, now: Time) -> Ballot {
+        let at = self.at(now);
+        self.raft.campaign(at)
+    }
+
+    /// Continues an election. Rule 5: the lock was free since the last section, so nothing is
+    /// assumed. Spending the ballot checks everything again.
+    pub fn count_votes(&mut self, now: Time, ballot: Ballot) -> Option<Ballot> {
+        let at = self.at(now);
+        self.raft.count_votes(at, ballot)
+    }
+
+    /// When the leader thread has work next: heartbeats to send, reads to repeat, requests to give
+    /// up.
+    pub fn upkeep_due(&self) -> Option<Time> {
+        let raft = &self.raft;
+        let all = [
+            raft.process_check_due(),
+            self.watches.due(),
+            raft.heartbeat_due(),
+            raft.retry_due(),
+            self.pending.abandon_at(),
+            self.pending.uncommitted_reads_end(raft.commit()),
+        ];
+        all.into_iter().flatten().min()
+    }
+
+    /// When the first heartbeats would be due if this node won its next election at once. An idle
+    /// leader thread sleeps until then, so the winner need not wake it before it announces itself.
+    pub(crate) fn earliest_heartbeat(&self, now: Time) -> Option<Time> {
+        let heartbeat = self.raft.election_deadline()? + self.raft.settings().heartbeat;
+        (now < heartbeat).then_some(heartbeat)
+    }
+
+    /// Does the upkeep that is due.
+    pub fn upkeep(&mut self, now: Time) {
+        let at = self.at(now);
+        self.process_check = self.raft.check_process(at);
+        if self.raft.heartbeat_due().is_some_and(|due| due <= now) {
+            self.raft.heartbeat(at);
+        }
+        if self.raft.retry_due().is_some_and(|due| due <= now) {
+            self.raft.retry(at);
+        }
+        self.pending.abandon(self.raft.commit(), now);
+        self.pending
+            .give_up_uncommitted_reads(self.raft.commit(), now);
+    }
+
+    /// Handles the transport's report that a process has crashed. Returns whether this node now
+    /// considers its leader crashed.
+    pub fn process_ended(&mut self, now: Time, check: ProcessCheck) -> bool {
+        let at = self.at(now);
+        self.measures.counts.leader_ends_reported += 1;
+        self.stopped().is_none() && self.raft.process_ended(at, check)
+    }
+}

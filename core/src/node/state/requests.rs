@@ -1,0 +1,181 @@
+//! The sections of callers: proposals, reads, snapshots, changes of the members, and watches.
+
+use super::NodeState;
+use crate::Time;
+use crate::node::{
+    Completion, Decided, ProposeError, ReadError, Responder, Seen, Served, SnapshotTaken, Stopped,
+    WaitCondition,
+};
+use crate::raft::{
+    Change, ChangeRefused, NodeId, Payload, Position, Raft, ReadId, StepContext, TransferRefused,
+};
+
+impl NodeState {
+    /// Proposes these payloads. Each one's `Responder` receives the outcome. Those after a refused
+    /// one are not proposed. Returns how many were proposed, and the error of the refused one.
+    pub fn propose(
+        &mut self,
+        now: Time,
+        proposals: impl IntoIterator<Item = (Payload, Responder<Decided>)>,
+    ) -> (usize, Result<(), ProposeError>) {
+        let mut count = 0;
+        if let Err(why) = self.check_running() {
+            return (count, Err(why.into()));
+        }
+        let at = self.at(now);
+        let mut result = Ok(());
+        for (payload, caller) in proposals {
+            match self.raft.push(at, payload) {
+                Ok(position) => self.pending.add_proposal(position, caller),
+                Err((why, payload)) => {
+                    self.pending.drop_later((payload, caller));
+                    result = Err(ProposeError::refused(why, self.raft.leader()));
+                    break;
+                }
+            }
+            count += 1;
+        }
+        self.measures.counts.proposals += count as u64;
+        self.measures.counts.proposals_refused += u64::from(result.is_err());
+        self.raft.send_entries();
+        (count, result)
+    }
+
+    /// Begins a linearizable read.
+    pub fn read(&mut self, now: Time, caller: Responder<Served>) -> Result<(), ReadError> {
+        self.measures.counts.reads += 1;
+        match self.begin_read(now) {
+            Ok(id) => self.pending.add_read(id, caller),
+            Err(why) => {
+                self.measures.counts.reads_refused += 1;
+                self.pending.drop_later(caller);
+                return Err(why);
+            }
+        }
+        Ok(())
+    }
+
+    fn begin_read(&mut self, now: Time) -> Result<ReadId, ReadError> {
+        self.check_running()?;
+        // A removed node never finds a leader.
+        if self.raft.leader().is_none() && self.raft.is_removed() {
+            return Err(ReadError::Removed);
+        }
+        // Includes reads that wait only for a slow state machine.
+        if self.pending.reads_waiting() >= self.raft.settings().max_reads {
+            return Err(ReadError::Busy);
+        }
+        let at = self.at(now);
+        Ok(self.raft.read(at)?)
+    }
+
+    /// Begins a change of the members.
+    pub fn change_members(
+        &mut self,
+        now: Time,
+        change: &Change,
+        caller: Responder<Decided>,
+    ) -> Result<(), ChangeRefused> {
+        self.begin_change(now, caller, |raft, at| raft.change_members(at, change))
+    }
+
+    /// Begins the change of the members that `append` appends to the log.
+    pub(crate) fn begin_change(
+        &mut self,
+        now: Time,
+        caller: Responder<Decided>,
+        append: impl FnOnce(&mut Raft, StepContext) -> Result<Position, ChangeRefused>,
+    ) -> Result<(), ChangeRefused> {
+        if let Some(why) = &self.stopped {
+            self.pending.refuse_stopped(caller, why);
+            return Ok(());
+        }
+        let at = self.at(now);
+        match append(&mut self.raft, at) {
+            Ok(position) => self.pending.add_proposal(position, caller),
+            Err(why) => {
+                self.pending.drop_later(caller);
+                return Err(why);
+            }
+        }
+        Ok(())
+    }
+
+    /// Begins a transfer of the leadership.
+    pub fn transfer(&mut self, now: Time, to: NodeId) -> Result<(), TransferRefused> {
+        self.begin_transfer(now, |raft, at| raft.transfer(at, to))
+    }
+
+    /// Begins a transfer of the leadership, even to a node that is silent or lacks many entries.
+    pub fn force_transfer(&mut self, now: Time, to: NodeId) -> Result<(), TransferRefused> {
+        self.begin_transfer(now, |raft, at| raft.force_transfer(at, to))
+    }
+
+    /// Begins the transfer of the leadership that `begin` describes.
+    pub(crate) fn begin_transfer(
+        &mut self,
+        now: Time,
+        begin: impl FnOnce(&mut Raft, StepContext) -> Result<(), TransferRefused>,
+    ) -> Result<(), TransferRefused> {
+        let at = self.at(now);
+        begin(&mut self.raft, at)
+    }
+
+    /// Requests a snapshot.
+    pub fn want_snapshot(&mut self, caller: Responder<SnapshotTaken>) -> Result<(), Stopped> {
+        if let Err(why) = self.check_running() {
+            self.pending.drop_later(caller);
+            return Err(why);
+        }
+        self.pending
+            .add_snapshot_request(self.raft.applied(), caller);
+        Ok(())
+    }
+
+    /// Answers requests for a snapshot if the latest snapshot contains what was applied when they
+    /// were made, or if the node was not yet added to a cluster and cannot take one. The answer
+    /// waits until that snapshot is durable.
+    pub(super) fn settle_snapshots(&mut self) {
+        let taken = self.raft.snapshot().map_or(Position::default(), |s| s.last);
+        // After a start, or when another node sent it, it must be restored first.
+        if self.pending.has_snapshot_request() && taken.index <= self.raft.applied() {
+            let covered = match self.raft.knows_members() {
+                true => taken.index,
+                false => u64::MAX,
+            };
+            self.pending
+                .snapshot_taken(covered, taken, self.raft.snapshot_write());
+        }
+        self.pending.durable(self.raft.durable_write());
+    }
+
+    /// Lets a caller wait until this condition holds.
+    pub fn watch(&mut self, now: Time, condition: WaitCondition, caller: Responder<Seen>) {
+        self.now = now;
+        if let Some(why) = &self.stopped {
+            let stopped = Err(why.clone());
+            return self.pending.add_result(Completion::Seen(caller, stopped));
+        }
+        let by = now + self.raft.settings().patience();
+        if condition.is_reached(&self.raft, now, by) {
+            let seen = Ok(self.leadership());
+            return self.pending.add_result(Completion::Seen(caller, seen));
+        }
+        let abandoned = self.watches.take_abandoned();
+        if !abandoned.is_empty() {
+            self.pending.drop_later(abandoned);
+        }
+        self.watches.add(condition, by, caller);
+    }
+
+    /// Ends the waits whose conditions hold at the end of this section.
+    pub(super) fn end_watches(&mut self) {
+        let seen = self.leadership();
+        if !self.watches.may_end(seen) {
+            return;
+        }
+        for caller in self.watches.take_reached(&self.raft, self.now) {
+            self.pending.add_result(Completion::Seen(caller, Ok(seen)));
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! The apply thread.
+
+use super::NodeThreads;
+use crate::Outside;
+use crate::lock::{Section, WaitState};
+use crate::node::{Applier, ApplyResult, Job, NodeState, Stopped, WaiterKind};
+
+impl NodeThreads {
+    /// The **apply thread**: passes committed entries to the state machine, and takes its
+    /// snapshots. Returns when the node stops.
+    #[doc(hidden)]
+    pub fn apply_loop(&self, outside: &mut Outside) {
+        self.run_loop(outside, |outside| self.apply_turn(outside));
+    }
+
+    /// One iteration of the apply thread: waits until an entry is committed, and applies it.
+    ///
+    /// # Errors
+    /// If the node stopped.
+    #[doc(hidden)]
+    pub fn apply_turn(&self, outside: &mut Outside) -> Result<(), Stopped> {
+        let monitor = &self.monitor;
+        let work = monitor.enter(outside, "take what to apply", |section| {
+            await_apply_work(section)?;
+            let (mut work, job) = section.take_apply_work();
+            work.job = job;
+            Ok(work)
+        })?;
+        self.run_effects(outside, work);
+        Ok(())
+    }
+
+    /// Runs a job of the replicated state. A stored snapshot is opened for it.
+    pub(super) fn run_job(
+        &self,
+        outside: &Outside,
+        applier: &mut Applier,
+        job: Job,
+    ) -> ApplyResult {
+        match (job, &self.snapshots) {
+            (Job::RestoreStored(last), Some(store)) => match store.open(last) {
+                Ok(mut data) => applier.restore_stored(last, &mut data),
+                Err(error) => ApplyResult::Unreadable(error),
+            },
+            (job, _) => applier.run(outside, job),
+        }
+    }
+}
+
+/// Waits until there is work for the apply thread.
+fn await_apply_work(section: &mut Section<'_, NodeState>) -> Result<(), Stopped> {
+    loop {
+        section.wait_or_stop(WaiterKind::Apply, "committed entries", |state, now| {
+            let pause_end = state.apply_pause_end();
+            let pause_is_over = pause_end.is_some_and(|end| end <= now);
+            WaitState::ready_if(state.has_apply_work() || pause_is_over, pause_end)
+        })?;
+        let now = section.now();
+        section.end_apply_pause(now);
+        if section.has_apply_work() {
+            return Ok(());
+        }
+    }
+}

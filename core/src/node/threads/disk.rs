@@ -1,0 +1,34 @@
+//! The disk thread.
+
+use super::NodeThreads;
+use crate::Outside;
+use crate::lock::WaitState;
+use crate::node::{Stopped, WaiterKind};
+
+impl NodeThreads {
+    /// The **disk thread**: writes everything that is not yet durable in one batch. What arrives
+    /// during a write shares the next sync. Returns when the node stops.
+    #[doc(hidden)]
+    pub fn disk_loop(&self, outside: &mut Outside) {
+        self.run_loop(outside, |outside| self.disk_turn(outside));
+    }
+
+    /// One iteration of the disk thread: waits until there is something to write, and writes until
+    /// nothing is left.
+    ///
+    /// # Errors
+    /// If the node stopped.
+    #[doc(hidden)]
+    pub fn disk_turn(&self, outside: &mut Outside) -> Result<(), Stopped> {
+        let monitor = &self.monitor;
+        let work = monitor.enter(outside, "take what to write", |section| {
+            section.wait_or_stop(WaiterKind::Disk, "something to write", |state, _| {
+                WaitState::ready_if(state.has_write(), None)
+            })?;
+            let now = section.now();
+            Ok(section.take_disk_work(now))
+        })?;
+        self.run_effects(outside, work);
+        Ok(())
+    }
+}

@@ -1,0 +1,71 @@
+//! The work of a critical section, which its thread does after it has released the lock.
+
+use std::mem::take;
+
+use super::NodeThreads;
+use super::stop::StopOnPanic;
+use crate::Outside;
+use crate::node::observe::log::{log_leadership, log_mismatch, log_removal};
+use crate::node::{Completion, Work};
+
+impl NodeThreads {
+    /// Does the work that a section returned, without the lock: logs, sends, answers callers,
+    /// writes and applies. Returning the storage or the state machine can produce more work, which
+    /// this method does too.
+    pub(crate) fn run_effects(&self, outside: &mut Outside, mut work: Work) {
+        let guard = StopOnPanic::of(self, outside);
+        loop {
+            self.report_changes(outside, &mut work);
+            if !work.messages.is_empty() {
+                self.transport.send(outside, &take(&mut work.messages));
+            }
+            if let Some(check) = work.process_check.take() {
+                self.transport.check_process(outside, check);
+            }
+            if !work.told.is_empty() {
+                Completion::tell_all(take(&mut work.told), outside);
+            }
+            work.discarded.clear();
+            if let Some((mut storage, write)) = work.write.take() {
+                let result = storage.write(outside, write.batch);
+                self.monitor.enter(outside, "finish a write", |section| {
+                    let now = section.now();
+                    section.finish_write(now, storage, write.id, result);
+                    section.take_work_into(&mut work);
+                });
+            } else if let Some((mut applier, job)) = work.job.take() {
+                let done = self.run_job(outside, &mut applier, job);
+                self.monitor.enter(outside, "finish applying", |section| {
+                    let now = section.now();
+                    section.finish_job(now, applier, done);
+                    section.take_work_into(&mut work);
+                });
+            } else {
+                break;
+            }
+        }
+        guard.disarm();
+    }
+
+    /// Takes the changes of the node from `work`, and passes them to the log and the transport.
+    fn report_changes(&self, outside: &Outside, work: &mut Work) {
+        if let Some((change, leadership)) = work.news.take() {
+            log_leadership(outside, self.id, change, leadership);
+        }
+        if let Some((change, members)) = work.members.take() {
+            // Two threads may arrive here at the same time, the one with the later change first.
+            let mut reported = self.members_reported.lock();
+            if *reported < change {
+                *reported = change;
+                self.transport.members_changed(outside, &members);
+            }
+        }
+        if let Some(removed) = work.removal.take() {
+            log_removal(outside, self.id, removed);
+        }
+        take(&mut work.events).log(outside, self.id);
+        for (other, why) in take(&mut work.mismatches) {
+            log_mismatch(outside, self.id, other, why);
+        }
+    }
+}

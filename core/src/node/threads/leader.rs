@@ -1,0 +1,39 @@
+//! The leader thread.
+
+use super::NodeThreads;
+use crate::Outside;
+use crate::lock::WaitState;
+use crate::node::{Stopped, WaiterKind::Leader};
+
+impl NodeThreads {
+    /// The **leader thread**: sends heartbeats while this node is the leader. On any node it also
+    /// repeats unanswered reads, gives up requests that wait too long, and asks whether a silent
+    /// leader has crashed. It never writes, so a slow disk delays no heartbeat. Returns when the
+    /// node stops.
+    #[doc(hidden)]
+    pub fn leader_loop(&self, outside: &mut Outside) {
+        self.run_loop(outside, |outside| self.leader_turn(outside));
+    }
+
+    /// One iteration of the leader thread: waits until heartbeats or other upkeep are due, and does
+    /// it.
+    ///
+    /// # Errors
+    /// If the node stopped.
+    #[doc(hidden)]
+    pub fn leader_turn(&self, outside: &mut Outside) -> Result<(), Stopped> {
+        let work = self.monitor.enter(outside, "send heartbeats", |section| {
+            section.wait_or_stop(Leader, "the next heartbeat", |state, now| {
+                match state.upkeep_due() {
+                    Some(due) => WaitState::ready_if(due <= now, Some(due)),
+                    None => WaitState::NotBefore(state.earliest_heartbeat(now)),
+                }
+            })?;
+            let now = section.now();
+            section.upkeep(now);
+            Ok(section.take_messages())
+        })?;
+        self.run_effects(outside, work);
+        Ok(())
+    }
+}

@@ -1,0 +1,86 @@
+//! The snapshot thread. It runs only if the storage has a [`SnapshotStore`](crate::SnapshotStore).
+
+use std::io::{self, Write};
+
+use super::NodeThreads;
+use super::stop::StopOnPanic;
+use crate::Outside;
+use crate::lock::WaitState;
+use crate::node::{Stopped, WaiterKind};
+
+/// After so many bytes of a snapshot, the thread checks whether the node has stopped.
+const MAX_UNCHECKED_BYTES: usize = 4 << 20;
+
+impl NodeThreads {
+    /// The **snapshot thread**: writes the frozen state of this node to a file. Returns when the
+    /// node stops.
+    #[doc(hidden)]
+    pub fn snapshot_loop(&self, outside: &mut Outside) {
+        self.run_loop(outside, |outside| self.snapshot_turn(outside));
+    }
+
+    /// One iteration of the snapshot thread: waits for a frozen state, and writes it.
+    ///
+    /// # Errors
+    /// If the node stopped.
+    #[doc(hidden)]
+    pub fn snapshot_turn(&self, outside: &mut Outside) -> Result<(), Stopped> {
+        let monitor = &self.monitor;
+        let frozen = monitor.enter(outside, "take a frozen state", |section| {
+            section.wait_or_stop(WaiterKind::Snapshot, "a frozen state", |state, _| {
+                WaitState::ready_if(state.has_frozen(), None)
+            })?;
+            Ok(section.take_frozen())
+        })?;
+        let (Some(mut frozen), Some(store)) = (frozen, &self.snapshots) else {
+            return Ok(());
+        };
+        let guard = StopOnPanic::of(self, outside);
+        let head = frozen.head.clone();
+        let written = store.save(&head, &mut |output| {
+            frozen.write_to(&mut UntilStopped {
+                output,
+                node: self,
+                outside,
+                unchecked: 0,
+            })
+        });
+        // Freeing a large state takes time, and no other thread waits for this one.
+        drop(frozen);
+        guard.disarm();
+        self.run_section(outside, "finish a snapshot", |state, now| {
+            state.finish_snapshot(now, head, written);
+        });
+        Ok(())
+    }
+}
+
+/// An output that fails when the node has stopped, because its log will not name the snapshot then.
+struct UntilStopped<'a> {
+    output: &'a mut dyn Write,
+    node: &'a NodeThreads,
+    outside: &'a mut Outside,
+    /// The bytes since the last check.
+    unchecked: usize,
+}
+
+impl Write for UntilStopped<'_> {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        if self.unchecked >= MAX_UNCHECKED_BYTES {
+            self.unchecked = 0;
+            let monitor = &self.node.monitor;
+            monitor
+                .enter(self.outside, "continue a snapshot", |state| {
+                    state.check_running()
+                })
+                .map_err(|_| io::Error::other("the node has stopped"))?;
+        }
+        let written = self.output.write(data)?;
+        self.unchecked += written;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.output.flush()
+    }
+}

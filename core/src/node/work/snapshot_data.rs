@@ -1,0 +1,117 @@
+//! The data of a snapshot: a head, the table of client sessions, and then the user's state.
+
+use std::fmt;
+use std::io::{self, Read, Write};
+
+use crate::codec;
+use crate::node::{FrozenState, RestoreError};
+use crate::raft::{RegistryAt, Sessions, SnapshotHead, StateVersion};
+
+/// The length of the head of the sessions in a snapshot, in bytes: the version of the replicated
+/// state, counted from 0, and the length of the encoded table. Release 0.1.0 reads both as one
+/// length, so it takes a later version for damage and refuses the snapshot.
+const HEAD: usize = 8;
+
+/// The largest accepted size of a session table, in bytes.
+const MAX_TABLE: usize = 1 << 28;
+
+/// A frozen replicated state, and the metadata of its snapshot. The length is not known yet.
+pub struct FrozenSnapshot {
+    /// The metadata.
+    pub head: SnapshotHead,
+    /// The client sessions.
+    pub(super) sessions: Sessions,
+    /// The state of the user's state machine.
+    pub(super) state: Box<dyn FrozenState>,
+}
+
+impl FrozenSnapshot {
+    /// Writes the data of the snapshot. The state may release it meanwhile.
+    ///
+    /// # Errors
+    /// Those of `output`.
+    pub fn write_to(&mut self, output: &mut dyn Write) -> io::Result<()> {
+        output.write_all(&encode_sessions(&self.sessions))?;
+        self.state.write_to(output)
+    }
+}
+
+impl fmt::Debug for FrozenSnapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FrozenSnapshot")
+            .field("head", &self.head)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The encoded sessions, with their head.
+pub(super) fn encode_sessions(sessions: &Sessions) -> Vec<u8> {
+    let table = match sessions.version() >= StateVersion::REGISTRY {
+        true => codec::encode(&(sessions, sessions.registry())),
+        false => codec::encode(sessions),
+    };
+    let mut head = (table.len() as u64).to_be_bytes();
+    head[0] = sessions.version().0 - StateVersion::FIRST.0;
+    [&head, table.as_slice()].concat()
+}
+
+/// Reads the sessions from a stream, which continues with the user's state.
+pub(super) fn read_sessions(data: &mut dyn Read) -> Result<Sessions, RestoreError> {
+    let unreadable = RestoreError::unreadable;
+    let mut head = [0; HEAD];
+    data.read_exact(&mut head).map_err(unreadable)?;
+    let (version, length) = read_head(head)?;
+    let mut table = Vec::new();
+    let read = data.take(length as u64).read_to_end(&mut table);
+    if read.map_err(unreadable)? != length {
+        return Err(damaged());
+    }
+    decode_sessions(version, &table)
+}
+
+/// Splits a snapshot in memory into the sessions and the user's state.
+pub(super) fn split_sessions(data: &[u8]) -> Result<(Sessions, &[u8]), RestoreError> {
+    let (head, rest) = data.split_first_chunk().ok_or_else(damaged)?;
+    let (version, length) = read_head(*head)?;
+    let (table, state) = rest.split_at_checked(length).ok_or_else(damaged)?;
+    Ok((decode_sessions(version, table)?, state))
+}
+
+fn read_head(mut head: [u8; HEAD]) -> Result<(StateVersion, usize), RestoreError> {
+    let version = StateVersion(StateVersion::FIRST.0.saturating_add(head[0]));
+    check_version(version)?;
+    head[0] = 0;
+    let length = usize::try_from(u64::from_be_bytes(head)).map_err(|_| damaged())?;
+    match length > MAX_TABLE {
+        true => Err(damaged()),
+        false => Ok((version, length)),
+    }
+}
+
+fn decode_sessions(version: StateVersion, table: &[u8]) -> Result<Sessions, RestoreError> {
+    // Damaged bytes may contain any length.
+    if version >= StateVersion::REGISTRY {
+        let read = codec::decode_within::<(Sessions, Option<RegistryAt>), MAX_TABLE>(table);
+        let (sessions, registry) = read.map_err(|_| damaged())?;
+        return Ok(sessions.with_version(version).with_registry(registry));
+    }
+    let sessions = codec::decode_within::<Sessions, MAX_TABLE>(table).map_err(|_| damaged())?;
+    Ok(sessions.with_version(version))
+}
+
+/// A node that applied later entries by earlier rules would have another state than the others.
+pub(super) fn check_version(version: StateVersion) -> Result<(), RestoreError> {
+    match version <= StateVersion::LATEST {
+        true => Ok(()),
+        false => Err(RestoreError::new(format!(
+            "the replicated state has version {} and this release of Biglock knows versions up \
+             to {}: install the release that the other nodes run",
+            version.0,
+            StateVersion::LATEST.0
+        ))),
+    }
+}
+
+fn damaged() -> RestoreError {
+    RestoreError::new("the snapshot's table of sessions is damaged")
+}
