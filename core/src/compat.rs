@@ -2,6 +2,9 @@
 
 pub(crate) mod encoding;
 pub(crate) mod names;
+mod node;
+pub(crate) mod node_fields;
+pub(crate) mod node_status;
 pub(crate) mod redb;
 pub mod rules;
 #[cfg(feature = "redb")]

@@ -1,0 +1,153 @@
+//! A consistent snapshot of a node's state.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::commit_latency::CommitLatency;
+use super::leader_loss::LostLeader;
+use super::no_leader::NoLeader;
+use crate::compat::node_fields::Original;
+use crate::raft::{
+    FollowerProgress, Mismatch, NodeId, Position, Raft, RoleKind, SnapshotProgress, Term,
+};
+use crate::time::optional_micros;
+
+/// The current term and its leader, as known to one node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub struct Leadership {
+    /// The node's current term.
+    pub term: Term,
+    /// The leader of that term, once the node has received a message from it.
+    pub leader: Option<NodeId>,
+}
+
+impl Leadership {
+    pub(crate) fn of(raft: &Raft) -> Leadership {
+        let (term, leader) = (raft.term(), raft.leader());
+        Leadership { term, leader }
+    }
+}
+
+/// The state of a node. All fields are read in one critical section, so they are consistent.
+///
+/// Comparison and serialization leave out [`details`](Status::details), which can be serialized on
+/// its own.
+///
+/// Five fields were renamed, and their former names still work: `last`, `commit`, `applied`,
+/// `snapshot`, `durable_log`. An assignment to one name does not change what the other one reads.
+/// Comparison and serialization use the name that was assigned; if both were, the new name.
+#[doc(alias = "Stats")]
+#[doc(alias = "RaftMetrics")]
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Status {
+    /// The node.
+    pub id: NodeId,
+    /// The voting members of its cluster.
+    pub members: BTreeSet<NodeId>,
+    /// The members that receive the log and do not vote.
+    pub learners: BTreeSet<NodeId>,
+    /// Whether the node knows that these members are committed.
+    pub members_committed: bool,
+    /// Its current term.
+    pub term: Term,
+    /// Its role.
+    pub role: RoleKind,
+    /// The leader of the term, if the node knows it.
+    pub leader: Option<NodeId>,
+    /// If the node knows no leader: the reason.
+    pub no_leader: Option<NoLeader>,
+    /// The candidate that it voted for in the term.
+    pub voted_for: Option<NodeId>,
+    /// Whether `term` and `voted_for` are durable.
+    pub durable: bool,
+    /// The last entry of its log.
+    pub last_log: Position,
+    /// The highest index that the node knows to be committed.
+    pub commit_index: u64,
+    /// The highest index that its state machine has applied.
+    pub applied_index: u64,
+    /// The last entry that its latest snapshot contains.
+    pub last_snapshot: Position,
+    /// The highest index up to which its log is durable.
+    pub durable_index: u64,
+    /// The node to which it is transferring the leadership.
+    pub transferring_to: Option<NodeId>,
+    /// The progress of the followers, the size of log and snapshots, the latency of commits, and
+    /// why the last leader was lost.
+    pub details: StatusDetails,
+    /// The nodes with which it does not work together, because their data folders do not fit. The
+    /// serialized form does not have them.
+    pub mismatches: BTreeMap<NodeId, Mismatch>,
+
+    // For earlier releases. `compat/node_status.rs` fills, compares and serializes them.
+    pub(crate) original: Original,
+    /// The former name of [`last_log`](Status::last_log).
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `last_log`, whose changes it does not show")]
+    pub last: Position,
+    /// The former name of [`commit_index`](Status::commit_index).
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `commit_index`, whose changes it does not show")]
+    pub commit: u64,
+    /// The former name of [`applied_index`](Status::applied_index).
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `applied_index`, whose changes it does not show")]
+    pub applied: u64,
+    /// The former name of [`last_snapshot`](Status::last_snapshot).
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `last_snapshot`, whose changes it does not show")]
+    pub snapshot: Position,
+    /// The former name of [`durable_index`](Status::durable_index).
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `durable_index`, whose changes it does not show")]
+    pub durable_log: u64,
+}
+
+/// How replication, log and snapshots of a node are doing.
+#[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StatusDetails {
+    /// What a leader knows about the other members. Empty if the node does not lead.
+    pub followers: BTreeMap<NodeId, FollowerProgress>,
+    /// The number of log entries in memory.
+    pub log_entries: u64,
+    /// Their size, in bytes.
+    pub log_bytes: u64,
+    /// The size of the latest snapshot, in bytes.
+    pub snapshot_bytes: u64,
+    /// How long the node has been writing another snapshot, if it does.
+    #[serde(rename = "writing_snapshot_us", with = "optional_micros")]
+    pub writing_snapshot: Option<Duration>,
+    /// The snapshot that the node receives from a leader.
+    pub receiving_snapshot: Option<SnapshotProgress>,
+    /// How long the latest commits took while the node was the leader.
+    pub commit_latency: Option<CommitLatency>,
+    /// The leader that the node lost last, and the reason.
+    pub lost_leader: Option<LostLeader>,
+}
+
+impl Status {
+    /// The current term and its leader.
+    pub fn leadership(&self) -> Leadership {
+        let (term, leader) = (self.term, self.leader);
+        Leadership { term, leader }
+    }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {} in {}, ", self.id, self.role, self.term)?;
+        match (&self.leader, &self.no_leader) {
+            (Some(leader), _) => write!(f, "led by {leader}"),
+            (None, Some(why)) => write!(f, "no leader: {why}"),
+            (None, None) => f.write_str("no leader"),
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! The sections that lend the state machine to a thread with its next job, and take it back.
+
+use super::{NodeState, Taking};
+use crate::Time;
+use crate::node::{Applier, ApplyResult, Job, Stopped, Work};
+
+/// The most bytes of entries that are applied in one go, so that their replies are not delayed for
+/// long.
+const MAX_JOB_BYTES: usize = 256 << 10;
+
+impl NodeState {
+    /// Leaves all code of the user to the apply thread from now on, so that it delays no vote and
+    /// no heartbeat. A state machine without code can stay with the thread that learns of an entry.
+    pub fn run_user_code_apart(&mut self, machine_has_code: bool) {
+        self.instant_calls = false;
+        self.instant_state &= !machine_has_code;
+    }
+
+    /// Whether there is work for the apply thread.
+    pub fn has_job(&self) -> bool {
+        let has = match self.instant_state {
+            true => self.needs_apply_thread(),
+            false => self.needs_apply_thread() || (self.has_entries() && !self.is_apply_paused()),
+        };
+        has && self.stopped.is_none() && self.applier.is_some()
+    }
+
+    /// Whether there is a job or a callback for the apply thread.
+    pub fn has_apply_work(&self) -> bool {
+        self.has_job() || (self.stopped.is_none() && self.pending.has_calls())
+    }
+
+    /// Takes what the apply thread does next: callbacks, in the order of their results, and then a
+    /// job.
+    pub fn take_apply_work(&mut self) -> (Work, Option<(Applier, Job)>) {
+        let mut work = self.take_messages();
+        work.told.splice(..0, self.pending.take_calls());
+        (work, self.take_job())
+    }
+
+    /// Whether there is work that takes time with any state machine: restoring or taking a
+    /// snapshot.
+    pub(super) fn needs_apply_thread(&self) -> bool {
+        self.raft.applied() < self.raft.log().before().index || self.is_snapshot_due()
+    }
+
+    fn is_snapshot_due(&self) -> bool {
+        let wanted = self.pending.has_snapshot_request() || self.raft.wants_snapshot();
+        wanted && !self.takes_snapshot()
+    }
+
+    pub(super) fn has_entries(&self) -> bool {
+        self.raft.commit() > self.raft.applied()
+    }
+
+    /// Takes the next job of the apply thread, and the replicated state. [`NodeState::finish_job`]
+    /// takes the state back.
+    pub fn take_job(&mut self) -> Option<(Applier, Job)> {
+        let applied = self.raft.applied();
+        let job = if applied < self.raft.log().before().index {
+            // Entries that are no longer in the log are in the snapshot.
+            let snapshot = self.raft.snapshot()?;
+            match self.raft.stores_snapshots() {
+                true => Job::RestoreStored(snapshot.last),
+                false => Job::Restore(snapshot.clone()),
+            }
+        } else if self.is_snapshot_due() {
+            match self.raft.stores_snapshots() {
+                true => Job::Freeze(self.raft.begin_snapshot()?),
+                false => {
+                    let (last, time, members) = self.raft.snapshot_head(applied)?;
+                    Job::Snapshot {
+                        last,
+                        time,
+                        members,
+                    }
+                }
+            }
+        } else {
+            return self.take_entries();
+        };
+        self.applier.take().map(|applier| (applier, job))
+    }
+
+    pub(super) fn take_entries(&mut self) -> Option<(Applier, Job)> {
+        if self.stopped.is_some() || self.applier.is_none() || !self.has_entries() {
+            return None;
+        }
+        let (first, commit) = (self.raft.applied() + 1, self.raft.commit());
+        let shared = self.raft.log().shared_until(first);
+        let last = shared.map_or(commit, |shared| shared.min(commit));
+        // Entries that follow are left for the next job: a follower learns that the last entries
+        // are committed when the next ones arrive.
+        let entries = self.raft.log().share_until(first, last, MAX_JOB_BYTES);
+        let job = Job::Apply { first, entries };
+        self.applier.take().map(|applier| (applier, job))
+    }
+
+    /// Returns the replicated state after a job, with its result.
+    pub fn finish_job(&mut self, now: Time, applier: Applier, done: ApplyResult) {
+        self.now = now;
+        let permits_more = self.raft.applied_version(applier.state_version());
+        self.raft.applied_registry(applier.registry());
+        let wants_later_rules = applier.wants_later_rules() || permits_more;
+        self.applier = Some(applier);
+        match done {
+            ApplyResult::Restored(index) => {
+                self.raft.set_applied(index);
+                self.pending.skipped(index);
+            }
+            ApplyResult::Applied { first, replies } => {
+                self.raft.set_applied(first + replies.len() as u64 - 1);
+                self.measures.counts.entries_applied += replies.len() as u64;
+                self.pending.applied(first, replies);
+                self.begin_apply_pause(now);
+            }
+            ApplyResult::Taken(snapshot) => {
+                self.raft.compact(snapshot);
+            }
+            ApplyResult::Frozen(frozen) => self.taking = Taking::Frozen(frozen),
+            ApplyResult::Unreadable(error) => self.stop(Stopped::Storage(error)),
+            ApplyResult::Failed(error) => self.stop(Stopped::StateMachine(error)),
+        }
+        if wants_later_rules && self.stopped().is_none() {
+            let at = self.at(now);
+            self.raft.raise_state_version(at);
+        }
+    }
+}

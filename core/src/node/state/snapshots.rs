@@ -1,0 +1,106 @@
+//! Snapshots in files: the sections of the snapshot thread and of the transfer thread.
+//!
+//! The apply thread freezes the state, and goes on with the next commands. The **snapshot thread**
+//! writes the frozen state to a file. The **transfer thread** reads the chunks that a leader sends,
+//! and writes those that a follower receives. So no other thread waits for a snapshot.
+
+use super::{NodeState, Taking};
+use crate::node::{FrozenSnapshot, Stopped};
+use crate::raft::{
+    EntriesToRead, IncomingChunk, OutgoingChunk, PartialSnapshot, Position, SnapshotHead,
+};
+use crate::{StorageError, Time};
+
+/// The chunks for the transfer thread.
+#[derive(Debug, Default)]
+pub struct Pieces {
+    /// Chunks to read and send.
+    pub to_send: Vec<OutgoingChunk>,
+    /// Received chunks to write, in order.
+    pub to_store: Vec<IncomingChunk>,
+    /// Entries to read and send.
+    pub to_read: Vec<EntriesToRead>,
+    /// The snapshots that are being sent. Files of others can be closed.
+    pub sending: Vec<Position>,
+}
+
+impl NodeState {
+    /// Whether this node is taking a snapshot.
+    pub(super) fn takes_snapshot(&self) -> bool {
+        !matches!(self.taking, Taking::Nothing)
+    }
+
+    /// Whether a frozen state waits for the snapshot thread.
+    pub fn has_frozen(&self) -> bool {
+        self.stopped().is_none() && matches!(self.taking, Taking::Frozen(_))
+    }
+
+    /// Takes the frozen state, for the snapshot thread. [`NodeState::finish_snapshot`] reports the
+    /// result.
+    pub fn take_frozen(&mut self) -> Option<Box<FrozenSnapshot>> {
+        match std::mem::replace(&mut self.taking, Taking::Writing) {
+            Taking::Frozen(frozen) => Some(frozen),
+            other => {
+                self.taking = other;
+                None
+            }
+        }
+    }
+
+    /// Records that a snapshot was written, and is durable. After an error the node stops, because
+    /// its log could only grow from now on.
+    pub fn finish_snapshot(
+        &mut self,
+        now: Time,
+        mut head: SnapshotHead,
+        written: Result<u64, StorageError>,
+    ) {
+        self.now = now;
+        self.taking = Taking::Nothing;
+        match written {
+            Ok(length) => {
+                head.length = length;
+                self.raft.compact_stored(head);
+            }
+            Err(error) => self.stop(Stopped::Storage(error)),
+        }
+    }
+
+    /// Whether there is work for the transfer thread.
+    pub fn has_pieces(&self) -> bool {
+        let due = self.raft.has_pieces() || self.raft.has_entries_to_read();
+        self.stopped().is_none() && due
+    }
+
+    /// Whether this node sends stored snapshots.
+    pub fn sends_snapshots(&self) -> bool {
+        self.raft.stores_snapshots() && !self.raft.snapshots_sent().is_empty()
+    }
+
+    /// Takes the chunks that are due, for the transfer thread.
+    pub fn take_pieces(&mut self) -> Pieces {
+        let to_send = self.raft.take_pieces_to_send();
+        self.measures.counts.messages_sent += to_send.len() as u64;
+        Pieces {
+            to_send,
+            to_store: self.raft.take_pieces_to_store(),
+            to_read: self.raft.take_entries_to_read(),
+            sending: self.raft.snapshots_sent(),
+        }
+    }
+
+    /// Records that a received chunk was written.
+    pub fn finish_piece(
+        &mut self,
+        now: Time,
+        so_far: &PartialSnapshot,
+        length: usize,
+        written: Result<(), StorageError>,
+    ) {
+        self.now = now;
+        match written {
+            Ok(()) => self.raft.piece_stored(so_far, length),
+            Err(error) => self.stop(Stopped::Storage(error)),
+        }
+    }
+}

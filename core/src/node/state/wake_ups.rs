@@ -1,0 +1,220 @@
+//! Which threads a critical section wakes, and the invariants that it checks at its end.
+//!
+//! The monitor takes a [`Digest`] of the state at the start and at the end of each section. It
+//! wakes the threads of each [`WaiterKind`] that could see a difference.
+
+use std::collections::BTreeMap;
+
+use super::NodeState;
+use crate::Time;
+use crate::lock::{Guarded, sync};
+use crate::node::{Leadership, Stopped};
+use crate::raft::{Before, HeartbeatRound, NodeId, Term, Verdict};
+
+/// The kinds of waiting threads. Each waits for one kind of change.
+///
+/// With a single condition variable, each new term woke all loops of every voter before it could
+/// answer: 70 futex calls per election instead of 24, and 15 us more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WaiterKind {
+    /// The election thread.
+    Election,
+    /// The leader thread.
+    Leader,
+    /// The disk thread.
+    Disk,
+    /// The apply thread.
+    Apply,
+    /// The snapshot thread.
+    Snapshot,
+    /// The transfer thread.
+    Transfer,
+    /// User threads that wait for a change of the leadership or of the members.
+    Callers,
+}
+
+/// The part of the state that waiting threads observe: everything that their predicates read, and
+/// nothing else.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Digest {
+    /// No thread waits for this part. The invariants compare it.
+    before: Before,
+    election: ElectionDigest,
+    /// Whether there is work for the disk thread.
+    to_write: bool,
+    /// Whether there is work for the apply thread.
+    to_apply: bool,
+    /// Whether there is work for the snapshot thread.
+    to_save: bool,
+    /// Whether there is work for the transfer thread, and whether snapshots are being sent.
+    to_transfer: (bool, bool),
+    /// The part that callers observe.
+    callers: CallersDigest,
+    /// Whether the node has stopped, for all audiences.
+    stopped: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct ElectionDigest {
+    /// The running election, if there is one.
+    campaign: Option<(Term, Option<u64>)>,
+    /// Its result, once it is decided. Single votes are not part of the digest.
+    standing: Option<Verdict>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct CallersDigest {
+    leadership: Leadership,
+    /// The target of a running leadership transfer.
+    transfer: Option<NodeId>,
+    /// Only on a leader with learners, and while a change of the members waits.
+    members: Option<Box<MembersDigest>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct MembersDigest {
+    /// The index of the entry with the current members.
+    since: u64,
+    /// The learners of this leader, and whether each may be promoted.
+    learners: BTreeMap<NodeId, bool>,
+    /// Only while a change of the members waits: whether this leader lacks the first commit of its
+    /// term, and the latest heartbeat that each follower has answered.
+    change: Option<(bool, BTreeMap<NodeId, HeartbeatRound>)>,
+}
+
+impl MembersDigest {
+    #[cold]
+    fn of(state: &NodeState) -> Box<MembersDigest> {
+        let raft = &state.raft;
+        Box::new(MembersDigest {
+            since: raft.members_since(),
+            learners: raft.learners_led(),
+            change: (state.awaited_changes > 0)
+                .then(|| (raft.lacks_first_commit(), raft.answered_beats())),
+        })
+    }
+}
+
+impl Guarded for NodeState {
+    type Digest = Digest;
+    type Audience = WaiterKind;
+    const AUDIENCES: &'static [WaiterKind] = &[
+        WaiterKind::Election,
+        WaiterKind::Leader,
+        WaiterKind::Disk,
+        WaiterKind::Apply,
+        WaiterKind::Snapshot,
+        WaiterKind::Transfer,
+        WaiterKind::Callers,
+    ];
+
+    fn digest(&self) -> Digest {
+        Digest {
+            before: self.raft.before(),
+            election: ElectionDigest {
+                campaign: self.raft.campaign_running(),
+                standing: self.raft.standing(),
+            },
+            to_write: self.has_write(),
+            to_apply: self.has_apply_work(),
+            to_save: self.has_frozen(),
+            to_transfer: (self.has_pieces(), self.sends_snapshots()),
+            callers: CallersDigest {
+                leadership: self.leadership(),
+                transfer: self.raft.transferring_to(),
+                members: (self.awaited_changes > 0 || self.raft.leads_learners())
+                    .then(|| MembersDigest::of(self)),
+            },
+            stopped: self.stopped.is_some(),
+        }
+    }
+
+    #[inline]
+    fn alarm(&self, audience: WaiterKind) -> Option<Time> {
+        match audience {
+            WaiterKind::Election => self.raft.next_look(),
+            WaiterKind::Leader => self.upkeep_due(),
+            WaiterKind::Apply => self.apply_pause_end(),
+            // These threads wait for no time. Each caller has its own timeout, which never moves
+            // closer.
+            WaiterKind::Disk
+            | WaiterKind::Snapshot
+            | WaiterKind::Transfer
+            | WaiterKind::Callers => None,
+        }
+    }
+
+    fn is_due_soon(&self, audience: WaiterKind) -> bool {
+        match audience {
+            // The votes follow the requests within a round trip.
+            WaiterKind::Election => self.raft.campaign_running().is_some(),
+            // A caller often proposes its next command as soon as it has a reply. With an instant
+            // storage, that command is committed some microseconds later.
+            WaiterKind::Apply => self.instant_disk && self.raft.role().leading().is_some(),
+            _ => false,
+        }
+    }
+
+    #[inline]
+    fn concerns(audience: WaiterKind, before: &Digest, now: &Digest) -> bool {
+        let changed = match audience {
+            WaiterKind::Election => before.election != now.election,
+            // It waits only for a time, which is its alarm.
+            WaiterKind::Leader => false,
+            WaiterKind::Disk => before.to_write != now.to_write,
+            WaiterKind::Apply => before.to_apply != now.to_apply,
+            WaiterKind::Snapshot => before.to_save != now.to_save,
+            WaiterKind::Transfer => before.to_transfer != now.to_transfer,
+            WaiterKind::Callers => before.callers != now.callers,
+        };
+        changed || before.stopped != now.stopped
+    }
+
+    fn check(&self, before: &Digest) -> Result<(), String> {
+        if let Some(Stopped::Broken { .. }) = self.stopped {
+            // The error is already known. Later sections only read it.
+            return Ok(());
+        }
+        self.raft.check_transition(&before.before)?;
+        if sync::CHECKED {
+            self.raft.check_invariants()?;
+            self.check_watches()?;
+            self.pending
+                .check(self.raft.applied(), self.stopped.is_some())?;
+            let pending = self.stopped.is_none() && self.storage.is_some();
+            if pending && !self.raft.is_hard_state_durable() {
+                return Err("term or vote must be written, and no thread took the storage".into());
+            }
+            if pending && self.instant_disk && !self.raft.is_durable() {
+                return Err("a batch must be written, and no thread took the storage".into());
+            }
+            let idle = self.stopped.is_none() && self.applier.is_some();
+            if idle && self.instant_state && self.has_entries() && !self.needs_apply_thread() {
+                return Err("entries must be applied, and no thread took the state machine".into());
+            }
+        }
+        Ok(())
+    }
+
+    fn give_up(&mut self, section: &'static str) {
+        self.stop(Stopped::Broken { section });
+    }
+}
+
+impl NodeState {
+    /// Checks that no stored watch has a condition that holds, and that a timer ends each watch
+    /// with a deadline.
+    pub(super) fn check_watches(&self) -> Result<(), String> {
+        for (goal, deadline) in self.watches.conditions() {
+            if self.stopped.is_some() || goal.is_reached(&self.raft, self.now, deadline) {
+                return Err(format!(
+                    "lost wake-up: a task still waits for the goal {goal:?}, which is reached"
+                ));
+            }
+            if deadline < self.upkeep_due().unwrap_or(Time::NEVER) {
+                return Err(format!("no timer ends the wait for the goal {goal:?}"));
+            }
+        }
+        Ok(())
+    }
+}
