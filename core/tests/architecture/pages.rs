@@ -9,17 +9,12 @@ use std::path::Path;
 fn every_critical_section_is_on_the_page_about_the_lock() {
     let core = Path::new(env!("CARGO_MANIFEST_DIR"));
     let page = fs::read_to_string(core.join("LOCKING.md")).expect("a page");
-    let read = |file: String| fs::read_to_string(core.join(file)).expect("a source");
-    let files = [
-        "threads",
-        "member_changes",
-        "snapshot_threads",
-        "watches",
-        "reports",
-    ];
-    let threads = files.map(|file| read(format!("src/node/{file}.rs")));
-    let threads = threads.concat();
-    let sections = threads.split(".enter(").skip(1);
+    let sources = crate::source::sources_of(&core.join("src/node")).into_iter();
+    let shipped = sources.filter(|(path, _)| !path.ends_with("tests.rs"));
+    let code: String = shipped.map(|(_, source)| source).collect();
+    let code = code.replace(".run_section(", ".enter(");
+    let sections = code.split(".enter(").skip(1);
+    let sections = sections.filter(|call| !call.starts_with("outside, name"));
     let sections: Vec<&str> = sections.filter_map(|call| call.split('"').nth(1)).collect();
     assert!(sections.len() > 15 && sections.contains(&"campaign"));
     assert!(sections.contains(&"finish a snapshot"));

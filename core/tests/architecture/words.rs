@@ -134,8 +134,8 @@ const RULES: &[Rule] = &[
     Rule {
         words: &["sleep", "sleep_ms", "park", "park_timeout", "yield_now"],
         within: "",
-        // It looks for an event for a moment before a thread sleeps on a condition variable.
-        except: &["lock/brief_wait.rs"],
+        // It spins for a moment before a thread sleeps on a condition variable.
+        except: &["lock/spin.rs"],
         why: "threads wait for an event or a deadline, on a condition variable of the one lock",
         bad: ("node/threads.rs", "std::thread::sleep(tick);"),
     },

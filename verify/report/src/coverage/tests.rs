@@ -175,7 +175,7 @@ fn scans_the_checkout() {
     for part in [
         "section \"campaign\"",
         "wait \"votes\"",
-        "promise.rs",
+        "oneshot.rs",
         ": join ",
     ] {
         assert!(listing.contains(part), "no {part} in\n{listing}");
