@@ -3,12 +3,12 @@
 
 use std::path::Path;
 
-use biglock_benches::commits::{CommitCluster, Kind, Pace};
+use biglock_benches::commit::cluster::{CommitCluster, Kind, Pace};
+use biglock_benches::election::paired::PairedElections;
 use biglock_benches::measures;
-use biglock_benches::nodes::{Store, Wire};
-use biglock_benches::paired_elections::PairedElections;
-use biglock_benches::results::add;
-use biglock_benches::statistics::median;
+use biglock_benches::support::nodes::{Store, Wire};
+use biglock_benches::support::results::add;
+use biglock_benches::support::statistics::median;
 
 const WIRES: [Wire; 2] = [Wire::Udp, Wire::UdpWithKey];
 const NODES: usize = 3;

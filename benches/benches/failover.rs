@@ -1,6 +1,6 @@
 //! Failovers: from the moment at which the leader stops sending until a majority knows the next.
 
-use biglock_benches::targets::{self, Target};
+use biglock_benches::report::targets::{self, Target};
 
 fn main() {
     targets::run(&[Target::Failover], env!("CARGO_TARGET_TMPDIR").as_ref());

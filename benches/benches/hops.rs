@@ -4,14 +4,14 @@
 
 use std::path::Path;
 
-use biglock_benches::election_cluster::{Cluster, Setup};
-use biglock_benches::election_hops::{HOPS, measure};
+use biglock_benches::election::cluster::{Cluster, Setup};
+use biglock_benches::election::floor::MessageFloor;
+use biglock_benches::election::floor::hand_offs::HandOffFloor;
+use biglock_benches::election::hops::{HOPS, measure};
 use biglock_benches::measures;
-use biglock_benches::message_floor::MessageFloor;
-use biglock_benches::message_floor::hand_offs::HandOffFloor;
-use biglock_benches::nodes::{Store, Wire};
-use biglock_benches::results::add;
-use biglock_benches::statistics::median;
+use biglock_benches::support::nodes::{Store, Wire};
+use biglock_benches::support::results::add;
+use biglock_benches::support::statistics::median;
 
 /// The number of elections per configuration.
 const ELECTIONS: usize = 400;
@@ -76,7 +76,7 @@ fn main() {
     hand_offs(scratch, elections);
 }
 
-/// Compares elections with their floor, and with a floor that has the same hand-offs between threads.
+/// Compares elections with their floor, and with a floor that has their hand-offs between threads.
 fn hand_offs(scratch: &Path, elections: usize) {
     println!(
         "\nHAND-OFFS of an election over UDP, in memory, until a majority knows the leader; \

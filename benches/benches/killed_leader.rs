@@ -5,11 +5,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use biglock_benches::killed_leader::{Processes, run_node};
+use biglock_benches::failover::killed::{Processes, run_node};
 use biglock_benches::measures;
-use biglock_benches::nodes::{Store, Wire};
-use biglock_benches::results::{Failovers, add, save};
-use biglock_benches::statistics::{mean, quantile};
+use biglock_benches::support::nodes::{Store, Wire};
+use biglock_benches::support::results::{Failovers, add, save_if_measured};
+use biglock_benches::support::statistics::{mean, quantile};
 
 const NODES: usize = 5;
 
@@ -65,7 +65,5 @@ fn main() {
             });
         }
     }
-    if measures() {
-        save(scratch, "killed_leader", &saved).expect("a writable target folder");
-    }
+    save_if_measured(scratch, "killed_leader", &saved);
 }

@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
-use biglock_benches::large_commands::{LargeCluster, Network};
-use biglock_benches::nodes::Store;
-use biglock_benches::statistics::median;
+use biglock_benches::commit::large_commands::{LargeCluster, Network};
+use biglock_benches::support::nodes::Store;
+use biglock_benches::support::statistics::median;
 
 /// The number of turns, without the first, which fills caches and windows.
 const TURNS: usize = 15;

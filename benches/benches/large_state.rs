@@ -1,4 +1,4 @@
-//! Durable nodes beside the goals of the project, most of them with a large state. One table.
+//! Durable nodes, most of them with a large state. One table.
 //!
 //! `cargo bench --bench large_state -- --full restart` measures one part with 1 GiB.
 

@@ -1,7 +1,7 @@
 //! What a plain `cargo bench` runs: one table with the elections, failovers and commits that matter
 //! most. With a filter or another argument it runs criterion's benchmarks instead.
 
-use biglock_benches::overview;
+use biglock_benches::report::overview;
 
 fn main() {
     overview::main(env!("CARGO_TARGET_TMPDIR").as_ref());

@@ -4,7 +4,8 @@
 
 use std::path::Path;
 
-use biglock_benches::{measures, summary};
+use biglock_benches::measures;
+use biglock_benches::report::summary;
 
 fn main() {
     if measures() {

@@ -12,7 +12,8 @@ use fastrand::Rng;
 use outage::{Conditions, crash};
 use plot::{Diagram, Line, svg};
 
-use crate::statistics::{mean, quantile};
+use crate::support::results::nanos;
+use crate::support::statistics::{mean, quantile};
 
 /// The seed of the figure in the manual.
 pub const SEED: u64 = 16;
@@ -117,7 +118,7 @@ pub fn simulate(range: Range, servers: Servers, crashes: usize, seed: u64) -> Si
     for _ in 0..crashes {
         let outage = crash(conditions, Duration::from_secs(600), &mut random);
         let outage = outage.expect("a leader is elected in time");
-        times.push(u64::try_from(outage.lasted.as_nanos()).unwrap_or(u64::MAX));
+        times.push(nanos(outage.lasted));
         split += usize::from(outage.split_votes > 0);
     }
     Simulated {

@@ -3,18 +3,18 @@
 use std::path::Path;
 use std::time::Duration;
 
-use biglock_benches::commit_floor::CommitFloor;
-use biglock_benches::commits::Kind;
-use biglock_benches::disk::Disk;
-use biglock_benches::election_cluster::{self, Cluster};
-use biglock_benches::election_hops::{HOPS, measure};
-use biglock_benches::failover::{self, FailoverCluster};
-use biglock_benches::large_commands::{LargeCluster, Network};
-use biglock_benches::message_floor::MessageFloor;
-use biglock_benches::message_floor::hand_offs::HandOffFloor;
-use biglock_benches::nodes::{Store, Wire};
-use biglock_benches::protocol_only::ProtocolOnly;
-use biglock_benches::statistics::quantile;
+use biglock_benches::commit::cluster::Kind;
+use biglock_benches::commit::floor::CommitFloor;
+use biglock_benches::commit::large_commands::{LargeCluster, Network};
+use biglock_benches::election::cluster::{self, Cluster};
+use biglock_benches::election::floor::MessageFloor;
+use biglock_benches::election::floor::hand_offs::HandOffFloor;
+use biglock_benches::election::hops::{HOPS, measure};
+use biglock_benches::election::protocol_only::ProtocolOnly;
+use biglock_benches::failover::silent::{self, FailoverCluster};
+use biglock_benches::support::disk::Disk;
+use biglock_benches::support::nodes::{Store, Wire};
+use biglock_benches::support::statistics::quantile;
 
 fn scratch() -> &'static Path {
     Path::new(env!("CARGO_TARGET_TMPDIR"))
@@ -38,7 +38,7 @@ fn elections_are_valid_on_every_transport_and_storage() {
     for wire in [Wire::Local, Wire::Udp] {
         for store in [Store::Memory, Store::Durable] {
             for pre_vote in [false, true] {
-                let setup = election_cluster::Setup {
+                let setup = cluster::Setup {
                     nodes: 3,
                     pre_vote,
                     wire,
@@ -107,7 +107,7 @@ fn the_floor_of_a_durable_commit_includes_a_write() {
 #[test]
 fn the_path_of_an_election_has_every_hop() {
     for store in [Store::Memory, Store::Durable] {
-        let setup = election_cluster::Setup {
+        let setup = cluster::Setup {
             nodes: 5,
             pre_vote: false,
             wire: Wire::Udp,
@@ -120,7 +120,7 @@ fn the_path_of_an_election_has_every_hop() {
 
 #[test]
 fn a_stopped_leader_is_replaced() {
-    let setup = failover::Setup {
+    let setup = silent::Setup {
         nodes: 3,
         pre_vote: true,
         wire: Wire::Udp,

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use biglock_benches::overview::{Figures, SECTIONS, print, prints_table, reason};
-use biglock_benches::results::{Commits, Elections, Failovers, Pair, save};
+use biglock_benches::report::overview::{Figures, SECTIONS, print, prints_table, reason};
+use biglock_benches::support::results::{Commits, Elections, Failovers, Pair, save};
 use tempfile::TempDir;
 
 const LONGEST: Figures = Figures {
@@ -56,14 +56,10 @@ fn every_row_has_a_floor_and_its_ratio() {
         floor: 2_000_000.0,
     };
     let page = table(scratch.path(), Ok(figures));
-    let rows = page.lines().filter(|line| line.contains("  1.50  "));
+    let rows = page.lines().filter(|line| line.ends_with("  1.50"));
     let has_floor = |line: &&str| line.contains(" 2000.0 ") || line.contains(" 2.0 ");
     let count: usize = SECTIONS.iter().map(|section| section.rows.len()).sum();
     assert_eq!(rows.filter(has_floor).count(), count, "{page}");
-    assert!(
-        page.contains("1.2 MISSED") && page.contains("1.5 reached"),
-        "{page}"
-    );
 }
 
 #[test]
@@ -84,7 +80,7 @@ fn a_row_that_could_not_be_measured_says_why() {
 #[test]
 fn the_reason_is_the_message_of_a_panic_or_the_last_line() {
     let panic = "Benchmarking 3 nodes\n\
-        thread 'main' (7) panicked at benches/src/failover.rs:180:9:\n\
+        thread 'main' (7) panicked at benches/src/failover/silent.rs:180:9:\n\
         no leader is elected\n\
         note: run with `RUST_BACKTRACE=1`\n";
     assert_eq!(reason(panic), Some("no leader is elected"));

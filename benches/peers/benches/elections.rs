@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use biglock_benches::measures;
-use biglock_peers::election_times::{ElectionTimes, TARGET};
+use biglock_peers::election_times::ElectionTimes;
 
 /// The number of elections per configuration.
 const ELECTIONS: usize = 1000;
@@ -27,10 +27,9 @@ fn main() {
             let times = ElectionTimes::measure(nodes, pre_vote, elections, scratch);
             let (floor, peer, biglock) = (times.floor, times.raft_rs, times.biglock);
             let ratio = biglock / peer;
-            let reached = if ratio <= TARGET { "" } else { " > target" };
             let rounds = if pre_vote { ", pre-vote" } else { "" };
             println!(
-                "{:24} | {floor:7.1} {peer:7.1} {biglock:7.1} | {ratio:15.2} {:15.2}{reached}",
+                "{:24} | {floor:7.1} {peer:7.1} {biglock:7.1} | {ratio:15.2} {:15.2}",
                 format!("{nodes} nodes{rounds}"),
                 biglock / floor,
             );

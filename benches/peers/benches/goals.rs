@@ -1,12 +1,12 @@
-//! The project's goals for elections, failovers and commits, measured in one run.
+//! Elections and commits beside raft-rs, and failovers after `kill -9`, measured in one run.
 
 use std::path::Path;
 use std::time::Duration;
 
-use biglock_benches::killed_leader::{Processes, run_node};
+use biglock_benches::failover::killed::{Processes, run_node};
 use biglock_benches::measures;
 use biglock_peers::comparison::{Comparison, Start};
-use biglock_peers::election_times::{self, ElectionTimes};
+use biglock_peers::election_times::ElectionTimes;
 use biglock_peers::summary::median;
 use biglock_peers::{biglock, raft_rs};
 
@@ -31,23 +31,14 @@ fn samples(wanted: usize) -> usize {
     if measures() { wanted } else { 1 }
 }
 
-fn verdict(reached: bool) -> &'static str {
-    if reached { "reached" } else { "MISSED" }
-}
-
-/// A ratio, its upper limit, and the verdict.
-fn at_most(ratio: f64, goal: f64) -> String {
-    format!("{ratio:.2} {goal:4.1} {}", verdict(ratio <= goal))
-}
-
 fn elections(scratch: &Path) {
     let many = samples(ELECTIONS);
     println!("ELECTIONS over UDP, in memory; microseconds, medians of {many}");
     println!(
-        "{:23}floor hand-offs raft-rs Biglock  / floor goal     / raft-rs goal",
+        "{:23}floor hand-offs raft-rs Biglock  / floor  / raft-rs",
         ""
     );
-    for (pre_vote, name, goal) in [(true, "", 1.2), (false, ", no pre-vote", 1.4)] {
+    for (pre_vote, name) in [(true, ""), (false, ", no pre-vote")] {
         for nodes in [3, 5, 7] {
             let ElectionTimes {
                 floor,
@@ -56,11 +47,8 @@ fn elections(scratch: &Path) {
                 biglock,
             } = ElectionTimes::measure(nodes, pre_vote, many, scratch);
             let times = format!("{floor:5.0} {hand_offs:9.0} {raft_rs:7.0} {biglock:7.0}");
-            println!(
-                "  {nodes} nodes{name:13} {times}     {:18} {}",
-                at_most(biglock / floor, goal),
-                at_most(biglock / raft_rs, election_times::TARGET),
-            );
+            let (to_floor, to_peer) = (biglock / floor, biglock / raft_rs);
+            println!("  {nodes} nodes{name:13} {times} {to_floor:8.2} {to_peer:10.2}");
         }
     }
 }
@@ -68,21 +56,19 @@ fn elections(scratch: &Path) {
 fn failovers(scratch: &Path) {
     let many = samples(KILLS);
     println!("\nFAILOVERS after kill -9, 5 durable processes; milliseconds, means of {many}");
-    println!("{:21}timeout   Biglock goal", "");
-    for (heartbeat, goal) in [(30, 45.0), (10, 20.0)] {
+    println!("{:21}timeout   Biglock", "");
+    for heartbeat in [30, 10] {
         let [timeout, mean] = [false, true].map(|checks| {
             let interval = Duration::from_millis(heartbeat);
             let mut cluster = Processes::start(5, interval, checks, scratch);
             let all: Duration = (0..many).map(|_| cluster.kill_leader().0).sum();
             all.as_secs_f64() * 1000.0 / many as f64
         });
-        let verdict = verdict(mean <= goal);
-        println!("  heartbeat {heartbeat} ms {timeout:10.0} {mean:9.1} {goal:4} {verdict}");
+        println!("  heartbeat {heartbeat} ms {timeout:10.0} {mean:9.1}");
     }
 }
 
 fn commits() {
-    const GOAL: f64 = 1.2;
     let wires: [(&str, Start, Start); 2] = [
         (
             "threads",
@@ -97,7 +83,7 @@ fn commits() {
     ];
     let many = samples(TURNS);
     println!("\nCOMMITS, one in flight, 3 nodes in memory; per second, medians of {many} turns");
-    println!("{:21}raft-rs   Biglock   ratio goal", "");
+    println!("{:21}raft-rs   Biglock   ratio", "");
     for (wire, peer, biglock) in wires {
         let mut comparison = Comparison::new(peer, biglock);
         for _ in 0..many {
@@ -107,7 +93,6 @@ fn commits() {
         let [peer, biglock] = [samples.peer, samples.biglock]
             .map(|nanos| 1e9 / median(&nanos).expect("a sample of each turn"));
         let ratio = biglock / peer;
-        let verdict = verdict(ratio >= GOAL);
-        println!("  {wire:18} {peer:7.0} {biglock:9.0} {ratio:7.2} {GOAL:4} {verdict}");
+        println!("  {wire:18} {peer:7.0} {biglock:9.0} {ratio:7.2}");
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use biglock_benches::measures;
 use biglock_peers::comparison::{Comparison, RenewedCluster, Start};
 use biglock_peers::summary::{self, Row};
 use biglock_peers::{biglock, openraft, raft_rs, retired};
@@ -19,53 +20,37 @@ const MEASUREMENT: Duration = Duration::from_millis(1500);
 struct Wire {
     name: &'static str,
     biglock: Start,
-    /// Name, start function, and the project's target for Biglock's throughput / the peer's.
-    peers: &'static [(&'static str, Start, Option<f64>)],
+    /// The name and the start function of each other library.
+    peers: &'static [(&'static str, Start)],
 }
 
 const WIRES: [Wire; 4] = [
     Wire {
         name: "pure",
         biglock: || Box::new(biglock::ProtocolOnly::start()),
-        peers: &[(
-            "raft-rs 0.7",
-            || Box::new(raft_rs::protocol_only::ProtocolOnly::start()),
-            Some(2.0),
-        )],
+        peers: &[("raft-rs 0.7", || {
+            Box::new(raft_rs::protocol_only::ProtocolOnly::start())
+        })],
     },
     Wire {
         name: "calls",
         biglock: || Box::new(biglock::Cluster::direct()),
-        peers: &[(
-            "openraft 0.10",
-            || Box::new(openraft::Cluster::start()),
-            Some(1.0),
-        )],
+        peers: &[("openraft 0.10", || Box::new(openraft::Cluster::start()))],
     },
     Wire {
         name: "threads",
         biglock: || Box::new(biglock::Cluster::local()),
         peers: &[
-            (
-                "raft-rs 0.7",
-                || Box::new(raft_rs::threads::Threads::start()),
-                None,
-            ),
-            (
-                "openraft 0.10",
-                || Box::new(openraft::Cluster::start()),
-                None,
-            ),
+            ("raft-rs 0.7", || {
+                Box::new(raft_rs::threads::Threads::start())
+            }),
+            ("openraft 0.10", || Box::new(openraft::Cluster::start())),
         ],
     },
     Wire {
         name: "UDP",
         biglock: || Box::new(biglock::Cluster::udp()),
-        peers: &[(
-            "raft-rs 0.7",
-            || Box::new(raft_rs::udp::Udp::start()),
-            Some(1.0),
-        )],
+        peers: &[("raft-rs 0.7", || Box::new(raft_rs::udp::Udp::start()))],
     },
 ];
 
@@ -76,8 +61,9 @@ fn main() {
         .measurement_time(MEASUREMENT)
         .nresamples(10_000)
         .configure_from_args();
-    if let Some(notice) = retired::notice(std::env::args().skip(1)) {
-        eprintln!("{notice}");
+    if let Some(filter) = retired::filter(&std::env::args().collect::<Vec<_>>()) {
+        eprintln!("{}", retired::NOTICE);
+        criterion = criterion.with_filter(filter);
     }
 
     let mut rows = Vec::new();
@@ -92,7 +78,7 @@ fn main() {
                 alone.commit(commands, in_flight)
             });
             drop(alone);
-            for &(peer, start, reach) in wire.peers {
+            for &(peer, start) in wire.peers {
                 let mut duel = Comparison::new(start, wire.biglock);
                 let mut ran = false;
                 bench(&mut group, peer, in_flight, |commands| {
@@ -104,7 +90,6 @@ fn main() {
                         wire: wire.name,
                         peer,
                         in_flight,
-                        reach,
                         samples: duel.finish(),
                     });
                 }
@@ -130,10 +115,4 @@ fn bench(
             bencher.iter_custom(&mut commit);
         },
     );
-}
-
-/// Whether this run measures, and does not only list the benchmarks or check that they run.
-fn measures() -> bool {
-    let given = |flag: &str| std::env::args().any(|argument| argument == flag);
-    given("--bench") && !given("--list") && !given("--test")
 }

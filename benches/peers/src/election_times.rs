@@ -2,20 +2,17 @@
 
 use std::path::Path;
 
-use biglock_benches::election_cluster::{Cluster, Setup};
-use biglock_benches::message_floor::MessageFloor;
-use biglock_benches::message_floor::hand_offs::HandOffFloor;
-use biglock_benches::nodes::{Store, Wire};
-use biglock_benches::results::add;
-use biglock_benches::statistics::median;
+use biglock_benches::election::cluster::{Cluster, Setup};
+use biglock_benches::election::floor::MessageFloor;
+use biglock_benches::election::floor::hand_offs::HandOffFloor;
+use biglock_benches::support::nodes::{Store, Wire};
+use biglock_benches::support::results::add;
+use biglock_benches::support::statistics::median;
 
 use crate::raft_rs::elections::Elections;
 
 /// More invalid elections than this point to a bug.
 const MAX_REJECTED: usize = 100;
-
-/// The project's target for Biglock's time / the time of raft-rs.
-pub const TARGET: f64 = 0.6;
 
 /// The median times until a majority knows the leader, in microseconds.
 #[derive(Clone, Copy, Debug)]

@@ -1,6 +1,6 @@
 //! Runs other Raft libraries and Biglock under the same load in one process.
 //!
-//! `docs/benchmarks.md` describes the method and the settings of each library.
+//! `README.md` describes the method and the settings of each library.
 
 pub mod biglock;
 pub mod comparison;
@@ -29,7 +29,7 @@ pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(1000);
 pub const HEARTBEAT: Duration = Duration::from_millis(100);
 
 /// The measurement fails if a reply takes longer.
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A cluster with a leader.
 pub trait MeasuredCluster {

@@ -1,62 +1,50 @@
-//! Benchmarks that no longer exist, and what replaces them.
+//! Filters that name openraft 0.9 select the benchmarks of openraft 0.10.
 
-use regex::Regex;
+/// The note for the user of such a filter.
+pub const NOTICE: &str = "openraft 0.9 is retired from these benchmarks: running openraft 0.10.";
 
-/// The rows of openraft 0.9 had names such as `threads/openraft 0.9/64 in flight`.
-const WIRES: [&str; 2] = ["calls", "threads"];
-const IN_FLIGHT: [usize; 4] = [1, 64, 256, 1000];
+/// How a regular expression writes the retired version.
+const VERSIONS: [&str; 3] = ["0.9", r"0\.9", "0.(9|10)"];
 
-/// criterion's options that take a value. It must not be mistaken for the filter.
-const OPTIONS_WITH_VALUE: [&str; 20] = [
+/// The ends of those options of criterion whose value may contain `0.9` as well.
+const OPTIONS: [&str; 7] = [
     "-b",
-    "-c",
     "-s",
-    "--baseline",
-    "--baseline-lenient",
-    "--color",
-    "--colour",
-    "--confidence-level",
-    "--format",
-    "--load-baseline",
-    "--measurement-time",
-    "--noise-threshold",
-    "--nresamples",
-    "--output-format",
-    "--plotting-backend",
-    "--profile-time",
-    "--sample-size",
-    "--save-baseline",
-    "--significance-level",
-    "--warm-up-time",
+    "-baseline",
+    "-lenient",
+    "-level",
+    "-threshold",
+    "-time",
 ];
 
-/// A line for the user if the filter among these arguments names openraft 0.9.
-///
-/// A filter that matches any version, such as `openraft`, names no retired benchmark.
-pub fn notice(arguments: impl IntoIterator<Item = String>) -> Option<&'static str> {
-    let filter = Regex::new(&filter(arguments)?).ok()?;
-    let selects = |version: &str| {
-        let mut names = WIRES.iter().flat_map(|wire| {
-            IN_FLIGHT.map(|many| format!("{wire}/openraft {version}/{many} in flight"))
-        });
-        names.any(|name| filter.is_match(&name))
-    };
-    // 0.8 was never measured: a filter that matches it too does not name 0.9 in particular.
-    (selects("0.9") && !selects("0.8")).then_some(
-        "openraft 0.9 is retired from these benchmarks; `openraft 0.10` replaces it: \
-         cargo bench -- \"openraft 0.10\"",
-    )
+/// The filter in this command line with the new version, if it names the retired one.
+pub fn filter(command_line: &[String]) -> Option<String> {
+    command_line.windows(2).find_map(|pair| {
+        let (before, word) = (&pair[0], &pair[1]);
+        let version = VERSIONS.iter().find(|version| word.contains(*version))?;
+        let is_value = word.starts_with('-') || OPTIONS.iter().any(|end| before.ends_with(end));
+        (!is_value).then(|| word.replace(version, "0.10"))
+    })
 }
 
-/// The one positional argument, which criterion takes for its filter.
-fn filter(arguments: impl IntoIterator<Item = String>) -> Option<String> {
-    let mut arguments = arguments.into_iter();
-    while let Some(argument) = arguments.next() {
-        if OPTIONS_WITH_VALUE.contains(&argument.as_str()) {
-            arguments.next();
-        } else if !argument.starts_with('-') {
-            return Some(argument);
-        }
+#[test]
+fn only_a_filter_for_the_retired_version_is_replaced() {
+    for (line, replaced) in [
+        ("bench,openraft 0.9", Some("openraft 0.10")),
+        (r"bench,--quick,0\.9,--bench", Some("0.10")),
+        (
+            "bench,calls/openraft 0.9/64",
+            Some("calls/openraft 0.10/64"),
+        ),
+        ("bench,openraft 0.9|raft-rs", Some("openraft 0.10|raft-rs")),
+        ("bench,openraft 0.(9|10)", Some("openraft 0.10")),
+        ("bench,threads/openraft", None),
+        ("bench,openraft 0.10", None),
+        ("bench,--confidence-level,0.9", None),
+        ("bench,--confidence-level=0.9,raft-rs 0.7", None),
+        ("bench,--save-baseline,openraft 0.9,UDP", None),
+    ] {
+        let words: Vec<String> = line.split(',').map(String::from).collect();
+        assert_eq!(filter(&words).as_deref(), replaced, "{line}");
     }
-    None
 }

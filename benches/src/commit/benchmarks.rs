@@ -5,12 +5,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::catch_up::{catch_up, install};
-use crate::commit_floor::CommitFloor;
-use crate::commits::{CommitCluster, Kind, Pace};
-use crate::measures;
-use crate::nodes::{Store, Wire};
-use crate::results::{Commits, MAX_SAMPLES, add, save};
+use crate::commit::catch_up::{catch_up, install};
+use crate::commit::cluster::{CommitCluster, Kind, Pace};
+use crate::commit::floor::CommitFloor;
+use crate::support::nodes::{Store, Wire};
+use crate::support::results::{Commits, MAX_SAMPLES, add, nanos, save_if_measured};
 use criterion::{BenchmarkId, Criterion, SamplingMode, Throughput};
 
 /// The pace in the names of the benchmarks.
@@ -62,9 +61,7 @@ pub fn run(scratch: &Path) {
     criterion.final_summary();
 
     measured.retain(|commits| !commits.samples.is_empty());
-    if measures() && !measured.is_empty() {
-        save(scratch, "replication", &measured).expect("a writable target folder");
-    }
+    save_if_measured(scratch, "replication", &measured);
 }
 
 fn commits(criterion: &mut Criterion, kind: Kind, scratch: &Path) -> Vec<Commits> {
@@ -101,8 +98,7 @@ fn commits(criterion: &mut Criterion, kind: Kind, scratch: &Path) -> Vec<Commits
             }
             bencher.iter_custom(|windows| {
                 let took = cluster.commit(windows * window, pace);
-                let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
-                commits.samples.push((windows * window, nanos));
+                commits.samples.push((windows * window, nanos(took)));
                 took
             });
         });
@@ -123,7 +119,7 @@ fn one_by_one(
     for _ in 0..commands {
         let took = cluster.commit(1, Pace::Window(1));
         if record.samples.len() < MAX_SAMPLES {
-            record.samples.push((1, took.as_nanos() as u64));
+            record.samples.push((1, nanos(took)));
         }
         all += took;
     }

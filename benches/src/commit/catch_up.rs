@@ -5,32 +5,27 @@ use std::time::Duration;
 use biglock::{Applied, LocalNetwork, MemoryStorage, Node, RestoreError, StateMachine};
 use bytes::Bytes;
 
-use crate::commits::COMMAND;
-use crate::nodes::{patient_config, wait_for_ready_leader};
-use crate::stopwatch::now;
+use crate::commit::cluster::COMMAND;
+use crate::support::nodes::{long_timeouts, wait_for_ready_leader};
+use crate::support::stopwatch::now;
 
 /// The time from reconnecting a follower that lacks this many entries until it serves a read.
 ///
 /// # Panics
 /// If an operation fails.
 pub fn catch_up(entries: u64) -> Duration {
-    let network = LocalNetwork::new();
-    let nodes = three(&network, |_| FixedState(Bytes::new()));
-    let leader = wait_for_ready_leader(&nodes);
-    let late = (leader + 1) % nodes.len();
-    network.cut(late as u64 + 1);
-    let mut left = entries;
-    while left > 0 {
-        let now = left.min(1000);
-        let (proposals, all) = nodes[leader].propose_all((0..now).map(|_| [7; COMMAND].to_vec()));
-        all.expect("it leads");
-        for proposal in proposals {
-            proposal.wait().expect("two of three are a majority");
+    after_a_cut(&Bytes::new(), |leader| {
+        let mut left = entries;
+        while left > 0 {
+            let now = left.min(1000);
+            let (proposals, all) = leader.propose_all((0..now).map(|_| [7; COMMAND].to_vec()));
+            all.expect("it leads");
+            for proposal in proposals {
+                proposal.wait().expect("two of three are a majority");
+            }
+            left -= now;
         }
-        left -= now;
-    }
-    network.mend(late as u64 + 1);
-    first_read(&nodes[late])
+    })
 }
 
 /// The time from reconnecting a follower that lacks a snapshot of this size until it serves a read.
@@ -38,38 +33,34 @@ pub fn catch_up(entries: u64) -> Duration {
 /// # Panics
 /// If an operation fails.
 pub fn install(bytes: usize) -> Duration {
+    after_a_cut(&vec![7; bytes].into(), |leader| {
+        let proposal = leader.propose([7; COMMAND].to_vec());
+        proposal.expect("it leads").wait().expect("a majority");
+        leader.snapshot().expect("it runs");
+    })
+}
+
+/// Disconnects a follower of three nodes while the leader does this `work`. Returns the time from
+/// the reconnection until the follower serves a read, and so has applied all of it.
+fn after_a_cut(state: &Bytes, work: impl FnOnce(&Node)) -> Duration {
     let network = LocalNetwork::new();
-    let state = Bytes::from(vec![7; bytes]);
-    let nodes = three(&network, |_| FixedState(state.clone()));
+    let start = |node: usize| {
+        let mut config = long_timeouts(node, 3);
+        // Each snapshot compacts the whole log.
+        config.trailing_entries = 0;
+        let (transport, state) = (network.transport(config.id.0), FixedState(state.clone()));
+        Node::start(config, MemoryStorage::new(), transport, state).expect("the node starts")
+    };
+    let nodes: Vec<Node> = (0..3).map(start).collect();
     let leader = wait_for_ready_leader(&nodes);
     let late = (leader + 1) % nodes.len();
     network.cut(late as u64 + 1);
-    let proposal = nodes[leader].propose([7; COMMAND].to_vec());
-    proposal.expect("it leads").wait().expect("a majority");
-    nodes[leader].snapshot().expect("it runs");
+    work(&nodes[leader]);
     network.mend(late as u64 + 1);
-    first_read(&nodes[late])
-}
-
-/// Repeats a read until it succeeds: the node has then applied everything that was committed
-/// before.
-///
-/// Reads fail until the next message of the leader arrives.
-fn first_read(node: &Node) -> Duration {
     let begin = now();
-    while node.read_barrier().is_err() {}
+    // Reads fail until the next message of the leader arrives.
+    while nodes[late].read_barrier().is_err() {}
     now().since(begin)
-}
-
-/// Three nodes that compact their whole log at each snapshot.
-fn three(network: &LocalNetwork, state: impl Fn(usize) -> FixedState) -> Vec<Node> {
-    let start = |node: usize| {
-        let mut config = patient_config(node, 3);
-        config.trailing_entries = 0;
-        let transport = network.transport(node as u64 + 1);
-        Node::start(config, MemoryStorage::new(), transport, state(node)).expect("the node starts")
-    };
-    (0..3).map(start).collect()
 }
 
 /// A state machine whose snapshot is always these bytes.

@@ -2,14 +2,15 @@
 
 use std::collections::VecDeque;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use biglock::Node;
+use biglock::{Node, Transport};
 use bytes::Bytes;
 use tempfile::TempDir;
 
-use crate::nodes::{Store, Wire, patient_config, store, transports, wait_for_ready_leader};
-use crate::stopwatch::now;
+use crate::support::nodes::{Store, Wire, long_timeouts, store, transports, wait_for_ready_leader};
+use crate::support::stopwatch::now;
 
 /// The size of a command, in bytes.
 pub const COMMAND: usize = 16;
@@ -48,12 +49,20 @@ impl CommitCluster {
     /// # Panics
     /// If a node does not start, or no leader is elected.
     pub fn start(kind: Kind, scratch: &Path) -> CommitCluster {
+        CommitCluster::over(transports(kind.wire, kind.nodes), kind.store, scratch)
+    }
+
+    /// The same with one node for each of these transports.
+    pub(super) fn over(
+        transports: Vec<Arc<dyn Transport>>,
+        storage: Store,
+        scratch: &Path,
+    ) -> Self {
         let folder = TempDir::new_in(scratch).expect("a temporary folder");
-        let transports = transports(kind.wire, kind.nodes);
+        let size = transports.len();
         let start = |(node, transport)| {
-            let storage = store(kind.store, folder.path(), node);
-            Node::start(patient_config(node, kind.nodes), storage, transport, ())
-                .expect("the node starts")
+            let storage = store(storage, folder.path(), node);
+            Node::start(long_timeouts(node, size), storage, transport, ()).expect("the node starts")
         };
         let nodes: Vec<Node> = transports.into_iter().enumerate().map(start).collect();
         let leader = wait_for_ready_leader(&nodes);
@@ -64,13 +73,17 @@ impl CommitCluster {
         }
     }
 
+    pub(super) fn leader(&self) -> &Node {
+        &self.nodes[self.leader]
+    }
+
     /// The time from the first proposal until the replies to all `commands` have arrived.
     ///
     /// # Panics
     /// If a command fails. No node is stopped here, so the cause is a bug, or a machine that
     /// stalled for longer than the election timeout.
     pub fn commit(&self, commands: u64, pace: Pace) -> Duration {
-        let node = &self.nodes[self.leader];
+        let node = self.leader();
         let command = Bytes::from_static(&[7; COMMAND]);
         let begin = now();
         let mut left = commands;

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::commits::Kind;
-use crate::disk::ParallelWrites;
-use crate::message_floor::MessageFloor;
-use crate::nodes::Store;
+use crate::commit::cluster::Kind;
+use crate::election::floor::MessageFloor;
+use crate::support::disk::ParallelWrites;
+use crate::support::nodes::Store;
 
 /// What a commit needs at least: a request to the followers and the replies of a majority. With
 /// durable storage also a raw write on every node at the same time.

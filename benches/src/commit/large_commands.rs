@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use biglock::raft::Members;
-use biglock::{Inbox, Message, Node, Outside, ProposeError, Transport, TransportError};
+use biglock::{Inbox, Message, Outside, ProposeError, Transport, TransportError};
 use bytes::Bytes;
-use tempfile::TempDir;
 
-use crate::nodes::{Store, Wire, patient_config, store, transports, wait_for_ready_leader};
-use crate::stopwatch::now;
-use crate::tcp::tcp;
+use crate::commit::cluster::CommitCluster;
+use crate::commit::tcp::tcp;
+use crate::support::nodes::{Store, Wire, transports};
+use crate::support::stopwatch::now;
 
 /// The transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,11 +26,7 @@ pub enum Network {
 }
 
 /// Three nodes with a leader.
-pub struct LargeCluster {
-    nodes: Vec<Node>,
-    leader: usize,
-    _folder: TempDir,
-}
+pub struct LargeCluster(CommitCluster);
 
 impl LargeCluster {
     /// Starts the nodes, with their files in a new folder under `scratch`.
@@ -38,7 +34,6 @@ impl LargeCluster {
     /// # Panics
     /// If a node does not start, or no leader is elected.
     pub fn start(network: Network, storage: Store, scratch: &Path) -> LargeCluster {
-        let folder = TempDir::new_in(scratch).expect("a temporary folder");
         let transports: Vec<Arc<dyn Transport>> = match network {
             Network::Tcp => tcp(3),
             Network::Udp => transports(Wire::Udp, 3),
@@ -48,17 +43,7 @@ impl LargeCluster {
                     .collect()
             }
         };
-        let start = |(node, transport)| {
-            let storage = store(storage, folder.path(), node);
-            Node::start(patient_config(node, 3), storage, transport, ()).expect("the node starts")
-        };
-        let nodes: Vec<Node> = transports.into_iter().enumerate().map(start).collect();
-        let leader = wait_for_ready_leader(&nodes);
-        LargeCluster {
-            nodes,
-            leader,
-            _folder: folder,
-        }
+        LargeCluster(CommitCluster::over(transports, storage, scratch))
     }
 
     /// The time to commit this number of commands of `size` bytes, with `window` in flight.
@@ -66,7 +51,7 @@ impl LargeCluster {
     /// # Panics
     /// If a command fails.
     pub fn commit(&self, commands: u64, size: usize, window: usize) -> Duration {
-        let node = &self.nodes[self.leader];
+        let node = self.0.leader();
         let command = Bytes::from(vec![7; size]);
         let mut in_flight = VecDeque::with_capacity(window);
         let begin = now();

@@ -4,12 +4,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::disk::Disk;
-use crate::message_floor::MessageFloor;
-use crate::nodes::{Store, Wire};
-use crate::paired_elections::PairedElections;
-use crate::results::save;
-use crate::{Election, measures};
+use crate::election::Election;
+use crate::election::floor::MessageFloor;
+use crate::election::paired::PairedElections;
+use crate::support::disk::Disk;
+use crate::support::nodes::{Store, Wire};
+use crate::support::results::save_if_measured;
 use criterion::measurement::WallTime;
 use criterion::{BenchmarkGroup, BenchmarkId, Criterion, SamplingMode};
 
@@ -73,9 +73,7 @@ pub fn run(scratch: &Path) {
     criterion.final_summary();
 
     measured.retain(|elections| !elections.leader.measured.is_empty());
-    if measures() && !measured.is_empty() {
-        save(scratch, "elections", &measured).expect("a writable target folder");
-    }
+    save_if_measured(scratch, "elections", &measured);
 }
 
 fn bench(

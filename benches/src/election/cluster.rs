@@ -14,11 +14,11 @@ use biglock::raft::majority;
 use biglock::{Clock, Node, Outside};
 use tempfile::TempDir;
 
-use crate::election_progress::{Progress, ProgressObserver};
-use crate::nodes::{Store, Wire, config, start, store, transports};
-use crate::step_trace::Trace;
-use crate::stopwatch::{Moment, keep_silent, now};
-use crate::{Election, PATIENCE, Rejected, SILENCE};
+use crate::election::progress::{Progress, ProgressObserver};
+use crate::election::step_trace::Trace;
+use crate::election::{Election, ROUND_TIMEOUT, Rejected};
+use crate::support::nodes::{Store, Wire, config, start, store, transports};
+use crate::support::stopwatch::{Moment, SILENCE, keep_silent, now};
 
 /// A thread that has something to do runs within this time.
 const LATE: Duration = Duration::from_millis(100);
@@ -135,10 +135,10 @@ impl Cluster {
         let fired = now();
         monitor.tick(&mut self.outside, deadline);
         while self.progress.handled() < messages {
-            if now().since(fired) > PATIENCE {
+            if now().since(fired) > ROUND_TIMEOUT {
                 return Err(self.rejected("a message was lost", messages));
             }
-            thread::park_timeout(PATIENCE);
+            thread::park_timeout(ROUND_TIMEOUT);
         }
 
         self.term = term;

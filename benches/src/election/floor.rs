@@ -11,14 +11,15 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use biglock::raft::majority;
 
-use crate::nodes::Wire;
-use crate::stopwatch::{Moment, keep_silent, now};
-use crate::{Election, PATIENCE, Rejected, SILENCE};
+use crate::election::{Election, ROUND_TIMEOUT, Rejected};
+use crate::support::nodes::Wire;
+use crate::support::processes::spawn;
+use crate::support::stopwatch::{Moment, SILENCE, keep_silent, now};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct FloorMessage {
@@ -61,7 +62,7 @@ impl Endpoint {
                 let others: Vec<SocketAddr> = sockets.iter().map(address).collect();
                 // For the candidate only: the others wait until they receive `Stop`.
                 sockets[0]
-                    .set_read_timeout(Some(PATIENCE))
+                    .set_read_timeout(Some(ROUND_TIMEOUT))
                     .expect("a timeout");
                 let end = |socket| Endpoint::Udp {
                     socket,
@@ -117,7 +118,7 @@ impl Endpoint {
                     },
                 })
             }
-            Endpoint::Channel { arriving, .. } => arriving.recv_timeout(PATIENCE).ok(),
+            Endpoint::Channel { arriving, .. } => arriving.recv_timeout(ROUND_TIMEOUT).ok(),
         }
     }
 }
@@ -125,8 +126,7 @@ impl Endpoint {
 /// The endpoints. Each has a thread, except the candidate, which the caller's thread serves.
 pub struct MessageFloor {
     candidate: Endpoint,
-    /// When the latest announcement reached each of the others.
-    reached: Arc<Vec<AtomicU64>>,
+    reached: Arrivals,
     threads: Vec<JoinHandle<()>>,
     rounds: usize,
     number: u64,
@@ -139,18 +139,7 @@ impl MessageFloor {
     pub fn start(wire: Wire, nodes: usize, pre_vote: bool) -> MessageFloor {
         let mut endpoints = Endpoint::all(wire, nodes).into_iter();
         let candidate = endpoints.next().expect("at least one");
-        let reached: Arc<Vec<AtomicU64>> =
-            Arc::new((1..nodes).map(|_| AtomicU64::new(0)).collect());
-        let threads = endpoints
-            .enumerate()
-            .map(|(index, end)| {
-                let reached = reached.clone();
-                Builder::new()
-                    .name("floor".into())
-                    .spawn(move || reply(&end, index + 1, &reached[index]))
-                    .expect("a thread")
-            })
-            .collect();
+        let (reached, threads) = start_voters(endpoints);
         MessageFloor {
             candidate,
             reached,
@@ -176,16 +165,10 @@ impl MessageFloor {
         while self.unanswered > 0 {
             self.receive()?;
         }
-        let mut reached: Vec<Moment> = self
-            .reached
-            .iter()
-            .map(|at| Moment(at.load(Ordering::Acquire)))
-            .collect();
-        reached.sort_unstable();
         keep_silent(SILENCE);
         Ok(Election {
             leader: leader.since(begin),
-            majority: reached[self.needed() - 1].since(begin),
+            majority: self.reached.majority().since(begin),
         })
     }
 
@@ -217,16 +200,9 @@ impl MessageFloor {
     fn broadcast(&mut self, kind: Kind) {
         self.number += 1;
         self.unanswered += self.threads.len();
+        let (from, number) = (0, self.number);
         for to in 1..=self.threads.len() {
-            let number = self.number;
-            self.candidate.send(
-                to,
-                FloorMessage {
-                    from: 0,
-                    number,
-                    kind,
-                },
-            );
+            self.candidate.send(to, FloorMessage { from, number, kind });
         }
     }
 
@@ -237,6 +213,30 @@ impl MessageFloor {
         self.unanswered -= 1;
         Ok(reply.number)
     }
+}
+
+/// When the latest announcement reached each voter.
+struct Arrivals(Vec<Arc<AtomicU64>>);
+
+impl Arrivals {
+    /// When it had reached a majority, counting the candidate.
+    fn majority(&self) -> Moment {
+        let at = |at: &Arc<AtomicU64>| Moment(at.load(Ordering::Acquire));
+        let mut reached: Vec<Moment> = self.0.iter().map(at).collect();
+        reached.sort_unstable();
+        reached[majority(reached.len() + 1) - 2]
+    }
+}
+
+/// Starts a thread that replies for each endpoint after that of the candidate.
+fn start_voters(endpoints: impl Iterator<Item = Endpoint>) -> (Arrivals, Vec<JoinHandle<()>>) {
+    let start = |(me, end)| {
+        let reached = Arc::new(AtomicU64::new(0));
+        let shared = reached.clone();
+        (reached, spawn("floor", move || reply(&end, me, &shared)))
+    };
+    let (reached, threads) = (1..).zip(endpoints).map(start).unzip();
+    (Arrivals(reached), threads)
 }
 
 fn reply(end: &Endpoint, me: usize, reached: &AtomicU64) {

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use biglock::raft::{RoleKind, majority};
 
-use crate::election_cluster::{Cluster, Setup};
-use crate::step_trace::{Event, Standing, Trace, TracedStep};
-use crate::stopwatch::Moment;
+use crate::election::cluster::{Cluster, Setup};
+use crate::election::step_trace::{Event, Standing, Trace, TracedStep};
+use crate::support::stopwatch::Moment;
 
 /// The hops in their order. Each starts where the one before ends.
 pub const HOPS: [&str; 11] = [

@@ -4,13 +4,13 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::disk::Disk;
-use crate::election_cluster::{Cluster, Setup};
-use crate::message_floor::MessageFloor;
-use crate::nodes::{Store, Wire};
-use crate::protocol_only::ProtocolOnly;
-use crate::results::{Elections, add};
-use crate::{Election, Rejected};
+use crate::election::cluster::{Cluster, Setup};
+use crate::election::floor::MessageFloor;
+use crate::election::protocol_only::ProtocolOnly;
+use crate::election::{Election, Rejected};
+use crate::support::disk::Disk;
+use crate::support::nodes::{Store, Wire};
+use crate::support::results::{Elections, add};
 
 /// More invalid elections than this point to a bug.
 const MAX_REJECTED: usize = 100;

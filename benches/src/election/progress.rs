@@ -8,7 +8,7 @@ use std::thread::Thread;
 use biglock::lock::{Observer, Step};
 use biglock::node::NodeState;
 
-use crate::stopwatch::{Moment, now};
+use crate::support::stopwatch::{Moment, now};
 
 /// The observations of all nodes of a cluster.
 pub struct Progress {

@@ -6,11 +6,11 @@ use std::collections::VecDeque;
 use biglock::raft::{Raft, Role, StepContext, Stored, Verdict, majority};
 use biglock::{Message, Time};
 
-use crate::nodes::config;
-use crate::stopwatch::now;
-use crate::{Election, Rejected};
+use crate::election::{Election, Rejected};
+use crate::support::nodes::config;
+use crate::support::stopwatch::now;
 
-/// A cluster of protocol state machines. Each has its own time, as in [`crate::election_cluster`].
+/// A cluster of protocol state machines. Each has its own time, as in [`crate::election::cluster`].
 pub struct ProtocolOnly {
     nodes: Vec<Raft>,
     times: Vec<Time>,

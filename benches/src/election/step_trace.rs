@@ -12,8 +12,8 @@ use biglock::{
     Stored, Transport, TransportError,
 };
 
-use crate::election_progress::ProgressObserver;
-use crate::stopwatch::{Moment, now};
+use crate::election::progress::ProgressObserver;
+use crate::support::stopwatch::{Moment, now};
 
 /// One step.
 #[derive(Clone, Debug)]

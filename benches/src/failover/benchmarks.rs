@@ -5,13 +5,12 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::disk::Disk;
-use crate::failover::{FailoverCluster, Setup};
-use crate::measures;
-use crate::message_floor::MessageFloor;
-use crate::nodes::{Store, Wire};
-use crate::results::{Failovers, add, save};
-use crate::statistics::median;
+use crate::election::floor::MessageFloor;
+use crate::failover::silent::{FailoverCluster, Setup};
+use crate::support::disk::Disk;
+use crate::support::nodes::{Store, Wire};
+use crate::support::results::{Failovers, add, nanos, save_if_measured};
+use crate::support::statistics::median;
 use criterion::{Criterion, SamplingMode};
 
 /// How often to measure the request rounds and durable writes of the ideal failover.
@@ -36,9 +35,7 @@ pub fn run(scratch: &Path) {
     }
     criterion.final_summary();
     measured.retain(|failovers| !failovers.took.is_empty());
-    if measures() && !measured.is_empty() {
-        save(scratch, "failover", &measured).expect("a writable target folder");
-    }
+    save_if_measured(scratch, "failover", &measured);
 }
 
 /// The shortest and the longest election timeout, and the heartbeat interval, in milliseconds.
@@ -93,24 +90,14 @@ fn function(setup: &Setup) -> String {
 }
 
 fn bench(criterion: &mut Criterion, setup: Setup, failovers: usize, scratch: &Path) -> Failovers {
-    let Setup {
-        nodes,
-        pre_vote,
-        wire,
-        store,
-        min,
-        max,
-        heartbeat,
-    } = setup;
-    let nanos = |duration: Duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
     let mut record = Failovers {
-        wire: wire.to_string(),
-        store: store.to_string(),
-        nodes,
-        pre_vote,
-        min: nanos(min),
-        max: nanos(max),
-        heartbeat: nanos(heartbeat),
+        wire: setup.wire.to_string(),
+        store: setup.store.to_string(),
+        nodes: setup.nodes,
+        pre_vote: setup.pre_vote,
+        min: nanos(setup.min),
+        max: nanos(setup.max),
+        heartbeat: nanos(setup.heartbeat),
         ..Failovers::default()
     };
     let mut group = criterion.benchmark_group(GROUP);
@@ -155,10 +142,8 @@ fn ideal(setup: Setup, scratch: &Path) -> (u64, u64) {
     let mut floor = MessageFloor::start(setup.wire, setup.nodes, setup.pre_vote);
     let (mut rounds, mut writes) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        add(
-            &mut rounds,
-            floor.elect().expect("no message is lost").leader,
-        );
+        let election = floor.elect().expect("no message is lost");
+        add(&mut rounds, election.leader);
     }
     if setup.store == Store::Durable {
         let mut disk = Disk::open(scratch).expect("a disk");

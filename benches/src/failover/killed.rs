@@ -1,60 +1,56 @@
 //! Clusters of processes whose leader is killed again and again.
 //!
-//! Each process is this benchmark itself, started with the arguments of a node. It prints the
-//! leadership whenever that changes.
+//! Each node reports its leader whenever that changes.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::thread;
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use biglock::raft::majority;
 use biglock::{Config, DiskStorage, Leadership, Node, NodeId};
 use biglock_udp::{UdpConfig, UdpTransport};
+use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
-use crate::stopwatch::{Moment, keep_silent, now};
-
-/// The first argument of a node.
-const NODE: &str = "--killed-leader-node";
+use crate::support::nodes::node_folder;
+use crate::support::processes::{self, Process, spawn};
+use crate::support::stopwatch::{Moment, keep_silent, now};
 
 /// The search for a leader fails after this time.
-const PATIENCE: Duration = Duration::from_secs(20);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A node has printed its leadership: the node, the number of its process, and the leader with its
-/// term.
-struct Seen {
+/// What all nodes of a cluster start with.
+#[derive(Serialize, Deserialize)]
+struct Setup {
+    /// Distinguishes this cluster from those of other benchmarks.
+    cluster: u64,
+    addresses: Vec<SocketAddr>,
+    heartbeat: Duration,
+    checks: bool,
+    folder: PathBuf,
+}
+
+/// A node knows the leader of a term. Nodes count from 0.
+#[derive(Serialize, Deserialize)]
+struct Report {
     node: usize,
     process: u32,
-    at: Moment,
     term: u64,
     leader: usize,
 }
 
 /// A cluster of processes.
 pub struct Processes {
-    heartbeat: Duration,
-    checks: bool,
-    addresses: Vec<SocketAddr>,
-    children: Vec<Child>,
-    /// The latest leadership of each node, since it was started.
-    latest: BTreeMap<usize, Seen>,
-    seen: (Sender<Seen>, Receiver<Seen>),
+    setup: Setup,
+    children: Vec<Process>,
+    /// The latest report of each node since it was started, and when it arrived.
+    latest: BTreeMap<usize, (Report, Moment)>,
+    sender: Sender<(Report, Moment)>,
+    reports: Receiver<(Report, Moment)>,
     random: fastrand::Rng,
-    folder: TempDir,
-}
-
-impl Drop for Processes {
-    fn drop(&mut self) {
-        for child in &mut self.children {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
+    _folder: TempDir,
 }
 
 impl Processes {
@@ -64,62 +60,35 @@ impl Processes {
     /// # Panics
     /// If a node does not start.
     pub fn start(nodes: usize, heartbeat: Duration, checks: bool, scratch: &Path) -> Processes {
-        let sockets: Vec<UdpSocket> = (0..nodes)
-            .map(|_| UdpSocket::bind("127.0.0.1:0").expect("a socket"))
-            .collect();
-        let address = |socket: &UdpSocket| socket.local_addr().expect("an address");
+        let socket = |_| UdpSocket::bind("127.0.0.1:0").expect("a socket");
+        let sockets: Vec<UdpSocket> = (0..nodes).map(socket).collect();
+        let address = |socket: UdpSocket| socket.local_addr().expect("an address");
+        let folder = TempDir::new_in(scratch).expect("a temporary folder");
+        let (sender, reports) = channel();
         let mut cluster = Processes {
-            heartbeat,
-            checks,
-            addresses: sockets.iter().map(address).collect(),
+            setup: Setup {
+                cluster: std::process::id().into(),
+                addresses: sockets.into_iter().map(address).collect(),
+                heartbeat,
+                checks,
+                folder: folder.path().into(),
+            },
             children: Vec::new(),
             latest: BTreeMap::new(),
-            seen: channel(),
+            sender,
+            reports,
             random: fastrand::Rng::with_seed(1),
-            folder: TempDir::new_in(scratch).expect("a temporary folder"),
+            _folder: folder,
         };
-        drop(sockets);
-        for node in 0..nodes {
-            let child = cluster.spawn(node);
-            cluster.children.push(child);
-        }
+        cluster.children = (0..nodes).map(|node| cluster.start_node(node)).collect();
         cluster
     }
 
-    fn spawn(&self, node: usize) -> Child {
-        let program = std::env::current_exe().expect("the path of this program");
-        let mut child = Command::new(program)
-            .arg(NODE)
-            .arg(node.to_string())
-            .arg(self.heartbeat.as_micros().to_string())
-            .arg(self.checks.to_string())
-            .arg(self.folder.path().join(node.to_string()))
-            .args(self.addresses.iter().map(SocketAddr::to_string))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("a process");
-        let lines = BufReader::new(child.stdout.take().expect("it is piped")).lines();
-        let (seen, process) = (self.seen.0.clone(), child.id());
-        thread::Builder::new()
-            .spawn(move || {
-                for line in lines.map_while(Result::ok) {
-                    let at = now();
-                    let mut numbers = line.split(' ').map(str::parse::<u64>);
-                    if let (Some(Ok(term)), Some(Ok(leader))) = (numbers.next(), numbers.next()) {
-                        let leader = leader as usize - 1;
-                        let _ = seen.send(Seen {
-                            node,
-                            process,
-                            at,
-                            term,
-                            leader,
-                        });
-                    }
-                }
-            })
-            .expect("a thread");
-        child
+    fn start_node(&self, node: usize) -> Process {
+        let sender = self.sender.clone();
+        Process::start(&(node, &self.setup), move |report| {
+            let _ = sender.send((report, now()));
+        })
     }
 
     /// Kills the leader at a random moment between two heartbeats, and starts it again when all
@@ -129,18 +98,18 @@ impl Processes {
     /// # Panics
     /// If no leader is elected.
     pub fn kill_leader(&mut self) -> (Duration, u64) {
-        let all = self.addresses.len();
+        let (all, heartbeat) = (self.children.len(), self.setup.heartbeat);
         let (term, old) = self.agreement(0, all);
-        keep_silent(self.heartbeat * 4 + self.heartbeat.mul_f64(self.random.f64()));
+        keep_silent(heartbeat * 4 + heartbeat.mul_f64(self.random.f64()));
         let killed = now();
         self.children[old].kill().expect("it runs");
         self.latest.remove(&old);
         let (next, _) = self.agreement(term + 1, all - 1);
-        let mut knew: Vec<Moment> = self.latest.values().map(|seen| seen.at).collect();
+        let mut knew: Vec<Moment> = self.latest.values().map(|(_, at)| *at).collect();
         knew.sort_unstable();
         let took = knew[majority(all) - 1].since(killed);
-        self.children[old].wait().expect("it was killed");
-        self.children[old] = self.spawn(old);
+        self.children[old].end();
+        self.children[old] = self.start_node(old);
         (took, next - term)
     }
 
@@ -148,77 +117,52 @@ impl Processes {
     fn agreement(&mut self, from: u64, nodes: usize) -> (u64, usize) {
         let begin = now();
         loop {
-            let latest = self
-                .latest
-                .values()
-                .map(|seen| (seen.term, seen.leader))
-                .max();
-            if let Some((term, leader)) = latest.filter(|(term, _)| *term >= from)
+            let mut known = self.latest.values().map(|(it, _)| (it.term, it.leader));
+            if let Some((term, leader)) = known.clone().max().filter(|(term, _)| *term >= from)
                 && self.latest.len() >= nodes
-                && self.latest.values().all(|seen| seen.term == term)
+                && known.all(|(other, _)| other == term)
             {
                 return (term, leader);
             }
-            match self.seen.1.recv_timeout(PATIENCE) {
-                // A line of a process that was killed may arrive late.
-                Ok(seen) if self.children[seen.node].id() != seen.process => {}
-                Ok(seen) => drop(self.latest.insert(seen.node, seen)),
-                Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {
-                    panic!("no leader is elected")
-                }
+            let next = self.reports.recv_timeout(LEADER_TIMEOUT);
+            let (report, at) = next.expect("no leader is elected");
+            // A report of a process that was killed may arrive late.
+            if self.children[report.node].id() == report.process {
+                self.latest.insert(report.node, (report, at));
             }
-            assert!(now().since(begin) < PATIENCE, "no leader is elected");
+            assert!(now().since(begin) < LEADER_TIMEOUT, "no leader is elected");
         }
     }
 }
 
-/// If this process is to be a node, runs it until its standard input ends. Returns whether it was
-/// one.
+/// If this process is to be a node, runs it until its parent ends. Returns whether it was one.
 pub fn run_node() -> bool {
-    let mut arguments = std::env::args().skip(1);
-    if arguments.next().as_deref() != Some(NODE) {
+    let Some((node, setup)) = processes::description::<(usize, Setup)>() else {
         return false;
-    }
-    let mut next = || {
-        arguments
-            .next()
-            .expect("the benchmark passes all arguments")
     };
-    let node: u64 = next().parse().expect("a number");
-    let heartbeat = Duration::from_micros(next().parse().expect("a number"));
-    let checks = next() == "true";
-    let folder = PathBuf::from(next());
-    let addresses = arguments.map(|address| address.parse::<SocketAddr>().expect("an address"));
-    let peers: BTreeMap<NodeId, SocketAddr> = (1..).map(NodeId).zip(addresses).collect();
-    let mut config = Config::new(node + 1, peers.keys().map(|id| id.0));
-    config.heartbeat_interval = heartbeat;
-    let mut udp = UdpConfig::new(config.id, u64::from(parent()), peers[&config.id]);
+    let peers: BTreeMap<NodeId, SocketAddr> = (1..).map(NodeId).zip(setup.addresses).collect();
+    let mut config = Config::new(node as u64 + 1, peers.keys().map(|id| id.0));
+    config.heartbeat_interval = setup.heartbeat;
+    let mut udp = UdpConfig::new(config.id, setup.cluster, peers[&config.id]);
     udp.peers = peers;
-    udp.check_processes = checks;
+    udp.check_processes = setup.checks;
     let transport = UdpTransport::bind(udp).expect("a socket");
-    let storage = DiskStorage::open(folder, config.id).expect("a folder");
-    let node = Node::start(config, storage, transport, ()).expect("it starts");
-    let watched = std::sync::Arc::new(node);
-    let watcher = watched.clone();
-    let prints = move || {
+    let storage = DiskStorage::open(node_folder(&setup.folder, node), config.id).expect("a folder");
+    let running = Node::start(config, storage, transport, ()).expect("it starts");
+    spawn("leadership", move || {
         let mut seen = Leadership::default();
-        while let Ok(now) = watcher.wait_for_change(seen, None) {
+        while let Ok(now) = running.wait_for_change(seen, None) {
             seen = now;
             if let Some(leader) = seen.leader {
-                let _ = writeln!(std::io::stdout(), "{} {}", seen.term.0, leader.0);
+                processes::report(&Report {
+                    node,
+                    process: std::process::id(),
+                    term: seen.term.0,
+                    leader: leader.0 as usize - 1,
+                });
             }
         }
-    };
-    thread::Builder::new().spawn(prints).expect("a thread");
-    // Ends when the benchmark does, for any reason.
-    let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+    });
+    processes::orders::<()>().for_each(drop);
     true
-}
-
-/// Distinguishes this cluster from those of other benchmarks.
-fn parent() -> u32 {
-    #[cfg(unix)]
-    return std::os::unix::process::parent_id();
-    #[cfg(not(unix))]
-    return 1;
 }

@@ -9,10 +9,10 @@ use biglock::raft::majority;
 use biglock::{Inbox, Leadership, Message, Node, Outside, Transport, TransportError};
 use tempfile::TempDir;
 
-use crate::Rejected;
-use crate::election_progress::{Progress, ProgressObserver};
-use crate::nodes::{Store, Wire, config, start, store, transports};
-use crate::stopwatch::{Moment, keep_silent, now};
+use crate::election::Rejected;
+use crate::election::progress::{Progress, ProgressObserver};
+use crate::support::nodes::{Store, Wire, config, start, store, transports};
+use crate::support::stopwatch::{Moment, keep_silent, now};
 
 /// The configuration of a cluster.
 #[derive(Clone, Copy, Debug)]

@@ -47,13 +47,13 @@ pub struct Outage {
 }
 
 /// Crashes a leader at a random moment of its heartbeat interval, which is half of the shortest
-/// election timeout. `None` if there is no other leader within `patience`.
-pub fn crash(conditions: Conditions, patience: Duration, random: &mut Rng) -> Option<Outage> {
+/// election timeout. `None` if there is no other leader within `timeout`.
+pub fn crash(conditions: Conditions, timeout: Duration, random: &mut Rng) -> Option<Outage> {
     let mut cluster = Survivors::start(conditions, random);
     let crashed = Time::ZERO + (conditions.min / 2).mul_f64(random.f64());
     while !cluster.agree_on_a_leader() {
         let now = cluster.next_event();
-        if now.since(crashed) > patience {
+        if now.since(crashed) > timeout {
             return None;
         }
         cluster.run(now, random);

@@ -1,10 +1,9 @@
 //! Cumulative distributions as SVG, with a logarithmic time axis.
 //!
-//! The picture has its own background, so that it is readable in light and dark viewers.
+//! The picture has its own background, and a style sheet with a light and a dark theme. The crate
+//! plotters writes fixed colours, so it cannot draw this.
 
-use std::fmt::Write as _;
-
-use crate::statistics::quantile;
+use crate::support::statistics::quantile;
 
 /// One diagram. Several are drawn below each other.
 pub struct Diagram {
@@ -67,86 +66,61 @@ pub fn svg(diagrams: &[Diagram], legend: [&str; 3]) -> String {
          <rect class=\"back\" width=\"{WIDTH}\" height=\"{height}\"/>\n"
     );
     for (number, diagram) in diagrams.iter().enumerate() {
-        diagram.draw(&mut svg, HEIGHT * number as f64 + TOP, legend);
+        let top = HEIGHT * number as f64 + TOP;
+        svg += &diagram.axes(top);
+        svg += &diagram.lines_and_legend(top, legend);
     }
     svg + "</svg>\n"
 }
 
 impl Diagram {
-    /// Draws the diagram with the upper edge of its plot at `top`.
-    fn draw(&self, svg: &mut String, top: f64, legend: [&str; 3]) {
-        text(svg, LEFT, top - 14.0, "title", &self.title);
+    /// The title, the grid and its numbers. The upper edge of the plot is at `top`.
+    fn axes(&self, top: f64) -> String {
+        let mut svg = text(LEFT, top - 14.0, "title", &self.title);
         let bottom = top + PLOT;
         for percent in [0, 20, 40, 60, 80, 100] {
             let y = bottom - PLOT * f64::from(percent) / 100.0;
-            line(svg, (LEFT, y), (RIGHT, y));
-            text(svg, LEFT - 8.0, y + 4.0, "end", &format!("{percent} %"));
+            svg += &grid((LEFT, y), (RIGHT, y));
+            svg += &text(LEFT - 8.0, y + 4.0, "end", &format!("{percent} %"));
         }
         for &tick in self.ticks {
             let x = self.x(tick as f64);
-            line(svg, (x, top), (x, bottom));
-            text(svg, x, bottom + 18.0, "middle", &tick.to_string());
+            svg += &grid((x, top), (x, bottom));
+            svg += &text(x, bottom + 18.0, "middle", &tick.to_string());
         }
         let middle = f64::midpoint(LEFT, RIGHT);
-        text(
-            svg,
-            middle,
-            bottom + 36.0,
-            "middle",
-            "time without a leader, ms",
-        );
-        for (number, (one, colour)) in self.lines.iter().zip(COLOURS).enumerate() {
-            self.curves(svg, bottom, one, colour);
-            let y = top + 12.0 + 22.0 * number as f64;
-            let (from, to) = (RIGHT + 16.0, RIGHT + 40.0);
-            put(
-                svg,
-                &format!("<path class=\"line\" stroke=\"{colour}\" d=\"M{from} {y}H{to}\"/>"),
-            );
-            text(svg, to + 8.0, y + 4.0, "start", &one.name);
-        }
+        svg + &text(middle, bottom + 36.0, "middle", "time without a leader, ms")
+    }
+
+    fn lines_and_legend(&self, top: f64, legend: [&str; 3]) -> String {
+        let (mut svg, bottom) = (String::new(), top + PLOT);
         let (from, middle, to) = (RIGHT + 16.0, RIGHT + 28.0, RIGHT + 40.0);
-        let line = |y, more| {
-            format!("<path class=\"line\" stroke=\"{GREY}\"{more} d=\"M{from} {y}H{to}\"/>")
-        };
-        for (number, text_of) in legend.into_iter().enumerate() {
-            let y = top + 24.0 + 22.0 * (self.lines.len() + number) as f64;
-            put(
-                svg,
-                &match number {
-                    0 => line(y, ""),
-                    1 => line(y, DASHES),
-                    _ => circle(GREY, middle, y),
-                },
-            );
-            text(svg, to + 8.0, y + 4.0, "start", text_of);
+        let sample = |colour, dashes, y: f64| line(colour, dashes, &format!("M{from} {y}H{to}"));
+        let label = |y: f64, name: &str| text(to + 8.0, y + 4.0, "start", name);
+        for (number, (one, colour)) in self.lines.iter().zip(COLOURS).enumerate() {
+            svg += &line(colour, DASHES, &self.curve(bottom, &one.dashed));
+            svg += &line(colour, "", &self.curve(bottom, &one.times));
+            for &(part, time) in &one.marks {
+                svg += &circle(colour, self.x(time), bottom - PLOT * part);
+            }
+            let y = top + 12.0 + 22.0 * number as f64;
+            svg += &(sample(colour, "", y) + &label(y, &one.name));
         }
+        let y = |number: usize| top + 24.0 + 22.0 * (self.lines.len() + number) as f64;
+        svg += &(sample(GREY, "", y(0)) + &label(y(0), legend[0]));
+        svg += &(sample(GREY, DASHES, y(1)) + &label(y(1), legend[1]));
+        svg + &circle(GREY, middle, y(2)) + &label(y(2), legend[2])
     }
 
-    /// Draws a line with its marks and its dashed line.
-    fn curves(&self, svg: &mut String, bottom: f64, one: &Line, colour: &str) {
-        self.curve(svg, bottom, &one.dashed, colour, DASHES);
-        self.curve(svg, bottom, &one.times, colour, "");
-        for &(part, time) in &one.marks {
-            put(svg, &circle(colour, self.x(time), bottom - PLOT * part));
-        }
-    }
-
-    fn curve(&self, svg: &mut String, bottom: f64, times: &[u64], colour: &str, more: &str) {
-        let mut path = String::new();
-        for step in 0..=STEPS {
+    /// The path of a cumulative distribution.
+    fn curve(&self, bottom: f64, times: &[u64]) -> String {
+        let point = |step| {
             let part = f64::from(step) / f64::from(STEPS);
-            let Some(nanos) = quantile(times, part) else {
-                return;
-            };
-            let (x, y) = (self.x(nanos / 1e6), bottom - PLOT * part);
+            let (x, y) = (self.x(quantile(times, part)? / 1e6), bottom - PLOT * part);
             let command = if step == 0 { 'M' } else { 'L' };
-            write!(path, "{command}{x:.1} {y:.1}").expect("a write to a string succeeds");
-        }
-        put(
-            svg,
-            &format!("<path class=\"line\" stroke=\"{colour}\"{more} d=\"{path}\"/>"),
-        );
+            Some(format!("{command}{x:.1} {y:.1}"))
+        };
+        (0..=STEPS).filter_map(point).collect()
     }
 
     /// The position of a time in milliseconds. Times outside the axis are at its ends.
@@ -165,29 +139,22 @@ const GREY: &str = "#808080";
 const DASHES: &str = " stroke-dasharray=\"3 3\"";
 
 fn circle(colour: &str, x: f64, y: f64) -> String {
-    format!("<circle class=\"mark\" stroke=\"{colour}\" cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"4\"/>")
+    format!("<circle class=\"mark\" stroke=\"{colour}\" cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"4\"/>\n")
 }
 
-fn line(svg: &mut String, (x1, y1): (f64, f64), (x2, y2): (f64, f64)) {
-    put(
-        svg,
-        &format!("<path class=\"grid\" d=\"M{x1:.1} {y1:.1}L{x2:.1} {y2:.1}\"/>"),
-    );
+fn line(colour: &str, dashes: &str, path: &str) -> String {
+    format!("<path class=\"line\" stroke=\"{colour}\"{dashes} d=\"{path}\"/>\n")
 }
 
-/// Writes a text. `role` is `title`, or where the text is anchored.
-fn text(svg: &mut String, x: f64, y: f64, role: &str, text: &str) {
+fn grid((x1, y1): (f64, f64), (x2, y2): (f64, f64)) -> String {
+    format!("<path class=\"grid\" d=\"M{x1:.1} {y1:.1}L{x2:.1} {y2:.1}\"/>\n")
+}
+
+/// A text. `role` is `title`, or where the text is anchored.
+fn text(x: f64, y: f64, role: &str, text: &str) -> String {
     let role = match role {
         "title" => "class=\"title\"".to_string(),
         anchor => format!("text-anchor=\"{anchor}\""),
     };
-    put(
-        svg,
-        &format!("<text {role} x=\"{x:.1}\" y=\"{y:.1}\">{text}</text>"),
-    );
-}
-
-fn put(svg: &mut String, element: &str) {
-    svg.push_str(element);
-    svg.push('\n');
+    format!("<text {role} x=\"{x:.1}\" y=\"{y:.1}\">{text}</text>\n")
 }

@@ -2,22 +2,20 @@
 
 use std::cell::Cell;
 use std::fs;
-use std::io::{BufRead, BufReader, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::Builder;
 use std::time::Duration;
 
 use biglock::{NodeId, Status};
 use tempfile::TempDir;
 
-use super::member::{ARGUMENT, Member, NODES, Order, POLL, Report};
-use crate::nodes::node_folder;
-use crate::stopwatch::{Moment, keep_silent, now};
+use super::member::{Member, NODES, Order, POLL, Report};
+use crate::support::nodes::node_folder;
+use crate::support::processes::Process;
+use crate::support::stopwatch::{Moment, keep_silent, now};
 
 /// A cluster on loopback, with its files in a temporary folder.
 pub struct Cluster {
@@ -27,11 +25,10 @@ pub struct Cluster {
 
 struct Running {
     member: Member,
-    process: Child,
-    orders: ChildStdin,
+    process: Process,
     seen: Arc<Mutex<Seen>>,
-    /// The memory that the store took when it was filled, and the most of the whole node since then,
-    /// in bytes.
+    /// The memory that the store took when it was filled, and the peak of the whole node since
+    /// then, in bytes.
     state: u64,
     peak: u64,
 }
@@ -118,9 +115,7 @@ impl Cluster {
     fn fill(&mut self) {
         let memory_of = |node: &Running| memory(node.process.id());
         let before: Vec<u64> = self.nodes.iter().map(memory_of).collect();
-        self.nodes
-            .iter_mut()
-            .for_each(|node| node.order(&Order::Fill));
+        self.order_all(&Order::Fill);
         let filled = |cluster: &Cluster| (0..NODES).all(|node| cluster.seen(node).filled);
         assert!(
             self.wait(Duration::from_secs(300), filled),
@@ -132,11 +127,11 @@ impl Cluster {
         }
     }
 
-    /// Tells a node the addresses of all, and so starts it.
+    /// Sends a node the addresses of all, and so starts it.
     fn introduce(&mut self, node: usize) {
         let address = |node: &Running| (node.member.id, node.member.listen);
         let all = self.nodes.iter().map(address).collect();
-        self.nodes[node].order(&Order::Start(all));
+        self.nodes[node].process.order(&Order::Start(all));
     }
 
     /// Ends the process of a node, and deletes its files.
@@ -144,7 +139,7 @@ impl Cluster {
     /// # Panics
     /// If that fails.
     pub fn erase(&mut self, node: usize) {
-        self.nodes[node].end();
+        self.nodes[node].process.end();
         fs::remove_dir_all(self.folder_of(node)).expect("the folder of a node");
     }
 
@@ -164,14 +159,17 @@ impl Cluster {
         (self.nodes[node].state, self.nodes[node].peak) = (state, peak);
         self.introduce(node);
         let new = &self.nodes[node].member;
-        let replace = Order::Replace(old, new.id, new.listen);
-        self.nodes.iter_mut().for_each(|node| node.order(&replace));
+        self.order_all(&Order::Replace(old, new.id, new.listen));
     }
 
     /// The leader writes so many bytes a second from now on.
     pub fn write(&mut self, bytes_a_second: u64) {
+        self.order_all(&Order::Write(bytes_a_second));
+    }
+
+    fn order_all(&mut self, order: &Order) {
         for node in &mut self.nodes {
-            node.order(&Order::Write(bytes_a_second));
+            node.process.order(order);
         }
     }
 
@@ -226,8 +224,7 @@ impl Cluster {
 
     /// What a node has reported.
     pub fn seen(&self, node: usize) -> MutexGuard<'_, Seen> {
-        let seen = self.nodes[node].seen.lock();
-        seen.unwrap_or_else(PoisonError::into_inner)
+        lock(&self.nodes[node].seen)
     }
 
     /// A value from the latest state of a node. The default before the first.
@@ -286,61 +283,25 @@ impl Cluster {
 
 impl Running {
     fn start(mut member: Member) -> Running {
-        let program = std::env::current_exe().expect("the path of this program");
-        let mut process = Command::new(program)
-            .arg(ARGUMENT)
-            .arg(serde_json::to_string(&member).expect("a description as JSON"))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("a process");
-        let orders = process.stdin.take().expect("a pipe");
-        let reports = BufReader::new(process.stdout.take().expect("a pipe")).lines();
         let seen = Arc::new(Mutex::new(Seen::default()));
-        let (ready, address) = channel();
-        let (all, name) = (seen.clone(), format!("reports {}", member.node + 1));
-        let read = move || {
-            for line in reports.map_while(Result::ok) {
-                // The last line of a process that was killed may be incomplete.
-                match serde_json::from_str(&line) {
-                    Ok(Report::Ready(address)) => drop(ready.send(address)),
-                    Ok(report) => all
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .add(report),
-                    Err(_) => return,
-                }
-            }
-        };
-        let thread = Builder::new().name(name).spawn(read);
-        thread.expect("a thread");
+        let (all, (ready, address)) = (seen.clone(), channel());
+        let process = Process::start(&member, move |report| match report {
+            Report::Ready(address) => drop(ready.send(address)),
+            report => lock(&all).add(report),
+        });
         member.listen = address.recv().expect("the node is ready");
         Running {
             member,
             process,
-            orders,
             seen,
             state: 0,
             peak: 0,
         }
     }
-
-    fn order(&mut self, order: &Order) {
-        let line = serde_json::to_string(order).expect("an order as JSON");
-        // It fails if the node has ended, as an erased one has.
-        let _ = writeln!(self.orders, "{line}");
-    }
-
-    fn end(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
 }
 
-impl Drop for Running {
-    fn drop(&mut self) {
-        self.end();
-    }
+fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
+    seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The memory of a process that no file backs, in bytes. 0 if it has ended.

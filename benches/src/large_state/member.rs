@@ -1,13 +1,11 @@
-//! One node in a process of its own. The benchmark starts it, sends [`Order`]s to its standard
-//! input, and reads [`Report`]s from its standard output, one JSON value a line.
+//! One node in a process of its own, which follows [`Order`]s and sends [`Report`]s.
 
-use std::io::{self, Write as _};
+use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::channel;
-use std::thread::Builder;
 use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
@@ -19,8 +17,10 @@ use biglock_udp::{UdpConfig, UdpTransport};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::nodes::{CLUSTER, node_folder};
-use crate::stopwatch::{Moment, keep_silent, now};
+use crate::support::nodes::{CLUSTER, node_folder};
+use crate::support::processes::{self, report, spawn};
+use crate::support::results::nanos;
+use crate::support::stopwatch::{Moment, keep_silent, now};
 
 /// The size of a key with its value in a snapshot, and nearly that of an entry in the log. The
 /// default datagram carries it.
@@ -29,9 +29,6 @@ const VALUE: usize = 940;
 
 /// The number of nodes in a cluster.
 pub const NODES: usize = 3;
-
-/// The first argument of a process that runs a node. The second is a [`Member`] as JSON.
-pub const ARGUMENT: &str = "--member";
 
 /// How a node starts.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -51,7 +48,7 @@ pub struct Member {
     pub keys: u64,
 }
 
-/// What the benchmark tells a node.
+/// What the benchmark sends to a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Order {
     /// The addresses of all nodes. Now the node starts.
@@ -64,7 +61,7 @@ pub enum Order {
     Replace(NodeId, NodeId, SocketAddr),
 }
 
-/// What a node tells the benchmark.
+/// What a node sends to the benchmark.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Report {
     /// The socket is bound.
@@ -87,10 +84,10 @@ pub const POLL: Duration = Duration::from_millis(10);
 /// The interval between two batches of commands.
 const PACE: Duration = Duration::from_millis(4);
 /// The most commands in a batch.
-const BATCH: u64 = 512;
+const MAX_BATCH: u64 = 512;
 /// The most commands in flight. Enough for two seconds of the steady writes, so that every command
 /// that a pause delays is measured.
-const IN_FLIGHT: u64 = 16 * 1024;
+const MAX_IN_FLIGHT: u64 = 16 * 1024;
 
 impl Member {
     /// What the arguments of this process describe. `None` if it is not to run a node.
@@ -98,12 +95,7 @@ impl Member {
     /// # Panics
     /// If the description is not valid.
     pub fn from_arguments() -> Option<Member> {
-        let mut arguments = std::env::args().skip(1);
-        if arguments.next()? != ARGUMENT {
-            return None;
-        }
-        let member = arguments.next().expect("a description");
-        Some(serde_json::from_str(&member).expect("a valid description"))
+        processes::description()
     }
 
     /// Runs the node until the standard input ends.
@@ -116,10 +108,8 @@ impl Member {
             .expect("a free address on loopback");
         report(&Report::Ready(transport.local_addr()));
 
-        let mut orders = io::stdin().lines().map_while(Result::ok);
-        let mut next =
-            || -> Option<Order> { Some(serde_json::from_str(&orders.next()?).expect("an order")) };
-        let Some(Order::Start(peers)) = next() else {
+        let mut orders = processes::orders();
+        let Some(Order::Start(peers)) = orders.next() else {
             return;
         };
         let mut config = match joins {
@@ -142,41 +132,21 @@ impl Member {
         );
 
         let rate = Arc::new(AtomicU64::new(0));
-        let spawn = |name: &str, run: Box<dyn FnOnce() + Send>| {
-            let thread = Builder::new().name(name.into()).spawn(run);
-            thread.expect("a thread");
-        };
-        let (writer, wanted, keys) = (node.clone(), rate.clone(), self.keys);
-        spawn("writer", Box::new(move || write(&writer, &wanted, keys)));
-        let leader = node.clone();
-        spawn(
-            "status",
-            Box::new(move || {
-                let mut longest = POLL;
-                loop {
-                    report(&Report::Status(Box::new(node.status())));
-                    let begin = now();
-                    keep_silent(POLL);
-                    let late = now().since(begin).saturating_sub(POLL);
-                    if late > longest {
-                        longest = late;
-                        report(&Report::Stall(late.as_nanos() as u64));
-                    }
-                }
-            }),
-        );
-        while let Some(order) = next() {
+        let (writer, wanted, watched) = (node.clone(), rate.clone(), node.clone());
+        spawn("writer", move || write(&writer, &wanted, self.keys));
+        spawn("status", move || report_status(&watched));
+        for order in orders {
             match order {
                 Order::Start(_) => {}
-                Order::Fill if leader.is_leader() => {
-                    let fill = leader.propose(FILL).expect("a leader that stays");
+                Order::Fill if node.is_leader() => {
+                    let fill = node.propose(FILL).expect("a leader that stays");
                     fill.wait().expect("a leader that stays");
                 }
                 Order::Write(bytes) => rate.store(bytes, Ordering::Relaxed),
-                Order::Replace(old, id, address) if leader.is_leader() => {
+                Order::Replace(old, id, address) if node.is_leader() => {
                     let address = address.to_string();
                     for change in [Change::Remove(old), Change::AddLearner { id, address }] {
-                        leader.change_members(&change).expect("a leader that stays");
+                        node.change_members(&change).expect("a leader that stays");
                     }
                 }
                 Order::Fill | Order::Replace(..) => {}
@@ -195,17 +165,14 @@ fn write(node: &Node, rate: &AtomicU64, keys: u64) {
     let (sent, waiting) = channel::<(Moment, u64, Proposal)>();
     let replied = Arc::new(AtomicU64::new(0));
     let replies = replied.clone();
-    let await_replies = move || {
+    spawn("replies", move || {
         for (begin, many, last) in waiting {
             // An error is the end of the wait, too: the node is no longer the leader.
             let _ = last.wait();
-            let took = now().since(begin).as_nanos();
-            report(&Report::Commit(u64::try_from(took).unwrap_or(u64::MAX)));
+            report(&Report::Commit(nanos(now().since(begin))));
             replies.fetch_add(many, Ordering::Relaxed);
         }
-    };
-    let thread = Builder::new().name("replies".into()).spawn(await_replies);
-    thread.expect("a thread");
+    });
 
     let mut key = 0;
     let (mut before, mut owed) = (now(), 0.0);
@@ -214,13 +181,13 @@ fn write(node: &Node, rate: &AtomicU64, keys: u64) {
         let begin = now();
         let rate = rate.load(Ordering::Relaxed);
         owed += rate as f64 * begin.since(before).as_secs_f64() / ENTRY as f64;
-        owed = owed.min(BATCH as f64);
+        owed = owed.min(MAX_BATCH as f64);
         before = begin;
         if rate == 0 || keys == 0 || !node.is_leader() {
             owed = 0.0;
             continue;
         }
-        if key - replied.load(Ordering::Relaxed) > IN_FLIGHT {
+        if key - replied.load(Ordering::Relaxed) > MAX_IN_FLIGHT {
             continue;
         }
         // All over the store, as real writes are.
@@ -238,10 +205,19 @@ fn write(node: &Node, rate: &AtomicU64, keys: u64) {
     }
 }
 
-fn report(report: &Report) {
-    let line = serde_json::to_string(report).expect("a report as JSON");
-    // It fails if the benchmark has ended, and then this process ends, too.
-    let _ = writeln!(io::stdout(), "{line}");
+/// Reports the state of the node, and stalls of the machine.
+fn report_status(node: &Node) {
+    let mut longest = POLL;
+    loop {
+        report(&Report::Status(Box::new(node.status())));
+        let begin = now();
+        keep_silent(POLL);
+        let late = now().since(begin).saturating_sub(POLL);
+        if late > longest {
+            longest = late;
+            report(&Report::Stall(nanos(late)));
+        }
+    }
 }
 
 /// The command that fills the store. Allocators divide the memory among the threads. So the apply

@@ -1,7 +1,7 @@
 //! Commits during snapshots, and between them.
 
-use crate::statistics::{median, quantile};
-use crate::stopwatch::Moment;
+use crate::support::statistics::{median, quantile};
+use crate::support::stopwatch::Moment;
 
 /// A period is divided into parts with so many commits, about a second of the steady writes. A longer
 /// period has more stalls of a shared disk, so its quantiles cannot be compared with those of a

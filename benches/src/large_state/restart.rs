@@ -8,9 +8,10 @@ use biglock::{Batch, Entry, HardState, Members, NodeId, Outside, Payload, Term, 
 use tempfile::TempDir;
 
 use super::cluster::Cluster;
+use super::extent::{Extent, MIB};
 use super::member::NODES;
-use super::{Extent, MIB, print, print_missing};
-use crate::nodes::{Store, store};
+use super::row::print;
+use crate::support::nodes::{Store, store};
 
 /// The entries of a write.
 const BATCH: u64 = 10_000;
@@ -36,8 +37,8 @@ pub(super) fn measure(extent: Extent, scratch: &Path) {
         cluster.longest_stall()
     );
     match done {
-        true => print(&what, (cluster.term() - term) as f64, 0.0),
-        false => print_missing(&what, "too slow", 0.0),
+        true => print(&what, cluster.term() - term),
+        false => print(&what, "too slow"),
     }
 }
 

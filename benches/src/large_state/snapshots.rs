@@ -6,17 +6,18 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::cluster::Cluster;
+use super::extent::{Extent, MIB};
 use super::member::{ENTRY, NODES};
 use super::periods::Periods;
-use super::{Extent, MIB, print, print_missing};
-use crate::stopwatch::now;
+use super::row::{print, print_ratio};
+use crate::support::stopwatch::now;
 
 /// The steady writes, in bytes a second.
 const STEADY: u64 = 16 * MIB;
 /// The part of the transfer rate of a snapshot at which the others write.
 const BUSY: f64 = 0.8;
 /// After so many times the duration of an undisturbed transfer, a follower has not caught up.
-const PATIENCE: f64 = 20.0;
+const MAX_TRANSFERS: f64 = 20.0;
 
 /// The size of the log after which every node has taken a snapshot: that of the state and a
 /// quarter, because the nodes do not all take their snapshots at the same time.
@@ -33,10 +34,10 @@ pub(super) fn measure(extent: Extent, scratch: &Path) {
     let steady = cluster.memory_beyond_state() / MIB;
     let fastest = folder_size(&mut cluster, extent);
     catch_up(&mut cluster, state, fastest);
-    print("memory beyond the state, MiB", steady as f64, 256.0);
+    print("memory beyond the state, MiB", steady);
     let most = cluster.memory_beyond_state() / MIB;
     let what = "the same while the cluster writes as fast as it can, MiB";
-    println!("{what:66} {most:>9}    none");
+    print(what, most);
 }
 
 fn steady_writes(cluster: &mut Cluster, extent: Extent) {
@@ -49,7 +50,7 @@ fn steady_writes(cluster: &mut Cluster, extent: Extent) {
     let bytes = log_limit(extent.state) * (extent.snapshots as u64 + 1);
     let limit = Duration::from_secs(30 + 2 * bytes / STEADY);
     cluster.wait(limit, |cluster| taken(cluster) >= extent.snapshots);
-    let changes = (cluster.term() - term) as f64;
+    let changes = cluster.term() - term;
     let taken = taken(cluster);
     cluster.write(0);
     cluster.settle();
@@ -57,8 +58,8 @@ fn steady_writes(cluster: &mut Cluster, extent: Extent) {
     let stall = cluster.longest_stall();
     let changed = format!("leader changes, {taken} snapshots a node (machine stalled {stall} ms)");
     match taken >= extent.snapshots {
-        true => print(&changed, changes, 0.0),
-        false => print_missing(&changed, &format!("{changes}"), 0.0),
+        true => print(&changed, changes),
+        false => print(&changed, format!("{changes} (too few snapshots)")),
     }
     commits_during_snapshots(cluster);
 }
@@ -71,10 +72,10 @@ fn commits_during_snapshots(cluster: &Cluster) {
     let periods = Periods::new(snapshots.collect(), commits.collect());
     let what = "p99 of a commit during a snapshot, to that without";
     let Some((during, without)) = periods.quantiles(0.99) else {
-        return print_missing(what, "too few", 2.0);
+        return print(what, "too few");
     };
     let what = format!("{what} ({:.1}, {:.1} ms)", during / 1e6, without / 1e6);
-    print(&what, during / without, 2.0);
+    print_ratio(&what, during / without);
 }
 
 /// Writes as fast as the cluster can, and measures the largest folder after that. Returns the
@@ -96,11 +97,11 @@ fn folder_size(cluster: &mut Cluster, extent: Extent) -> f64 {
         extent.log_limits
     );
     if !in_time {
-        print_missing(&what, "too slow", 1.0);
+        print(&what, "too slow");
         return fastest;
     }
     let folder = cluster.largest_folder() as f64 / (extent.state + limit) as f64;
-    print(&what, folder, 1.0);
+    print_ratio(&what, folder);
     fastest
 }
 
@@ -122,7 +123,7 @@ fn catch_up(cluster: &mut Cluster, state: u64, fastest: f64) {
     let what = "follower without files catches up";
     let (done, idle) = transfer(cluster, 0, Duration::from_secs(300));
     if !done {
-        return print_missing(what, "never", PATIENCE);
+        return print(what, "never");
     }
     let rate = state as f64 / idle.as_secs_f64();
     // At its own limit, a cluster leaves no processor time for another node of the same machine.
@@ -131,7 +132,7 @@ fn catch_up(cluster: &mut Cluster, state: u64, fastest: f64) {
     let (from, begin) = (cluster.committed(), now());
     // It lacks less than what the others write in half a second.
     let lag = (busy / 2.0) as u64 / ENTRY;
-    let (done, took) = transfer(cluster, lag, idle.mul_f64(PATIENCE));
+    let (done, took) = transfer(cluster, lag, idle.mul_f64(MAX_TRANSFERS));
     let written = (cluster.committed() - from) * ENTRY;
     let reached = written as f64 / now().since(begin).as_secs_f64() / rate;
     cluster.write(0);
@@ -140,7 +141,7 @@ fn catch_up(cluster: &mut Cluster, state: u64, fastest: f64) {
         reached * 100.0
     );
     match done {
-        true => print(&what, took.as_secs_f64() / idle.as_secs_f64(), PATIENCE),
-        false => print_missing(&what, "never", PATIENCE),
+        true => print_ratio(&what, took.div_duration_f64(idle)),
+        false => print(&what, "never"),
     }
 }

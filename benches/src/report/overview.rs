@@ -15,7 +15,7 @@ use std::process::Command;
 pub use rows::{Kind, Row, SECTIONS, Section};
 pub use table::{Figures, print, reason};
 
-use crate::targets::{self, Target};
+use crate::report::targets::{self, Target};
 
 /// The arguments with which the table is printed. cargo adds `--bench`.
 const TABLE: [&str; 4] = ["--bench", "--quick", "--noplot", "-n"];

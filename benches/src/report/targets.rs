@@ -1,13 +1,10 @@
 //! The bench targets that use criterion.
 
-pub mod elections;
-pub mod failover;
-pub mod replication;
-
 use std::path::Path;
 
-use crate::stopwatch::now;
-use crate::{measures, summary};
+use super::summary;
+use crate::support::stopwatch::now;
+use crate::{commit, election, failover, measures};
 
 /// A bench target that uses criterion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,9 +28,9 @@ pub fn run(targets: &[Target], scratch: &Path) {
     let begin = now();
     for target in targets {
         match target {
-            Target::Elections => elections::run(scratch),
-            Target::Failover => failover::run(scratch),
-            Target::Replication => replication::run(scratch),
+            Target::Elections => election::benchmarks::run(scratch),
+            Target::Failover => failover::benchmarks::run(scratch),
+            Target::Replication => commit::benchmarks::run(scratch),
         }
     }
     if measures() {

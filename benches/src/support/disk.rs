@@ -6,14 +6,13 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread::Builder;
 use std::time::Duration;
 
 use biglock::{Batch, DiskStorage, HardState, NodeId, Outside, Storage, Term};
 use tempfile::TempDir;
 
-use crate::SILENCE;
-use crate::stopwatch::{keep_silent, now};
+use crate::support::processes::spawn;
+use crate::support::stopwatch::{SILENCE, keep_silent, now};
 
 /// A preallocated file, and a storage.
 pub struct Disk {
@@ -135,13 +134,11 @@ impl ParallelWrites {
             let mut file = create(number)?;
             let (begin, begun) = channel();
             let (end, ended) = channel();
-            let run = move || {
+            spawn("write", move || {
                 for () in begun {
                     let _ = end.send(file.write());
                 }
-            };
-            let thread = Builder::new().name("write".into()).spawn(run);
-            thread.expect("a thread");
+            });
             others.push((begin, ended));
         }
         Ok(ParallelWrites {

@@ -71,8 +71,8 @@ pub fn config(node: usize, nodes: usize) -> Config {
     config
 }
 
-/// Timeouts that a busy machine does not exceed.
-pub fn patient_config(node: usize, nodes: usize) -> Config {
+/// A configuration with timeouts that a busy machine does not exceed.
+pub fn long_timeouts(node: usize, nodes: usize) -> Config {
     let mut config = config(node, nodes);
     config.election_timeout_min = Duration::from_millis(500);
     config.election_timeout_max = Duration::from_millis(1000);

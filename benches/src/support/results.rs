@@ -10,7 +10,12 @@ use std::time::Duration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::statistics::median;
+use crate::measures;
+use crate::support::statistics::median;
+
+/// The durable writes in sequence before a candidate is leader: its own vote, then the votes of the
+/// other nodes, which write in parallel.
+pub(crate) const ELECTION_WRITES: f64 = 2.0;
 
 /// The elections of one configuration, with the floor and the durable writes that were measured
 /// in turn with them. All times are in nanoseconds.
@@ -45,6 +50,13 @@ pub struct Pair {
     pub floor: Vec<u64>,
 }
 
+impl Pair {
+    /// The median of the floor, with the durable writes of an election. `None` without samples.
+    pub(crate) fn floor_with(&self, writes: &[u64]) -> Option<f64> {
+        Some(median(&self.floor)? + ELECTION_WRITES * median(writes).unwrap_or_default())
+    }
+}
+
 /// The failovers of one configuration. All times are in nanoseconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Failovers {
@@ -72,6 +84,15 @@ pub struct Failovers {
     pub round: u64,
     /// Median of one durable write. 0 with the in-memory storage.
     pub write: u64,
+}
+
+impl Failovers {
+    /// The mean that uniformly drawn deadlines give if only messages and durable writes take time.
+    pub(crate) fn ideal(&self) -> f64 {
+        // The earliest of n uniform deadlines is at range / (n + 1), and n = nodes - 1 survive.
+        let first_deadline = self.min as f64 + (self.max - self.min) as f64 / self.nodes as f64;
+        first_deadline + (self.round + self.write) as f64 - self.heartbeat as f64 / 2.0
+    }
 }
 
 /// The committed commands of one configuration.
@@ -106,10 +127,15 @@ impl Commits {
 /// The most samples that are kept of one configuration.
 pub(crate) const MAX_SAMPLES: usize = 50_000;
 
+/// A time as a sample.
+pub fn nanos(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
+
 /// Adds a sample, unless there are `MAX_SAMPLES`.
 pub fn add(samples: &mut Vec<u64>, took: Duration) {
     if samples.len() < MAX_SAMPLES {
-        samples.push(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
+        samples.push(nanos(took));
     }
 }
 
@@ -120,6 +146,16 @@ pub fn add(samples: &mut Vec<u64>, took: Duration) {
 pub fn save(scratch: &Path, target: &str, measured: &impl Serialize) -> io::Result<()> {
     fs::create_dir_all(scratch)?;
     fs::write(path(scratch, target), serde_json::to_vec(measured)?)
+}
+
+/// Saves the results of a bench target, if this run measures and has any.
+///
+/// # Panics
+/// If the file can't be written.
+pub fn save_if_measured(scratch: &Path, target: &str, measured: &[impl Serialize]) {
+    if measures() && !measured.is_empty() {
+        save(scratch, target, &measured).expect("a writable target folder");
+    }
 }
 
 /// The saved results of a bench target, and their age. `None` if it has not run.

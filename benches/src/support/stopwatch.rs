@@ -4,6 +4,10 @@ use std::sync::OnceLock;
 use std::thread;
 use std::time::{Duration, Instant};
 
+/// The pause before each election and each round of the floor. Threads that woke up without need
+/// are asleep again, and both measurements start on an idle machine.
+pub const SILENCE: Duration = Duration::from_micros(200);
+
 /// Nanoseconds since the first call of [`now`]. Comparable between threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment(pub u64);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::{LEADER, config};
 use crate::in_flight::Window;
 use crate::stopwatch::now;
-use crate::{MeasuredCluster, NODES, PATIENCE, command, number};
+use crate::{MeasuredCluster, NODES, REPLY_TIMEOUT, command, number};
 
 /// A cluster on any transport.
 pub struct Cluster {
@@ -46,7 +46,7 @@ impl Cluster {
             node.expect("a node that starts")
         };
         let mut nodes: Vec<Node> = (1..=NODES).zip(transports).map(node).collect();
-        let led = nodes[0].wait_for_leader(PATIENCE).expect("a leader");
+        let led = nodes[0].wait_for_leader(REPLY_TIMEOUT).expect("a leader");
         let leader = led.leader.map_or(LEADER, |id| id.0);
         nodes.swap(0, leader as usize - 1);
         Cluster { nodes, proposed: 0 }
@@ -67,17 +67,17 @@ impl MeasuredCluster for Cluster {
             all.expect("a leader that is not busy");
             proposals.extend(proposed);
             // Waits for the oldest proposal, then takes all others that are decided.
-            let mut patience = PATIENCE;
+            let mut timeout = REPLY_TIMEOUT;
             while let Some(oldest) = proposals.pop_front() {
-                match oldest.wait_for(patience) {
+                match oldest.wait_for(timeout) {
                     Ok(reply) => window.reply(number(&reply.expect("a committed command"))),
                     Err(waiting) => {
-                        assert!(patience.is_zero(), "a reply in time");
+                        assert!(timeout.is_zero(), "a reply in time");
                         proposals.push_front(waiting);
                         break;
                     }
                 }
-                patience = Duration::ZERO;
+                timeout = Duration::ZERO;
             }
         }
         begin.elapsed()

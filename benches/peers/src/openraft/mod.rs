@@ -20,7 +20,7 @@ use self::log::Log;
 use self::network::Network;
 use self::state_machine::Machine;
 use crate::stopwatch::now;
-use crate::{ELECTION_TIMEOUT, HEARTBEAT, MeasuredCluster, NODES, PATIENCE, number};
+use crate::{ELECTION_TIMEOUT, HEARTBEAT, MeasuredCluster, NODES, REPLY_TIMEOUT, number};
 
 /// openraft's default types, and its one-shot responder.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -151,7 +151,7 @@ async fn start() -> Vec<Handle> {
     let members: BTreeSet<u64> = (1..=NODES).collect();
     nodes[0].initialize(members).await.expect("a new cluster");
     for node in &nodes {
-        let wait = node.wait(Some(PATIENCE));
+        let wait = node.wait(Some(REPLY_TIMEOUT));
         let led = wait.current_leader(1, "its start").await;
         led.expect("the node that started leads");
     }

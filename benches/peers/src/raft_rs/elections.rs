@@ -9,12 +9,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread::{self, Builder, JoinHandle, Thread};
 use std::time::Duration;
 
-use biglock_benches::SILENCE;
-use biglock_benches::stopwatch::{Moment, keep_silent, now};
+use biglock_benches::support::stopwatch::{Moment, SILENCE, keep_silent, now};
 
 use super::Node;
 use super::udp::{END, MESSAGES, Wire, messages};
-use crate::PATIENCE;
+use crate::REPLY_TIMEOUT;
 
 /// The kind of the datagram that starts an election. The others are those of the throughput.
 const CAMPAIGN: u8 = 3;
@@ -96,7 +95,10 @@ impl Elections {
         let first = now();
         let mut begin = first;
         while !self.campaign(begin) {
-            assert!(now().since(first) < PATIENCE, "all know the leader in time");
+            assert!(
+                now().since(first) < REPLY_TIMEOUT,
+                "all know the leader in time"
+            );
             begin = now();
         }
         let known = self.progress.known.iter();

@@ -9,7 +9,7 @@ use raft::eraftpb::Message;
 use super::{LEADER, Node, TICK};
 use crate::in_flight::Window;
 use crate::stopwatch::now;
-use crate::{Command, MeasuredCluster, NODES, PATIENCE, command, number};
+use crate::{Command, MeasuredCluster, NODES, REPLY_TIMEOUT, command, number};
 
 /// Messages within a process may be large.
 const MAX_MESSAGE: u64 = 1 << 20;
@@ -57,7 +57,7 @@ impl Threads {
                 .expect("a thread")
         };
         let threads = (1..=NODES).zip(inboxes).map(run).collect();
-        leader.recv_timeout(PATIENCE).expect("a leader");
+        leader.recv_timeout(REPLY_TIMEOUT).expect("a leader");
         Threads {
             inputs,
             replies,
@@ -78,7 +78,7 @@ impl MeasuredCluster for Threads {
                 let input = Input::Command(command(number));
                 self.inputs[0].send(input).expect("a node that runs");
             }
-            let replies = self.replies.recv_timeout(PATIENCE).expect("a reply");
+            let replies = self.replies.recv_timeout(REPLY_TIMEOUT).expect("a reply");
             replies.into_iter().for_each(|number| window.reply(number));
         }
         begin.elapsed()

@@ -17,7 +17,7 @@ use rustix::net::{RecvFlags, recv, sockopt};
 use super::{LEADER, Node, TICK};
 use crate::in_flight::Window;
 use crate::stopwatch::now;
-use crate::{MeasuredCluster, NODES, PATIENCE, command, number};
+use crate::{MeasuredCluster, NODES, REPLY_TIMEOUT, command, number};
 
 /// The largest datagram, slightly below UDP's limit.
 const MAX_DATAGRAM: usize = 60_000;
@@ -71,7 +71,7 @@ impl Udp {
                 .expect("a thread")
         };
         let threads = (1..=NODES).zip(sockets).map(run).collect();
-        leader.recv_timeout(PATIENCE).expect("a leader");
+        leader.recv_timeout(REPLY_TIMEOUT).expect("a leader");
         Udp {
             proposer: socket().expect("a socket"),
             members,
@@ -104,7 +104,7 @@ impl MeasuredCluster for Udp {
                 .open()
                 .for_each(|number| datagram.extend(command(number)));
             self.send(self.members[0], &datagram);
-            let replies = self.replies.recv_timeout(PATIENCE).expect("a reply");
+            let replies = self.replies.recv_timeout(REPLY_TIMEOUT).expect("a reply");
             replies.into_iter().for_each(|number| window.reply(number));
         }
         begin.elapsed()

@@ -1,25 +1,24 @@
 //! The floor of an election whose votes are counted under one lock, as the course teaches.
 //!
-//! The messages are those of [`MessageFloor`](super::MessageFloor). But a timer wakes the candidate's
-//! election thread, and another thread receives the replies. It counts them under a lock, and wakes
-//! the election thread when there is a majority. There is no other logic.
+//! The messages are those of [`MessageFloor`](super::MessageFloor). But a timer wakes the
+//! candidate's election thread, and another thread receives the replies. It counts them under a
+//! lock, and wakes the election thread when there is a majority. There is no other logic.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread::{Builder, JoinHandle};
+use std::thread::JoinHandle;
 
 use biglock::raft::majority;
 
-use super::{Endpoint, FloorMessage, Kind, reply};
-use crate::nodes::Wire;
-use crate::stopwatch::{Moment, keep_silent, now};
-use crate::{Election, PATIENCE, Rejected, SILENCE};
+use super::{Arrivals, Endpoint, FloorMessage, Kind, start_voters};
+use crate::election::{Election, ROUND_TIMEOUT, Rejected};
+use crate::support::nodes::Wire;
+use crate::support::processes::spawn;
+use crate::support::stopwatch::{Moment, SILENCE, keep_silent, now};
 
 /// The endpoints over UDP, each with a thread, and the election thread of the candidate.
 pub struct HandOffFloor {
     candidate: Arc<Candidate>,
-    /// When the latest announcement reached each of the others.
-    reached: Arc<Vec<AtomicU64>>,
+    reached: Arrivals,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -70,20 +69,10 @@ impl HandOffFloor {
             decided: Condvar::new(),
             finished: Condvar::new(),
         });
-        let reached: Arc<Vec<AtomicU64>> =
-            Arc::new((1..nodes).map(|_| AtomicU64::new(0)).collect());
-        let spawn = |run: Box<dyn FnOnce() + Send>| {
-            let thread = Builder::new().name("floor".into()).spawn(run);
-            thread.expect("a thread")
-        };
-        let voters = endpoints.enumerate().map(|(index, end)| {
-            let reached = reached.clone();
-            spawn(Box::new(move || reply(&end, index + 1, &reached[index])))
-        });
-        let mut threads: Vec<JoinHandle<()>> = voters.collect();
+        let (reached, mut threads) = start_voters(endpoints);
         let (receiver, election) = (candidate.clone(), candidate.clone());
-        threads.push(spawn(Box::new(move || receiver.receive(&receiving))));
-        threads.push(spawn(Box::new(move || election.elect(&sending))));
+        threads.push(spawn("floor", move || receiver.receive(&receiving)));
+        threads.push(spawn("floor", move || election.elect(&sending)));
         HandOffFloor {
             candidate,
             reached,
@@ -104,20 +93,17 @@ impl HandOffFloor {
         let (votes, late) = self
             .candidate
             .finished
-            .wait_timeout_while(votes, PATIENCE, |votes| {
+            .wait_timeout_while(votes, ROUND_TIMEOUT, |votes| {
                 votes.leader.is_none() || votes.unanswered > 0
             })
             .unwrap_or_else(PoisonError::into_inner);
         let leader = votes.leader.filter(|_| !late.timed_out());
         drop(votes);
         let leader = leader.ok_or_else(|| Rejected("the floor lost a message".into()))?;
-        let at = |at: &AtomicU64| Moment(at.load(Ordering::Acquire));
-        let mut reached: Vec<Moment> = self.reached.iter().map(at).collect();
-        reached.sort_unstable();
         keep_silent(SILENCE);
         Ok(Election {
             leader: leader.since(begin),
-            majority: reached[self.candidate.needed() - 1].since(begin),
+            majority: self.reached.majority().since(begin),
         })
     }
 }

@@ -10,8 +10,8 @@ use serde::de::DeserializeOwned;
 
 use super::rows::{Kind, Row};
 use super::table::{Figures, OUTPUT, reason};
-use crate::results::{Commits, Elections, Failovers, load, save};
-use crate::stopwatch::now;
+use crate::support::results::{Commits, Elections, Failovers, load, save};
+use crate::support::stopwatch::now;
 
 /// How long criterion measures elections and commits, in seconds.
 const SECONDS: &str = "3";

@@ -1,7 +1,8 @@
 //! The rows of the table, and the benchmark that measures each.
 
-use crate::nodes::Store;
-use crate::targets::{elections, failover, replication};
+use crate::failover::benchmarks::{SHORT, Timing, USUAL};
+use crate::support::nodes::Store;
+use crate::{commit, election, failover};
 
 /// A part of the table, whose rows have the same unit and the same kind of floor.
 #[derive(Clone, Copy, Debug)]
@@ -34,8 +35,6 @@ pub struct Row {
     pub nodes: usize,
     /// What is measured.
     pub kind: Kind,
-    /// The project's target for the ratio to the floor.
-    pub target: Option<f64>,
 }
 
 /// What a row measures. All of them use UDP on loopback.
@@ -47,7 +46,7 @@ pub enum Kind {
         pre_vote: bool,
     },
     /// A failover with these timeouts.
-    Failover(failover::Timing),
+    Failover(Timing),
     /// A commit with this storage.
     Commit(Store),
 }
@@ -60,12 +59,12 @@ pub const SECTIONS: [Section; 3] = [
         typical: "median",
         floor: "the same messages between bare sockets",
         rows: &[
-            election(3, true),
-            election(5, true),
-            election(7, true),
-            election(3, false),
-            election(5, false),
-            election(7, false),
+            row(3, PRE_VOTE),
+            row(5, PRE_VOTE),
+            row(7, PRE_VOTE),
+            row(3, NO_PRE_VOTE),
+            row(5, NO_PRE_VOTE),
+            row(7, NO_PRE_VOTE),
         ],
     },
     Section {
@@ -74,9 +73,9 @@ pub const SECTIONS: [Section; 3] = [
         typical: "mean",
         floor: "the mean if only timeouts and the messages between bare sockets took time",
         rows: &[
-            failover(3, failover::USUAL),
-            failover(5, failover::USUAL),
-            failover(5, failover::SHORT),
+            row(3, Kind::Failover(USUAL)),
+            row(5, Kind::Failover(USUAL)),
+            row(5, Kind::Failover(SHORT)),
         ],
     },
     Section {
@@ -85,35 +84,18 @@ pub const SECTIONS: [Section; 3] = [
         typical: "median",
         floor: "a round trip between bare sockets; if durable, also a write on all nodes at once",
         rows: &[
-            commit(3, Store::Memory, None),
-            commit(5, Store::Memory, None),
-            commit(3, Store::Durable, Some(1.5)),
+            row(3, Kind::Commit(Store::Memory)),
+            row(5, Kind::Commit(Store::Memory)),
+            row(3, Kind::Commit(Store::Durable)),
         ],
     },
 ];
 
-const fn election(nodes: usize, pre_vote: bool) -> Row {
-    Row {
-        nodes,
-        kind: Kind::Election { pre_vote },
-        target: Some(if pre_vote { 1.2 } else { 1.4 }),
-    }
-}
+const PRE_VOTE: Kind = Kind::Election { pre_vote: true };
+const NO_PRE_VOTE: Kind = Kind::Election { pre_vote: false };
 
-const fn failover(nodes: usize, timing: failover::Timing) -> Row {
-    Row {
-        nodes,
-        kind: Kind::Failover(timing),
-        target: None,
-    }
-}
-
-const fn commit(nodes: usize, store: Store, target: Option<f64>) -> Row {
-    Row {
-        nodes,
-        kind: Kind::Commit(store),
-        target,
-    }
+const fn row(nodes: usize, kind: Kind) -> Row {
+    Row { nodes, kind }
 }
 
 impl Row {
@@ -133,9 +115,9 @@ impl Row {
     /// The name of criterion's benchmark.
     pub fn benchmark(&self) -> String {
         match self.kind {
-            Kind::Election { pre_vote } => elections::name(self.nodes, pre_vote),
-            Kind::Failover(timing) => failover::name(self.nodes, timing),
-            Kind::Commit(store) => replication::name(self.nodes, store),
+            Kind::Election { pre_vote } => election::benchmarks::name(self.nodes, pre_vote),
+            Kind::Failover(timing) => failover::benchmarks::name(self.nodes, timing),
+            Kind::Commit(store) => commit::benchmarks::name(self.nodes, store),
         }
     }
 }

@@ -5,9 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::rows::{Row, SECTIONS, Section, Unit};
-use crate::results::{Commits, Elections, Failovers, load};
-use crate::statistics::{mean, median, quantile};
-use crate::summary::ideal;
+use crate::support::results::{Commits, Elections, Failovers, load};
+use crate::support::statistics::{mean, median, quantile};
 
 /// The longest line.
 const COLUMNS: usize = 100;
@@ -37,7 +36,7 @@ impl Figures {
             samples: measured.took.len(),
             typical: mean(&measured.took)?,
             p99: quantile(&measured.took, 0.99)?,
-            floor: ideal(measured),
+            floor: measured.ideal(),
         })
     }
 
@@ -77,7 +76,7 @@ pub fn print(
             write!(out, "  {:<31}", row.label())?;
             out.flush()?;
             let text = match measure(row) {
-                Ok(figures) => cells(&figures, section.unit, row.target),
+                Ok(figures) => cells(&figures, section.unit),
                 Err(why) => format!(" not measured: {why}"),
             };
             writeln!(out, "{}", shortened(&text, COLUMNS - 33))?;
@@ -108,23 +107,19 @@ fn heading(out: &mut impl Write, section: &Section) -> io::Result<()> {
     writeln!(out, "\n{}; {unit}", section.title)?;
     writeln!(
         out,
-        "  {:<31}{:>8}{:>9}{:>9}{:>9}{:>8}  target",
+        "  {:<31}{:>8}{:>9}{:>9}{:>9}{:>8}",
         "", "samples", section.typical, "p99", "floor", "ratio"
     )
 }
 
-fn cells(figures: &Figures, unit: Unit, target: Option<f64>) -> String {
+fn cells(figures: &Figures, unit: Unit) -> String {
     let time = |nanos: f64| match unit {
         Unit::Microseconds => nanos / 1e3,
         Unit::Milliseconds => nanos / 1e6,
     };
     let ratio = figures.typical / figures.floor;
-    let target = target.map_or("none".into(), |target| {
-        let reached = if ratio <= target { "reached" } else { "MISSED" };
-        format!("{target} {reached}")
-    });
     format!(
-        "{:>8}{:>9.1}{:>9.1}{:>9.1}{ratio:>8.2}  {target}",
+        "{:>8}{:>9.1}{:>9.1}{:>9.1}{ratio:>8.2}",
         figures.samples,
         time(figures.typical),
         time(figures.p99),
@@ -146,9 +141,8 @@ fn killed_leaders(out: &mut impl Write, scratch: &Path) -> io::Result<()> {
         figures.floor = measured.heartbeat as f64;
         let (nodes, heartbeat) = (measured.nodes, measured.heartbeat / 1_000_000);
         let label = format!("{nodes} nodes, kill -9, heartbeat {heartbeat}");
-        let cells = cells(&figures, Unit::Milliseconds, None);
-        let cells = cells.trim_end_matches("none");
-        writeln!(out, "  {label:<31}{cells}{}", ago(*age))?;
+        let cells = cells(&figures, Unit::Milliseconds);
+        writeln!(out, "  {label:<31}{cells}  {}", ago(*age))?;
     }
     writeln!(
         out,

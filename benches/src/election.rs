@@ -1,0 +1,38 @@
+//! Elections that the benchmark triggers, and their floors.
+
+pub mod benchmarks;
+pub mod cluster;
+pub mod floor;
+pub mod hops;
+pub mod paired;
+pub mod progress;
+pub mod protocol_only;
+pub mod step_trace;
+
+use std::fmt;
+use std::time::Duration;
+
+/// How long a round may take before it counts as failed because a datagram was lost.
+pub const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// One election, measured from the moment at which the candidate's election deadline fires.
+#[derive(Clone, Copy, Debug)]
+pub struct Election {
+    /// (a) Until the candidate is leader.
+    pub leader: Duration,
+    /// (b) Until a majority of the nodes, counting the leader, knows the leader.
+    pub majority: Duration,
+}
+
+/// Why a sample was discarded. It is counted and not measured.
+///
+/// An election is valid if there was one campaign in one term, and each of its messages was
+/// handled once.
+#[derive(Clone, Debug)]
+pub struct Rejected(pub String);
+
+impl fmt::Display for Rejected {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}

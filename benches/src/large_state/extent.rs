@@ -1,0 +1,35 @@
+//! The sizes of a run.
+
+pub(super) const MIB: u64 = 1 << 20;
+
+/// The extent of a run.
+#[derive(Clone, Copy, Debug)]
+pub struct Extent {
+    /// The state of each node, in bytes.
+    pub state: u64,
+    /// The fewest snapshots that each node takes during the steady writes.
+    pub snapshots: usize,
+    /// After how many log limits of further writes the folder is measured.
+    pub log_limits: u64,
+    /// The number of commits and elections of each kind.
+    pub samples: usize,
+}
+
+impl Extent {
+    /// A short run, to compare two versions of the source.
+    pub const SHORT: Extent = Extent {
+        state: 100 * MIB,
+        // The first ones take longer, because their files are new.
+        snapshots: 7,
+        log_limits: 3,
+        samples: 300,
+    };
+
+    /// The run of the figures in the manual.
+    pub const FULL: Extent = Extent {
+        state: 1024 * MIB,
+        snapshots: 5,
+        log_limits: 10,
+        samples: 1000,
+    };
+}
