@@ -20,7 +20,7 @@ const BY_FILE: [&str; 7] = [
     "benches/src",
     "verify/report/src",
     "verify/faults/src",
-    "verify/many/src",
+    "verify/tools/many/src",
 ];
 
 #[test]

@@ -80,8 +80,8 @@ fn both_readmes_begin_with_the_same_example() {
 fn every_test_target_that_a_script_names_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let scripts: [(&str, &[&str]); 2] = [
-        ("verify/mutants/check", &["core"]),
-        ("verify/tsan/check", &["core", "net-udp"]),
+        ("verify/tools/mutants/check", &["core"]),
+        ("verify/tools/tsan/check", &["core", "net-udp"]),
     ];
     for (script, packages) in scripts {
         let text = fs::read_to_string(root.join(script)).expect("a script");

@@ -11,11 +11,14 @@ use std::{fs, io};
 use diffy::Patch;
 
 mod change;
+mod check;
 mod picture;
 #[cfg(test)]
 mod tests;
 
+pub use check::Check;
 pub use picture::Picture;
+use picture::with_picture;
 
 /// One known bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,83 +49,6 @@ pub struct Bug {
     pub diff: String,
     /// The diagram.
     pub picture: Option<Picture>,
-}
-
-/// What finds a bug.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Check {
-    /// The model or exploration of this name.
-    Model(String),
-    /// The compiler, with an error of this code.
-    Compiler(String),
-    /// An ordinary test, which fails.
-    Test {
-        /// Its package.
-        package: String,
-        /// Its test target.
-        target: String,
-        /// Its name in that target.
-        name: String,
-    },
-}
-
-impl Check {
-    /// Parses the words by which a page names a check, and the message, if they state it.
-    fn parse(words: &str) -> Option<(Check, Option<&str>)> {
-        let quoted: Vec<&str> = words.split('`').collect();
-        let (check, rest) = match quoted[..] {
-            ["the model ", model, ref rest @ ..] => (Check::Model(model.into()), rest),
-            ["the compiler, ", error, ref rest @ ..] => {
-                let code = error.strip_prefix("error[")?.strip_suffix(']')?;
-                (Check::Compiler(code.into()), rest)
-            }
-            ["the test ", name, " of ", place, ref rest @ ..] => {
-                let (package, target) = place.split_once(" --test ")?;
-                let test = Check::Test {
-                    package: package.into(),
-                    target: target.into(),
-                    name: name.into(),
-                };
-                (test, rest)
-            }
-            _ => return None,
-        };
-        match rest {
-            [", which says ", says, ..] => Some((check, Some(says))),
-            _ => Some((check, None)),
-        }
-    }
-
-    /// Whether the check runs with random choices.
-    pub fn draws(&self) -> bool {
-        match self {
-            // These models draw random programs themselves.
-            Check::Model(name) => !name.starts_with("checker-"),
-            Check::Compiler(_) => false,
-            Check::Test { target, .. } => target == "lab",
-        }
-    }
-
-    /// The kind of check, as in the table.
-    pub fn level(&self) -> &'static str {
-        match self {
-            Check::Model(name) if name.starts_with("orders-") => "messages",
-            Check::Model(_) => "threads",
-            Check::Compiler(_) => "compiler",
-            Check::Test { target, .. } if target == "lab" => "simulation",
-            Check::Test { .. } => "test",
-        }
-    }
-}
-
-impl fmt::Display for Check {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Check::Model(model) => write!(f, "{model}"),
-            Check::Compiler(code) => write!(f, "error[{code}]"),
-            Check::Test { name, .. } => write!(f, "{name}"),
-        }
-    }
 }
 
 /// The heading above the diff of a page.
@@ -275,6 +201,82 @@ impl Bug {
             with(path, &source, patch).map_err(|e| self.wrong(e))?;
         }
         Ok(())
+    }
+
+    /// The same bug for the cheapest check that draws a diagram. `None` if the cheapest of all
+    /// does.
+    pub fn by_who_draws(&self) -> Option<Bug> {
+        let mut others = self.by_others().filter(|bug| bug.check.is_drawn());
+        others.next().filter(|_| !self.check.is_drawn())
+    }
+
+    /// The file for the data of the diagram.
+    pub fn drawing_file(&self) -> PathBuf {
+        let file = format!("drawings/{}.json", self.id);
+        self.page.with_file_name(file)
+    }
+
+    /// Reads the data of the diagram, if there is any.
+    fn read_drawing(&mut self) -> Result<(), String> {
+        let file = self.drawing_file();
+        let Ok(text) = fs::read_to_string(&file) else {
+            return Ok(());
+        };
+        let drawing = serde_json::from_str(&text);
+        let drawing = drawing.map_err(|e| format!("{}: {e}", file.display()))?;
+        match &mut self.picture {
+            Some(picture) => picture.drawing = Some(drawing),
+            None => {
+                return Err(
+                    self.wrong("the page has no diagram, but a file with the data of one exists")
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the text of the diagram again, from its saved data. Returns whether the page changed.
+    ///
+    /// # Errors
+    /// If the page cannot be read or written.
+    pub fn redraw(&self) -> io::Result<bool> {
+        let Some(Picture {
+            by,
+            drawing: Some(drawing),
+            ..
+        }) = &self.picture
+        else {
+            return Ok(false);
+        };
+        let new = Picture {
+            by: by.clone(),
+            text: drawing.text(),
+            drawing: None,
+        };
+        let page = fs::read_to_string(&self.page)?;
+        let redrawn = with_picture(&page, &new, &self.check);
+        if redrawn != page {
+            fs::write(&self.page, &redrawn)?;
+        }
+        Ok(redrawn != page)
+    }
+
+    /// Saves a new diagram: the text in the page, the data beside it.
+    ///
+    /// # Errors
+    /// If a file cannot be read or written.
+    pub fn bless(&self, new: &Picture) -> io::Result<()> {
+        let page = fs::read_to_string(&self.page)?;
+        fs::write(&self.page, with_picture(&page, new, &self.check))?;
+        let file = self.drawing_file();
+        match &new.drawing {
+            Some(drawing) => {
+                file.parent().map_or(Ok(()), fs::create_dir_all)?;
+                fs::write(file, serde_json::to_string(drawing)? + "\n")
+            }
+            None if file.exists() => fs::remove_file(file),
+            None => Ok(()),
+        }
     }
 }
 

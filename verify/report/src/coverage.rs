@@ -14,10 +14,11 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use self::sites::{Kind, Site};
-use crate::report::layout::{indented, wrap};
-use crate::report::places::Place;
-use crate::report::{ModelRow, many};
+use self::sites::{Kind, Site, is_within};
+use crate::output::layout::{indented, wrap};
+use crate::output::words::many;
+use crate::table::ModelRow;
+use crate::table::places::Place;
 
 /// The source of the libraries.
 const SHIPPED: [&str; 2] = ["core/src", "net-udp/src"];
@@ -33,12 +34,6 @@ const UNREACHED: &str = "Add or extend a model in verify/src/loom/models, so tha
 
 const UNKNOWN: &str = "If the source changed after it was compiled, run again. Otherwise add \
     this form of call to verify/report/src/coverage/sites.rs.";
-
-/// Whether the file is that of this module, or of a module inside it.
-fn is_within(file: &str, module: &str) -> bool {
-    let rest = file.strip_prefix(module);
-    rest.is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))
-}
 
 fn is_shipped(file: &str) -> bool {
     let has = |module: &&str| is_within(file, module);

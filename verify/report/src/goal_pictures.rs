@@ -3,10 +3,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::html_report::Report;
+use crate::diagram::Diagram;
+use crate::html::Report;
 use crate::options::Options;
-use crate::report::diagram::Diagram;
-use crate::report::{layout, many, thousands};
+use crate::output::layout;
+use crate::output::words::{many, thousands};
 use crate::suggestions::near;
 use crate::workers::{Ended, Run, WorkerMessage, spread};
 

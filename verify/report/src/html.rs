@@ -6,44 +6,24 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::html;
 
 use crate::catalogue::Bug;
-use crate::report::diagram::{self, Diagram};
-use crate::report::rules::Rule;
-use crate::report::{BugRow, ModelRow, Searched, many, that_hold, thousands};
+use crate::diagram::{self, Diagram};
+use crate::table::{BugRow, ModelRow};
 
 mod coverage;
+mod elements;
 mod known_bugs;
+mod models;
 mod planted_bugs;
-
+mod scope;
 #[cfg(test)]
 mod tests;
 
-const STYLE: &str = include_str!("html_report/style.css");
-
-/// What the page states about the run, apart from the rows.
-#[derive(Clone, Debug, Default)]
-pub struct Scope {
-    /// The command as typed.
-    pub command: String,
-    /// The name filter, if there was one.
-    pub filter: Option<String>,
-    /// Whether the filter was a whole name.
-    pub exact: bool,
-    /// The number of checks that the filter excluded.
-    pub others: usize,
-    /// Deep searches that did not run.
-    pub deep: Vec<String>,
-    /// Models that no longer exist but still have an expected count.
-    pub gone: Vec<String>,
-    /// The rules that the models check. Empty for the checks of a user's program.
-    pub rules: Vec<Rule>,
-    /// The known bugs with their pages. Empty for the checks of a user's program.
-    pub bugs: Vec<Bug>,
-    /// The file with the expected counts.
-    pub golden: String,
-}
+use elements::{OURS, page, shown};
+pub use models::of_models;
+pub use scope::Scope;
 
 /// The folder of a report.
 #[derive(Debug)]
@@ -149,285 +129,11 @@ impl Report {
     }
 }
 
-/// The title identifies the pages that this program wrote.
-const OURS: &str = "<title>Biglock";
-
 fn read(file: &Path) -> Option<String> {
     fs::read_to_string(file).ok()
-}
-
-fn page(title: &str, body: Markup) -> String {
-    let page = html! {
-        (DOCTYPE)
-        html lang="en" {
-            head {
-                meta charset="utf-8";
-                meta name="viewport" content="width=device-width, initial-scale=1";
-                title { (title) }
-                style { (PreEscaped(STYLE)) (PreEscaped(diagram::STYLE)) }
-            }
-            body { main { h1 { (title) } (body) } }
-        }
-    };
-    page.into_string() + "\n"
 }
 
 fn unfinished(command: &str) -> String {
     let body = html! { p.lead.wrong { "This run has not ended yet. " code { (command) } } };
     page("Biglock", body)
-}
-
-/// The page of a run of models.
-pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
-    let is_model = |row: &&ModelRow| matches!(row.searched, Searched::Executions { .. });
-    // Checks of the checker and programs that are broken on purpose prove nothing about Biglock.
-    let whole = rows
-        .iter()
-        .filter(|row| row.is_search() && row.found.is_none());
-    let (checkers, whole): (Vec<&ModelRow>, Vec<&ModelRow>) =
-        whole.partition(|row| row.level == "checker");
-    let (models, explored): (Vec<_>, Vec<_>) = whole.into_iter().partition(is_model);
-    let found: Vec<&ModelRow> = rows.iter().filter(|row| row.found.is_some()).collect();
-    let failed: Vec<&ModelRow> = rows.iter().filter(|row| !row.passed()).collect();
-    let body = html! {
-        (lead(rows, &models, &explored, scope))
-        p.quiet { (not_run(scope)) }
-        p.quiet {
-            "Written by " code { (scope.command) } ". "
-            @if !scope.rules.is_empty() { a href="#rules" { "Results by rule" } ". " }
-            @if !scope.bugs.is_empty() { a href="#catalogue" { "Known bugs, with diagrams" } ". " }
-            a href="#unchecked" { "What was not checked" } "."
-        }
-        @if !failed.is_empty() {
-            h2 { "Failures" }
-            @for row in failed { (failure(row)) }
-        }
-        @if !models.is_empty() {
-            h2 { "Interleavings of threads" }
-            p {
-                (what_runs(&models)) " Exhausted means that the checker itself reported a complete search without any bound, \
-                 and that every goal was reached. The numbers of executions are stored in "
-                code { (scope.golden) } "."
-            }
-            (model_table(&models))
-        }
-        @if !explored.is_empty() {
-            h2 { "Orders of messages" }
-            p {
-                "In each exploration several nodes send messages over a network that loses, repeats and reorders them. \
-                 Exhausted means that no unvisited state is left within the bounds of the row. Beyond them nothing is known."
-            }
-            (model_table(&explored))
-        }
-        (coverage::sites_and_samples(rows))
-        @if !checkers.is_empty() {
-            h2 { "The checker itself" }
-            p { "Each row compares the model checker with an independent method. A difference fails the row." }
-            (model_table(&checkers))
-        }
-        @if !found.is_empty() {
-            h2 { "Broken on purpose" }
-            p { "These programs of the course and comparisons of the checker are wrong or wasteful on purpose, and the expected failure was found." }
-            @for row in found { (was_found(row)) }
-        }
-        (coverage::by_rule(rows, scope))
-        (known_bugs::all(rows, scope))
-        (coverage::unchecked(rows, scope))
-    };
-    page("Biglock: results of the checks", body)
-}
-
-/// Explains which threads the models run.
-fn what_runs(models: &[&ModelRow]) -> &'static str {
-    let course = models.iter().filter(|row| row.level == "course").count();
-    match course {
-        0 => {
-            "Each model runs threads of the real node in every order in which they can take its locks."
-        }
-        all if all == models.len() => {
-            "Each model is a program of the course, which runs in every order in which its threads can take the lock. \
-             It has no node, but uses the lock of a node."
-        }
-        _ => {
-            "Each model runs threads of the real node in every order in which they can take its locks. The models named \
-             course- are programs of the course: they have no node, but use the same lock."
-        }
-    }
-}
-
-/// The first paragraph. Failures and incomplete searches come first.
-fn lead(rows: &[ModelRow], models: &[&ModelRow], explored: &[&ModelRow], scope: &Scope) -> Markup {
-    let names = |wanted: &dyn Fn(&ModelRow) -> bool| -> Vec<&str> {
-        let rows = rows.iter().filter(|row| wanted(row));
-        rows.map(|row| &row.name[..]).collect()
-    };
-    let drawn = |row: &ModelRow| row.failure.as_ref().is_some_and(|f| f.drawing.is_some());
-    let broken = names(&|row| !row.exhausted && drawn(row));
-    let stopped =
-        names(&|row| !row.exhausted && row.found.is_none() && !drawn(row) && !row.is_sample());
-    let failed = names(&|row| (row.exhausted || row.is_sample()) && !row.passed());
-    let whole = broken.is_empty() && stopped.is_empty();
-    let holds = |rows: &[&ModelRow]| rows.iter().filter(|row| row.passed()).count();
-    let total = |rows: &[&ModelRow]| rows.iter().map(|row| row.searched.count()).sum();
-    html! {
-        p.lead {
-            @if !broken.is_empty() {
-                strong.wrong { "Failed, and therefore not exhausted: " (linked(&broken)) ". " }
-            }
-            @if !stopped.is_empty() {
-                strong.wrong { "Not exhausted: " (linked(&stopped)) ". " }
-            }
-            @if !failed.is_empty() {
-                strong.wrong { "Failed: " (linked(&failed)) ". " }
-            }
-            @if !scope.gone.is_empty() {
-                strong.wrong { "Models that no longer exist, but still have an expected count: " (scope.gone.join(", ")) ". " }
-            }
-            @if whole && !models.is_empty() {
-                "Every model of threads that ran was exhausted without bounds. "
-            }
-            @if whole && !explored.is_empty() {
-                "The explorations of messages were exhausted within their stated bounds. "
-            }
-            @if !models.is_empty() {
-                (holds(models)) " of " (that_hold(models.len(), "model")) " in every interleaving: " (many(total(models), "execution")) ". "
-            }
-            @if !explored.is_empty() {
-                (holds(explored)) " of " (that_hold(explored.len(), "exploration")) " within the stated bounds: " (many(total(explored), "state")) "."
-            }
-        }
-    }
-}
-
-fn linked(names: &[&str]) -> Markup {
-    html! {
-        @for (nth, name) in names.iter().enumerate() {
-            @if nth > 0 { ", " }
-            a href={ "#" (name) } { (name) }
-        }
-    }
-}
-
-fn not_run(scope: &Scope) -> Markup {
-    html! {
-        "Not run: "
-        @match &scope.filter {
-            Some(name) if scope.exact => { (many(scope.others as u64, "other check")) ", whose name is not " q { (name) } "." }
-            Some(part) => { (many(scope.others as u64, "other check")) ", whose name does not contain " q { (part) } "." }
-            None if scope.others > 0 => { (many(scope.others as u64, "other check")) "." }
-            None if scope.deep.is_empty() => { "none; every check ran." }
-            None => { "the deep searches (" (scope.deep.join(", ")) "). All others ran." }
-        }
-        @if scope.filter.is_some() && !scope.deep.is_empty() {
-            " Also not run: the deep searches (" (scope.deep.join(", ")) ")."
-        }
-    }
-}
-
-/// An expected failure, with its diagram.
-fn was_found(row: &ModelRow) -> Markup {
-    let Some(found) = &row.found else {
-        return html! {};
-    };
-    html! {
-        details.found id=(row.name) {
-            summary { b { (row.name) } ": " (row.property) ". Found in execution " (thousands(row.searched.count())) "." }
-            (plain(found.message.trim()))
-            (shown(&row.name, found.drawing.as_ref(), found.diagram.as_deref()))
-        }
-    }
-}
-
-fn failure(row: &ModelRow) -> Markup {
-    let Some(failure) = &row.failure else {
-        return html! {};
-    };
-    let picture = failure.drawing.as_ref();
-    html! {
-        section.failure id=(row.name) {
-            h3 { (row.name) }
-            p { "Expected property: " (row.property) "." }
-            @for line in failure.message.trim().lines() { p.wrong { (line) } }
-            (shown(&row.name, picture, failure.diagram.as_deref()))
-        }
-    }
-}
-
-/// A diagram, with its text version.
-fn shown(name: &str, drawing: Option<&Diagram>, text: Option<&str>) -> Markup {
-    html! {
-        @if let Some(drawing) = drawing {
-            figure.wide[drawing.is_wide()] {
-                div.scroll tabindex="0" role="region" aria-label={ "Diagram of " (name) } { (drawing.svg(name)) }
-                figcaption { (name) ". " a href={ (name) ".svg" } { "Diagram as SVG" } }
-            }
-            @if let Some(text) = text {
-                details.text { summary { "Diagram as text" } (plain(text)) }
-            }
-        } @else if let Some(text) = text {
-            (plain(text))
-        }
-    }
-}
-
-fn plain(text: &str) -> Markup {
-    html! { pre { code { @for line in text.lines() { span { (line) "\n" } } } } }
-}
-
-fn model_table(rows: &[&ModelRow]) -> Markup {
-    let threads = matches!(rows[0].searched, Searched::Executions { .. });
-    let (sizes, unit) = match threads {
-        true => ("threads", "executions"),
-        false => ("nodes", "states"),
-    };
-    html! {
-        div.box { table {
-            thead { tr {
-                th { "name" } th { "property" } th.number { (sizes) } th.number { (unit) }
-                @if !threads { th.number { "depth" } }
-                th { "exhausted" } th.number { "seconds" }
-            } }
-            tbody { @for row in rows { (model_row(row, sizes, unit)) } }
-        } }
-    }
-}
-
-fn model_row(row: &ModelRow, sizes: &str, unit: &str) -> Markup {
-    let many = row.sizes.split(' ').next().unwrap_or_default();
-    let bounds: Vec<String> = row.bounds.iter().map(|(k, n)| format!("{k} {n}")).collect();
-    html! {
-        tr id=[row.passed().then_some(&row.name)] {
-            td.name { @if row.passed() { (row.name) } @else { a href={ "#" (row.name) } { (row.name) } } }
-            td.property {
-                (row.property)
-                @if !bounds.is_empty() { div.bounds { "at most: " (bounds.join(", ")) } }
-                @if !row.goals.is_empty() {
-                    div.goals { "reached: "
-                        @for (nth, (goal, times)) in row.goals.iter().enumerate() {
-                            @if nth > 0 { " · " }
-                            span.wrong[*times == 0] { (goal) "\u{a0}" b { (thousands(*times)) "×" } }
-                        }
-                    }
-                }
-            }
-            td.number data-label=(sizes) { (many) }
-            td.number data-label=(unit) { (thousands(row.searched.count())) }
-            @if let Searched::States { depth, .. } = row.searched { td.number data-label="depth" {
-                // The depth is unknown if the search stopped at a failure.
-                @if row.exhausted { (depth) } @else { "–" }
-            } }
-            td.verdict data-label="exhausted" { (verdict(row)) }
-            td.number data-label="seconds" { (format!("{:.1}", row.seconds)) }
-        }
-    }
-}
-
-fn verdict(row: &ModelRow) -> Markup {
-    html! {
-        @match (row.passed(), row.exhausted) {
-            (true, true) => span.good { "yes" },
-            (false, true) => span.wrong { "yes, but failed" },
-            (_, false) => span.wrong { "no" },
-        }
-    }
 }

@@ -3,8 +3,11 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | [`report`] | rows, tables, JSON, the rules that the checks cover, and diagrams |
-//! | [`html_report`] | the same as an HTML page |
+//! | `table` | rows, tables, JSON, and the rules that the checks cover |
+//! | [`diagram`] | one execution as text and as SVG |
+//! | [`html`] | tables and diagrams as an HTML page |
+//! | `output` | the width of the screen, numbers and plurals, writable files |
+//! | [`report`] | exports `table`, `diagram` and `output` under one name |
 //! | [`catalogue`] | the pages of known bugs |
 //! | `coverage` | the sections and waits in the shipped source, and the models that reach them |
 //! | [`goal_pictures`] | draws an execution that reaches a goal |
@@ -16,9 +19,14 @@
 pub mod catalogue;
 #[doc(hidden)]
 pub mod coverage;
+pub mod diagram;
 pub mod goal_pictures;
-pub mod html_report;
+pub mod html;
 pub mod options;
+mod output;
 pub mod report;
 pub mod suggestions;
+mod table;
 pub mod workers;
+
+pub use html as html_report;

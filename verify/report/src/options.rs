@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 
-use crate::html_report::Report;
-use crate::report::layout;
+use crate::html::Report;
+use crate::output::layout;
 use crate::suggestions::nothing_is_called;
 use crate::workers;
 

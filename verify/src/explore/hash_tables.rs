@@ -1,4 +1,7 @@
 //! Growing hash tables for names and for numbers. They use open addressing and are never iterated.
+//!
+//! They limit the size of a search. hashbrown adds a control byte to each slot of 16 bytes, so for
+//! most sizes it would need 6 % more memory.
 
 /// A set of 128-bit names.
 #[derive(Default)]

@@ -332,3 +332,9 @@ pub fn servers(nodes: impl IntoIterator<Item = u8>) -> BTreeMap<NodeId, SocketAd
 fn log_of(logs: &Path, id: u8) -> PathBuf {
     logs.join(format!("node-{id}.log"))
 }
+
+/// The leader of the latest term.
+pub fn leader<'a>(statuses: impl IntoIterator<Item = &'a Status>) -> Option<u8> {
+    let latest = statuses.into_iter().max_by_key(|status| status.term)?;
+    u8::try_from(latest.leader?.0).ok()
+}

@@ -4,16 +4,17 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use biglock::{NodeId, Status};
+use biglock::NodeId;
 
+use super::cluster::leader;
 use super::rounds::Run;
 
 /// How long the cluster may take until all nodes follow one leader and have caught up, once all
 /// faults have ended.
 const RECOVERY: Duration = Duration::from_secs(30);
 
-/// The pause between two looks at a cluster that recovers.
-const LOOK: Duration = Duration::from_millis(100);
+/// The interval at which a cluster that recovers is polled.
+const POLL: Duration = Duration::from_millis(100);
 
 impl Run {
     /// Waits until all nodes run, follow one leader and have caught up, and a write succeeds.
@@ -44,7 +45,7 @@ impl Run {
                     "the cluster did not recover within {RECOVERY:?} after the last fault: {why}"
                 );
             }
-            self.wait(LOOK)?;
+            self.wait(POLL)?;
         }
         let written = self
             .client(RECOVERY)?
@@ -83,10 +84,4 @@ impl Run {
         }
         Ok(())
     }
-}
-
-/// The leader of the latest term.
-pub fn leader<'a>(statuses: impl IntoIterator<Item = &'a Status>) -> Option<u8> {
-    let latest = statuses.into_iter().max_by_key(|status| status.term)?;
-    u8::try_from(latest.leader?.0).ok()
 }

@@ -20,15 +20,14 @@ use signal_hook::iterator::Signals;
 use signal_hook::low_level;
 use tempfile::TempDir;
 
-use super::Args;
+use super::arguments::Args;
 use super::clients::Load;
-use super::cluster::{CLUSTER, Cluster, servers};
+use super::cluster::{CLUSTER, Cluster, leader, servers};
 use super::disk::{Disks, Stall};
 use super::host::HostId;
 use super::links::{LinkFaults, Links};
 use super::members::Replacement;
 use super::plan::{self, Fault, Kind, Victim};
-use super::recovery::leader;
 
 /// A signal has ended the test.
 #[derive(Debug)]

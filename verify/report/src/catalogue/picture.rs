@@ -1,12 +1,8 @@
 //! The diagram of a page: as text below "What happens", and as data in a file beside the page, from
 //! which the HTML report draws it.
 
-use std::fs;
-use std::io;
-use std::path::PathBuf;
-
-use super::{Bug, Check};
-use crate::report::diagram::Diagram;
+use super::check::Check;
+use crate::diagram::Diagram;
 
 /// The heading above the diagram.
 pub(super) const HEADING: &str = "## What happens";
@@ -38,104 +34,6 @@ impl Picture {
             text: text.into(),
             drawing: None,
         })
-    }
-}
-
-impl Check {
-    /// Whether the check draws a diagram: of threads or of nodes.
-    pub fn is_drawn(&self) -> bool {
-        matches!(self, Check::Model(_)) && self.draws()
-    }
-
-    /// The words by which a page names the check.
-    fn words(&self) -> String {
-        match self {
-            Check::Model(name) => format!("the model `{name}`"),
-            Check::Compiler(code) => format!("the compiler, `error[{code}]`"),
-            Check::Test {
-                package,
-                target,
-                name,
-            } => format!("the test `{name}` of `{package} --test {target}`"),
-        }
-    }
-}
-
-impl Bug {
-    /// The same bug for the cheapest check that draws a diagram. `None` if the cheapest of all
-    /// does.
-    pub fn by_who_draws(&self) -> Option<Bug> {
-        let mut others = self.by_others().filter(|bug| bug.check.is_drawn());
-        others.next().filter(|_| !self.check.is_drawn())
-    }
-
-    /// The file for the data of the diagram.
-    pub fn drawing_file(&self) -> PathBuf {
-        let file = format!("drawings/{}.json", self.id);
-        self.page.with_file_name(file)
-    }
-
-    /// Reads the data of the diagram, if there is any.
-    pub(super) fn read_drawing(&mut self) -> Result<(), String> {
-        let file = self.drawing_file();
-        let Ok(text) = fs::read_to_string(&file) else {
-            return Ok(());
-        };
-        let drawing = serde_json::from_str(&text);
-        let drawing = drawing.map_err(|e| format!("{}: {e}", file.display()))?;
-        match &mut self.picture {
-            Some(picture) => picture.drawing = Some(drawing),
-            None => {
-                return Err(
-                    self.wrong("the page has no diagram, but a file with the data of one exists")
-                );
-            }
-        }
-        Ok(())
-    }
-
-    /// Writes the text of the diagram again, from its saved data. Returns whether the page changed.
-    ///
-    /// # Errors
-    /// If the page cannot be read or written.
-    pub fn redraw(&self) -> io::Result<bool> {
-        let Some(Picture {
-            by,
-            drawing: Some(drawing),
-            ..
-        }) = &self.picture
-        else {
-            return Ok(false);
-        };
-        let new = Picture {
-            by: by.clone(),
-            text: drawing.text(),
-            drawing: None,
-        };
-        let page = fs::read_to_string(&self.page)?;
-        let redrawn = with_picture(&page, &new, &self.check);
-        if redrawn != page {
-            fs::write(&self.page, &redrawn)?;
-        }
-        Ok(redrawn != page)
-    }
-
-    /// Saves a new diagram: the text in the page, the data beside it.
-    ///
-    /// # Errors
-    /// If a file cannot be read or written.
-    pub fn bless(&self, new: &Picture) -> io::Result<()> {
-        let page = fs::read_to_string(&self.page)?;
-        fs::write(&self.page, with_picture(&page, new, &self.check))?;
-        let file = self.drawing_file();
-        match &new.drawing {
-            Some(drawing) => {
-                file.parent().map_or(Ok(()), fs::create_dir_all)?;
-                fs::write(file, serde_json::to_string(drawing)? + "\n")
-            }
-            None if file.exists() => fs::remove_file(file),
-            None => Ok(()),
-        }
     }
 }
 

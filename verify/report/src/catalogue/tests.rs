@@ -1,7 +1,7 @@
 //! Tests with the real pages and with wrong ones.
 
 use super::*;
-use crate::report::diagram::{Diagram, Story};
+use crate::diagram::{Diagram, Story};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
@@ -256,7 +256,7 @@ fn every_drawing_fits_the_screen_with_all_its_words() {
     let bugs = super::read(&root).unwrap().into_iter();
     for drawing in bugs.filter_map(|bug| bug.picture?.drawing) {
         let text = drawing.screen_text();
-        crate::report::layout::assert_fits(&text);
+        crate::output::layout::assert_fits(&text);
         assert_eq!(words(&text), words(&drawing.text()));
     }
 }

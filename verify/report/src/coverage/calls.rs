@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use proc_macro2::{Delimiter, Group, TokenStream, TokenTree};
 
-use crate::report::places::Place;
+use crate::table::places::Place;
 
 /// What one file contains.
 #[derive(Default)]

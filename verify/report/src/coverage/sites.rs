@@ -6,8 +6,13 @@
 use std::fmt;
 
 use super::calls::{Call, File, Wrapper};
-use super::is_within;
-use crate::report::places::Place;
+use crate::table::places::Place;
+
+/// Whether the file is that of this module, or of a module inside it.
+pub(super) fn is_within(file: &str, module: &str) -> bool {
+    let rest = file.strip_prefix(module);
+    rest.is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))
+}
 
 /// What a thread does at a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 use std::panic::Location;
 
 use super::*;
-use crate::report::layout::assert_fits;
+use crate::output::layout::assert_fits;
 
 fn coverage(files: &[(&str, &str)]) -> Coverage {
     let file = |(name, text): &(&str, &str)| (format!("core/src/{name}"), text.to_string());

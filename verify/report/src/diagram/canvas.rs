@@ -4,12 +4,9 @@
 
 use maud::{Markup, PreEscaped, html};
 
-use super::file_style::without_variables;
+use super::style::{STYLE, without_variables};
 use super::text::cut;
 use super::{Diagram, signs};
-
-/// The style sheet of a diagram, with a light and a dark theme.
-pub const STYLE: &str = include_str!("style.css");
 
 /// The start of every diagram. It identifies the files that this program wrote.
 pub const MARK: &str = "<svg class=\"diagram\"";

@@ -6,7 +6,7 @@ use maud::Markup;
 
 use super::canvas::{Canvas, Frame, LIFE, LINE, PAD};
 use super::{Act, DEADLOCK, Diagram, FIRST_MONITOR, Row, Story, messages, nodes};
-use crate::report::thousands;
+use crate::output::words::thousands;
 
 /// The space between two lanes.
 const GUTTER: i32 = 20;

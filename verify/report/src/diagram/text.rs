@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::thread_lines::{self, Line};
 use super::{Cause, Diagram, Journey, Row, Story, messages, signs};
-use crate::report::layout;
+use crate::output::layout;
 
 /// The width of a thread's lane. Longer lines are wrapped.
 const THREAD: usize = 34;

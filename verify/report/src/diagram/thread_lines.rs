@@ -2,7 +2,7 @@
 //! a change take one line, and repetitions are folded.
 
 use super::{Act, Diagram, Row, messages};
-use crate::report::thousands;
+use crate::output::words::thousands;
 
 /// The largest number of lines that are folded together.
 const LONGEST: usize = 6;

@@ -4,10 +4,12 @@ use std::path::Path;
 
 use maud::{Markup, html};
 
-use super::planted_bugs::markdown;
-use super::{Scope, known_bugs, linked, not_run, thousands};
-use crate::report::rules::{self, Entry, Limit};
-use crate::report::{ModelRow, many};
+use super::elements::{linked, markdown};
+use super::known_bugs;
+use super::scope::{Scope, not_run};
+use crate::output::words::{many, thousands};
+use crate::table::ModelRow;
+use crate::table::rules::{self, Entry, Limit};
 
 /// The coverage of the shipped source and the simulated tests, if the run has them.
 pub(super) fn sites_and_samples(rows: &[ModelRow]) -> Markup {

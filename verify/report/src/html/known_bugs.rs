@@ -3,11 +3,12 @@
 
 use maud::{Markup, html};
 
-use super::planted_bugs::told;
-use super::{Scope, shown};
+use super::elements::{markdown, shown};
+use super::scope::Scope;
 use crate::catalogue::{Bug, Check};
-use crate::report::diagram::Diagram;
-use crate::report::{ModelRow, many};
+use crate::diagram::Diagram;
+use crate::output::words::many;
+use crate::table::ModelRow;
 
 /// The diagram of a bug, if there is one.
 pub(super) fn drawing(bug: &Bug) -> Option<&Diagram> {
@@ -44,6 +45,53 @@ fn article(bug: &Bug, rows: &[ModelRow]) -> Markup {
     let wide = drawing(bug).is_some_and(Diagram::is_wide);
     let happens = (happens(id, bug), wide);
     told(bug, [id, id], false, short, found_by, happens)
+}
+
+/// One known bug, folded behind its title. `short` follows the title, `found_by` names the checks,
+/// `happens` shows the diagram.
+pub(super) fn told(
+    bug: &Bug,
+    [id, name]: [&str; 2],
+    open: bool,
+    short: Markup,
+    found_by: Markup,
+    (happens, wide): (Markup, bool),
+) -> Markup {
+    html! {
+        details.bug id=(id) open=[open.then_some("open")] {
+            summary {
+                b { (name) } span.title { (markdown(&bug.title, true)) }
+                span.how { (short) }
+            }
+            dl {
+                @if let Some(made_by) = &bug.made_by { dt { "made by" } dd { (markdown(made_by, true)) } }
+                dt { "breaks" } dd { (markdown(&bug.breaks, true)) }
+                (found_by)
+                @for blind in &bug.not_seen_by { dt { "not seen by" } dd { (markdown(blind, true)) } }
+            }
+            (markdown(&bug.story, false))
+            h4 { "The change" }
+            (changed(&bug.diff))
+            // In print, a wide diagram has a separate sheet, and this heading stands above it.
+            div.wide[wide] {
+                h4 { span.print { (name) ": " } "What happens" }
+                (happens)
+            }
+        }
+    }
+}
+
+fn changed(diff: &str) -> Markup {
+    let class = |line: &str| match line.as_bytes().first() {
+        _ if line.starts_with("+++") || line.starts_with("---") => "place",
+        Some(b'@') => "place",
+        Some(b'+') => "plus",
+        Some(b'-') => "minus",
+        _ => "same",
+    };
+    html! {
+        pre { code { @for line in diff.lines() { span.(class(line)) { (line) "\n" } } } }
+    }
 }
 
 /// A check and its message.

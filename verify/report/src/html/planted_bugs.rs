@@ -1,12 +1,14 @@
 //! The page of a run of planted bugs.
 
-use maud::{Markup, PreEscaped, html};
-use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+use maud::{Markup, html};
 
-use super::{Scope, known_bugs, linked, not_run, page as whole, shown};
+use super::elements::{linked, page as whole, shown};
+use super::known_bugs::{self, told};
+use super::scope::{Scope, not_run};
 use crate::catalogue::Bug;
-use crate::report::diagram::Diagram;
-use crate::report::{BugRow, Searched, many, that_were_found, thousands};
+use crate::diagram::Diagram;
+use crate::output::words::{many, that_were_found, thousands};
+use crate::table::{BugRow, Searched};
 
 /// Up to this many bugs are shown unfolded.
 const FEW: usize = 3;
@@ -81,40 +83,6 @@ fn article(id: &str, row: &BugRow, bug: &Bug, open: bool) -> Markup {
     )
 }
 
-/// One known bug, folded behind its title. `short` follows the title, `found_by` names the checks,
-/// `happens` shows the diagram.
-pub(super) fn told(
-    bug: &Bug,
-    [id, name]: [&str; 2],
-    open: bool,
-    short: Markup,
-    found_by: Markup,
-    (happens, wide): (Markup, bool),
-) -> Markup {
-    html! {
-        details.bug id=(id) open=[open.then_some("open")] {
-            summary {
-                b { (name) } span.title { (markdown(&bug.title, true)) }
-                span.how { (short) }
-            }
-            dl {
-                @if let Some(made_by) = &bug.made_by { dt { "made by" } dd { (markdown(made_by, true)) } }
-                dt { "breaks" } dd { (markdown(&bug.breaks, true)) }
-                (found_by)
-                @for blind in &bug.not_seen_by { dt { "not seen by" } dd { (markdown(blind, true)) } }
-            }
-            (markdown(&bug.story, false))
-            h4 { "The change" }
-            (changed(&bug.diff))
-            // In print, a wide diagram has a separate sheet, and this heading stands above it.
-            div.wide[wide] {
-                h4 { span.print { (name) ": " } "What happens" }
-                (happens)
-            }
-        }
-    }
-}
-
 /// The kind of the check, and how soon it found the bug.
 fn how(row: &BugRow) -> String {
     let count = row.searched.count();
@@ -124,32 +92,4 @@ fn how(row: &BugRow) -> String {
         ("threads", _) if count > 0 => format!("{by}, in execution {}", thousands(count)),
         _ => by.into(),
     }
-}
-
-fn changed(diff: &str) -> Markup {
-    let class = |line: &str| match line.as_bytes().first() {
-        _ if line.starts_with("+++") || line.starts_with("---") => "place",
-        Some(b'@') => "place",
-        Some(b'+') => "plus",
-        Some(b'-') => "minus",
-        _ => "same",
-    };
-    html! {
-        pre { code { @for line in diff.lines() { span.(class(line)) { (line) "\n" } } } }
-    }
-}
-
-/// Renders the Markdown of a bug's page. Links become plain text because their targets are not in
-/// the report. HTML is escaped.
-pub(super) fn markdown(text: &str, inline: bool) -> Markup {
-    let events = Parser::new_ext(text, Options::ENABLE_TABLES).filter_map(|event| match event {
-        Event::Start(Tag::Link { .. } | Tag::Image { .. })
-        | Event::End(TagEnd::Link | TagEnd::Image) => None,
-        Event::Start(Tag::Paragraph) | Event::End(TagEnd::Paragraph) if inline => None,
-        Event::Html(html) | Event::InlineHtml(html) => Some(Event::Text(html)),
-        event => Some(event),
-    });
-    let mut out = String::new();
-    pulldown_cmark::html::push_html(&mut out, events);
-    PreEscaped(out)
 }

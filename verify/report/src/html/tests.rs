@@ -7,8 +7,8 @@ use roxmltree::{Document, Node};
 
 use super::{Report, Scope, of_models, planted_bugs, unfinished};
 use crate::catalogue::{Bug, Check, Picture};
-use crate::report::diagram::{Act, Diagram, Row, Story};
-use crate::report::{BugRow, Failure, ModelRow, Searched};
+use crate::diagram::{Act, Diagram, Row, Story};
+use crate::table::{BugRow, Failure, ModelRow, Searched};
 
 fn row(name: &str, exhausted: bool) -> ModelRow {
     let property = "a < b & \"c\" holds";
@@ -226,7 +226,7 @@ fn the_page_says_what_was_not_run() {
 
 #[test]
 fn the_page_has_a_ledger_by_rule_and_what_was_not_checked() {
-    let rules = crate::report::rules::rules();
+    let rules = crate::table::rules::rules();
     let scope = Scope {
         rules: rules.clone(),
         ..Scope::default()
@@ -266,7 +266,7 @@ fn the_page_has_a_ledger_by_rule_and_what_was_not_checked() {
         "Started, but not exhausted: votes-stale.",
         "Exhausted only within the bounds",
         "Weak memory.",
-        "Panics in a user's storage or transport",
+        "Panics in a critical section",
         "It wakes the thread that has waited longest",
         "Loom has room for five, the main thread included",
     ] {
@@ -496,7 +496,7 @@ fn the_page_of_models_has_the_catalogue_with_its_pictures() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let scope = Scope {
         bugs: crate::catalogue::read(&root).unwrap(),
-        rules: crate::report::rules::rules(),
+        rules: crate::table::rules::rules(),
         ..Scope::default()
     };
     let folder = tempfile::tempdir().unwrap();
@@ -508,7 +508,7 @@ fn the_page_of_models_has_the_catalogue_with_its_pictures() {
     let plain = |markdown: &str| {
         let cell = format!(
             "<dd>{}</dd>",
-            planted_bugs::markdown(markdown, true).into_string()
+            super::elements::markdown(markdown, true).into_string()
         );
         text(Document::parse(&cell).unwrap().root())
     };

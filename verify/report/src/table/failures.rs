@@ -1,9 +1,10 @@
 //! The end of a run that failed: what broke, where, and how to repeat it.
 
-use super::diagram::Story;
-use super::layout::{self, indented, wrap};
 use super::places::Places;
-use super::{Failure, ModelRow, many};
+use super::{Failure, ModelRow};
+use crate::diagram::Story;
+use crate::output::layout::{self, indented, wrap};
+use crate::output::words::many;
 
 /// The result of one check.
 #[derive(Clone, Debug)]
@@ -107,8 +108,8 @@ pub fn text(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::diagram::{Act, DEADLOCK, Diagram, Row};
-    use crate::report::places::Place;
+    use crate::diagram::{Act, DEADLOCK, Diagram, Row};
+    use crate::table::places::Place;
 
     fn holds(name: &str) -> Outcome {
         ModelRow::new(name, "threads", "every caller wakes", String::new()).into()

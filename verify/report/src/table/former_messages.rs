@@ -1,7 +1,7 @@
 //! Messages of the harness that were reworded since release 0.1.0. Checks of users quote them in
 //! `finds(..)`, and the former text must still match.
 
-use super::diagram::DEADLOCK;
+use crate::diagram::DEADLOCK;
 
 /// The present text of each message, and the former one. `{}` is a value.
 #[rustfmt::skip]
@@ -157,7 +157,7 @@ mod tests {
         let files = [
             "core/src/lock/monitor.rs",
             "core/src/lock/sync/scheduled.rs",
-            "verify/report/src/report/diagram.rs",
+            "verify/report/src/diagram/data.rs",
             "verify/src/loom/harness.rs",
             "verify/src/loom/world.rs",
             "verify/src/user_checks/scenario.rs",

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::diagram::Diagram;
 use super::former_messages::former;
-use super::words::thousands;
+use crate::diagram::Diagram;
+use crate::output::words::thousands;
 
 /// The fields of every row in `--json`. Each row also has either `executions` or `states`.
 pub const ROW: &str = "name level property sizes bounds exhausted goals seconds";
@@ -189,7 +189,7 @@ impl ModelRow {
             diagram: None,
             drawing: Some(Diagram::new(
                 Vec::new(),
-                crate::report::diagram::Story::Threads(Vec::new()),
+                crate::diagram::Story::Threads(Vec::new()),
                 message,
             )),
         });

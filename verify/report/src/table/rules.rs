@@ -7,7 +7,8 @@ use std::path::Path;
 
 use serde::Deserialize;
 
-use crate::report::{ModelRow, thousands};
+use crate::output::words::thousands;
+use crate::table::ModelRow;
 
 #[cfg(test)]
 mod tests;

@@ -104,7 +104,7 @@ impl Golden {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::Searched;
+    use crate::table::Searched;
 
     fn row(executions: u64, exhausted: bool, goal: u64) -> ModelRow {
         ModelRow {

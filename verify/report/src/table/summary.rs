@@ -1,7 +1,8 @@
 //! The results of a run on one screen: a row for each topic, and the verdict.
 
-use super::tables::{aligned, right, verdict_cell};
-use super::{ModelRow, many, that_hold, thousands};
+use super::ModelRow;
+use super::terminal::{aligned, right, verdict_cell};
+use crate::output::words::{many, that_hold, thousands};
 
 /// The topic of every check that no other one has.
 const OTHER: &str = "other models";
@@ -131,8 +132,8 @@ pub fn verdict(rows: &[ModelRow], all_kinds: bool) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::layout::assert_fits;
-    use crate::report::{Searched, model_table};
+    use crate::output::layout::assert_fits;
+    use crate::table::{Searched, model_table};
 
     fn row(name: &str, level: &str) -> ModelRow {
         ModelRow {

@@ -2,9 +2,9 @@
 
 use comfy_table::{Attribute, Cell, CellAlignment, Color, Table, presets};
 
-use super::layout::indented;
-use super::words::thousands;
 use super::{BugRow, ModelRow, Searched};
+use crate::output::layout::indented;
+use crate::output::words::thousands;
 
 /// A longer name has a line of its own.
 const MAX_NAME: usize = 36;

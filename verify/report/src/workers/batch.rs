@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::process::{NO_PROGRESS, stall_limit};
 use super::search_runner::{finished_line, row_of};
 use super::{Ended, Run, WorkerMessage, spread};
-use crate::report::failures::Outcome;
-use crate::report::{Failure, ModelRow, Searched};
+use crate::table::failures::Outcome;
+use crate::table::{Failure, ModelRow, Searched};
 
 /// A check before it has run.
 #[non_exhaustive]
@@ -210,7 +210,7 @@ mod tests {
         });
         let outcomes = Batch::new(true, false).run(&checks, 1);
         assert!(outcomes[0].row.passed() && !outcomes[0].row.exhausted);
-        let repeat = crate::report::failures::verify_command(&outcomes[1].row);
+        let repeat = crate::table::failures::verify_command(&outcomes[1].row);
         assert!(repeat.ends_with("cargo verify labs kv::basic --exact --seeds 7"));
         assert!(!outcomes[1].row.passed());
     }

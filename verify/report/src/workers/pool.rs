@@ -9,7 +9,8 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
-use crate::report::{layout, thousands};
+use crate::output::layout;
+use crate::output::words::thousands;
 
 /// Without a terminal, the running jobs are printed after this time without a line. The time then
 /// doubles, up to `MAX_QUIET`, so that the progress of a run takes few lines.

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, unbounded};
 use serde::{Deserialize, Serialize};
 
-use crate::report::diagram::Diagram;
-use crate::report::places::Places;
+use crate::diagram::Diagram;
+use crate::table::places::Places;
 
 /// How often the parent checks whether a process must end. Time without progress is counted in
 /// ticks, so a suspended machine causes no failure.

@@ -1,7 +1,9 @@
 //! Turns the result of a process into a row.
 
 use super::{Ended, WorkerMessage, spread};
-use crate::report::{Failure, ModelRow, Searched, failures, layout, thousands};
+use crate::output::layout;
+use crate::output::words::thousands;
+use crate::table::{Failure, ModelRow, Searched, failures};
 
 /// Whether the row belongs to a model of threads, not to an exploration.
 pub fn is_of_threads(row: &ModelRow) -> bool {

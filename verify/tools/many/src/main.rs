@@ -6,9 +6,6 @@ mod processes;
 mod programs;
 mod progress;
 mod runs;
-// Not the whole package `biglock-verify-report`, which takes long to compile.
-#[path = "../../report/src/suggestions.rs"]
-mod suggestions;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -4,7 +4,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use crate::arguments::Arguments;
-use crate::suggestions::nothing_is_called;
+use suggestions::nothing_is_called;
+
+// Not the whole package `biglock-verify-report`, which takes long to compile.
+#[path = "../../../report/src/suggestions.rs"]
+mod suggestions;
 
 /// A test.
 #[derive(Clone, Debug, PartialEq, Eq)]

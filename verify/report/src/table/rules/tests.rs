@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{Rule, by_rule, limits, rules, stands_for, summary, tests_in, text};
-use crate::report::{Golden, ModelRow, Searched};
+use crate::table::{Golden, ModelRow, Searched};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")

@@ -1,7 +1,10 @@
-//! The style sheet of a diagram that is a file of its own. Many viewers know no CSS variables, so it
-//! has none.
+//! The style sheet of a diagram. Many viewers know no CSS variables, so a diagram that is a file of
+//! its own gets a copy without them.
 
 use std::collections::BTreeMap;
+
+/// The style sheet of a diagram, with a light and a dark theme.
+pub const STYLE: &str = include_str!("style.css");
 
 /// What begins the dark theme.
 const DARK: &str = "@media screen and (prefers-color-scheme: dark)";
@@ -56,7 +59,7 @@ fn colored(rule: &str, colors: &Colors<'_>) -> String {
 
 #[test]
 fn the_style_of_a_file_has_the_colors_of_both_themes_and_no_variable() {
-    let style = without_variables(super::STYLE);
+    let style = without_variables(STYLE);
     assert!(!style.contains("var(") && !style.contains("--"), "{style}");
     let (light, dark) = style.split_once(DARK).unwrap();
     for (part, ink, wake) in [(light, "#1f2328", "#9a4a00"), (dark, "#e3e8ee", "#f0a35e")] {

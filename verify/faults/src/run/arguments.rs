@@ -1,0 +1,61 @@
+//! The command line.
+
+use std::path::PathBuf;
+
+use clap::Parser;
+
+use super::plan::Kind;
+
+/// Runs real nodes on a faulty network, faulty disks and faulty machines, and checks that all
+/// replies to clients are linearizable.
+///
+/// Everything happens in namespaces that end with this program: it changes no interface, mount or
+/// clock of the machine. All choices come from the printed seed. Their exact timing differs from
+/// run to run.
+///
+/// The exit status is 1 if a check fails. The logs of the nodes are kept then.
+#[derive(Debug, Parser)]
+#[command(name = "just faults", max_term_width = 100)]
+pub struct Args {
+    /// How long to disturb the cluster, in minutes
+    #[arg(long, value_name = "N", default_value_t = 5.0, value_parser = minutes)]
+    pub(super) minutes: f64,
+    /// Repeats the choices of an earlier run [default: random]
+    #[arg(long, value_name = "N")]
+    pub(super) seed: Option<u64>,
+    /// The number of nodes: 3 to 7
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(3..=7))]
+    pub(super) nodes: u8,
+    /// The number of clients: 1 to 64
+    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub(super) clients: u8,
+    /// Only these kinds of faults, with commas between them
+    #[arg(long, value_name = "KIND", value_enum, value_delimiter = ',')]
+    pub(super) only: Vec<Kind>,
+    /// Record the state of each node after each critical section, and check the records against the
+    /// specification of Raft at the end
+    #[arg(long)]
+    pub(super) trace: bool,
+    /// The program `biglock` to test [default: the one beside this program]
+    #[arg(long, value_name = "PATH")]
+    pub(super) program: Option<PathBuf>,
+    /// Start the nodes with this older program, and replace it node by node, for as long as that
+    /// takes
+    #[arg(long, value_name = "PATH")]
+    pub(super) upgrade_from: Option<PathBuf>,
+    /// Where to keep the logs of a failed run
+    #[arg(long, value_name = "DIR", default_value = "target/faults")]
+    pub(super) logs: PathBuf,
+    /// Set when this program has started itself in its namespaces
+    #[arg(long, hide = true)]
+    pub(super) inside: bool,
+}
+
+fn minutes(text: &str) -> Result<f64, String> {
+    match text.parse() {
+        Ok(minutes) if f64::is_normal(minutes) && (0.0..=10_000.0).contains(&minutes) => {
+            Ok(minutes)
+        }
+        _ => Err("the number of minutes must be greater than 0, for example 0.5".into()),
+    }
+}

@@ -1,0 +1,72 @@
+//! The frame of a page, and the elements that all pages use.
+
+use maud::{DOCTYPE, Markup, PreEscaped, html};
+use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+
+use crate::diagram::{self, Diagram};
+
+const STYLE: &str = include_str!("style.css");
+
+/// The title identifies the pages that this program wrote.
+pub(super) const OURS: &str = "<title>Biglock";
+
+pub(super) fn page(title: &str, body: Markup) -> String {
+    let page = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (title) }
+                style { (PreEscaped(STYLE)) (PreEscaped(diagram::STYLE)) }
+            }
+            body { main { h1 { (title) } (body) } }
+        }
+    };
+    page.into_string() + "\n"
+}
+
+pub(super) fn linked(names: &[&str]) -> Markup {
+    html! {
+        @for (nth, name) in names.iter().enumerate() {
+            @if nth > 0 { ", " }
+            a href={ "#" (name) } { (name) }
+        }
+    }
+}
+
+/// A diagram, with its text version.
+pub(super) fn shown(name: &str, drawing: Option<&Diagram>, text: Option<&str>) -> Markup {
+    html! {
+        @if let Some(drawing) = drawing {
+            figure.wide[drawing.is_wide()] {
+                div.scroll tabindex="0" role="region" aria-label={ "Diagram of " (name) } { (drawing.svg(name)) }
+                figcaption { (name) ". " a href={ (name) ".svg" } { "Diagram as SVG" } }
+            }
+            @if let Some(text) = text {
+                details.text { summary { "Diagram as text" } (plain(text)) }
+            }
+        } @else if let Some(text) = text {
+            (plain(text))
+        }
+    }
+}
+
+pub(super) fn plain(text: &str) -> Markup {
+    html! { pre { code { @for line in text.lines() { span { (line) "\n" } } } } }
+}
+
+/// Renders the Markdown of a bug's page. Links become plain text because their targets are not in
+/// the report. HTML is escaped.
+pub(super) fn markdown(text: &str, inline: bool) -> Markup {
+    let events = Parser::new_ext(text, Options::ENABLE_TABLES).filter_map(|event| match event {
+        Event::Start(Tag::Link { .. } | Tag::Image { .. })
+        | Event::End(TagEnd::Link | TagEnd::Image) => None,
+        Event::Start(Tag::Paragraph) | Event::End(TagEnd::Paragraph) if inline => None,
+        Event::Html(html) | Event::InlineHtml(html) => Some(Event::Text(html)),
+        event => Some(event),
+    });
+    let mut out = String::new();
+    pulldown_cmark::html::push_html(&mut out, events);
+    PreEscaped(out)
+}

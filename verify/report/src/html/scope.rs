@@ -1,0 +1,46 @@
+//! Which checks a run includes.
+
+use maud::{Markup, html};
+
+use crate::catalogue::Bug;
+use crate::output::words::many;
+use crate::table::rules::Rule;
+
+/// What the page states about the run, apart from the rows.
+#[derive(Clone, Debug, Default)]
+pub struct Scope {
+    /// The command as typed.
+    pub command: String,
+    /// The name filter, if there was one.
+    pub filter: Option<String>,
+    /// Whether the filter was a whole name.
+    pub exact: bool,
+    /// The number of checks that the filter excluded.
+    pub others: usize,
+    /// Deep searches that did not run.
+    pub deep: Vec<String>,
+    /// Models that no longer exist but still have an expected count.
+    pub gone: Vec<String>,
+    /// The rules that the models check. Empty for the checks of a user's program.
+    pub rules: Vec<Rule>,
+    /// The known bugs with their pages. Empty for the checks of a user's program.
+    pub bugs: Vec<Bug>,
+    /// The file with the expected counts.
+    pub golden: String,
+}
+
+pub(super) fn not_run(scope: &Scope) -> Markup {
+    html! {
+        "Not run: "
+        @match &scope.filter {
+            Some(name) if scope.exact => { (many(scope.others as u64, "other check")) ", whose name is not " q { (name) } "." }
+            Some(part) => { (many(scope.others as u64, "other check")) ", whose name does not contain " q { (part) } "." }
+            None if scope.others > 0 => { (many(scope.others as u64, "other check")) "." }
+            None if scope.deep.is_empty() => { "none; every check ran." }
+            None => { "the deep searches (" (scope.deep.join(", ")) "). All others ran." }
+        }
+        @if scope.filter.is_some() && !scope.deep.is_empty() {
+            " Also not run: the deep searches (" (scope.deep.join(", ")) ")."
+        }
+    }
+}

@@ -1,0 +1,14 @@
+//! The results of a run as rows, and their tables for the terminal.
+
+pub mod failures;
+mod former_messages;
+pub mod places;
+mod rows;
+pub mod rules;
+mod search_sizes;
+pub mod summary;
+mod terminal;
+
+pub use rows::{BugRow, Failure, ModelRow, PASSES, ROW, Searched};
+pub use search_sizes::Golden;
+pub use terminal::{bug_table, model_table};
