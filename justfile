@@ -46,15 +46,15 @@ tlc *CONFIGS:
 
 # Run the tests under ThreadSanitizer: `just tsan node`. Needs `rustup component add rust-src`.
 tsan *TESTS:
-    verify/tsan/check "$@"
+    verify/tools/tsan/check "$@"
 
 # Check the HTML report in a browser and in print: `just look DIR`. Needs Chromium and pdftotext.
 look *DIR:
-    verify/look/check "$@"
+    verify/tools/browser/check "$@"
 
 # Fail if the tests miss a change of the core. Takes hours; needs cargo-mutants and cargo-nextest.
 mutants *ARGS:
-    verify/mutants/check "$@"
+    verify/tools/mutants/check "$@"
 
 # Check formatting and lints, in the normal and in the checked build.
 lint:
@@ -63,3 +63,42 @@ lint:
 # Run everything that must pass before a change is merged.
 ci:
     .ci/run
+
+# Retired recipes. Each runs its replacement after a note, so that old scripts work.
+
+_retired NAME REPLACEMENT:
+    @echo "note: \`just $1\` is retired. Running \`$2\`." >&2
+
+[private]
+bugs *ARGS: (_retired "bugs" "cargo verify bugs")
+    @cargo verify bugs "$@"
+
+[private]
+cases *ARGS: (_retired "cases" "cargo cases")
+    @cargo cases "$@"
+
+[private]
+check: (_retired "check" "cargo check --workspace --all-targets --all-features")
+    @cargo check --workspace --all-targets --all-features
+
+[private]
+doc: (_retired "doc" "cargo doc --workspace --no-deps --features biglock/redb --open")
+    @cargo doc --workspace --no-deps --features biglock/redb --open
+
+[private]
+peers *ARGS: (_retired "peers" "cd benches/peers && cargo bench --")
+    @cd benches/peers && cargo bench -- "$@"
+
+[private]
+service *ARGS: (_retired "service" "cd verify/examples/service && cargo interleave")
+    @cd verify/examples/service && cargo interleave "$@"
+
+# These two aliases of cargo print the note themselves.
+
+[private]
+schedules *ARGS:
+    @cargo schedules "$@"
+
+[private]
+schedules-cases *ARGS:
+    @cargo schedules-cases "$@"

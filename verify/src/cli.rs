@@ -9,6 +9,8 @@ mod bugs;
 #[cfg(biglock_loom)]
 mod command;
 #[cfg(biglock_loom)]
+mod context;
+#[cfg(biglock_loom)]
 mod counts;
 #[cfg(biglock_loom)]
 mod course_summary;
@@ -16,6 +18,8 @@ mod course_summary;
 mod jobs;
 #[cfg(biglock_loom)]
 mod labs;
+#[cfg(any(biglock_loom, test))]
+mod retired;
 #[cfg(biglock_loom)]
 mod search;
 #[cfg(biglock_loom)]

@@ -169,27 +169,15 @@ enum Command {
         #[arg(long, value_name = "S", requires = "programs")]
         seed: Option<u64>,
     },
-    #[command(hide = true)]
-    Schedules {
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        _rest: Vec<String>,
-    },
-    #[command(hide = true)]
-    SchedulesCases {
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        _rest: Vec<String>,
-    },
 }
 
-/// Flags of earlier releases that are subcommands now, or were removed.
+/// Flags of earlier releases that are subcommands now.
 #[derive(Debug, Args)]
 struct Former {
     #[arg(long, hide = true)]
     bugs: bool,
     #[arg(long, hide = true)]
     also: bool,
-    #[arg(long, hide = true)]
-    measure: bool,
     #[arg(long, hide = true)]
     ledger: bool,
     #[arg(long, hide = true, value_name = "FILE", num_args = 1..)]
@@ -254,21 +242,15 @@ pub enum Task {
     Audit,
 }
 
-const SCHEDULES: &str = "random schedules were removed: no known bug needs them. `cargo verify` searches every \
-     schedule of its models, `cargo verify labs --seeds 1-100` simulates whole clusters";
-const MEASURE: &str = "--measure was removed: how hard a known bug is to find is no longer measured. \
-     `cargo verify bugs --also` runs every check that the page of a bug names";
-
 impl Arguments {
     /// The task, and how to run and report it.
     ///
     /// # Errors
-    /// If the arguments contradict each other, or name something that was removed.
+    /// If the arguments contradict each other.
     pub fn task(self) -> Result<(Task, Options), String> {
         let Former {
             bugs,
             also,
-            measure,
             ledger,
             trace,
             differential,
@@ -276,9 +258,6 @@ impl Arguments {
             seeds,
         } = self.former;
         let deep = self.deep;
-        if measure {
-            return Err(MEASURE.into());
-        }
         let is_former = bugs || !trace.is_empty() || differential.is_some() || seeds.is_some();
         // `course` and `orders` were names of searches, so these two flags may precede them.
         let is_search = matches!(
@@ -367,9 +346,6 @@ impl Arguments {
                 seed,
             }) => (None, Task::Compare { programs, seed }),
             Some(Command::Audit { .. }) => (None, Task::Audit),
-            Some(Command::Schedules { .. } | Command::SchedulesCases { .. }) => {
-                return Err(SCHEDULES.into());
-            }
         };
         let output = self.output;
         let options = Options {
@@ -551,18 +527,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_retired_names_its_replacement() {
-        for line in ["schedules --runs 10", "schedules-cases --run-ignored all"] {
-            assert!(
-                task(line).unwrap_err().contains("cargo verify labs"),
-                "{line}"
-            );
-        }
-        assert!(
-            task("--bugs --measure")
-                .unwrap_err()
-                .contains("bugs --also")
+    fn the_replacement_of_a_retired_command_is_a_task() {
+        let task = |line: &str| {
+            let words: Vec<_> = line.split(' ').map(Into::into).collect();
+            let replacement = crate::cli::retired::replacement(&words).unwrap().unwrap();
+            Arguments::parse_from(replacement.words).task().unwrap().0
+        };
+        assert_eq!(
+            task("verify schedules --runs 9 --json x"),
+            Task::Labs(1..=9)
         );
+        assert_eq!(task("verify --bugs --measure"), Task::Bugs { also: true });
+        let blessed = task("verify --bugs --measure --bless");
+        assert_eq!(blessed, Task::Bugs { also: false });
     }
 
     #[test]

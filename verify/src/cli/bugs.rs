@@ -7,7 +7,7 @@ use crate::html_report::Scope;
 use crate::report::{BugRow, ModelRow, bug_table, layout, many, that_were_found};
 use crate::workers::spread;
 
-use super::command::{print_list, print_report, root, scope, typed};
+use super::context::{print_list, print_report, root, scope, typed};
 use super::jobs::Job;
 use super::options::Options;
 

@@ -1,16 +1,16 @@
 //! Runs the task that the arguments of `cargo verify` name.
 
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::process::{Command, ExitCode};
 
 use clap::Parser;
 
 use super::arguments::{Arguments, Selection, Task};
+use super::context::{COUNT_FILES, root};
 use super::options::Options;
-use super::{audit, bugs, counts, labs, search, worker};
+use super::{audit, bugs, labs, retired, search, worker};
 use crate::bugs::catalogue;
-use crate::html_report::{Report, Scope};
 use crate::loom::stack_reuse::{self, StackReuse};
 use crate::report::check_writable::try_to_write;
 use crate::report::layout;
@@ -22,7 +22,17 @@ use crate::spec::trace::{self, Wrong};
 /// The exit status is 0 if every check passed, 1 if a check failed, 2 if the arguments were wrong.
 pub fn main(stacks: StackReuse) -> ExitCode {
     stack_reuse::provide(stacks);
-    let arguments = Arguments::parse();
+    // The command line of cargo that calls this program.
+    let mut words = vec![OsString::from("verify")];
+    words.extend(std::env::args_os().skip(1));
+    if let Some(replacement) = retired::replacement(&words).unwrap_or_else(|wrong| wrong.exit()) {
+        eprintln!("{}", layout::wrap(&replacement.note()));
+        words = replacement.words;
+        if words[0] != "verify" {
+            return run_cargo(&words);
+        }
+    }
+    let arguments = Arguments::parse_from(words);
     if let Some(status) = worker::run(&arguments.worker, arguments.search.fresh_stacks) {
         return status;
     }
@@ -31,6 +41,18 @@ pub fn main(stacks: StackReuse) -> ExitCode {
         Ok(false) => ExitCode::FAILURE,
         Err(wrong) => {
             eprintln!("{}", layout::wrap(&format!("cargo verify: {wrong}")));
+            ExitCode::from(2)
+        }
+    }
+}
+
+/// Runs cargo with these arguments, and returns its exit status.
+fn run_cargo(words: &[OsString]) -> ExitCode {
+    let cargo = std::env::var_os("CARGO").unwrap_or("cargo".into());
+    match Command::new(cargo).args(words).status() {
+        Ok(status) => ExitCode::from(status.code().map_or(1, |code| code as u8)),
+        Err(why) => {
+            eprintln!("cargo verify: cannot run cargo: {why}");
             ExitCode::from(2)
         }
     }
@@ -73,7 +95,7 @@ fn try_outputs(task: &Task, options: &Options) -> Result<(), String> {
         }
         return Ok(());
     }
-    counts::FILES
+    COUNT_FILES
         .iter()
         .try_for_each(|path| try_to_write(&root().join(path)))
 }
@@ -91,43 +113,4 @@ fn check_traces(files: &[PathBuf]) -> Result<bool, String> {
         Err(Wrong::File(why)) => return Err(why),
     }
     Ok(true)
-}
-
-/// The checkout from which this program was built.
-pub(super) fn root() -> &'static Path {
-    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
-}
-
-/// What a report states about this call.
-pub(super) fn scope(options: &Options) -> Scope {
-    Scope {
-        command: typed(),
-        filter: options.filter.clone(),
-        exact: options.exact,
-        golden: counts::FILES[0].into(),
-        ..Scope::default()
-    }
-}
-
-/// The command as the user typed it.
-pub(super) fn typed() -> String {
-    let words = std::env::args().skip(1);
-    words.fold("cargo verify".into(), |all, word| all + " " + &word)
-}
-
-/// Prints one line for each item, until the reader of a pipe has closed it.
-pub(super) fn print_list(lines: impl Iterator<Item = String>) {
-    let mut out = io::stdout().lock();
-    for line in lines {
-        if writeln!(out, "{line}").is_err() {
-            break;
-        }
-    }
-}
-
-pub(super) fn print_report(report: &Report, pictures: impl IntoIterator<Item = String>) {
-    for name in pictures {
-        println!("Diagram of {name}: {}", report.file(&name).display());
-    }
-    println!("Report: {}", report.page().display());
 }

@@ -2,12 +2,9 @@
 
 use std::fs;
 
-use super::command::root;
+use super::context::{COUNT_FILES, root};
 use super::jobs::all_names;
 use crate::report::{Golden, ModelRow};
-
-/// Where the numbers of executions, and of states, are stored.
-pub(super) const FILES: [&str; 2] = ["verify/data/models.golden", "verify/data/orders.golden"];
 
 /// The cost of a search without a stored count.
 const UNKNOWN_COST: u64 = 20_000;
@@ -21,7 +18,7 @@ fn read(file: &str) -> String {
 
 /// The counts of both files.
 pub(super) fn stored() -> Golden {
-    Golden::parse(&FILES.map(read).join("\n"))
+    Golden::parse(&COUNT_FILES.map(read).join("\n"))
 }
 
 /// An estimate of the run time of a search, in executions of a model.
@@ -46,7 +43,7 @@ pub(super) fn compare(rows: &[ModelRow], bless: bool) -> Result<Option<String>, 
             .iter()
             .cloned()
             .partition(|row| row.level == "messages");
-        for (file, rows) in FILES.into_iter().zip([models, orders]) {
+        for (file, rows) in COUNT_FILES.into_iter().zip([models, orders]) {
             let mut counts = Golden::parse(&read(file));
             counts.bless(&rows, exists);
             fs::write(root().join(file), counts.print()).map_err(|e| format!("{file}: {e}"))?;

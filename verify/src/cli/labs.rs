@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::command::print_list;
+use super::context::print_list;
 use super::counts::SEED_COST;
 use crate::cli::options::Options;
 use crate::loom::in_process::broke;

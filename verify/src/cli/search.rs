@@ -4,7 +4,7 @@ use biglock_verify_report::coverage::Coverage;
 use biglock_verify_report::goal_pictures::{self, Drawn};
 
 use super::arguments::{SearchFlags, Selection};
-use super::command::{print_list, print_report, root, scope, typed};
+use super::context::{print_list, print_report, root, scope, typed};
 use super::jobs::{Job, all_names, deep_names};
 use super::options::Options;
 use super::{counts, course_summary, labs};

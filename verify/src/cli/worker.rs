@@ -18,6 +18,7 @@ use crate::loom::stack_reuse;
 
 /// Arguments that only this program passes to itself.
 #[derive(Debug, clap::Args)]
+#[group(skip)]
 pub struct Arguments {
     /// Run programs for the comparison of this name.
     #[arg(long = "worker", hide = true, value_name = "CHECK")]

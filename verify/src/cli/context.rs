@@ -1,0 +1,50 @@
+//! What all tasks share: the checkout, the command as typed, and standard output.
+
+use std::io::{self, Write};
+use std::path::Path;
+
+use super::options::Options;
+use crate::html_report::{Report, Scope};
+
+/// Where the numbers of executions, and of states, are stored.
+pub(super) const COUNT_FILES: [&str; 2] =
+    ["verify/data/models.golden", "verify/data/orders.golden"];
+
+/// The checkout from which this program was built.
+pub(super) fn root() -> &'static Path {
+    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."))
+}
+
+/// What a report states about this call.
+pub(super) fn scope(options: &Options) -> Scope {
+    Scope {
+        command: typed(),
+        filter: options.filter.clone(),
+        exact: options.exact,
+        golden: COUNT_FILES[0].into(),
+        ..Scope::default()
+    }
+}
+
+/// The command as the user typed it.
+pub(super) fn typed() -> String {
+    let words = std::env::args().skip(1);
+    words.fold("cargo verify".into(), |all, word| all + " " + &word)
+}
+
+/// Prints one line for each item, until the reader of a pipe has closed it.
+pub(super) fn print_list(lines: impl Iterator<Item = String>) {
+    let mut out = io::stdout().lock();
+    for line in lines {
+        if writeln!(out, "{line}").is_err() {
+            break;
+        }
+    }
+}
+
+pub(super) fn print_report(report: &Report, pictures: impl IntoIterator<Item = String>) {
+    for name in pictures {
+        println!("Diagram of {name}: {}", report.file(&name).display());
+    }
+    println!("Report: {}", report.page().display());
+}

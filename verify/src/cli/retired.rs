@@ -1,0 +1,171 @@
+//! Translates retired commands into those that replace them, so that old scripts work.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::{Parser, value_parser};
+
+/// The command that runs in place of a retired one.
+#[derive(Debug)]
+pub(super) struct Replacement {
+    /// The arguments of cargo.
+    pub(super) words: Vec<OsString>,
+    why: &'static str,
+}
+
+impl Replacement {
+    /// The note for the user.
+    pub(super) fn note(&self) -> String {
+        let words = self.words.iter().map(|word| word.to_string_lossy());
+        let words: Vec<_> = words.collect();
+        format!("note: {}. Running `cargo {}`.", self.why, words.join(" "))
+    }
+}
+
+/// The replacement for these arguments of cargo, which start with `verify`. `None` unless they name
+/// a retired command.
+///
+/// # Errors
+/// If the retired command would have rejected them.
+pub(super) fn replacement(words: &[OsString]) -> Result<Option<Replacement>, clap::Error> {
+    Ok(match words.get(1).and_then(|word| word.to_str()) {
+        Some("schedules") => Some(Schedules::try_parse_from(&words[1..])?.replacement()),
+        Some("schedules-cases") => Some(cases(&words[2..])),
+        _ if words.iter().any(|word| word == "--measure") => Some(measure(words)),
+        _ => None,
+    })
+}
+
+/// Retired: simulates random clusters with `cargo verify labs` instead.
+#[derive(Debug, Parser)]
+#[command(name = "cargo schedules", bin_name = "cargo schedules")]
+struct Schedules {
+    /// The number of seeds.
+    #[arg(long, value_name = "N", default_value_t = 1000)]
+    #[arg(value_parser = value_parser!(u32).range(1..))]
+    runs: u32,
+    /// Selects the range of seeds.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    seed: u64,
+    /// No effect: each seed chooses the size of its cluster.
+    #[arg(long, value_name = "N", value_delimiter = ',')]
+    #[arg(value_parser = value_parser!(u64).range(1..=9))]
+    nodes: Vec<u64>,
+    /// No effect: each seed chooses the order of events.
+    #[arg(long, value_delimiter = ',', value_parser = ["random", "pct"])]
+    scheduler: Vec<String>,
+    /// Write the result to this file, as a JSON array.
+    #[arg(long, value_name = "PATH")]
+    json: Option<PathBuf>,
+}
+
+impl Schedules {
+    fn replacement(self) -> Replacement {
+        // The ranges of two values of `--seed` do not overlap. The remainder avoids an overflow.
+        let runs = u64::from(self.runs);
+        let skipped = self.seed.wrapping_sub(1) % (1 << 32) * runs;
+        let (from, to) = (skipped + 1, skipped + runs);
+        let line = format!("verify labs swarm::any_faults --exact --seeds {from}-{to}");
+        let mut words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+        if let Some(file) = self.json {
+            words.extend(["--json".into(), file.into()]);
+        }
+        let why = "`cargo schedules` is retired, and --nodes and --scheduler have no effect";
+        Replacement { words, why }
+    }
+}
+
+/// Passes the arguments to nextest, for the cases that are ranges of seeds.
+fn cases(arguments: &[OsString]) -> Replacement {
+    let mut words = Vec::from(["cases", "-E", "test(/^seeds-/)"].map(OsString::from));
+    words.extend(arguments.iter().map(|word| match word.to_str() {
+        Some(filter) if names_a_former_case(filter) => "seeds-".into(),
+        _ => word.clone(),
+    }));
+    let why = "`cargo schedules-cases` is retired";
+    Replacement { words, why }
+}
+
+/// Whether this is a filter for names such as `schedules-5-pct-seed-1`, and no option or number.
+fn names_a_former_case(word: &str) -> bool {
+    let is_name = |part: &str| ["schedules", "random", "pct", "seed"].contains(&part);
+    let is_known = |part: &str| is_name(part) || part.bytes().all(|it| it.is_ascii_digit());
+    !word.starts_with('-') && word.split('-').any(is_name) && word.split('-').all(is_known)
+}
+
+/// `--measure` ran every check that finds a bug, as `--also` does. `--bless` excludes `--also`.
+fn measure(given: &[OsString]) -> Replacement {
+    let mut words = given.to_vec();
+    words.retain(|word| word != "--measure");
+    if !words.iter().any(|word| word == "--bless") {
+        words.push("--also".into());
+    }
+    let why = "--measure is retired: how hard a bug is to find is no longer measured";
+    Replacement { words, why }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::simulator::lab;
+
+    fn replace(line: &str) -> Result<Option<Replacement>, clap::Error> {
+        let words = ["verify"].into_iter().chain(line.split_whitespace());
+        replacement(&words.map(OsString::from).collect::<Vec<_>>())
+    }
+
+    fn assert_runs(retired: &str, now: &str) {
+        let note = replace(retired).unwrap().expect(retired).note();
+        assert!(note.ends_with(&format!("`cargo {now}`.")), "{note}");
+    }
+
+    #[test]
+    fn schedules_become_seeds_of_a_swarm_test() {
+        assert!(lab::find("swarm::any_faults").is_some());
+        for (arguments, seeds) in [
+            ("", "1-1000"),
+            ("--runs 10 --seed 2 --nodes 5,7 --scheduler pct", "11-20"),
+            ("--runs=1 --json rows.json", "1-1 --json rows.json"),
+            ("--seed 0 --runs 1", "4294967296-4294967296"),
+            (
+                "--seed 0 --runs 4294967295",
+                "18446744065119617026-18446744069414584320",
+            ),
+        ] {
+            let now = format!("verify labs swarm::any_faults --exact --seeds {seeds}");
+            assert_runs(&format!("schedules {arguments}"), &now);
+        }
+        for wrong in ["--runs 0", "--nodes 10", "--scheduler fair", "--seeds 1"] {
+            replace(&format!("schedules {wrong}")).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn cases_of_schedules_become_those_of_seeds() {
+        for (arguments, now) in [
+            ("--run-ignored all -j 2", "--run-ignored all -j 2"),
+            ("--partition hash:1/4", "--partition hash:1/4"),
+            ("schedules-5-pct-seed-1 random", "seeds- seeds-"),
+        ] {
+            let now = format!("cases -E test(/^seeds-/) {now}");
+            assert_runs(&format!("schedules-cases {arguments}"), &now);
+        }
+    }
+
+    #[test]
+    fn measuring_runs_all_checks_of_a_bug() {
+        assert_runs(
+            "--bugs --measure K2 --exact",
+            "verify --bugs K2 --exact --also",
+        );
+        assert_runs("bugs --measure", "verify bugs --also");
+        assert_runs("--bugs --measure --bless", "verify --bugs --bless");
+    }
+
+    #[test]
+    fn other_commands_stay() {
+        for line in ["", "votes --show", "bugs --also", "labs schedules"] {
+            assert!(replace(line).unwrap().is_none(), "{line}");
+        }
+    }
+}
