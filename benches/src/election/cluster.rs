@@ -1,0 +1,234 @@
+//! Clusters of real nodes with all their threads, in which the benchmark triggers each election.
+//!
+//! Every node has its own manual clock. Advancing the candidate's clock fires its election
+//! deadline. The clocks of the other nodes stand still, so no other deadline, heartbeat or
+//! retransmission can interfere. The monitor's broadcast wakes the election thread, instead of a
+//! timer.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use biglock::raft::majority;
+use biglock::{Clock, Node, Outside};
+use tempfile::TempDir;
+
+use crate::election::progress::{Progress, ProgressObserver};
+use crate::election::step_trace::Trace;
+use crate::election::{Election, ROUND_TIMEOUT, Rejected};
+use crate::support::nodes::{Store, Wire, config, start, store, transports};
+use crate::support::stopwatch::{Moment, SILENCE, keep_silent, now};
+
+/// A thread that has something to do runs within this time.
+const LATE: Duration = Duration::from_millis(100);
+
+/// Before an election, the candidate's clock stands this far before its deadline.
+const LAST_STEP: Duration = Duration::from_nanos(1);
+
+/// The configuration of a cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct Setup {
+    /// Number of nodes.
+    pub nodes: usize,
+    /// Whether pre-vote is on.
+    pub pre_vote: bool,
+    /// The transport.
+    pub wire: Wire,
+    /// The storage.
+    pub store: Store,
+}
+
+impl Setup {
+    /// Request rounds of an election: one, or two with pre-vote.
+    pub fn rounds(&self) -> usize {
+        1 + usize::from(self.pre_vote)
+    }
+}
+
+/// A cluster of real nodes.
+pub struct Cluster {
+    setup: Setup,
+    nodes: Vec<Node>,
+    progress: Arc<Progress>,
+    outside: Outside,
+    term: u64,
+    leader: Option<usize>,
+    _folder: TempDir,
+}
+
+impl Cluster {
+    /// Starts the nodes, with their files in a new folder under `scratch`.
+    pub fn start(setup: Setup, scratch: &Path) -> Cluster {
+        Cluster::with(setup, scratch, None)
+    }
+
+    /// The same, and records every step of every thread.
+    pub fn traced(setup: Setup, scratch: &Path, trace: &Trace) -> Cluster {
+        Cluster::with(setup, scratch, Some(trace))
+    }
+
+    fn with(setup: Setup, scratch: &Path, trace: Option<&Trace>) -> Cluster {
+        let folder = TempDir::new_in(scratch).expect("a temporary folder");
+        let progress = Arc::new(Progress::new(setup.nodes));
+        let nodes = transports(setup.wire, setup.nodes)
+            .into_iter()
+            .enumerate()
+            .map(|(node, transport)| {
+                let observer = ProgressObserver {
+                    node,
+                    progress: progress.clone(),
+                };
+                let mut config = config(node, setup.nodes);
+                config.pre_vote = setup.pre_vote;
+                config.clock = Clock::manual();
+                let storage = store(setup.store, folder.path(), node);
+                match trace {
+                    None => start(config, storage, transport, Arc::new(observer)),
+                    Some(trace) => {
+                        let (transport, storage) =
+                            (trace.on(node, transport), trace.on(node, storage));
+                        let observer = Arc::new(trace.on(node, observer));
+                        start(config, Box::new(storage), Arc::new(transport), observer)
+                    }
+                }
+            })
+            .collect();
+        let mut cluster = Cluster {
+            setup,
+            nodes,
+            progress,
+            outside: Outside::claim("bench"),
+            term: 0,
+            leader: None,
+            _folder: folder,
+        };
+        cluster.settle();
+        // A warm-up, while some threads are still starting. The next call reports any lasting
+        // error.
+        let _ = cluster.elect();
+        cluster
+    }
+
+    /// Runs one election and prepares the cluster for the next.
+    ///
+    /// # Errors
+    /// If the election was not valid. This cluster can't be used any more then.
+    pub fn elect(&mut self) -> Result<Election, Rejected> {
+        self.fire().map(|(election, _)| election)
+    }
+
+    /// The same. Also returns the index of the candidate, and when its deadline fired.
+    ///
+    /// # Errors
+    /// As [`elect`](Cluster::elect).
+    pub fn fire(&mut self) -> Result<(Election, (usize, Moment)), Rejected> {
+        let Setup { nodes, .. } = self.setup;
+        let candidate = self.candidate();
+        let term = self.term + 1;
+        // Each request round and the announcement: one message to every other node, and one reply.
+        let messages = 2 * (nodes - 1) * (self.setup.rounds() + 1);
+        self.progress.expect(messages);
+        let monitor = self.nodes[candidate].internals().monitor();
+        let deadline = monitor.clock().now() + LAST_STEP;
+
+        let fired = now();
+        monitor.tick(&mut self.outside, deadline);
+        while self.progress.handled() < messages {
+            if now().since(fired) > ROUND_TIMEOUT {
+                return Err(self.rejected("a message was lost", messages));
+            }
+            thread::park_timeout(ROUND_TIMEOUT);
+        }
+
+        self.term = term;
+        self.leader = Some(candidate);
+        self.settle();
+        if self.progress.handled() != messages {
+            return Err(self.rejected("there was more than one campaign", messages));
+        }
+        let mut knew = Vec::with_capacity(nodes);
+        for node in 0..nodes {
+            let Some(moment) = self.progress.knew(node, term) else {
+                return Err(self.rejected("a node missed the leader of this term", messages));
+            };
+            knew.push(moment);
+        }
+        let leader = knew[candidate].since(fired);
+        knew.sort_unstable();
+        let election = Election {
+            leader,
+            majority: knew[majority(nodes) - 1].since(fired),
+        };
+        Ok((election, (candidate, fired)))
+    }
+
+    fn rejected(&self, why: &str, messages: usize) -> Rejected {
+        let status = |node: &Node| node.status().to_string();
+        let status: Vec<String> = self.nodes.iter().map(status).collect();
+        let handled = self.progress.handled();
+        let status = status.join("; ");
+        Rejected(format!("{why}: {handled} of {messages} messages; {status}"))
+    }
+
+    /// Brings the nodes into the state after a leader's failure, then pauses for [`SILENCE`].
+    ///
+    /// No follower has received a message of the leader for the shortest election timeout. The old
+    /// leader has stepped down because no majority replied, so it votes like the others.
+    fn settle(&mut self) {
+        for index in 0..self.nodes.len() {
+            if self.leader == Some(index) {
+                self.end_leadership(index);
+            }
+            // The election deadline of the old leader is then as old as those of the others. So a
+            // vote postpones it, as with clocks that run, and its election thread need not wake up.
+            self.pass(index, shortest());
+        }
+        self.approach_deadline();
+        keep_silent(SILENCE);
+    }
+
+    /// The index of the next candidate.
+    fn candidate(&self) -> usize {
+        self.leader
+            .map_or(0, |leader| (leader + 1) % self.nodes.len())
+    }
+
+    /// Lets the candidate's earlier timers fire before the election, as with a clock that runs.
+    fn approach_deadline(&mut self) {
+        let candidate = self.candidate();
+        let monitor = self.nodes[candidate].internals().monitor();
+        let left = monitor.enter(&mut self.outside, "look at the deadline", |section| {
+            let deadline = section.raft.election_deadline();
+            deadline.map_or(Duration::ZERO, |deadline| deadline.since(section.now()))
+        });
+        self.pass(candidate, left.saturating_sub(LAST_STEP));
+    }
+
+    /// Lets time pass until one of the leader's own threads has stepped down.
+    fn end_leadership(&mut self, leader: usize) {
+        let before = self.nodes[leader].leadership();
+        while self.nodes[leader].leadership() == before {
+            self.pass(leader, longest());
+            let passed = now();
+            // On a busy machine, a reply can arrive only now. Then the leader stays, and more time
+            // has to pass.
+            while self.nodes[leader].leadership() == before && now().since(passed) < LATE {
+                keep_silent(SILENCE / 10);
+            }
+        }
+    }
+
+    fn pass(&mut self, node: usize, time: Duration) {
+        let monitor = self.nodes[node].internals().monitor();
+        monitor.tick(&mut self.outside, monitor.clock().now() + time);
+    }
+}
+
+fn shortest() -> Duration {
+    config(0, 1).election_timeout_min
+}
+
+fn longest() -> Duration {
+    config(0, 1).election_timeout_max
+}

@@ -1,0 +1,151 @@
+//! The time of each hop of an election, on the path by which a majority learned of the leader.
+
+use std::path::Path;
+use std::time::Duration;
+
+use biglock::raft::{RoleKind, majority};
+
+use crate::election::cluster::{Cluster, Setup};
+use crate::election::step_trace::{Event, Standing, Trace, TracedStep};
+use crate::support::stopwatch::Moment;
+
+/// The hops in their order. Each starts where the one before ends.
+pub const HOPS: [&str; 11] = [
+    "deadline fires -> election thread has the lock",
+    "it campaigns",
+    "own vote: write, report -> requests leave",
+    "wire: request -> the deciding voter has it",
+    "voter decides",
+    "voter's vote: write, report -> answer leaves",
+    "wire: answer -> candidate has it",
+    "candidate counts it: a majority",
+    "broadcast -> election thread has the lock",
+    "it becomes leader: (a)",
+    "wire: announcement -> a majority knows: (b)",
+];
+
+/// Runs elections without pre-vote. Returns the times of the hops, one row per election.
+///
+/// # Panics
+/// If the path is found for less than half of the elections.
+pub fn measure(setup: Setup, scratch: &Path, elections: usize) -> Vec<Vec<Duration>> {
+    assert!(!setup.pre_vote, "the path has one round");
+    let trace = Trace::default();
+    let mut cluster = Cluster::traced(setup, scratch, &trace);
+    let mut rows = Vec::with_capacity(elections);
+    // Invalid elections are left out.
+    for _ in 0..elections {
+        trace.take();
+        match cluster.fire() {
+            Ok((_, (candidate, fired))) => {
+                let steps = trace.take();
+                let path = path(&steps, setup.nodes, candidate, fired);
+                rows.extend(path.map(|moments| gaps(fired, &moments)));
+            }
+            Err(_) => cluster = Cluster::traced(setup, scratch, &trace),
+        }
+    }
+    assert!(
+        rows.len() * 2 > elections,
+        "found the path of only {} of {elections} elections: was a critical section renamed?",
+        rows.len()
+    );
+    rows
+}
+
+fn gaps(mut from: Moment, moments: &[Moment]) -> Vec<Duration> {
+    let mut gap = |&to: &Moment| {
+        let gap = to.since(from);
+        from = to;
+        gap
+    };
+    moments.iter().map(&mut gap).collect()
+}
+
+/// The end of each hop. `None` if a step is missing.
+fn path(
+    steps: &[TracedStep],
+    nodes: usize,
+    candidate: usize,
+    fired: Moment,
+) -> Option<Vec<Moment>> {
+    let first = |node: usize, after: Moment, is: &dyn Fn(&Event) -> bool| {
+        steps
+            .iter()
+            .find(|step| step.node == node && step.at >= after && is(&step.event))
+            .map(|step| step.at)
+    };
+    let last = |node: usize, before: Moment, event: Event| {
+        let mut steps = steps.iter().rev();
+        steps
+            .find(|step| step.node == node && step.at < before && step.event == event)
+            .map(|step| step.at)
+    };
+    let leaves = |section: &'static str, state: fn(&Standing) -> bool| {
+        move |event: &Event| match event {
+            Event::Left(name, left) => *name == section && state(left),
+            _ => false,
+        }
+    };
+    let handles = "handle a message";
+
+    let campaigns = first(
+        candidate,
+        fired,
+        &leaves("campaign", |left| left.role == RoleKind::Candidate),
+    )?;
+    // Either after a wait, or at once if the thread came after the deadline.
+    let woke = last(candidate, campaigns, Event::Has("campaign"))?;
+    let requests = first(candidate, campaigns, &|event| {
+        *event == Event::Sends("RequestVote")
+    })?;
+    let (counted, voter) = deciding(steps, candidate, requests)?;
+    let answered = last(candidate, counted, Event::Wants(handles))?;
+    let decided = first(voter, requests, &leaves(handles, |_| true))?;
+    let asked_voter = last(voter, decided, Event::Wants(handles))?;
+    let answers = first(voter, decided, &|event| *event == Event::Sends("VoteReply"))?;
+    let leads = first(
+        candidate,
+        counted,
+        &leaves("count the votes", |left| left.role == RoleKind::Leader),
+    )?;
+    let wakes = last(candidate, leads, Event::Has("count the votes"))?;
+    let mut known: Vec<Moment> = (0..nodes)
+        .filter(|&node| node != candidate)
+        .filter_map(|node| first(node, leads, &leaves(handles, |left| left.led)))
+        .collect();
+    known.sort_unstable();
+    let known = *known.get(majority(nodes) - 2)?;
+    Some(vec![
+        woke,
+        campaigns,
+        requests,
+        asked_voter,
+        decided,
+        answers,
+        answered,
+        counted,
+        wakes,
+        leads,
+        known,
+    ])
+}
+
+/// When the candidate had a majority of the votes, and which node's vote completed it.
+fn deciding(steps: &[TracedStep], candidate: usize, after: Moment) -> Option<(Moment, usize)> {
+    // The candidate counts its own vote before it requests others.
+    let mut before = 1 << candidate;
+    for step in steps
+        .iter()
+        .filter(|step| step.node == candidate && step.at >= after)
+    {
+        if let Event::Left(_, left) = step.event {
+            if left.won {
+                let voter = (left.granted & !before).trailing_zeros();
+                return Some((step.at, usize::try_from(voter).ok()?));
+            }
+            before |= left.granted;
+        }
+    }
+    None
+}

@@ -1,0 +1,141 @@
+//! The elections of one configuration, each followed by a measurement of its floor.
+//!
+//! A machine that is slow for a while then slows both.
+
+use std::path::{Path, PathBuf};
+
+use crate::election::cluster::{Cluster, Setup};
+use crate::election::floor::MessageFloor;
+use crate::election::protocol_only::ProtocolOnly;
+use crate::election::{Election, Rejected};
+use crate::support::disk::Disk;
+use crate::support::nodes::{Store, Wire};
+use crate::support::results::{Elections, add};
+
+/// More invalid elections than this point to a bug.
+const MAX_REJECTED: usize = 100;
+
+/// A configuration and its results. The nodes start with the first election, so a benchmark that
+/// the filter skips costs nothing.
+pub struct PairedElections {
+    kind: Kind,
+    running: Option<Running>,
+    record: Elections,
+}
+
+enum Kind {
+    ProtocolOnly(usize, bool),
+    Cluster(Setup, PathBuf),
+}
+
+enum Running {
+    ProtocolOnly(ProtocolOnly),
+    Cluster(Box<Cluster>, MessageFloor, Option<Box<Disk>>),
+}
+
+impl PairedElections {
+    /// The protocol alone, without transport and storage.
+    pub fn protocol_only(nodes: usize, pre_vote: bool) -> PairedElections {
+        PairedElections {
+            kind: Kind::ProtocolOnly(nodes, pre_vote),
+            running: None,
+            record: Elections {
+                wire: "pure".into(),
+                nodes,
+                pre_vote,
+                ..Elections::default()
+            },
+        }
+    }
+
+    /// Real nodes, with their files under `scratch`.
+    pub fn cluster(
+        nodes: usize,
+        pre_vote: bool,
+        wire: Wire,
+        store: Store,
+        scratch: &Path,
+    ) -> PairedElections {
+        let setup = Setup {
+            nodes,
+            pre_vote,
+            wire,
+            store,
+        };
+        PairedElections {
+            kind: Kind::Cluster(setup, scratch.into()),
+            running: None,
+            record: Elections {
+                wire: wire.to_string(),
+                store: Some(store.to_string()),
+                nodes,
+                pre_vote,
+                ..Elections::default()
+            },
+        }
+    }
+
+    /// Runs one valid election, then its floor. After an invalid one a new cluster tries again.
+    ///
+    /// # Panics
+    /// After too many invalid elections.
+    pub fn elect(&mut self) -> Election {
+        loop {
+            match self.try_elect() {
+                Ok(election) => return election,
+                Err(rejected) => {
+                    eprintln!("rejected: {rejected}");
+                    self.running = None;
+                    self.record.rejected += 1;
+                    assert!(self.record.rejected < MAX_REJECTED, "{rejected}");
+                }
+            }
+        }
+    }
+
+    fn try_elect(&mut self) -> Result<Election, Rejected> {
+        let record = &mut self.record;
+        let election = match self.running.get_or_insert_with(|| self.kind.start()) {
+            Running::ProtocolOnly(cluster) => cluster.elect()?,
+            Running::Cluster(cluster, floor, disk) => {
+                let election = cluster.elect()?;
+                let floor = floor.elect()?;
+                add(&mut record.leader.floor, floor.leader);
+                add(&mut record.majority.floor, floor.majority);
+                if let Some(disk) = disk {
+                    add(
+                        &mut record.raw_write,
+                        disk.raw().expect("a disk without errors"),
+                    );
+                    add(&mut record.store_write, disk.store());
+                }
+                election
+            }
+        };
+        add(&mut record.leader.measured, election.leader);
+        add(&mut record.majority.measured, election.majority);
+        Ok(election)
+    }
+
+    /// Stops the nodes and returns the results.
+    pub fn finish(self) -> Elections {
+        self.record
+    }
+}
+
+impl Kind {
+    fn start(&self) -> Running {
+        match self {
+            Kind::ProtocolOnly(nodes, pre_vote) => {
+                Running::ProtocolOnly(ProtocolOnly::new(*nodes, *pre_vote))
+            }
+            Kind::Cluster(setup, scratch) => {
+                let disk = (setup.store == Store::Durable)
+                    .then(|| Box::new(Disk::open(scratch).expect("a disk")));
+                let cluster = Box::new(Cluster::start(*setup, scratch));
+                let floor = MessageFloor::start(setup.wire, setup.nodes, setup.pre_vote);
+                Running::Cluster(cluster, floor, disk)
+            }
+        }
+    }
+}

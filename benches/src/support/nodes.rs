@@ -1,0 +1,196 @@
+//! Creates nodes: configuration, transport, storage, and an observer of the critical sections.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use biglock::lock::Observer;
+use biglock::node::NodeState;
+use biglock::{
+    Batch, Config, DiskStorage, LocalNetwork, LogReader, MemoryStorage, Node, NodeId, Outside,
+    SnapshotStore, Storage, StorageError, Stored, Transport,
+};
+use biglock_udp::{Keys, UdpConfig, UdpTransport};
+
+/// Any key costs the same.
+const KEY: &str = "0123456789abcdef0123456789abcdef";
+
+/// The transport. The benchmarks' names and tables use the text of its `Display`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Wire {
+    /// The sender runs the receiver's handler: [`LocalNetwork::direct`].
+    Direct,
+    /// A channel and a receiving thread per node: [`LocalNetwork`].
+    Local,
+    /// UDP on loopback, one socket per node, with the default datagram size.
+    Udp,
+    /// The same with datagrams of up to 60,000 bytes, which loopback does not fragment.
+    WideUdp,
+    /// As `Udp`, with a shared key.
+    UdpWithKey,
+}
+
+impl fmt::Display for Wire {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Wire::Direct => "direct",
+            Wire::Local => "threads",
+            Wire::Udp => "UDP",
+            Wire::WideUdp => "UDP 60k",
+            Wire::UdpWithKey => "UDP with key",
+        })
+    }
+}
+
+/// The storage. The benchmarks' names and tables use the text of its `Display`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Store {
+    /// [`MemoryStorage`].
+    Memory,
+    /// [`DiskStorage`], on the disk that holds the target folder.
+    Durable,
+}
+
+impl fmt::Display for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Store::Memory => "memory",
+            Store::Durable => "durable",
+        })
+    }
+}
+
+/// The default configuration of a node. `node` counts from 0; the id is `node + 1`.
+pub fn config(node: usize, nodes: usize) -> Config {
+    let id = |node: usize| node as u64 + 1;
+    let mut config = Config::new(id(node), (0..nodes).map(id));
+    config.seed = Some(id(node));
+    config
+}
+
+/// A configuration with timeouts that a busy machine does not exceed.
+pub fn long_timeouts(node: usize, nodes: usize) -> Config {
+    let mut config = config(node, nodes);
+    config.election_timeout_min = Duration::from_millis(500);
+    config.election_timeout_max = Duration::from_millis(1000);
+    config.heartbeat_interval = Duration::from_millis(50);
+    config
+}
+
+/// Waits for a leader that has committed an entry of its term, and returns its index.
+///
+/// # Panics
+/// If there is no leader within a minute.
+pub fn wait_for_ready_leader(nodes: &[Node]) -> usize {
+    loop {
+        let seen = nodes[0].wait_for_leader(Duration::from_secs(60));
+        let leader = seen
+            .expect("a leader in time")
+            .leader
+            .expect("a known leader");
+        let index = usize::try_from(leader.0 - 1).expect("a small cluster");
+        // A read succeeds only after the leader has committed an entry of its term.
+        if nodes[index].leadership().leader == Some(leader) && nodes[index].read_barrier().is_ok() {
+            return index;
+        }
+    }
+}
+
+/// One transport per node, connected to each other.
+pub fn transports(wire: Wire, nodes: usize) -> Vec<Arc<dyn Transport>> {
+    match wire {
+        Wire::Direct => local(&LocalNetwork::direct(), nodes),
+        Wire::Local => local(&LocalNetwork::new(), nodes),
+        Wire::Udp => udp(nodes, |_| {}),
+        Wire::WideUdp => udp(nodes, |config| config.max_datagram = 60_000),
+        Wire::UdpWithKey => udp(nodes, |config| {
+            config.keys = Some(Keys::new([KEY]).expect("a key"));
+        }),
+    }
+}
+
+fn local(network: &LocalNetwork, nodes: usize) -> Vec<Arc<dyn Transport>> {
+    (1..=nodes as u64)
+        .map(|id| Arc::new(network.transport(id)) as Arc<dyn Transport>)
+        .collect()
+}
+
+/// The storage of a node. A durable one gets its own folder in `folder`.
+pub fn store(store: Store, folder: &Path, node: usize) -> Box<dyn Storage> {
+    match store {
+        Store::Memory => Box::new(MemoryStorage::new()),
+        Store::Durable => {
+            let id = NodeId(node as u64 + 1);
+            let storage = DiskStorage::open(node_folder(folder, node), id);
+            Box::new(WithoutIdentity(storage.expect("a storage")))
+        }
+    }
+}
+
+/// A durable storage without an identity. The first leader of a cluster registers the identities of
+/// all storages, with messages that are no part of an election.
+struct WithoutIdentity(DiskStorage);
+
+impl Storage for WithoutIdentity {
+    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+        self.0.load(outside)
+    }
+
+    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
+        self.0.write(outside, batch)
+    }
+
+    fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
+        self.0.snapshot_store()
+    }
+
+    fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
+        self.0.log_reader()
+    }
+}
+
+/// Where the durable storage of a node is.
+pub fn node_folder(folder: &Path, node: usize) -> PathBuf {
+    folder.join(format!("node-{}", node + 1))
+}
+
+/// Starts a node without a state machine, with an observer of its critical sections.
+///
+/// # Panics
+/// If the node does not start.
+pub fn start(
+    config: Config,
+    storage: Box<dyn Storage>,
+    transport: Arc<dyn Transport>,
+    observer: Arc<dyn Observer<NodeState>>,
+) -> Node {
+    let node = Node::start_observed(config, storage, transport, (), Some(observer));
+    node.expect("the node starts")
+}
+
+fn udp(nodes: usize, change: fn(&mut UdpConfig)) -> Vec<Arc<dyn Transport>> {
+    let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+    let bind = |node| {
+        let mut config = UdpConfig::new(NodeId(node as u64 + 1), CLUSTER, listen);
+        // The clocks of elections jump, so a question would be due at the same time as a campaign.
+        config.check_processes = false;
+        change(&mut config);
+        UdpTransport::bind(config).expect("a socket")
+    };
+    let bound: Vec<UdpTransport> = (0..nodes).map(bind).collect();
+    let peers: BTreeMap<NodeId, SocketAddr> = bound
+        .iter()
+        .enumerate()
+        .map(|(node, transport)| (NodeId(node as u64 + 1), transport.local_addr()))
+        .collect();
+    bound
+        .into_iter()
+        .map(|transport| Arc::new(transport.with_peers(peers.clone())) as Arc<dyn Transport>)
+        .collect()
+}
+
+/// One id for all clusters is enough: each has its own ports.
+pub const CLUSTER: u64 = 1;

@@ -1,0 +1,22 @@
+//! One history as a space-time diagram: one lane per thread or per node, time runs downwards.
+//!
+//! A diagram is plain data, so a process can pass it to another one. [`Diagram::text`] draws it for
+//! a terminal and for the pages of known bugs, [`Diagram::svg`] for the HTML report.
+
+mod canvas;
+mod data;
+mod ending;
+mod messages;
+mod nodes;
+mod sentences;
+mod signs;
+mod style;
+mod svg;
+#[cfg(test)]
+mod tests;
+mod text;
+mod thread_lines;
+
+pub use canvas::MARK;
+pub use data::{Act, Cause, DEADLOCK, Diagram, FIRST_MONITOR, Hop, Journey, Row, Sent, Story};
+pub use style::STYLE;

@@ -1,0 +1,419 @@
+//! Draws a diagram as SVG: the lanes of threads here, those of nodes in `nodes`.
+
+use std::collections::BTreeMap;
+
+use maud::Markup;
+
+use super::canvas::{Canvas, Frame, LIFE, LINE, PAD};
+use super::{Act, DEADLOCK, Diagram, FIRST_MONITOR, Row, Story, messages, nodes};
+use crate::output::words::thousands;
+
+/// The space between two lanes.
+const GUTTER: i32 = 20;
+
+impl Diagram {
+    /// The diagram for an HTML page with the [`STYLE`](super::STYLE). `name` must be unique in the
+    /// page.
+    pub fn svg(&self, name: &str) -> Markup {
+        self.draw(name, false)
+    }
+
+    /// The diagram as a separate file.
+    pub fn svg_file(&self, name: &str) -> String {
+        self.draw(name, true).into_string() + "\n"
+    }
+
+    fn draw(&self, name: &str, style: bool) -> Markup {
+        match &self.story {
+            Story::Threads(rows) => threads(self, rows).finish(name, style),
+            Story::Nodes(journey) => nodes::draw(self, journey).finish(name, style),
+        }
+    }
+}
+
+/// The state of a thread while it is drawn.
+#[derive(Default)]
+struct Thread<'a> {
+    /// The open boxes, from the outermost.
+    inside: Vec<Stay>,
+    /// The position from which it runs outside a box.
+    awake: Option<i32>,
+    asleep: Option<(i32, &'a str)>,
+    wants: Option<(u64, &'a str)>,
+    /// The last message that it sent: the position and the receiver.
+    sent: Option<(i32, u64)>,
+    /// The bottom of its last action.
+    last: i32,
+}
+
+struct Stay {
+    at: Frame,
+    /// Its title: the first line, and one past the last.
+    title: (usize, usize),
+    changed: bool,
+}
+
+struct Drawing<'a> {
+    diagram: &'a Diagram,
+    canvas: Canvas<'a>,
+    threads: Vec<Thread<'a>>,
+    /// The threads that each box wakes, by the row that ends the box.
+    wakes: BTreeMap<usize, Vec<usize>>,
+}
+
+fn threads<'a>(diagram: &'a Diagram, rows: &'a [Row]) -> Canvas<'a> {
+    let mut drawing = Drawing {
+        diagram,
+        canvas: Canvas::new(diagram, GUTTER, 0),
+        threads: diagram.lanes.iter().map(|_| Thread::default()).collect(),
+        wakes: wakes(rows),
+    };
+    let mut next = 0;
+    for (nth, row) in rows.iter().enumerate() {
+        if nth < next {
+            continue;
+        }
+        match row {
+            Row::Did(lane, act) => {
+                drawing.act(nth, *lane, act);
+                if let Some(again) = Repeated::find(rows, nth + 1) {
+                    drawing.repeats(*lane, &again);
+                    next = again.next;
+                }
+                drawing.threads[*lane].last = drawing.canvas.y;
+            }
+            Row::LeftOut(many) => drawing.left_out(*many),
+        }
+    }
+    let last = rows.iter().rev().find_map(|row| match row {
+        Row::Did(lane, _) => Some(*lane),
+        Row::LeftOut(_) => None,
+    });
+    drawing.end(last, diagram.broken.starts_with(DEADLOCK));
+    drawing.canvas
+}
+
+/// Steps of one thread that come again at once. Without this, a polling thread would fill the
+/// diagram.
+struct Repeated {
+    /// The number of these steps: boxes, and actions without the lock.
+    steps: usize,
+    /// How often they come again.
+    again: usize,
+    /// The next row.
+    next: usize,
+}
+
+impl Repeated {
+    /// The largest number of rows that are repeated together.
+    const LONGEST: usize = 24;
+
+    /// Finds repetitions of the last few rows before `from`.
+    fn find(rows: &[Row], from: usize) -> Option<Repeated> {
+        (1..=from.min(Repeated::LONGEST)).find_map(|many| {
+            let pattern = &rows[from - many..from];
+            let steps = whole_steps(pattern)?;
+            let same = rows[from..].chunks_exact(many);
+            let again = same.take_while(|chunk| *chunk == pattern).count();
+            (again > 1).then_some(Repeated {
+                steps,
+                again,
+                next: from + again * many,
+            })
+        })
+    }
+}
+
+/// The number of steps in these rows, if they are whole steps of one thread that wakes no other.
+fn whole_steps(rows: &[Row]) -> Option<usize> {
+    let (mut depth, mut steps) = (0_usize, 0);
+    let mut lanes = rows.iter().map(|row| match row {
+        Row::Did(lane, _) => Some(*lane),
+        Row::LeftOut(_) => None,
+    });
+    let first = lanes.next()??;
+    if !lanes.all(|lane| lane == Some(first)) {
+        return None;
+    }
+    // A box begins with the request of its lock.
+    let mut wants = false;
+    for row in rows {
+        let Row::Did(_, act) = row else { return None };
+        match act {
+            Act::Wants(..) => wants = true,
+            Act::Enters(..) if wants => {
+                wants = false;
+                steps += usize::from(depth == 0);
+                depth += 1;
+            }
+            Act::Changes(_) if depth > 0 => {}
+            Act::Leaves(_) => depth = depth.checked_sub(1)?,
+            Act::Sends(..) | Act::Writes(_) | Act::Notes(_) => steps += usize::from(depth == 0),
+            _ => return None,
+        }
+    }
+    (depth == 0 && !wants && steps > 0).then_some(steps)
+}
+
+/// For each row that ends a box, the threads that it woke and that continued. Each gets an arrow.
+fn wakes(rows: &[Row]) -> BTreeMap<usize, Vec<usize>> {
+    let mut all: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    // The threads that each lane has woken in its open box, and the row that woke each lane.
+    let mut rouses: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
+    let mut roused: BTreeMap<usize, usize> = BTreeMap::new();
+    for (nth, row) in rows.iter().enumerate() {
+        match row {
+            Row::Did(lane, Act::Rouses(other)) => rouses.entry(*lane).or_default().push(*other),
+            Row::Did(lane, Act::Sleeps(_) | Act::Leaves(_)) => {
+                let woken = rouses.remove(lane).unwrap_or_default();
+                roused.extend(woken.into_iter().map(|other| (other, nth)));
+            }
+            Row::Did(lane, Act::Wakes(..)) => {
+                if let Some(end) = roused.remove(lane) {
+                    all.entry(end).or_default().push(*lane);
+                }
+            }
+            _ => {}
+        }
+    }
+    all
+}
+
+impl<'a> Drawing<'a> {
+    fn act(&mut self, nth: usize, lane: usize, act: &'a Act) {
+        let depth = self.threads[lane].inside.len();
+        match act {
+            Act::Wants(node, section) => {
+                let y = self.canvas.y;
+                self.threads[lane].wants = Some((*node, section));
+                self.threads[lane].awake.get_or_insert(y);
+            }
+            Act::Enters(node, section) => self.enter(lane, *node, section),
+            Act::Wakes(node, _) => {
+                let y = self.canvas.y + PAD;
+                if let Some((since, _)) = self.threads[lane].asleep.take() {
+                    self.canvas.life(lane, since, y, "asleep");
+                }
+                self.enter(lane, *node, "wakes");
+            }
+            Act::Changes(change) => {
+                if let Some(stay) = self.threads[lane].inside.last_mut() {
+                    stay.changed = true;
+                }
+                self.canvas
+                    .text(lane, depth.saturating_sub(1), "change", change);
+            }
+            Act::Sleeps(what) => {
+                let text = format!("zz waits for {what}");
+                self.canvas
+                    .text(lane, depth.saturating_sub(1), "rest", &text);
+                self.leave(lane);
+                self.threads[lane].awake = None;
+                self.threads[lane].asleep = Some((self.canvas.y, what));
+                self.wake(nth, lane);
+            }
+            // Drawn at the end of the box.
+            Act::Rouses(_) => {}
+            Act::Leaves(broadcast) => {
+                if *broadcast {
+                    if let Some(stay) = self.threads[lane].inside.last_mut() {
+                        stay.changed = true;
+                    }
+                    self.canvas
+                        .text(lane, depth.saturating_sub(1), "wakes", "broadcasts");
+                }
+                self.leave(lane);
+                self.wake(nth, lane);
+            }
+            Act::Sends(to, message) => {
+                self.outside(lane, "sends", &messages::in_words(message));
+                self.threads[lane].sent = Some((self.canvas.y - LINE / 2, *to));
+            }
+            Act::Writes(what) => self.outside(lane, "disk", what),
+            Act::Notes(text) => self.outside(lane, "note", text),
+        }
+    }
+
+    /// Opens a box.
+    fn enter(&mut self, lane: usize, node: u64, title: &str) {
+        if self.threads.iter().all(|thread| thread.inside.is_empty()) {
+            self.canvas.remind();
+        }
+        let depth = self.threads[lane].inside.len();
+        let color = (node.max(1) - 1) % (FIRST_MONITOR - 1) % 5 + 1;
+        let class = format!("box n{color}");
+        let at = self.canvas.open(lane, depth, &class);
+        let sent = self.threads[lane].sent.take();
+        if let Some((y, to)) = sent
+            && to == node
+        {
+            // The sending thread runs the receiver's handler, so the message arrives in its own
+            // lane.
+            let x = self.canvas.x(lane) + 5 * depth as i32 + LIFE - 2;
+            let from = (x, y + LINE / 2);
+            self.canvas.arrow("message", &[from, (x, at.y)]);
+        }
+        let title = self.diagram.place(node, &messages::in_words(title));
+        let first = self.canvas.text(lane, depth, "what", &title);
+        let thread = &mut self.threads[lane];
+        thread.wants = None;
+        if depth == 0
+            && let Some(since) = thread.awake.take()
+        {
+            self.canvas.life(lane, since, at.y, "awake");
+        }
+        let title = (first, self.canvas.said());
+        self.threads[lane].inside.push(Stay {
+            at,
+            title,
+            changed: false,
+        });
+    }
+
+    /// Closes the innermost box.
+    fn leave(&mut self, lane: usize) {
+        let Some(mut stay) = self.threads[lane].inside.pop() else {
+            return;
+        };
+        if !stay.changed {
+            stay.at.class += " idle";
+            self.canvas.restyle(stay.title.0, stay.title.1, "idle");
+        }
+        self.canvas.close(&stay.at);
+        if self.threads[lane].inside.is_empty() {
+            self.threads[lane].awake = Some(self.canvas.y);
+        }
+    }
+
+    /// Draws an action without any lock.
+    fn outside(&mut self, lane: usize, mark: &str, text: &str) {
+        let depth = self.threads[lane].inside.len().saturating_sub(1);
+        self.threads[lane].sent = None;
+        let from = self.canvas.y;
+        self.threads[lane].awake.get_or_insert(from);
+        self.canvas.text(lane, depth, "does", text);
+        let x = self.canvas.x(lane) + LIFE + 5 * depth as i32;
+        self.canvas.mark(mark, x, from + LINE / 2);
+        self.live(lane);
+    }
+
+    /// Extends the life line of a thread that is in no box.
+    fn live(&mut self, lane: usize) {
+        let y = self.canvas.y;
+        let thread = &mut self.threads[lane];
+        if thread.inside.is_empty()
+            && let Some(since) = &mut thread.awake
+        {
+            self.canvas.life(lane, *since, y, "awake");
+            *since = y;
+        }
+    }
+
+    /// Draws arrows from the end of a box to the threads that it woke.
+    fn wake(&mut self, nth: usize, lane: usize) {
+        let Some(woken) = self.wakes.remove(&nth) else {
+            return;
+        };
+        self.canvas.y += PAD + 2;
+        let y = self.canvas.y;
+        let from = self.canvas.x(lane) + LIFE;
+        self.live(lane);
+        for other in woken {
+            let to = self.canvas.x(other) + LIFE;
+            self.canvas.arrow("wakes", &[(from, y), (to, y)]);
+            if let Some((since, _)) = self.threads[other].asleep.take() {
+                // From here on it is awake and waits for the lock.
+                self.canvas.life(other, since, y, "asleep");
+                self.threads[other].awake = Some(y);
+            }
+        }
+        self.canvas.y += PAD;
+        self.live(lane);
+    }
+
+    fn repeats(&mut self, lane: usize, repeated: &Repeated) {
+        let again = thousands(repeated.again as u64);
+        let text = match repeated.steps {
+            1 => format!("and {again} more times"),
+            steps => format!("and the last {steps} steps {again} more times"),
+        };
+        self.canvas.text(lane, 0, "does", &text);
+        self.live(lane);
+    }
+
+    fn left_out(&mut self, many: usize) {
+        for lane in 0..self.threads.len() {
+            let thread = std::mem::take(&mut self.threads[lane]);
+            let y = self.canvas.y;
+            for mut stay in thread.inside {
+                stay.at.class += " open";
+                self.canvas.close(&stay.at);
+            }
+            if let Some((since, _)) = thread.asleep {
+                self.canvas.life(lane, since, y, "asleep");
+            }
+            if let Some(since) = thread.awake {
+                self.canvas.life(lane, since, y, "awake");
+            }
+        }
+        self.canvas.y += 2 * PAD;
+        self.canvas.rule("quiet");
+        self.canvas
+            .across(&format!("{} steps omitted.", thousands(many as u64)));
+        self.canvas.rule("quiet");
+    }
+
+    /// Draws the threads that never continued, and marks the failure.
+    fn end(&mut self, last: Option<usize>, deadlock: bool) {
+        let top = self.canvas.y + PAD;
+        let mut bottom = top;
+        for lane in 0..self.threads.len() {
+            let thread = &self.threads[lane];
+            // A thread in a box needs no text: its box stays open.
+            let text = match (thread.wants, thread.asleep) {
+                (Some((node, section)), _) => {
+                    format!("wants {}", self.diagram.place(node, section))
+                }
+                (None, Some((_, what))) if deadlock => format!("still waits for {what}"),
+                // It may have been woken without having run since.
+                (None, Some((_, what))) => format!("last seen waiting for {what}"),
+                (None, None) => continue,
+            };
+            let class = match deadlock {
+                true => "stuck",
+                false => "rest",
+            };
+            self.canvas.y = top;
+            let depth = thread.inside.len();
+            if let Some((since, _)) = thread.asleep {
+                let line = if deadlock { "stuck" } else { "asleep" };
+                self.canvas.life(lane, since, top + PAD, line);
+            } else if let Some(since) = thread.awake {
+                let line = if deadlock { "stuck" } else { "awake" };
+                self.canvas.life(lane, since, top + PAD, line);
+            }
+            let at = self.canvas.open(lane, depth, &format!("box {class}"));
+            self.canvas.text(lane, depth, class, &text);
+            self.canvas.close(&at);
+            self.threads[lane].last = self.canvas.y;
+            bottom = bottom.max(self.canvas.y);
+        }
+        self.canvas.y = bottom;
+        for lane in 0..self.threads.len() {
+            let broke = !deadlock && self.diagram.goal.is_empty() && last == Some(lane);
+            for mut stay in std::mem::take(&mut self.threads[lane].inside) {
+                self.canvas.y = bottom + 3;
+                self.threads[lane].last = bottom + PAD;
+                stay.at.class += if broke { " open bad" } else { " open" };
+                self.canvas.close(&stay.at);
+            }
+            if broke {
+                let x = self.canvas.x(lane) + LIFE;
+                let y = self.threads[lane].last + PAD + 5;
+                self.canvas.cross("bad", x, y, 6);
+                bottom = bottom.max(y);
+            }
+        }
+        self.canvas.y = self.canvas.y.max(bottom) + PAD;
+    }
+}

@@ -1,0 +1,139 @@
+//! Writes the report as an HTML page: what was searched, how far, and a diagram of each failure.
+//!
+//! The page is one file without scripts or external resources. Each diagram is in the page and in a
+//! separate SVG file.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use maud::html;
+
+use crate::catalogue::Bug;
+use crate::diagram::{self, Diagram};
+use crate::table::{BugRow, ModelRow};
+
+mod coverage;
+mod elements;
+mod known_bugs;
+mod models;
+mod planted_bugs;
+mod scope;
+#[cfg(test)]
+mod tests;
+
+use elements::{OURS, page, shown};
+pub use models::of_models;
+pub use scope::Scope;
+
+/// The folder of a report.
+#[derive(Debug)]
+pub struct Report {
+    folder: PathBuf,
+}
+
+impl Report {
+    /// Creates the folder and writes a page that states that the run has not ended. Removes the
+    /// files of an earlier report, and no others.
+    ///
+    /// # Errors
+    /// If the folder cannot be written to, or has an `index.html` that is not a report.
+    pub fn begin(folder: &Path, command: &str) -> Result<Report, String> {
+        let wrong = |e| {
+            let folder = folder.display();
+            format!("cannot create {folder}: {e}; choose a folder that exists or can be created")
+        };
+        fs::create_dir_all(folder).map_err(wrong)?;
+        let report = Report {
+            folder: folder.into(),
+        };
+        let page = report.page();
+        if page.exists() && !read(&page).is_some_and(|text| text.contains(OURS)) {
+            let page = page.display();
+            return Err(format!(
+                "{page} exists and is not a report: choose another folder"
+            ));
+        }
+        // Diagrams of an earlier run would look like those of this one. Keep all files of the user.
+        for file in fs::read_dir(folder).map_err(wrong)?.flatten() {
+            let path = file.path();
+            if path.extension().is_some_and(|kind| kind == "svg")
+                && read(&path).is_some_and(|text| text.starts_with(diagram::MARK))
+            {
+                fs::remove_file(path).map_err(wrong)?;
+            }
+        }
+        report.write("index.html", &unfinished(command))?;
+        Ok(report)
+    }
+
+    /// Writes the page of a run of models.
+    ///
+    /// # Errors
+    /// If a file cannot be written.
+    pub fn models(&self, rows: &[ModelRow], scope: &Scope) -> Result<(), String> {
+        for row in rows {
+            let seen = row.failure.as_ref().or(row.found.as_ref());
+            let drawing = seen.and_then(|f| f.drawing.as_ref());
+            self.picture(&row.name, drawing)?;
+        }
+        for bug in &scope.bugs {
+            self.picture(&bug.id, known_bugs::drawing(bug))?;
+        }
+        self.write("index.html", &of_models(rows, scope))
+    }
+
+    /// Writes the page of a run of planted bugs.
+    ///
+    /// # Errors
+    /// If a file cannot be written.
+    pub fn bugs(&self, bugs: &[Bug], rows: &[BugRow], scope: &Scope) -> Result<(), String> {
+        for ((id, row), bug) in planted_bugs::ids(rows).iter().zip(rows).zip(bugs) {
+            self.picture(id, row.drawing.as_ref().or(known_bugs::drawing(bug)))?;
+        }
+        self.write("index.html", &planted_bugs::page(bugs, rows, scope))
+    }
+
+    /// Writes the page with the diagram of one execution that holds.
+    ///
+    /// # Errors
+    /// If a file cannot be written.
+    pub fn execution(&self, name: &str, drawing: &Diagram, command: &str) -> Result<(), String> {
+        self.picture(name, Some(drawing))?;
+        let body = html! {
+            p.quiet { "Written by " code { (command) } "." }
+            (shown(name, Some(drawing), Some(&drawing.text())))
+        };
+        self.write("index.html", &page(&format!("Biglock: {name}"), body))
+    }
+
+    /// The path of the page.
+    pub fn page(&self) -> PathBuf {
+        self.folder.join("index.html")
+    }
+
+    /// The path of the diagram of this name.
+    pub fn file(&self, name: &str) -> PathBuf {
+        self.folder.join(format!("{name}.svg"))
+    }
+
+    fn picture(&self, name: &str, drawing: Option<&Diagram>) -> Result<(), String> {
+        match drawing {
+            Some(drawing) => self.write(&format!("{name}.svg"), &drawing.svg_file(name)),
+            None => Ok(()),
+        }
+    }
+
+    fn write(&self, name: &str, text: &str) -> Result<(), String> {
+        let path = self.folder.join(name);
+        fs::write(&path, text).map_err(|e| format!("cannot write {}: {e}", path.display()))
+    }
+}
+
+fn read(file: &Path) -> Option<String> {
+    fs::read_to_string(file).ok()
+}
+
+fn unfinished(command: &str) -> String {
+    let body = html! { p.lead.wrong { "This run has not ended yet. " code { (command) } } };
+    page("Biglock", body)
+}

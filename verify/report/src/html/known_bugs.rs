@@ -1,0 +1,138 @@
+//! The known bugs on the page of a run of models, as their pages describe them. This run does not
+//! plant them.
+
+use maud::{Markup, html};
+
+use super::elements::{markdown, shown};
+use super::scope::Scope;
+use crate::catalogue::{Bug, Check};
+use crate::diagram::Diagram;
+use crate::output::words::many;
+use crate::table::ModelRow;
+
+/// The diagram of a bug, if there is one.
+pub(super) fn drawing(bug: &Bug) -> Option<&Diagram> {
+    bug.picture.as_ref()?.drawing.as_ref()
+}
+
+/// All known bugs, if there are any.
+pub(super) fn all(rows: &[ModelRow], scope: &Scope) -> Markup {
+    let drawn = scope.bugs.iter().filter(|bug| drawing(bug).is_some());
+    let drawn = drawn.count();
+    html! {
+        @if !scope.bugs.is_empty() {
+            h2 id="catalogue" { "Known bugs" }
+            p {
+                (many(scope.bugs.len() as u64, "bug")) " from real systems or from the development of Biglock. Each can be planted in the real source, \
+                 and a check must find it. "
+                b { "The results below were saved earlier and are not from this run. " }
+                code { "cargo verify bugs" } " plants all bugs and fails if a check misses one. "
+                (drawn) " bugs have a diagram: the first execution that failed. The others, which a test or the compiler finds, have the output of that."
+            }
+            @for bug in &scope.bugs { (article(bug, rows)) }
+        }
+    }
+}
+
+fn article(bug: &Bug, rows: &[ModelRow]) -> Markup {
+    let others = bug.also.iter().map(|(check, says)| (check, &says[..]));
+    let found_by = html! {
+        dt { "found by" } dd { (found(&bug.check, &bug.says, rows)) }
+        @for (check, says) in others { dt { "also found by" } dd { (found(check, says, rows)) } }
+    };
+    let short = html! { (by(bug.check.level())) };
+    let id = &bug.id;
+    let wide = drawing(bug).is_some_and(Diagram::is_wide);
+    let happens = (happens(id, bug), wide);
+    told(bug, [id, id], false, short, found_by, happens)
+}
+
+/// One known bug, folded behind its title. `short` follows the title, `found_by` names the checks,
+/// `happens` shows the diagram.
+pub(super) fn told(
+    bug: &Bug,
+    [id, name]: [&str; 2],
+    open: bool,
+    short: Markup,
+    found_by: Markup,
+    (happens, wide): (Markup, bool),
+) -> Markup {
+    html! {
+        details.bug id=(id) open=[open.then_some("open")] {
+            summary {
+                b { (name) } span.title { (markdown(&bug.title, true)) }
+                span.how { (short) }
+            }
+            dl {
+                @if let Some(made_by) = &bug.made_by { dt { "made by" } dd { (markdown(made_by, true)) } }
+                dt { "breaks" } dd { (markdown(&bug.breaks, true)) }
+                (found_by)
+                @for blind in &bug.not_seen_by { dt { "not seen by" } dd { (markdown(blind, true)) } }
+            }
+            (markdown(&bug.story, false))
+            h4 { "The change" }
+            (changed(&bug.diff))
+            // In print, a wide diagram has a separate sheet, and this heading stands above it.
+            div.wide[wide] {
+                h4 { span.print { (name) ": " } "What happens" }
+                (happens)
+            }
+        }
+    }
+}
+
+fn changed(diff: &str) -> Markup {
+    let class = |line: &str| match line.as_bytes().first() {
+        _ if line.starts_with("+++") || line.starts_with("---") => "place",
+        Some(b'@') => "place",
+        Some(b'+') => "plus",
+        Some(b'-') => "minus",
+        _ => "same",
+    };
+    html! {
+        pre { code { @for line in diff.lines() { span.(class(line)) { (line) "\n" } } } }
+    }
+}
+
+/// A check and its message.
+fn found(check: &Check, says: &str, rows: &[ModelRow]) -> Markup {
+    let name = check.to_string();
+    html! {
+        @if rows.iter().any(|row| row.name == name) { a href={ "#" (name) } { code { (name) } } } @else { code { (name) } }
+        ", " (by(check.level())) ", with the message " code { (says) }
+    }
+}
+
+/// The saved diagram of the bug.
+pub(super) fn happens(id: &str, bug: &Bug) -> Markup {
+    let Some(picture) = &bug.picture else {
+        return html! {};
+    };
+    html! {
+        @if picture.by != bug.check {
+            p { "Drawn by " code { (picture.by) } ", which also finds it. The cheapest check draws no diagram." }
+        }
+        (shown(id, picture.drawing.as_ref(), Some(&picture.text)))
+    }
+}
+
+/// The kind of the check.
+pub(super) fn by(level: &str) -> &'static str {
+    match level {
+        "compiler" => "by the compiler: it does not compile",
+        "simulation" => "by a simulated run",
+        "test" => "by an ordinary test",
+        "messages" => "by an exploration",
+        _ => "by a model of threads",
+    }
+}
+
+/// The ids of bugs, as links if the page has them.
+pub(super) fn named(names: &[String], scope: &Scope) -> Markup {
+    html! {
+        @for (nth, name) in names.iter().enumerate() {
+            @if nth > 0 { ", " }
+            @if scope.bugs.iter().any(|bug| bug.id == *name) { a href={ "#" (name) } { (name) } } @else { (name) }
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! The checks for each rule of the lock and of the paper, and the results of this run by rule.
+//!
+//! `verify/data/rules.json` lists them.
+
+use std::fmt::Write;
+use std::path::Path;
+
+use serde::Deserialize;
+
+use crate::output::words::thousands;
+use crate::table::ModelRow;
+
+#[cfg(test)]
+mod tests;
+
+const RULES: &str = include_str!("../../../data/rules.json");
+const LIMITS: &str = include_str!("../../../data/limits.json");
+
+/// One line for each model and exploration.
+const COUNTED: [&str; 2] = [
+    include_str!("../../../data/models.golden"),
+    include_str!("../../../data/orders.golden"),
+];
+
+/// Whether the search takes very long. The name shows it.
+pub fn is_deep(name: &str) -> bool {
+    name.ends_with("-deep")
+}
+
+/// One rule and its checks.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Rule {
+    /// Its id, such as `lock-5`.
+    pub id: String,
+    /// The rule as a sentence.
+    #[serde(rename = "rule")]
+    pub says: String,
+    /// Its source.
+    #[serde(rename = "source")]
+    pub from: String,
+    /// Models of threads. A name may end with `*`.
+    #[serde(default)]
+    pub models: Vec<String>,
+    /// Explorations of message orders. A name may end with `*`.
+    #[serde(default)]
+    pub explorations: Vec<String>,
+    /// Known bugs that break the rule.
+    #[serde(default)]
+    pub bugs: Vec<String>,
+    /// Files with ordinary tests.
+    #[serde(default)]
+    pub tests: Vec<String>,
+}
+
+impl Rule {
+    /// Whether this model or exploration checks the rule.
+    pub fn has(&self, name: &str) -> bool {
+        let mut all = self.models.iter().chain(&self.explorations);
+        all.any(|pattern| fits(pattern, name))
+    }
+}
+
+fn fits(pattern: &str, name: &str) -> bool {
+    match pattern.strip_suffix('*') {
+        Some(start) => name.starts_with(start),
+        None => name == pattern,
+    }
+}
+
+/// All rules.
+///
+/// # Panics
+/// If the data file is not what [`Rule`] expects; a test reads it.
+pub fn rules() -> Vec<Rule> {
+    serde_json::from_str(RULES).expect("verify/data/rules.json is a list of rules")
+}
+
+/// The ids of the rules that this model or exploration checks.
+pub fn stands_for(rules: &[Rule], name: &str) -> Vec<String> {
+    let all = rules.iter().filter(|rule| rule.has(name));
+    all.map(|rule| rule.id.clone()).collect()
+}
+
+/// Something that is not checked, with the reason. Both are Markdown.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Limit {
+    /// What is not checked.
+    pub what: String,
+    /// Why not, and what covers it instead.
+    pub why: String,
+}
+
+/// What the checks leave out.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Limits {
+    /// What no check of this package covers.
+    pub no_check_covers: Vec<Limit>,
+    /// Parts of loom that are not compared with the brute-force search. `core/src/lock/sync.rs`
+    /// does not offer them.
+    pub loom_not_compared: Vec<Limit>,
+}
+
+/// What the checks leave out.
+///
+/// # Panics
+/// If the data file is not what [`Limits`] expects; a test reads it.
+pub fn limits() -> Limits {
+    serde_json::from_str(LIMITS).expect("verify/data/limits.json has two lists of limits")
+}
+
+/// The results of this run for one rule.
+#[derive(Debug)]
+pub struct Entry<'a> {
+    /// The rule.
+    pub rule: &'a Rule,
+    /// The rows of the checks for it.
+    pub rows: Vec<&'a ModelRow>,
+}
+
+impl Entry<'_> {
+    /// Whether all checks of the rule ran and passed. Programs that are broken on purpose do not
+    /// count.
+    pub fn verdict(&self) -> &'static str {
+        let whole = self.rows.iter().any(|row| row.found.is_none());
+        match (self.rows.iter().all(|row| row.passed()), whole) {
+            (false, _) => "FAILED",
+            (true, false) => "not run",
+            (true, true) if self.is_in_part() => "holds in part",
+            (true, true) => "holds",
+        }
+    }
+
+    /// Whether a check of the rule did not run. Deep ones are optional.
+    fn is_in_part(&self) -> bool {
+        let lines = COUNTED.iter().flat_map(|text| text.lines());
+        let names = lines.filter_map(|line| line.split(' ').next());
+        let ran = |name: &str| self.rows.iter().any(|row| row.name == name);
+        let mut all = names.filter(|name| self.rule.has(name) && !is_deep(name));
+        all.any(|name| !ran(name))
+    }
+}
+
+/// The results of this run by rule.
+pub fn by_rule<'a>(rules: &'a [Rule], rows: &'a [ModelRow]) -> Vec<Entry<'a>> {
+    let entry = |rule: &'a Rule| Entry {
+        rule,
+        rows: rows.iter().filter(|row| rule.has(&row.name)).collect(),
+    };
+    rules.iter().map(entry).collect()
+}
+
+/// The same as text.
+pub fn text(rules: &[Rule], rows: &[ModelRow]) -> String {
+    let mut out = String::new();
+    for entry in by_rule(rules, rows) {
+        let Rule { id, says, from, .. } = entry.rule;
+        // Writing to a string does not fail.
+        let _ = writeln!(out, "{id}: {says}\n  {from} This run: {}.", entry.verdict());
+        for row in entry.rows {
+            let (searched, verdict) = (row.searched(), outcome(row));
+            let seconds = row.seconds;
+            let _ = writeln!(
+                out,
+                "    {:32} {searched:>9}  {verdict}, {seconds:.1} s",
+                row.name
+            );
+        }
+        for (what, names) in [("bugs", &entry.rule.bugs), ("tests", &entry.rule.tests)] {
+            if !names.is_empty() {
+                let _ = writeln!(out, "    {what}, not run here: {}", names.join(", "));
+            }
+        }
+    }
+    out
+}
+
+/// Each rule with its checks.
+pub fn listing(rules: &[Rule]) -> String {
+    let mut out = String::new();
+    for Rule {
+        id,
+        says,
+        from,
+        models,
+        explorations,
+        bugs,
+        tests,
+    } in rules
+    {
+        // Writing to a string does not fail.
+        let _ = writeln!(out, "{id}: {says}\n  {from}");
+        let lists = [
+            ("models", models),
+            ("explorations", explorations),
+            ("known bugs", bugs),
+            ("tests", tests),
+        ];
+        for (what, names) in lists.into_iter().filter(|(_, names)| !names.is_empty()) {
+            let _ = writeln!(out, "    {what}: {}", names.join(", "));
+        }
+    }
+    out
+}
+
+/// The result of a row in a few words.
+pub fn outcome(row: &ModelRow) -> &'static str {
+    match (row.passed(), &row.found) {
+        (false, _) if row.exhausted => "FAILED",
+        (false, _) => "FAILED, not exhausted",
+        (true, Some(_)) => "expected failure found",
+        (true, None) => "exhausted",
+    }
+}
+
+/// The number of tests in a file, if it can be read.
+pub fn tests_in(root: &Path, file: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(root.join(file)).ok()?;
+    Some(text.lines().filter(|line| line.trim() == "#[test]").count() as u64)
+}
+
+/// The number of rules that hold, for the summary of a run.
+pub fn summary(entries: &[Entry<'_>]) -> String {
+    let of = |verdict: &str| {
+        entries
+            .iter()
+            .filter(|entry| entry.verdict() == verdict)
+            .count()
+    };
+    let (all, holds) = (thousands(entries.len() as u64), of("holds"));
+    match (of("FAILED"), of("holds in part"), of("not run")) {
+        (0, 0, 0) => format!("{holds} of {all} rules hold in all their checks"),
+        (0, 0, _) if holds == 0 => format!("This run covers none of the {all} rules"),
+        (0, part, _) => {
+            let more = match part {
+                0 => String::new(),
+                _ => format!("; `--all` has more checks for {part}"),
+            };
+            let checked = holds + part;
+            format!("No rule is broken. This run covers {checked} of {all} rules{more}")
+        }
+        (failed, ..) => format!("{failed} of {all} rules are broken or not fully checked"),
+    }
+}
