@@ -2,7 +2,7 @@
 
 use std::any::{Any, type_name};
 use std::ops::{Deref, DerefMut};
-use std::panic::Location;
+use std::panic::{AssertUnwindSafe, Location, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 use super::sync::{self, Board, CHECKED, Condvar, Mutex, MutexGuard};
@@ -32,7 +32,7 @@ struct Held<S: Guarded> {
 }
 
 /// A copy of a sleeping thread's predicate, which other threads can evaluate.
-type Predicate<S> = Box<dyn Fn(&S, Time) -> bool + Send>;
+type Predicate<S> = Box<dyn Fn(&S, Time) -> bool + Send + Sync>;
 
 struct Sleeper<S: Guarded> {
     audience: S::Audience,
@@ -105,7 +105,7 @@ impl<S: Guarded> Monitor<S> {
         self.observe(thread, name, place, Step::Wants, None);
         // Declared first and therefore dropped last: if the section panics on leaving, the result
         // of `body` is dropped without the lock.
-        let result;
+        let mut result = None;
         let guard = self.guarded.lock();
         self.board.set(thread, token, Activity::Inside(name));
         let mut section = Section {
@@ -117,21 +117,26 @@ impl<S: Guarded> Monitor<S> {
             place,
             thread,
             token,
-            is_complete: false,
         };
-        section.observe(Step::Entered);
-        result = body(&mut section);
-        let broadcast = section.settle();
-        section.check_sleepers();
-        section.observe(Step::Left(broadcast));
-        section.is_complete = true;
+        // Not a drop guard: loom cannot switch threads while one of them unwinds.
+        let ended = catch_unwind(AssertUnwindSafe(|| {
+            section.observe(Step::Entered);
+            result = Some(body(&mut section));
+            let broadcast = section.settle();
+            section.check_sleepers();
+            section.observe(Step::Left(broadcast));
+        }));
+        if let Err(panic) = ended {
+            section.give_up();
+            resume_unwind(panic);
+        }
         drop(section);
         if outside.lasting {
             self.board.set(thread, token, Activity::OutsideAfter(name));
         } else {
             self.board.clear(thread, token);
         }
-        result
+        result.expect("the body has returned")
     }
 
     /// Moves a manual clock forward to `to`, and wakes the threads whose time has come, as a timer
@@ -214,8 +219,6 @@ pub struct Section<'a, S: Guarded> {
     place: &'static Location<'static>,
     thread: &'static str,
     token: u64,
-    /// Set when the section ends normally. Not set if it is dropped by a panic.
-    is_complete: bool,
 }
 
 opaque_debug!(Section<'_, S> where S: Guarded);
@@ -258,7 +261,7 @@ impl<S: Guarded> Section<'_, S> {
         &mut self,
         audience: S::Audience,
         what: &'static str,
-        predicate: impl Fn(&S, Time) -> WaitState<R> + Clone + Send + 'static,
+        predicate: impl Fn(&S, Time) -> WaitState<R> + Clone + Send + Sync + 'static,
     ) -> R {
         let copy = || -> Predicate<S> {
             let predicate = predicate.clone();
@@ -336,6 +339,16 @@ impl<S: Guarded> Section<'_, S> {
         broadcast
     }
 
+    /// Ends a section that has panicked. It does not call the observer, which may be the cause.
+    fn give_up(mut self) {
+        self.guard.state.give_up(self.name);
+        self.guard.asleep.clear();
+        let changed = self.monitor.changed.iter();
+        changed.for_each(|(_, condvar)| condvar.notify_all());
+        self.monitor.board.clear(self.thread, self.token);
+        sync::report_step(None, self.thread, self.name, self.place, Step::Left(true));
+    }
+
     /// Checks, before the lock is released, that no wake-up is lost.
     fn check_sleepers(&self) {
         if !CHECKED {
@@ -396,18 +409,5 @@ impl<S: Guarded> Deref for Section<'_, S> {
 impl<S: Guarded> DerefMut for Section<'_, S> {
     fn deref_mut(&mut self) -> &mut S {
         &mut self.guard.state
-    }
-}
-
-impl<S: Guarded> Drop for Section<'_, S> {
-    fn drop(&mut self) {
-        if !self.is_complete {
-            self.guard.state.give_up(self.name);
-            // Not `wake`: the observer must not be called during a panic.
-            self.guard.asleep.clear();
-            let changed = self.monitor.changed.iter();
-            changed.for_each(|(_, condvar)| condvar.notify_all());
-            self.monitor.board.clear(self.thread, self.token);
-        }
     }
 }

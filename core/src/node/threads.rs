@@ -121,7 +121,7 @@ impl Section<'_, NodeState> {
         &mut self,
         waiter: WaiterKind,
         what: &'static str,
-        predicate: impl Fn(&NodeState, Time) -> WaitState<()> + Clone + Send + 'static,
+        predicate: impl Fn(&NodeState, Time) -> WaitState<()> + Clone + Send + Sync + 'static,
     ) -> Result<(), Stopped> {
         self.wait_checked(waiter, what, move |state, now| match state.stopped() {
             Some(why) => WaitState::Ready(Err(why.clone())),

@@ -2,6 +2,7 @@
 //!
 //! No stop and no timeout ends a wait here, so a lost wake-up is a deadlock.
 
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
@@ -9,7 +10,7 @@ use std::time::Duration;
 
 use biglock::lock::sync::set_spinning;
 use biglock::lock::{Guarded, Monitor, Section, WaitState, promise};
-use biglock::{NodeId, Time};
+use biglock::{NodeId, Outside, Time};
 
 use super::futures;
 use super::votes::{candidate, receive, see_through};
@@ -37,6 +38,14 @@ pub const MODELS: &[Model] = &[
         ..GATED
     },
     Model {
+        name: "lock-panic",
+        property: "a section that panics gives up, releases the lock and wakes every thread",
+        threads: 3,
+        goals: &["its turn"],
+        body: panics,
+        ..GATED
+    },
+    Model {
         name: "lock-timers",
         property: "each sleeper wakes at its own time, also if its deadline moves closer",
         threads: 3,
@@ -61,6 +70,9 @@ pub const MODELS: &[Model] = &[
         ..GATED
     },
 ];
+
+/// The turn after a panic.
+const GIVEN_UP: u8 = u8::MAX;
 
 struct Shared {
     turn: u8,
@@ -90,9 +102,10 @@ impl Guarded for Shared {
 
     fn give_up(&mut self, section: &'static str) {
         assert!(
-            std::thread::panicking(),
+            section == "panic",
             "the monitor gives up after the section {section}"
         );
+        self.turn = GIVEN_UP;
     }
 }
 
@@ -139,6 +152,43 @@ fn turns(world: &World, count: usize) {
             });
         });
     }
+}
+
+/// A section panics at its beginning, or after a wait.
+fn panics(world: &World) {
+    let (monitor, waits) = (monitor(world), world.choose([false, true]));
+    for (name, audience) in [("first", 0), ("second", 1)] {
+        let monitor = monitor.clone();
+        world.thread(name, move |outside| {
+            monitor.enter(outside, "wait", |section| {
+                section.turn = section.turn.max(1);
+                await_turn(section, audience, GIVEN_UP);
+            });
+        });
+    }
+    world.thread("third", move |outside| {
+        panic_in_section(&monitor, outside, |section| {
+            if waits {
+                await_turn(section, 0, 1);
+            }
+        });
+    });
+}
+
+/// Runs the section "panic", which panics after `before`.
+pub(super) fn panic_in_section<S: Guarded>(
+    monitor: &Monitor<S>,
+    outside: &mut Outside,
+    before: impl FnOnce(&mut Section<'_, S>),
+) {
+    let ended = catch_unwind(AssertUnwindSafe(|| {
+        monitor.enter(outside, "panic", |section| {
+            before(section);
+            // Without the panic hook, which would end the search.
+            resume_unwind(Box::new("on purpose"))
+        })
+    }));
+    assert!(ended.is_err(), "a panic does not reach the caller");
 }
 
 fn timers(world: &World) {

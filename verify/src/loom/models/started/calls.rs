@@ -173,21 +173,7 @@ fn check_end(cluster: &mut Cluster, id: u64, call: Call, task: &Arc<Task>) {
         has_ended,
         "the task that awaits {call:?} on node {id} is never woken"
     );
-    for Member { node, host, .. } in cluster
-        .members
-        .iter()
-        .filter(|member| !member.host.view().stopped)
-    {
-        let (monitor, outside) = (node.internals().monitor(), &mut Outside::claim("operator"));
-        let members = monitor.enter(outside, "read the members", |state| {
-            state.raft.members().clone()
-        });
-        assert_eq!(
-            host.members(),
-            Some(members),
-            "the transport has the latest members"
-        );
-    }
+    cluster.check_transports();
     stop(cluster.member(1));
     cluster.world.all_told();
 }

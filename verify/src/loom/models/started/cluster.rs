@@ -50,6 +50,8 @@ pub(super) struct Cluster {
     pub(super) members: Vec<Member>,
     /// A node and a thread of it whose turns another thread of the model takes.
     pub(super) apart: Option<(u64, &'static str)>,
+    /// A node whose messages are not delivered, and those messages.
+    pub(super) withheld: Option<(NodeId, Vec<Message>)>,
     loops: Vec<Loops>,
     due: Vec<Due>,
     in_transit: Vec<Message>,
@@ -73,6 +75,7 @@ impl Cluster {
             world: world.clone(),
             members: (1..=size).map(member).collect(),
             apart: None,
+            withheld: None,
             due: vec![Due::default(); size as usize],
             in_transit: Vec::new(),
             loops: (1..=size).map(|_| Loops::default()).collect(),
@@ -158,6 +161,9 @@ impl Cluster {
             .in_transit
             .extract_if(.., |message| (message.to, message.term) == (to, term))
             .collect();
+        if let Some((_, withheld)) = self.withheld.as_mut().filter(|(id, _)| *id == to) {
+            return withheld.extend(batch);
+        }
         let at = to.0 as usize - 1;
         if let Some(receiver) = self.members.get(at) {
             let inbox = Inbox::new(receiver.threads.clone());
@@ -178,6 +184,21 @@ impl Cluster {
             self.pass(HEARTBEAT);
         }
         false
+    }
+
+    /// Checks that the transport of each running node has the latest members.
+    pub(super) fn check_transports(&self) {
+        for Member { threads, host, .. } in &self.members {
+            let outside = &mut Outside::claim("operator");
+            let monitor = threads.monitor();
+            let members = monitor.enter(outside, "read the members", |state| {
+                state.raft.members().clone()
+            });
+            assert!(
+                host.view().stopped || host.members() == Some(members),
+                "the transport does not have the latest members"
+            );
+        }
     }
 
     /// Proposes a command on node 1, if that accepts it. Its callback checks the result.

@@ -4,7 +4,6 @@ use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::Wake;
 
-use biglock::lock::Guarded;
 use biglock::node::{NodeThreads, Responder};
 use biglock::raft::RoleKind;
 use biglock::{Applied, FrozenState, Node, Outside, RestoreError, StateMachine, Stopped};
@@ -15,6 +14,7 @@ use super::cluster::{Cluster, Loops};
 use super::task::Task;
 use super::threads::{Source, has_caught_up, lagging};
 use crate::loom::harness::{GATED, Model};
+use crate::loom::models::lock::panic_in_section;
 use crate::loom::models::votes::{pass_time_and_stop, see_through};
 use crate::loom::world::{DEADLINE, Failure, HEARTBEAT, Host, THREADS, World};
 
@@ -127,10 +127,7 @@ fn broken(world: &World) {
     world.thread(thread, move |outside| run(node.internals(), outside));
     let script = |cluster: &mut Cluster| {
         let monitor = cluster.member(1).node.internals().monitor();
-        // What the monitor does after a panic, which would poison the mutex of loom.
-        monitor.enter(&mut Outside::claim("receiver"), "give up", |state| {
-            state.give_up("give up")
-        });
+        panic_in_section(monitor, &mut Outside::claim("receiver"), |_| ());
     };
     cluster.run(script, |cluster| cluster.world.all_told());
 }

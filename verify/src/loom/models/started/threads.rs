@@ -1,8 +1,11 @@
 //! Each thread of a started node beside all others, while a follower catches up.
 
+use std::task::Wake;
+
 use biglock::{NodeId, Outside, Stopped};
 
 use super::cluster::{Cluster, Loops};
+use super::task::Task;
 use crate::loom::harness::{GATED, Model};
 use crate::loom::world::{HEARTBEAT, World};
 
@@ -13,6 +16,14 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["something to write", "committed entries", "committed"],
         body: commit,
+        ..GATED
+    },
+    Model {
+        name: "started-receivers",
+        property: "two threads deliver any two messages of a history to a follower, which then catches up",
+        threads: 2,
+        goals: &["sends", "writes to the disk"],
+        body: receivers,
         ..GATED
     },
     Model {
@@ -60,6 +71,54 @@ fn commit(world: &World) {
         assert_eq!(there.ran(1, "a"), 1, "the command runs once");
         there.all_told();
     });
+}
+
+/// Node 3 gets none of the messages for two changes of the members, a command and a new leader.
+/// Then two of them arrive at the same time.
+fn receivers(world: &World) {
+    let mut cluster = Cluster::led(world, 3);
+    cluster.withheld = Some((NodeId(3), Vec::new()));
+    let leader = cluster.member(1).node.clone();
+    for address in ["first", "second"] {
+        let task = Task::new({
+            let leader = leader.clone();
+            async move { leader.move_member_async(2, address).await.expect("it leads") }
+        });
+        task.wake_by_ref();
+        assert!(cluster.pass_until(|_| task.has_ended()));
+    }
+    cluster.propose("a");
+    cluster.settle();
+    let transfer = leader
+        .internals()
+        .begin_transfer(&mut Outside::claim("operator"), NodeId(2));
+    transfer.expect("node 2 has caught up");
+    cluster.settle();
+
+    let (_, mut messages) = cluster.withheld.take().expect("it was set");
+    let first = world.choose(0..messages.len() - 1);
+    let second = messages.remove(world.choose(first + 1..messages.len()));
+    messages.truncate(first + 1);
+    let first = messages.pop().expect("it has this one");
+    let follower = cluster.member(3).node.clone();
+    let deliver = move |message| {
+        let outside = &mut Outside::claim("receiver");
+        follower.internals().receive(outside, message);
+    };
+    messages.into_iter().for_each(&deliver);
+    let other = deliver.clone();
+    world.thread("receiver", move |_| other(first));
+    cluster.run(
+        move |_| deliver(second),
+        |cluster| {
+            cluster.check_transports();
+            assert!(
+                cluster.pass_until(has_caught_up),
+                "a follower never catches up"
+            );
+            cluster.check_transports();
+        },
+    );
 }
 
 /// Where the leader has the entries that node 3 lacks.
