@@ -1,11 +1,9 @@
 //! What exists only for the programs and the nodes of earlier releases.
 
-/// Former names in the root of the crate.
-pub(crate) mod root_names {
-    pub use crate::client::LastResponse as Heard;
-}
-
-/// Former names in [`crate::codec`].
-pub(crate) mod codec_names {
-    pub use crate::codec::{Ack as Receipt, MemberInfo as Listed, RequestBody as Ask};
-}
+pub(crate) mod command_limit;
+pub(crate) mod log_targets;
+pub(crate) mod names;
+pub(crate) mod old_nodes;
+pub(crate) mod only_in_text;
+pub(crate) mod request_body;
+mod whole_messages;

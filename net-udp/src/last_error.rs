@@ -19,9 +19,9 @@ mod tests {
 
     #[test]
     fn a_failure_is_new_once_until_it_ends_or_changes() {
-        let mut trouble = LastError::default();
+        let mut last_error = LastError::default();
         let checks = [Ok(()), Err("a"), Err("a"), Err("b"), Ok(()), Err("b")];
-        let new = checks.map(|checked| trouble.is_new(&checked));
+        let new = checks.map(|checked| last_error.is_new(&checked));
         assert_eq!(new, [false, true, false, true, false, true]);
     }
 }

@@ -1,8 +1,12 @@
 //! A UDP transport for Biglock, and a client that runs each command exactly once.
 //!
-//! Each node has one socket and three threads, which receive, send long messages and check the
-//! leader's process. A lookup of a host name or of the key file has a thread while it runs. They
-//! share their state under one lock, with the same [rules](biglock::locking) as those of a node.
+//! | to | use |
+//! |---|---|
+//! | connect the nodes | [`UdpTransport`], [`UdpConfig`] |
+//! | send commands and reads | [`Client`], [`KvClient`]; [`ClientPool`] in async code |
+//! | inspect a node | [`query_status`], [`query_details`] |
+//! | authenticate datagrams | [`Keys`] |
+//! | read the wire format | [`codec`] |
 //!
 //! ```no_run
 //! use std::collections::BTreeMap;
@@ -33,23 +37,29 @@
 //!
 //! A complete program with its own state machine: `examples/kv_udp.rs`.
 //!
+//! # Threads
+//! A transport has one socket and three threads, which receive, send long messages and
+//! [check the leader's process](UdpConfig::check_processes). A lookup of a host name or of the key
+//! file has a thread while it runs. They share their state under one lock, with the same
+//! [rules](biglock::locking) as those of a node.
+//!
 //! # Guarantees and limits
 //! UDP may lose, delay, duplicate and reorder datagrams. Raft tolerates that, so a message that
-//! fits into a datagram is sent once. A longer one is sent in pieces, and lost pieces are repeated
-//! until the receiver has been silent for two seconds.
+//! fits into 1,200 bytes is sent once, and messages that leave together for the same node share a
+//! datagram. A longer message, with a command of up to 16 MiB, is sent in fragments of at most
+//! [`UdpConfig::max_datagram`] bytes, or in longer ones over loopback. The receiver acknowledges
+//! them, and the sender retransmits lost ones until the receiver has been silent for two seconds.
 //!
-//! The transport validates every datagram before the node processes it. It drops
-//! a datagram of another format version, of another cluster or for another node, and
-//! [counts](Counters) it by reason. A malformed datagram cannot make a node panic, and the memory
-//! that it can make a node allocate is proportional to its length.
-//!
-//! Messages that are sent together to the same node share a datagram. Its maximum length is
-//! configurable ([`UdpConfig::max_datagram`]). By default no network fragments it. Longer datagrams
-//! carry more entries, and longer commands and values.
+//! The transport validates every datagram before the node processes it. It drops a datagram of
+//! another format version, of another cluster or for another node, and [counts](Counters) it by
+//! reason. A malformed datagram cannot make a node panic, and the memory that it can make a node
+//! allocate is proportional to its length.
 //!
 //! A message need not come from a member: "servers process incoming RPC requests without consulting
 //! their current configurations" (section 6). The address of a peer is the one in the log, or else
-//! the configured one, or else the source address of its latest message.
+//! the configured one, or else the source address of its latest message. If the first two differ,
+//! the node uses the one from which the peer sends, and tries them in turn while the peer is
+//! silent.
 //!
 //! # Authentication
 //! With [`Keys`] in [`UdpConfig::keys`] and [`ClientConfig::keys`], every datagram carries a keyed
@@ -70,42 +80,44 @@
 //! *no* answer, the error shows whether the command may have run: [`ClientError::may_have_run`]. On
 //! the node's side, no thread waits for a result: the receiver proposes the command, and the thread
 //! that obtains the reply sends it.
-//!
-//! [`codec`] describes the wire format.
 
 #![forbid(unsafe_code)]
+#![warn(missing_debug_implementations)]
 
-mod address;
 mod authentication;
 mod client;
 pub mod codec;
 mod compat;
+mod fragment;
+mod last_error;
+mod link;
+mod locked_state;
+mod peers;
 mod random;
+mod server;
 mod socket;
-mod status_query;
 mod transport;
-mod trouble;
 
-pub use address::{InvalidAddress, NodeAddress};
 pub use authentication::{KeyError, Keys};
+pub use client::status_query::{
+    QueryError, query_details, query_details_with_keys, query_status, query_status_with_keys,
+};
 pub use client::{
     Client, ClientConfig, ClientError, ClientPool, KvClient, LastResponse, PoolCall, Swapped,
     kv_reader,
 };
 pub use codec::{Counters, Details, Report};
-pub use status_query::{
-    QueryError, query_details, query_details_with_keys, query_status, query_status_with_keys,
-};
+pub use peers::{InvalidAddress, NodeAddress};
 pub use transport::{UdpConfig, UdpTransport};
 
 #[doc(hidden)]
-pub use compat::root_names::*;
+pub use compat::names::root::*;
 
-/// For the models of `cargo verify`. It may change with any release.
+/// For the models of `cargo verify`.
 #[doc(hidden)]
 pub mod internals {
+    pub use crate::link::system::System;
+    pub use crate::locked_state::{TransportState, WaiterKind};
     pub use crate::socket::{Datagrams, Received};
-    pub use crate::transport::{
-        Lookup, ProcessChecks, Receiver, Sender, System, TransportState, WaiterKind,
-    };
+    pub use crate::transport::{Lookup, ProcessChecks, Receiver, Sender};
 }

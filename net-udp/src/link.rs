@@ -1,98 +1,51 @@
-//! What the handles and the threads of a transport share, and how they send.
+//! What the handles and the threads of a transport share, and how they send. This code runs outside
+//! the lock, except for the closures that it passes to [`Link::enter`].
 
-use std::cell::Cell;
+pub(crate) mod counters;
+pub(crate) mod system;
+
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
+use biglock::codec::TooLong;
 use biglock::lock::{Monitor, Section};
 use biglock::raft::Body;
-use biglock::{Clock, Message, NodeId, Outside, Time};
+use biglock::{Message, NodeId, Outside, Time};
 
-use super::addresses::Addresses;
-use super::config::UdpConfig;
-use super::live_counters::LiveCounters;
-use super::long_messages::{LongMessages, Packets, is_bulk};
-use super::pieces::LOOPBACK_DATAGRAM;
-use super::state::{Subject, TransportState};
-use super::system::System;
-use crate::authentication::{self, Keys, Peers};
-use crate::codec::{Frame, MAX_DATAGRAM, Part, SAFE_DATAGRAM, size_of};
-use crate::socket::Datagrams;
-
-/// The target of earlier releases, for the filters of users.
-const LOG: &str = "biglock_udp::transport";
+use crate::authentication::{self, Keys};
+use crate::codec::{Frame, MAX_DATAGRAM, Part, size_of};
+use crate::compat::log_targets::TRANSPORT as LOG;
+use crate::fragment::{LOOPBACK_DATAGRAM, Source};
+use crate::locked_state::TransportState;
+use crate::locked_state::long_messages::{Packets, is_bulk};
+use crate::socket::{Datagrams, with_buffer};
+use counters::LiveCounters;
+use system::System;
 
 /// The socket, the settings and the lock of a transport.
-pub(super) struct Link {
-    pub(super) id: NodeId,
-    pub(super) cluster: u64,
-    pub(super) socket: Arc<dyn Datagrams>,
-    pub(super) system: Arc<dyn System>,
-    pub(super) keys: Option<Keys>,
-    pub(super) local: SocketAddr,
+pub(crate) struct Link {
+    pub(crate) id: NodeId,
+    pub(crate) cluster: u64,
+    pub(crate) socket: Arc<dyn Datagrams>,
+    pub(crate) system: Arc<dyn System>,
+    pub(crate) keys: Option<Keys>,
+    pub(crate) local: SocketAddr,
     /// The maximum length of a datagram to send, and the length that every network carries, in
     /// bytes. The hash of an authenticated datagram is not included.
-    pub(super) max_datagram: usize,
-    pub(super) safe_datagram: usize,
+    pub(crate) max_datagram: usize,
+    pub(crate) safe_datagram: usize,
     /// The size of the receive buffer of the system, in bytes.
-    pub(super) receive_buffer: usize,
-    pub(super) check_processes: bool,
-    pub(super) counts: LiveCounters,
-    pub(super) monitor: Arc<Monitor<TransportState>>,
-}
-
-/// Provides a buffer of this length, without an allocation per datagram.
-pub(super) fn with_buffer(length: usize, body: impl FnOnce(&mut [u8])) {
-    thread_local! {
-        static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
-    }
-    let mut buffer = BUFFER.take();
-    if buffer.len() < length {
-        buffer = vec![0; length];
-    }
-    body(&mut buffer[..length]);
-    BUFFER.set(buffer);
+    pub(crate) receive_buffer: usize,
+    pub(crate) check_processes: bool,
+    pub(crate) counts: LiveCounters,
+    pub(crate) monitor: Arc<Monitor<TransportState>>,
 }
 
 impl Link {
-    /// # Errors
-    /// If the system provides no random numbers.
-    pub(super) fn new(
-        config: UdpConfig,
-        socket: Arc<dyn Datagrams>,
-        system: Arc<dyn System>,
-        clock: Clock,
-    ) -> io::Result<Link> {
-        let room = |length| authentication::room(config.keys.is_some(), length);
-        let (max_datagram, safe_datagram) = (room(config.max_datagram), room(SAFE_DATAGRAM));
-        let mut state = TransportState::new(
-            Addresses::new(config.id, config.peers).with(config.hosts),
-            Peers::new(system.random()?),
-            LongMessages::new(max_datagram, safe_datagram, system.random()?),
-        );
-        if config.keys.as_ref().is_some_and(Keys::has_file) {
-            state.lookups.entry(Subject::KeyFile).or_default().due = clock.now() + Keys::INTERVAL;
-        }
-        Ok(Link {
-            id: config.id,
-            cluster: config.cluster,
-            receive_buffer: socket.receive_buffer(),
-            socket,
-            system,
-            keys: config.keys,
-            local: config.listen,
-            max_datagram,
-            safe_datagram,
-            check_processes: config.check_processes,
-            counts: LiveCounters::default(),
-            monitor: Arc::new(Monitor::with_clock(state, clock)),
-        })
-    }
-
     /// Runs a critical section, and then frees the long messages that it has discarded.
     #[track_caller]
-    pub(super) fn enter<R>(
+    pub(crate) fn enter<R>(
         &self,
         outside: &mut Outside,
         name: &'static str,
@@ -104,12 +57,12 @@ impl Link {
         result
     }
 
-    pub(super) fn now(&self) -> Time {
+    pub(crate) fn now(&self) -> Time {
         self.monitor.clock().now()
     }
 
     /// Sends a datagram. With keys, it may have to wait for a ticket of its receiver.
-    pub(super) fn send(
+    pub(crate) fn send(
         &self,
         outside: &mut Outside,
         datagram: &[u8],
@@ -121,7 +74,7 @@ impl Link {
         }
         let (header, own) = self.enter(outside, "address a datagram", |state| {
             let now = state.now();
-            let header = keys.map(|_| state.peers.outgoing(now, to, datagram));
+            let header = keys.map(|_| state.tickets.outgoing(now, to, datagram));
             (header, state.reply_addresses.get(&to).copied())
         });
         let send = |bytes: &[u8]| self.socket.send(bytes, to, own);
@@ -131,8 +84,18 @@ impl Link {
         }
     }
 
+    /// Sends a datagram, unless it could not be encoded.
+    pub(crate) fn send_encoded(
+        &self,
+        outside: &mut Outside,
+        datagram: Result<&[u8], TooLong>,
+        to: SocketAddr,
+    ) -> io::Result<()> {
+        self.send(outside, datagram.map_err(io::Error::other)?, to)
+    }
+
     /// Sends those of the messages that are addressed to `to`, in as few datagrams as possible.
-    pub(super) fn send_messages(
+    pub(crate) fn send_messages(
         &self,
         outside: &mut Outside,
         buffer: &mut [u8],
@@ -142,14 +105,14 @@ impl Link {
         let mine = || messages.iter().filter(|message| message.to == to);
         let route = self.enter(outside, "find a node", |state| {
             let (address, stranger) = (state.addresses.find(to)?, state.addresses.stranger(to));
-            let is_old = state.long.is_old(state.now(), to);
+            let is_old = state.old_nodes.contains(state.now(), to);
             Some((address, stranger, is_old, state.long.is_busy(to)))
         });
         let Some((address, stranger, is_old, mut is_busy)) = route else {
             mine().for_each(|message| self.not_sent(message, &"no known address of the receiver"));
             return;
         };
-        // A longer datagram may not arrive, and only the pieces of a message are confirmed.
+        // A longer datagram may not arrive, and only the fragments of a message are confirmed.
         let longest = match is_old {
             true => self.max_datagram,
             false => self.max_datagram.min(self.safe_datagram),
@@ -187,7 +150,7 @@ impl Link {
     }
 
     /// Sends the messages of the frame, and clears it.
-    fn flush(&self, outside: &mut Outside, frame: &mut Frame<'_>, to: SocketAddr) {
+    pub(crate) fn flush(&self, outside: &mut Outside, frame: &mut Frame<'_>, to: SocketAddr) {
         let messages = frame.messages() as u64;
         if messages == 0 {
             return;
@@ -203,32 +166,21 @@ impl Link {
     }
 
     /// Sends a part of a long message. If the system refuses it, it counts as lost.
-    pub(super) fn send_part(
-        &self,
-        outside: &mut Outside,
-        part: &Part<'_>,
-        to: NodeId,
-        address: SocketAddr,
-    ) {
+    pub(crate) fn send_part(&self, outside: &mut Outside, part: &Part<'_>, (id, to): Source) {
         with_buffer(self.max_datagram.max(LOOPBACK_DATAGRAM), |buffer| {
-            let sent = part
-                .encode(buffer, self.cluster, self.id, to)
-                .map_err(io::Error::other)
-                .and_then(|datagram| self.send(outside, datagram, address));
-            if let Err(error) = sent {
-                tracing::debug!(
-                    target: LOG, node = self.id.0, to = %address, %error, "part not sent"
-                );
+            let encoded = part.encode(buffer, self.cluster, self.id, id);
+            if let Err(error) = self.send_encoded(outside, encoded, to) {
+                tracing::debug!(target: LOG, node = self.id.0, %to, %error, "part not sent");
             }
         });
     }
 
     /// Sends these parts of long messages, and further ones until it has sent `enough`.
-    pub(super) fn send_packets(&self, outside: &mut Outside, mut packets: Packets, enough: usize) {
+    pub(crate) fn send_packets(&self, outside: &mut Outside, mut packets: Packets, enough: usize) {
         let mut sent = 0;
         while !packets.is_empty() {
             for (to, address, packet) in &packets {
-                self.send_part(outside, &packet.part(), to.id(), *address);
+                self.send_part(outside, &packet.part(), (to.id(), *address));
             }
             sent += packets.len();
             packets = self.enter(outside, "finish sending", |state| {
@@ -238,36 +190,7 @@ impl Link {
         }
     }
 
-    /// Sends a message to a node of release 0.1.0 that is longer than `max_datagram`. It contains
-    /// an entry that was accepted by a leader with a higher limit. A follower without this entry
-    /// cannot receive any later one, so the entry must be sent. Every node accepts datagrams up to
-    /// the length that UDP supports.
-    pub(super) fn send_whole(&self, outside: &mut Outside, message: &Message, to: SocketAddr) {
-        let mut buffer = vec![0; MAX_DATAGRAM];
-        let Ok(mut frame) = Frame::new(&mut buffer, self.cluster, self.id, message.to) else {
-            return;
-        };
-        if let Err(why) = frame.push(message) {
-            return self.not_sent(message, &why);
-        }
-        let warns = frame.bytes().len() > self.max_datagram
-            && self.enter(outside, "record a long datagram", |state| {
-                !std::mem::replace(&mut state.sent_too_long, true)
-            });
-        if warns {
-            tracing::warn!(
-                target: LOG,
-                node = self.id.0,
-                bytes = frame.bytes().len(),
-                max_datagram = self.max_datagram,
-                "sent an entry in a datagram longer than max_datagram, because a leader with a \
-                 higher limit accepted it: set the same max_datagram on all nodes"
-            );
-        }
-        self.flush(outside, &mut frame, to);
-    }
-
-    fn not_sent(&self, message: &Message, why: &dyn std::fmt::Display) {
+    pub(crate) fn not_sent(&self, message: &Message, why: &dyn std::fmt::Display) {
         self.counts.not_sent.add(1);
         tracing::debug!(target: LOG, node = self.id.0, %message, %why, "not sent");
     }
@@ -275,7 +198,7 @@ impl Link {
     /// Sends an empty datagram to this socket, which wakes the receiver. It can be lost if the
     /// buffer is full, but then another datagram wakes the receiver; or because of a firewall or a
     /// changed address.
-    pub(super) fn wake_receiver(&self) {
+    pub(crate) fn wake_receiver(&self) {
         let mut to = self.local;
         // A datagram cannot be sent to the unspecified address, but a socket that listens there
         // receives datagrams to the loopback address.

@@ -1,6 +1,16 @@
 //! All that the threads of a transport share and change. One monitor guards it.
+//!
+//! The code of this folder runs **under the lock**, and so does that of the plain values in it:
+//! `peers::Addresses`, `authentication::Tickets` and `fragment::FragmentSender`. The lock is never
+//! held together with that of the node, or during a system call, a hash or a log message. `link`,
+//! `server` and `transport` run outside it, and enter it with `Link::enter`.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+pub(crate) mod long_messages;
+pub(crate) mod lookups;
+pub(crate) mod requests;
+
+use std::collections::BTreeMap;
+use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -9,11 +19,12 @@ use biglock::lock::Guarded;
 use biglock::lock::sync::{CHECKED, JoinHandle};
 use biglock::raft::ProcessCheck;
 
-use super::addresses::Addresses;
-use super::long_messages::LongMessages;
-use crate::address::NodeAddress;
-use crate::authentication::Peers;
-use crate::trouble::LastError;
+use crate::authentication::Tickets;
+use crate::compat::old_nodes::OldNodes;
+use crate::peers::Addresses;
+use long_messages::LongMessages;
+use lookups::Lookups;
+use requests::Requests;
 
 /// The maximum number of senders whose reply address is stored.
 const MAX_SENDERS: usize = 4096;
@@ -21,42 +32,22 @@ const MAX_SENDERS: usize = 4096;
 /// The state of a transport.
 pub struct TransportState {
     /// The handle that was started, and the threads that it has not joined.
-    pub(super) started_by: Option<Arc<()>>,
-    pub(super) threads: Vec<JoinHandle>,
-    pub(super) stopping: bool,
+    pub(crate) started_by: Option<Arc<()>>,
+    pub(crate) threads: Vec<JoinHandle>,
+    pub(crate) stopping: bool,
     /// The section that panicked.
-    pub(super) broken: Option<&'static str>,
-    pub(super) addresses: Addresses,
+    pub(crate) broken: Option<&'static str>,
+    pub(crate) addresses: Addresses,
     /// The own address that each sender has used, if the socket listens on several.
-    pub(super) reply_addresses: BTreeMap<SocketAddr, IpAddr>,
+    pub(crate) reply_addresses: BTreeMap<SocketAddr, IpAddr>,
     /// Tickets and numbers of authenticated datagrams.
-    pub(super) peers: Peers,
-    pub(super) long: LongMessages,
-    /// Whether the warning about a datagram above the limit has been logged.
-    pub(super) sent_too_long: bool,
-    pub(super) lookups: BTreeMap<Subject, Schedule>,
+    pub(crate) tickets: Tickets,
+    pub(crate) long: LongMessages,
+    pub(crate) old_nodes: OldNodes,
+    pub(crate) lookups: Lookups,
     /// The latest question about a process, which replaces earlier ones, and its address.
-    pub(super) process_check: Option<(SocketAddr, ProcessCheck)>,
-    /// The requests without a reply: client and number.
-    pub(super) pending: BTreeSet<(u64, u64)>,
-    /// The latest changes of the members and transfers: client, number, and when the first copy of
-    /// the request was processed.
-    pub(super) latest_changes: VecDeque<((u64, u64), Time)>,
-}
-
-/// What is looked up again and again, because it may change.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Subject {
-    KeyFile,
-    Host(NodeAddress),
-}
-
-/// The lookups of one subject.
-#[derive(Default)]
-pub(super) struct Schedule {
-    /// When the next one begins: never while one runs.
-    pub(super) due: Time,
-    pub(super) trouble: LastError,
+    pub(crate) process_check: Option<(SocketAddr, ProcessCheck)>,
+    pub(crate) requests: Requests,
 }
 
 /// The threads that wait.
@@ -72,54 +63,32 @@ pub enum WaiterKind {
 }
 
 impl TransportState {
-    pub(super) fn new(addresses: Addresses, peers: Peers, long: LongMessages) -> TransportState {
-        let mut state = TransportState {
+    pub(crate) fn new(addresses: Addresses, tickets: Tickets, long: LongMessages) -> Self {
+        TransportState {
             started_by: None,
             threads: Vec::new(),
             stopping: false,
             broken: None,
             addresses,
             reply_addresses: BTreeMap::new(),
-            peers,
+            tickets,
             long,
-            sent_too_long: false,
-            lookups: BTreeMap::new(),
+            old_nodes: OldNodes::default(),
+            lookups: Lookups::default(),
             process_check: None,
-            pending: BTreeSet::new(),
-            latest_changes: VecDeque::new(),
-        };
-        state.schedule_host_names();
-        state
-    }
-
-    /// From now on, the host names among the addresses are resolved, and no others.
-    pub(super) fn schedule_host_names(&mut self) {
-        let names = self.addresses.host_names();
-        let resolved = &mut self.addresses.resolved;
-        resolved.retain(|name, _| names.contains(name));
-        self.lookups.retain(|subject, _| match subject {
-            Subject::Host(name) => names.contains(name),
-            Subject::KeyFile => true,
-        });
-        for name in names {
-            self.lookups.entry(Subject::Host(name)).or_default();
+            requests: Requests::default(),
         }
     }
 
-    pub(super) fn next_lookup(&self) -> Time {
-        let times = self.lookups.values().map(|schedule| schedule.due);
-        times.min().unwrap_or(Time::NEVER)
+    /// From now on, the host names among the addresses are resolved, and no others.
+    pub(crate) fn schedule_host_names(&mut self) {
+        let names = self.addresses.host_names();
+        let resolved = &mut self.addresses.resolved;
+        resolved.retain(|name, _| names.contains(name));
+        self.lookups.set_hosts(names);
     }
 
-    /// Begins a lookup that is due.
-    pub(super) fn take_lookup(&mut self, now: Time) -> Option<Subject> {
-        let mut all = self.lookups.iter_mut();
-        let (subject, schedule) = all.find(|(_, schedule)| schedule.due <= now)?;
-        schedule.due = Time::NEVER;
-        Some(subject.clone())
-    }
-
-    pub(super) fn set_reply_address(&mut self, sender: SocketAddr, own: IpAddr) {
+    pub(crate) fn set_reply_address(&mut self, sender: SocketAddr, own: IpAddr) {
         let known = &mut self.reply_addresses;
         if known.insert(sender, own).is_none() && known.len() > MAX_SENDERS {
             *known = BTreeMap::from([(sender, own)]);
@@ -128,7 +97,7 @@ impl TransportState {
 
     /// Whether no long message is being sent, and no request waits for its reply.
     pub fn is_idle(&self) -> bool {
-        self.long.is_idle() && self.pending.is_empty()
+        self.long.is_idle() && self.requests.pending.is_empty()
     }
 }
 
@@ -151,7 +120,7 @@ impl Guarded for TransportState {
     fn alarm(&self, audience: WaiterKind) -> Option<Time> {
         match audience {
             WaiterKind::Receiver => None,
-            WaiterKind::Sender => Some(self.long.alarm().min(self.next_lookup())),
+            WaiterKind::Sender => Some(self.long.alarm().min(self.lookups.due())),
             WaiterKind::ProcessChecks => self.process_check.map(|_| Time::ZERO),
         }
     }
@@ -169,5 +138,11 @@ impl Guarded for TransportState {
     fn give_up(&mut self, section: &'static str) {
         self.stopping = true;
         self.broken.get_or_insert(section);
+    }
+}
+
+impl fmt::Debug for TransportState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TransportState").finish_non_exhaustive()
     }
 }

@@ -2,22 +2,18 @@
 //! IPv4 addresses from an IPv6 socket.
 
 #[cfg_attr(
-    any(target_os = "linux", target_os = "android"),
-    path = "socket/reply_address.rs"
-)]
-#[cfg_attr(
     not(any(target_os = "linux", target_os = "android")),
     path = "socket/no_reply_address.rs"
 )]
 mod reply_address;
 
+use std::cell::Cell;
 use std::io;
-use std::net::{IpAddr, SocketAddr, SocketAddrV6, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
 
 use biglock::lock::spin_wait;
 use socket2::{Domain, Protocol, SockRef, Type};
 
-use crate::authentication::{self, Authenticator, Keys, Refused};
 use reply_address::ReplyAddresses;
 
 /// The length of a datagram, its source, and the own address to which it was sent if the socket
@@ -50,11 +46,8 @@ impl Socket {
     /// Opens a socket. One that listens on all IPv6 addresses also listens on all IPv4 addresses,
     /// if the system permits that.
     pub(crate) fn bind(address: SocketAddr) -> io::Result<Socket> {
-        let socket = socket2::Socket::new(
-            Domain::for_address(address),
-            Type::DGRAM,
-            Some(Protocol::UDP),
-        )?;
+        let domain = Domain::for_address(address);
+        let socket = socket2::Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?;
         if address.is_ipv6() && address.ip().is_unspecified() {
             // Without IPv4, IPv6 is still useful.
             let _ = socket.set_only_v6(false);
@@ -107,15 +100,15 @@ impl Datagrams for Socket {
     }
 
     fn receive(&self, buffer: &mut [u8], soon: bool) -> io::Result<Received> {
-        // The caller has just looked, so the threads that it has woken run first.
+        // The caller has just polled, so the threads that it has woken run first.
         let mut is_first = true;
-        let look = || match std::mem::take(&mut is_first) {
+        let poll = || match std::mem::take(&mut is_first) {
             true => None,
             false => self.receive_now(buffer),
         };
         if soon
             && cfg!(unix)
-            && let Some(received) = spin_wait(look)
+            && let Some(received) = spin_wait(poll)
         {
             return Ok(received);
         }
@@ -151,46 +144,31 @@ impl Datagrams for Socket {
     }
 }
 
-/// A socket that one thread uses. It authenticates datagrams if there are keys.
-pub(crate) struct ClientSocket {
-    pub(crate) plain: Socket,
-    seal: Option<Authenticator>,
+/// Provides a buffer of this length, without an allocation per datagram.
+pub(crate) fn with_buffer(length: usize, body: impl FnOnce(&mut [u8])) {
+    thread_local! {
+        static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    }
+    let mut buffer = BUFFER.take();
+    if buffer.len() < length {
+        buffer = vec![0; length];
+    }
+    body(&mut buffer[..length]);
+    BUFFER.set(buffer);
 }
 
-impl ClientSocket {
-    pub(crate) fn bind(address: SocketAddr, keys: Option<&Keys>) -> io::Result<ClientSocket> {
-        Ok(ClientSocket {
-            plain: Socket::bind(address)?,
-            seal: keys.cloned().map(Authenticator::new).transpose()?,
-        })
+/// Any local address and port from which an IPv4 or an IPv6 address can be reached.
+pub(crate) fn any_address(is_ipv4: bool) -> SocketAddr {
+    match is_ipv4 {
+        true => (Ipv4Addr::UNSPECIFIED, 0).into(),
+        false => (Ipv6Addr::UNSPECIFIED, 0).into(),
     }
+}
 
-    /// How many bytes of a datagram of this length can be used.
-    pub(crate) fn room(&self, length: usize) -> usize {
-        authentication::room(self.seal.is_some(), length)
-    }
-
-    pub(crate) fn send(&mut self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
-        let send = |bytes: &[u8], to| self.plain.send(bytes, to, None);
-        match &mut self.seal {
-            Some(seal) => seal.send(datagram, to, send),
-            None => send(datagram, to),
-        }
-    }
-
-    /// The content of a received datagram of this length. `None` if it has none.
-    pub(crate) fn open<'b>(
-        &mut self,
-        buffer: &'b mut [u8],
-        length: usize,
-        from: SocketAddr,
-    ) -> Result<Option<&'b [u8]>, Refused> {
-        let send = |bytes: &[u8], to| self.plain.send(bytes, to, None);
-        match &mut self.seal {
-            Some(seal) => seal.open(buffer, length, from, send),
-            None => Ok(Some(&buffer[..length])),
-        }
-    }
+/// Whether a receive call has timed out. Systems use one of two names for that.
+pub(crate) fn is_timeout(error: &io::Error) -> bool {
+    use io::ErrorKind::{TimedOut, WouldBlock};
+    matches!(error.kind(), WouldBlock | TimedOut)
 }
 
 /// Lets routers divide IPv4 datagrams that are too long for the next network. Otherwise they drop
@@ -207,11 +185,9 @@ fn permit_fragments(_: &socket2::Socket) {}
 
 /// The IPv4 address that an IPv6 socket shows as an IPv6 address.
 fn without_mapping(address: SocketAddr) -> SocketAddr {
-    match address.ip() {
-        IpAddr::V6(ip) => ip
-            .to_ipv4_mapped()
-            .map_or(address, |v4| (v4, address.port()).into()),
-        IpAddr::V4(_) => address,
+    match address.ip().to_canonical() {
+        IpAddr::V4(ip) => (ip, address.port()).into(),
+        IpAddr::V6(_) => address,
     }
 }
 

@@ -1,6 +1,7 @@
 //! A cluster without keys in a network that alters datagrams. No datagram stops a node, and
 //! elections remain possible.
 
+mod common;
 #[path = "wire/random_datagrams.rs"]
 mod random_datagrams;
 #[path = "../../core/tests/common/watchdog.rs"]
@@ -16,20 +17,14 @@ use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
 use biglock::{Config, MemoryStorage, NoLeader, Node, NodeId, Term};
+use biglock_udp::UdpTransport;
 use biglock_udp::codec::MAX_DATAGRAM;
-use biglock_udp::{UdpConfig, UdpTransport};
+use common::{TIMEOUT, bind, loopback};
 use fastrand::Rng;
 use watchdog::start_node;
 
-/// The limit for every wait; only a test that hangs reaches it.
-const PATIENCE: Duration = Duration::from_secs(60);
-
 /// The number of altered datagrams.
 const ALTERED: u32 = 30_000;
-
-fn loopback() -> SocketAddr {
-    ([127, 0, 0, 1], 0).into()
-}
 
 /// A connection from one node to another. It delivers each datagram, and then altered ones.
 struct Wire {
@@ -116,11 +111,7 @@ fn check_running(nodes: &[Node]) {
 
 #[test]
 fn altered_datagrams_neither_stop_a_node_nor_prevent_elections() {
-    let bind = |id| {
-        let config = UdpConfig::new(NodeId(id), 1, loopback());
-        UdpTransport::bind(config).unwrap()
-    };
-    let transports: Vec<UdpTransport> = (1..=3).map(bind).collect();
+    let transports: Vec<UdpTransport> = (1..=3).map(|id| bind(id, 1)).collect();
     let left = Arc::new(AtomicU32::new(ALTERED));
     let (done, altered) = channel();
     let mut wires = Vec::new();
@@ -137,7 +128,7 @@ fn altered_datagrams_neither_stop_a_node_nor_prevent_elections() {
         let started = start_node(config, MemoryStorage::new(), transport, KvStore::new());
         nodes.push(started.unwrap());
     }
-    altered.recv_timeout(PATIENCE).unwrap();
+    altered.recv_timeout(TIMEOUT).unwrap();
     check_running(&nodes);
     let committed = |node: &Node| {
         let command = Command::put("a", "b");
@@ -146,7 +137,7 @@ fn altered_datagrams_neither_stop_a_node_nor_prevent_elections() {
     };
     let done = (0..10_000).any(|_| {
         check_running(&nodes);
-        let leadership = nodes[0].wait_for_leader(PATIENCE).unwrap();
+        let leadership = nodes[0].wait_for_leader(TIMEOUT).unwrap();
         let leader = leadership.leader.map_or(0, |id| id.0 as usize);
         nodes.get(leader.wrapping_sub(1)).is_some_and(committed)
     });

@@ -1,27 +1,24 @@
 //! A machine that has more to do than it can. Followers miss heartbeats there, and ask whether the
 //! process of their leader has ended. It has not, so no answer may ever replace the leader.
 
+mod common;
 #[path = "../../core/tests/common/watchdog.rs"]
 mod watchdog;
 
-use std::collections::BTreeMap;
 use std::hint;
-use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use biglock::{Clock, Config, Leadership, MemoryStorage, Node, NodeId, ProposeError, Time};
 use biglock_udp::{UdpConfig, UdpTransport};
+use common::{TIMEOUT, addresses, loopback};
 use watchdog::start_node;
-
-/// The limit for every wait; only a test that hangs reaches it.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 const NODES: u64 = 3;
 const COMMANDS: usize = 5000;
 /// After so many, the test ends even if no follower has missed a heartbeat.
-const MOST_COMMANDS: usize = 10 * COMMANDS;
+const MAX_COMMANDS: usize = 10 * COMMANDS;
 const IN_FLIGHT: usize = 16;
 /// The number of missed heartbeats after which the terms are counted.
 const QUESTIONS: u64 = 200;
@@ -37,9 +34,7 @@ impl Drop for Load<'_> {
 
 /// Commits about as many commands as are in flight. Fewer if the leader changes meanwhile.
 fn commit_some(nodes: &[Node]) -> usize {
-    let led = nodes[0]
-        .wait_for_leader(PATIENCE)
-        .expect("a leader in time");
+    let led = nodes[0].wait_for_leader(TIMEOUT).expect("a leader in time");
     let leader = led.leader.expect("it is known");
     let leader = &nodes[leader.0 as usize - 1];
     let propose = |_| leader.propose(b"x".as_slice());
@@ -53,14 +48,12 @@ fn commit_some(nodes: &[Node]) -> usize {
 /// Starts a cluster, with these changes to the default configuration of each node.
 fn start(change: fn(&mut Config)) -> (Vec<Node>, Vec<UdpTransport>) {
     let bind = |id| {
-        let listen = "127.0.0.1:0".parse().expect("an address");
-        let config = UdpConfig::new(NodeId(id), 1, listen);
+        let config = UdpConfig::new(NodeId(id), 1, loopback());
         assert!(config.check_processes, "the default");
         UdpTransport::bind(config).expect("a socket")
     };
     let bound: Vec<UdpTransport> = (1..=NODES).map(bind).collect();
-    let addresses = bound.iter().map(UdpTransport::local_addr);
-    let peers: BTreeMap<NodeId, SocketAddr> = (1..).map(NodeId).zip(addresses).collect();
+    let peers = addresses(&bound);
     let transports = bound.into_iter().map(|node| node.with_peers(peers.clone()));
     let transports: Vec<UdpTransport> = transports.collect();
     let start = |(id, transport): (u64, &UdpTransport)| {
@@ -107,11 +100,11 @@ fn missed_heartbeats_begin_no_term() {
         config.heartbeat_interval = Duration::from_micros(200);
         config.check_quorum = false;
         if config.id != NodeId(1) {
-            config.election_timeout_min = 10 * PATIENCE;
-            config.election_timeout_max = 20 * PATIENCE;
+            config.election_timeout_min = 10 * TIMEOUT;
+            config.election_timeout_max = 20 * TIMEOUT;
         }
     });
-    let leadership = |node: &Node| node.wait_for_leader(PATIENCE).expect("a leader in time");
+    let leadership = |node: &Node| node.wait_for_leader(TIMEOUT).expect("a leader in time");
     let before: Vec<Leadership> = nodes.iter().map(leadership).collect();
     let enough = questions(&transports) + QUESTIONS;
     let pre_votes = || -> u64 {
@@ -121,7 +114,7 @@ fn missed_heartbeats_begin_no_term() {
     under_load(|| {
         let clock = Clock::monotonic();
         let is_undecided = || questions(&transports) < enough && pre_votes() == 0;
-        while is_undecided() && clock.now() < Time::ZERO + PATIENCE {
+        while is_undecided() && clock.now() < Time::ZERO + TIMEOUT {
             commit_some(&nodes);
         }
     });
@@ -137,7 +130,7 @@ fn a_living_leader_is_never_taken_for_ended() {
     let (nodes, transports) = start(|_| {});
     under_load(|| {
         let mut committed = 0;
-        while committed < COMMANDS || (committed < MOST_COMMANDS && questions(&transports) == 0) {
+        while committed < COMMANDS || (committed < MAX_COMMANDS && questions(&transports) == 0) {
             committed += commit_some(&nodes);
         }
     });

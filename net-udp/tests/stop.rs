@@ -1,5 +1,6 @@
 //! `stop` ends the receiver thread in every state, and releases the socket.
 
+mod common;
 #[path = "../../core/tests/common/watchdog.rs"]
 mod watchdog;
 
@@ -9,7 +10,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::thread;
-use std::time::Duration;
 
 use biglock::raft::{Body, HeartbeatRound, Members, Payload, Position};
 use biglock::{
@@ -18,15 +18,14 @@ use biglock::{
 };
 use biglock_udp::codec::{self, Part, SAFE_DATAGRAM};
 use biglock_udp::{UdpConfig, UdpTransport, query_status};
+use common::{TIMEOUT, socket};
 use watchdog::start_node;
 
-/// The limit for every wait; only a test that hangs reaches it.
-const PATIENCE: Duration = Duration::from_secs(30);
 const CLUSTER: u64 = 1;
 const LOOPBACK: &str = "127.0.0.1:0";
 
 /// Node 2, which receives datagrams and never answers.
-static PEER: LazyLock<UdpSocket> = LazyLock::new(|| UdpSocket::bind(LOOPBACK).unwrap());
+static PEER: LazyLock<UdpSocket> = LazyLock::new(socket);
 
 fn bind(listen: &str) -> UdpTransport {
     let mut config = UdpConfig::new(NodeId(1), CLUSTER, listen.parse().unwrap());
@@ -55,13 +54,13 @@ fn ask_for_vote(to: SocketAddr) {
     };
     let mut buffer = [0; SAFE_DATAGRAM];
     let datagram = codec::encode_message(&mut buffer, CLUSTER, &message).unwrap();
-    let socket = UdpSocket::bind(LOOPBACK).unwrap();
+    let socket = socket();
     socket.send_to(datagram, to).unwrap();
 }
 
 /// Runs `body` in a thread, and fails if it does not finish.
 fn must_end<R: Send + 'static>(body: impl FnOnce() -> R + Send + 'static) -> R {
-    begin(body).recv_timeout(PATIENCE).expect("it hangs")
+    begin(body).recv_timeout(TIMEOUT).expect("it hangs")
 }
 
 /// Runs `body` in a thread, which sends the result.
@@ -117,7 +116,7 @@ fn stop_while_datagrams_flood_in() {
     let flood = {
         let over = over.clone();
         move || {
-            let socket = UdpSocket::bind(LOOPBACK).unwrap();
+            let socket = socket();
             let mut sent = 0;
             while !over.load(Ordering::Relaxed) {
                 // This fails once the socket is closed.
@@ -130,7 +129,7 @@ fn stop_while_datagrams_flood_in() {
         }
     };
     let flood = thread::Builder::new().spawn(flood).unwrap();
-    begun.recv_timeout(PATIENCE).unwrap();
+    begun.recv_timeout(TIMEOUT).unwrap();
     let stopped = must_end(move || node.shutdown());
     over.store(true, Ordering::Relaxed);
     flood.join().unwrap();
@@ -168,21 +167,21 @@ fn stop_during_a_write() {
     let ((begins, begun), (go, wait)) = (channel(), channel::<()>());
     let ended = Arc::new(AtomicBool::new(false));
     let disk = Disk {
-        meanwhile: move |_: &Outside| wait.recv_timeout(PATIENCE).unwrap(),
+        meanwhile: move |_: &Outside| wait.recv_timeout(TIMEOUT).unwrap(),
         begins,
         ended: ended.clone(),
     };
     let node = start(disk, transport);
     ask_for_vote(address);
-    begun.recv_timeout(PATIENCE).unwrap();
+    begun.recv_timeout(TIMEOUT).unwrap();
     let (stops, stopping) = channel();
     let stop = begin(move || {
         stops.send(()).unwrap();
         node.shutdown()
     });
-    stopping.recv_timeout(PATIENCE).unwrap();
+    stopping.recv_timeout(TIMEOUT).unwrap();
     go.send(()).unwrap();
-    stop.recv_timeout(PATIENCE).expect("it hangs").unwrap();
+    stop.recv_timeout(TIMEOUT).expect("it hangs").unwrap();
     assert!(
         ended.load(Ordering::SeqCst),
         "stopped in the middle of a write"
@@ -229,7 +228,7 @@ fn stop_by_the_receiver_itself() {
     };
     let node = start(disk, transport);
     ask_for_vote(address);
-    begun.recv_timeout(PATIENCE).unwrap();
+    begun.recv_timeout(TIMEOUT).unwrap();
     must_end(move || node.shutdown()).unwrap();
     assert!(ended.load(Ordering::SeqCst), "stop waited for the receiver");
     must_be_free(address);
@@ -256,15 +255,14 @@ fn a_clone_that_was_not_started_stops_nothing() {
     let address = transport.local_addr();
     let node = start(MemoryStorage::new(), transport);
     must_end(move || handle.stop(&Outside::claim("test")));
-    query_status(address, CLUSTER, PATIENCE).expect("the node still responds");
+    query_status(address, CLUSTER, TIMEOUT).expect("the node still responds");
     must_end(move || node.shutdown()).unwrap();
 }
 
 /// Messages that do not fit into a datagram have a thread of their own.
 #[test]
 fn a_clone_that_was_not_started_does_not_stop_long_messages() {
-    let peer = UdpSocket::bind(LOOPBACK).unwrap();
-    peer.set_read_timeout(Some(PATIENCE)).unwrap();
+    let peer = socket();
     let peers = BTreeMap::from([(NodeId(2), peer.local_addr().unwrap())]);
     let transport = bind(LOOPBACK).with_peers(peers);
     let handle = transport.clone();

@@ -1,5 +1,6 @@
 //! Nodes on loopback: elections, status requests, and invalid datagrams.
 
+mod common;
 mod samples;
 #[path = "../../core/tests/common/watchdog.rs"]
 mod watchdog;
@@ -13,27 +14,13 @@ use biglock::raft::{Body, Position, VoteResult};
 use biglock::{Clock, Config, MemoryStorage, Message, Node, NodeId, StartError, Term, Transport};
 use biglock_udp::codec::{self, Invalid, MAX_DATAGRAM, Request, SAFE_DATAGRAM};
 use biglock_udp::{QueryError, Report, UdpConfig, UdpTransport, query_details, query_status};
+use common::{TIMEOUT, bind, socket};
 use fastrand::Rng;
 use samples::{CLUSTER, messages};
 use watchdog::start_node;
 
-/// The limit for every wait; only a test that hangs reaches it.
-const PATIENCE: Duration = Duration::from_secs(30);
-const LOOPBACK: &str = "127.0.0.1:0";
-
-fn socket() -> UdpSocket {
-    let socket = UdpSocket::bind(LOOPBACK).unwrap();
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
-    socket
-}
-
-fn bind(id: u64) -> UdpTransport {
-    let config = UdpConfig::new(NodeId(id), CLUSTER, LOOPBACK.parse().unwrap());
-    UdpTransport::bind(config).unwrap()
-}
-
 fn query(addr: SocketAddr) -> Report {
-    query_status(addr, CLUSTER, PATIENCE).unwrap()
+    query_status(addr, CLUSTER, TIMEOUT).unwrap()
 }
 
 /// Node 2 of a cluster of three. Its clock stands still, so it does nothing on its own. The other
@@ -50,7 +37,7 @@ fn lone() -> Lone {
         (NodeId(1), one.local_addr().unwrap()),
         (NodeId(3), three.local_addr().unwrap()),
     ]);
-    let transport = bind(2).with_peers(peers);
+    let transport = bind(2, CLUSTER).with_peers(peers);
     let mut config = Config::new(2, [1, 2, 3]);
     config.clock = Clock::manual();
     let node = start_node(config, MemoryStorage::new(), transport.clone(), ()).unwrap();
@@ -103,7 +90,7 @@ fn vote_request() -> Message {
 
 #[test]
 fn three_nodes_elect_a_leader_and_then_another() {
-    let bound: Vec<UdpTransport> = (1..=3).map(bind).collect();
+    let bound: Vec<UdpTransport> = (1..=3).map(|id| bind(id, CLUSTER)).collect();
     let addresses: BTreeMap<NodeId, SocketAddr> = (1..)
         .map(NodeId)
         .zip(bound.iter().map(UdpTransport::local_addr))
@@ -156,7 +143,7 @@ fn agree(nodes: &[Node], after: Term) -> (Term, NodeId) {
         for node in nodes {
             let mut leadership = node.leadership();
             while leadership.leader.is_none() || leadership.term <= after {
-                leadership = node.wait_for_change(leadership, Some(PATIENCE)).unwrap();
+                leadership = node.wait_for_change(leadership, Some(TIMEOUT)).unwrap();
             }
             let leader = leadership.leader.unwrap();
             let known = *seen.entry(leadership.term).or_insert(leader);
@@ -219,7 +206,7 @@ fn messages_to_the_same_node_share_a_datagram_in_order() {
         (NodeId(1), one.local_addr().unwrap()),
         (NodeId(3), three.local_addr().unwrap()),
     ]);
-    let transport = bind(2).with_peers(peers);
+    let transport = bind(2, CLUSTER).with_peers(peers);
     let number = |read| Message {
         from: NodeId(2),
         to: NodeId(if read % 3 == 0 { 3 } else { 1 }),
@@ -245,7 +232,7 @@ fn messages_to_the_same_node_share_a_datagram_in_order() {
     assert_eq!((counters.sent, counters.not_sent), (100, 0));
 }
 
-/// Release 0.1.0 does not know messages in pieces. It gets only what it can decode: a status
+/// Release 0.1.0 does not know messages in fragments. It gets only what it can decode: a status
 /// request, whose answer shows the release, and then a datagram as long as necessary. A message
 /// that exceeds the limit of UDP is dropped, without affecting the others.
 #[test]
@@ -415,7 +402,7 @@ fn a_second_leader_in_a_term_does_not_stop_the_node() {
 
 #[test]
 fn a_message_without_a_known_address_is_counted() {
-    let transport = bind(2);
+    let transport = bind(2, CLUSTER);
     let mut config = Config::new(2, [1, 2, 3]);
     config.clock = Clock::manual();
     let node = start_node(config, MemoryStorage::new(), transport.clone(), ()).unwrap();
@@ -446,7 +433,7 @@ fn a_transport_serves_one_node() {
 
 #[test]
 fn an_address_in_use_is_refused() {
-    let first = bind(1);
+    let first = bind(1, CLUSTER);
     let mut config = UdpConfig::new(NodeId(2), CLUSTER, first.local_addr());
     config.receive_buffer = Some(1 << 16);
     let error = UdpTransport::bind(config.clone())
@@ -462,7 +449,7 @@ fn an_address_in_use_is_refused() {
 #[test]
 fn details_are_a_question_of_their_own() {
     let lone = lone();
-    let details = query_details(lone.transport.local_addr(), CLUSTER, PATIENCE).unwrap();
+    let details = query_details(lone.transport.local_addr(), CLUSTER, TIMEOUT).unwrap();
     let details = details.expect("the node knows the question");
     assert_eq!(details.metrics.term, 0);
     assert!(details.status.followers.is_empty());
@@ -482,7 +469,7 @@ fn details_are_a_question_of_their_own() {
         thread::Builder::new()
             .spawn_scoped(threads, answer)
             .unwrap();
-        assert_eq!(query_details(addr, CLUSTER, PATIENCE).unwrap(), None);
+        assert_eq!(query_details(addr, CLUSTER, TIMEOUT).unwrap(), None);
     });
 }
 
@@ -493,7 +480,7 @@ fn a_failed_query_reports_the_reason() {
     let deaf = socket();
     let addr = deaf.local_addr().unwrap();
     deaf.connect(addr).unwrap();
-    let error = query_status(addr, CLUSTER, PATIENCE).unwrap_err();
+    let error = query_status(addr, CLUSTER, TIMEOUT).unwrap_err();
     assert!(matches!(error, QueryError::Refused { .. }), "{error}");
 
     let lone = lone();
@@ -512,7 +499,7 @@ fn a_failed_query_reports_the_reason() {
             liar.send_to(b"\x07?", asker).unwrap();
         };
         thread::Builder::new().spawn_scoped(threads, lie).unwrap();
-        let error = query_status(addr, CLUSTER, PATIENCE).unwrap_err();
+        let error = query_status(addr, CLUSTER, TIMEOUT).unwrap_err();
         assert!(matches!(error, QueryError::Unreadable { .. }), "{error}");
     });
 }

@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use thiserror::Error;
 
-use super::HASH;
-use crate::trouble::LastError;
+use crate::last_error::LastError;
+
+/// The length of the hash, in bytes.
+pub(super) const HASH: usize = 32;
 
 /// The minimum length of a key, in characters. With hexadecimal digits, that is 128 bits.
 const MIN_KEY: usize = 32;
@@ -49,7 +51,7 @@ struct Shared {
 struct Current {
     keys: Derived,
     /// Why the file cannot be used.
-    trouble: LastError,
+    last_error: LastError,
 }
 
 type Derived = Arc<[[u8; HASH]]>;
@@ -123,8 +125,8 @@ impl Keys {
     }
 
     fn of(file: Option<PathBuf>, keys: Derived) -> Keys {
-        let trouble = LastError::default();
-        let current = Mutex::new(Current { keys, trouble });
+        let last_error = LastError::default();
+        let current = Mutex::new(Current { keys, last_error });
         Keys(Arc::new(Shared { file, current }))
     }
 
@@ -172,7 +174,7 @@ impl Keys {
 
     pub(crate) fn reload_and_log(&self, read: impl FnOnce(&Path) -> io::Result<Vec<u8>>) {
         let reloaded = self.reload_with(read);
-        let is_new = self.current().trouble.is_new(&reloaded);
+        let is_new = self.current().last_error.is_new(&reloaded);
         match reloaded {
             Ok(true) => tracing::info!("the key file has changed: the new keys are in use"),
             Err(error) if is_new => tracing::warn!(%error, "the former keys remain in use"),
@@ -181,10 +183,8 @@ impl Keys {
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {
-        self.0
-            .current
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        let current = self.0.current.lock();
+        current.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The hash of `bytes` with the first key.
@@ -227,30 +227,27 @@ fn parse(file: &Path, text: io::Result<Vec<u8>>) -> Result<Derived, KeyError> {
 
 /// Derives a key of fixed length from each secret.
 fn derive(place: &str, secrets: &[&[u8]]) -> Result<Derived, KeyError> {
-    let place = || place.to_string();
-    match secrets.len() {
-        0 => return Err(KeyError::Empty { place: place() }),
-        count if count > MAX_KEYS => {
-            let place = place();
-            return Err(KeyError::TooMany { place, count });
-        }
-        _ => {}
+    let (place, count) = (place.to_string(), secrets.len());
+    match count {
+        0 => return Err(KeyError::Empty { place }),
+        1..=MAX_KEYS => {}
+        _ => return Err(KeyError::TooMany { place, count }),
     }
-    let derive = |(number, secret): (usize, &&[u8])| {
-        let place = place();
+    for (number, secret) in (1..).zip(secrets) {
+        let length = secret.len();
         if !secret.iter().all(u8::is_ascii_graphic) {
             return Err(KeyError::NotText { place, number });
         }
-        match secret.len() {
-            length if length < MIN_KEY => Err(KeyError::Short {
+        if length < MIN_KEY {
+            return Err(KeyError::Short {
                 place,
                 number,
                 length,
-            }),
-            _ => Ok(blake3::derive_key(CONTEXT, secret)),
+            });
         }
-    };
-    (1..).zip(secrets).map(derive).collect()
+    }
+    let keys = secrets.iter().map(|it| blake3::derive_key(CONTEXT, it));
+    Ok(keys.collect())
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
-use std::net::UdpSocket;
+use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use super::*;
-use crate::codec::{self, SAFE_DATAGRAM, decode_request};
-use crate::socket::{ClientSocket, Datagrams};
+use crate::client::socket::ClientSocket;
+use crate::codec::{self, SAFE_DATAGRAM, STATUS_DATAGRAM, decode_request};
+use crate::socket::Datagrams;
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 

@@ -8,7 +8,10 @@ use std::time::Duration;
 use biglock::Time;
 
 /// A ticket is valid in the period in which it was issued, and in the next one.
-pub(super) const PERIOD: Duration = Duration::from_secs(60);
+const PERIOD: Duration = Duration::from_secs(60);
+
+/// The time after which nodes send each other a new ticket.
+pub(crate) const RENEW: Duration = Duration::from_secs(PERIOD.as_secs() / 2);
 
 /// The number of datagrams by which one may overtake another.
 const WINDOW: u64 = 2048;
@@ -52,7 +55,7 @@ pub(crate) struct Header {
 
 /// The consequences of an authenticated datagram.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Taken {
+pub(crate) struct Admission {
     /// Whether it must have no further effect.
     pub(super) refused: bool,
     /// The header of an answer, and the number that this answers.
@@ -61,7 +64,9 @@ pub(crate) struct Taken {
     pub(crate) waiting: Vec<(Box<[u8]>, SocketAddr)>,
 }
 
-pub(crate) struct Peers {
+/// The tickets of one socket and of its peers.
+#[derive(Default)]
+pub(crate) struct Tickets {
     /// The random number of this socket.
     me: u64,
     /// Periods that ended early.
@@ -76,10 +81,10 @@ struct Process {
     /// The latest period of its tickets.
     period: u32,
     /// When a datagram with such a ticket arrived.
-    heard: Time,
+    received: Time,
     /// The own period at that time.
     used: u32,
-    arrived: Arrived,
+    arrived: ReplayWindow,
 }
 
 #[derive(Default)]
@@ -90,15 +95,12 @@ struct Route {
     waiting: Vec<(u64, Time, Box<[u8]>)>,
 }
 
-impl Peers {
-    pub(crate) fn new(random: u64) -> Peers {
-        Peers {
+impl Tickets {
+    pub(crate) fn new(random: u64) -> Tickets {
+        Tickets {
             // 0 is the process in a question.
             me: random.max(1),
-            skipped: 0,
-            number: 0,
-            processes: BTreeMap::new(),
-            routes: BTreeMap::new(),
+            ..Tickets::default()
         }
     }
 
@@ -125,7 +127,7 @@ impl Peers {
         let ticket = process.and_then(|process| {
             let known = self.processes.get(&process)?;
             let period = known.period;
-            (now < known.heard + PERIOD).then_some(Ticket { process, period })
+            (now < known.received + PERIOD).then_some(Ticket { process, period })
         });
         if let Some(ticket) = ticket {
             return self.header(now, Kind::Datagram, ticket);
@@ -150,45 +152,45 @@ impl Peers {
         from: SocketAddr,
         header: Header,
         content: &[u8],
-    ) -> Taken {
+    ) -> Admission {
         let period = self.period(now);
         let valid = header.to.process == self.me
             && (header.to.period == period || header.to.period + 1 == period);
         if header.from.process == self.me {
             // Its own datagram came back.
-            return Taken::refused();
+            return Admission::refused();
         }
         if !valid {
             // It changes nothing here, because it may be a replay. If it is not, the sender needs a
             // ticket. An answer gets no answer, so that two sockets do not answer each other
             // forever.
             let answer = self.header(now, Kind::Answer, header.from);
-            return Taken {
+            return Admission {
                 refused: header.kind != Kind::Question,
                 answer: (header.kind != Kind::Answer).then_some((answer, header.number)),
                 waiting: Vec::new(),
             };
         }
         if !self.is_new(now, header) {
-            return Taken::refused();
+            return Admission::refused();
         }
         let process = Some(header.from.process);
         let mut found = vec![from];
         if let (Kind::Answer, Some(number)) = (header.kind, content.first_chunk()) {
             // The answer may come from another address of the same host.
             let number = u64::from_be_bytes(*number);
-            let asked = self.routes.iter().find(|(_, route)| route.asked(number));
+            let has_asked = |route: &Route| route.waiting.iter().any(|(of, ..)| *of == number);
+            let asked = self.routes.iter().find(|(_, route)| has_asked(route));
             found.extend(asked.map(|(to, _)| *to).filter(|to| *to != from));
         }
-        let mut taken = Taken::default();
+        let mut taken = Admission::default();
         for address in found {
             let route = self.routes.entry(address).or_default();
             route.process = process;
             let waiting = route.waiting.drain(..);
             let waiting = waiting.filter(|(_, since, _)| now < *since + MAX_WAIT);
-            taken
-                .waiting
-                .extend(waiting.map(|(_, _, datagram)| (datagram, address)));
+            let waiting = waiting.map(|(_, _, datagram)| (datagram, address));
+            taken.waiting.extend(waiting);
         }
         taken
     }
@@ -202,15 +204,15 @@ impl Peers {
         let used = self.period(now);
         let known = self.processes.entry(process).or_insert_with(|| Process {
             period,
-            heard: now,
+            received: now,
             used,
-            arrived: Arrived::new(header.number),
+            arrived: ReplayWindow::default(),
         });
         if !known.arrived.add(header.number) {
             return false;
         }
         if period >= known.period {
-            (known.period, known.heard) = (period, now);
+            (known.period, known.received) = (period, now);
         }
         known.used = used;
         true
@@ -236,36 +238,24 @@ impl Peers {
     }
 }
 
-impl Route {
-    fn asked(&self, number: u64) -> bool {
-        self.waiting.iter().any(|(asked, ..)| *asked == number)
-    }
-}
-
-impl Taken {
-    fn refused() -> Taken {
-        Taken {
+impl Admission {
+    fn refused() -> Admission {
+        Admission {
             refused: true,
-            ..Taken::default()
+            ..Admission::default()
         }
     }
 }
 
 /// Which of the latest numbers have arrived.
-struct Arrived {
+#[derive(Default)]
+struct ReplayWindow {
     highest: u64,
     /// One bit for each number, at its remainder.
     bits: [u64; (WINDOW / 64) as usize],
 }
 
-impl Arrived {
-    fn new(first: u64) -> Arrived {
-        Arrived {
-            highest: first,
-            bits: [0; (WINDOW / 64) as usize],
-        }
-    }
-
+impl ReplayWindow {
     /// Adds a number. Returns false if it was there, or is too old to know.
     fn add(&mut self, number: u64) -> bool {
         let place = |number: u64| {
@@ -304,7 +294,7 @@ mod tests {
 
     /// Passes a datagram from `a` to `b`, with the questions and answers before it. Returns its
     /// header.
-    fn exchange(now: Time, a: &mut Peers, b: &mut Peers) -> Header {
+    fn exchange(now: Time, a: &mut Tickets, b: &mut Tickets) -> Header {
         let mut header = a.outgoing(now, at(2), b"x");
         if header.kind == Kind::Question {
             let taken = b.incoming(now, at(1), header, b"");
@@ -314,19 +304,19 @@ mod tests {
             header = a.outgoing(now, at(2), b"x");
         }
         assert_eq!(header.kind, Kind::Datagram);
-        assert_eq!(b.incoming(now, at(1), header, b"x"), Taken::default());
+        assert_eq!(b.incoming(now, at(1), header, b"x"), Admission::default());
         header
     }
 
     #[test]
     fn each_datagram_is_accepted_once_in_any_order() {
-        let (mut a, mut b) = (Peers::new(1), Peers::new(2));
+        let (mut a, mut b) = (Tickets::new(1), Tickets::new(2));
         let now = second(0);
         exchange(now, &mut a, &mut b);
         let mut headers: Vec<Header> = (0..200).map(|_| a.outgoing(now, at(2), b"x")).collect();
         fastrand::Rng::with_seed(7).shuffle(&mut headers);
         for header in &headers {
-            assert_eq!(b.incoming(now, at(1), *header, b"x"), Taken::default());
+            assert_eq!(b.incoming(now, at(1), *header, b"x"), Admission::default());
         }
         for header in headers {
             assert!(b.incoming(now, at(1), header, b"x").refused);
@@ -335,7 +325,7 @@ mod tests {
 
     #[test]
     fn a_ticket_expires_so_that_old_datagrams_are_refused_although_they_are_forgotten() {
-        let (mut a, mut b) = (Peers::new(1), Peers::new(2));
+        let (mut a, mut b) = (Tickets::new(1), Tickets::new(2));
         let old = exchange(second(59), &mut a, &mut b);
         exchange(second(60), &mut a, &mut b);
         for time in [61, 119, 120, 1000] {
@@ -349,13 +339,13 @@ mod tests {
 
     #[test]
     fn datagrams_from_before_a_restart_of_either_side_are_refused() {
-        let (mut a, mut b) = (Peers::new(1), Peers::new(2));
+        let (mut a, mut b) = (Tickets::new(1), Tickets::new(2));
         let old = exchange(second(1), &mut a, &mut b);
-        let mut new_a = Peers::new(3);
+        let mut new_a = Tickets::new(3);
         exchange(second(2), &mut new_a, &mut b);
         assert!(b.incoming(second(2), at(1), old, b"x").refused);
 
-        let mut new_b = Peers::new(4);
+        let mut new_b = Tickets::new(4);
         let taken = new_b.incoming(second(3), at(1), old, b"x");
         assert!(taken.refused);
         // If the datagram was not a replay, this answer tells its sender the new ticket.
@@ -369,7 +359,7 @@ mod tests {
 
     #[test]
     fn a_replayed_question_changes_nothing() {
-        let (mut a, mut b) = (Peers::new(1), Peers::new(2));
+        let (mut a, mut b) = (Tickets::new(1), Tickets::new(2));
         let question = a.outgoing(second(0), at(2), b"x");
         for _ in 0..3 {
             assert!(b.incoming(second(0), at(9), question, b"").answer.is_some());
@@ -379,7 +369,7 @@ mod tests {
 
     #[test]
     fn an_answer_from_another_address_of_the_host_counts() {
-        let (mut a, mut b) = (Peers::new(1), Peers::new(2));
+        let (mut a, mut b) = (Tickets::new(1), Tickets::new(2));
         let question = a.outgoing(second(0), at(2), b"x");
         let (answer, number) = b.incoming(second(0), at(1), question, b"").answer.unwrap();
         let taken = a.incoming(second(0), at(7), answer, &number.to_be_bytes());
@@ -388,10 +378,10 @@ mod tests {
 
     #[test]
     fn many_clients_neither_fill_the_memory_nor_permit_a_replay() {
-        let (mut a, mut b) = (Peers::new(1), Peers::new(2));
+        let (mut a, mut b) = (Tickets::new(1), Tickets::new(2));
         let old = exchange(second(0), &mut a, &mut b);
         for client in 0..MAX_PEERS as u64 + 10 {
-            exchange(second(0), &mut Peers::new(100 + client), &mut b);
+            exchange(second(0), &mut Tickets::new(100 + client), &mut b);
         }
         assert!(b.processes.len() <= MAX_PEERS);
         assert!(b.incoming(second(0), at(1), old, b"x").refused);

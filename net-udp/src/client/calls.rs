@@ -1,74 +1,20 @@
-//! A client of a cluster over UDP. It tolerates lost and duplicated datagrams, and changes of the
-//! leader.
-
-mod error;
-mod kv;
-mod long_requests;
-mod pool;
-mod retry;
+//! The calls of a client, and the session in which each command runs exactly once.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::SocketAddr;
-use std::time::Duration;
 
 use biglock::raft::Change;
 use biglock::{NodeId, Position, SessionReply, SessionRequest, Time};
 use bytes::Bytes;
 
-use crate::NodeAddress;
-use crate::codec::{
-    AnyAsk, MAX_DATAGRAM, MemberInfo, Outcome, Refused, SAFE_DATAGRAM, is_max_datagram,
-};
-pub use error::{ClientError, LastResponse};
-pub use kv::{KvClient, Swapped, kv_reader};
-pub use pool::{ClientPool, PoolCall};
-use retry::{Requester, Target};
+use super::config::ClientConfig;
+use super::error::ClientError;
+use super::retry::{Requester, Target};
+use crate::codec::{AnyAsk, MemberInfo, Outcome, Refused};
+use crate::peers::NodeAddress;
 
-/// The configuration of a [`Client`]. Create it with [`ClientConfig::new`], and change fields as
-/// needed.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct ClientConfig {
-    /// The cluster number, as configured on its nodes.
-    pub cluster: u64,
-    /// The addresses of the nodes. Some of them are sufficient, because each node names the leader.
-    pub servers: BTreeMap<NodeId, SocketAddr>,
-    /// The limit for a call, including all repetitions. Default: 10 s.
-    pub timeout: Duration,
-    /// The time after which the cluster discards an idle session. It must be longer than `timeout`,
-    /// and should be several times as long: the client replaces a session that might expire during
-    /// the next call. Default: 60 s.
-    pub patience: Duration,
-    /// The longest datagram to send, in bytes. A longer request is sent in pieces. Default: 1,200,
-    /// which no network fragments. To nodes on this machine, the client also sends longer ones.
-    pub max_datagram: usize,
-    /// The maximum length of a command or question, in bytes, up to 16 MiB. `None`, the default, is
-    /// 16 MiB; but if `max_datagram` is not the default, a command must fit into one datagram, as
-    /// in release 0.1.0.
-    pub max_command_bytes: Option<usize>,
-    /// The shared keys of the cluster, if its nodes have keys. The client reads a key file again
-    /// every 10 seconds while it is in use. Default: `None`.
-    pub keys: Option<crate::Keys>,
-}
-
-impl ClientConfig {
-    /// A configuration with the defaults above.
-    pub fn new(
-        cluster: u64,
-        servers: impl IntoIterator<Item = (NodeId, SocketAddr)>,
-    ) -> ClientConfig {
-        ClientConfig {
-            cluster,
-            servers: servers.into_iter().collect(),
-            timeout: Duration::from_secs(10),
-            patience: Duration::from_secs(60),
-            max_datagram: SAFE_DATAGRAM,
-            max_command_bytes: None,
-            keys: None,
-        }
-    }
-}
+/// The members of a cluster.
+type MemberList = BTreeMap<NodeId, MemberInfo>;
 
 /// A client of a cluster. It finds the leader, repeats lost requests, and has **each command run
 /// exactly once** even if it was sent several times (section 8 of the paper; dissertation, chapter
@@ -98,7 +44,6 @@ impl ClientConfig {
 /// # }
 /// ```
 pub struct Client {
-    config: ClientConfig,
     requester: Requester,
     session: Option<Session>,
 }
@@ -120,28 +65,8 @@ impl Client {
     /// # Errors
     /// If the configuration is invalid, or the system provides no socket.
     pub fn connect(config: ClientConfig) -> Result<Client, ClientError> {
-        let beside = config
-            .keys
-            .as_ref()
-            .map_or(0, |_| crate::authentication::OVERHEAD);
-        if config.max_datagram > MAX_DATAGRAM
-            || !is_max_datagram(config.max_datagram.saturating_sub(beside))
-        {
-            return Err(ClientError::Config(format!(
-                "max_datagram is {} bytes: set it to {SAFE_DATAGRAM}, or up to {MAX_DATAGRAM}, \
-                 as on the nodes",
-                config.max_datagram
-            )));
-        }
-        if config.patience <= config.timeout {
-            return Err(ClientError::Config(format!(
-                "patience is {:?}: it must be longer than the timeout, {:?}",
-                config.patience, config.timeout
-            )));
-        }
         Ok(Client {
-            requester: Requester::new(&config)?,
-            config,
+            requester: Requester::new(config)?,
             session: None,
         })
     }
@@ -215,13 +140,13 @@ impl Client {
 
     /// The time until which a session lives if it is used now.
     fn lives_until(&self) -> Time {
-        self.requester.now() + self.config.patience
+        self.requester.now() + self.requester.config.patience
     }
 
     /// Opens a session. If the reply is lost, the next attempt opens another session, and the first
     /// one expires.
     fn open(&mut self, until: Time) -> Result<u64, ClientError> {
-        let patience = self.config.patience;
+        let patience = self.requester.config.patience;
         let open = AnyAsk::Session(SessionRequest::Open { patience });
         match self.requester.request(open, Target::Leader, until)? {
             Outcome::Session(SessionReply::Opened { session }) => Ok(session),
@@ -261,18 +186,12 @@ impl Client {
     pub fn members(
         &mut self,
     ) -> Result<(BTreeMap<NodeId, MemberInfo>, Option<NodeId>), ClientError> {
-        let until = self.until();
-        self.list(until)
+        self.list(self.until())
     }
 
-    fn list(
-        &mut self,
-        until: Time,
-    ) -> Result<(BTreeMap<NodeId, MemberInfo>, Option<NodeId>), ClientError> {
-        match self
-            .requester
-            .request(AnyAsk::Members, Target::Any, until)?
-        {
+    fn list(&mut self, until: Time) -> Result<(MemberList, Option<NodeId>), ClientError> {
+        let ask = AnyAsk::Members;
+        match self.requester.request(ask, Target::Any, until)? {
             Outcome::Members { members, leader } => Ok((members, leader)),
             other => Err(ClientError::of(other)),
         }
@@ -301,7 +220,7 @@ impl Client {
     /// As [`change_members`](Client::change_members).
     pub fn move_member(&mut self, id: u64, address: impl Into<String>) -> Result<(), ClientError> {
         let (id, address) = (NodeId(id), address.into());
-        Refused::check_address(&address)?;
+        check_address(&address)?;
         let ask = AnyAsk::Move {
             id,
             address: address.clone(),
@@ -320,19 +239,17 @@ impl Client {
 
     fn change(&mut self, change: Change, ask: fn(Change) -> AnyAsk) -> Result<(), ClientError> {
         if let Change::AddLearner { address, .. } = &change {
-            // A leader of release 0.1.0 would commit any address.
-            Refused::check_address(address)?;
+            check_address(address)?;
         }
-        self.request_change(ask(change.clone()), |members| {
-            is_in_effect(&change, members)
-        })
+        let ask = ask(change.clone());
+        self.request_change(ask, |members| is_in_effect(&change, members))
     }
 
     /// Requests a change. If it is refused, it may be in effect nevertheless.
     fn request_change(
         &mut self,
         ask: AnyAsk,
-        is_in_effect: impl Fn(&BTreeMap<NodeId, MemberInfo>) -> bool,
+        is_in_effect: impl Fn(&MemberList) -> bool,
     ) -> Result<(), ClientError> {
         let until = self.until();
         let outcome = self.requester.request(ask, Target::Leader, until)?;
@@ -409,12 +326,21 @@ impl Client {
     }
 
     fn until(&self) -> Time {
-        self.requester.now() + self.config.timeout
+        self.requester.now() + self.requester.config.timeout
+    }
+}
+
+/// Refuses an address to which no node could ever send, which a leader of release 0.1.0 would
+/// commit. An empty address is allowed: the other nodes may have one in their configuration.
+fn check_address(address: &str) -> Result<(), Refused> {
+    match NodeAddress::parse_reachable(address).map_err(|why| why.to_string()) {
+        Err(why) if !address.is_empty() => Err(Refused::Address { why }),
+        _ => Ok(()),
     }
 }
 
 /// Whether the change is already in effect.
-fn is_in_effect(change: &Change, members: &BTreeMap<NodeId, MemberInfo>) -> bool {
+fn is_in_effect(change: &Change, members: &MemberList) -> bool {
     let votes = |id| members.get(id).map(|member| member.voter);
     match change {
         // The request counts as fulfilled only if the member has the requested address. With
@@ -427,7 +353,7 @@ fn is_in_effect(change: &Change, members: &BTreeMap<NodeId, MemberInfo>) -> bool
 }
 
 /// Whether a member is listed with this address.
-fn listens_on(id: NodeId, address: &str, members: &BTreeMap<NodeId, MemberInfo>) -> bool {
+fn listens_on(id: NodeId, address: &str, members: &MemberList) -> bool {
     let there = members.get(&id).and_then(|member| member.address);
     // The members are listed with the current IP address of a host.
     let asked = address.parse::<NodeAddress>();
@@ -438,7 +364,7 @@ fn listens_on(id: NodeId, address: &str, members: &BTreeMap<NodeId, MemberInfo>)
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Client")
-            .field("config", &self.config)
+            .field("config", &self.requester.config)
             .field("session", &self.session.as_ref().map(|session| session.id))
             .finish_non_exhaustive()
     }

@@ -114,15 +114,11 @@ impl ClientError {
 
     /// The same error, with `may_have_run` set to `sent`. For a request that consists of several
     /// steps.
-    pub(super) fn having_sent(self, sent: bool) -> ClientError {
-        match self {
-            ClientError::TimedOut { timeout, heard, .. } => ClientError::TimedOut {
-                timeout,
-                heard,
-                may_have_run: sent,
-            },
-            other => other,
+    pub(super) fn having_sent(mut self, sent: bool) -> ClientError {
+        if let ClientError::TimedOut { may_have_run, .. } = &mut self {
+            *may_have_run = sent;
         }
+        self
     }
 }
 
@@ -183,13 +179,11 @@ impl fmt::Display for LastResponse {
                 f,
                 "{id} knows no leader; check that a majority of the nodes runs"
             ),
-            LastResponse::SilentLeader { from, leader } => {
-                write!(
-                    f,
-                    "{from} names {leader} as the leader, which does not respond; \
-                     check that {leader} runs and can be reached"
-                )
-            }
+            LastResponse::SilentLeader { from, leader } => write!(
+                f,
+                "{from} names {leader} as the leader, which does not respond; \
+                 check that {leader} runs and can be reached"
+            ),
             LastResponse::Busy(id) => write!(f, "{id} is busy; try again later"),
             LastResponse::Undecided(id) => write!(
                 f,

@@ -6,18 +6,15 @@ use biglock::{NodeId, Time};
 use bytes::Bytes;
 use fastrand::Rng;
 
+use super::socket::ClientSocket;
 use crate::codec::{
-    self, ClientReply, Content, MAX_CONTENT, MAX_DATAGRAM, Part, SAFE_DATAGRAM, decode_content,
-    decode_part,
+    self, ClientReply, Content, MAX_CONTENT, MAX_DATAGRAM, NO_NODE, Part, SAFE_DATAGRAM,
 };
-use crate::socket::{ClientSocket, Datagrams};
-use crate::transport::pieces::{FragmentSender, LOOPBACK_DATAGRAM, Reassembler};
+use crate::fragment::{FragmentSender, Reassembler, SenderFactory, Source};
+use crate::socket::{Datagrams, with_buffer};
 
-/// The sender id of a client.
-const CLIENT: NodeId = NodeId(0);
-
-/// The number of datagrams after which the client confirms the pieces that have arrived.
-const UNTIL_CONFIRMED: usize = 64;
+/// The number of datagrams after which the client acknowledges the fragments that have arrived.
+const UNTIL_ACK: usize = 64;
 
 /// The maximum memory for incomplete replies, in bytes. Nodes may fail while they send one.
 const MAX_INCOMPLETE: usize = 4 * MAX_CONTENT;
@@ -25,12 +22,9 @@ const MAX_INCOMPLETE: usize = 4 * MAX_CONTENT;
 /// Sends a long request, and receives long replies.
 pub(super) struct LongRequests {
     cluster: u64,
-    max_datagram: usize,
-    safe_datagram: usize,
+    senders: SenderFactory,
     to: Option<(SocketAddr, FragmentSender)>,
-    arrivals: Reassembler,
-    /// For the numbers of the lanes.
-    random: Rng,
+    reassembler: Reassembler,
     /// Whether the node that gets the request has answered a greeting with its status.
     old: bool,
     /// The size of the receive buffer of the system, in bytes.
@@ -39,7 +33,7 @@ pub(super) struct LongRequests {
 }
 
 /// What a datagram was.
-pub(super) enum Got {
+pub(super) enum Arrived {
     /// A part of a long message in either direction.
     Part,
     /// A reply, or the last part of one.
@@ -49,20 +43,17 @@ pub(super) enum Got {
 }
 
 impl LongRequests {
-    pub(super) fn new(
-        cluster: u64,
-        max_datagram: usize,
-        socket: &ClientSocket,
-        seed: u64,
-    ) -> LongRequests {
+    pub(super) fn new(cluster: u64, max_datagram: usize, socket: &ClientSocket, seed: u64) -> Self {
         let mut random = Rng::with_seed(seed);
         LongRequests {
             cluster,
-            max_datagram: socket.room(max_datagram),
-            safe_datagram: socket.room(SAFE_DATAGRAM),
+            reassembler: Reassembler::new(MAX_INCOMPLETE, random.u32(..)),
+            senders: SenderFactory {
+                max_datagram: socket.room(max_datagram),
+                safe_datagram: socket.room(SAFE_DATAGRAM),
+                random,
+            },
             to: None,
-            arrivals: Reassembler::new(MAX_INCOMPLETE, random.u32(..)),
-            random,
             old: false,
             receive_buffer: socket.plain.receive_buffer(),
             buffer: Vec::new(),
@@ -72,54 +63,43 @@ impl LongRequests {
     /// Begins to send a request to this address.
     pub(super) fn begin(&mut self, now: Time, to: SocketAddr, content: Bytes) {
         self.old = false;
-        if self.to.as_ref().is_none_or(|(address, _)| *address != to) {
-            let longest = match to.ip().is_loopback() {
-                true => self.max_datagram.max(LOOPBACK_DATAGRAM),
-                false => self.max_datagram,
-            };
-            let lane = FragmentSender::new(longest, self.random.u32(..));
-            self.to = Some((to, lane.with_safe_datagram(self.safe_datagram)));
-        }
-        if let Some((_, lane)) = &mut self.to {
-            lane.begin(now, content);
-        }
+        self.to.take_if(|(address, _)| *address != to);
+        let (_, sender) = self.to.get_or_insert_with(|| (to, self.senders.to(to)));
+        sender.begin(now, content);
     }
 
     /// Whether the node is of release 0.1.0, which does not know transfers.
     pub(super) fn is_old(&self) -> bool {
-        self.old && self.to.as_ref().is_some_and(|(_, lane)| !lane.is_known())
+        self.old
+            && self
+                .to
+                .as_ref()
+                .is_some_and(|(_, sender)| !sender.is_known())
     }
 
-    /// Sends the pieces that are due. Returns when to call this again.
+    /// Sends the fragments that are due. Returns when to call this again.
     pub(super) fn send(&mut self, now: Time, socket: &mut ClientSocket) -> Option<Time> {
-        let (to, lane) = self.to.as_mut()?;
-        self.buffer
-            .resize(self.max_datagram.max(LOOPBACK_DATAGRAM), 0);
-        while let Some(packet) = lane.poll(now) {
-            if let Ok(datagram) =
-                packet
-                    .part()
-                    .encode(&mut self.buffer, self.cluster, CLIENT, CLIENT)
-            {
-                let _ = socket.send(datagram, *to);
-            }
+        let (to, sender) = self.to.as_mut()?;
+        while let Some(packet) = sender.poll(now) {
+            send_part(socket, self.cluster, &packet.part(), (NO_NODE, *to));
         }
-        lane.due()
+        sender.due()
     }
 
-    /// Handles a datagram from this address, and those that have arrived after it if it is a piece.
+    /// Handles a datagram from this address, and those that have arrived after it if it is a
+    /// fragment.
     pub(super) fn receive(
         &mut self,
         now: Time,
         socket: &mut ClientSocket,
         datagram: &[u8],
         from: SocketAddr,
-    ) -> Got {
+    ) -> Arrived {
         let mut got = self.take(now, socket, datagram, from);
-        if matches!(got, Got::Part) {
+        if matches!(got, Arrived::Part) {
             let mut buffer = std::mem::take(&mut self.buffer);
             buffer.resize(MAX_DATAGRAM + 1, 0);
-            for _ in 0..UNTIL_CONFIRMED {
+            for _ in 0..UNTIL_ACK {
                 let Some((length, from, _)) = socket.plain.receive_now(&mut buffer) else {
                     break;
                 };
@@ -127,20 +107,15 @@ impl LongRequests {
                     continue;
                 };
                 let next = self.take(now, socket, datagram, from);
-                if matches!(next, Got::Reply(..)) {
+                if matches!(next, Arrived::Reply(..)) {
                     got = next;
                     break;
                 }
             }
             self.buffer = buffer;
         }
-        let (cluster, buffer) = (self.cluster, &mut self.buffer);
-        buffer.resize(MAX_DATAGRAM + 1, 0);
-        self.arrivals.confirm(|(id, address), receipt| {
-            if let Ok(datagram) = Part::Receipt(receipt).encode(buffer, cluster, CLIENT, id) {
-                let _ = socket.send(datagram, address);
-            }
-        });
+        let send = |to, ack: &Part<'_>| send_part(socket, self.cluster, ack, to);
+        self.reassembler.send_acks(send);
         got
     }
 
@@ -150,65 +125,54 @@ impl LongRequests {
         socket: &mut ClientSocket,
         datagram: &[u8],
         from: SocketAddr,
-    ) -> Got {
-        let (id, part) = match decode_part(datagram, self.cluster) {
-            Ok(Some((id, CLIENT, part))) => (id, part),
+    ) -> Arrived {
+        let (id, part) = match codec::decode_part(datagram, self.cluster) {
+            Ok(Some((id, NO_NODE, part))) => (id, part),
             Ok(None) => {
                 if let Ok((id, reply)) = codec::decode_client_reply(datagram, self.cluster) {
-                    return Got::Reply(id, reply);
+                    return Arrived::Reply(id, reply);
                 }
                 self.old |= codec::decode_report(datagram, self.cluster).is_ok();
-                return Got::Nothing;
+                return Arrived::Nothing;
             }
-            _ => return Got::Nothing,
+            _ => return Arrived::Nothing,
         };
-        if let Part::Greeting { number, length } = part {
-            let buffer = u32::try_from(self.receive_buffer).unwrap_or(u32::MAX);
-            let reply = Part::GreetingReply {
-                number,
-                length,
-                buffer,
-            };
-            let mut datagram = [0; 64];
-            if let Ok(datagram) = reply.encode(&mut datagram, self.cluster, CLIENT, id) {
-                let _ = socket.send(datagram, from);
+        match (part, &mut self.to) {
+            (Part::Greeting { number, length }, _) => {
+                let reply = Part::greeting_reply(number, length, self.receive_buffer);
+                send_part(socket, self.cluster, &reply, (id, from));
+                Arrived::Part
             }
-            return Got::Part;
-        }
-        let lane = self.to.as_mut().filter(|(address, _)| *address == from);
-        match (part, lane) {
-            (Part::Piece(piece), _) => match self.arrivals.add(now, (id, from), &piece) {
-                Err(_) => Got::Nothing,
-                Ok(None) => Got::Part,
-                Ok(Some(content)) => match decode_content(content, id, CLIENT) {
-                    Ok(Content::Reply(reply)) => Got::Reply(id, reply),
-                    _ => Got::Nothing,
+            (Part::Piece(fragment), _) => match self.reassembler.add(now, (id, from), &fragment) {
+                Err(_) => Arrived::Nothing,
+                Ok(None) => Arrived::Part,
+                Ok(Some(content)) => match codec::decode_content(content, id, NO_NODE) {
+                    Ok(Content::Reply(reply)) => Arrived::Reply(id, reply),
+                    _ => Arrived::Nothing,
                 },
             },
-            (Part::Receipt(receipt), Some((_, lane))) => {
-                lane.on_receipt(now, &receipt);
-                Got::Part
+            (reply, Some((address, sender))) if *address == from => {
+                sender.on_reply(now, &reply);
+                Arrived::Part
             }
-            (
-                Part::GreetingReply {
-                    number,
-                    length,
-                    buffer,
-                },
-                Some((_, lane)),
-            ) => {
-                lane.on_greeting_reply(now, number, length, buffer);
-                Got::Part
-            }
-            _ => Got::Nothing,
+            _ => Arrived::Nothing,
         }
     }
+}
+
+/// Sends a part of a long message. If the system refuses it, it counts as lost.
+fn send_part(socket: &mut ClientSocket, cluster: u64, part: &Part<'_>, (id, to): Source) {
+    with_buffer(MAX_DATAGRAM, |buffer| {
+        if let Ok(datagram) = part.encode(buffer, cluster, NO_NODE, id) {
+            let _ = socket.send(datagram, to);
+        }
+    });
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::{MAX_LONG, Outcome, Piece, reply_content};
+    use crate::codec::{Fragment, MAX_LONG, Outcome, reply_content};
 
     /// A node fails in the middle of a long answer. The next one sends all of it.
     #[test]
@@ -225,9 +189,9 @@ mod tests {
         let count = content.len().div_ceil(size);
         let mut buffer = vec![0; MAX_DATAGRAM];
         let mut answered = false;
-        for (id, node, pieces) in [(1, &nodes[0], count / 2), (2, &nodes[1], count)] {
-            for (index, bytes) in content.chunks(size).take(pieces).enumerate() {
-                let piece = Piece {
+        for (id, node, fragments) in [(1, &nodes[0], count / 2), (2, &nodes[1], count)] {
+            for (index, bytes) in content.chunks(size).take(fragments).enumerate() {
+                let fragment = Fragment {
                     transfer: 1,
                     number: index as u32 + 1,
                     total: content.len() as u32,
@@ -235,11 +199,11 @@ mod tests {
                     index: index as u32,
                     bytes,
                 };
-                let part = Part::Piece(piece);
-                let datagram = part.encode(&mut buffer, 1, NodeId(id), CLIENT).unwrap();
+                let part = Part::Piece(fragment);
+                let datagram = part.encode(&mut buffer, 1, NodeId(id), NO_NODE).unwrap();
                 let from = node.plain.udp.local_addr().unwrap();
                 let got = long.receive(Time::ZERO, &mut socket, datagram, from);
-                answered |= matches!(got, Got::Reply(..));
+                answered |= matches!(got, Arrived::Reply(..));
             }
         }
         assert!(answered);

@@ -4,7 +4,9 @@ use biglock::codec;
 use biglock::kv::{Command, KvStore, Reply};
 use bytes::Bytes;
 
-use super::{Client, ClientConfig, ClientError};
+use super::calls::Client;
+use super::config::ClientConfig;
+use super::error::ClientError;
 use crate::codec::MAX_CONTENT;
 
 /// A reader for clients of a key-value store: the question is a key, and the answer is a
@@ -119,21 +121,13 @@ impl KvClient {
         let length = length(&command);
         let command = Bytes::from(command);
         let beside = (command.len() - length) as u64;
-        match self.client.call(command) {
-            Ok(reply) => decode(&reply),
-            // Report the lengths that the user can influence: key and values without their
-            // encoding.
-            Err(ClientError::TooLarge {
-                size,
-                limit,
-                may_have_run,
-            }) => Err(ClientError::TooLarge {
-                size: size.saturating_sub(beside),
-                limit: limit.saturating_sub(beside),
-                may_have_run,
-            }),
-            Err(error) => Err(error),
+        let mut reply = self.client.call(command);
+        // Report the lengths that the user can influence: key and values without their encoding.
+        if let Err(ClientError::TooLarge { size, limit, .. }) = &mut reply {
+            *size = size.saturating_sub(beside);
+            *limit = limit.saturating_sub(beside);
         }
+        decode(&reply?)
     }
 }
 

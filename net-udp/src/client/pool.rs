@@ -2,15 +2,14 @@
 
 use std::fmt;
 use std::pin::Pin;
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::thread;
 
 use biglock::Outside;
 use biglock::lock::{OneshotReceiver, promise};
+use crossbeam_channel::{Receiver, Sender};
 
-use super::ClientError;
+use super::error::ClientError;
 
 /// Several clients that work for any number of tasks. Each client has a thread and one call at a
 /// time; further calls wait for a free client, and not in a thread of their own.
@@ -50,8 +49,7 @@ impl<C: Send + 'static> ClientPool<C> {
     pub fn start(
         clients: impl IntoIterator<Item = Result<C, ClientError>>,
     ) -> Result<ClientPool<C>, ClientError> {
-        let (calls, waiting) = channel();
-        let waiting = Arc::new(Mutex::new(waiting));
+        let (calls, waiting) = crossbeam_channel::unbounded();
         for client in clients {
             let (client, waiting) = (client?, waiting.clone());
             let thread = thread::Builder::new().name("client".into());
@@ -77,18 +75,10 @@ impl<C: Send + 'static> ClientPool<C> {
 }
 
 /// Runs calls until the pool is dropped.
-fn work<C>(mut client: C, waiting: &Mutex<Receiver<Call<C>>>) {
+fn work<C>(mut client: C, waiting: &Receiver<Call<C>>) {
     let outside = Outside::claim("client");
-    loop {
-        // One free client waits for a call, and the others wait for this lock.
-        let next = waiting
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .recv();
-        match next {
-            Ok(call) => call(&mut client, &outside),
-            Err(_) => return,
-        }
+    for call in waiting {
+        call(&mut client, &outside);
     }
 }
 

@@ -12,38 +12,37 @@
 //! the list of members for changes of the membership.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use biglock::{Clock, Entry, NodeId, Time};
+use biglock::{NodeId, Time};
 use bytes::Bytes;
 use fastrand::Rng;
 
-use super::long_requests::{Got, LongRequests};
-use super::{ClientConfig, ClientError, LastResponse};
+use super::config::ClientConfig;
+use super::error::{ClientError, LastResponse};
+use super::fragments::{Arrived, LongRequests};
+use super::socket::ClientSocket;
 use crate::authentication::Keys;
 use crate::codec::{
-    self, AnyAsk, ClientReply, ClientRequest, HEADER, MAX_DATAGRAM, MAX_LONG, Outcome, Refused,
-    SAFE_DATAGRAM, max_payload,
+    self, AnyAsk, ClientRequest, MAX_DATAGRAM, MAX_LONG, Outcome, Refused, SAFE_DATAGRAM,
 };
+use crate::compat::command_limit;
 use crate::random;
-use crate::socket::{ClientSocket, Datagrams};
+use crate::socket::{Datagrams, any_address};
 
 /// How long to wait for an answer before another node is tried. Doubles each time,
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 /// up to this limit.
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
 
-/// The shortest time-out of the socket.
+/// The shortest timeout of the socket.
 const SHORTEST_WAIT: Duration = Duration::from_millis(1);
 
 /// The pause after a node was busy or knew no leader. Doubles each time, with a random factor,
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 /// up to this limit.
 const LONGEST_PAUSE: Duration = Duration::from_millis(160);
-
-/// The bytes of a datagram besides a question: header, client, number, kind and length.
-const BESIDE: usize = HEADER + 8 + 8 + 4 + 8;
 
 /// A node may need this time for each byte of a command, in nanoseconds: 8 MB per second.
 const TIME_PER_BYTE: u64 = 125;
@@ -64,15 +63,10 @@ pub(super) enum Target {
 
 /// A socket, and the known nodes.
 pub(super) struct Requester {
-    cluster: u64,
-    timeout: Duration,
-    /// The maximum length of a command, or `None` if it must fit into a datagram.
-    max_command: Option<usize>,
+    pub(super) config: ClientConfig,
     socket: ClientSocket,
-    keys: Option<Keys>,
     /// When the key file was read.
     keys_read: Time,
-    clock: Clock,
     random: Rng,
     /// The random number that identifies this client.
     client: u64,
@@ -98,6 +92,7 @@ struct PendingRequest {
     target: Target,
     /// The deadline.
     until: Time,
+    /// The length of the datagram, or 0 if the request does not fit into one.
     length: usize,
     /// The length of the command or question, and the highest that a node of release 0.1.0 accepts.
     size: usize,
@@ -107,8 +102,6 @@ struct PendingRequest {
     /// How many times a node named another leader since the last pause.
     hops: u32,
     wait: Duration,
-    /// The additional time for the work on a long request.
-    work: Duration,
     pause: Duration,
     last_response: LastResponse,
     /// The latest node that did not respond, and the time until which nodes that name it as the
@@ -117,33 +110,18 @@ struct PendingRequest {
 }
 
 impl Requester {
-    pub(super) fn new(config: &ClientConfig) -> Result<Requester, ClientError> {
-        let servers = config.servers.clone();
-        let Some((&current, _)) = servers.first_key_value() else {
-            let what = "there are no servers: add at least one node with its address";
-            return Err(ClientError::Config(what.into()));
-        };
+    pub(super) fn new(config: ClientConfig) -> Result<Requester, ClientError> {
+        let current = config.validate().map_err(ClientError::Config)?;
         // An IPv6 socket reaches both kinds of addresses.
-        let any: SocketAddr = match servers.values().all(SocketAddr::is_ipv4) {
-            true => (Ipv4Addr::UNSPECIFIED, 0).into(),
-            false => (Ipv6Addr::UNSPECIFIED, 0).into(),
-        };
+        let any = any_address(config.servers.values().all(SocketAddr::is_ipv4));
         let number = || random::number().map_err(ClientError::Socket);
-        let socket = ClientSocket::bind(any, config.keys.as_ref());
-        let socket = socket.map_err(ClientError::Socket)?;
+        let socket = ClientSocket::bind(any, config.keys.as_ref()).map_err(ClientError::Socket)?;
         Ok(Requester {
-            cluster: config.cluster,
-            timeout: config.timeout,
-            max_command: config
-                .max_command_bytes
-                .or((config.max_datagram == SAFE_DATAGRAM).then_some(MAX_LONG)),
-            clock: Clock::monotonic(),
-            keys: config.keys.clone(),
             keys_read: Time::ZERO,
             client: number()?,
             random: Rng::with_seed(number()?),
             xid: 0,
-            servers,
+            servers: config.servers.clone(),
             other_addresses: BTreeMap::new(),
             confirmed: BTreeSet::new(),
             current,
@@ -151,12 +129,13 @@ impl Requester {
             long_request: None,
             long: LongRequests::new(config.cluster, config.max_datagram, &socket, number()?),
             socket,
+            config,
             reply: vec![0; MAX_DATAGRAM + 1],
         })
     }
 
     pub(super) fn now(&self) -> Time {
-        self.clock.now()
+        self.socket.clock.now()
     }
 
     /// Repeats a request until there is a final answer, or until the deadline.
@@ -174,21 +153,7 @@ impl Requester {
             self.current = id;
         }
         let writes = !matches!(ask, AnyAsk::Read(_) | AnyAsk::Members);
-        let (size, old_limit) = self.sizes(&ask);
-        let mut pending = PendingRequest {
-            target,
-            until,
-            length: self.write(ask)?,
-            size,
-            old_limit,
-            sent: 0,
-            hops: 0,
-            wait: FIRST_WAIT,
-            work: Duration::from_nanos(size as u64 * TIME_PER_BYTE),
-            pause: FIRST_PAUSE,
-            last_response: LastResponse::Nothing,
-            silent: None,
-        };
+        let mut pending = self.prepare(ask, target, until)?;
         while self.now() < until {
             match self.try_once(&mut pending) {
                 // The limit is the same for all copies at this node. Other nodes may have a higher
@@ -205,7 +170,7 @@ impl Requester {
             }
         }
         Err(ClientError::TimedOut {
-            timeout: self.timeout,
+            timeout: self.config.timeout,
             heard: pending.last_response,
             may_have_run: writes && pending.sent > 0,
         })
@@ -214,7 +179,7 @@ impl Requester {
     /// Reads the key file again, if that was some time ago.
     fn read_key_file(&mut self) {
         let now = self.now();
-        if let Some(keys) = &self.keys
+        if let Some(keys) = &self.config.keys
             && now >= self.keys_read + Keys::INTERVAL
         {
             self.keys_read = now;
@@ -224,32 +189,29 @@ impl Requester {
 
     /// Sends a request once, without waiting for an answer.
     pub(super) fn send_once(&mut self, ask: AnyAsk) {
-        if let Ok(length) = self.write(ask) {
-            self.send(length);
+        if let Ok(pending) = self.prepare(ask, Target::Any, Time::ZERO) {
+            self.send(pending.length);
         }
     }
 
-    /// The length of the command or question, and the highest that fits into a datagram.
-    fn sizes(&self, ask: &AnyAsk) -> (usize, usize) {
-        match ask {
-            AnyAsk::Session(request) => {
-                let size = request.command_len();
-                // In a message between nodes, more bytes surround the command than here.
-                let beside = Entry::OVERHEAD + request.size() - size;
-                (size, max_payload(self.request.len()).saturating_sub(beside))
-            }
-            AnyAsk::Read(question) => (question.len(), self.request.len().saturating_sub(BESIDE)),
-            _ => (0, 0),
-        }
-    }
-
-    /// Encodes the request with the next number. Returns the length of the datagram, or 0 if it
-    /// does not fit into one.
-    fn write(&mut self, ask: AnyAsk) -> Result<usize, ClientError> {
-        let (size, old_limit) = self.sizes(&ask);
-        let limit = self
-            .max_command
-            .map_or(old_limit, |most| most.min(MAX_LONG));
+    /// Encodes the request with the next number.
+    fn prepare(
+        &mut self,
+        ask: AnyAsk,
+        target: Target,
+        until: Time,
+    ) -> Result<PendingRequest, ClientError> {
+        let size = match &ask {
+            AnyAsk::Session(request) => request.command_len(),
+            AnyAsk::Read(question) => question.len(),
+            _ => 0,
+        };
+        let old_limit = command_limit::in_one_datagram(&ask, self.request.len());
+        let limit = match self.config.max_command_bytes {
+            Some(limit) => limit.min(MAX_LONG),
+            None if self.config.max_datagram == SAFE_DATAGRAM => MAX_LONG,
+            None => old_limit,
+        };
         if size > limit {
             return Err(ClientError::TooLarge {
                 size: size as u64,
@@ -260,15 +222,28 @@ impl Requester {
         self.xid += 1;
         let (client, xid) = (self.client, self.xid);
         let request = ClientRequest { client, xid, ask };
-        let written = codec::encode_client_request(&mut self.request, self.cluster, &request);
+        let cluster = self.config.cluster;
+        let written = codec::encode_client_request(&mut self.request, cluster, &request);
         let length = written.map_or(0, <[u8]>::len);
-        // A longer datagram may not arrive, and only pieces are confirmed.
+        // A longer datagram may not arrive, and only fragments are acknowledged.
         let long = length == 0 || length > self.socket.room(SAFE_DATAGRAM);
         self.long_request = long.then(|| codec::request_content(&request, size).into());
         if length > 0 {
             codec::accept_long_reply(&mut self.request[..length]);
         }
-        Ok(length)
+        Ok(PendingRequest {
+            target,
+            until,
+            length,
+            size,
+            old_limit,
+            sent: 0,
+            hops: 0,
+            wait: FIRST_WAIT,
+            pause: FIRST_PAUSE,
+            last_response: LastResponse::Nothing,
+            silent: None,
+        })
     }
 
     /// Sends the encoded request to the current node. A failure counts as a lost datagram.
@@ -277,7 +252,9 @@ impl Requester {
             return;
         };
         match &self.long_request {
-            Some(content) => self.long.begin(self.clock.now(), to, content.clone()),
+            Some(content) => self
+                .long
+                .begin(self.socket.clock.now(), to, content.clone()),
             None => drop(self.socket.send(&self.request[..length], to)),
         }
     }
@@ -308,47 +285,33 @@ impl Requester {
             self.next_node(pending.target);
             return None;
         };
+        let Some(response) = not_final(asked, &outcome) else {
+            return Some(outcome);
+        };
         match outcome {
             Outcome::NotLeader {
                 leader: Some((leader, address)),
             } if pending.target == Target::Leader => {
                 self.learn_address(leader, address);
-                let silent = pending
-                    .silent
-                    .is_some_and(|(id, until)| id == leader && self.now() < until);
-                let there = leader != asked && !silent && self.servers.contains_key(&leader);
+                let is_silent = |(id, until)| id == leader && self.now() < until;
+                let there = leader != asked && !pending.silent.is_some_and(is_silent);
                 // Two nodes that name each other as the leader would cause a loop, so pause after a
                 // few hops.
-                if there && pending.hops < 2 {
+                if there && self.knows(leader) && pending.hops < 2 {
                     pending.hops += 1;
                     self.current = leader;
                     return None;
                 }
                 let from = asked;
                 pending.last_response = LastResponse::SilentLeader { from, leader };
-                self.pause(pending)
             }
-            Outcome::NotLeader { .. } => {
-                pending.last_response = LastResponse::NoLeader(asked);
+            Outcome::Busy => pending.last_response = response,
+            _ => {
+                pending.last_response = response;
                 self.next_node(pending.target);
-                self.pause(pending)
             }
-            Outcome::Busy => {
-                pending.last_response = LastResponse::Busy(asked);
-                self.pause(pending)
-            }
-            Outcome::Undecided => {
-                pending.last_response = LastResponse::Undecided(asked);
-                self.next_node(pending.target);
-                self.pause(pending)
-            }
-            Outcome::Refused(Refused::Removed) => {
-                pending.last_response = LastResponse::Removed(asked);
-                self.next_node(pending.target);
-                self.pause(pending)
-            }
-            outcome => Some(outcome),
         }
+        self.pause(pending)
     }
 
     /// Selects the next node.
@@ -428,28 +391,26 @@ impl Requester {
             let due = self.long.send(now, &mut self.socket);
             let left = due.map_or(left, |due| due.since(now).max(SHORTEST_WAIT).min(left));
             self.socket.plain.udp.set_read_timeout(Some(left)).ok()?;
-            let (length, address, _) = match self.socket.plain.receive(&mut self.reply, false) {
-                Ok(received) => received,
+            let Ok((length, address, _)) = self.socket.plain.receive(&mut self.reply, false) else {
                 // This is a timeout, or an ICMP error for an earlier datagram, which does not
                 // concern the current one.
-                Err(_) => continue,
+                continue;
             };
             let opened = self.socket.open(&mut self.reply, length, address);
             let Ok(Some(datagram)) = opened else {
                 continue;
             };
-            let now = self.clock.now();
+            let now = self.socket.clock.now();
             let (from, reply) = match self.long.receive(now, &mut self.socket, datagram, address) {
-                Got::Reply(from, reply) => (from, reply),
-                Got::Part => {
+                Arrived::Reply(from, reply) => (from, reply),
+                Arrived::Part => {
                     self.confirm(address);
-                    until = pending
-                        .until
-                        .min(until.max(now + pending.wait + pending.work));
+                    let work = Duration::from_nanos(pending.size as u64 * TIME_PER_BYTE);
+                    until = pending.until.min(until.max(now + pending.wait + work));
                     continue;
                 }
                 // The node has answered the greeting as release 0.1.0 does. No reply will follow.
-                Got::Nothing
+                Arrived::Nothing
                     if asked.is_some()
                         && self.long_request.is_some()
                         && self.servers.get(&self.current) == Some(&address)
@@ -457,51 +418,37 @@ impl Requester {
                 {
                     return None;
                 }
-                Got::Nothing => continue,
+                Arrived::Nothing => continue,
             };
             self.confirm(address);
-            let ClientReply {
-                client,
-                xid,
-                outcome,
-            } = reply;
-            if (client, xid) != (self.client, self.xid) {
+            if (reply.client, reply.xid) != (self.client, self.xid) {
                 continue;
             }
-            if asked == Some(from) || ends(&outcome) {
-                if self.servers.contains_key(&from) {
+            let late = not_final(from, &reply.outcome).filter(|_| asked != Some(from));
+            let Some(response) = late else {
+                if self.knows(from) {
                     self.current = from;
                 }
-                return Some(outcome);
-            }
+                return Some(reply.outcome);
+            };
             // A node may need longer than the client waits for it, for example to find out that
-            // there is no leader. Its late answer is the reason if no other arrives.
-            if pending.last_response == LastResponse::Nothing {
-                pending.last_response = late_response(from, &outcome);
+            // there is no leader. Its late answer is the reason if no other arrives, unless it
+            // names a leader, which may still answer.
+            let names_leader = matches!(reply.outcome, Outcome::NotLeader { leader: Some(_) });
+            if pending.last_response == LastResponse::Nothing && !names_leader {
+                pending.last_response = response;
             }
         }
     }
 }
 
-/// What an answer that is not final tells about the cluster.
-fn late_response(from: NodeId, outcome: &Outcome) -> LastResponse {
+/// What an answer shows about the cluster. `None` if the answer is final.
+fn not_final(from: NodeId, outcome: &Outcome) -> Option<LastResponse> {
     match outcome {
-        Outcome::NotLeader { leader: None } => LastResponse::NoLeader(from),
-        Outcome::Busy => LastResponse::Busy(from),
-        Outcome::Undecided => LastResponse::Undecided(from),
-        Outcome::Refused(Refused::Removed) => LastResponse::Removed(from),
-        // The leader may still answer.
-        _ => LastResponse::Nothing,
+        Outcome::NotLeader { .. } => Some(LastResponse::NoLeader(from)),
+        Outcome::Busy => Some(LastResponse::Busy(from)),
+        Outcome::Undecided => Some(LastResponse::Undecided(from)),
+        Outcome::Refused(Refused::Removed) => Some(LastResponse::Removed(from)),
+        _ => None,
     }
-}
-
-/// Whether the answer is final.
-fn ends(outcome: &Outcome) -> bool {
-    !matches!(
-        outcome,
-        Outcome::NotLeader { .. }
-            | Outcome::Busy
-            | Outcome::Undecided
-            | Outcome::Refused(Refused::Removed)
-    )
 }

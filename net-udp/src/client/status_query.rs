@@ -1,14 +1,16 @@
 //! Requests the status of a node.
 
-use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::io;
+use std::io::ErrorKind::{ConnectionRefused, ConnectionReset, Interrupted};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use biglock::Clock;
 use thiserror::Error;
 
-use crate::authentication::{Authenticator, Keys};
+use super::socket::ClientSocket;
+use crate::authentication::Keys;
 use crate::codec::{self, Details, Invalid, Report, STATUS_DATAGRAM};
+use crate::socket::{any_address, is_timeout};
 
 /// Why a status request failed.
 #[derive(Debug, Error)]
@@ -82,13 +84,13 @@ pub fn query_status_with_keys(
     timeout: Duration,
     keys: Option<&Keys>,
 ) -> Result<Report, QueryError> {
-    let mut request = [0; STATUS_DATAGRAM];
-    let request = codec::encode_status_request(&mut request, cluster);
-    let decode = |answer: &[u8]| match keys {
-        None => codec::decode_report(answer, cluster),
-        Some(_) => codec::decode_authenticated_report(answer, cluster),
+    let buffer = &mut [0; STATUS_DATAGRAM];
+    let request = codec::encode_status_request(buffer, cluster);
+    let decode = match keys {
+        None => codec::decode_report,
+        Some(_) => codec::decode_authenticated_report,
     };
-    query((addr, cluster, timeout), keys, request, decode)
+    Query::new(addr, cluster, timeout, keys).run(request, decode)
 }
 
 /// Requests the details of a node's status, like [`query_status`]. Returns `None` if the node is of
@@ -114,106 +116,88 @@ pub fn query_details_with_keys(
     timeout: Duration,
     keys: Option<&Keys>,
 ) -> Result<Option<Details>, QueryError> {
-    let mut request = [0; STATUS_DATAGRAM];
-    let request = codec::encode_details_request(&mut request, cluster);
-    let decode = |answer: &[u8]| codec::decode_details(answer, cluster);
-    query((addr, cluster, timeout), keys, request, decode)
+    Query::new(addr, cluster, timeout, keys).details()
 }
 
-/// As [`query_details_with_keys`], with a single request from this local address.
-pub(crate) fn query_details_once(
+/// A query of one node, with a socket of its own.
+pub(crate) struct Query<'a> {
     from: SocketAddr,
-    target: Target,
-    keys: Option<&Keys>,
-) -> Result<Option<Details>, QueryError> {
-    let (addr, cluster, _) = target;
-    let mut request = [0; STATUS_DATAGRAM];
-    let request = codec::encode_details_request(&mut request, cluster);
-    let decode = |answer: &[u8]| codec::decode_details(answer, cluster);
-    ask(from, target, 1, keys, request, decode).map_err(|source| socket_error(addr, source))?
-}
-
-/// The address, the cluster number and the timeout of a query.
-type Target = (SocketAddr, u64, Duration);
-
-fn query<T>(
-    target: Target,
-    keys: Option<&Keys>,
-    request: &[u8],
-    decode: impl Fn(&[u8]) -> Result<T, Invalid>,
-) -> Result<T, QueryError> {
-    let addr = target.0;
-    let any: SocketAddr = match addr {
-        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
-    };
-    ask(any, target, ATTEMPTS, keys, request, decode)
-        .map_err(|source| socket_error(addr, source))?
-}
-
-fn socket_error(addr: SocketAddr, source: io::Error) -> QueryError {
-    match source.kind() {
-        ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset => QueryError::Refused { addr },
-        _ => QueryError::Socket { addr, source },
-    }
-}
-
-fn ask<T>(
-    from: SocketAddr,
-    (addr, cluster, timeout): Target,
+    addr: SocketAddr,
+    cluster: u64,
+    timeout: Duration,
+    keys: Option<&'a Keys>,
     attempts: u32,
-    keys: Option<&Keys>,
-    request: &[u8],
-    decode: impl Fn(&[u8]) -> Result<T, Invalid>,
-) -> io::Result<Result<T, QueryError>> {
-    let socket = UdpSocket::bind(from)?;
-    // On a connected socket, the system accepts only datagrams from this address, and reports an
-    // error if no process listens there.
-    socket.connect(addr)?;
+}
 
-    let mut answer = [0; STATUS_DATAGRAM + 1];
-    let mut seal = keys.cloned().map(Authenticator::new).transpose()?;
-    let send = |datagram: &[u8], _| socket.send(datagram).map(drop);
-    let clock = Clock::monotonic();
-    let start = clock.now();
-    for attempt in 1..=attempts {
-        let until = start + timeout * attempt / attempts;
-        match &mut seal {
-            Some(seal) => seal.send(request, addr, send)?,
-            None => send(request, addr)?,
-        }
-        loop {
-            let left = until.since(clock.now());
-            if left.is_zero() {
-                break;
-            }
-            socket.set_read_timeout(Some(left))?;
-            match socket.recv(&mut answer) {
-                Ok(length) => {
-                    let decoded = match &mut seal {
-                        None => decode(&answer[..length]),
-                        Some(seal) => match seal.open(&mut answer, length, addr, send) {
-                            Ok(Some(answer)) => decode(answer),
-                            // It brought a ticket, or is not from the node.
-                            Ok(None) | Err(_) => continue,
-                        },
-                    };
-                    return Ok(decoded.map_err(|why| QueryError::Unreadable { addr, why }));
-                }
-                Err(e) if e.kind() == ErrorKind::Interrupted => {}
-                Err(e) if is_timeout(&e) => break,
-                Err(e) => return Err(e),
-            }
+impl<'a> Query<'a> {
+    pub(crate) fn new(
+        addr: SocketAddr,
+        cluster: u64,
+        timeout: Duration,
+        keys: Option<&'a Keys>,
+    ) -> Self {
+        Query {
+            from: any_address(addr.is_ipv4()),
+            addr,
+            cluster,
+            timeout,
+            keys,
+            attempts: ATTEMPTS,
         }
     }
-    Ok(Err(QueryError::TimedOut {
-        addr,
-        cluster,
-        timeout,
-    }))
+
+    /// Sends a single request, from this local address.
+    pub(crate) fn once_from(mut self, from: SocketAddr) -> Self {
+        (self.from, self.attempts) = (from, 1);
+        self
+    }
+
+    pub(crate) fn details(&self) -> Result<Option<Details>, QueryError> {
+        let buffer = &mut [0; STATUS_DATAGRAM];
+        let request = codec::encode_details_request(buffer, self.cluster);
+        self.run(request, codec::decode_details)
+    }
+
+    fn run<T>(&self, request: &[u8], decode: Decode<T>) -> Result<T, QueryError> {
+        let (addr, cluster, timeout) = (self.addr, self.cluster, self.timeout);
+        let answer = self.ask(request).map_err(|source| match source.kind() {
+            ConnectionRefused | ConnectionReset => QueryError::Refused { addr },
+            _ => QueryError::Socket { addr, source },
+        })?;
+        let answer = answer.ok_or(QueryError::TimedOut {
+            addr,
+            cluster,
+            timeout,
+        })?;
+        decode(&answer, cluster).map_err(|why| QueryError::Unreadable { addr, why })
+    }
+
+    /// Repeats the request until a datagram of the node arrives. `None` after the timeout.
+    fn ask(&self, request: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        let mut socket = ClientSocket::bind(self.from, self.keys)?;
+        socket.connect(self.addr)?;
+        let (start, mut buffer) = (socket.clock.now(), [0; STATUS_DATAGRAM + 1]);
+        for attempt in 1..=self.attempts {
+            let until = start + self.timeout * attempt / self.attempts;
+            socket.send(request, self.addr)?;
+            while let left = until.since(socket.clock.now())
+                && !left.is_zero()
+            {
+                socket.plain.udp.set_read_timeout(Some(left))?;
+                let length = match socket.plain.udp.recv(&mut buffer) {
+                    Err(error) if error.kind() == Interrupted => continue,
+                    Err(error) if is_timeout(&error) => break,
+                    received => received?,
+                };
+                // Otherwise it brought a ticket, or is not from the node.
+                if let Ok(Some(answer)) = socket.open(&mut buffer, length, self.addr) {
+                    return Ok(Some(answer.to_vec()));
+                }
+            }
+        }
+        Ok(None)
+    }
 }
 
-/// Systems use one of two names for a timeout.
-fn is_timeout(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
-}
+/// Decodes an answer of a cluster.
+type Decode<T> = fn(&[u8], u64) -> Result<T, Invalid>;

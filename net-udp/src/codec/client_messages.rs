@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use biglock::codec::TooLong;
 use biglock::raft::{BadChange, Change};
 use biglock::{NodeId, Position, SessionReply, SessionRequest};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::NodeAddress;
+use super::header::kind::{CLIENT_REPLY, CLIENT_REQUEST};
+use super::header::{Invalid, NO_NODE, decode, encode, split};
+use crate::compat::request_body::RequestBody;
 
 /// A request of a client. Repetitions have the same number.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,14 +21,14 @@ pub struct ClientRequest<A = RequestBody> {
     pub client: u64,
     /// The number of the request (the XID of lecture 2). The reply contains the same number.
     pub xid: u64,
-    /// The content of the request: an [`RequestBody`] or an [`AnyAsk`].
+    /// The content of the request: an [`AnyAsk`] or a [`RequestBody`].
     pub ask: A,
 }
 
-/// The content of a request that every release can decode. Its encoding is that of the same
-/// [`AnyAsk`].
+/// The content of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RequestBody {
+#[non_exhaustive]
+pub enum AnyAsk {
     /// A request for the client's session (dissertation, chapter 6). For the leader.
     Session(SessionRequest),
     /// A linearizable read. The node's [reader](crate::UdpTransport::with_reader) interprets the
@@ -38,24 +41,6 @@ pub enum RequestBody {
     /// Transfers the leadership to this node. For the leader.
     Transfer(NodeId),
     /// Takes a snapshot of the receiving node. For any node.
-    Snapshot,
-}
-
-/// The content of a request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum AnyAsk {
-    /// As [`RequestBody::Session`].
-    Session(SessionRequest),
-    /// As [`RequestBody::Read`].
-    Read(Bytes),
-    /// As [`RequestBody::Members`].
-    Members,
-    /// As [`RequestBody::Change`].
-    Change(Change),
-    /// As [`RequestBody::Transfer`].
-    Transfer(NodeId),
-    /// As [`RequestBody::Snapshot`].
     Snapshot,
     /// Changes the membership, even if the cluster may stop because of it. For the leader. Nodes of
     /// release 0.1.0 do not answer this request and the following ones.
@@ -199,19 +184,6 @@ impl Refused {
             Refused::CatchingUp { .. } | Refused::Silent | Refused::Risky { .. }
         )
     }
-
-    /// Refuses an address to which no node could ever send. An empty address is allowed: the other
-    /// nodes may have one in their configuration.
-    pub(crate) fn check_address(address: &str) -> Result<(), Refused> {
-        if address.is_empty() {
-            return Ok(());
-        }
-        let parsed = address.parse::<NodeAddress>();
-        let checked = parsed.and_then(|address| address.check_reachable());
-        checked.map_err(|why| Refused::Address {
-            why: why.to_string(),
-        })
-    }
 }
 
 /// A member of the cluster.
@@ -221,4 +193,69 @@ pub struct MemberInfo {
     pub voter: bool,
     /// Its address, if the replying node knows it.
     pub address: Option<SocketAddr>,
+}
+
+/// The sender id of a client that can receive replies in fragments.
+const LONG_REPLIES: NodeId = NodeId(1);
+
+/// Encodes a client request.
+///
+/// # Errors
+/// If the request does not fit into the buffer.
+pub fn encode_client_request<'a>(
+    buffer: &'a mut [u8],
+    cluster: u64,
+    request: &ClientRequest<impl Serialize>,
+) -> Result<&'a [u8], TooLong> {
+    encode(buffer, cluster, NO_NODE, CLIENT_REQUEST, request)
+}
+
+/// Marks an encoded client request: the client can receive a long reply in fragments. Release 0.1.0
+/// ignores the mark.
+pub fn accept_long_reply(request: &mut [u8]) {
+    request[9..17].copy_from_slice(&LONG_REPLIES.0.to_be_bytes());
+}
+
+/// Whether a client request has the mark of [`accept_long_reply`].
+pub fn accepts_long_reply(request: &[u8]) -> bool {
+    request.get(9..17) == Some(&LONG_REPLIES.0.to_be_bytes())
+}
+
+/// Encodes the reply of a node to a client.
+///
+/// # Errors
+/// If the reply does not fit into the buffer.
+pub fn encode_client_reply<'a>(
+    buffer: &'a mut [u8],
+    cluster: u64,
+    from: NodeId,
+    reply: &ClientReply,
+) -> Result<&'a [u8], TooLong> {
+    encode(buffer, cluster, from, CLIENT_REPLY, reply)
+}
+
+/// Decodes a client request. Returns `None` if the datagram is no client request.
+/// [`decode_request`](super::decode_request) decodes only those that release 0.1.0 knows.
+///
+/// # Errors
+/// If this is a client request, but not exactly one of this version and cluster.
+pub fn decode_client_request(
+    bytes: &[u8],
+    cluster: u64,
+) -> Result<Option<ClientRequest<AnyAsk>>, Invalid> {
+    match split(bytes, cluster)? {
+        (_, CLIENT_REQUEST, payload) => decode(payload).map(Some),
+        _ => Ok(None),
+    }
+}
+
+/// Decodes a reply that a client received. Also returns the id of the replying node.
+///
+/// # Errors
+/// If this is not exactly one client reply of this version and cluster.
+pub fn decode_client_reply(bytes: &[u8], cluster: u64) -> Result<(NodeId, ClientReply), Invalid> {
+    match split(bytes, cluster)? {
+        (from, CLIENT_REPLY, payload) => Ok((from, decode(payload)?)),
+        _ => Err(Invalid::Kind),
+    }
 }

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::compat::only_in_text::{self, is_zero};
+
 /// How many messages and datagrams a [`UdpTransport`](crate::UdpTransport) has sent, delivered and
 /// dropped since it was bound. Messages are counted individually, even if they share a datagram.
 /// Invalid data is counted once per datagram, or once for the rest of a datagram that was valid up
@@ -53,63 +55,15 @@ pub struct Counters {
     pub replayed: u64,
 }
 
-fn is_zero(count: &u64) -> bool {
-    *count == 0
-}
-
-/// Later counters are no part of the binary format, which clients of release 0.1.0 read. They
-/// follow the report if it is authenticated.
-mod only_in_text {
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    pub(super) fn serialize<S: Serializer>(count: &u64, to: S) -> Result<S::Ok, S::Error> {
-        match to.is_human_readable() {
-            true => count.serialize(to),
-            false => ().serialize(to),
-        }
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
-        match from.is_human_readable() {
-            true => u64::deserialize(from),
-            false => Ok(0),
-        }
-    }
-}
-
 impl Counters {
     /// The number of dropped datagrams, for all reasons.
     pub fn dropped(&self) -> u64 {
-        self.oversized
-            + self.truncated
-            + self.trailing
-            + self.malformed
-            + self.version
-            + self.cluster
-            + self.kind
-            + self.stranger
-            + self.misaddressed
-            + self.unauthenticated
-            + self.replayed
+        self.drops().iter().map(|(count, _)| count).sum()
     }
-}
 
-impl fmt::Display for Counters {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let of = |count, one, many| if count == 1 { one } else { many };
-        let statuses = of(self.status_requests, "status request", "status requests");
-        let clients = of(
-            self.client_requests,
-            "client's request",
-            "clients' requests",
-        );
-        let errors = of(self.receive_errors, "receive error", "receive errors");
-        write!(f, "{} sent, {} delivered", self.sent, self.delivered)?;
-        for (count, what) in [
-            (self.not_sent, "not sent"),
-            (self.status_requests, statuses),
-            (self.client_requests, clients),
-            (self.receive_errors, errors),
+    /// The number of dropped datagrams for each reason.
+    fn drops(&self) -> [(u64, &'static str); 11] {
+        [
             (self.oversized, "oversized"),
             (self.truncated, "truncated"),
             (self.trailing, "with trailing bytes"),
@@ -121,7 +75,22 @@ impl fmt::Display for Counters {
             (self.misaddressed, "for another node"),
             (self.unauthenticated, "not authenticated"),
             (self.replayed, "replayed or late"),
-        ] {
+        ]
+    }
+}
+
+impl fmt::Display for Counters {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let of = |count, one, many| (count, if count == 1 { one } else { many });
+        let clients = self.client_requests;
+        let events = [
+            (self.not_sent, "not sent"),
+            of(self.status_requests, "status request", "status requests"),
+            of(clients, "client's request", "clients' requests"),
+            of(self.receive_errors, "receive error", "receive errors"),
+        ];
+        write!(f, "{} sent, {} delivered", self.sent, self.delivered)?;
+        for (count, what) in events.into_iter().chain(self.drops()) {
             if count > 0 {
                 write!(f, ", {count} {what}")?;
             }

@@ -1,20 +1,12 @@
-//! The details of a status, which release 0.1.0 does not know. They are the answer to a question of
-//! their own, because the report of that release fills a datagram.
-//!
-//! The question is a status request whose last byte is not 0. Release 0.1.0 ignores that byte and
-//! answers with its report, so the sender need not wait to learn that a node is older. A later
-//! release that changes the answer gives the question another number.
+//! The details of a status. They have a request of their own, because the report fills a datagram.
 
 use biglock::codec::TooLong;
 use biglock::{Metrics, NodeId, StatusDetails};
 use serde::{Deserialize, Serialize};
 
-use super::{
-    Invalid, STATUS_DATAGRAM, STATUS_REPORT, decode, encode, encode_status_request, split,
-};
-
-/// The kind of the answer.
-const STATUS_DETAILS: u8 = 16;
+use super::header::kind::{STATUS_DETAILS, STATUS_REPORT};
+use super::header::{Invalid, STATUS_DATAGRAM, decode, encode, split};
+use super::report::encode_status_request;
 
 /// The last byte of the question.
 const FOR_DETAILS: u8 = 1;
@@ -28,12 +20,6 @@ pub struct Details {
     pub status: StatusDetails,
     /// The counters of the node.
     pub metrics: Metrics,
-}
-
-impl Details {
-    pub(crate) fn new(status: StatusDetails, metrics: Metrics) -> Details {
-        Details { status, metrics }
-    }
 }
 
 /// Encodes the question for details. It is as long as the longest answer.
@@ -99,7 +85,8 @@ mod tests {
             "lost_leader": { "leader": 1, "term": 2, "why": { "HigherTerm": 3 }, "ago_us": 4 },
         });
         let status = serde_json::from_value(status).unwrap();
-        let details = Details::new(status, Metrics::default());
+        let metrics = Metrics::default();
+        let details = Details { status, metrics };
         let mut buffer = [0; STATUS_DATAGRAM];
         let bytes = encode_details(&mut buffer, 1, NodeId(1), &details).unwrap();
         // With room for later additions, such as authentication.

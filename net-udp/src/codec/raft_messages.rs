@@ -1,11 +1,11 @@
 //! Messages between nodes. Several messages to the same node share a datagram.
 
 use biglock::codec::{TooLong, encode_into};
-use biglock::node::MIN_PAYLOAD;
 use biglock::raft::Body;
 use biglock::{Message, NodeId, Term};
 
-use super::{HEADER, Invalid, MAX_DATAGRAM, MESSAGES, decode, decode_together, write_header};
+use super::header::kind::MESSAGES;
+use super::header::{HEADER, Invalid, decode, decode_together, write_header};
 
 /// The bytes before the first message: the header and the receiver's id.
 const BEFORE: usize = HEADER + 8;
@@ -24,12 +24,6 @@ const MANY: usize = 192;
 /// The maximum size of log entries, or of a part of a snapshot, in a datagram of this length.
 pub(crate) const fn max_payload(max_datagram: usize) -> usize {
     max_datagram.saturating_sub(BEFORE + LENGTH + AROUND)
-}
-
-/// Whether this is a valid limit for datagrams: UDP supports the length, and every message that a
-/// node must be able to send fits.
-pub(crate) fn is_max_datagram(bytes: usize) -> bool {
-    bytes <= MAX_DATAGRAM && max_payload(bytes) >= MIN_PAYLOAD
 }
 
 /// A datagram that is being filled with messages from one node to another.

@@ -1,11 +1,16 @@
-//! The status report of a node.
+//! The status request, and the report that answers it.
 
 use std::fmt;
 
+use biglock::codec::TooLong;
 use biglock::{NoLeader, Status};
 use serde::{Deserialize, Serialize};
 
-use super::{Counters, Invalid, decode_report};
+use super::counters::Counters;
+use super::header::kind::{STATUS_REPORT, STATUS_REQUEST};
+use super::header::{
+    HEADER, Invalid, NO_NODE, STATUS_DATAGRAM, decode, encode, split, write_header,
+};
 
 /// The status of a node: the answer to [`query_status`](crate::query_status).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,9 +41,8 @@ impl Report {
         threads: impl IntoIterator<Item = String>,
     ) -> Report {
         if let Some(NoLeader::Stopped { why }) = &mut status.no_leader {
-            let longest = why.len().min(Report::MAX_REASON);
-            let end = (0..=longest).rfind(|&end| why.is_char_boundary(end));
-            why.truncate(end.unwrap_or(0));
+            let mut ends = 0..=why.len().min(Report::MAX_REASON);
+            why.truncate(ends.rfind(|&end| why.is_char_boundary(end)).unwrap_or(0));
         }
         let mut text = String::new();
         // The format of the report is that of release 0.1.0, which has no other place for them.
@@ -58,9 +62,7 @@ impl Report {
             threads: text,
         }
     }
-}
 
-impl Report {
     /// The nodes that do not work together with this one, with the reason.
     pub fn mismatches(&self) -> impl Iterator<Item = &str> {
         let lines = self.threads.lines();
@@ -76,17 +78,50 @@ impl fmt::Display for Report {
     }
 }
 
-/// Appends the counters of authentication to an encoded report of this length. Returns the length
-/// with them. Only for an authenticated report: release 0.1.0 does not expect them.
-pub(crate) fn add_authentication(buffer: &mut [u8], length: usize, counters: &Counters) -> usize {
-    let counts = [counters.unauthenticated, counters.replayed];
-    let end = length + 8 * counts.len();
-    if let Some(room) = buffer.get_mut(length..end) {
-        for (room, count) in room.chunks_mut(8).zip(counts) {
-            room.copy_from_slice(&count.to_be_bytes());
-        }
+/// Encodes a status request. Padding makes it as long as the longest answer.
+pub fn encode_status_request(buffer: &mut [u8; STATUS_DATAGRAM], cluster: u64) -> &[u8] {
+    buffer.fill(0);
+    write_header(buffer, cluster, NO_NODE, STATUS_REQUEST);
+    buffer
+}
+
+/// Whether a datagram that begins like this is a status request.
+pub(crate) fn is_status_request(datagram: &[u8]) -> bool {
+    datagram.get(HEADER - 1) == Some(&STATUS_REQUEST)
+}
+
+/// Encodes a status report.
+///
+/// # Errors
+/// If the report is too long.
+pub fn encode_report<'a>(
+    buffer: &'a mut [u8; STATUS_DATAGRAM],
+    cluster: u64,
+    report: &Report,
+) -> Result<&'a [u8], TooLong> {
+    encode(buffer, cluster, report.status.id, STATUS_REPORT, report)
+}
+
+/// Decodes the answer to a status request.
+///
+/// # Errors
+/// If this is not exactly one status report of this version and cluster.
+pub fn decode_report(bytes: &[u8], cluster: u64) -> Result<Report, Invalid> {
+    match split(bytes, cluster)? {
+        (_, STATUS_REPORT, payload) => decode(payload),
+        _ => Err(Invalid::Kind),
     }
-    end.min(buffer.len())
+}
+
+/// Encodes a report, followed by the counters of authentication.
+pub(crate) fn encode_authenticated_report<'a>(
+    buffer: &'a mut [u8; STATUS_DATAGRAM],
+    cluster: u64,
+    report: &Report,
+) -> Result<&'a [u8], TooLong> {
+    let counters = &report.counters;
+    let payload = (report, counters.unauthenticated, counters.replayed);
+    encode(buffer, cluster, report.status.id, STATUS_REPORT, &payload)
 }
 
 /// Decodes a report with the counters of authentication.
@@ -109,7 +144,6 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::codec::{self, STATUS_DATAGRAM};
 
     /// A node of the largest cluster, with all members in every set.
     fn status(no_leader: Value) -> Status {
@@ -152,9 +186,10 @@ mod tests {
             report.counters.replayed = 7;
             assert_eq!(report.threads.len(), Report::MAX_THREADS);
             let mut buffer = [0; STATUS_DATAGRAM];
-            let length = codec::encode_report(&mut buffer, 1, &report).unwrap().len();
-            let end = add_authentication(&mut buffer, length, &report.counters);
-            assert_eq!(decode_authenticated_report(&buffer[..end], 1), Ok(report));
+            let length = encode_report(&mut buffer, 1, &report).unwrap().len();
+            let bytes = encode_authenticated_report(&mut buffer, 1, &report).unwrap();
+            assert_eq!(bytes.len(), length + 16);
+            assert_eq!(decode_authenticated_report(bytes, 1), Ok(report));
             assert!(length > 700, "{length}");
             // With keys, the hash and two more counters need room.
             assert!(length + 16 + crate::authentication::OVERHEAD <= STATUS_DATAGRAM);

@@ -1,4 +1,4 @@
-//! What a sender knows of the way to a receiver.
+//! Congestion control: the window and the timeout of a sender, from the loss and the delay.
 
 use std::time::Duration;
 
@@ -9,23 +9,23 @@ use crate::codec::SAFE_DATAGRAM;
 pub(crate) const LOOPBACK_DATAGRAM: usize = 32_000;
 
 /// The length that every host accepts: 576 bytes with the headers of IPv4.
-const LEAST_DATAGRAM: usize = 548;
+const MIN_DATAGRAM: usize = 548;
 
-/// The number of bytes on their way: at the beginning, and its limits. The limit is below the usual
+/// The number of bytes in flight: at the beginning, and its limits. The limit is below the usual
 /// size of a send buffer, so that other messages find room there.
 const FIRST_WINDOW: usize = 64 << 10;
-const LEAST_WINDOW: usize = 16 << 10;
-const MOST_WINDOW: usize = 1 << 20;
+const MIN_WINDOW: usize = 16 << 10;
+const MAX_WINDOW: usize = 1 << 20;
 
-/// The limits of the time without a receipt after which the sender repeats pieces.
-const LEAST_TIMEOUT: Duration = Duration::from_millis(4);
-const MOST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The limits of the time without an ack after which the sender repeats fragments.
+const MIN_TIMEOUT: Duration = Duration::from_millis(4);
+const MAX_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The delay that the sender's own pieces may add.
+/// The delay that the sender's own fragments may add.
 const QUEUE: Duration = Duration::from_millis(5);
 
 /// What a sender knows of the way to a receiver: the length of datagrams, the time for a round
-/// trip, and how many bytes may be on their way.
+/// trip, and how many bytes may be in flight.
 #[derive(Clone, Debug)]
 pub(super) struct Path {
     /// The length of datagrams that is known to arrive.
@@ -41,16 +41,16 @@ pub(super) struct Path {
     /// The shortest time of a round trip.
     shortest: Duration,
     window: usize,
-    most: usize,
+    max_window: usize,
     /// Whether the window doubles with each round: until something is lost or late.
     doubling: bool,
 }
 
-/// What happened to the pieces of one round: from one receipt to the receipt for the last piece
+/// What happened to the fragments of one round: from one ack to the ack for the last fragment
 /// that was sent until then.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Round {
-    /// The number of the last piece of the round.
+    /// The number of the last fragment of the round.
     pub(super) end: u32,
     pub(super) arrived: usize,
     pub(super) lost: usize,
@@ -61,37 +61,31 @@ pub(super) struct Round {
 }
 
 impl Path {
-    pub(super) fn new(longest: usize) -> Path {
+    pub(super) fn new(longest: usize, safe: usize) -> Path {
         Path {
-            datagram: SAFE_DATAGRAM.min(longest),
-            safe: SAFE_DATAGRAM,
-            least: LEAST_DATAGRAM,
+            datagram: safe.min(longest),
+            safe,
+            // The difference is the envelope of an authenticated datagram.
+            least: MIN_DATAGRAM - (SAFE_DATAGRAM - safe),
             longest,
             round_trip: None,
             shortest: Duration::MAX,
             window: FIRST_WINDOW,
-            most: MOST_WINDOW,
+            max_window: MAX_WINDOW,
             doubling: true,
         }
-    }
-
-    pub(super) fn set_safe(&mut self, length: usize) {
-        // The rest is for the hash.
-        self.least = LEAST_DATAGRAM - (SAFE_DATAGRAM - length);
-        self.safe = length;
-        self.shorten();
     }
 
     /// Limits the window to a part of the receive buffer. A short datagram takes twice its length
     /// there, and other senders use it, too.
     pub(super) fn set_receive_buffer(&mut self, bytes: usize) {
-        self.most = (bytes / 4).clamp(LEAST_WINDOW, MOST_WINDOW);
-        self.window = self.window.min(self.most);
+        self.max_window = (bytes / 4).clamp(MIN_WINDOW, MAX_WINDOW);
+        self.window = self.window.min(self.max_window);
     }
 
-    /// The number of pieces of this length that may be on their way.
-    pub(super) fn window(&self, piece: usize) -> u32 {
-        (self.window / piece).max(2) as u32
+    /// The number of fragments of this length that may be in flight.
+    pub(super) fn window(&self, fragment: usize) -> u32 {
+        (self.window / fragment).max(2) as u32
     }
 
     pub(super) fn measured(&mut self, time: Duration) {
@@ -105,28 +99,27 @@ impl Path {
         });
     }
 
-    /// The time without a receipt after which pieces are sent again.
+    /// The time without an ack after which fragments are sent again.
     pub(super) fn timeout(&self) -> Duration {
         let measured = self.round_trip;
-        let expected = measured.map_or(MOST_TIMEOUT / 20, |(average, deviation)| {
+        let expected = measured.map_or(MAX_TIMEOUT / 20, |(average, deviation)| {
             average * 2 + deviation * 4
         });
-        expected.clamp(LEAST_TIMEOUT, MOST_TIMEOUT)
+        expected.clamp(MIN_TIMEOUT, MAX_TIMEOUT)
     }
 
     /// Adapts the window after a round. Random loss does not reduce it, only the loss of a
     /// considerable part: then a buffer was full, and what has arrived shows its size.
-    pub(super) fn adapt(&mut self, round: &Round, piece: usize) {
-        let late = round
-            .fastest
-            .is_some_and(|fastest| fastest > self.shortest * 2 + QUEUE);
-        // The route may have changed.
+    pub(super) fn adapt(&mut self, round: &Round, fragment: usize) {
+        let mut late = false;
         if let Some(fastest) = round.fastest {
+            late = fastest > self.shortest * 2 + QUEUE;
+            // The route may have changed.
             self.shortest += fastest.saturating_sub(self.shortest) / 64;
         }
         let window = if round.lost >= 4 && round.lost * 5 > round.arrived + round.lost {
             self.doubling = false;
-            self.window.min(round.arrived * piece) / 8 * 7
+            self.window.min(round.arrived * fragment) / 8 * 7
         } else if late {
             self.doubling = false;
             self.window / 4 * 3
@@ -137,7 +130,7 @@ impl Path {
         } else {
             self.window + self.window / 8
         };
-        self.window = window.clamp(LEAST_WINDOW, self.most);
+        self.window = window.clamp(MIN_WINDOW, self.max_window);
     }
 
     /// Returns to datagrams that every network carries.

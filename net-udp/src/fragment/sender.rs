@@ -1,18 +1,18 @@
-//! The sender's side of transfers.
+//! The sender's side of transfers. Greetings show that the receiver knows transfers, and which
+//! length of datagrams arrives. If long ones cease to arrive, the sender returns to shorter ones.
 
-use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use biglock::Time;
 use bytes::Bytes;
+use fastrand::Rng;
 
-use super::path::{Path, Round};
-use crate::codec::{Ack, BESIDE_PIECE, Part, Piece, STATUS_DATAGRAM};
+use super::congestion::{LOOPBACK_DATAGRAM, Path};
+use super::retransmission::Transfer;
+use crate::codec::{Fragment, Part, STATUS_DATAGRAM};
 
-/// A piece is lost if one that was sent this much later has arrived. Networks rarely reorder more.
-const REORDERED: u32 = 3;
-
-/// After this many time-outs in sequence, long datagrams may no longer arrive.
+/// After this many timeouts in sequence, long datagrams may no longer arrive.
 const TIMEOUTS_UNTIL_SHORTER: u32 = 4;
 
 /// After this many, even those of [`SAFE_DATAGRAM`](crate::codec::SAFE_DATAGRAM) may not.
@@ -28,6 +28,24 @@ const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(10);
 
 /// The time after which a sender tries longer datagrams again.
 const TRY_LONGER: Duration = Duration::from_secs(30);
+
+/// Creates the senders of one socket.
+pub(crate) struct SenderFactory {
+    /// The longest datagram to another machine, and the length that every network carries.
+    pub(crate) max_datagram: usize,
+    pub(crate) safe_datagram: usize,
+    pub(crate) random: Rng,
+}
+
+impl SenderFactory {
+    pub(crate) fn to(&mut self, address: SocketAddr) -> FragmentSender {
+        let longest = match address.ip().is_loopback() {
+            true => self.max_datagram.max(LOOPBACK_DATAGRAM),
+            false => self.max_datagram,
+        };
+        FragmentSender::new(longest, self.safe_datagram, self.random.u32(..))
+    }
+}
 
 /// Sends messages to one receiver, one after the other.
 #[derive(Debug)]
@@ -57,85 +75,41 @@ enum Contact {
     Known(Time),
 }
 
-#[derive(Debug)]
-struct Transfer {
-    id: u64,
-    content: Bytes,
-    /// The length of a piece.
-    size: usize,
-    /// Whether each piece has arrived. The ones before `first` have.
-    arrived: Vec<bool>,
-    first: usize,
-    /// How many have not arrived.
-    missing: usize,
-    /// The first piece that was never sent.
-    unsent: usize,
-    lost: VecDeque<usize>,
-    /// What was sent, in this order, and is neither confirmed nor lost.
-    flying: VecDeque<Flight>,
-    /// The number of the latest datagram, and the highest one that arrived.
-    number: u32,
-    latest: u32,
-    copy: Option<u32>,
-    round: Round,
-    /// When pieces are sent again unless a receipt arrives.
-    timer: Time,
-    /// The number of time-outs in sequence, and the pieces to repeat because of the latest one,
-    /// whatever the window is.
-    timeouts: u32,
-    urgent: usize,
-    /// When the latest receipt arrived, or the transfer began.
-    heard: Time,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Flight {
-    number: u32,
-    index: usize,
-    at: Time,
-}
-
 /// A datagram to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Packet {
     Greeting { number: u32, length: u32 },
-    Piece(Piece<Bytes>),
+    Fragment(Fragment<Bytes>),
 }
 
 impl Packet {
     pub(crate) fn part(&self) -> Part<'_> {
         match self {
             &Packet::Greeting { number, length } => Part::Greeting { number, length },
-            Packet::Piece(piece) => Part::Piece(Piece {
-                transfer: piece.transfer,
-                number: piece.number,
-                total: piece.total,
-                size: piece.size,
-                index: piece.index,
-                bytes: &piece.bytes,
+            Packet::Fragment(fragment) => Part::Piece(Fragment {
+                transfer: fragment.transfer,
+                number: fragment.number,
+                total: fragment.total,
+                size: fragment.size,
+                index: fragment.index,
+                bytes: &fragment.bytes,
             }),
         }
     }
 }
 
 impl FragmentSender {
-    /// A lane whose datagrams have up to `longest` bytes. `random` distinguishes it from the lanes
+    /// A sender whose datagrams have up to `longest` bytes. `random` distinguishes it from those
     /// of other processes at the same address.
-    pub(crate) fn new(longest: usize, random: u32) -> FragmentSender {
+    pub(super) fn new(longest: usize, safe: usize, random: u32) -> FragmentSender {
         FragmentSender {
-            path: Path::new(longest),
+            path: Path::new(longest, safe),
             next: u64::from(random) << 32,
             contact: Contact::Unknown,
             greeting: None,
             short_next: false,
             transfer: None,
         }
-    }
-
-    /// Uses another length of datagrams that every network carries.
-    pub(crate) fn with_safe_datagram(mut self, length: usize) -> FragmentSender {
-        self.path.set_safe(length);
-        self
     }
 
     /// Begins to send a message. An earlier one that is incomplete is abandoned.
@@ -153,30 +127,10 @@ impl FragmentSender {
         self.start(now, content);
     }
 
-    fn start(&mut self, now: Time, content: Bytes) {
-        let size = self.path.datagram - BESIDE_PIECE;
-        let count = content.len().div_ceil(size);
+    fn start(&mut self, now: Time, content: Bytes) -> &mut Transfer {
         self.next += 1;
-        self.transfer = Some(Transfer {
-            id: self.next,
-            // A transfer in one piece may be shorter than the shortest piece.
-            size: size.min(content.len()),
-            content,
-            arrived: vec![false; count],
-            first: 0,
-            missing: count,
-            unsent: 0,
-            lost: VecDeque::new(),
-            flying: VecDeque::new(),
-            number: 0,
-            latest: 0,
-            copy: None,
-            round: Round::default(),
-            timer: now + self.path.timeout(),
-            timeouts: 0,
-            urgent: 0,
-            heard: now,
-        });
+        let transfer = Transfer::new(now, self.next, content, &self.path);
+        self.transfer.insert(transfer)
     }
 
     fn greet(&mut self, now: Time, pause: Duration) {
@@ -211,7 +165,7 @@ impl FragmentSender {
     /// The time without any sign of the receiver since the current message began.
     pub(crate) fn silence(&self, now: Time) -> Duration {
         let transfer = self.transfer.as_ref();
-        transfer.map_or(Duration::ZERO, |transfer| now.since(transfer.heard))
+        transfer.map_or(Duration::ZERO, |transfer| now.since(transfer.last_ack))
     }
 
     /// Ends the current message, which is no longer needed.
@@ -227,7 +181,7 @@ impl FragmentSender {
         self.contact = Contact::Unknown;
     }
 
-    /// When to call [`poll`](Lane::poll) again although nothing has arrived.
+    /// When to call [`poll`](FragmentSender::poll) again although nothing has arrived.
     pub(crate) fn due(&self) -> Option<Time> {
         let transfer = self.transfer.as_ref()?;
         Some(match self.contact {
@@ -243,7 +197,6 @@ impl FragmentSender {
             until,
             pause,
             answered,
-            ..
         } = self.contact
             && until <= now
         {
@@ -260,10 +213,10 @@ impl FragmentSender {
             self.time_out(now);
         }
         let (transfer, path) = (self.transfer.as_mut()?, &self.path);
-        transfer.next_piece(now, path).map(Packet::Piece)
+        transfer.next_fragment(now, path).map(Packet::Fragment)
     }
 
-    /// The length of datagrams is determined. Pieces have that length from now on.
+    /// The length of datagrams is determined. Fragments have that length from now on.
     fn settle(&mut self, now: Time) {
         self.contact = Contact::Known(now);
         self.greeting = None;
@@ -272,8 +225,26 @@ impl FragmentSender {
         }
     }
 
-    pub(crate) fn on_greeting_reply(&mut self, now: Time, number: u32, length: u32, buffer: u32) {
-        let length = length as usize;
+    /// Handles a greeting reply or an ack. Returns whether the message has arrived completely.
+    pub(crate) fn on_reply(&mut self, now: Time, reply: &Part<'_>) -> bool {
+        match reply {
+            &Part::GreetingReply {
+                number,
+                length,
+                buffer,
+            } => {
+                self.on_greeting_reply(now, number, length as usize, buffer as usize);
+                false
+            }
+            Part::Receipt(ack) => {
+                let is_done = |it: &mut Transfer| it.on_ack(now, ack, &mut self.path);
+                self.transfer.take_if(is_done).is_some()
+            }
+            Part::Greeting { .. } | Part::Piece(_) => false,
+        }
+    }
+
+    fn on_greeting_reply(&mut self, now: Time, number: u32, length: usize, buffer: usize) {
         let Contact::Greeting {
             until, answered, ..
         } = &mut self.contact
@@ -286,79 +257,44 @@ impl FragmentSender {
         if round_trip > LONGEST_ROUND_TRIP {
             return;
         }
-        if length == STATUS_DATAGRAM && !*answered {
+        if !*answered && (length == STATUS_DATAGRAM || length == self.path.least) {
             *answered = true;
             self.path.measured(round_trip);
-            self.path.shorten();
             // The reply to a longer greeting follows soon, or not at all.
             *until = now + self.path.timeout();
-            self.greeting = Some(self.path.longest).filter(|longest| *longest > STATUS_DATAGRAM);
-        } else if length == self.path.least && !*answered {
-            *answered = true;
-            self.path.measured(round_trip);
-            self.path.datagram = length;
-            // The answer to a longer one may follow.
-            *until = now + self.path.timeout();
-            self.greeting = None;
+            if length == STATUS_DATAGRAM {
+                self.path.shorten();
+                self.greeting = Some(self.path.longest).filter(|longest| *longest > length);
+            } else {
+                (self.path.datagram, self.greeting) = (length, None);
+            }
         } else if length == STATUS_DATAGRAM && self.path.datagram == self.path.least {
             self.path.shorten();
         } else if *answered && length == self.path.longest {
             self.path.datagram = length;
         }
-        self.path.set_receive_buffer(buffer as usize);
+        self.path.set_receive_buffer(buffer);
         if self.is_known() && self.path.datagram == self.path.longest {
             self.settle(now);
         }
     }
 
-    /// Repeats the first unconfirmed pieces. The receipt for them shows which others are missing.
+    /// Repeats fragments. After several timeouts, begins again with shorter datagrams.
     fn time_out(&mut self, now: Time) {
         let Some(transfer) = &mut self.transfer else {
             return;
         };
-        transfer.timeouts += 1;
-        let doubled = self.path.timeout() * (1 << transfer.timeouts.min(8));
-        transfer.timer = now + doubled.min(Duration::from_secs(1));
-        transfer.repeat_first();
+        transfer.on_timeout(now, &self.path);
         let (limit, shorter) = match self.path.datagram > self.path.safe {
             true => (TIMEOUTS_UNTIL_SHORTER, self.path.safe),
             false => (TIMEOUTS_UNTIL_LEAST, self.path.least),
         };
-        if transfer.timeouts >= limit
-            && self.path.datagram > shorter
-            && let Some(transfer) = self.transfer.take()
-        {
+        if transfer.timeouts >= limit && self.path.datagram > shorter {
             self.path.datagram = shorter;
             self.contact = Contact::Known(now);
-            let heard = transfer.heard;
-            self.start(now, transfer.content);
-            if let Some(transfer) = &mut self.transfer {
-                transfer.heard = heard;
-            }
+            let (content, last_ack) = (transfer.content.clone(), transfer.last_ack);
+            self.start(now, content).last_ack = last_ack;
         }
-    }
-
-    /// Handles a receipt. Returns whether the message has arrived completely.
-    pub(crate) fn on_receipt(&mut self, now: Time, receipt: &Ack<&[u8]>) -> bool {
-        let Some(transfer) = &mut self.transfer else {
-            return false;
-        };
-        // A number that was never sent proves that the receipt is invalid.
-        if receipt.transfer != transfer.id || receipt.latest > transfer.number {
-            return false;
-        }
-        transfer.heard = now;
-        if transfer.copy != Some(receipt.copy) && receipt.latest >= transfer.latest {
-            transfer.begin_copy(receipt.copy);
-        }
-        if transfer.copy == Some(receipt.copy) {
-            transfer.confirm(now, receipt, &mut self.path);
-        }
-        let done = transfer.missing == 0;
-        if done {
-            self.transfer = None;
-        }
-        done
     }
 }
 
@@ -366,124 +302,4 @@ impl FragmentSender {
 /// time of the round trip. It is not 0.
 fn greeting_number(now: Time) -> u32 {
     (now.since(Time::ZERO).as_micros() as u32).max(1)
-}
-
-impl Transfer {
-    fn next_piece(&mut self, now: Time, path: &Path) -> Option<Piece<Bytes>> {
-        if self.urgent == 0 && self.number - self.latest >= path.window(self.size) {
-            self.round.limited = true;
-            return None;
-        }
-        let index = loop {
-            match self.lost.pop_front() {
-                Some(lost) if self.arrived[lost] => {}
-                Some(lost) => break lost,
-                None if self.unsent < self.arrived.len() => {
-                    self.unsent += 1;
-                    break self.unsent - 1;
-                }
-                None => {
-                    self.urgent = 0;
-                    return None;
-                }
-            }
-        };
-        self.urgent = self.urgent.saturating_sub(1);
-        self.number += 1;
-        let number = self.number;
-        self.flying.push_back(Flight {
-            number,
-            index,
-            at: now,
-        });
-        let start = index * self.size;
-        let end = self.content.len().min(start + self.size);
-        Some(Piece {
-            transfer: self.id,
-            number,
-            total: self.content.len() as u32,
-            size: self.size as u16,
-            index: index as u32,
-            bytes: self.content.slice(start..end),
-        })
-    }
-
-    /// The receiver has a new copy, without the pieces that arrived before.
-    fn begin_copy(&mut self, copy: u32) {
-        if self.copy.replace(copy).is_some() {
-            self.arrived.fill(false);
-            (self.first, self.missing) = (0, self.arrived.len());
-            self.unsent = 0;
-            self.lost.clear();
-            self.flying.clear();
-        }
-    }
-
-    fn confirm(&mut self, now: Time, receipt: &Ack<&[u8]>, path: &mut Path) {
-        let before = self.missing;
-        let next = (receipt.next as usize).min(self.arrived.len());
-        for index in self.first..next {
-            self.missing -= usize::from(!self.arrived[index]);
-            self.arrived[index] = true;
-        }
-        self.first = self.first.max(next);
-        for (at, byte) in receipt
-            .bits
-            .iter()
-            .enumerate()
-            .filter(|(_, byte)| **byte != 0)
-        {
-            for bit in (0..8).filter(|bit| byte & (1 << bit) != 0) {
-                if let Some(arrived) = self.arrived.get_mut(next + 8 * at + bit) {
-                    self.missing -= usize::from(!*arrived);
-                    *arrived = true;
-                }
-            }
-        }
-        self.round.arrived += before - self.missing;
-        if receipt.latest > self.latest {
-            self.latest = receipt.latest;
-            let flight = self
-                .flying
-                .iter()
-                .find(|flight| flight.number == self.latest);
-            if let Some(time) = flight.map(|flight| now.since(flight.at)) {
-                path.measured(time);
-                let fastest = self.round.fastest.map_or(time, |fastest| fastest.min(time));
-                self.round.fastest = Some(fastest);
-            }
-            self.timeouts = 0;
-            self.timer = now + path.timeout();
-        }
-        while let Some(&Flight { number, index, .. }) = self.flying.front() {
-            if !self.arrived[index] {
-                if number + REORDERED > self.latest {
-                    break;
-                }
-                self.round.lost += 1;
-                self.lost.push_back(index);
-            }
-            self.flying.pop_front();
-        }
-        if self.latest >= self.round.end {
-            path.adapt(&self.round, self.size);
-            self.round = Round {
-                end: self.number + 1,
-                ..Round::default()
-            };
-        }
-    }
-
-    /// Sends the first two unconfirmed pieces again.
-    fn repeat_first(&mut self) {
-        self.urgent = 2;
-        for _ in 0..2 {
-            while let Some(flight) = self.flying.pop_front() {
-                if !self.arrived[flight.index] {
-                    self.lost.push_front(flight.index);
-                    break;
-                }
-            }
-        }
-    }
 }

@@ -10,7 +10,7 @@ use fastrand::Rng;
 
 use super::*;
 use crate::codec::{
-    BESIDE_PIECE, Invalid, MAX_CONTENT, MAX_LONG, Part, Piece, SAFE_DATAGRAM, decode_part,
+    BESIDE_FRAGMENT, Fragment, Invalid, MAX_CONTENT, MAX_LONG, Part, SAFE_DATAGRAM, decode_part,
 };
 
 const SENDER: NodeId = NodeId(1);
@@ -52,14 +52,14 @@ struct World {
     network: Network,
     rng: Rng,
     now: Time,
-    /// Datagrams under way, by arrival: whether to the receiver, and the bytes.
+    /// Datagrams in flight, by arrival: whether to the receiver, and the bytes.
     wire: BTreeMap<(Time, u64), (bool, Vec<u8>)>,
     sent: u64,
     /// When the network has sent what waits, per direction.
     free: [Time; 2],
     longest_wait: Duration,
-    lane: FragmentSender,
-    arrivals: Reassembler,
+    sender: FragmentSender,
+    reassembler: Reassembler,
     /// The messages that arrived.
     got: Vec<Vec<u8>>,
 }
@@ -74,8 +74,8 @@ impl World {
             sent: 0,
             free: [Time::ZERO; 2],
             longest_wait: Duration::ZERO,
-            lane: FragmentSender::new(longest, 7),
-            arrivals: Reassembler::new(0, 3),
+            sender: FragmentSender::new(longest, SAFE_DATAGRAM, 7),
+            reassembler: Reassembler::new(0, 3),
             got: Vec::new(),
         }
     }
@@ -119,11 +119,11 @@ impl World {
 
     /// Advances to the next event. Returns false if nothing will happen.
     fn step(&mut self) -> bool {
-        while let Some(packet) = self.lane.poll(self.now) {
+        while let Some(packet) = self.sender.poll(self.now) {
             self.put(true, &packet.part());
         }
         let next = self.wire.first_key_value().map(|((at, _), _)| *at);
-        let Some(at) = next.into_iter().chain(self.lane.due()).min() else {
+        let Some(at) = next.into_iter().chain(self.sender.due()).min() else {
             return false;
         };
         self.now = self.now.max(at);
@@ -137,46 +137,33 @@ impl World {
             let (_, _, part) = decode_part(&datagram, 9).unwrap().unwrap();
             match (to_receiver, part) {
                 (true, Part::Greeting { number, length }) => {
-                    let buffer = self.network.queue as u32;
-                    let reply = Part::GreetingReply {
-                        number,
-                        length,
-                        buffer,
-                    };
+                    let reply = Part::greeting_reply(number, length, self.network.queue);
                     self.put(false, &reply);
                 }
-                (true, Part::Piece(piece)) => {
-                    let whole = self.arrivals.add(self.now, source(1), &piece).unwrap();
+                (true, Part::Piece(fragment)) => {
+                    let whole = self
+                        .reassembler
+                        .add(self.now, source(1), &fragment)
+                        .unwrap();
                     self.got.extend(whole);
                 }
-                (
-                    false,
-                    Part::GreetingReply {
-                        number,
-                        length,
-                        buffer,
-                    },
-                ) => self
-                    .lane
-                    .on_greeting_reply(self.now, number, length, buffer),
-                (false, Part::Receipt(receipt)) => {
-                    self.lane.on_receipt(self.now, &receipt);
+                (false, reply @ (Part::GreetingReply { .. } | Part::Receipt(_))) => {
+                    self.sender.on_reply(self.now, &reply);
                 }
                 other => panic!("{other:?}"),
             }
         }
-        let mut receipts = Vec::new();
-        self.arrivals.confirm(|_, receipt| {
+        let mut acks = Vec::new();
+        self.reassembler.send_acks(|_, part| {
             let mut buffer = vec![0; SAFE_DATAGRAM];
-            let part = Part::Receipt(receipt);
-            receipts.push(
+            acks.push(
                 part.encode(&mut buffer, 9, RECEIVER, SENDER)
                     .unwrap()
                     .to_vec(),
             );
         });
-        for receipt in receipts {
-            let (_, _, part) = decode_part(&receipt, 9).unwrap().unwrap();
+        for ack in acks {
+            let (_, _, part) = decode_part(&ack, 9).unwrap().unwrap();
             self.put(false, &part);
         }
         true
@@ -185,9 +172,9 @@ impl World {
     /// Sends a message, and returns the time until its arrival was confirmed.
     fn transfer(&mut self, content: &[u8]) -> Duration {
         let begin = self.now;
-        self.lane.begin(self.now, content.to_vec().into());
-        while self.lane.is_busy() {
-            assert!(self.step(), "it stands still: {:?}", self.lane);
+        self.sender.begin(self.now, content.to_vec().into());
+        while self.sender.is_busy() {
+            assert!(self.step(), "it stands still: {:?}", self.sender);
             assert!(self.now.since(begin).as_secs() < 600, "it takes too long");
         }
         self.now.since(begin)
@@ -222,16 +209,16 @@ fn messages_survive_any_network() {
             world.transfer(&message);
             sent.push(message);
         }
-        // A message arrives twice if all receipts are lost, because the sender then tries shorter
+        // A message arrives twice if all acks are lost, because the sender then tries shorter
         // datagrams. Nodes and clients expect that of a network.
         world.got.dedup();
         sent.dedup();
         assert!(world.got == sent, "seed {seed}: {:?}", world.network);
-        assert_eq!(world.arrivals.held(), 0, "seed {seed}");
+        assert_eq!(world.reassembler.held(), 0, "seed {seed}");
     }
 }
 
-/// The sender notices that the pieces that were confirmed are gone.
+/// The sender notices that the fragments that were confirmed are gone.
 #[test]
 fn a_receiver_may_restart_during_a_transfer() {
     for seed in 0..300 {
@@ -239,14 +226,14 @@ fn a_receiver_may_restart_during_a_transfer() {
         network.loss = 0.1;
         let mut world = World::new(seed, SAFE_DATAGRAM, network);
         let message = content(&mut Rng::with_seed(seed), 100_000);
-        world.lane.begin(world.now, message.clone().into());
+        world.sender.begin(world.now, message.clone().into());
         let restart = Rng::with_seed(seed).usize(..60);
         for step in 0.. {
-            if !world.lane.is_busy() {
+            if !world.sender.is_busy() {
                 break;
             }
             if step == restart {
-                world.arrivals = Reassembler::new(0, 1000 + seed as u32);
+                world.reassembler = Reassembler::new(0, 1000 + seed as u32);
             }
             assert!(world.step(), "seed {seed}: it stands still");
         }
@@ -338,8 +325,8 @@ fn messages_arrive_over_long_distances() {
     }
 }
 
-fn piece(transfer: u64, index: u32, bytes: &[u8]) -> Piece<&[u8]> {
-    Piece {
+fn fragment(transfer: u64, index: u32, bytes: &[u8]) -> Fragment<&[u8]> {
+    Fragment {
         transfer,
         number: index + 1,
         total: MAX_CONTENT as u32,
@@ -352,14 +339,14 @@ fn piece(transfer: u64, index: u32, bytes: &[u8]) -> Piece<&[u8]> {
 /// Each datagram claims to belong to a message of the maximum length.
 #[test]
 fn memory_depends_on_what_arrived_and_is_limited() {
-    let bytes = [7; SAFE_DATAGRAM - BESIDE_PIECE];
+    let bytes = [7; SAFE_DATAGRAM - BESIDE_FRAGMENT];
     let (now, most) = (Time::ZERO, 20 << 20);
-    let mut arrivals = Reassembler::new(most, 0);
+    let mut reassembler = Reassembler::new(most, 0);
     let heap = allocation_counter::measure(|| {
         for sender in 0..100 {
             for index in [0, 1, 2, 9, 14_000] {
-                let piece = piece(1, index, &bytes);
-                arrivals.add(now, source(sender), &piece).unwrap();
+                let fragment = fragment(1, index, &bytes);
+                reassembler.add(now, source(sender), &fragment).unwrap();
             }
         }
     });
@@ -371,41 +358,47 @@ fn memory_depends_on_what_arrived_and_is_limited() {
     for index in 0..count {
         for sender in (0..100).rev() {
             let end = (MAX_CONTENT - index as usize * bytes.len()).min(bytes.len());
-            let mut next = piece(1, index, &bytes[..end]);
+            let mut next = fragment(1, index, &bytes[..end]);
             next.size = bytes.len() as u16;
-            complete |= arrivals.add(now, source(sender), &next).unwrap().is_some();
-            assert!(arrivals.held() <= most + MAX_CONTENT);
+            complete |= reassembler
+                .add(now, source(sender), &next)
+                .unwrap()
+                .is_some();
+            assert!(reassembler.held() <= most + MAX_CONTENT);
         }
     }
     assert!(complete, "the first sender must not wait for the others");
     // The others are silent from now on, so their memory becomes free.
-    arrivals.forget_idle(now + Duration::from_secs(60));
-    assert_eq!(arrivals.held(), 0);
+    reassembler.forget_idle(now + Duration::from_secs(60));
+    assert_eq!(reassembler.held(), 0);
 }
 
-/// The total or the size of the pieces changes within a transfer.
+/// The total or the size of the fragments changes within a transfer.
 #[test]
-fn a_piece_that_contradicts_the_others_is_refused() {
+fn a_fragment_that_contradicts_the_others_is_refused() {
     let bytes = [7; 1000];
-    let mut arrivals = Reassembler::new(0, 0);
-    let mut add = |piece: Piece<&[u8]>| arrivals.add(Time::ZERO, source(1), &piece);
-    assert_eq!(add(piece(1, 0, &bytes)), Ok(None));
-    let mut longer = piece(1, 1, &bytes);
+    let mut reassembler = Reassembler::new(0, 0);
+    let mut add = |fragment: Fragment<&[u8]>| reassembler.add(Time::ZERO, source(1), &fragment);
+    assert_eq!(add(fragment(1, 0, &bytes)), Ok(None));
+    let mut longer = fragment(1, 1, &bytes);
     longer.total -= 1;
     assert_eq!(add(longer), Err(Invalid::Malformed));
-    assert_eq!(add(piece(1, 1, &bytes[..999])), Err(Invalid::Malformed));
-    assert_eq!(arrivals.held(), 1000);
+    assert_eq!(add(fragment(1, 1, &bytes[..999])), Err(Invalid::Malformed));
+    assert_eq!(reassembler.held(), 1000);
 }
 
 #[test]
-fn a_late_piece_of_an_earlier_message_changes_nothing() {
+fn a_late_fragment_of_an_earlier_message_changes_nothing() {
     let bytes = [7; 1000];
-    let mut arrivals = Reassembler::new(0, 0);
+    let mut reassembler = Reassembler::new(0, 0);
     for (transfer, index) in [(5, 0), (4, 1)] {
-        let piece = piece(transfer, index, &bytes);
-        assert_eq!(arrivals.add(Time::ZERO, source(1), &piece), Ok(None));
+        let fragment = fragment(transfer, index, &bytes);
+        assert_eq!(reassembler.add(Time::ZERO, source(1), &fragment), Ok(None));
     }
-    let mut receipts = Vec::new();
-    arrivals.confirm(|_, receipt| receipts.push((receipt.transfer, receipt.next)));
-    assert_eq!(receipts, [(5, 1)]);
+    let mut acks = Vec::new();
+    reassembler.send_acks(|_, part| match part {
+        Part::Receipt(ack) => acks.push((ack.transfer, ack.next)),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(acks, [(5, 1)]);
 }

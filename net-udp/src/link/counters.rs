@@ -8,35 +8,23 @@ use crate::codec::{Counters, Invalid};
 /// The counters while the transport runs. No other data depends on their order, so `Relaxed` is
 /// sufficient.
 #[derive(Default)]
-pub(super) struct LiveCounters {
-    pub(super) sent: Count,
-    pub(super) not_sent: Count,
-    pub(super) delivered: Count,
-    pub(super) status_requests: Count,
-    pub(super) client_requests: Count,
-    pub(super) receive_errors: Count,
-    oversized: Count,
-    truncated: Count,
-    trailing: Count,
-    malformed: Count,
-    version: Count,
-    cluster: Count,
-    kind: Count,
-    stranger: Count,
-    misaddressed: Count,
-    unauthenticated: Count,
-    replayed: Count,
+pub(crate) struct LiveCounters {
+    pub(crate) sent: Count,
+    pub(crate) not_sent: Count,
+    pub(crate) delivered: Count,
+    pub(crate) status_requests: Count,
+    pub(crate) client_requests: Count,
+    pub(crate) receive_errors: Count,
+    /// One for each variant of the reason.
+    invalid: [Count; Invalid::Misaddressed as usize + 1],
+    refused: [Count; Refused::Replayed as usize + 1],
 }
 
 #[derive(Default)]
-pub(super) struct Count(AtomicU64);
+pub(crate) struct Count(AtomicU64);
 
 impl Count {
-    pub(super) fn add_one(&self) {
-        self.add(1);
-    }
-
-    pub(super) fn add(&self, many: u64) {
+    pub(crate) fn add(&self, many: u64) {
         self.0.fetch_add(many, Ordering::Relaxed);
     }
 
@@ -46,35 +34,15 @@ impl Count {
 }
 
 impl LiveCounters {
-    pub(super) fn dropped(&self, why: Invalid) {
-        let count = match why {
-            Invalid::Oversized => &self.oversized,
-            Invalid::Truncated => &self.truncated,
-            Invalid::Trailing => &self.trailing,
-            Invalid::Malformed => &self.malformed,
-            Invalid::Version => &self.version,
-            Invalid::Cluster => &self.cluster,
-            Invalid::Kind => &self.kind,
-            Invalid::Stranger => &self.stranger,
-            Invalid::Misaddressed => &self.misaddressed,
-        };
-        count.add_one();
+    pub(crate) fn invalid(&self, why: Invalid) -> &Count {
+        &self.invalid[why as usize]
     }
 
-    /// Messages that no correct node can have sent.
-    pub(super) fn contradictory(&self, many: u64) {
-        self.malformed.add(many);
+    pub(crate) fn refused(&self, why: Refused) -> &Count {
+        &self.refused[why as usize]
     }
 
-    pub(super) fn refused(&self, why: Refused) {
-        let count = match why {
-            Refused::Unauthenticated => &self.unauthenticated,
-            Refused::Replayed => &self.replayed,
-        };
-        count.add_one();
-    }
-
-    pub(super) fn snapshot(&self) -> Counters {
+    pub(crate) fn snapshot(&self) -> Counters {
         Counters {
             sent: self.sent.get(),
             not_sent: self.not_sent.get(),
@@ -82,17 +50,17 @@ impl LiveCounters {
             status_requests: self.status_requests.get(),
             client_requests: self.client_requests.get(),
             receive_errors: self.receive_errors.get(),
-            oversized: self.oversized.get(),
-            truncated: self.truncated.get(),
-            trailing: self.trailing.get(),
-            malformed: self.malformed.get(),
-            version: self.version.get(),
-            cluster: self.cluster.get(),
-            kind: self.kind.get(),
-            stranger: self.stranger.get(),
-            misaddressed: self.misaddressed.get(),
-            unauthenticated: self.unauthenticated.get(),
-            replayed: self.replayed.get(),
+            oversized: self.invalid(Invalid::Oversized).get(),
+            truncated: self.invalid(Invalid::Truncated).get(),
+            trailing: self.invalid(Invalid::Trailing).get(),
+            malformed: self.invalid(Invalid::Malformed).get(),
+            version: self.invalid(Invalid::Version).get(),
+            cluster: self.invalid(Invalid::Cluster).get(),
+            kind: self.invalid(Invalid::Kind).get(),
+            stranger: self.invalid(Invalid::Stranger).get(),
+            misaddressed: self.invalid(Invalid::Misaddressed).get(),
+            unauthenticated: self.refused(Refused::Unauthenticated).get(),
+            replayed: self.refused(Refused::Replayed).get(),
         }
     }
 }

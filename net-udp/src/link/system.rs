@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::address::NodeAddress;
 use crate::authentication::Keys;
-use crate::status_query::{QueryError, query_details_once};
+use crate::client::status_query::{Query, QueryError};
+use crate::peers::NodeAddress;
 
 /// The time to wait for the answer to a probe. It limits the time to stop the transport.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -37,11 +37,12 @@ pub trait System: Send + Sync {
         cluster: u64,
         keys: Option<&Keys>,
     ) -> Result<Option<u64>, QueryError> {
-        let details = query_details_once(from, (to, cluster, PROBE_TIMEOUT), keys)?;
+        let query = Query::new(to, cluster, PROBE_TIMEOUT, keys);
+        let details = query.once_from(from).details()?;
         Ok(details.map(|details| details.metrics.elections_won))
     }
 }
 
-pub(super) struct OperatingSystem;
+pub(crate) struct OperatingSystem;
 
 impl System for OperatingSystem {}

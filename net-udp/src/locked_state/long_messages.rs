@@ -11,108 +11,85 @@ use std::time::Duration;
 use biglock::raft::Body;
 use biglock::{Message, NodeId, Time};
 use bytes::Bytes;
-use fastrand::Rng;
 
-use super::pieces::{FragmentSender, LOOPBACK_DATAGRAM, Packet};
-use crate::codec::{Ack, size_of};
+use crate::codec::{NO_NODE, Part, size_of};
+use crate::compat::old_nodes::OldNodes;
+use crate::fragment::{FragmentSender, Packet, SenderFactory};
 
 /// The number of bytes of waiting messages that are sent together.
 const TOGETHER: usize = 1 << 20;
 
-/// The number of datagrams that are taken from the lanes at once.
+/// The number of datagrams that are taken from a queue at once.
 const AT_ONCE: usize = 16;
 
-/// A node that does not know transfers gets single datagrams for this time. Then it may have been
-/// upgraded.
-const STAYS_OLD: Duration = Duration::from_secs(1);
-
-/// A message is abandoned after this time without a receipt. Raft and clients repeat what matters.
+/// A message is abandoned after this time without an ack. Raft and clients repeat what matters.
 const UNTIL_GIVEN_UP: Duration = Duration::from_secs(2);
 
 /// The maximum size of the replies that are being sent to clients, in bytes.
-const MOST_REPLIES: usize = 128 << 20;
+const MAX_REPLIES: usize = 128 << 20;
 
-/// The number of clients whose lanes are kept.
-const MOST_CLIENTS: usize = 256;
+/// The number of clients whose queues are kept.
+const MAX_CLIENTS: usize = 256;
 
 /// A receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum To {
+pub(crate) enum To {
     Node(NodeId),
     Client(SocketAddr),
 }
 
 impl To {
     /// The receiver that sent a datagram.
-    pub(super) fn sender(id: NodeId, from: SocketAddr) -> To {
+    pub(crate) fn sender(id: NodeId, from: SocketAddr) -> To {
         match id {
-            NodeId(0) => To::Client(from),
+            NO_NODE => To::Client(from),
             id => To::Node(id),
         }
     }
 
-    pub(super) fn id(self) -> NodeId {
+    pub(crate) fn id(self) -> NodeId {
         match self {
             To::Node(id) => id,
-            To::Client(_) => NodeId(0),
+            To::Client(_) => NO_NODE,
         }
     }
 }
 
 /// The long messages to all receivers.
-pub(super) struct LongMessages {
+pub(crate) struct LongMessages {
     to: BTreeMap<To, Queue>,
-    lanes: Lanes,
+    senders: SenderFactory,
     /// Whether a thread sends datagrams now. Two at a time would reorder them.
     sending: bool,
     /// The result of [`due`](LongMessages::due) after the latest change. Every section reads it.
     alarm: Time,
-    pub(super) discarded: Discarded,
+    pub(crate) discarded: Discarded,
 }
 
 /// Messages and their encoding. They may be long, so they are freed without the lock.
 type Discarded = Vec<(Vec<Message>, Bytes)>;
 
 /// Datagrams to send. If there are any, the thread calls [`sent`](LongMessages::sent) afterwards.
-pub(super) type Packets = Vec<(To, SocketAddr, Packet)>;
-
-/// Creates lanes.
-struct Lanes {
-    max_datagram: usize,
-    safe_datagram: usize,
-    random: Rng,
-}
-
-impl Lanes {
-    fn to(&mut self, address: SocketAddr) -> FragmentSender {
-        let longest = match address.ip().is_loopback() {
-            true => self.max_datagram.max(LOOPBACK_DATAGRAM),
-            false => self.max_datagram,
-        };
-        FragmentSender::new(longest, self.random.u32(..)).with_safe_datagram(self.safe_datagram)
-    }
-}
+pub(crate) type Packets = Vec<(To, SocketAddr, Packet)>;
 
 /// The messages to one receiver.
 struct Queue {
     address: SocketAddr,
-    lane: FragmentSender,
-    /// What the lane sends.
+    sender: FragmentSender,
+    /// What is being sent.
     content: Bytes,
-    /// Whether the lane may have a datagram before its next timeout.
+    /// Whether `sender` may have a datagram before its next timeout.
     ready: bool,
     /// The Raft messages that are being sent, and those that wait.
     current: Vec<Message>,
     waiting: VecDeque<Message>,
     /// The number of the request whose reply is being sent to a client.
     reply: Option<u64>,
-    /// Until then, the receiver is considered to know no transfers.
-    old_until: Time,
     used: Time,
 }
 
-/// What the sender does next, without the lock.
-pub(super) enum Step {
+/// What the thread "sender" does next, without the lock.
+pub(crate) enum Step {
     Send(Packets),
     /// Encode these messages, and begin to send them.
     Begin(To, Vec<Message>),
@@ -121,7 +98,7 @@ pub(super) enum Step {
 }
 
 /// Whether a message carries entries or a part of a snapshot, whose order matters.
-pub(super) fn is_bulk(message: &Message) -> bool {
+pub(crate) fn is_bulk(message: &Message) -> bool {
     match message.body.request() {
         Body::AppendEntries { entries, .. } => !entries.is_empty(),
         Body::InstallSnapshot { chunk, .. } => !chunk.bytes.is_empty(),
@@ -130,15 +107,10 @@ pub(super) fn is_bulk(message: &Message) -> bool {
 }
 
 impl LongMessages {
-    pub(super) fn new(max_datagram: usize, safe_datagram: usize, seed: u64) -> LongMessages {
-        let random = Rng::with_seed(seed);
+    pub(crate) fn new(senders: SenderFactory) -> LongMessages {
         LongMessages {
             to: BTreeMap::new(),
-            lanes: Lanes {
-                max_datagram,
-                safe_datagram,
-                random,
-            },
+            senders,
             sending: false,
             alarm: Time::NEVER,
             discarded: Vec::new(),
@@ -146,28 +118,22 @@ impl LongMessages {
     }
 
     /// Whether messages to this node are being sent.
-    pub(super) fn is_busy(&self, to: NodeId) -> bool {
+    pub(crate) fn is_busy(&self, to: NodeId) -> bool {
         self.to.get(&To::Node(to)).is_some_and(Queue::is_busy)
     }
 
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         let is_idle = |queue: &Queue| !queue.is_busy() && queue.content.is_empty();
         !self.sending && self.to.values().all(is_idle)
     }
 
-    /// Whether this node receives only whole messages.
-    pub(super) fn is_old(&self, now: Time, to: NodeId) -> bool {
-        let queue = self.to.get(&To::Node(to));
-        queue.is_some_and(|queue| now < queue.old_until)
-    }
-
     /// Adds a message to a node.
-    pub(super) fn add(&mut self, now: Time, address: SocketAddr, message: Message) {
+    pub(crate) fn add(&mut self, now: Time, address: SocketAddr, message: Message) {
         let queue = self.to.entry(To::Node(message.to));
-        let queue = queue.or_insert_with(|| Queue::new(self.lanes.to(address), address, now));
+        let queue = queue.or_insert_with(|| Queue::new(self.senders.to(address), address, now));
         if queue.address != address {
             queue.end_current(&mut self.discarded);
-            (queue.address, queue.lane) = (address, self.lanes.to(address));
+            (queue.address, queue.sender) = (address, self.senders.to(address));
         }
         queue.add(message, &mut self.discarded);
         self.alarm = self.due();
@@ -175,7 +141,7 @@ impl LongMessages {
 
     /// Sends the reply to a client. `xid` is the number of its request. Returns false, and does
     /// nothing, if too many replies are being sent.
-    pub(super) fn reply(
+    pub(crate) fn reply(
         &mut self,
         now: Time,
         address: SocketAddr,
@@ -186,12 +152,12 @@ impl LongMessages {
         let replies = self.to.iter().filter(|(_, queue)| queue.reply.is_some());
         let others = replies.filter(|(to, _)| **to != client);
         let size: usize = others.map(|(_, queue)| queue.content.len()).sum();
-        if size + content.len() > MOST_REPLIES {
+        if size + content.len() > MAX_REPLIES {
             return false;
         }
         self.limit_clients();
         let queue = self.to.entry(client);
-        let queue = queue.or_insert_with(|| Queue::new(self.lanes.to(address), address, now));
+        let queue = queue.or_insert_with(|| Queue::new(self.senders.to(address), address, now));
         queue.used = now;
         if queue.reply != Some(xid) {
             queue.end_current(&mut self.discarded);
@@ -203,7 +169,7 @@ impl LongMessages {
     }
 
     /// Begins to send the messages of a [`Step::Begin`], unless they were discarded meanwhile.
-    pub(super) fn begin(&mut self, now: Time, to: To, content: &Bytes) -> Packets {
+    pub(crate) fn begin(&mut self, now: Time, to: To, content: &Bytes) -> Packets {
         if let Some(queue) = self.to.get_mut(&to)
             && !queue.current.is_empty()
         {
@@ -212,32 +178,13 @@ impl LongMessages {
         self.packets(now)
     }
 
-    pub(super) fn on_greeting_reply(
-        &mut self,
-        now: Time,
-        to: To,
-        number: u32,
-        length: u32,
-        buffer: u32,
-    ) -> Packets {
-        if let Some(queue) = self.to.get_mut(&to) {
-            queue.lane.on_greeting_reply(now, number, length, buffer);
-            queue.ready = true;
-        }
-        self.packets(now)
-    }
-
-    /// Also returns the number of Raft messages that have arrived completely.
-    pub(super) fn on_receipt(
-        &mut self,
-        now: Time,
-        to: To,
-        receipt: &Ack<&[u8]>,
-    ) -> (Packets, usize) {
+    /// Handles a greeting reply or an ack. Also returns the number of Raft messages that have
+    /// arrived completely.
+    pub(crate) fn on_reply(&mut self, now: Time, to: To, reply: &Part<'_>) -> (Packets, usize) {
         let mut arrived = 0;
         if let Some(queue) = self.to.get_mut(&to) {
             queue.ready = true;
-            if queue.lane.on_receipt(now, receipt) {
+            if queue.sender.on_reply(now, reply) {
                 arrived = queue.current.len();
                 queue.end_current(&mut self.discarded);
             }
@@ -245,27 +192,27 @@ impl LongMessages {
         (self.packets(now), arrived)
     }
 
-    /// Handles a status report, which is the reply of release 0.1.0 to a greeting.
-    pub(super) fn on_report(&mut self, now: Time, from: NodeId) {
-        if let Some(queue) = self.to.get_mut(&To::Node(from))
-            && !queue.lane.is_known()
-        {
-            queue.old_until = now + STAYS_OLD;
-            // The sender takes them again, and sends them whole.
-            for message in take(&mut queue.current).into_iter().rev() {
-                queue.waiting.push_front(message);
-            }
-            queue.end_current(&mut self.discarded);
-            queue.lane.abandon();
+    /// Lets the current messages to a node wait again, unless it has shown that it knows transfers.
+    /// Returns whether they do.
+    pub(crate) fn take_back(&mut self, node: NodeId) -> bool {
+        let queue = self.to.get_mut(&To::Node(node));
+        let Some(queue) = queue.filter(|queue| !queue.sender.is_known()) else {
+            return false;
+        };
+        for message in take(&mut queue.current).into_iter().rev() {
+            queue.waiting.push_front(message);
         }
+        queue.end_current(&mut self.discarded);
+        queue.sender.abandon();
         self.alarm = self.due();
+        true
     }
 
-    pub(super) fn next_step(&mut self, now: Time) -> Step {
+    pub(crate) fn next_step(&mut self, now: Time, old_nodes: &OldNodes) -> Step {
         let Some((to, queue)) = self.to.iter_mut().find(|(_, queue)| queue.can_begin()) else {
             return Step::Send(self.packets(now));
         };
-        let step = if now < queue.old_until {
+        let step = if old_nodes.contains(now, to.id()) {
             Step::SendWhole(queue.address, take(&mut queue.waiting).into())
         } else {
             queue.take_waiting();
@@ -275,14 +222,14 @@ impl LongMessages {
         step
     }
 
-    /// The next datagrams, from all lanes in turn, unless another thread sends.
+    /// The next datagrams, from all queues in turn, unless another thread sends.
     fn packets(&mut self, now: Time) -> Packets {
         let mut packets = Vec::new();
         if !self.sending {
             for (to, queue) in &mut self.to {
                 queue.give_up(now, &mut self.discarded);
                 let before = packets.len();
-                let next = std::iter::from_fn(|| queue.lane.poll(now)).take(AT_ONCE);
+                let next = std::iter::from_fn(|| queue.sender.poll(now)).take(AT_ONCE);
                 packets.extend(next.map(|packet| (*to, queue.address, packet)));
                 queue.ready = packets.len() - before == AT_ONCE;
             }
@@ -293,7 +240,7 @@ impl LongMessages {
     }
 
     /// The thread has sent its datagrams. It gets the next ones if it `continues`.
-    pub(super) fn sent(&mut self, now: Time, continues: bool) -> Packets {
+    pub(crate) fn sent(&mut self, now: Time, continues: bool) -> Packets {
         self.sending = false;
         if continues {
             return self.packets(now);
@@ -302,31 +249,28 @@ impl LongMessages {
         Vec::new()
     }
 
-    /// From when on the sender has something to do.
-    pub(super) fn due(&self) -> Time {
-        let due = |queue: &Queue| match queue.lane.due() {
+    /// From when on the thread "sender" has something to do.
+    pub(crate) fn due(&self) -> Time {
+        let due = |queue: &Queue| match queue.sender.due() {
             _ if queue.can_begin() => Some(Time::ZERO),
             _ if self.sending => None,
             Some(_) if queue.ready => Some(Time::ZERO),
             timeout => timeout,
         };
-        self.to
-            .values()
-            .filter_map(due)
-            .min()
-            .unwrap_or(Time::NEVER)
+        let times = self.to.values().filter_map(due);
+        times.min().unwrap_or(Time::NEVER)
     }
 
-    pub(super) fn alarm(&self) -> Time {
+    pub(crate) fn alarm(&self) -> Time {
         self.alarm
     }
 
-    pub(super) fn check(&self) -> Result<(), &'static str> {
+    pub(crate) fn check(&self) -> Result<(), &'static str> {
         for queue in self.to.values() {
-            if queue.lane.is_busy() && queue.current.is_empty() && queue.reply.is_none() {
-                return Err("a lane sends only the current messages or the current reply");
+            if queue.sender.is_busy() && queue.current.is_empty() && queue.reply.is_none() {
+                return Err("a queue sends only the current messages or the current reply");
             }
-            if queue.lane.is_busy() == queue.content.is_empty() {
+            if queue.sender.is_busy() == queue.content.is_empty() {
                 return Err("the content of a message is kept exactly while it is sent");
             }
         }
@@ -336,8 +280,8 @@ impl LongMessages {
     /// Forgets the client that was idle the longest, if there are too many.
     fn limit_clients(&mut self) {
         let clients = self.to.iter().filter(|(to, _)| matches!(to, To::Client(_)));
-        if clients.clone().count() >= MOST_CLIENTS {
-            let idle = clients.filter(|(_, queue)| !queue.lane.is_busy());
+        if clients.clone().count() >= MAX_CLIENTS {
+            let idle = clients.filter(|(_, queue)| !queue.sender.is_busy());
             let oldest = idle.min_by_key(|(_, queue)| queue.used).map(|(to, _)| *to);
             oldest.map(|to| self.to.remove(&to));
         }
@@ -345,16 +289,15 @@ impl LongMessages {
 }
 
 impl Queue {
-    fn new(lane: FragmentSender, address: SocketAddr, now: Time) -> Queue {
+    fn new(sender: FragmentSender, address: SocketAddr, now: Time) -> Queue {
         Queue {
             address,
-            lane,
+            sender,
             content: Bytes::new(),
             ready: false,
             current: Vec::new(),
             waiting: VecDeque::new(),
             reply: None,
-            old_until: Time::ZERO,
             used: now,
         }
     }
@@ -369,12 +312,12 @@ impl Queue {
 
     fn begin(&mut self, now: Time, content: &Bytes) {
         (self.content, self.ready) = (content.clone(), true);
-        self.lane.begin(now, content.clone());
+        self.sender.begin(now, content.clone());
     }
 
-    /// Ends the transfer, so that a late receipt for it cannot confirm the next messages.
+    /// Ends the transfer, so that a late ack for it cannot confirm the next messages.
     fn end_current(&mut self, discarded: &mut Discarded) {
-        self.lane.cancel();
+        self.sender.cancel();
         self.reply = None;
         discarded.push((take(&mut self.current), take(&mut self.content)));
     }
@@ -420,8 +363,8 @@ impl Queue {
 
     /// Abandons a message whose receiver is silent.
     fn give_up(&mut self, now: Time, discarded: &mut Discarded) {
-        if self.lane.silence(now) >= UNTIL_GIVEN_UP {
-            self.lane.abandon();
+        if self.sender.silence(now) >= UNTIL_GIVEN_UP {
+            self.sender.abandon();
             self.clear(discarded);
         }
     }
@@ -440,27 +383,23 @@ fn entries(message: &Message) -> Option<(u64, u64)> {
 /// Whether earlier messages of the same term contain all entries of this one, or the same part of
 /// the same snapshot.
 fn contains<'a>(mut earlier: impl Iterator<Item = &'a Message>, message: &Message) -> bool {
-    match message.body.request() {
-        Body::InstallSnapshot { chunk, .. } => {
-            earlier.any(|earlier| match earlier.body.request() {
-                Body::InstallSnapshot { chunk: other, .. } => {
-                    (other.last, other.offset) == (chunk.last, chunk.offset)
-                        && other.bytes.len() >= chunk.bytes.len()
-                        && other.head.is_some() == chunk.head.is_some()
-                }
-                _ => false,
-            })
-        }
-        _ => {
-            let Some((mut reached, last)) = entries(message) else {
-                return false;
-            };
-            for (first, last) in earlier.filter_map(entries) {
-                if first <= reached {
-                    reached = reached.max(last);
-                }
+    if let Body::InstallSnapshot { chunk, .. } = message.body.request() {
+        return earlier.any(|earlier| match earlier.body.request() {
+            Body::InstallSnapshot { chunk: other, .. } => {
+                (other.last, other.offset) == (chunk.last, chunk.offset)
+                    && other.bytes.len() >= chunk.bytes.len()
+                    && other.head.is_some() == chunk.head.is_some()
             }
-            reached >= last
+            _ => false,
+        });
+    }
+    let Some((mut reached, last)) = entries(message) else {
+        return false;
+    };
+    for (first, last) in earlier.filter_map(entries) {
+        if first <= reached {
+            reached = reached.max(last);
         }
     }
+    reached >= last
 }

@@ -70,6 +70,12 @@ impl NodeAddress {
         }
     }
 
+    /// Parses an address to which other nodes can send.
+    pub(crate) fn parse_reachable(text: &str) -> Result<NodeAddress, InvalidAddress> {
+        let address: NodeAddress = text.parse()?;
+        address.check_reachable().map(|()| address)
+    }
+
     /// Checks that other nodes can send to this address: it names one machine and a port.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! The addresses of the other nodes.
+//! The addresses of the other nodes. A plain value, which the transport has under its lock.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use biglock::NodeId;
 use biglock::raft::Members;
 
-use crate::NodeAddress;
+use super::address::NodeAddress;
 
 /// The maximum number of source addresses that are stored.
 const MAX_SOURCES: usize = 32;
@@ -22,10 +22,10 @@ const MAX_UNANSWERED: u32 = 64;
 /// A node may have moved, and not every address is up to date then. So if a node has several
 /// addresses, the one from which its latest message came is used. While it is silent, they are
 /// tried in turn.
-pub(super) struct Addresses {
+pub(crate) struct Addresses {
     me: NodeId,
     /// The latest IP addresses of the host names.
-    pub(super) resolved: BTreeMap<NodeAddress, SocketAddr>,
+    pub(crate) resolved: BTreeMap<NodeAddress, SocketAddr>,
     configured: BTreeMap<NodeId, NodeAddress>,
     members: Members,
     /// The addresses of the members, as far as they can be parsed.
@@ -61,32 +61,29 @@ impl InUse {
 }
 
 impl Addresses {
-    pub(super) fn new(me: NodeId, peers: BTreeMap<NodeId, SocketAddr>) -> Addresses {
-        let addresses = Addresses {
+    pub(crate) fn new(
+        me: NodeId,
+        peers: BTreeMap<NodeId, SocketAddr>,
+        hosts: BTreeMap<NodeId, NodeAddress>,
+    ) -> Addresses {
+        let all = peers
+            .into_iter()
+            .map(|(id, at)| (id, at.into()))
+            .chain(hosts);
+        Addresses {
             me,
             resolved: BTreeMap::new(),
-            configured: BTreeMap::new(),
+            configured: all.filter(|(id, _)| *id != me).collect(),
             members: Members::default(),
             named: BTreeMap::new(),
             former: BTreeMap::new(),
             in_use: BTreeMap::new(),
             sources: VecDeque::new(),
             strangers: BTreeMap::new(),
-        };
-        addresses.with(peers.into_iter().map(|(id, at)| (id, at.into())))
+        }
     }
 
-    /// Adds configured addresses.
-    pub(super) fn with(
-        mut self,
-        more: impl IntoIterator<Item = (NodeId, NodeAddress)>,
-    ) -> Addresses {
-        self.configured.extend(more);
-        self.configured.remove(&self.me);
-        self
-    }
-
-    pub(super) fn check_limits(&self) -> Result<(), &'static str> {
+    pub(crate) fn check_limits(&self) -> Result<(), &'static str> {
         match self.sources.len().max(self.strangers.len()) <= MAX_SOURCES {
             true => Ok(()),
             false => Err("the number of source addresses is limited"),
@@ -94,7 +91,7 @@ impl Addresses {
     }
 
     /// The address to send to now.
-    pub(super) fn find(&mut self, id: NodeId) -> Option<SocketAddr> {
+    pub(crate) fn find(&mut self, id: NodeId) -> Option<SocketAddr> {
         if self.has_several(id) {
             self.count_sending(id);
         }
@@ -102,13 +99,13 @@ impl Addresses {
     }
 
     /// The address of a member in the log. The members include this node.
-    pub(super) fn listed(&self, id: NodeId) -> Option<SocketAddr> {
+    pub(crate) fn listed(&self, id: NodeId) -> Option<SocketAddr> {
         let address = self.members.get(id)?.address.parse().ok()?;
         self.ip(&address)
     }
 
     /// The address in use.
-    pub(super) fn current(&self, id: NodeId) -> Option<SocketAddr> {
+    pub(crate) fn current(&self, id: NodeId) -> Option<SocketAddr> {
         let in_use = self.in_use.get(&id).map(|in_use| &in_use.address);
         let mut all = in_use.into_iter().chain(self.addresses(id));
         all.find_map(|at| self.ip(at)).or_else(|| self.source(id))
@@ -120,18 +117,16 @@ impl Addresses {
 
     /// Checks the address of a member before it is written to the log. It may be empty if this node
     /// knows another one. `local` is the address of this node.
-    pub(super) fn check(&self, id: NodeId, address: &str, local: SocketAddr) -> Result<(), String> {
+    pub(crate) fn check(&self, id: NodeId, address: &str, local: SocketAddr) -> Result<(), String> {
         if address.is_empty() {
-            let known = id == self.me || self.current(id).is_some();
-            return known.then_some(()).ok_or_else(|| {
-                format!(
+            return match id == self.me || self.current(id).is_some() {
+                true => Ok(()),
+                false => Err(format!(
                     "the address of {id} is missing: write its IP address or host name and port"
-                )
-            });
+                )),
+            };
         }
-        let parsed = address.parse::<NodeAddress>();
-        let parsed = parsed.map_err(|why| why.to_string())?;
-        parsed.check_reachable().map_err(|why| why.to_string())?;
+        let parsed = NodeAddress::parse_reachable(address).map_err(|why| why.to_string())?;
         let mut members = self.members.ids();
         let other = members.find(|other| match *other == self.me {
             true => parsed.ip() == Some(local),
@@ -144,28 +139,24 @@ impl Addresses {
     }
 
     /// The known addresses of the configured nodes and of the members, except this one.
-    pub(super) fn others(&mut self) -> Vec<SocketAddr> {
-        let ids: BTreeSet<NodeId> = self
-            .configured
-            .keys()
-            .chain(self.named.keys())
-            .copied()
-            .collect();
+    pub(crate) fn others(&mut self) -> Vec<SocketAddr> {
+        let ids = self.configured.keys().chain(self.named.keys());
+        let ids: BTreeSet<NodeId> = ids.copied().collect();
         ids.into_iter().filter_map(|id| self.find(id)).collect()
     }
 
     /// The latest address of a sender that has this number and another address than the node.
-    pub(super) fn stranger(&self, id: NodeId) -> Option<SocketAddr> {
+    pub(crate) fn stranger(&self, id: NodeId) -> Option<SocketAddr> {
         self.strangers.get(&id).copied()
     }
 
     /// The current members according to the node.
-    pub(super) fn members(&self) -> &Members {
+    pub(crate) fn members(&self) -> &Members {
         &self.members
     }
 
     /// Replaces the members.
-    pub(super) fn set_members(&mut self, members: &Members) {
+    pub(crate) fn set_members(&mut self, members: &Members) {
         let others = members.iter().filter(|(id, _)| *id != self.me);
         let named = others.filter_map(|(id, member)| Some((id, member.address.parse().ok()?)));
         let named = named.collect();
@@ -174,7 +165,7 @@ impl Addresses {
     }
 
     /// Records the source address of a message.
-    pub(super) fn received_from(&mut self, id: NodeId, from: SocketAddr) {
+    pub(crate) fn received_from(&mut self, id: NodeId, from: SocketAddr) {
         if self.has_several(id) {
             let source = self.addresses(id).find(|at| self.ip(at) == Some(from));
             let source = source.cloned();
@@ -263,7 +254,7 @@ impl Addresses {
         source.map(|(_, from)| *from)
     }
 
-    pub(super) fn host_names(&self) -> BTreeSet<NodeAddress> {
+    pub(crate) fn host_names(&self) -> BTreeSet<NodeAddress> {
         let all = [&self.configured, &self.named, &self.former];
         let all = all.into_iter().flat_map(BTreeMap::values);
         all.filter(|at| at.ip().is_none()).cloned().collect()
@@ -282,7 +273,11 @@ mod tests {
 
     #[test]
     fn addresses_in_the_log_precede_configured_ones_which_precede_source_addresses() {
-        let mut addresses = Addresses::new(NodeId(1), BTreeMap::from([(NodeId(2), at(2))]));
+        let mut addresses = Addresses::new(
+            NodeId(1),
+            BTreeMap::from([(NodeId(2), at(2))]),
+            BTreeMap::new(),
+        );
         for id in 2..=4 {
             addresses.received_from(NodeId(id), at(100));
         }
@@ -331,7 +326,8 @@ mod tests {
     #[test]
     fn a_node_that_moves_is_reached_at_both_addresses() {
         let two = NodeId(2);
-        let mut addresses = Addresses::new(NodeId(1), BTreeMap::from([(two, at(2))]));
+        let mut addresses =
+            Addresses::new(NodeId(1), BTreeMap::from([(two, at(2))]), BTreeMap::new());
         addresses.set_members(&founders(0));
         assert_eq!(tried(&mut addresses, 1000), [at(2)]);
         addresses.set_members(&founders(20));
@@ -357,7 +353,8 @@ mod tests {
     #[test]
     fn the_address_from_which_a_node_sends_is_used() {
         let two = NodeId(2);
-        let mut addresses = Addresses::new(NodeId(1), BTreeMap::from([(two, at(2))]));
+        let mut addresses =
+            Addresses::new(NodeId(1), BTreeMap::from([(two, at(2))]), BTreeMap::new());
         addresses.set_members(&founders(20));
         assert_eq!(
             tried(&mut addresses, 1),
@@ -377,7 +374,11 @@ mod tests {
 
     #[test]
     fn an_address_that_cannot_be_valid_is_refused() {
-        let mut addresses = Addresses::new(NodeId(1), BTreeMap::from([(NodeId(2), at(2))]));
+        let mut addresses = Addresses::new(
+            NodeId(1),
+            BTreeMap::from([(NodeId(2), at(2))]),
+            BTreeMap::new(),
+        );
         addresses.set_members(&founders(20));
         let check = |id, address: &str| addresses.check(NodeId(id), address, at(1));
         for (id, address) in [
@@ -403,7 +404,7 @@ mod tests {
 
     #[test]
     fn the_number_of_source_addresses_is_limited_and_the_latest_are_kept() {
-        let mut addresses = Addresses::new(NodeId(1), BTreeMap::new());
+        let mut addresses = Addresses::new(NodeId(1), BTreeMap::new(), BTreeMap::new());
         for id in 2..1000 {
             addresses.received_from(NodeId(id), at(7));
             // This node sends all the time, each time from another address.

@@ -98,7 +98,7 @@ fn a_seeded_program_gets_new_transfer_numbers() {
         let transfer =
             (0..100).find_map(
                 |_| match codec::decode_part(&receive(peer), 1).unwrap()?.2 {
-                    Part::Piece(piece) => Some(piece.transfer >> 32),
+                    Part::Piece(fragment) => Some(fragment.transfer >> 32),
                     Part::Greeting { number, length } => {
                         let (reply, mut buffer) = (
                             Part::GreetingReply {
@@ -115,6 +115,6 @@ fn a_seeded_program_gets_new_transfer_numbers() {
                     _ => None,
                 },
             );
-        transfer.expect("a piece follows the greetings")
+        transfer.expect("a fragment follows the greetings")
     });
 }

@@ -28,10 +28,9 @@ impl Transport for Nowhere {
     }
 }
 
-fn pending<R>(of: &ClientRequests, body: impl FnOnce(&mut BTreeSet<(u64, u64)>) -> R) -> R {
+fn pending<R>(link: &Link, body: impl FnOnce(&mut BTreeSet<(u64, u64)>) -> R) -> R {
     let outside = &mut Outside::caller();
-    of.link
-        .enter(outside, "test", |state| body(&mut state.pending))
+    link.enter(outside, "test", |state| body(&mut state.requests.pending))
 }
 
 #[test]
@@ -45,8 +44,8 @@ fn pending_requests_are_limited_and_each_is_answered_once() {
 
     let loopback = || "127.0.0.1:0".parse().unwrap();
     let transport = UdpTransport::bind(UdpConfig::new(NodeId(1), 1, loopback())).unwrap();
-    let (link, reader) = (transport.link, None);
-    let requests = Arc::new(ClientRequests { link, reader });
+    let link = transport.link;
+    let mut server = Server::new(link.clone(), inbox, None);
     let client = UdpSocket::bind(loopback()).unwrap();
     client
         .set_read_timeout(Some(Duration::from_secs(20)))
@@ -56,9 +55,11 @@ fn pending_requests_are_limited_and_each_is_answered_once() {
     let mut handle = |client, xid| {
         let ask = AnyAsk::Transfer(NodeId(2));
         let request = ClientRequest { client, xid, ask };
-        let mut batch = Batch::new();
-        requests.handle(&inbox, &mut outside, request, at, false, &mut batch);
-        assert!(batch.is_empty(), "a transfer is not a session request");
+        server.handle(&mut outside, request, at, false);
+        assert!(
+            server.batch.is_empty(),
+            "a transfer is not a session request"
+        );
     };
     let receive = || {
         let mut buffer = [0; 2000];
@@ -67,7 +68,7 @@ fn pending_requests_are_limited_and_each_is_answered_once() {
         (reply.xid, reply.outcome)
     };
     // A pending request is neither processed again nor answered.
-    pending(&requests, |all| all.insert((7, 1)));
+    pending(&link, |all| all.insert((7, 1)));
     handle(7, 1);
     // The same number of another client is another request. This one is answered immediately, and
     // then no longer pending.
@@ -75,14 +76,14 @@ fn pending_requests_are_limited_and_each_is_answered_once() {
     handle(8, 2);
     let no_leader = || Outcome::NotLeader { leader: None };
     assert_eq!([receive(), receive()], [(1, no_leader()), (2, no_leader())]);
-    assert_eq!(pending(&requests, |all| all.len()), 1);
+    assert_eq!(pending(&link, |all| all.len()), 1);
 
-    pending(&requests, |all| {
+    pending(&link, |all| {
         all.extend((0..MAX_PENDING as u64).map(|xid| (9, xid)))
     });
     handle(8, 3);
     assert_eq!(receive(), (3, Outcome::Busy));
-    pending(&requests, |all| all.retain(|(client, _)| *client != 9));
+    pending(&link, |all| all.retain(|(client, _)| *client != 9));
     handle(8, 4);
     assert_eq!(receive(), (4, no_leader()));
     node.shutdown().unwrap();

@@ -1,16 +1,26 @@
-//! The configuration of the transport, and the socket that is created from it.
+//! The configuration of the transport, and what is created from it.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
-use biglock::{NodeId, TransportError};
+use biglock::lock::Monitor;
+use biglock::{Clock, NodeId, TransportError};
+use fastrand::Rng;
 use socket2::SockRef;
 
-use crate::NodeAddress;
-use crate::authentication::{Keys, OVERHEAD};
-use crate::codec::{MAX_DATAGRAM, SAFE_DATAGRAM, is_max_datagram};
-use crate::socket::Socket;
+use crate::authentication::{self, Keys, Tickets, is_max_datagram};
+use crate::codec::{MAX_DATAGRAM, SAFE_DATAGRAM};
+use crate::fragment::SenderFactory;
+use crate::link::Link;
+use crate::link::system::System;
+use crate::locked_state::TransportState;
+use crate::locked_state::long_messages::LongMessages;
+use crate::locked_state::lookups::Subject;
+use crate::peers::{Addresses, NodeAddress};
+use crate::socket::{Datagrams, Socket};
 
 /// The configuration of a [`UdpTransport`](crate::UdpTransport). Create it with [`UdpConfig::new`],
 /// and change fields as needed.
@@ -34,9 +44,9 @@ pub struct UdpConfig {
     /// Default: empty.
     pub hosts: BTreeMap<NodeId, NodeAddress>,
     /// The longest datagram to send, in bytes. Default: 1,200, which no network fragments. The
-    /// maximum is 65,507. A longer message is sent in pieces. Raise it if the network carries
+    /// maximum is 65,507. A longer message is sent in fragments. Raise it if the network carries
     /// longer packets. The node uses them only to receivers where they arrive, and on its own
-    /// machine it always uses longer ones. Every node accepts datagrams of any length.
+    /// machine it always uses longer ones. Every node accepts datagrams up to the maximum.
     ///
     /// As long as the cluster has a member of release 0.1.0, this also limits the length of a
     /// command, so use the same value on all nodes.
@@ -46,7 +56,7 @@ pub struct UdpConfig {
     /// `None`.
     pub keys: Option<Keys>,
     /// Whether the node asks the machine of its leader if the process still runs when a heartbeat
-    /// is missing. If not, the end of a leader is noticed after the election timeout. Default: true.
+    /// is missing. If not, it notices a crash after the election timeout. Default: true.
     pub check_processes: bool,
     /// The size of the receive buffer of the system, in bytes (`SO_RCVBUF`). Datagrams that do not
     /// fit are lost. Default: 4 MiB, or the maximum that the system allows.
@@ -59,6 +69,12 @@ pub struct UdpConfig {
 /// Sufficient for the datagrams that arrive while a slow disk write blocks the receiver.
 const RECEIVE_BUFFER: usize = 4 << 20;
 const SEND_BUFFER: usize = 1 << 20;
+
+/// The receive timeout, after which the receiver checks whether it should stop. This limits the
+/// time to stop if the wake-up datagram is lost. Closing the receiving half of the socket is no
+/// alternative: it wakes the receiver only on Linux, and `recv_from` of std may then panic, because
+/// the system has not set the sender's address.
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl UdpConfig {
     /// A configuration with the defaults above, and without peers.
@@ -77,14 +93,11 @@ impl UdpConfig {
         }
     }
 
-    /// Validates the configuration and binds the socket.
-    pub(super) fn bind(&self) -> Result<Socket, TransportError> {
+    /// Validates the configuration and binds the socket. `listen` gets the chosen port.
+    pub(super) fn bind(&mut self) -> Result<Socket, TransportError> {
         let listen = self.listen;
         let failed = |what: String| move |e: io::Error| TransportError::new(what, Some(e));
-        let beside = self.keys.as_ref().map_or(0, |_| OVERHEAD);
-        if self.max_datagram > MAX_DATAGRAM
-            || !is_max_datagram(self.max_datagram.saturating_sub(beside))
-        {
+        if !is_max_datagram(self.keys.is_some(), self.max_datagram) {
             let asked = self.max_datagram;
             let what = format!(
                 "max_datagram is {asked} bytes: set it to {SAFE_DATAGRAM}, which no network \
@@ -105,13 +118,14 @@ impl UdpConfig {
             );
         }
         let sizes = SockRef::from(&socket.udp);
-        let receive = self.receive_buffer;
-        sizes
-            .set_recv_buffer_size(receive.unwrap_or(RECEIVE_BUFFER))
-            .or_else(|error| receive.map_or(Ok(()), |_| Err(error)))
-            .map_err(failed(format!(
-                "cannot set a receive buffer of {receive:?} bytes"
-            )))?;
+        let (receive, send) = (self.receive_buffer, self.send_buffer);
+        // Only a size that the user has configured must be accepted.
+        let required = |set: io::Result<()>, size: Option<usize>, which: &str| {
+            let what = format!("cannot set a {which} buffer of {size:?} bytes");
+            size.map_or(Ok(()), |_| set.map_err(failed(what)))
+        };
+        let set = sizes.set_recv_buffer_size(receive.unwrap_or(RECEIVE_BUFFER));
+        required(set, receive, "receive")?;
         // Linux accepts any size, but silently limits it to a system-wide maximum.
         if let (Some(asked), Ok(got)) = (receive, sizes.recv_buffer_size())
             && got < asked
@@ -122,13 +136,53 @@ impl UdpConfig {
                 "the receive buffer is smaller than configured: raise net.core.rmem_max"
             );
         }
-        let send = self.send_buffer;
-        sizes
-            .set_send_buffer_size(send.unwrap_or(SEND_BUFFER))
-            .or_else(|error| send.map_or(Ok(()), |_| Err(error)))
-            .map_err(failed(format!(
-                "cannot set a send buffer of {send:?} bytes"
-            )))?;
+        let set = sizes.set_send_buffer_size(send.unwrap_or(SEND_BUFFER));
+        required(set, send, "send")?;
+        let local = socket.udp.local_addr();
+        self.listen = local.map_err(failed(format!("cannot read the port of {listen}")))?;
+        let set = socket.udp.set_read_timeout(Some(RECEIVE_TIMEOUT));
+        set.map_err(failed(format!("cannot set a receive timeout on {listen}")))?;
         Ok(socket)
+    }
+
+    /// Creates what the threads share.
+    ///
+    /// # Errors
+    /// If the system provides no random numbers.
+    pub(super) fn into_link(
+        self,
+        socket: Arc<dyn Datagrams>,
+        system: Arc<dyn System>,
+        clock: Clock,
+    ) -> io::Result<Link> {
+        let room = |length| authentication::room(self.keys.is_some(), length);
+        let (max_datagram, safe_datagram) = (room(self.max_datagram), room(SAFE_DATAGRAM));
+        let addresses = Addresses::new(self.id, self.peers, self.hosts);
+        let tickets = Tickets::new(system.random()?);
+        let random = Rng::with_seed(system.random()?);
+        let senders = SenderFactory {
+            max_datagram,
+            safe_datagram,
+            random,
+        };
+        let mut state = TransportState::new(addresses, tickets, LongMessages::new(senders));
+        state.schedule_host_names();
+        if self.keys.as_ref().is_some_and(Keys::has_file) {
+            state.lookups.0.entry(Subject::KeyFile).or_default().due = clock.now() + Keys::INTERVAL;
+        }
+        Ok(Link {
+            id: self.id,
+            cluster: self.cluster,
+            receive_buffer: socket.receive_buffer(),
+            socket,
+            system,
+            keys: self.keys,
+            local: self.listen,
+            max_datagram,
+            safe_datagram,
+            check_processes: self.check_processes,
+            counts: Default::default(),
+            monitor: Arc::new(Monitor::with_clock(state, clock)),
+        })
     }
 }

@@ -3,6 +3,7 @@
 //! A lookup may block for long. So each has a thread that ends with it, and that no other thread
 //! waits for, not even to stop the transport. It keeps neither the socket nor the node.
 
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +11,13 @@ use std::time::Duration;
 use biglock::Outside;
 use biglock::lock::{Monitor, sync};
 
-use super::link::Link;
-use super::state::{Subject, TransportState};
-use super::system::System;
-use crate::address::NodeAddress;
 use crate::authentication::Keys;
+use crate::compat::log_targets::HOST_NAMES as LOG;
+use crate::link::Link;
+use crate::link::system::System;
+use crate::locked_state::TransportState;
+use crate::locked_state::lookups::Subject;
+use crate::peers::NodeAddress;
 
 /// The time between two lookups of a subject.
 const INTERVAL: Duration = Keys::INTERVAL;
@@ -81,11 +84,11 @@ impl Lookup {
     fn finish(&self, outside: &mut Outside, found: Result<Option<SocketAddr>, String>) {
         let is_new = self.monitor.enter(outside, "finish a lookup", |state| {
             let now = state.now();
-            let Some(schedule) = state.lookups.get_mut(&self.subject) else {
+            let Some(schedule) = state.lookups.0.get_mut(&self.subject) else {
                 return false;
             };
             schedule.due = now + INTERVAL;
-            let is_new_failure = schedule.trouble.is_new(&found);
+            let is_new_failure = schedule.last_error.is_new(&found);
             match (&self.subject, &found) {
                 (Subject::Host(name), &Ok(Some(address))) => {
                     state.addresses.resolved.insert(name.clone(), address) != Some(address)
@@ -93,20 +96,24 @@ impl Lookup {
                 _ => is_new_failure,
             }
         });
-        // The target of earlier releases, for the filters of users.
-        const TARGET: &str = "biglock_udp::transport::host_names";
         match (&self.subject, found) {
             (Subject::Host(name), Ok(Some(address))) if is_new => {
-                tracing::info!(target: TARGET, %name, %address, "resolved the host name of a node");
+                tracing::info!(target: LOG, %name, %address, "resolved the host name of a node");
             }
             (Subject::Host(name), Err(error)) if is_new => tracing::warn!(
-                target: TARGET, %name, %error, "cannot resolve the host name of a node"
+                target: LOG, %name, %error, "cannot resolve the host name of a node"
             ),
             (Subject::KeyFile, Err(error)) if is_new => {
                 tracing::warn!(%error, "the former keys remain in use");
             }
             _ => {}
         }
+    }
+}
+
+impl fmt::Debug for Lookup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lookup").finish_non_exhaustive()
     }
 }
 

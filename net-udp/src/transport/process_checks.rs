@@ -9,17 +9,19 @@
 //! won an election. If there is no answer, the machine may be down or a firewall in between. Then
 //! nothing is known.
 
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use biglock::lock::WaitState;
 use biglock::{Inbox, Outside};
 
-use super::link::Link;
-use super::state::WaiterKind;
-use super::system::System;
 use crate::authentication::Keys;
-use crate::status_query::QueryError;
+use crate::client::QueryError;
+use crate::link::Link;
+use crate::link::system::System;
+use crate::locked_state::WaiterKind;
+use crate::socket::any_address;
 
 /// The thread "process checks".
 pub struct ProcessChecks {
@@ -32,14 +34,13 @@ impl ProcessChecks {
     pub fn turn(&self, outside: &mut Outside) -> bool {
         let link = &*self.link;
         let asked = link.enter(outside, "take a process to check", |state| {
-            state.wait_checked(
-                WaiterKind::ProcessChecks,
-                "a process to check",
-                |state, _| match state.stopping || state.process_check.is_some() {
+            let what = "a process to check";
+            state.wait_checked(WaiterKind::ProcessChecks, what, |state, _| {
+                match state.stopping || state.process_check.is_some() {
                     true => WaitState::Ready(()),
                     false => WaitState::NotBefore(None),
-                },
-            );
+                }
+            });
             state.process_check.take().filter(|_| !state.stopping)
         });
         let Some((address, check)) = asked else {
@@ -65,7 +66,13 @@ fn has_ended(
     cluster: u64,
     keys: Option<&Keys>,
 ) -> Result<bool, QueryError> {
-    match system.probe((source(local, address), address), cluster, keys) {
+    // The address of the node, so that the same rules of firewalls apply, with any port.
+    let mut from = match local.is_ipv4() == address.is_ipv4() {
+        true => local,
+        false => any_address(address.is_ipv4()),
+    };
+    from.set_port(0);
+    match system.probe((from, address), cluster, keys) {
         Ok(elections_won) => Ok(elections_won == Some(0)),
         Err(QueryError::Refused { .. }) => Ok(true),
         Err(QueryError::TimedOut { .. }) => Ok(false),
@@ -73,23 +80,15 @@ fn has_ended(
     }
 }
 
-/// The address to ask from: that of the node, so that the same rules of firewalls apply, with any
-/// port.
-fn source(local: SocketAddr, to: SocketAddr) -> SocketAddr {
-    match (local, to) {
-        (SocketAddr::V4(_), SocketAddr::V4(_)) | (SocketAddr::V6(_), SocketAddr::V6(_)) => {
-            let mut source = local;
-            source.set_port(0);
-            source
-        }
-        (_, SocketAddr::V4(_)) => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        (_, SocketAddr::V6(_)) => (Ipv6Addr::UNSPECIFIED, 0).into(),
+impl fmt::Debug for ProcessChecks {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ProcessChecks").finish_non_exhaustive()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::net::UdpSocket;
+    use std::net::{Ipv4Addr, UdpSocket};
     use std::time::Duration;
 
     use biglock::raft::{Body, VoteResult};
@@ -97,7 +96,7 @@ mod tests {
 
     use super::*;
     use crate::codec::{Request, STATUS_DATAGRAM, decode_request};
-    use crate::transport::system::OperatingSystem;
+    use crate::link::system::OperatingSystem;
     use crate::{UdpConfig, UdpTransport};
 
     const CLUSTER: u64 = 7;

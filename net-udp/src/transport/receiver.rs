@@ -1,28 +1,25 @@
 //! The receiver thread. It also processes what it receives, as far as the node does not use other
 //! threads.
 
-use std::io;
-use std::io::ErrorKind::{ConnectionRefused, ConnectionReset, Interrupted, TimedOut, WouldBlock};
+use std::io::ErrorKind::{ConnectionRefused, ConnectionReset, Interrupted};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
-use biglock::lock::WaitState;
+use biglock::lock::{Section, WaitState};
 use biglock::raft::Body;
 use biglock::{Inbox, Message, NodeId, Outside, Time};
 
-use super::client_requests::{Batch, ClientRequests};
-use super::link::Link;
-use super::long_messages::To;
-use super::pieces::{Reassembler, Source};
-use super::possible_terms::term_is_possible;
-use super::state::WaiterKind;
+use super::validate::term_is_possible;
 use crate::authentication::{self, RENEW, Refused};
-use crate::codec::{
-    self, Ack, AnyAsk, ClientRequest, Content, Details, Invalid, MAX_DATAGRAM, Part, Report,
-    Request, STATUS_DATAGRAM,
-};
-use crate::socket::Received;
+use crate::codec::{self, Content, Fragment, Invalid, MAX_DATAGRAM, NO_NODE, Part, Request};
+use crate::fragment::{Reassembler, Source};
+use crate::link::Link;
+use crate::locked_state::long_messages::To;
+use crate::locked_state::{TransportState, WaiterKind};
+use crate::server::{Reader, Server};
+use crate::socket::{Received, is_timeout};
 
 /// The maximum memory for incomplete messages of nodes, and for those of clients, in bytes.
 const MAX_INCOMPLETE: usize = 64 << 20;
@@ -31,11 +28,11 @@ const MAX_INCOMPLETE: usize = 64 << 20;
 /// together. With 16 clients or more, this doubles their throughput.
 const MAX_BATCH: usize = 64;
 
-/// Datagrams that follow each other within this time make the receiver look for the next one for a
+/// Datagrams that follow each other within this time make the receiver spin for the next one for a
 /// moment before it sleeps. Waking a thread takes up to half of it.
 const SOON: Duration = Duration::from_micros(100);
 
-/// The number of datagrams that the receiver sends after a receipt. The sender sends the others, so
+/// The number of datagrams that the receiver sends after an ack. The sender sends the others, so
 /// that the receiver can receive.
 const BY_RECEIVER: usize = 64;
 
@@ -45,11 +42,9 @@ struct Stopping;
 /// The thread "receiver", and the state that only it uses.
 pub struct Receiver {
     link: Arc<Link>,
-    client_requests: Arc<ClientRequests>,
+    server: Server,
     inbox: Inbox,
     buffer: Vec<u8>,
-    /// Commands of clients, to be proposed together.
-    batch: Batch,
     /// Messages with log entries, to be processed in one critical section.
     entries: Vec<Message>,
     /// The length of the datagrams that contained these messages. It is limited to that of two
@@ -71,15 +66,14 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    pub(super) fn new(client_requests: ClientRequests, inbox: Inbox, random: u64) -> Receiver {
+    pub(super) fn new(link: Arc<Link>, inbox: Inbox, reader: Option<Reader>, random: u64) -> Self {
         Receiver {
-            link: client_requests.link.clone(),
-            client_requests: Arc::new(client_requests),
+            server: Server::new(link.clone(), inbox.clone(), reader),
+            link,
             inbox,
             // One byte more than the longest datagram, because the system silently truncates a
             // datagram that does not fit.
             buffer: vec![0; MAX_DATAGRAM + 1],
-            batch: Batch::new(),
             entries: Vec::new(),
             bytes: 0,
             from_nodes: Reassembler::new(MAX_INCOMPLETE, random as u32),
@@ -105,10 +99,9 @@ impl Receiver {
             Ok(first) => {
                 self.failures = 0;
                 let result = self.drain(outside, &mut buffer, first);
-                self.confirm(outside);
+                self.send_acks(outside);
                 self.deliver_entries(outside);
-                self.client_requests
-                    .propose(&self.inbox, outside, &mut self.batch);
+                self.server.propose(outside);
                 result
             }
             Err(error) => self.pause(outside, &error),
@@ -126,9 +119,8 @@ impl Receiver {
     /// this pauses increasingly long.
     fn pause(&mut self, outside: &mut Outside, error: &io::Error) -> Result<(), Stopping> {
         let mut pause = Duration::ZERO;
-        // A timeout has two names on different systems.
-        if !matches!(error.kind(), WouldBlock | TimedOut | Interrupted) {
-            self.link.counts.receive_errors.add_one();
+        if !is_timeout(error) && error.kind() != Interrupted {
+            self.link.counts.receive_errors.add(1);
             tracing::debug!(node = self.link.id.0, %error, "cannot receive");
             // On some systems, these report that an earlier datagram could not be delivered. The
             // next call succeeds.
@@ -206,8 +198,8 @@ impl Receiver {
             if let Some(own) = own {
                 state.set_reply_address(from, own);
             }
-            let (now, peers) = (state.now(), &mut state.peers);
-            let take = |(header, content)| (header, peers.incoming(now, from, header, content));
+            let (now, tickets) = (state.now(), &mut state.tickets);
+            let take = |(header, content)| (header, tickets.incoming(now, from, header, content));
             Ok(authentic.map(take))
         })?;
         let content = match (keys, taken) {
@@ -225,7 +217,7 @@ impl Receiver {
             Ok(Some(datagram)) => self.take(outside, datagram, from),
             Ok(None) => {}
             Err(why) => {
-                link.counts.refused(why);
+                link.counts.refused(why).add(1);
                 tracing::debug!(node = link.id.0, %from, ?why, "refused a datagram");
             }
         }
@@ -240,7 +232,7 @@ impl Receiver {
             Err(why) => Err(why),
         };
         if let Err(why) = handled {
-            self.link.counts.dropped(why);
+            self.link.counts.invalid(why).add(1);
             tracing::debug!(node = self.link.id.0, %from, %why, "dropped a datagram");
         }
     }
@@ -254,52 +246,21 @@ impl Receiver {
     ) -> Result<(), Invalid> {
         let cluster = self.link.cluster;
         if let Ok(report) = codec::decode_report(datagram, cluster) {
-            self.link.enter(outside, "handle a status report", |state| {
-                let now = state.now();
-                state.long.on_report(now, report.status.id);
-            });
-            return Ok(());
-        }
-        if let Some(request) = codec::decode_client_request(datagram, cluster)? {
+            self.link.on_status_report(outside, report.status.id);
+        } else if let Some(request) = codec::decode_client_request(datagram, cluster)? {
+            // A request may call user code, which must not delay a reply to the leader.
+            self.deliver_entries(outside);
             let long_reply = codec::accepts_long_reply(datagram);
-            self.serve(outside, request, from, long_reply);
-            return Ok(());
-        }
-        match codec::decode_request(datagram, cluster)? {
-            Request::Messages(messages) => {
-                self.bytes += datagram.len();
-                let (sender, to) = (messages.from, messages.to);
-                self.deliver(outside, sender, to, messages, from)?;
-            }
-            Request::Status => {
-                self.link.counts.status_requests.add_one();
-                // The report includes their effect.
-                self.deliver_entries(outside);
-                match codec::asks_for_details(datagram) {
-                    true => self.report_details(outside, from),
-                    false => self.report(outside, from),
-                }
-            }
-            // Handled above.
-            Request::Client(_) => {}
+            self.server.handle(outside, request, from, long_reply);
+        } else if let Request::Messages(messages) = codec::decode_request(datagram, cluster)? {
+            self.bytes += datagram.len();
+            self.deliver(outside, (messages.from, from), messages.to, messages)?;
+        } else {
+            // A status request. The report includes the effect of the entries.
+            self.deliver_entries(outside);
+            self.server.report(outside, datagram, from);
         }
         Ok(())
-    }
-
-    /// Processes a request of a client.
-    fn serve(
-        &mut self,
-        outside: &mut Outside,
-        request: ClientRequest<AnyAsk>,
-        from: SocketAddr,
-        long_reply: bool,
-    ) {
-        self.link.counts.client_requests.add_one();
-        // This may call user code, which must not delay a reply to the leader.
-        self.deliver_entries(outside);
-        let (inbox, batch) = (&self.inbox, &mut self.batch);
-        self.client_requests
-            .handle(inbox, outside, request, from, long_reply, batch);
     }
 
     /// Processes a part of a long message.
@@ -315,60 +276,53 @@ impl Receiver {
             return Err(Invalid::Stranger);
         }
         // A client may not know the id of the node at this address.
-        if to != link.id && (from.0, to) != (NodeId(0), NodeId(0)) {
+        if to != link.id && (from.0, to) != (NO_NODE, NO_NODE) {
             return Err(Invalid::Misaddressed);
         }
         let sender = To::sender(from.0, from.1);
-        let piece = match part {
+        let on_reply = |state: &mut Section<'_, TransportState>| {
+            let now = state.now();
+            state.long.on_reply(now, sender, part)
+        };
+        let (packets, arrived) = match part {
+            Part::Piece(fragment) => return self.take_fragment(outside, from, to, fragment),
             &Part::Greeting { number, length } => {
-                let buffer = u32::try_from(link.receive_buffer).unwrap_or(u32::MAX);
-                let reply = Part::GreetingReply {
-                    number,
-                    length,
-                    buffer,
-                };
-                link.send_part(outside, &reply, from.0, from.1);
+                let reply = Part::greeting_reply(number, length, link.receive_buffer);
+                link.send_part(outside, &reply, from);
                 return Ok(());
             }
-            &Part::GreetingReply {
-                number,
-                length,
-                buffer,
-            } => {
-                let packets = link.enter(outside, "handle a greeting reply", |state| {
-                    let (now, long) = (state.now(), &mut state.long);
-                    long.on_greeting_reply(now, sender, number, length, buffer)
-                });
-                link.send_packets(outside, packets, BY_RECEIVER);
-                return Ok(());
-            }
-            Part::Receipt(receipt) => {
-                let (packets, arrived) = link.enter(outside, "handle a receipt", |state| {
-                    let now = state.now();
-                    state.long.on_receipt(now, sender, receipt)
-                });
-                link.counts.sent.add(arrived as u64);
-                link.send_packets(outside, packets, BY_RECEIVER);
-                return Ok(());
-            }
-            Part::Piece(piece) => piece,
+            Part::GreetingReply { .. } => link.enter(outside, "handle a greeting reply", on_reply),
+            Part::Receipt(_) => link.enter(outside, "handle a receipt", on_reply),
         };
-        let arrivals = match sender {
-            To::Node(_) => &mut self.from_nodes,
-            To::Client(_) => &mut self.from_clients,
+        link.counts.sent.add(arrived as u64);
+        link.send_packets(outside, packets, BY_RECEIVER);
+        Ok(())
+    }
+
+    /// Stores a fragment, and processes its message if that is complete.
+    fn take_fragment(
+        &mut self,
+        outside: &mut Outside,
+        from: Source,
+        to: NodeId,
+        fragment: &Fragment<&[u8]>,
+    ) -> Result<(), Invalid> {
+        let reassembler = match from.0 {
+            NO_NODE => &mut self.from_clients,
+            _ => &mut self.from_nodes,
         };
-        let Some(content) = arrivals.add(link.now(), from, piece)? else {
+        let Some(content) = reassembler.add(self.link.now(), from, fragment)? else {
             return Ok(());
         };
         // The sender need not wait until the message is processed.
-        self.confirm(outside);
+        self.send_acks(outside);
         match codec::decode_content(content, from.0, to)? {
             Content::Messages(messages) => {
-                let messages = messages.into_iter().map(Ok);
-                self.deliver(outside, from.0, to, messages, from.1)?;
+                self.deliver(outside, from, to, messages.into_iter().map(Ok))?;
             }
-            Content::Request(request) if from.0 == NodeId(0) => {
-                self.serve(outside, request, from.1, true);
+            Content::Request(request) if from.0 == NO_NODE => {
+                self.deliver_entries(outside);
+                self.server.handle(outside, request, from.1, true);
             }
             Content::Request(_) | Content::Reply(_) => return Err(Invalid::Kind),
         }
@@ -376,13 +330,10 @@ impl Receiver {
         Ok(())
     }
 
-    /// Confirms the pieces that have arrived since the last call.
-    fn confirm(&mut self, outside: &mut Outside) {
-        for arrivals in [&mut self.from_nodes, &mut self.from_clients] {
-            arrivals.confirm(|(id, address), receipt: Ack<&[u8]>| {
-                self.link
-                    .send_part(outside, &Part::Receipt(receipt), id, address);
-            });
+    /// Acknowledges the fragments that have arrived since the last call.
+    fn send_acks(&mut self, outside: &mut Outside) {
+        for reassembler in [&mut self.from_nodes, &mut self.from_clients] {
+            reassembler.send_acks(|to, ack| self.link.send_part(outside, ack, to));
         }
     }
 
@@ -392,15 +343,14 @@ impl Receiver {
     fn deliver(
         &mut self,
         outside: &mut Outside,
-        sender: NodeId,
+        (sender, from): Source,
         to: NodeId,
         messages: impl Iterator<Item = Result<Message, Invalid>>,
-        from: SocketAddr,
     ) -> Result<(), Invalid> {
         let me = self.link.id;
         // "Servers process incoming RPC requests without consulting their current configurations"
         // (section 6). So any sender is accepted, except ids that no other node can have.
-        if sender == me || sender == NodeId(0) {
+        if sender == me || sender == NO_NODE {
             return Err(Invalid::Stranger);
         }
         if to != me {
@@ -468,43 +418,13 @@ impl Receiver {
             }
         }
         link.counts.delivered.add(all - dropped);
-        link.counts.contradictory(dropped);
+        link.counts.invalid(Invalid::Malformed).add(dropped);
     }
+}
 
-    /// Sends the node's status to `asker`. The answer is not longer than the request.
-    fn report(&self, outside: &mut Outside, asker: SocketAddr) {
-        let status = self.inbox.status(outside);
-        let threads = self.inbox.threads();
-        let threads = threads
-            .iter()
-            .map(|of| format!("{} {}", of.thread, of.activity));
-        let report = Report::new(status, self.link.counts.snapshot(), threads);
-        let (mut buffer, link) = ([0; STATUS_DATAGRAM], &*self.link);
-        let encoded = codec::encode_report(&mut buffer, self.link.cluster, &report);
-        let length = encoded.map(<[u8]>::len).map_err(io::Error::other);
-        let sent = length.and_then(|mut length| {
-            if link.keys.is_some() {
-                length = codec::add_authentication(&mut buffer, length, &report.counters);
-            }
-            link.send(outside, &buffer[..length], asker)
-        });
-        if let Err(error) = sent {
-            tracing::debug!(node = self.link.id.0, %asker, %error, "status not sent");
-        }
-    }
-
-    /// Sends the details of the node's status to `asker`. The answer is not longer than the
-    /// request.
-    fn report_details(&self, outside: &mut Outside, asker: SocketAddr) {
-        let node = self.inbox.node();
-        let details = Details::new(node.status(outside).details, node.metrics(outside));
-        let (link, mut buffer) = (&*self.link, [0; STATUS_DATAGRAM]);
-        let sent = codec::encode_details(&mut buffer, link.cluster, link.id, &details)
-            .map_err(io::Error::other)
-            .and_then(|datagram| link.send(outside, datagram, asker));
-        if let Err(error) = sent {
-            tracing::debug!(node = link.id.0, %asker, %error, "status details not sent");
-        }
+impl fmt::Debug for Receiver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Receiver").finish_non_exhaustive()
     }
 }
 

@@ -1,16 +1,17 @@
-//! The sender thread. It sends long messages, repeats their lost pieces, and starts the lookups.
+//! The sender thread. It sends long messages, repeats their lost fragments, and starts the lookups.
 
+use std::fmt;
 use std::sync::Arc;
 
 use biglock::lock::WaitState;
 use biglock::{Inbox, Outside};
 use bytes::Bytes;
 
-use super::link::Link;
-use super::long_messages::Step;
 use super::lookups::Lookup;
-use super::state::WaiterKind;
 use crate::codec::messages_content;
+use crate::link::Link;
+use crate::locked_state::WaiterKind;
+use crate::locked_state::long_messages::Step;
 
 /// The thread "sender".
 pub struct Sender {
@@ -26,7 +27,7 @@ impl Sender {
         let link = &*self.link;
         let work = link.enter(outside, "take what to send", |state| {
             state.wait_checked(WaiterKind::Sender, "something to send", |state, now| {
-                let due = state.long.due().min(state.next_lookup());
+                let due = state.long.due().min(state.lookups.due());
                 match state.stopping || due <= now {
                     true => WaitState::Ready(()),
                     false => WaitState::NotBefore(Some(due)),
@@ -35,8 +36,11 @@ impl Sender {
             if let Some(section) = state.broken {
                 panic!("a thread panicked while it held the lock of the transport to {section}");
             }
-            let now = state.now();
-            (!state.stopping).then(|| (state.long.next_step(now), state.take_lookup(now)))
+            let (now, state) = (state.now(), &mut **state);
+            (!state.stopping).then(|| {
+                let step = state.long.next_step(now, &state.old_nodes);
+                (step, state.lookups.begin(now))
+            })
         });
         let Some((step, lookup)) = work else {
             return false;
@@ -61,5 +65,11 @@ impl Sender {
             start(Lookup::new(link, subject), outside);
         }
         true
+    }
+}
+
+impl fmt::Debug for Sender {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sender").finish_non_exhaustive()
     }
 }

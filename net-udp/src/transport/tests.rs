@@ -1,14 +1,17 @@
 use std::net::UdpSocket;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread;
+use std::time::Duration;
 
-use biglock::{Clock, Config, MemoryStorage, Node};
+use biglock::{Clock, Config, MemoryStorage, Node, NodeId, Outside};
 
 use super::*;
+use crate::codec::Counters;
+use crate::link::system::OperatingSystem;
 use crate::socket::Socket;
 
 /// The limit for every wait; only a test that hangs reaches it.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn bind(listen: &str) -> UdpTransport {
     let config = UdpConfig::new(NodeId(1), 1, listen.parse().unwrap());
@@ -35,7 +38,7 @@ fn must_stop(node: Node) {
     let (stopped, stops) = mpsc::channel();
     let stop = move || stopped.send(node.shutdown()).unwrap();
     thread::Builder::new().spawn(stop).unwrap();
-    stops.recv_timeout(PATIENCE).expect("stop hangs").unwrap();
+    stops.recv_timeout(TIMEOUT).expect("stop hangs").unwrap();
 }
 
 /// The datagram may arrive before or after the receiver begins to wait.
@@ -45,12 +48,14 @@ fn wakes_receiver(listen: &str) {
         let socket = Arc::new(Socket::bind(listen.parse().unwrap()).unwrap());
         let config = UdpConfig::new(NodeId(1), 1, socket.udp.local_addr().unwrap());
         let system = Arc::new(OperatingSystem);
-        let link = Link::new(config, socket.clone(), system, Clock::manual()).unwrap();
+        let link = config
+            .into_link(socket.clone(), system, Clock::manual())
+            .unwrap();
         let (awake, woken) = mpsc::channel();
         let receive = move || awake.send(socket.udp.recv_from(&mut [0; 9])).unwrap();
         thread::Builder::new().spawn(receive).unwrap();
         link.wake_receiver();
-        let woken = woken.recv_timeout(PATIENCE);
+        let woken = woken.recv_timeout(TIMEOUT);
         let (length, _) = woken.expect("the receiver did not wake").unwrap();
         assert_eq!(length, 0);
     }
@@ -69,7 +74,7 @@ fn an_empty_datagram_wakes_the_receiver() {
 #[test]
 fn the_receiver_stops_even_if_the_wake_up_datagram_is_lost() {
     let elsewhere = UdpSocket::bind("127.0.0.1:0").unwrap();
-    elsewhere.set_read_timeout(Some(PATIENCE)).unwrap();
+    elsewhere.set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut transport = bind("127.0.0.1:0");
     // Simulates an address that now belongs to another machine.
     Arc::get_mut(&mut transport.link).unwrap().local = elsewhere.local_addr().unwrap();
@@ -111,6 +116,6 @@ fn a_panic_under_the_lock_of_the_transport_stops_the_node() {
     };
     let failed: thread::Result<()> = thread::Builder::new().spawn(fail).unwrap().join();
     assert!(failed.is_err());
-    let waited = node.wait_for_leader(PATIENCE);
+    let waited = node.wait_for_leader(TIMEOUT);
     assert!(matches!(waited, Err(biglock::WaitError::Stopped(_))));
 }

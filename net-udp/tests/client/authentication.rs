@@ -10,7 +10,8 @@ use biglock_udp::codec::{self, SAFE_DATAGRAM};
 use biglock_udp::{ClientError, Keys, KvClient, Report, query_status_with_keys};
 use bytes::Bytes;
 
-use crate::cluster::{CLUSTER, Cluster, PATIENCE, loopback};
+use crate::cluster::{CLUSTER, Cluster};
+use crate::common::{TIMEOUT, loopback};
 use crate::lost_replies::Fake;
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
@@ -22,7 +23,7 @@ fn keys(key: &str) -> Keys {
 
 fn report(cluster: &Cluster, id: u64) -> Report {
     let address = cluster.addresses[&NodeId(id)];
-    query_status_with_keys(address, CLUSTER, PATIENCE, cluster.keys.as_ref()).unwrap()
+    query_status_with_keys(address, CLUSTER, TIMEOUT, cluster.keys.as_ref()).unwrap()
 }
 
 #[test]

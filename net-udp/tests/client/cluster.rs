@@ -9,12 +9,10 @@ use biglock::{Config, MemoryStorage, Node, NodeId};
 use biglock_udp::codec::SAFE_DATAGRAM;
 use biglock_udp::{ClientConfig, Keys, KvClient, UdpConfig, UdpTransport, kv_reader};
 
+use crate::common::{TIMEOUT, addresses, loopback};
 use crate::watchdog::start_node;
 
 pub const CLUSTER: u64 = 0xC2;
-
-/// The limit for every wait; only a test that hangs reaches it.
-pub const PATIENCE: Duration = Duration::from_secs(30);
 
 pub struct Cluster {
     pub nodes: BTreeMap<u64, Server>,
@@ -36,10 +34,6 @@ pub fn bind_with(id: u64, listen: SocketAddr, max_datagram: usize) -> UdpTranspo
     let mut config = UdpConfig::new(NodeId(id), CLUSTER, listen);
     config.max_datagram = max_datagram;
     UdpTransport::bind(config).unwrap()
-}
-
-pub fn loopback() -> SocketAddr {
-    ([127, 0, 0, 1], 0).into()
 }
 
 impl Server {
@@ -90,10 +84,7 @@ impl Cluster {
         keys: Option<Keys>,
     ) -> Cluster {
         let count = bound.len() as u64;
-        let addresses: BTreeMap<NodeId, SocketAddr> = (1..)
-            .map(NodeId)
-            .zip(bound.iter().map(UdpTransport::local_addr))
-            .collect();
+        let addresses = addresses(&bound);
         let start = |(id, transport): (u64, UdpTransport)| {
             let transport = transport.with_peers(addresses.clone());
             let mut config = Config::new(id, 1..=count);
@@ -110,7 +101,7 @@ impl Cluster {
     /// The configuration of a client that knows all nodes.
     pub fn config(&self) -> ClientConfig {
         let mut config = ClientConfig::new(CLUSTER, self.addresses.clone());
-        config.timeout = PATIENCE;
+        config.timeout = TIMEOUT;
         config.keys = self.keys.clone();
         config
     }
@@ -130,7 +121,7 @@ impl Cluster {
     /// The leader, according to a running node.
     pub fn leader(&self) -> u64 {
         let (_, server) = self.nodes.first_key_value().unwrap();
-        let leadership = server.node.wait_for_leader(PATIENCE).unwrap();
+        let leadership = server.node.wait_for_leader(TIMEOUT).unwrap();
         leadership.leader.unwrap().0
     }
 

@@ -12,7 +12,8 @@ use biglock_udp::codec::{self, AnyAsk, ClientRequest, Outcome};
 use biglock_udp::{Client, ClientConfig, ClientError};
 use bytes::Bytes;
 
-use crate::cluster::{CLUSTER, Cluster, PATIENCE, bind, loopback};
+use crate::cluster::{CLUSTER, Cluster, bind};
+use crate::common::{TIMEOUT, loopback};
 use crate::lost_replies::{Fake, request};
 use crate::watchdog::start_node;
 
@@ -50,7 +51,7 @@ fn network(server: SocketAddr, kind: fn(&AnyAsk) -> bool) -> Fake {
 
 fn client(network: &Fake) -> Client {
     let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), network.at)]);
-    config.timeout = PATIENCE;
+    config.timeout = TIMEOUT;
     Client::connect(config).unwrap()
 }
 
@@ -86,7 +87,7 @@ fn a_command_that_ended_its_session_does_not_run_again() {
         verbose,
     )
     .unwrap();
-    node.wait_for_leader(PATIENCE).unwrap();
+    node.wait_for_leader(TIMEOUT).unwrap();
     let network = network(server, |ask| {
         matches!(ask, AnyAsk::Session(SessionRequest::Call { .. }))
     });

@@ -11,7 +11,8 @@ use biglock_udp::{ClientConfig, KvClient, UdpTransport};
 use bytes::Bytes;
 use fastrand::Rng;
 
-use crate::cluster::{CLUSTER, PATIENCE, Server, bind_with, loopback};
+use crate::cluster::{CLUSTER, Server, bind_with};
+use crate::common::{TIMEOUT, loopback};
 use crate::lossy_network::LossyNetwork;
 
 /// Three nodes, each connected to each other through the network.
@@ -32,7 +33,7 @@ fn start(network: &mut LossyNetwork, max_datagram: usize) -> BTreeMap<u64, Serve
     }
     let start = |(id, transport): (u64, UdpTransport)| {
         let mut config = Config::new(id, 1..=3);
-        // A busy machine must not cause elections. Heartbeats that wait for pieces would.
+        // A busy machine must not cause elections. Heartbeats that wait for fragments would.
         config.election_timeout_min = Duration::from_secs(1);
         config.election_timeout_max = Duration::from_secs(2);
         let transport = transport.with_peers(peers[&id].clone());
@@ -49,8 +50,8 @@ fn client(network: &mut LossyNetwork, nodes: &BTreeMap<u64, Server>) -> KvClient
     };
     let servers: Vec<_> = nodes.iter().map(reach).collect();
     let mut config = ClientConfig::new(CLUSTER, servers);
-    config.timeout = 2 * PATIENCE;
-    config.patience = 4 * PATIENCE;
+    config.timeout = 2 * TIMEOUT;
+    config.patience = 4 * TIMEOUT;
     KvClient::connect(config).unwrap()
 }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use biglock_udp::codec::MAX_DATAGRAM;
 use fastrand::Rng;
 
-use crate::cluster::loopback;
+use crate::common::loopback;
 
 /// What all wires do. The tests change it while they run.
 #[derive(Debug, Default)]

@@ -15,7 +15,8 @@ use biglock_udp::{Client, ClientConfig, ClientError, KvClient, LastResponse};
 use bytes::Bytes;
 
 use crate::bytes;
-use crate::cluster::{CLUSTER, Cluster, PATIENCE, bind, loopback};
+use crate::cluster::{CLUSTER, Cluster, bind};
+use crate::common::{TIMEOUT, loopback};
 
 /// A server that runs until it is dropped.
 pub struct Fake {
@@ -51,7 +52,7 @@ impl Fake {
 
     fn client(&self) -> KvClient {
         let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), self.at)]);
-        config.timeout = PATIENCE;
+        config.timeout = TIMEOUT;
         KvClient::connect(config).unwrap()
     }
 }
@@ -277,7 +278,7 @@ fn a_session_that_may_expire_during_a_call_is_replaced_first() {
             send(socket, 1, &reply, from);
         });
         let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), server.at)]);
-        config.timeout = PATIENCE;
+        config.timeout = TIMEOUT;
         config.patience = patience;
         let mut client = Client::connect(config).unwrap();
         for _ in 0..2 {
@@ -290,7 +291,7 @@ fn a_session_that_may_expire_during_a_call_is_replaced_first() {
     };
     let lives_on = asks(Duration::from_secs(10_000));
     assert_eq!(lives_on, ["open 1", "call 1 in 1", "call 2 in 1"]);
-    let too_short = asks(PATIENCE + Duration::from_nanos(1));
+    let too_short = asks(TIMEOUT + Duration::from_nanos(1));
     let each_its_own = ["open 1", "call 1 in 1", "close 1", "open 2", "call 1 in 2"];
     assert_eq!(too_short, each_its_own);
 }
@@ -317,7 +318,7 @@ fn a_command_that_is_too_long_for_one_node_may_have_run_at_another() {
     let put = |fake: &Fake, nodes| {
         let servers = (1..=nodes).map(|id| (NodeId(id), fake.at));
         let mut config = ClientConfig::new(CLUSTER, servers);
-        config.timeout = PATIENCE;
+        config.timeout = TIMEOUT;
         let mut client = KvClient::connect(config).unwrap();
         client.put("a", "1").unwrap_err()
     };

@@ -3,6 +3,8 @@
 
 mod authentication;
 mod cluster;
+#[path = "../common/mod.rs"]
+mod common;
 mod duplicated_requests;
 mod long_requests;
 mod lossy_network;
@@ -23,7 +25,8 @@ use biglock::{Config, NodeId};
 use biglock_udp::codec::{MAX_DATAGRAM, SAFE_DATAGRAM};
 use biglock_udp::{ClientConfig, ClientError, KvClient, LastResponse, Swapped, UdpTransport};
 use bytes::Bytes;
-use cluster::{CLUSTER, Cluster, PATIENCE, Server, bind_with, loopback};
+use cluster::{CLUSTER, Cluster, Server, bind_with};
+use common::{TIMEOUT, loopback};
 
 fn bytes(text: &str) -> Bytes {
     Bytes::copy_from_slice(text.as_bytes())
@@ -203,7 +206,7 @@ fn an_entry_that_is_too_long_for_the_next_leader_reaches_all_nodes() {
         )
     };
     let mut config = ClientConfig::new(CLUSTER, addresses.clone());
-    config.timeout = PATIENCE;
+    config.timeout = TIMEOUT;
     config.max_datagram = 9000;
     let mut client = KvClient::connect(config.clone()).unwrap();
 

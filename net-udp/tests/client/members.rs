@@ -8,7 +8,8 @@ use biglock_udp::codec::{Refused, SAFE_DATAGRAM};
 use biglock_udp::{ClientError, KvClient};
 
 use crate::bytes;
-use crate::cluster::{Cluster, Server, bind, loopback};
+use crate::cluster::{Cluster, Server, bind};
+use crate::common::loopback;
 
 /// A node joins without being configured on the others, becomes a voter and the leader. Another
 /// node is removed.

@@ -7,7 +7,8 @@ use std::task::{Context, Poll, Wake};
 
 use biglock_udp::{ClientError, ClientPool, KvClient};
 
-use crate::cluster::{Cluster, PATIENCE};
+use crate::cluster::Cluster;
+use crate::common::TIMEOUT;
 
 struct Bell(SyncSender<()>);
 
@@ -26,7 +27,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
         if let Poll::Ready(result) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
             return result;
         }
-        rings.recv_timeout(PATIENCE).expect("the task is woken");
+        rings.recv_timeout(TIMEOUT).expect("the task is woken");
     }
 }
 

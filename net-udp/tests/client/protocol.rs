@@ -15,7 +15,8 @@ use biglock_udp::codec::{
     self, ClientReply, ClientRequest, Outcome, Refused, RequestBody, SAFE_DATAGRAM,
 };
 
-use crate::cluster::{CLUSTER, Cluster, PATIENCE, Server, bind, loopback};
+use crate::cluster::{CLUSTER, Cluster, Server, bind};
+use crate::common::{TIMEOUT, loopback};
 use crate::watchdog::start_node;
 
 struct Raw {
@@ -27,7 +28,7 @@ impl Raw {
     fn to(server: &Server) -> Raw {
         let socket = UdpSocket::bind(loopback()).unwrap();
         socket.connect(server.transport.local_addr()).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         Raw { socket, xid: 0 }
     }
 
@@ -93,7 +94,7 @@ fn a_pending_duplicate_is_not_proposed_again() {
         raw.send(open());
     }
     let addr = server.transport.local_addr();
-    let look = || biglock_udp::query_status(addr, CLUSTER, PATIENCE).unwrap();
+    let look = || biglock_udp::query_status(addr, CLUSTER, TIMEOUT).unwrap();
     // Wait until all requests have been processed. The proposal may appear in the log a moment
     // later.
     let proposed = (0..100_000).map(|_| look()).find(|report| {
@@ -143,7 +144,7 @@ fn simultaneous_requests_get_individual_answers() {
     let short = ShortMessages(transport.clone());
     let storage = MemoryStorage::new();
     let node = start_node(Config::new(1, [1]), storage, short, store.clone()).unwrap();
-    node.wait_for_leader(PATIENCE).unwrap();
+    node.wait_for_leader(TIMEOUT).unwrap();
     let server = Server {
         node,
         transport,
@@ -187,7 +188,7 @@ fn a_follower_names_the_leader_and_its_address() {
     let leader = cluster.leader();
     for (id, server) in &cluster.nodes {
         // Every node knows the leader now, or will in a moment.
-        server.node.wait_for_leader(PATIENCE).unwrap();
+        server.node.wait_for_leader(TIMEOUT).unwrap();
         let close = RequestBody::Session(SessionRequest::Close { session: 9 });
         match Raw::to(server).ask(close) {
             Outcome::NotLeader {
@@ -232,7 +233,7 @@ fn a_node_that_cannot_serve_a_request_returns_the_reason() {
         transport,
         store: biglock::kv::KvStore::new(),
     };
-    server.node.wait_for_leader(PATIENCE).unwrap();
+    server.node.wait_for_leader(TIMEOUT).unwrap();
     let mut raw = Raw::to(&server);
     let outcome = raw.ask(RequestBody::Read(b"a".as_slice().into()));
     assert_eq!(outcome, Outcome::Refused(Refused::NoReads));
@@ -249,7 +250,7 @@ fn a_node_that_cannot_serve_a_request_returns_the_reason() {
 fn a_member_whose_address_cannot_be_valid_is_not_added() {
     let cluster = Cluster::start(1);
     let server = &cluster.nodes[&1];
-    server.node.wait_for_leader(PATIENCE).unwrap();
+    server.node.wait_for_leader(TIMEOUT).unwrap();
     let mut raw = Raw::to(server);
     for address in ["somewhere", "10.0.0.300:7", "127.0.0.1:0", "[::]:7"] {
         let change = Change::AddLearner {

@@ -9,7 +9,8 @@ use biglock::raft::{BadChange, Change};
 use biglock_udp::codec::{AnyAsk, ClientReply, ClientRequest, MemberInfo, Outcome, Refused};
 use biglock_udp::{Client, ClientConfig, ClientError};
 
-use crate::cluster::{CLUSTER, PATIENCE};
+use crate::cluster::CLUSTER;
+use crate::common::TIMEOUT;
 use crate::lost_replies::{Fake, request, send};
 
 const FOUR: NodeId = NodeId(4);
@@ -108,7 +109,7 @@ fn a_refused_change_counts_as_made_only_if_the_members_show_it() {
             };
             vec![(1, Outcome::Refused(Refused::Change(why)))]
         });
-        match client(&fake, 1, PATIENCE).change_members(change) {
+        match client(&fake, 1, TIMEOUT).change_members(change) {
             Ok(()) => assert!(made, "a refused change was reported as made: {case}"),
             Err(ClientError::Refused(Refused::Change(_))) => assert!(!made, "{case}"),
             Err(error) => panic!("{case}: {error}"),
@@ -125,7 +126,7 @@ fn a_refused_move_counts_as_made_only_if_the_member_has_the_address() {
             address: there,
         };
         let fake = lists(Some(listed), |_, change| panic!("{change:?}"));
-        let moved = client(&fake, 1, PATIENCE).move_member(FOUR.0, address);
+        let moved = client(&fake, 1, TIMEOUT).move_member(FOUR.0, address);
         assert_eq!(moved.is_ok(), made, "{address}: {moved:?}");
     }
 }
@@ -139,7 +140,7 @@ fn a_learner_reported_as_behind_is_a_voter_if_the_members_show_it() {
         let fake = lists(Some(MemberInfo { voter, address }), |_, _| {
             vec![(1, Outcome::Refused(Refused::CatchingUp { entries: 7 }))]
         });
-        client(&fake, 1, PATIENCE).change_members(Change::Promote(FOUR))
+        client(&fake, 1, TIMEOUT).change_members(Change::Promote(FOUR))
     };
     promote(true).unwrap();
     let error = promote(false).unwrap_err();
@@ -199,6 +200,6 @@ fn a_duplicated_not_leader_reply_does_not_settle_a_change() {
         id: FOUR,
         address: "127.0.0.1:4".into(),
     };
-    let made = client(&fake, 1, PATIENCE).change_members(change);
+    let made = client(&fake, 1, TIMEOUT).change_members(change);
     assert!(made.is_ok(), "{made:?}");
 }

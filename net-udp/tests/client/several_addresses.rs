@@ -7,7 +7,8 @@ use biglock::{Config, NodeId};
 use biglock_udp::{ClientConfig, Keys, KvClient, UdpConfig, UdpTransport, query_status_with_keys};
 use bytes::Bytes;
 
-use crate::cluster::{CLUSTER, PATIENCE, Server};
+use crate::cluster::{CLUSTER, Server};
+use crate::common::TIMEOUT;
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 
@@ -40,11 +41,11 @@ fn a_node_that_listens_everywhere_is_reached_at_each_address() {
             let _server = Server::start(Config::new(1, [1]), transport);
             for ip in addresses {
                 let at = SocketAddr::from((ip, port));
-                let report = query_status_with_keys(at, CLUSTER, PATIENCE, keys.as_ref());
+                let report = query_status_with_keys(at, CLUSTER, TIMEOUT, keys.as_ref());
                 assert_eq!(report.unwrap().status.id, NodeId(1));
 
                 let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), at)]);
-                config.timeout = PATIENCE;
+                config.timeout = TIMEOUT;
                 config.keys = keys.clone();
                 let mut client = KvClient::connect(config).unwrap();
                 let long = Bytes::from(vec![7; 1 << 20]);
@@ -78,7 +79,7 @@ fn ipv4_and_ipv6_nodes_form_a_cluster_if_a_majority_reaches_both() {
     };
     let _servers = bound.map(start);
     let mut config = ClientConfig::new(CLUSTER, servers);
-    config.timeout = PATIENCE;
+    config.timeout = TIMEOUT;
     let mut client = KvClient::connect(config).unwrap();
     for value in ["1", "2"] {
         client.put("a", value).unwrap();

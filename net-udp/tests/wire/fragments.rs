@@ -2,7 +2,7 @@
 
 use biglock::NodeId;
 use biglock_udp::codec::{
-    Ack, Content, HEADER, Invalid, MAX_CONTENT, MAX_DATAGRAM, Part, Piece, Request,
+    Ack, Content, Fragment, HEADER, Invalid, MAX_CONTENT, MAX_DATAGRAM, Part, Request,
     STATUS_DATAGRAM, decode_content, decode_part, decode_request, messages_content, reply_content,
     request_content,
 };
@@ -19,9 +19,9 @@ fn encode(part: &Part<'_>) -> Vec<u8> {
     part.encode(&mut buffer, CLUSTER, FROM, TO).unwrap().into()
 }
 
-/// A piece of the latest three, which is shorter.
-fn last_piece() -> Piece<&'static [u8]> {
-    Piece {
+/// A fragment of the latest three, which is shorter.
+fn last_fragment() -> Fragment<&'static [u8]> {
+    Fragment {
         transfer: 0x0102_0304_0506_0708,
         number: 9,
         total: 601,
@@ -39,7 +39,7 @@ fn parts() -> Vec<Part<'static>> {
             length: 1200,
             buffer,
         },
-        Part::Piece(last_piece()),
+        Part::Piece(last_fragment()),
         Part::Receipt(Ack {
             transfer: 5,
             copy: 6,
@@ -86,47 +86,55 @@ fn earlier_releases_take_the_first_greeting_for_a_status_request() {
 }
 
 #[test]
-fn malformed_pieces_are_refused() {
+fn malformed_fragments_are_refused() {
     let bytes = [7; 301];
-    let piece = |total, size, index, length: usize| Piece {
+    let fragment = |total, size, index, length: usize| Fragment {
         total,
         size,
         index,
         bytes: &bytes[..length],
-        ..last_piece()
+        ..last_fragment()
     };
     let most = MAX_CONTENT as u32;
-    for (name, piece, expected) in [
-        ("the last piece", piece(601, 300, 2, 1), Ok(())),
-        ("a single piece", piece(5, 5, 0, 5), Ok(())),
-        ("too long", piece(601, 300, 2, 2), Err(Invalid::Malformed)),
+    for (name, fragment, expected) in [
+        ("the last fragment", fragment(601, 300, 2, 1), Ok(())),
+        ("a single fragment", fragment(5, 5, 0, 5), Ok(())),
         (
-            "too short",
-            piece(601, 300, 1, 299),
+            "too long",
+            fragment(601, 300, 2, 2),
             Err(Invalid::Malformed),
         ),
-        ("empty", piece(601, 300, 2, 0), Err(Invalid::Malformed)),
+        (
+            "too short",
+            fragment(601, 300, 1, 299),
+            Err(Invalid::Malformed),
+        ),
+        ("empty", fragment(601, 300, 2, 0), Err(Invalid::Malformed)),
         (
             "after the end",
-            piece(600, 300, 2, 0),
+            fragment(600, 300, 2, 0),
             Err(Invalid::Malformed),
         ),
         (
             "far after the end",
-            piece(600, 300, u32::MAX, 300),
+            fragment(600, 300, u32::MAX, 300),
             Err(Invalid::Malformed),
         ),
-        ("tiny pieces", piece(601, 1, 0, 1), Err(Invalid::Malformed)),
-        ("no size", piece(601, 0, 0, 0), Err(Invalid::Malformed)),
-        ("no content", piece(0, 0, 0, 0), Err(Invalid::Malformed)),
-        ("the longest total", piece(most, 300, 0, 300), Ok(())),
+        (
+            "tiny fragments",
+            fragment(601, 1, 0, 1),
+            Err(Invalid::Malformed),
+        ),
+        ("no size", fragment(601, 0, 0, 0), Err(Invalid::Malformed)),
+        ("no content", fragment(0, 0, 0, 0), Err(Invalid::Malformed)),
+        ("the longest total", fragment(most, 300, 0, 300), Ok(())),
         (
             "a longer total",
-            piece(most + 1, 300, 0, 300),
+            fragment(most + 1, 300, 0, 300),
             Err(Invalid::Oversized),
         ),
     ] {
-        let datagram = encode(&Part::Piece(piece));
+        let datagram = encode(&Part::Piece(fragment));
         let decoded = decode_part(&datagram, CLUSTER);
         assert_eq!(decoded.map(drop), expected, "{name}");
     }

@@ -1,7 +1,7 @@
 //! The wire format: golden bytes, and rejection of invalid datagrams.
 
 mod datagram_size;
-mod pieces;
+mod fragments;
 mod random_datagrams;
 mod release_0_1_0;
 #[path = "../samples/mod.rs"]

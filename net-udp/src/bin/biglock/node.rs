@@ -2,13 +2,15 @@
 
 mod event_writer;
 mod inspect;
+mod plausibility;
 mod reporting_storage;
 mod settings;
+mod stderr;
 mod trace_writer;
 mod warning_printer;
 
 use std::fs;
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -30,6 +32,7 @@ use inspect::Inspector;
 use reporting_storage::ReportingStorage;
 pub use settings::Args;
 use settings::{Settings, StorageKind};
+use stderr::print_stderr;
 use trace_writer::TraceWriter;
 
 /// What wakes the main thread.
@@ -66,7 +69,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let storage = ReportingStorage::open(id, &settings.storage, events.as_ref())?;
     let is_new = storage.is_new;
     let is_first_start = is_new || matches!(settings.storage, StorageKind::Memory);
-    let doubts = settings.doubts(is_first_start)?;
+    let doubts = plausibility::check(&settings, is_first_start)?;
     let trace = settings
         .trace
         .as_deref()
@@ -228,9 +231,4 @@ fn start_log(events: Option<&EventWriter>) -> anyhow::Result<()> {
         .with(events.map(EventWriter::layer))
         .init();
     Ok(())
-}
-
-/// Prints one line to standard error. Unlike `eprintln!`, it does not panic if that is closed.
-fn print_stderr(text: std::fmt::Arguments<'_>) {
-    let _ = writeln!(io::stderr(), "{text}");
 }

@@ -7,7 +7,7 @@ use biglock::raft::{Change, Members};
 use biglock::{Clock, Config, MemoryStorage, Node, NodeId, Transport};
 
 use super::*;
-use crate::transport::system::OperatingSystem;
+use crate::link::system::OperatingSystem;
 use crate::{UdpConfig, UdpTransport};
 
 thread_local! {

@@ -1,16 +1,64 @@
-//! The nodes in `--servers`, and their current IP addresses.
+//! The flags that the subcommands share, and the current IP addresses of the nodes in `--servers`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use biglock::NodeId;
-use biglock_udp::NodeAddress;
+use biglock_udp::{ClientConfig, Keys, KvClient, NodeAddress};
 
-use super::Cluster;
+use crate::exit_codes::ExitCodes;
 use crate::value_parsers::{self, Peer, Peers};
 
+/// Which cluster to contact, with which limits, and how to report the result.
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Cluster")]
+pub struct Cluster {
+    /// Addresses of cluster nodes; at least one of them must be running,
+    /// e.g. `1=127.0.0.1:7001,2=node-2.example:7002`
+    #[arg(long, value_name = "ID=ADDR", global = true)]
+    servers: Vec<Peers>,
+    /// The cluster number; must match `biglock node --cluster`
+    #[arg(long, value_name = "N", default_value_t = 1, global = true)]
+    pub cluster: u64,
+    /// Give up after this time, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = value_parsers::millis, global = true)]
+    pub timeout_ms: u64,
+    /// The longest datagram to send, in bytes; longer commands are sent in fragments
+    #[arg(long, value_name = "BYTES", default_value_t = 1200, global = true)]
+    max_datagram: usize,
+    /// The file with the keys of the cluster, as for `biglock node --key-file`
+    #[arg(long, value_name = "FILE", global = true)]
+    key_file: Option<PathBuf>,
+    /// Print the result as JSON, one object per line
+    #[arg(long, global = true, help_heading = "Output")]
+    pub json: bool,
+    #[command(flatten, next_help_heading = "Output")]
+    pub exit_codes: ExitCodes,
+}
+
 impl Cluster {
+    pub fn timeout(&self) -> Duration {
+        Duration::from_millis(self.timeout_ms)
+    }
+
+    pub fn keys(&self) -> anyhow::Result<Option<Keys>> {
+        Ok(self.key_file.as_ref().map(Keys::read).transpose()?)
+    }
+
+    pub fn connect(&self) -> anyhow::Result<KvClient> {
+        let mut config = ClientConfig::new(self.cluster, self.addresses()?);
+        config.timeout = self.timeout();
+        config.patience = config.patience.max(config.timeout * 2);
+        config.max_datagram = self.max_datagram;
+        config.keys = self.keys()?;
+        // The highest limit, whatever the length of datagrams is.
+        config.max_command_bytes = Some(16 << 20);
+        Ok(KvClient::connect(config)?)
+    }
+
     /// The nodes, as they are listed.
     pub fn servers(&self) -> Vec<Peer> {
         let lists = self.servers.iter().flat_map(|Peers(list)| list);

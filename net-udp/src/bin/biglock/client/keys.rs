@@ -7,7 +7,8 @@ use anyhow::{Context, anyhow};
 use biglock_udp::{ClientError, Swapped};
 use serde_json::{Value, json};
 
-use super::{Cluster, print_json};
+use super::cluster::Cluster;
+use super::output::print_json;
 use crate::exit_codes::Negative;
 
 /// Set the value of a key.

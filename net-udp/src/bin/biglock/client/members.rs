@@ -15,7 +15,8 @@ use biglock_udp::{Client, ClientError, Keys, NodeAddress, QueryError, query_stat
 use comfy_table::{Table, presets};
 use serde_json::json;
 
-use super::{Cluster, or_force, print_json, servers};
+use super::cluster::{Cluster, resolve};
+use super::output::{or_force, print_json};
 use crate::error_text;
 use crate::exit_codes::TooLate;
 use crate::this_machine;
@@ -288,7 +289,7 @@ impl Probe {
 
     /// The node's status, if it answers now.
     fn ask(&self) -> anyhow::Result<Status> {
-        let addr = servers::resolve(&self.addr, Some(self.ipv4))?;
+        let addr = resolve(&self.addr, Some(self.ipv4))?;
         Ok(query_status_with_keys(addr, self.cluster, PROMPT, self.keys.as_ref())?.status)
     }
 
@@ -297,7 +298,7 @@ impl Probe {
     fn status(&self) -> anyhow::Result<Status> {
         loop {
             let left = self.until.since(self.clock.now());
-            let why = match servers::resolve(&self.addr, Some(self.ipv4)) {
+            let why = match resolve(&self.addr, Some(self.ipv4)) {
                 Ok(addr) => {
                     match query_status_with_keys(addr, self.cluster, left, self.keys.as_ref()) {
                         Ok(report) => return Ok(report.status),

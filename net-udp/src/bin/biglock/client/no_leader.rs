@@ -6,7 +6,7 @@ use std::time::Duration;
 use biglock::{NoLeader, NodeId};
 use biglock_udp::{ClientError, Keys, LastResponse, query_status_with_keys};
 
-use super::Cluster;
+use super::cluster::Cluster;
 use crate::value_parsers::Peer;
 
 /// How long to wait for the status of the node.

@@ -8,8 +8,9 @@ use biglock::{Clock, Position};
 use biglock_udp::Client;
 use serde_json::json;
 
+use super::cluster::Cluster;
 use super::members::{note, pause};
-use super::{Cluster, print_json};
+use super::output::print_json;
 use crate::error_text;
 use crate::exit_codes::TooLate;
 use crate::value_parsers;

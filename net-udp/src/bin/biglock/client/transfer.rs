@@ -9,7 +9,8 @@ use biglock_udp::ClientError;
 use biglock_udp::codec::Refused;
 use serde_json::json;
 
-use super::{Cluster, or_force, print_json};
+use super::cluster::Cluster;
+use super::output::{or_force, print_json};
 use crate::value_parsers;
 
 /// Transfer the leadership to another node.

@@ -13,7 +13,7 @@ use crossbeam_channel::{Receiver, Sender};
 use fastrand::Rng;
 use tempfile::TempDir;
 
-use super::Args;
+use super::args::Args;
 use super::process::{Event, Incarnation, Process};
 use crate::election_options::ElectionOptions;
 

@@ -8,11 +8,11 @@ use biglock::Config;
 use console::{Style, Term, style};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
+use super::args::{Args, Kill};
 use super::clock::now;
 use super::cluster_state::{ClusterState, NodeState, ProcessState};
 use super::process::{Event, EventKind};
 use super::summary::{Failover, Summary};
-use super::{Args, Kill};
 use crate::node_event::NodeEvent;
 
 /// Writes to standard output.

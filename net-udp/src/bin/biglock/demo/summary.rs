@@ -7,10 +7,10 @@ use comfy_table::{CellAlignment, Table, presets};
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
+use super::args::{Args, Kill};
 use super::cluster_state::Leadership;
 use super::load::CheckedWrites;
 use super::safety_checks::{Checked, SafetyChecks};
-use super::{Args, Kill};
 use crate::error_text;
 
 /// The failover of one round.

@@ -12,6 +12,7 @@ use crossbeam_channel::{Receiver, select};
 use fastrand::Rng;
 use thiserror::Error;
 
+use super::args::{Args, Kill};
 use super::clock::now;
 use super::cluster::Cluster;
 use super::cluster_state::{ClusterState, Leadership};
@@ -20,7 +21,6 @@ use super::process::{Event, EventKind};
 use super::safety_checks::SafetyChecks;
 use super::screen::{Progress, Screen};
 use super::summary::Failover;
-use super::{Args, Kill};
 use crate::node_event::NodeEvent;
 use crate::signals::{self, Signal};
 

@@ -6,32 +6,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{anyhow, ensure};
+use anyhow::ensure;
 use biglock_udp::NodeAddress;
 
-use super::{Settings, StorageKind};
+use super::settings::{Settings, StorageKind};
 use crate::this_machine;
 
 /// A longer election timeout is probably meant in another unit.
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Checks a path that does not exist yet.
-///
-/// # Errors
-/// If it begins with `~` or `$`, which only a shell replaces. The node would create a folder with
-/// this name in the current one.
-pub fn check_path(key: &str, path: &Path) -> anyhow::Result<()> {
-    let first = path.components().next();
-    let first = first.map(|part| part.as_os_str().to_string_lossy().into_owned());
-    let first = first.filter(|part| part.starts_with(['~', '$']));
-    if let Some(first) = first.filter(|part| !Path::new(part).exists()) {
-        let path = path.display();
-        return Err(anyhow!(
-            "`{key}` is {path}, but only a shell replaces {first}: write the whole path"
-        ));
-    }
-    Ok(())
-}
 
 /// Returns what the user should check.
 ///
@@ -136,7 +118,7 @@ fn is_here(entry: &NodeAddress, listen: SocketAddr) -> io::Result<bool> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::NodeOptions;
+    use super::super::settings::NodeOptions;
     use super::*;
     use crate::election_options::ElectionOptions;
 
@@ -207,16 +189,5 @@ mod tests {
         let readable = std::fs::Permissions::from_mode(0o640);
         std::fs::set_permissions(file.path(), readable).unwrap();
         assert!(is_shared(file.path()));
-    }
-
-    #[test]
-    fn a_path_for_a_shell_is_refused() {
-        for path in ["~/node-1", "~", "$HOME/node-1", "${DATA}"] {
-            let error = check_path("data", Path::new(path)).unwrap_err().to_string();
-            assert!(error.contains("write the whole path"), "{error}");
-        }
-        for path in ["node-1", "./~", "/data/$1", "a~"] {
-            check_path("data", Path::new(path)).unwrap();
-        }
     }
 }

@@ -1,12 +1,12 @@
 //! The settings of a node: flags, and a TOML file whose keys are the names of the flags.
 
-mod plausibility;
+mod options;
 mod text_file;
 mod toml_file;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use biglock::{Config, NodeId};
@@ -14,93 +14,7 @@ use biglock_udp::{Keys, NodeAddress};
 
 use crate::election_options::ElectionOptions;
 use crate::value_parsers::{self, Peer, Peers};
-
-/// Run one node of a replicated key-value store.
-///
-/// A node needs a number, an address, a data folder and the other nodes, e.g. `--id 1 --listen
-/// 127.0.0.1:7001 --data ./node-1 --peers 2=127.0.0.1:7002,3=127.0.0.1:7003`. Access the store with
-/// `biglock put`, `biglock get` and the other commands.
-///
-/// The node runs until SIGINT (Ctrl-C) or SIGTERM, and then exits with status 0. If it stops by
-/// itself, because its disk failed or an invariant was violated, it prints the reason and exits
-/// with status 1. On SIGQUIT (Ctrl-\) it prints what each thread waits for, and continues. Set
-/// RUST_LOG to log to standard error, e.g. RUST_LOG=biglock=debug.
-#[derive(Debug, Default, clap::Args)]
-pub struct Args {
-    /// A TOML file with the flags below as keys, e.g. `heartbeat-ms = 30`; flags override the file
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
-    #[command(flatten)]
-    options: NodeOptions,
-    /// Write leadership changes and durable votes to standard output, as JSON lines. Without this
-    /// flag, the node prints one line to standard error when it is ready
-    #[arg(long)]
-    events: bool,
-    /// Append the state after each critical section to this file, as JSON lines, for `cargo verify
-    /// trace`. Set the flag on every node and at every start: the check can only assume what no
-    /// file records. It costs a copy of a few numbers and a few hundred bytes of disk per critical
-    /// section
-    #[arg(long, value_name = "FILE")]
-    trace: Option<PathBuf>,
-    /// Stop when standard input ends. For a supervisor that holds the other end of the pipe
-    #[arg(long)]
-    exit_with_stdin: bool,
-    /// A folder to delete, with all its contents, once standard input has ended: the supervisor
-    /// that would delete it is gone. Set by `biglock demo`
-    #[arg(long, value_name = "DIR", requires = "exit_with_stdin", hide = true)]
-    scratch: Option<PathBuf>,
-    /// Check for deadlocks once a second and print them (needs a build with the feature
-    /// `deadlock-detection`)
-    #[arg(long)]
-    deadlock_detection: bool,
-    // This must be last: clap puts all flags after it under its heading.
-    #[command(flatten)]
-    elections: ElectionOptions,
-}
-
-/// The settings that both the flags and the file can contain.
-#[derive(Debug, Default, clap::Args)]
-struct NodeOptions {
-    /// This node's number, from 1
-    #[arg(long, value_name = "N", value_parser = value_parsers::node_id)]
-    id: Option<u64>,
-    /// The cluster number, the same on every node. It keeps clusters on one network apart [default:
-    /// 1]
-    #[arg(long, value_name = "N")]
-    cluster: Option<u64>,
-    /// The address to listen on, e.g. 127.0.0.1:7001
-    #[arg(long, value_name = "ADDR", value_parser = value_parsers::ip_address)]
-    listen: Option<SocketAddr>,
-    /// The other nodes, e.g. `2=127.0.0.1:7002,3=node-3.example:7003`: at every start either the
-    /// members that the cluster began with, or the current members. The list may contain this node.
-    /// For a cluster of one node, list only that node. Host names are resolved again every 10 s
-    #[arg(long, value_name = "ID=ADDR")]
-    peers: Option<Vec<Peers>>,
-    /// Wait until `biglock members add` adds this node to a running cluster. List the nodes of that
-    /// cluster in `--peers`
-    #[arg(long)]
-    join: bool,
-    /// The longest datagram to send, in bytes, up to 65507. Longer messages are sent in
-    /// pieces [default: 1200, which no network fragments]
-    #[arg(long, value_name = "BYTES")]
-    max_datagram: Option<usize>,
-    /// A file with the shared keys of the cluster, one per line, e.g. made by `openssl rand -hex
-    /// 32`. The node then accepts only datagrams that were signed with one of them. The first key
-    /// signs. The file is read again every 10 s
-    #[arg(long, value_name = "FILE")]
-    key_file: Option<PathBuf>,
-    /// The folder for durable data: term, vote, log and snapshots
-    #[arg(long, value_name = "DIR", conflicts_with = "memory")]
-    data: Option<PathBuf>,
-    /// Keep all data in memory. For tests only: a node that loses its vote may vote twice in one
-    /// term
-    #[arg(long)]
-    memory: bool,
-    /// The seed of the random election timeouts, for repeatable tests; use a different one for each
-    /// node
-    #[arg(long, value_name = "N")]
-    seed: Option<u64>,
-}
+pub use options::{Args, NodeOptions};
 
 /// Where a node stores its term, vote, log and snapshots.
 #[derive(Debug)]
@@ -125,13 +39,13 @@ pub struct Settings {
     /// The other nodes with host names.
     pub hosts: BTreeMap<NodeId, NodeAddress>,
     /// The address of this node in the list of nodes, if it is there.
-    own_entry: Option<NodeAddress>,
+    pub own_entry: Option<NodeAddress>,
     /// The longest datagram to send, in bytes.
     pub max_datagram: Option<usize>,
     /// The shared keys of the cluster.
     pub keys: Option<Keys>,
     /// The file that contains them.
-    key_file: Option<PathBuf>,
+    pub key_file: Option<PathBuf>,
     /// The storage.
     pub storage: StorageKind,
     /// Whether to write events.
@@ -160,7 +74,7 @@ impl Settings {
             }
         };
         if let Some(trace) = &args.trace {
-            plausibility::check_path("trace", trace)?;
+            check_path("trace", trace)?;
         }
         let places = match &args.config {
             None => "the flags".into(),
@@ -179,42 +93,15 @@ impl Settings {
             .with_context(|| format!("invalid settings in {places}"))
     }
 
-    /// Returns what the user should check, although the node can start.
-    ///
-    /// # Errors
-    /// If a node that starts for the first time would form a cluster of its own by mistake.
-    pub fn doubts(&self, is_first_start: bool) -> anyhow::Result<Vec<String>> {
-        plausibility::check(self, is_first_start)
-    }
-
     /// Whether no other node is listed.
-    fn is_alone(&self) -> bool {
+    pub fn is_alone(&self) -> bool {
         self.peers.is_empty() && self.hosts.is_empty()
     }
 }
 
 impl NodeOptions {
-    fn or(self, other: NodeOptions) -> NodeOptions {
-        // If the flags select one kind of storage, both settings of the file are ignored.
-        let (data, memory) = match (self.data, self.memory) {
-            (None, false) => (other.data, other.memory),
-            named => named,
-        };
-        NodeOptions {
-            id: self.id.or(other.id),
-            cluster: self.cluster.or(other.cluster),
-            listen: self.listen.or(other.listen),
-            peers: self.peers.or(other.peers),
-            join: self.join || other.join,
-            max_datagram: self.max_datagram.or(other.max_datagram),
-            key_file: self.key_file.or(other.key_file),
-            data,
-            memory,
-            seed: self.seed.or(other.seed),
-        }
-    }
-
-    fn resolve(self, elections: ElectionOptions) -> anyhow::Result<Settings> {
+    /// Validates the options.
+    pub fn resolve(self, elections: ElectionOptions) -> anyhow::Result<Settings> {
         let id = self
             .id
             .context("`id` is missing: give this node a number, e.g. --id 1")?;
@@ -232,7 +119,7 @@ impl NodeOptions {
         );
         let storage = match (self.data, self.memory) {
             (Some(folder), false) => {
-                plausibility::check_path("data", &folder)?;
+                check_path("data", &folder)?;
                 StorageKind::Folder(folder)
             }
             (None, true) => StorageKind::Memory,
@@ -311,5 +198,39 @@ impl NodeOptions {
             scratch: None,
             deadlock_detection: false,
         })
+    }
+}
+
+/// Checks a path that does not exist yet.
+///
+/// # Errors
+/// If it begins with `~` or `$`, which only a shell replaces. The node would create a folder with
+/// this name in the current one.
+fn check_path(key: &str, path: &Path) -> anyhow::Result<()> {
+    let first = path.components().next();
+    let first = first.map(|part| part.as_os_str().to_string_lossy().into_owned());
+    let first = first.filter(|part| part.starts_with(['~', '$']));
+    if let Some(first) = first.filter(|part| !Path::new(part).exists()) {
+        let path = path.display();
+        return Err(anyhow!(
+            "`{key}` is {path}, but only a shell replaces {first}: write the whole path"
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_for_a_shell_is_refused() {
+        for path in ["~/node-1", "~", "$HOME/node-1", "${DATA}"] {
+            let error = check_path("data", Path::new(path)).unwrap_err().to_string();
+            assert!(error.contains("write the whole path"), "{error}");
+        }
+        for path in ["node-1", "./~", "/data/$1", "a~"] {
+            check_path("data", Path::new(path)).unwrap();
+        }
     }
 }

@@ -8,7 +8,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::{Context, Layer};
 use tracing_subscriber::registry::LookupSpan;
 
-use super::print_stderr;
+use super::stderr::print_stderr;
 
 /// The warnings about the data folders of two nodes that do not fit. The status has the remedy.
 const IDENTITY: &str = "biglock::identity";

@@ -9,7 +9,8 @@ use serde::de::{DeserializeOwned, IntoDeserializer};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Error};
 
-use super::{NodeOptions, text_file};
+use super::options::NodeOptions;
+use super::text_file;
 use crate::election_options::ElectionOptions;
 use crate::value_parsers::Peers;
 

@@ -1,0 +1,17 @@
+//! Authenticated datagrams: each carries a keyed hash, and is accepted once. The page of
+//! [`codec`](crate::codec) has the format, and explains the tickets that prevent replays.
+//!
+//! A socket sends with [`Tickets::outgoing`] and [`seal`], and receives with [`check`] and
+//! [`Tickets::incoming`]. The steps are separate so that a transport hashes without its lock.
+
+mod envelope;
+mod keys;
+#[cfg(test)]
+mod tests;
+mod tickets;
+
+#[cfg(test)]
+pub(crate) use envelope::OVERHEAD;
+pub(crate) use envelope::{Refused, check, is_max_datagram, room, seal};
+pub use keys::{KeyError, Keys};
+pub(crate) use tickets::{RENEW, Tickets};

@@ -1,0 +1,117 @@
+//! The flags of `biglock node`.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use crate::election_options::ElectionOptions;
+use crate::value_parsers::{self, Peers};
+
+/// Run one node of a replicated key-value store.
+///
+/// A node needs a number, an address, a data folder and the other nodes, e.g. `--id 1 --listen
+/// 127.0.0.1:7001 --data ./node-1 --peers 2=127.0.0.1:7002,3=127.0.0.1:7003`. Access the store with
+/// `biglock put`, `biglock get` and the other commands.
+///
+/// The node runs until SIGINT (Ctrl-C) or SIGTERM, and then exits with status 0. If it stops by
+/// itself, because its disk failed or an invariant was violated, it prints the reason and exits
+/// with status 1. On SIGQUIT (Ctrl-\) it prints what each thread waits for, and continues. Set
+/// RUST_LOG to log to standard error, e.g. RUST_LOG=biglock=debug.
+#[derive(Debug, Default, clap::Args)]
+pub struct Args {
+    /// A TOML file with the flags below as keys, e.g. `heartbeat-ms = 30`; flags override the file
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    #[command(flatten)]
+    pub options: NodeOptions,
+    /// Write leadership changes and durable votes to standard output, as JSON lines. Without this
+    /// flag, the node prints one line to standard error when it is ready
+    #[arg(long)]
+    pub events: bool,
+    /// Append the state after each critical section to this file, as JSON lines, for `cargo verify
+    /// trace`. Set the flag on every node and at every start: the check can only assume what no
+    /// file records. It costs a copy of a few numbers and a few hundred bytes of disk per critical
+    /// section
+    #[arg(long, value_name = "FILE")]
+    pub trace: Option<PathBuf>,
+    /// Stop when standard input ends. For a supervisor that holds the other end of the pipe
+    #[arg(long)]
+    pub exit_with_stdin: bool,
+    /// A folder to delete, with all its contents, once standard input has ended: the supervisor
+    /// that would delete it is gone. Set by `biglock demo`
+    #[arg(long, value_name = "DIR", requires = "exit_with_stdin", hide = true)]
+    pub scratch: Option<PathBuf>,
+    /// Check for deadlocks once a second and print them (needs a build with the feature
+    /// `deadlock-detection`)
+    #[arg(long)]
+    pub deadlock_detection: bool,
+    // This must be last: clap puts all flags after it under its heading.
+    #[command(flatten)]
+    pub elections: ElectionOptions,
+}
+
+/// The settings that both the flags and the file can contain.
+#[derive(Debug, Default, clap::Args)]
+pub struct NodeOptions {
+    /// This node's number, from 1
+    #[arg(long, value_name = "N", value_parser = value_parsers::node_id)]
+    pub id: Option<u64>,
+    /// The cluster number, the same on every node. It keeps clusters on one network apart [default:
+    /// 1]
+    #[arg(long, value_name = "N")]
+    pub cluster: Option<u64>,
+    /// The address to listen on, e.g. 127.0.0.1:7001
+    #[arg(long, value_name = "ADDR", value_parser = value_parsers::ip_address)]
+    pub listen: Option<SocketAddr>,
+    /// The other nodes, e.g. `2=127.0.0.1:7002,3=node-3.example:7003`: at every start either the
+    /// members that the cluster began with, or the current members. The list may contain this node.
+    /// For a cluster of one node, list only that node. Host names are resolved again every 10 s
+    #[arg(long, value_name = "ID=ADDR")]
+    pub peers: Option<Vec<Peers>>,
+    /// Wait until `biglock members add` adds this node to a running cluster. List the nodes of that
+    /// cluster in `--peers`
+    #[arg(long)]
+    pub join: bool,
+    /// The longest datagram to send, in bytes, up to 65507. Longer messages are sent in
+    /// fragments [default: 1200, which no network fragments]
+    #[arg(long, value_name = "BYTES")]
+    pub max_datagram: Option<usize>,
+    /// A file with the shared keys of the cluster, one per line, e.g. made by `openssl rand -hex
+    /// 32`. The node then accepts only datagrams that were signed with one of them. The first key
+    /// signs. The file is read again every 10 s
+    #[arg(long, value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
+    /// The folder for durable data: term, vote, log and snapshots
+    #[arg(long, value_name = "DIR", conflicts_with = "memory")]
+    pub data: Option<PathBuf>,
+    /// Keep all data in memory. For tests only: a node that loses its vote may vote twice in one
+    /// term
+    #[arg(long)]
+    pub memory: bool,
+    /// The seed of the random election timeouts, for repeatable tests; use a different one for each
+    /// node
+    #[arg(long, value_name = "N")]
+    pub seed: Option<u64>,
+}
+
+impl NodeOptions {
+    /// Each of these options, or else that of `other`.
+    pub fn or(self, other: NodeOptions) -> NodeOptions {
+        // If the flags select one kind of storage, both settings of the file are ignored.
+        let (data, memory) = match (self.data, self.memory) {
+            (None, false) => (other.data, other.memory),
+            named => named,
+        };
+        NodeOptions {
+            id: self.id.or(other.id),
+            cluster: self.cluster.or(other.cluster),
+            listen: self.listen.or(other.listen),
+            peers: self.peers.or(other.peers),
+            join: self.join || other.join,
+            max_datagram: self.max_datagram.or(other.max_datagram),
+            key_file: self.key_file.or(other.key_file),
+            data,
+            memory,
+            seed: self.seed.or(other.seed),
+        }
+    }
+}

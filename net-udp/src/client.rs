@@ -1,0 +1,19 @@
+//! A client of a cluster over UDP. It tolerates lost and duplicated datagrams, and changes of the
+//! leader. `calls` has its methods and its session, and `retry` finds a node that answers.
+
+mod calls;
+mod config;
+mod error;
+mod fragments;
+mod kv;
+mod pool;
+mod retry;
+pub(crate) mod socket;
+pub(crate) mod status_query;
+
+pub use calls::Client;
+pub use config::ClientConfig;
+pub use error::{ClientError, LastResponse};
+pub use kv::{KvClient, Swapped, kv_reader};
+pub use pool::{ClientPool, PoolCall};
+pub use status_query::QueryError;

@@ -1,0 +1,74 @@
+//! The configuration of a client.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use biglock::NodeId;
+
+use crate::authentication::{Keys, is_max_datagram};
+use crate::codec::{MAX_DATAGRAM, SAFE_DATAGRAM};
+
+/// The configuration of a [`Client`](crate::Client). Create it with [`ClientConfig::new`], and
+/// change fields as needed.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ClientConfig {
+    /// The cluster number, as configured on its nodes.
+    pub cluster: u64,
+    /// The addresses of the nodes. Some of them are sufficient, because each node names the leader.
+    pub servers: BTreeMap<NodeId, SocketAddr>,
+    /// The limit for a call, including all repetitions. Default: 10 s.
+    pub timeout: Duration,
+    /// The time after which the cluster discards an idle session. It must be longer than `timeout`,
+    /// and should be several times as long: the client replaces a session that might expire during
+    /// the next call. Default: 60 s.
+    pub patience: Duration,
+    /// The longest datagram to send, in bytes. A longer request is sent in fragments. Default:
+    /// 1,200, which no network fragments. To nodes on this machine, the client also sends longer
+    /// ones.
+    pub max_datagram: usize,
+    /// The maximum length of a command or question, in bytes, up to 16 MiB. `None`, the default, is
+    /// 16 MiB; but if `max_datagram` is not the default, a command must fit into one datagram, as
+    /// in release 0.1.0.
+    pub max_command_bytes: Option<usize>,
+    /// The shared keys of the cluster, if its nodes have keys. The client reads a key file again
+    /// every 10 seconds while it is in use. Default: `None`.
+    pub keys: Option<Keys>,
+}
+
+impl ClientConfig {
+    /// A configuration with the defaults above.
+    pub fn new(
+        cluster: u64,
+        servers: impl IntoIterator<Item = (NodeId, SocketAddr)>,
+    ) -> ClientConfig {
+        ClientConfig {
+            cluster,
+            servers: servers.into_iter().collect(),
+            timeout: Duration::from_secs(10),
+            patience: Duration::from_secs(60),
+            max_datagram: SAFE_DATAGRAM,
+            max_command_bytes: None,
+            keys: None,
+        }
+    }
+
+    /// Returns the first server, or what is invalid.
+    pub(super) fn validate(&self) -> Result<NodeId, String> {
+        let (length, patience, timeout) = (self.max_datagram, self.patience, self.timeout);
+        if !is_max_datagram(self.keys.is_some(), length) {
+            return Err(format!(
+                "max_datagram is {length} bytes: set it to {SAFE_DATAGRAM}, or up to \
+                 {MAX_DATAGRAM}, as on the nodes"
+            ));
+        }
+        if patience <= timeout {
+            return Err(format!(
+                "patience is {patience:?}: it must be longer than the timeout, {timeout:?}"
+            ));
+        }
+        let first = self.servers.keys().next().copied();
+        first.ok_or("there are no servers: add at least one node with its address".into())
+    }
+}

@@ -1,0 +1,126 @@
+//! The content of a transfer: a long message before it is divided into fragments.
+
+use biglock::codec::{decode_shared, encode_into};
+use biglock::raft::Body;
+use biglock::{Message, NodeId, Term};
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::client_messages::{AnyAsk, ClientReply, ClientRequest};
+use super::header::Invalid;
+use super::header::kind::{CLIENT_REPLY, CLIENT_REQUEST, MESSAGES};
+
+/// The maximum length of a command, a question or an answer, in bytes.
+pub const MAX_LONG: usize = 16 << 20;
+
+/// The maximum length of the content of a transfer, in bytes: a command, and what surrounds it.
+pub const MAX_CONTENT: usize = MAX_LONG + (64 << 10);
+
+/// A message that arrived in fragments.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Content {
+    /// Raft messages.
+    Messages(Vec<Message>),
+    /// A request of a client.
+    Request(ClientRequest<AnyAsk>),
+    /// The reply to a client.
+    Reply(ClientReply),
+}
+
+/// Encodes Raft messages as the content of a transfer.
+pub fn messages_content(messages: &[Message]) -> Vec<u8> {
+    let mut content = vec![MESSAGES];
+    for message in messages {
+        let start = content.len();
+        content.extend([0; 4]);
+        let value = (message.term, &message.body);
+        append(&mut content, &value, size_of(message));
+        let length = (content.len() - start - 4) as u32;
+        content[start..start + 4].copy_from_slice(&length.to_be_bytes());
+    }
+    content
+}
+
+/// The maximum encoded length of a message, except for a long list of members.
+pub(crate) fn size_of(message: &Message) -> usize {
+    128 + match message.body.request() {
+        Body::AppendEntries { entries, .. } => entries.iter().map(biglock::Entry::size).sum(),
+        Body::InstallSnapshot { chunk, .. } => {
+            let head = chunk.head.as_ref();
+            chunk.bytes.len() + head.map_or(0, |head| head.members.size() + 64)
+        }
+        _ => 0,
+    }
+}
+
+/// Encodes a request as the content of a transfer. `size` is the length of its command or question.
+pub fn request_content(request: &ClientRequest<impl Serialize>, size: usize) -> Vec<u8> {
+    let mut content = vec![CLIENT_REQUEST];
+    append(&mut content, request, size + 256);
+    content
+}
+
+/// Encodes a reply as the content of a transfer.
+pub fn reply_content(reply: &ClientReply) -> Vec<u8> {
+    let mut content = vec![CLIENT_REPLY];
+    append(&mut content, reply, reply.outcome.size() as usize + 256);
+    content
+}
+
+/// Appends the encoded value. Its length is about `size`.
+fn append(content: &mut Vec<u8>, value: &impl Serialize, mut size: usize) {
+    let start = content.len();
+    loop {
+        content.resize(start + size, 0);
+        if let Ok(length) = encode_into(value, &mut content[start..]) {
+            return content.truncate(start + length);
+        }
+        size *= 2;
+    }
+}
+
+/// Decodes the content of a transfer from `from` to `to`. Commands share its memory.
+///
+/// # Errors
+/// If it is not exactly one message, or a list of Raft messages.
+pub fn decode_content(content: Vec<u8>, from: NodeId, to: NodeId) -> Result<Content, Invalid> {
+    let mut content = Bytes::from(content);
+    if content.is_empty() {
+        return Err(Invalid::Truncated);
+    }
+    let kind = content.split_to(1)[0];
+    match kind {
+        MESSAGES => {
+            let mut messages = Vec::new();
+            while !content.is_empty() {
+                let length = content.first_chunk().ok_or(Invalid::Truncated)?;
+                let end = (u32::from_be_bytes(*length) as usize).saturating_add(4);
+                if end > content.len() {
+                    return Err(Invalid::Truncated);
+                }
+                let (term, body): (Term, Body) = decode(&content.split_to(end).slice(4..))?;
+                messages.push(Message {
+                    from,
+                    to,
+                    term,
+                    body,
+                });
+            }
+            Ok(Content::Messages(messages))
+        }
+        CLIENT_REQUEST => decode(&content).map(Content::Request),
+        CLIENT_REPLY => decode(&content).map(Content::Reply),
+        _ => Err(Invalid::Kind),
+    }
+}
+
+/// Decodes one value. The steps limit the memory that it can claim.
+fn decode<T: DeserializeOwned>(payload: &Bytes) -> Result<T, Invalid> {
+    let value = match payload.len() {
+        0..=0xffff => decode_shared::<T, 0x4_0000>(payload),
+        0x1_0000..=0xf_ffff => decode_shared::<T, 0x40_0000>(payload),
+        _ => decode_shared::<T, 0x400_0000>(payload),
+    };
+    Ok(value?)
+}

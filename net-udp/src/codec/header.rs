@@ -1,0 +1,153 @@
+//! What all datagrams have in common: the header, and the limits of length and memory.
+
+use biglock::NodeId;
+use biglock::codec::{Malformed, TooLong, decode_shared, decode_within, encode_into};
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use thiserror::Error;
+
+/// The version of the format. Increment it with every change of the format.
+pub const VERSION: u8 = 2;
+
+/// The length of the longest datagram that UDP over IPv4 can carry, in bytes. Every node accepts
+/// datagrams up to this length.
+pub const MAX_DATAGRAM: usize = 65_507;
+
+/// The length of the longest datagram that no IPv6 network fragments (MTU 1280, including headers),
+/// in bytes. A longer one is lost if any of its IP packets is. This is the default limit for
+/// sending.
+pub const SAFE_DATAGRAM: usize = 1200;
+
+/// The length of a status request, and the maximum length of a status report, in bytes.
+pub const STATUS_DATAGRAM: usize = SAFE_DATAGRAM;
+
+/// The length of the header, in bytes.
+pub const HEADER: usize = 18;
+
+/// The kinds of datagrams.
+pub(super) mod kind {
+    pub(crate) const MESSAGES: u8 = 0;
+    pub(crate) const STATUS_REQUEST: u8 = 1;
+    pub(crate) const STATUS_REPORT: u8 = 2;
+    pub(crate) const CLIENT_REQUEST: u8 = 3;
+    pub(crate) const CLIENT_REPLY: u8 = 4;
+    pub(crate) const GREETING: u8 = 5;
+    pub(crate) const GREETING_REPLY: u8 = 6;
+    pub(crate) const FRAGMENT: u8 = 7;
+    pub(crate) const ACK: u8 = 8;
+    pub(crate) const STATUS_DETAILS: u8 = 16;
+}
+
+/// The sender id of a client or of a status request.
+pub(crate) const NO_NODE: NodeId = NodeId(0);
+
+/// Why a datagram, or the rest of one, was dropped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
+pub enum Invalid {
+    /// The datagram is longer than [`MAX_DATAGRAM`].
+    #[error("longer than {MAX_DATAGRAM} bytes")]
+    Oversized,
+    /// The datagram ends too early. A status request is also truncated if it is shorter than the
+    /// longest answer.
+    #[error("truncated")]
+    Truncated,
+    /// There are bytes after the end of the payload.
+    #[error("trailing bytes")]
+    Trailing,
+    /// The payload cannot be decoded.
+    #[error("malformed")]
+    Malformed,
+    /// The datagram has another version of the format.
+    #[error("not format version {VERSION}")]
+    Version,
+    /// The datagram belongs to another cluster.
+    #[error("from another cluster")]
+    Cluster,
+    /// The kind of datagram is unknown, or not meant for this receiver.
+    #[error("unexpected kind of datagram")]
+    Kind,
+    /// The sender's id is 0 or that of the receiver, so it is not another node.
+    #[error("invalid sender id")]
+    Stranger,
+    /// The datagram is addressed to another node.
+    #[error("addressed to another node")]
+    Misaddressed,
+}
+
+impl From<Malformed> for Invalid {
+    fn from(why: Malformed) -> Invalid {
+        match why {
+            Malformed::Truncated => Invalid::Truncated,
+            Malformed::Trailing => Invalid::Trailing,
+            Malformed::Nonsense => Invalid::Malformed,
+        }
+    }
+}
+
+pub(super) fn write_header(buffer: &mut [u8], cluster: u64, from: NodeId, kind: u8) {
+    buffer[0] = VERSION;
+    buffer[1..9].copy_from_slice(&cluster.to_be_bytes());
+    buffer[9..17].copy_from_slice(&from.0.to_be_bytes());
+    buffer[17] = kind;
+}
+
+pub(super) fn encode<'a>(
+    buffer: &'a mut [u8],
+    cluster: u64,
+    from: NodeId,
+    kind: u8,
+    payload: &impl Serialize,
+) -> Result<&'a [u8], TooLong> {
+    if buffer.len() < HEADER {
+        return Err(TooLong);
+    }
+    write_header(buffer, cluster, from, kind);
+    let length = encode_into(payload, &mut buffer[HEADER..])?;
+    Ok(&buffer[..HEADER + length])
+}
+
+/// Validates the header, and returns the sender, the kind and the payload.
+pub(super) fn split(bytes: &[u8], cluster: u64) -> Result<(NodeId, u8, &[u8]), Invalid> {
+    if bytes.len() > MAX_DATAGRAM {
+        return Err(Invalid::Oversized);
+    }
+    // The version is a separate byte at the start, because another version may have another header.
+    let (&version, rest) = bytes.split_first().ok_or(Invalid::Truncated)?;
+    if version != VERSION {
+        return Err(Invalid::Version);
+    }
+    let (its_cluster, rest) = rest.split_first_chunk().ok_or(Invalid::Truncated)?;
+    let (from, rest) = rest.split_first_chunk().ok_or(Invalid::Truncated)?;
+    let (&kind, payload) = rest.split_first().ok_or(Invalid::Truncated)?;
+    if u64::from_be_bytes(*its_cluster) != cluster {
+        return Err(Invalid::Cluster);
+    }
+    Ok((NodeId(u64::from_be_bytes(*from)), kind, payload))
+}
+
+/// Decodes one value. The limit for claimed lengths depends on the length of the payload. There are
+/// fixed steps because the limit is part of the type.
+pub(super) fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Invalid> {
+    let value = match payload.len() {
+        0..=256 => decode_within::<T, 256>(payload),
+        257..=1024 => decode_within::<T, 1024>(payload),
+        1025..=4096 => decode_within::<T, 4096>(payload),
+        4097..=16_384 => decode_within::<T, 16_384>(payload),
+        _ => decode_within::<T, 65_536>(payload),
+    };
+    Ok(value?)
+}
+
+/// Like `decode`, but all commands in the value share one copy of the payload.
+pub(super) fn decode_together<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Invalid> {
+    let payload = Bytes::copy_from_slice(payload);
+    let value = match payload.len() {
+        0..=256 => decode_shared::<T, 256>(&payload),
+        257..=1024 => decode_shared::<T, 1024>(&payload),
+        1025..=4096 => decode_shared::<T, 4096>(&payload),
+        4097..=16_384 => decode_shared::<T, 16_384>(&payload),
+        _ => decode_shared::<T, 65_536>(&payload),
+    };
+    Ok(value?)
+}

@@ -1,0 +1,7 @@
+//! The log targets of code that has moved to another module. Users have them in their filters.
+
+pub(crate) const TRANSPORT: &str = "biglock_udp::transport";
+pub(crate) const ADDRESSES: &str = "biglock_udp::transport::addresses";
+pub(crate) const HOST_NAMES: &str = "biglock_udp::transport::host_names";
+pub(crate) const RECEIVER: &str = "biglock_udp::transport::receiver";
+pub(crate) const SERVER: &str = "biglock_udp::transport::server";

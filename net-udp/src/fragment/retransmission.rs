@@ -1,0 +1,211 @@
+//! The fragments of one message: which are in flight, which have arrived, and which are lost and
+//! must be sent again.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use biglock::Time;
+use bytes::Bytes;
+
+use super::congestion::{Path, Round};
+use crate::codec::{Ack, BESIDE_FRAGMENT, Fragment};
+
+/// A fragment is lost if one that was sent this much later has arrived. Networks rarely reorder
+/// more.
+const REORDERED: u32 = 3;
+
+/// One message that is being sent.
+#[derive(Debug, Default)]
+pub(super) struct Transfer {
+    id: u64,
+    pub(super) content: Bytes,
+    /// The length of a fragment.
+    size: usize,
+    /// Whether each fragment has arrived. The ones before `first` have.
+    arrived: Vec<bool>,
+    first: usize,
+    /// How many have not arrived.
+    missing: usize,
+    /// The first fragment that was never sent.
+    unsent: usize,
+    lost: VecDeque<usize>,
+    /// What was sent, in this order, and is neither acknowledged nor lost.
+    in_flight: VecDeque<Flight>,
+    /// The number of the latest datagram, and the highest one that arrived.
+    number: u32,
+    latest: u32,
+    copy: Option<u32>,
+    round: Round,
+    /// When fragments are sent again unless an ack arrives.
+    pub(super) timer: Time,
+    /// The number of timeouts in sequence, and the fragments to repeat because of the latest one,
+    /// whatever the window is.
+    pub(super) timeouts: u32,
+    urgent: usize,
+    /// When the latest ack arrived, or the transfer began.
+    pub(super) last_ack: Time,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Flight {
+    number: u32,
+    index: usize,
+    at: Time,
+}
+
+impl Transfer {
+    pub(super) fn new(now: Time, id: u64, content: Bytes, path: &Path) -> Transfer {
+        let size = path.datagram - BESIDE_FRAGMENT;
+        let count = content.len().div_ceil(size);
+        Transfer {
+            id,
+            // A transfer in one fragment may be shorter than the shortest fragment.
+            size: size.min(content.len()),
+            content,
+            arrived: vec![false; count],
+            missing: count,
+            timer: now + path.timeout(),
+            last_ack: now,
+            ..Transfer::default()
+        }
+    }
+
+    /// The next fragment that the window permits: a lost one, or else a new one.
+    pub(super) fn next_fragment(&mut self, now: Time, path: &Path) -> Option<Fragment<Bytes>> {
+        if self.urgent == 0 && self.number - self.latest >= path.window(self.size) {
+            self.round.limited = true;
+            return None;
+        }
+        let index = loop {
+            match self.lost.pop_front() {
+                Some(lost) if self.arrived[lost] => {}
+                Some(lost) => break lost,
+                None if self.unsent < self.arrived.len() => {
+                    self.unsent += 1;
+                    break self.unsent - 1;
+                }
+                None => {
+                    self.urgent = 0;
+                    return None;
+                }
+            }
+        };
+        self.urgent = self.urgent.saturating_sub(1);
+        self.number += 1;
+        let (number, at) = (self.number, now);
+        self.in_flight.push_back(Flight { number, index, at });
+        let start = index * self.size;
+        let end = self.content.len().min(start + self.size);
+        Some(Fragment {
+            transfer: self.id,
+            number,
+            total: self.content.len() as u32,
+            size: self.size as u16,
+            index: index as u32,
+            bytes: self.content.slice(start..end),
+        })
+    }
+
+    /// The receiver has a new copy, without the fragments that arrived before.
+    fn begin_copy(&mut self, copy: u32) {
+        if self.copy.replace(copy).is_some() {
+            self.arrived.fill(false);
+            (self.first, self.missing) = (0, self.arrived.len());
+            self.unsent = 0;
+            self.lost.clear();
+            self.in_flight.clear();
+        }
+    }
+
+    /// Handles an ack. Returns whether the message has arrived completely.
+    pub(super) fn on_ack(&mut self, now: Time, ack: &Ack<&[u8]>, path: &mut Path) -> bool {
+        // A number that was never sent proves that the ack is invalid.
+        if ack.transfer != self.id || ack.latest > self.number {
+            return false;
+        }
+        self.last_ack = now;
+        if self.copy != Some(ack.copy) && ack.latest >= self.latest {
+            self.begin_copy(ack.copy);
+        }
+        if self.copy == Some(ack.copy) {
+            self.mark_arrived(ack);
+            self.measure(now, ack.latest, path);
+            self.detect_losses();
+            self.end_round(path);
+        }
+        self.missing == 0
+    }
+
+    fn mark_arrived(&mut self, ack: &Ack<&[u8]>) {
+        let before = self.missing;
+        let next = (ack.next as usize).min(self.arrived.len());
+        for index in self.first..next {
+            self.missing -= usize::from(!self.arrived[index]);
+            self.arrived[index] = true;
+        }
+        self.first = self.first.max(next);
+        let bytes = ack.bits.iter().enumerate();
+        for (at, byte) in bytes.filter(|(_, byte)| **byte != 0) {
+            for bit in (0..8).filter(|bit| byte & (1 << bit) != 0) {
+                if let Some(arrived) = self.arrived.get_mut(next + 8 * at + bit) {
+                    self.missing -= usize::from(!*arrived);
+                    *arrived = true;
+                }
+            }
+        }
+        self.round.arrived += before - self.missing;
+    }
+
+    /// Measures the round trip and restarts the timer, if a later datagram has arrived than before.
+    fn measure(&mut self, now: Time, latest: u32, path: &mut Path) {
+        if latest > self.latest {
+            self.latest = latest;
+            let flight = self.in_flight.iter().find(|it| it.number == latest);
+            if let Some(time) = flight.map(|flight| now.since(flight.at)) {
+                path.measured(time);
+                let fastest = self.round.fastest.map_or(time, |fastest| fastest.min(time));
+                self.round.fastest = Some(fastest);
+            }
+            self.timeouts = 0;
+            self.timer = now + path.timeout();
+        }
+    }
+
+    /// Queues the fragments for retransmission that later ones have overtaken.
+    fn detect_losses(&mut self) {
+        while let Some(&Flight { number, index, .. }) = self.in_flight.front() {
+            if !self.arrived[index] {
+                if number + REORDERED > self.latest {
+                    break;
+                }
+                self.round.lost += 1;
+                self.lost.push_back(index);
+            }
+            self.in_flight.pop_front();
+        }
+    }
+
+    fn end_round(&mut self, path: &mut Path) {
+        if self.latest >= self.round.end {
+            path.adapt(&std::mem::take(&mut self.round), self.size);
+            self.round.end = self.number + 1;
+        }
+    }
+
+    /// Queues the first two fragments in flight for retransmission, and doubles the timeout. The
+    /// ack for them shows which others are missing.
+    pub(super) fn on_timeout(&mut self, now: Time, path: &Path) {
+        self.timeouts += 1;
+        let doubled = path.timeout() * (1 << self.timeouts.min(8));
+        self.timer = now + doubled.min(Duration::from_secs(1));
+        self.urgent = 2;
+        for _ in 0..2 {
+            while let Some(flight) = self.in_flight.pop_front() {
+                if !self.arrived[flight.index] {
+                    self.lost.push_front(flight.index);
+                    break;
+                }
+            }
+        }
+    }
+}

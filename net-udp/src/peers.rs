@@ -1,0 +1,7 @@
+//! Where the other nodes are: the form of an address, and the choice among the addresses of a node.
+
+mod address;
+mod addresses;
+
+pub use address::{InvalidAddress, NodeAddress};
+pub(crate) use addresses::Addresses;

@@ -1,0 +1,292 @@
+//! The handle of a transport: the calls of the node, and the start and the end of the threads.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use biglock::lock::{Monitor, sync};
+use biglock::raft::{LongMessages as LongLimits, Members, ProcessCheck};
+use biglock::{Clock, Inbox, Message, NodeId, Outside, Transport, TransportError};
+use bytes::Bytes;
+
+use super::config::UdpConfig;
+use super::lookups::Lookup;
+use super::process_checks::ProcessChecks;
+use super::receiver::Receiver;
+use super::sender::Sender;
+use crate::codec::{self, Counters, MAX_LONG};
+use crate::compat::log_targets::ADDRESSES;
+use crate::link::Link;
+use crate::link::system::{OperatingSystem, System};
+use crate::locked_state::TransportState;
+use crate::peers::{Addresses, NodeAddress};
+use crate::server::Reader;
+use crate::socket::{Datagrams, with_buffer};
+
+/// A node's connection to the network: one UDP socket. Any thread can send, and the thread
+/// "receiver" receives. The thread "sender" sends the messages that do not fit into a datagram. The
+/// thread "process checks" finds out whether the process of a silent leader has ended. Each lookup
+/// of a host name or of the key file has a thread for as long as it takes.
+///
+/// A transport serves one node, and can be started once. A clone is another handle to the same
+/// socket. Keep a clone to read the [counters](UdpTransport::counters) after the node has taken the
+/// transport. Stopping a clone has no effect unless that clone was started. The address is released
+/// when the last handle is dropped.
+///
+/// To stop the receiver, the socket sends a datagram to itself, which takes effect immediately. If
+/// that is lost (because of a firewall, or because this machine no longer has the address),
+/// stopping takes up to a second.
+pub struct UdpTransport {
+    pub(crate) link: Arc<Link>,
+    reader: Option<Reader>,
+    /// Its address distinguishes this handle from its clones.
+    handle: Arc<()>,
+}
+
+/// The size of the entries in one message, in bytes, if it is sent in fragments.
+const LONG_PAYLOAD: usize = 64 << 10;
+
+impl Clone for UdpTransport {
+    fn clone(&self) -> UdpTransport {
+        UdpTransport {
+            link: self.link.clone(),
+            reader: self.reader.clone(),
+            handle: Arc::new(()),
+        }
+    }
+}
+
+impl UdpTransport {
+    /// Binds the socket. Until the node starts, the system buffers the datagrams that arrive.
+    ///
+    /// # Errors
+    /// If the address is in use or does not belong to this machine, the system rejects a buffer
+    /// size, or `max_datagram` is invalid.
+    pub fn bind(mut config: UdpConfig) -> Result<UdpTransport, TransportError> {
+        let socket = config.bind()?;
+        let system = Arc::new(OperatingSystem);
+        UdpTransport::over(config, Arc::new(socket), system, Clock::monotonic())
+    }
+
+    /// A transport with this socket, which listens on `config.listen`. Models pass fakes.
+    #[doc(hidden)]
+    pub fn over(
+        config: UdpConfig,
+        socket: Arc<dyn Datagrams>,
+        system: Arc<dyn System>,
+        clock: Clock,
+    ) -> Result<UdpTransport, TransportError> {
+        Ok(UdpTransport {
+            link: Arc::new(config.into_link(socket, system, clock).map_err(no_random)?),
+            reader: None,
+            handle: Arc::new(()),
+        })
+    }
+
+    /// Replaces the addresses of the peers, including [`UdpConfig::hosts`]. For addresses that are
+    /// known only after all transports have been bound. Call this before the node starts.
+    pub fn with_peers(self, peers: BTreeMap<NodeId, SocketAddr>) -> UdpTransport {
+        let (link, outside) = (&self.link, &mut Outside::caller());
+        link.enter(outside, "replace the peers", |state| {
+            state.addresses = Addresses::new(link.id, peers, BTreeMap::new());
+            state.schedule_host_names();
+        });
+        self
+    }
+
+    /// Sets the reader for [reads of clients](crate::Client::read). For each linearizable read,
+    /// `reader` receives the client's question, and returns the answer. The threads of the node
+    /// call it, so it must be fast and must not block. If it panics, the node stops. Call this
+    /// before the node starts.
+    ///
+    /// For a [`KvStore`](biglock::kv::KvStore), use [`kv_reader`](crate::kv_reader).
+    pub fn with_reader(
+        mut self,
+        reader: impl Fn(&[u8]) -> Bytes + Send + Sync + 'static,
+    ) -> UdpTransport {
+        self.reader = Some(Arc::new(reader));
+        self
+    }
+
+    /// The address of the socket, with the port that the system chose.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.link.local
+    }
+
+    /// The current counters.
+    pub fn counters(&self) -> Counters {
+        self.link.counts.snapshot()
+    }
+
+    /// The monitor, for models.
+    #[doc(hidden)]
+    pub fn monitor(&self) -> &Monitor<TransportState> {
+        &self.link.monitor
+    }
+
+    /// Marks this handle as started, and returns the threads. `start` only spawns their loops, so a
+    /// model that calls their turns runs the shipped code.
+    #[doc(hidden)]
+    pub fn threads(
+        &self,
+        outside: &mut Outside,
+        inbox: Inbox,
+    ) -> Result<(Receiver, Sender, ProcessChecks), TransportError> {
+        let random = self.link.system.random().map_err(no_random)?;
+        let is_first = self.link.enter(outside, "start the transport", |state| {
+            let is_first = state.started_by.is_none();
+            state.started_by.get_or_insert_with(|| self.handle.clone());
+            is_first
+        });
+        if !is_first {
+            let what = "the transport was started before: bind one transport per node";
+            return Err(TransportError::new(what, None));
+        }
+        let link = || self.link.clone();
+        let sender = Sender {
+            link: link(),
+            _inbox: inbox.clone(),
+        };
+        let checks = ProcessChecks {
+            link: link(),
+            inbox: inbox.clone(),
+        };
+        let receiver = Receiver::new(link(), inbox, self.reader.clone(), random);
+        Ok((receiver, sender, checks))
+    }
+}
+
+fn no_random(error: io::Error) -> TransportError {
+    TransportError::new("cannot get a random number", Some(error))
+}
+
+/// Starts a thread that repeats `turn` until it returns false.
+fn spawn(
+    name: &'static str,
+    mut turn: impl FnMut(&mut Outside) -> bool + Send + 'static,
+) -> Result<sync::JoinHandle, TransportError> {
+    let thread = sync::spawn(name, move || {
+        let mut outside = Outside::claim(name);
+        while turn(&mut outside) {}
+    });
+    thread.map_err(|e| TransportError::new(format!("cannot start the {name} thread"), Some(e)))
+}
+
+impl Transport for UdpTransport {
+    fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
+        let outside = &mut Outside::caller();
+        let (mut receiver, sender, checks) = self.threads(outside, inbox)?;
+        let mut threads = Vec::new();
+        let sender = spawn("sender", move |outside| sender.turn(outside, Lookup::spawn));
+        let started = sender.and_then(|sender| {
+            threads.push(sender);
+            if self.link.check_processes {
+                let thread = spawn("process checks", move |outside| checks.turn(outside));
+                threads.push(thread?);
+            }
+            threads.push(spawn("receiver", move |outside| receiver.turn(outside))?);
+            Ok(())
+        });
+        let stopping = self.link.enter(outside, "record the threads", |state| {
+            state.threads = threads;
+            state.stopping
+        });
+        if stopping || started.is_err() {
+            self.stop(outside);
+        }
+        started
+    }
+
+    fn send(&self, outside: &Outside, messages: &[Message]) {
+        let (link, outside) = (&self.link, &mut outside.again());
+        with_buffer(link.max_datagram, |buffer| {
+            for (i, Message { to, .. }) in messages.iter().enumerate() {
+                // At the first message to a node, send all messages to that node, in their order.
+                if messages[..i].iter().all(|before| before.to != *to) {
+                    link.send_messages(outside, buffer, *to, &messages[i..]);
+                }
+            }
+        });
+    }
+
+    fn max_payload(&self) -> usize {
+        codec::max_payload(self.link.max_datagram)
+    }
+
+    fn long_messages(&self) -> Option<LongLimits> {
+        let payload = LONG_PAYLOAD.max(self.max_payload());
+        Some(LongLimits::new(payload, MAX_LONG))
+    }
+
+    fn members_changed(&self, outside: &Outside, members: &Members) {
+        let (link, outside) = (&self.link, &mut outside.again());
+        link.enter(outside, "replace the members", |state| {
+            state.addresses.set_members(members);
+            state.schedule_host_names();
+        });
+        for (id, member) in members.iter().filter(|(id, _)| *id != link.id) {
+            if !member.address.is_empty() && member.address.parse::<NodeAddress>().is_err() {
+                tracing::warn!(
+                    target: ADDRESSES,
+                    node = link.id.0,
+                    member = id.0,
+                    address = member.address,
+                    "the address of a member is neither an IP address nor a host name with a \
+                     port: this node cannot send to it"
+                );
+            }
+        }
+    }
+
+    fn check_address(&self, node: NodeId, address: &str) -> Result<(), String> {
+        let outside = &mut Outside::caller();
+        self.link.enter(outside, "check an address", |state| {
+            state.addresses.check(node, address, self.link.local)
+        })
+    }
+
+    fn checks_processes(&self) -> bool {
+        self.link.check_processes
+    }
+
+    fn check_process(&self, outside: &Outside, check: ProcessCheck) {
+        let outside = &mut outside.again();
+        self.link.enter(outside, "ask about a process", |state| {
+            // The address that the node sends to now.
+            if let Some(address) = state.addresses.current(check.node) {
+                state.process_check = Some((address, check));
+            }
+        });
+    }
+
+    fn stop(&self, outside: &Outside) {
+        let outside = &mut outside.again();
+        let threads = self.link.enter(outside, "stop the transport", |state| {
+            let started_by = state.started_by.as_ref();
+            if !started_by.is_some_and(|handle| Arc::ptr_eq(handle, &self.handle)) {
+                return Vec::new();
+            }
+            state.stopping = true;
+            // A thread that stops its own transport cannot join itself. A later call does that.
+            let others = state.threads.extract_if(.., |thread| !thread.is_current());
+            others.collect()
+        });
+        if !threads.is_empty() {
+            self.link.wake_receiver();
+        }
+        for thread in threads {
+            // If it panicked, the panic hook has reported that, and the node has detected it.
+            thread.join();
+        }
+    }
+}
+
+impl fmt::Debug for UdpTransport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("UdpTransport")
+            .field("id", &self.link.id)
+            .field("local_addr", &self.link.local)
+            .finish_non_exhaustive()
+    }
+}
