@@ -19,7 +19,7 @@ use biglock::kv::{Command, KvStore};
 use biglock::{Config, MemoryStorage, NoLeader, Node, NodeId, Term};
 use biglock_udp::UdpTransport;
 use biglock_udp::codec::MAX_DATAGRAM;
-use common::{TIMEOUT, bind, loopback};
+use common::{LONG_TIMEOUT, bind, loopback};
 use fastrand::Rng;
 use watchdog::start_node;
 
@@ -128,7 +128,7 @@ fn altered_datagrams_neither_stop_a_node_nor_prevent_elections() {
         let started = start_node(config, MemoryStorage::new(), transport, KvStore::new());
         nodes.push(started.unwrap());
     }
-    altered.recv_timeout(TIMEOUT).unwrap();
+    altered.recv_timeout(LONG_TIMEOUT).unwrap();
     check_running(&nodes);
     let committed = |node: &Node| {
         let command = Command::put("a", "b");
@@ -137,7 +137,7 @@ fn altered_datagrams_neither_stop_a_node_nor_prevent_elections() {
     };
     let done = (0..10_000).any(|_| {
         check_running(&nodes);
-        let leadership = nodes[0].wait_for_leader(TIMEOUT).unwrap();
+        let leadership = nodes[0].wait_for_leader(LONG_TIMEOUT).unwrap();
         let leader = leadership.leader.map_or(0, |id| id.0 as usize);
         nodes.get(leader.wrapping_sub(1)).is_some_and(committed)
     });

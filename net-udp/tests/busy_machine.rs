@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use biglock::{Clock, Config, Leadership, MemoryStorage, Node, NodeId, ProposeError, Time};
 use biglock_udp::{UdpConfig, UdpTransport};
-use common::{TIMEOUT, addresses, loopback};
+use common::{LONG_TIMEOUT, addresses, loopback};
 use watchdog::start_node;
 
 const NODES: u64 = 3;
@@ -34,7 +34,9 @@ impl Drop for Load<'_> {
 
 /// Commits about as many commands as are in flight. Fewer if the leader changes meanwhile.
 fn commit_some(nodes: &[Node]) -> usize {
-    let led = nodes[0].wait_for_leader(TIMEOUT).expect("a leader in time");
+    let led = nodes[0]
+        .wait_for_leader(LONG_TIMEOUT)
+        .expect("a leader in time");
     let leader = led.leader.expect("it is known");
     let leader = &nodes[leader.0 as usize - 1];
     let propose = |_| leader.propose(b"x".as_slice());
@@ -100,11 +102,14 @@ fn missed_heartbeats_begin_no_term() {
         config.heartbeat_interval = Duration::from_micros(200);
         config.check_quorum = false;
         if config.id != NodeId(1) {
-            config.election_timeout_min = 10 * TIMEOUT;
-            config.election_timeout_max = 20 * TIMEOUT;
+            config.election_timeout_min = 10 * LONG_TIMEOUT;
+            config.election_timeout_max = 20 * LONG_TIMEOUT;
         }
     });
-    let leadership = |node: &Node| node.wait_for_leader(TIMEOUT).expect("a leader in time");
+    let leadership = |node: &Node| {
+        node.wait_for_leader(LONG_TIMEOUT)
+            .expect("a leader in time")
+    };
     let before: Vec<Leadership> = nodes.iter().map(leadership).collect();
     let enough = questions(&transports) + QUESTIONS;
     let pre_votes = || -> u64 {
@@ -114,7 +119,7 @@ fn missed_heartbeats_begin_no_term() {
     under_load(|| {
         let clock = Clock::monotonic();
         let is_undecided = || questions(&transports) < enough && pre_votes() == 0;
-        while is_undecided() && clock.now() < Time::ZERO + TIMEOUT {
+        while is_undecided() && clock.now() < Time::ZERO + LONG_TIMEOUT {
             commit_some(&nodes);
         }
     });

@@ -10,7 +10,10 @@ use biglock::NodeId;
 use biglock_udp::{UdpConfig, UdpTransport};
 
 /// The limit for every wait; only a test that hangs reaches it.
-pub const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The same for tests that keep the machine busy.
+pub const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Any free port.
 pub fn loopback() -> SocketAddr {
