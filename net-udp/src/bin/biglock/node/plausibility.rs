@@ -1,0 +1,193 @@
+//! Finds settings that are possible, but probably a mistake.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::ensure;
+use biglock_udp::NodeAddress;
+
+use super::settings::{Settings, StorageKind};
+use crate::this_machine;
+
+/// A longer election timeout is probably meant in another unit.
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Returns what the user should check.
+///
+/// Compares the entry of this node in `peers` with the address that it listens on, if this is its
+/// first start. The node does not need the entry, but a wrong number there (1 for 2) takes another
+/// node out of the cluster.
+///
+/// # Errors
+/// If a new node would be a cluster of one, and its only entry is that of another node. It would
+/// acknowledge writes that the other nodes never receive.
+pub fn check(settings: &Settings, is_first_start: bool) -> anyhow::Result<Vec<String>> {
+    let Settings { config, listen, .. } = settings;
+    let id = config.id;
+    let mut doubts = Vec::new();
+    if let Some(other) = this_machine::is_hidden_from(*listen, settings.peers.values().copied()) {
+        doubts.push(format!(
+            "this node listens on {listen}, which no other machine can reach, but `peers` lists \
+             {other}: listen on an address in the network of the other nodes"
+        ));
+    }
+    if settings.keys.is_none() && !listen.ip().is_loopback() {
+        doubts.push(format!(
+            "this node listens on {listen} without `key-file`: any process that can send to it can \
+             change the data"
+        ));
+    }
+    if let Some(file) = settings.key_file.as_deref().filter(|file| is_shared(file)) {
+        let file = file.display();
+        doubts.push(format!(
+            "other users of this machine may read the keys in {file}: type chmod 600 {file}"
+        ));
+    }
+    let is_durable = matches!(settings.storage, StorageKind::Folder(_));
+    if listen.port() == 0 && is_durable && !settings.is_alone() {
+        doubts.push(
+            "this node listens on another port after each start, because the port in `listen` is \
+             0: write the port that the other nodes expect"
+                .into(),
+        );
+    }
+    let any = listen.ip().is_unspecified();
+    let mut others = settings.peers.iter().filter(|_| any);
+    if let Some((other, at)) =
+        others.find(|(_, at)| at.port() == listen.port() && this_machine::has(at.ip()))
+    {
+        doubts.push(format!(
+            "`peers` lists {other} at {at}, but this node listens there: correct the entry"
+        ));
+    }
+    if config.election_timeout_max >= LONG_TIMEOUT {
+        doubts.push(format!(
+            "after a failure of the leader, the cluster may wait for {:?} before it elects another \
+             one: election timeouts are in milliseconds",
+            config.election_timeout_max
+        ));
+    }
+    let Some(entry) = settings.own_entry.as_ref().filter(|_| is_first_start) else {
+        return Ok(doubts);
+    };
+    let where_it_is = match is_here(entry, *listen) {
+        Ok(true) => return Ok(doubts),
+        Ok(false) => format!("but this node listens on {listen}"),
+        Err(why) => format!("which cannot be resolved ({why})"),
+    };
+    ensure!(
+        !settings.is_alone(),
+        "`peers` lists only {id}, at {entry}, {where_it_is}: if another node has this address, \
+         correct its number and list all other nodes; if there is no other node, write \
+         --peers {}={listen}",
+        id.0
+    );
+    doubts.push(format!(
+        "`peers` lists {id} at {entry}, {where_it_is}: correct the entry, unless the network \
+         redirects that address to this node"
+    ));
+    Ok(doubts)
+}
+
+/// Whether other users have rights to this file.
+fn is_shared(file: &Path) -> bool {
+    file.metadata()
+        .is_ok_and(|file| file.permissions().mode() & 0o077 != 0)
+}
+
+/// Whether a node that listens on `listen` can be reached at the address in its own entry. A
+/// redirection in the network is unknown here. Asks the resolver of the system about a host name.
+fn is_here(entry: &NodeAddress, listen: SocketAddr) -> io::Result<bool> {
+    // The system chooses a port in place of 0.
+    let same_port = entry.port() == listen.port() || entry.port() == 0 || listen.port() == 0;
+    let same_host = |ip: IpAddr| {
+        let any = listen.ip().is_unspecified() && this_machine::has(ip);
+        // Some systems resolve the machine's own name to a loopback address.
+        let own_name = entry.ip().is_none() && ip.is_loopback();
+        ip == listen.ip() || ip.is_unspecified() || any || own_name
+    };
+    if !same_port {
+        return Ok(false);
+    }
+    let found = entry.resolve()?;
+    Ok(found.iter().any(|address| same_host(address.ip())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::settings::NodeOptions;
+    use super::*;
+    use crate::election_options::ElectionOptions;
+
+    #[test]
+    fn an_entry_is_that_of_this_node_if_it_can_be_reached_there() {
+        for (entry, listen, here) in [
+            ("127.0.0.1:7", "127.0.0.1:7", true),
+            ("127.0.0.1:8", "127.0.0.1:7", false),
+            ("127.0.0.1:8", "127.0.0.1:0", true),
+            ("127.0.0.2:7", "127.0.0.1:7", false),
+            ("0.0.0.0:7", "127.0.0.1:7", true),
+            ("127.0.0.1:7", "0.0.0.0:7", true),
+            // Reserved for documentation, so no machine has it.
+            ("192.0.2.1:7", "0.0.0.0:7", false),
+            ("localhost:7", "127.0.0.1:7", true),
+            ("localhost:8", "127.0.0.1:7", false),
+        ] {
+            let (at, listen) = (entry.parse().unwrap(), listen.parse().unwrap());
+            assert_eq!(is_here(&at, listen).unwrap(), here, "{entry} for {listen}");
+        }
+    }
+
+    #[test]
+    fn a_setting_that_is_probably_a_mistake_is_named() {
+        let doubts = |listen: &str, peers: &str, max: u64| {
+            let options = NodeOptions {
+                id: Some(1),
+                listen: Some(listen.parse().unwrap()),
+                peers: Some(vec![peers.parse().unwrap()]),
+                data: Some("node-1".into()),
+                ..NodeOptions::default()
+            };
+            let elections = ElectionOptions {
+                election_timeout_max_ms: Some(max),
+                ..ElectionOptions::default()
+            };
+            check(&options.resolve(elections).unwrap(), true).unwrap()
+        };
+        let far = "2=192.0.2.1:7";
+        assert_eq!(doubts("127.0.0.1:7", "2=127.0.0.1:8", 300), [""; 0]);
+        for (doubts, words) in [
+            (doubts("0.0.0.0:7", far, 300), "without `key-file`"),
+            (
+                doubts("127.0.0.1:0", "2=127.0.0.1:8", 300),
+                "after each start",
+            ),
+            (
+                doubts("127.0.0.1:7", far, 300),
+                "no other machine can reach",
+            ),
+            (
+                doubts("127.0.0.1:7", "2=127.0.0.1:8", 300_000),
+                "wait for 300s",
+            ),
+            (
+                doubts("127.0.0.1:7", "1=127.0.0.1:9,2=127.0.0.1:8", 300),
+                "lists node 1",
+            ),
+        ] {
+            assert!(doubts.len() == 1 && doubts[0].contains(words), "{doubts:?}");
+        }
+    }
+
+    #[test]
+    fn keys_that_other_users_can_read_are_named() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        assert!(!is_shared(file.path()));
+        let readable = std::fs::Permissions::from_mode(0o640);
+        std::fs::set_permissions(file.path(), readable).unwrap();
+        assert!(is_shared(file.path()));
+    }
+}

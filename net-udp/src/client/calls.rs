@@ -1,0 +1,381 @@
+//! The calls of a client, and the session in which each command runs exactly once.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use biglock::raft::Change;
+use biglock::{NodeId, Position, SessionReply, SessionRequest, Time};
+use bytes::Bytes;
+
+use super::config::ClientConfig;
+use super::error::ClientError;
+use super::retry::{Requester, Target};
+use crate::codec::{AnyAsk, MemberInfo, Outcome, Refused};
+use crate::peers::NodeAddress;
+
+/// The members of a cluster.
+type MemberList = BTreeMap<NodeId, MemberInfo>;
+
+/// A client of a cluster. It finds the leader, repeats lost requests, and has **each command run
+/// exactly once** even if it was sent several times (section 8 of the paper; dissertation, chapter
+/// 6; lecture 2).
+///
+/// Every request has a number (the XID of lecture 2), which distinguishes its reply from late and
+/// duplicated replies to other requests. Every command also has a sequence number in the client's
+/// *session*, which is part of the replicated state. If a command arrives again, at this leader or
+/// the next, before or after a restart, it does not run again: the node returns the stored reply.
+/// With each command, the client sends the number up to which it has received the replies, so that
+/// the servers can discard those.
+///
+/// The first [`call`](Client::call) opens the session. The client is not shared: it has one call at
+/// a time, so create one client per thread. Dropping the client sends one datagram that closes the
+/// session. If that is lost, the session expires.
+///
+/// ```no_run
+/// use biglock::NodeId;
+/// use biglock_udp::{ClientConfig, KvClient};
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let servers = [(NodeId(1), "10.0.0.1:4000".parse()?), (NodeId(2), "10.0.0.2:4000".parse()?)];
+/// let mut client = KvClient::connect(ClientConfig::new(7, servers))?;
+/// client.append("log", "one line\n")?; // exactly once
+/// println!("{:?}", client.get("log")?); // linearizable
+/// # Ok(())
+/// # }
+/// ```
+pub struct Client {
+    requester: Requester,
+    session: Option<Session>,
+}
+
+struct Session {
+    id: u64,
+    /// The sequence number of the next command.
+    next: u64,
+    /// The session does not expire before this time, which is the start of the latest answered
+    /// request plus `patience`: the log's time does not run faster than the clocks of the leaders.
+    /// It is measured by this machine's clock. If that stops while the machine is suspended, the
+    /// session may have expired.
+    lives_until: Time,
+}
+
+impl Client {
+    /// Creates a client with its own socket. Sends nothing.
+    ///
+    /// # Errors
+    /// If the configuration is invalid, or the system provides no socket.
+    pub fn connect(config: ClientConfig) -> Result<Client, ClientError> {
+        Ok(Client {
+            requester: Requester::new(config)?,
+            session: None,
+        })
+    }
+
+    /// Runs a command exactly once, and returns the reply of the state machine. Repeats the request
+    /// until there is a reply.
+    ///
+    /// If the session might expire within the [timeout](ClientConfig::timeout), because the client
+    /// was idle, it is closed first and replaced by a new one. A session can still expire during a
+    /// call: if the cluster ended it early (there were too many sessions, or their replies took too
+    /// much memory) or lost its data, or if this machine was suspended. Then it is unknown whether
+    /// the command ran before that, even if it was sent only once.
+    ///
+    /// # Errors
+    /// If there is no reply in time, the session expired, or the command is too long.
+    /// [`ClientError::may_have_run`] shows whether the command may have run. If so, it may also
+    /// still run, until the next call of this client returns an answer.
+    pub fn call(&mut self, command: impl Into<Bytes>) -> Result<Bytes, ClientError> {
+        let until = self.until();
+        let number = self.next_number(until);
+        let (session, sequence) = number.map_err(|why| why.having_sent(false))?;
+        let lives_until = self.lives_until();
+        let ask = AnyAsk::Session(SessionRequest::Call {
+            session,
+            sequence,
+            // There is one call at a time, so all earlier commands have been answered or abandoned.
+            seen: sequence,
+            command: command.into(),
+        });
+        match self.requester.request(ask, Target::Leader, until)? {
+            Outcome::Session(SessionReply::Done(reply)) => {
+                if let Some(session) = &mut self.session {
+                    session.lives_until = lives_until;
+                }
+                Ok(reply)
+            }
+            // Another copy of the request may have run while the session was still open.
+            Outcome::Session(SessionReply::Expired) => {
+                self.session = None;
+                Err(ClientError::SessionExpired)
+            }
+            other => Err(ClientError::of(other)),
+        }
+    }
+
+    /// Returns a session that lives until `until`, and the next sequence number in it. Opens a new
+    /// session if necessary.
+    fn next_number(&mut self, until: Time) -> Result<(u64, u64), ClientError> {
+        if let Some(session) = &self.session
+            && session.lives_until < until
+        {
+            self.close(session.id, until)?;
+            self.session = None;
+        }
+        let session = match &mut self.session {
+            Some(session) => session,
+            None => {
+                let lives_until = self.lives_until();
+                let id = self.open(until)?;
+                self.session.insert(Session {
+                    id,
+                    next: 1,
+                    lives_until,
+                })
+            }
+        };
+        let sequence = session.next;
+        session.next += 1;
+        Ok((session.id, sequence))
+    }
+
+    /// The time until which a session lives if it is used now.
+    fn lives_until(&self) -> Time {
+        self.requester.now() + self.requester.config.patience
+    }
+
+    /// Opens a session. If the reply is lost, the next attempt opens another session, and the first
+    /// one expires.
+    fn open(&mut self, until: Time) -> Result<u64, ClientError> {
+        let patience = self.requester.config.patience;
+        let open = AnyAsk::Session(SessionRequest::Open { patience });
+        match self.requester.request(open, Target::Leader, until)? {
+            Outcome::Session(SessionReply::Opened { session }) => Ok(session),
+            other => Err(ClientError::of(other)),
+        }
+    }
+
+    /// Closes a session, and waits for the answer. An abandoned command of this session cannot run
+    /// after that.
+    fn close(&mut self, session: u64, until: Time) -> Result<(), ClientError> {
+        let close = AnyAsk::Session(SessionRequest::Close { session });
+        match self.requester.request(close, Target::Leader, until)? {
+            Outcome::Session(SessionReply::Closed | SessionReply::Expired) => Ok(()),
+            other => Err(ClientError::of(other)),
+        }
+    }
+
+    /// Reads from the state of any node. The read is linearizable: it reflects every command that
+    /// was answered before this call. It adds nothing to the log. The
+    /// [reader](crate::UdpTransport::with_reader) of the node interprets the question.
+    ///
+    /// # Errors
+    /// If there is no answer in time, or the node has no reader.
+    pub fn read(&mut self, question: impl Into<Bytes>) -> Result<Bytes, ClientError> {
+        let until = self.until();
+        let ask = AnyAsk::Read(question.into());
+        match self.requester.request(ask, Target::Any, until)? {
+            Outcome::Value(answer) => Ok(answer),
+            other => Err(ClientError::of(other)),
+        }
+    }
+
+    /// Returns the members of the cluster, and its leader.
+    ///
+    /// # Errors
+    /// If there is no answer in time.
+    pub fn members(
+        &mut self,
+    ) -> Result<(BTreeMap<NodeId, MemberInfo>, Option<NodeId>), ClientError> {
+        self.list(self.until())
+    }
+
+    fn list(&mut self, until: Time) -> Result<(MemberList, Option<NodeId>), ClientError> {
+        let ask = AnyAsk::Members;
+        match self.requester.request(ask, Target::Any, until)? {
+            Outcome::Members { members, leader } => Ok((members, leader)),
+            other => Err(ClientError::of(other)),
+        }
+    }
+
+    /// Changes the membership by one node, and returns when the change is committed. A change that
+    /// is already in effect counts as success, because of two copies of this request, the first may
+    /// make the change and the second be refused. So after a refusal, the client compares the
+    /// change with the list of [members](Client::members). That list may contain a change that is
+    /// not committed yet. A copy of the request that the network delays may make the change after
+    /// this call has returned.
+    ///
+    /// A change after which the cluster would stop is refused; see
+    /// [`Refused::can_be_forced`](crate::codec::Refused::can_be_forced).
+    ///
+    /// # Errors
+    /// If the change is invalid or refused, or there is no answer in time.
+    pub fn change_members(&mut self, change: Change) -> Result<(), ClientError> {
+        self.change(change, AnyAsk::Change)
+    }
+
+    /// Gives a member another address. It keeps its number, its role and its data, and the other
+    /// nodes need no restart.
+    ///
+    /// # Errors
+    /// As [`change_members`](Client::change_members).
+    pub fn move_member(&mut self, id: u64, address: impl Into<String>) -> Result<(), ClientError> {
+        let (id, address) = (NodeId(id), address.into());
+        check_address(&address)?;
+        let ask = AnyAsk::Move {
+            id,
+            address: address.clone(),
+        };
+        self.request_change(ask, |members| listens_on(id, &address, members))
+    }
+
+    /// As [`change_members`](Client::change_members), even if the cluster may stop because of the
+    /// change. It then returns an error, and the change may take effect later.
+    ///
+    /// # Errors
+    /// If the change is invalid, or there is no answer in time.
+    pub fn force_change_members(&mut self, change: Change) -> Result<(), ClientError> {
+        self.change(change, AnyAsk::ForceChange)
+    }
+
+    fn change(&mut self, change: Change, ask: fn(Change) -> AnyAsk) -> Result<(), ClientError> {
+        if let Change::AddLearner { address, .. } = &change {
+            check_address(address)?;
+        }
+        let ask = ask(change.clone());
+        self.request_change(ask, |members| is_in_effect(&change, members))
+    }
+
+    /// Requests a change. If it is refused, it may be in effect nevertheless.
+    fn request_change(
+        &mut self,
+        ask: AnyAsk,
+        is_in_effect: impl Fn(&MemberList) -> bool,
+    ) -> Result<(), ClientError> {
+        let until = self.until();
+        let outcome = self.requester.request(ask, Target::Leader, until)?;
+        if matches!(outcome, Outcome::Refused(_)) {
+            let listed = self.list(until);
+            let (members, _) = listed.map_err(|why| why.having_sent(true))?;
+            if is_in_effect(&members) {
+                return Ok(());
+            }
+        }
+        match outcome {
+            Outcome::Changed => Ok(()),
+            other => Err(ClientError::of(other)),
+        }
+    }
+
+    /// Transfers the leadership, and returns when that node is the leader. If another node becomes
+    /// the leader first, the request is sent to that one.
+    ///
+    /// # Errors
+    /// If the node is not a voter, does not reply, lacks many entries, or does not become the
+    /// leader in time.
+    pub fn transfer_leadership(&mut self, to: u64) -> Result<(), ClientError> {
+        self.transfer(AnyAsk::Transfer(NodeId(to)))
+    }
+
+    /// As [`transfer_leadership`](Client::transfer_leadership), also to a node that does not reply
+    /// or lacks many entries. It is tried once, because the cluster accepts no commands meanwhile.
+    ///
+    /// # Errors
+    /// If the node is not a voter, or does not become the leader in time.
+    pub fn force_transfer_leadership(&mut self, to: u64) -> Result<(), ClientError> {
+        self.transfer(AnyAsk::ForceTransfer(NodeId(to)))
+    }
+
+    fn transfer(&mut self, ask: AnyAsk) -> Result<(), ClientError> {
+        let until = self.until();
+        match self.requester.request(ask, Target::Leader, until)? {
+            Outcome::Leads(_) => Ok(()),
+            other => Err(ClientError::of(other)),
+        }
+    }
+
+    /// Makes a node take a snapshot of its state and discard the log entries that it covers.
+    /// Returns the last of these entries. If the node is not one of the
+    /// [servers](ClientConfig::servers), its address is taken from the list of members.
+    ///
+    /// # Errors
+    /// If there is no answer in time, or the node is not a member, or its address is unknown.
+    pub fn snapshot(&mut self, node: u64) -> Result<Position, ClientError> {
+        let until = self.until();
+        let id = NodeId(node);
+        if !self.requester.knows(id) {
+            self.find_member(id, until)?;
+        }
+        let target = Target::Only(id);
+        match self.requester.request(AnyAsk::Snapshot, target, until)? {
+            Outcome::Snapshot(last) => Ok(last),
+            other => Err(ClientError::of(other)),
+        }
+    }
+
+    /// Takes the address of a member from the list of members.
+    fn find_member(&mut self, id: NodeId, until: Time) -> Result<(), ClientError> {
+        let (mut members, _) = self.list(until)?;
+        let Some(listed) = members.remove(&id) else {
+            return Err(ClientError::NotAMember {
+                node: id,
+                members: members.into_keys().collect(),
+            });
+        };
+        self.requester.learn_address(id, listed.address);
+        Ok(())
+    }
+
+    fn until(&self) -> Time {
+        self.requester.now() + self.requester.config.timeout
+    }
+}
+
+/// Refuses an address to which no node could ever send, which a leader of release 0.1.0 would
+/// commit. An empty address is allowed: the other nodes may have one in their configuration.
+fn check_address(address: &str) -> Result<(), Refused> {
+    match NodeAddress::parse_reachable(address).map_err(|why| why.to_string()) {
+        Err(why) if !address.is_empty() => Err(Refused::Address { why }),
+        _ => Ok(()),
+    }
+}
+
+/// Whether the change is already in effect.
+fn is_in_effect(change: &Change, members: &MemberList) -> bool {
+    let votes = |id| members.get(id).map(|member| member.voter);
+    match change {
+        // The request counts as fulfilled only if the member has the requested address. With
+        // another address, or an unknown one, it may be elsewhere.
+        Change::AddLearner { id, address } => listens_on(*id, address, members),
+        Change::Promote(id) => votes(id) == Some(true),
+        Change::Demote(id) => votes(id) == Some(false),
+        Change::Remove(id) => votes(id).is_none(),
+    }
+}
+
+/// Whether a member is listed with this address.
+fn listens_on(id: NodeId, address: &str, members: &MemberList) -> bool {
+    let there = members.get(&id).and_then(|member| member.address);
+    // The members are listed with the current IP address of a host.
+    let asked = address.parse::<NodeAddress>();
+    let asked = asked.map(|asked| asked.resolve().unwrap_or_default());
+    there.is_some_and(|there| asked.is_ok_and(|asked| asked.contains(&there)))
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client")
+            .field("config", &self.requester.config)
+            .field("session", &self.session.as_ref().map(|session| session.id))
+            .finish_non_exhaustive()
+    }
+}
+
+impl Drop for Client {
+    /// Closes the session with a single datagram, without waiting for an answer.
+    fn drop(&mut self) {
+        if let Some(Session { id: session, .. }) = self.session {
+            let close = AnyAsk::Session(SessionRequest::Close { session });
+            self.requester.send_once(close);
+        }
+    }
+}

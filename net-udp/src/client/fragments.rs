@@ -1,0 +1,211 @@
+//! Requests and replies that are longer than a datagram.
+
+use std::net::SocketAddr;
+
+use biglock::{NodeId, Time};
+use bytes::Bytes;
+use fastrand::Rng;
+
+use super::socket::ClientSocket;
+use crate::codec::{
+    self, ClientReply, Content, MAX_CONTENT, MAX_DATAGRAM, NO_NODE, Part, SAFE_DATAGRAM,
+};
+use crate::fragment::{FragmentSender, Reassembler, SenderFactory, Source};
+use crate::socket::{Datagrams, with_buffer};
+
+/// The number of datagrams after which the client acknowledges the fragments that have arrived.
+const UNTIL_ACK: usize = 64;
+
+/// The maximum memory for incomplete replies, in bytes. Nodes may fail while they send one.
+const MAX_INCOMPLETE: usize = 4 * MAX_CONTENT;
+
+/// Sends a long request, and receives long replies.
+pub(super) struct LongRequests {
+    cluster: u64,
+    senders: SenderFactory,
+    to: Option<(SocketAddr, FragmentSender)>,
+    reassembler: Reassembler,
+    /// Whether the node that gets the request has answered a greeting with its status.
+    old: bool,
+    /// The size of the receive buffer of the system, in bytes.
+    receive_buffer: usize,
+    buffer: Vec<u8>,
+}
+
+/// What a datagram was.
+pub(super) enum Arrived {
+    /// A part of a long message in either direction.
+    Part,
+    /// A reply, or the last part of one.
+    Reply(NodeId, ClientReply),
+    /// Nothing of interest.
+    Nothing,
+}
+
+impl LongRequests {
+    pub(super) fn new(cluster: u64, max_datagram: usize, socket: &ClientSocket, seed: u64) -> Self {
+        let mut random = Rng::with_seed(seed);
+        LongRequests {
+            cluster,
+            reassembler: Reassembler::new(MAX_INCOMPLETE, random.u32(..)),
+            senders: SenderFactory {
+                max_datagram: socket.room(max_datagram),
+                safe_datagram: socket.room(SAFE_DATAGRAM),
+                random,
+            },
+            to: None,
+            old: false,
+            receive_buffer: socket.plain.receive_buffer(),
+            buffer: Vec::new(),
+        }
+    }
+
+    /// Begins to send a request to this address.
+    pub(super) fn begin(&mut self, now: Time, to: SocketAddr, content: Bytes) {
+        self.old = false;
+        self.to.take_if(|(address, _)| *address != to);
+        let (_, sender) = self.to.get_or_insert_with(|| (to, self.senders.to(to)));
+        sender.begin(now, content);
+    }
+
+    /// Whether the node is of release 0.1.0, which does not know transfers.
+    pub(super) fn is_old(&self) -> bool {
+        self.old
+            && self
+                .to
+                .as_ref()
+                .is_some_and(|(_, sender)| !sender.is_known())
+    }
+
+    /// Sends the fragments that are due. Returns when to call this again.
+    pub(super) fn send(&mut self, now: Time, socket: &mut ClientSocket) -> Option<Time> {
+        let (to, sender) = self.to.as_mut()?;
+        while let Some(packet) = sender.poll(now) {
+            send_part(socket, self.cluster, &packet.part(), (NO_NODE, *to));
+        }
+        sender.due()
+    }
+
+    /// Handles a datagram from this address, and those that have arrived after it if it is a
+    /// fragment.
+    pub(super) fn receive(
+        &mut self,
+        now: Time,
+        socket: &mut ClientSocket,
+        datagram: &[u8],
+        from: SocketAddr,
+    ) -> Arrived {
+        let mut got = self.take(now, socket, datagram, from);
+        if matches!(got, Arrived::Part) {
+            let mut buffer = std::mem::take(&mut self.buffer);
+            buffer.resize(MAX_DATAGRAM + 1, 0);
+            for _ in 0..UNTIL_ACK {
+                let Some((length, from, _)) = socket.plain.receive_now(&mut buffer) else {
+                    break;
+                };
+                let Ok(Some(datagram)) = socket.open(&mut buffer, length, from) else {
+                    continue;
+                };
+                let next = self.take(now, socket, datagram, from);
+                if matches!(next, Arrived::Reply(..)) {
+                    got = next;
+                    break;
+                }
+            }
+            self.buffer = buffer;
+        }
+        let send = |to, ack: &Part<'_>| send_part(socket, self.cluster, ack, to);
+        self.reassembler.send_acks(send);
+        got
+    }
+
+    fn take(
+        &mut self,
+        now: Time,
+        socket: &mut ClientSocket,
+        datagram: &[u8],
+        from: SocketAddr,
+    ) -> Arrived {
+        let (id, part) = match codec::decode_part(datagram, self.cluster) {
+            Ok(Some((id, NO_NODE, part))) => (id, part),
+            Ok(None) => {
+                if let Ok((id, reply)) = codec::decode_client_reply(datagram, self.cluster) {
+                    return Arrived::Reply(id, reply);
+                }
+                self.old |= codec::decode_report(datagram, self.cluster).is_ok();
+                return Arrived::Nothing;
+            }
+            _ => return Arrived::Nothing,
+        };
+        match (part, &mut self.to) {
+            (Part::Greeting { number, length }, _) => {
+                let reply = Part::greeting_reply(number, length, self.receive_buffer);
+                send_part(socket, self.cluster, &reply, (id, from));
+                Arrived::Part
+            }
+            (Part::Piece(fragment), _) => match self.reassembler.add(now, (id, from), &fragment) {
+                Err(_) => Arrived::Nothing,
+                Ok(None) => Arrived::Part,
+                Ok(Some(content)) => match codec::decode_content(content, id, NO_NODE) {
+                    Ok(Content::Reply(reply)) => Arrived::Reply(id, reply),
+                    _ => Arrived::Nothing,
+                },
+            },
+            (reply, Some((address, sender))) if *address == from => {
+                sender.on_reply(now, &reply);
+                Arrived::Part
+            }
+            _ => Arrived::Nothing,
+        }
+    }
+}
+
+/// Sends a part of a long message. If the system refuses it, it counts as lost.
+fn send_part(socket: &mut ClientSocket, cluster: u64, part: &Part<'_>, (id, to): Source) {
+    with_buffer(MAX_DATAGRAM, |buffer| {
+        if let Ok(datagram) = part.encode(buffer, cluster, NO_NODE, id) {
+            let _ = socket.send(datagram, to);
+        }
+    });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::{Fragment, MAX_LONG, Outcome, reply_content};
+
+    /// A node fails in the middle of a long answer. The next one sends all of it.
+    #[test]
+    fn an_unfinished_answer_leaves_room_for_another() {
+        let bind = || ClientSocket::bind("127.0.0.1:0".parse().unwrap(), None).unwrap();
+        let (mut socket, nodes) = (bind(), [bind(), bind()]);
+        let mut long = LongRequests::new(1, SAFE_DATAGRAM, &socket, 1);
+        let content = reply_content(&ClientReply {
+            client: 1,
+            xid: 1,
+            outcome: Outcome::Value(vec![7; MAX_LONG].into()),
+        });
+        let size = 60_000;
+        let count = content.len().div_ceil(size);
+        let mut buffer = vec![0; MAX_DATAGRAM];
+        let mut answered = false;
+        for (id, node, fragments) in [(1, &nodes[0], count / 2), (2, &nodes[1], count)] {
+            for (index, bytes) in content.chunks(size).take(fragments).enumerate() {
+                let fragment = Fragment {
+                    transfer: 1,
+                    number: index as u32 + 1,
+                    total: content.len() as u32,
+                    size: size as u16,
+                    index: index as u32,
+                    bytes,
+                };
+                let part = Part::Piece(fragment);
+                let datagram = part.encode(&mut buffer, 1, NodeId(id), NO_NODE).unwrap();
+                let from = node.plain.udp.local_addr().unwrap();
+                let got = long.receive(Time::ZERO, &mut socket, datagram, from);
+                answered |= matches!(got, Arrived::Reply(..));
+            }
+        }
+        assert!(answered);
+    }
+}

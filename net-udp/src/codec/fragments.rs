@@ -1,0 +1,233 @@
+//! The datagrams of a transfer: greetings, fragments and acks.
+
+use biglock::NodeId;
+use biglock::codec::{TooLong, encode_into};
+use serde::Serialize;
+
+use super::content::MAX_CONTENT;
+use super::header::kind::{ACK, FRAGMENT, GREETING, GREETING_REPLY, STATUS_REQUEST};
+use super::header::{HEADER, Invalid, STATUS_DATAGRAM, split, write_header};
+
+/// The bytes before the payload: the header, the receiver, and the length of authentication data.
+const BEFORE: usize = HEADER + 8 + 1;
+
+/// The bytes of a datagram besides those of its fragment.
+pub(crate) const BESIDE_FRAGMENT: usize = BEFORE + 8 + 4 + 4 + 2 + 4;
+
+/// The shortest fragment, except for the last of a transfer. It limits the memory per byte
+/// received.
+const MIN_FRAGMENT: usize = 256;
+
+/// The number of bytes with bits in an ack. It covers more fragments than a sender has in flight.
+pub(crate) const MAX_BITS: usize = 1024;
+
+/// A part of a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fragment<B> {
+    /// The transfer. The upper half identifies the sender's process, the lower half is a number
+    /// that increases with each transfer.
+    pub transfer: u64,
+    /// The number of this datagram in its transfer. A repeated fragment has a new number.
+    pub number: u32,
+    /// The length of the whole content, in bytes.
+    pub total: u32,
+    /// The length of each fragment except the last, in bytes.
+    pub size: u16,
+    /// The position of this fragment, counted from 0.
+    pub index: u32,
+    /// Its bytes.
+    pub bytes: B,
+}
+
+impl<B: AsRef<[u8]>> Fragment<B> {
+    /// Whether the length of the fragment is the one that its position requires.
+    fn is_consistent(&self) -> bool {
+        let (total, size) = (self.total as usize, usize::from(self.size));
+        let start = (self.index as usize).saturating_mul(size);
+        let whole = size >= MIN_FRAGMENT || (size > 0 && size == total);
+        whole && start < total && self.bytes.as_ref().len() == size.min(total - start)
+    }
+}
+
+/// What the receiver has of a transfer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ack<B> {
+    /// The transfer.
+    pub transfer: u64,
+    /// Identifies the receiver's copy. It changes if the receiver lost its fragments.
+    pub copy: u32,
+    /// The highest [`number`](Fragment::number) that arrived.
+    pub latest: u32,
+    /// All fragments before this position have arrived.
+    pub next: u32,
+    /// One bit per fragment from `next` on, beginning with the lowest: whether it has arrived.
+    pub bits: B,
+}
+
+/// A datagram that belongs to the transfer of a long message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Part<'a> {
+    /// Asks whether the receiver knows transfers, and whether a datagram of this length arrives.
+    Greeting {
+        /// The number of the greeting, which is not 0.
+        number: u32,
+        /// The length of the datagram, in bytes.
+        length: u32,
+    },
+    /// The reply to a greeting.
+    GreetingReply {
+        /// The number of the greeting.
+        number: u32,
+        /// The length of the greeting that arrived, in bytes.
+        length: u32,
+        /// The size of the sender's receive buffer, in bytes.
+        buffer: u32,
+    },
+    /// A part of a message.
+    Piece(Fragment<&'a [u8]>),
+    /// What has arrived.
+    Receipt(Ack<&'a [u8]>),
+}
+
+impl Part<'_> {
+    /// Encodes the datagram from `from` to `to`; each is 0 for a client. A greeting fills the
+    /// buffer up to its length.
+    ///
+    /// # Errors
+    /// If it does not fit into the buffer.
+    pub fn encode<'b>(
+        &self,
+        buffer: &'b mut [u8],
+        cluster: u64,
+        from: NodeId,
+        to: NodeId,
+    ) -> Result<&'b [u8], TooLong> {
+        let (before, room) = buffer.split_at_mut_checked(BEFORE).ok_or(TooLong)?;
+        let (kind, length) = match self {
+            Part::Greeting { number, length } => {
+                let length = *length as usize;
+                let padded = room.get_mut(..length.saturating_sub(BEFORE));
+                let padded = padded.ok_or(TooLong)?;
+                padded.fill(0);
+                encode_into(number, padded)?;
+                match length {
+                    STATUS_DATAGRAM => (STATUS_REQUEST, padded.len()),
+                    _ => (GREETING, padded.len()),
+                }
+            }
+            Part::GreetingReply {
+                number,
+                length,
+                buffer,
+            } => (GREETING_REPLY, put(room, (number, length, buffer), &[])?),
+            Part::Piece(it) => {
+                let fields = (it.transfer, it.number, it.total, it.size, it.index);
+                (FRAGMENT, put(room, fields, it.bytes)?)
+            }
+            Part::Receipt(ack) => {
+                let fields = (ack.transfer, ack.copy, ack.latest, ack.next);
+                let bits = &ack.bits[..ack.bits.len().min(MAX_BITS)];
+                (ACK, put(room, fields, bits)?)
+            }
+        };
+        write_header(before, cluster, from, kind);
+        put(&mut before[HEADER..], to.0, &[0])?;
+        Ok(&buffer[..BEFORE + length])
+    }
+
+    /// The reply to a greeting, from a socket with a receive buffer of this size.
+    pub(crate) fn greeting_reply(number: u32, length: u32, buffer: usize) -> Part<'static> {
+        let buffer = u32::try_from(buffer).unwrap_or(u32::MAX);
+        Part::GreetingReply {
+            number,
+            length,
+            buffer,
+        }
+    }
+}
+
+/// Writes the numbers and then the bytes. Returns their length.
+fn put(room: &mut [u8], numbers: impl Serialize, bytes: &[u8]) -> Result<usize, TooLong> {
+    let start = encode_into(&numbers, room)?;
+    let rest = room.get_mut(start..start + bytes.len()).ok_or(TooLong)?;
+    rest.copy_from_slice(bytes);
+    Ok(start + bytes.len())
+}
+
+/// Decodes a datagram that belongs to a transfer, with its sender and its receiver. `None` if it is
+/// of another kind. Reserves no memory.
+///
+/// # Errors
+/// If it belongs to a transfer, but is invalid.
+pub fn decode_part(
+    datagram: &[u8],
+    cluster: u64,
+) -> Result<Option<(NodeId, NodeId, Part<'_>)>, Invalid> {
+    let is_part = match datagram.get(HEADER - 1) {
+        Some(&STATUS_REQUEST) => is_greeting(datagram),
+        kind => matches!(kind, Some(GREETING..=ACK)),
+    };
+    if !is_part {
+        return Ok(None);
+    }
+    let (from, kind, payload) = split(datagram, cluster)?;
+    let mut fields = Fields(payload);
+    let to = NodeId(u64::from_be_bytes(fields.take()?));
+    if fields.take()? != [0] {
+        return Err(Invalid::Malformed);
+    }
+    let part = match kind {
+        GREETING | STATUS_REQUEST => Part::Greeting {
+            number: fields.number()?,
+            length: datagram.len() as u32,
+        },
+        GREETING_REPLY => Part::GreetingReply {
+            number: fields.number()?,
+            length: fields.number()?,
+            buffer: fields.number()?,
+        },
+        FRAGMENT => Part::Piece(Fragment {
+            transfer: u64::from_be_bytes(fields.take()?),
+            number: fields.number()?,
+            total: fields.number()?,
+            size: u16::from_be_bytes(fields.take()?),
+            index: fields.number()?,
+            bytes: fields.0,
+        }),
+        _ => Part::Receipt(Ack {
+            transfer: u64::from_be_bytes(fields.take()?),
+            copy: fields.number()?,
+            latest: fields.number()?,
+            next: fields.number()?,
+            bits: fields.0,
+        }),
+    };
+    match &part {
+        Part::GreetingReply { .. } if !fields.0.is_empty() => Err(Invalid::Trailing),
+        Part::Piece(fragment) if fragment.total as usize > MAX_CONTENT => Err(Invalid::Oversized),
+        Part::Piece(fragment) if !fragment.is_consistent() => Err(Invalid::Malformed),
+        Part::Receipt(ack) if ack.bits.len() > MAX_BITS => Err(Invalid::Trailing),
+        _ => Ok(Some((from, to, part))),
+    }
+}
+
+/// Whether a status request is a greeting. Otherwise its padding consists of zeros.
+fn is_greeting(request: &[u8]) -> bool {
+    let number = request.get(BEFORE..BEFORE + 4);
+    request.len() == STATUS_DATAGRAM && number.is_some_and(|number| number != [0; 4])
+}
+
+/// The rest of a payload.
+struct Fields<'a>(&'a [u8]);
+
+impl Fields<'_> {
+    fn take<const N: usize>(&mut self) -> Result<[u8; N], Invalid> {
+        let (field, rest) = self.0.split_first_chunk().ok_or(Invalid::Truncated)?;
+        self.0 = rest;
+        Ok(*field)
+    }
+
+    fn number(&mut self) -> Result<u32, Invalid> {
+        self.take().map(u32::from_be_bytes)
+    }
+}

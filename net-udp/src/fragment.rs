@@ -1,0 +1,20 @@
+//! The transfer of messages that are longer than a datagram, as plain values without sockets,
+//! threads and clocks. Nodes and clients use the same ones.
+//!
+//! | file | job |
+//! |---|---|
+//! | `sender` | greets a receiver, finds the length of datagrams, sends one message at a time |
+//! | `retransmission` | sends a fragment again if later ones have arrived, or after a timeout |
+//! | `congestion` | adapts the bytes in flight to loss and delay, so that no buffer overflows |
+//! | `reassembly` | stores what has arrived, within a limit of memory, and acknowledges it |
+
+mod congestion;
+mod reassembly;
+mod retransmission;
+mod sender;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use congestion::LOOPBACK_DATAGRAM;
+pub(crate) use reassembly::{Reassembler, Source};
+pub(crate) use sender::{FragmentSender, Packet, SenderFactory};

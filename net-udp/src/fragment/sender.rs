@@ -1,0 +1,305 @@
+//! The sender's side of transfers. Greetings show that the receiver knows transfers, and which
+//! length of datagrams arrives. If long ones cease to arrive, the sender returns to shorter ones.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use biglock::Time;
+use bytes::Bytes;
+use fastrand::Rng;
+
+use super::congestion::{LOOPBACK_DATAGRAM, Path};
+use super::retransmission::Transfer;
+use crate::codec::{Fragment, Part, STATUS_DATAGRAM};
+
+/// After this many timeouts in sequence, long datagrams may no longer arrive.
+const TIMEOUTS_UNTIL_SHORTER: u32 = 4;
+
+/// After this many, even those of [`SAFE_DATAGRAM`](crate::codec::SAFE_DATAGRAM) may not.
+const TIMEOUTS_UNTIL_LEAST: u32 = 6;
+
+/// The time until a greeting is repeated. Doubles each time,
+const FIRST_GREETING: Duration = Duration::from_millis(20);
+/// up to this limit.
+const LAST_GREETING: Duration = Duration::from_millis(160);
+
+/// A reply to an older greeting is ignored.
+const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(10);
+
+/// The time after which a sender tries longer datagrams again.
+const TRY_LONGER: Duration = Duration::from_secs(30);
+
+/// Creates the senders of one socket.
+pub(crate) struct SenderFactory {
+    /// The longest datagram to another machine, and the length that every network carries.
+    pub(crate) max_datagram: usize,
+    pub(crate) safe_datagram: usize,
+    pub(crate) random: Rng,
+}
+
+impl SenderFactory {
+    pub(crate) fn to(&mut self, address: SocketAddr) -> FragmentSender {
+        let longest = match address.ip().is_loopback() {
+            true => self.max_datagram.max(LOOPBACK_DATAGRAM),
+            false => self.max_datagram,
+        };
+        FragmentSender::new(longest, self.safe_datagram, self.random.u32(..))
+    }
+}
+
+/// Sends messages to one receiver, one after the other.
+#[derive(Debug)]
+pub(crate) struct FragmentSender {
+    path: Path,
+    /// The number of the next transfer.
+    next: u64,
+    contact: Contact,
+    /// The length of the greeting to send now.
+    greeting: Option<usize>,
+    /// Whether the next greeting without an answer is a short one.
+    short_next: bool,
+    transfer: Option<Transfer>,
+}
+
+/// Whether the receiver knows transfers.
+#[derive(Debug)]
+enum Contact {
+    Unknown,
+    Greeting {
+        /// When to repeat the greeting, or to continue without a reply to the longer one.
+        until: Time,
+        pause: Duration,
+        answered: bool,
+    },
+    /// It does, and the length of datagrams was determined at this time.
+    Known(Time),
+}
+
+/// A datagram to send.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Packet {
+    Greeting { number: u32, length: u32 },
+    Fragment(Fragment<Bytes>),
+}
+
+impl Packet {
+    pub(crate) fn part(&self) -> Part<'_> {
+        match self {
+            &Packet::Greeting { number, length } => Part::Greeting { number, length },
+            Packet::Fragment(fragment) => Part::Piece(Fragment {
+                transfer: fragment.transfer,
+                number: fragment.number,
+                total: fragment.total,
+                size: fragment.size,
+                index: fragment.index,
+                bytes: &fragment.bytes,
+            }),
+        }
+    }
+}
+
+impl FragmentSender {
+    /// A sender whose datagrams have up to `longest` bytes. `random` distinguishes it from those
+    /// of other processes at the same address.
+    pub(super) fn new(longest: usize, safe: usize, random: u32) -> FragmentSender {
+        FragmentSender {
+            path: Path::new(longest, safe),
+            next: u64::from(random) << 32,
+            contact: Contact::Unknown,
+            greeting: None,
+            short_next: false,
+            transfer: None,
+        }
+    }
+
+    /// Begins to send a message. An earlier one that is incomplete is abandoned.
+    pub(crate) fn begin(&mut self, now: Time, content: Bytes) {
+        let tries_longer = match self.contact {
+            Contact::Unknown => true,
+            Contact::Greeting { .. } => false,
+            Contact::Known(since) => {
+                self.path.datagram < self.path.longest && now >= since + TRY_LONGER
+            }
+        };
+        if tries_longer {
+            self.greet(now, FIRST_GREETING);
+        }
+        self.start(now, content);
+    }
+
+    fn start(&mut self, now: Time, content: Bytes) -> &mut Transfer {
+        self.next += 1;
+        let transfer = Transfer::new(now, self.next, content, &self.path);
+        self.transfer.insert(transfer)
+    }
+
+    fn greet(&mut self, now: Time, pause: Duration) {
+        // Every release can decode a greeting of the first length. If there is no answer, the
+        // network may not carry it.
+        self.short_next = pause == LAST_GREETING && !self.short_next;
+        self.greeting = Some(match self.short_next {
+            true => self.path.least,
+            false => STATUS_DATAGRAM,
+        });
+        self.contact = Contact::Greeting {
+            until: now + pause,
+            pause,
+            answered: false,
+        };
+    }
+
+    /// Whether a message is being sent.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.transfer.is_some()
+    }
+
+    /// Whether the receiver has shown that it knows transfers.
+    pub(crate) fn is_known(&self) -> bool {
+        match self.contact {
+            Contact::Unknown => false,
+            Contact::Greeting { answered, .. } => answered,
+            Contact::Known(_) => true,
+        }
+    }
+
+    /// The time without any sign of the receiver since the current message began.
+    pub(crate) fn silence(&self, now: Time) -> Duration {
+        let transfer = self.transfer.as_ref();
+        transfer.map_or(Duration::ZERO, |transfer| now.since(transfer.last_ack))
+    }
+
+    /// Ends the current message, which is no longer needed.
+    pub(crate) fn cancel(&mut self) {
+        self.transfer = None;
+    }
+
+    /// Abandons the current message. The next one begins with a greeting, because the receiver may
+    /// be down, or be another program.
+    pub(crate) fn abandon(&mut self) {
+        self.transfer = None;
+        self.greeting = None;
+        self.contact = Contact::Unknown;
+    }
+
+    /// When to call [`poll`](FragmentSender::poll) again although nothing has arrived.
+    pub(crate) fn due(&self) -> Option<Time> {
+        let transfer = self.transfer.as_ref()?;
+        Some(match self.contact {
+            Contact::Greeting { until, .. } => until,
+            _ => transfer.timer,
+        })
+    }
+
+    /// The next datagram to send now.
+    pub(crate) fn poll(&mut self, now: Time) -> Option<Packet> {
+        self.transfer.as_ref()?;
+        if let Contact::Greeting {
+            until,
+            pause,
+            answered,
+        } = self.contact
+            && until <= now
+        {
+            match answered {
+                true => self.settle(now),
+                false => self.greet(now, LAST_GREETING.min(pause * 2)),
+            }
+        }
+        if matches!(self.contact, Contact::Greeting { .. }) {
+            let (number, length) = (greeting_number(now), self.greeting.take()? as u32);
+            return Some(Packet::Greeting { number, length });
+        }
+        if self.transfer.as_ref()?.timer <= now {
+            self.time_out(now);
+        }
+        let (transfer, path) = (self.transfer.as_mut()?, &self.path);
+        transfer.next_fragment(now, path).map(Packet::Fragment)
+    }
+
+    /// The length of datagrams is determined. Fragments have that length from now on.
+    fn settle(&mut self, now: Time) {
+        self.contact = Contact::Known(now);
+        self.greeting = None;
+        if let Some(transfer) = self.transfer.take() {
+            self.start(now, transfer.content);
+        }
+    }
+
+    /// Handles a greeting reply or an ack. Returns whether the message has arrived completely.
+    pub(crate) fn on_reply(&mut self, now: Time, reply: &Part<'_>) -> bool {
+        match reply {
+            &Part::GreetingReply {
+                number,
+                length,
+                buffer,
+            } => {
+                self.on_greeting_reply(now, number, length as usize, buffer as usize);
+                false
+            }
+            Part::Receipt(ack) => {
+                let is_done = |it: &mut Transfer| it.on_ack(now, ack, &mut self.path);
+                self.transfer.take_if(is_done).is_some()
+            }
+            Part::Greeting { .. } | Part::Piece(_) => false,
+        }
+    }
+
+    fn on_greeting_reply(&mut self, now: Time, number: u32, length: usize, buffer: usize) {
+        let Contact::Greeting {
+            until, answered, ..
+        } = &mut self.contact
+        else {
+            return;
+        };
+        // Other greetings may have been sent since this one.
+        let round_trip = greeting_number(now).wrapping_sub(number);
+        let round_trip = Duration::from_micros(round_trip.into());
+        if round_trip > LONGEST_ROUND_TRIP {
+            return;
+        }
+        if !*answered && (length == STATUS_DATAGRAM || length == self.path.least) {
+            *answered = true;
+            self.path.measured(round_trip);
+            // The reply to a longer greeting follows soon, or not at all.
+            *until = now + self.path.timeout();
+            if length == STATUS_DATAGRAM {
+                self.path.shorten();
+                self.greeting = Some(self.path.longest).filter(|longest| *longest > length);
+            } else {
+                (self.path.datagram, self.greeting) = (length, None);
+            }
+        } else if length == STATUS_DATAGRAM && self.path.datagram == self.path.least {
+            self.path.shorten();
+        } else if *answered && length == self.path.longest {
+            self.path.datagram = length;
+        }
+        self.path.set_receive_buffer(buffer);
+        if self.is_known() && self.path.datagram == self.path.longest {
+            self.settle(now);
+        }
+    }
+
+    /// Repeats fragments. After several timeouts, begins again with shorter datagrams.
+    fn time_out(&mut self, now: Time) {
+        let Some(transfer) = &mut self.transfer else {
+            return;
+        };
+        transfer.on_timeout(now, &self.path);
+        let (limit, shorter) = match self.path.datagram > self.path.safe {
+            true => (TIMEOUTS_UNTIL_SHORTER, self.path.safe),
+            false => (TIMEOUTS_UNTIL_LEAST, self.path.least),
+        };
+        if transfer.timeouts >= limit && self.path.datagram > shorter {
+            self.path.datagram = shorter;
+            self.contact = Contact::Known(now);
+            let (content, last_ack) = (transfer.content.clone(), transfer.last_ack);
+            self.start(now, content).last_ack = last_ack;
+        }
+    }
+}
+
+/// The number of a greeting that is sent now: the time in microseconds, so that its reply shows the
+/// time of the round trip. It is not 0.
+fn greeting_number(now: Time) -> u32 {
+    (now.since(Time::ZERO).as_micros() as u32).max(1)
+}

@@ -1,0 +1,212 @@
+//! What the handles and the threads of a transport share, and how they send. This code runs outside
+//! the lock, except for the closures that it passes to [`Link::enter`].
+
+pub(crate) mod counters;
+pub(crate) mod system;
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+
+use biglock::codec::TooLong;
+use biglock::lock::{Monitor, Section};
+use biglock::raft::Body;
+use biglock::{Message, NodeId, Outside, Time};
+
+use crate::authentication::{self, Keys};
+use crate::codec::{Frame, MAX_DATAGRAM, Part, size_of};
+use crate::compat::log_targets::TRANSPORT as LOG;
+use crate::fragment::{LOOPBACK_DATAGRAM, Source};
+use crate::locked_state::TransportState;
+use crate::locked_state::long_messages::{Packets, is_bulk};
+use crate::socket::{Datagrams, with_buffer};
+use counters::LiveCounters;
+use system::System;
+
+/// The socket, the settings and the lock of a transport.
+pub(crate) struct Link {
+    pub(crate) id: NodeId,
+    pub(crate) cluster: u64,
+    pub(crate) socket: Arc<dyn Datagrams>,
+    pub(crate) system: Arc<dyn System>,
+    pub(crate) keys: Option<Keys>,
+    pub(crate) local: SocketAddr,
+    /// The maximum length of a datagram to send, and the length that every network carries, in
+    /// bytes. The hash of an authenticated datagram is not included.
+    pub(crate) max_datagram: usize,
+    pub(crate) safe_datagram: usize,
+    /// The size of the receive buffer of the system, in bytes.
+    pub(crate) receive_buffer: usize,
+    pub(crate) check_processes: bool,
+    pub(crate) counts: LiveCounters,
+    pub(crate) monitor: Arc<Monitor<TransportState>>,
+}
+
+impl Link {
+    /// Runs a critical section, and then frees the long messages that it has discarded.
+    #[track_caller]
+    pub(crate) fn enter<R>(
+        &self,
+        outside: &mut Outside,
+        name: &'static str,
+        body: impl FnOnce(&mut Section<'_, TransportState>) -> R,
+    ) -> R {
+        let (result, _discarded) = self.monitor.enter(outside, name, |state| {
+            (body(state), std::mem::take(&mut state.long.discarded))
+        });
+        result
+    }
+
+    pub(crate) fn now(&self) -> Time {
+        self.monitor.clock().now()
+    }
+
+    /// Sends a datagram. With keys, it may have to wait for a ticket of its receiver.
+    pub(crate) fn send(
+        &self,
+        outside: &mut Outside,
+        datagram: &[u8],
+        to: SocketAddr,
+    ) -> io::Result<()> {
+        let keys = self.keys.as_ref();
+        if keys.is_none() && !self.local.ip().is_unspecified() {
+            return self.socket.send(datagram, to, None);
+        }
+        let (header, own) = self.enter(outside, "address a datagram", |state| {
+            let now = state.now();
+            let header = keys.map(|_| state.tickets.outgoing(now, to, datagram));
+            (header, state.reply_addresses.get(&to).copied())
+        });
+        let send = |bytes: &[u8]| self.socket.send(bytes, to, own);
+        match keys.zip(header) {
+            Some((keys, header)) => authentication::seal(keys, header, datagram, send),
+            None => send(datagram),
+        }
+    }
+
+    /// Sends a datagram, unless it could not be encoded.
+    pub(crate) fn send_encoded(
+        &self,
+        outside: &mut Outside,
+        datagram: Result<&[u8], TooLong>,
+        to: SocketAddr,
+    ) -> io::Result<()> {
+        self.send(outside, datagram.map_err(io::Error::other)?, to)
+    }
+
+    /// Sends those of the messages that are addressed to `to`, in as few datagrams as possible.
+    pub(crate) fn send_messages(
+        &self,
+        outside: &mut Outside,
+        buffer: &mut [u8],
+        to: NodeId,
+        messages: &[Message],
+    ) {
+        let mine = || messages.iter().filter(|message| message.to == to);
+        let route = self.enter(outside, "find a node", |state| {
+            let (address, stranger) = (state.addresses.find(to)?, state.addresses.stranger(to));
+            let is_old = state.old_nodes.contains(state.now(), to);
+            Some((address, stranger, is_old, state.long.is_busy(to)))
+        });
+        let Some((address, stranger, is_old, mut is_busy)) = route else {
+            mine().for_each(|message| self.not_sent(message, &"no known address of the receiver"));
+            return;
+        };
+        // A longer datagram may not arrive, and only the fragments of a message are confirmed.
+        let longest = match is_old {
+            true => self.max_datagram,
+            false => self.max_datagram.min(self.safe_datagram),
+        };
+        let Ok(mut frame) = Frame::new(&mut buffer[..longest], self.cluster, self.id, to) else {
+            return;
+        };
+        for message in mine() {
+            tracing::trace!(target: LOG, node = self.id.0, %message, "sending");
+            if let (Body::Introduction(_), Some(stranger)) = (&message.body, stranger) {
+                // It tells the members of another cluster that they have a wrong address.
+                self.send_whole(outside, message, stranger);
+            }
+            // Entries must not overtake the ones before them.
+            let follows = is_busy && is_bulk(message);
+            if !follows && frame.push(message).is_ok() {
+                continue;
+            }
+            self.flush(outside, &mut frame, address);
+            if !follows && frame.push(message).is_ok() {
+                continue;
+            }
+            if is_old && !follows && size_of(message) < MAX_DATAGRAM {
+                self.send_whole(outside, message, address);
+                continue;
+            }
+            is_busy = true;
+            let message = message.clone();
+            self.enter(outside, "queue a long message", |state| {
+                let now = state.now();
+                state.long.add(now, address, message);
+            });
+        }
+        self.flush(outside, &mut frame, address);
+    }
+
+    /// Sends the messages of the frame, and clears it.
+    pub(crate) fn flush(&self, outside: &mut Outside, frame: &mut Frame<'_>, to: SocketAddr) {
+        let messages = frame.messages() as u64;
+        if messages == 0 {
+            return;
+        }
+        match self.send(outside, frame.bytes(), to) {
+            Ok(()) => self.counts.sent.add(messages),
+            Err(error) => {
+                self.counts.not_sent.add(messages);
+                tracing::debug!(target: LOG, node = self.id.0, %to, messages, %error, "not sent");
+            }
+        }
+        frame.clear();
+    }
+
+    /// Sends a part of a long message. If the system refuses it, it counts as lost.
+    pub(crate) fn send_part(&self, outside: &mut Outside, part: &Part<'_>, (id, to): Source) {
+        with_buffer(self.max_datagram.max(LOOPBACK_DATAGRAM), |buffer| {
+            let encoded = part.encode(buffer, self.cluster, self.id, id);
+            if let Err(error) = self.send_encoded(outside, encoded, to) {
+                tracing::debug!(target: LOG, node = self.id.0, %to, %error, "part not sent");
+            }
+        });
+    }
+
+    /// Sends these parts of long messages, and further ones until it has sent `enough`.
+    pub(crate) fn send_packets(&self, outside: &mut Outside, mut packets: Packets, enough: usize) {
+        let mut sent = 0;
+        while !packets.is_empty() {
+            for (to, address, packet) in &packets {
+                self.send_part(outside, &packet.part(), (to.id(), *address));
+            }
+            sent += packets.len();
+            packets = self.enter(outside, "finish sending", |state| {
+                let now = state.now();
+                state.long.sent(now, sent < enough)
+            });
+        }
+    }
+
+    pub(crate) fn not_sent(&self, message: &Message, why: &dyn std::fmt::Display) {
+        self.counts.not_sent.add(1);
+        tracing::debug!(target: LOG, node = self.id.0, %message, %why, "not sent");
+    }
+
+    /// Sends an empty datagram to this socket, which wakes the receiver. It can be lost if the
+    /// buffer is full, but then another datagram wakes the receiver; or because of a firewall or a
+    /// changed address.
+    pub(crate) fn wake_receiver(&self) {
+        let mut to = self.local;
+        // A datagram cannot be sent to the unspecified address, but a socket that listens there
+        // receives datagrams to the loopback address.
+        match to.ip() {
+            IpAddr::V4(ip) if ip.is_unspecified() => to.set_ip(Ipv4Addr::LOCALHOST.into()),
+            IpAddr::V6(ip) if ip.is_unspecified() => to.set_ip(Ipv6Addr::LOCALHOST.into()),
+            _ => {}
+        }
+        let _ = self.socket.send(&[], to, None);
+    }
+}

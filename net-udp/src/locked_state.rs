@@ -1,0 +1,148 @@
+//! All that the threads of a transport share and change. One monitor guards it.
+//!
+//! The code of this folder runs **under the lock**, and so does that of the plain values in it:
+//! `peers::Addresses`, `authentication::Tickets` and `fragment::FragmentSender`. The lock is never
+//! held together with that of the node, or during a system call, a hash or a log message. `link`,
+//! `server` and `transport` run outside it, and enter it with `Link::enter`.
+
+pub(crate) mod long_messages;
+pub(crate) mod lookups;
+pub(crate) mod requests;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use biglock::Time;
+use biglock::lock::Guarded;
+use biglock::lock::sync::{CHECKED, JoinHandle};
+use biglock::raft::ProcessCheck;
+
+use crate::authentication::Tickets;
+use crate::compat::old_nodes::OldNodes;
+use crate::peers::Addresses;
+use long_messages::LongMessages;
+use lookups::Lookups;
+use requests::Requests;
+
+/// The maximum number of senders whose reply address is stored.
+const MAX_SENDERS: usize = 4096;
+
+/// The state of a transport.
+pub struct TransportState {
+    /// The handle that was started, and the threads that it has not joined.
+    pub(crate) started_by: Option<Arc<()>>,
+    pub(crate) threads: Vec<JoinHandle>,
+    pub(crate) stopping: bool,
+    /// The section that panicked.
+    pub(crate) broken: Option<&'static str>,
+    pub(crate) addresses: Addresses,
+    /// The own address that each sender has used, if the socket listens on several.
+    pub(crate) reply_addresses: BTreeMap<SocketAddr, IpAddr>,
+    /// Tickets and numbers of authenticated datagrams.
+    pub(crate) tickets: Tickets,
+    pub(crate) long: LongMessages,
+    pub(crate) old_nodes: OldNodes,
+    pub(crate) lookups: Lookups,
+    /// The latest question about a process, which replaces earlier ones, and its address.
+    pub(crate) process_check: Option<(SocketAddr, ProcessCheck)>,
+    pub(crate) requests: Requests,
+}
+
+/// The threads that wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WaiterKind {
+    /// It pauses after an error of the socket.
+    Receiver,
+    /// It waits for long messages, their timeouts, and the time of a lookup.
+    Sender,
+    /// It waits for a question.
+    ProcessChecks,
+}
+
+impl TransportState {
+    pub(crate) fn new(addresses: Addresses, tickets: Tickets, long: LongMessages) -> Self {
+        TransportState {
+            started_by: None,
+            threads: Vec::new(),
+            stopping: false,
+            broken: None,
+            addresses,
+            reply_addresses: BTreeMap::new(),
+            tickets,
+            long,
+            old_nodes: OldNodes::default(),
+            lookups: Lookups::default(),
+            process_check: None,
+            requests: Requests::default(),
+        }
+    }
+
+    /// From now on, the host names among the addresses are resolved, and no others.
+    pub(crate) fn schedule_host_names(&mut self) {
+        let names = self.addresses.host_names();
+        let resolved = &mut self.addresses.resolved;
+        resolved.retain(|name, _| names.contains(name));
+        self.lookups.set_hosts(names);
+    }
+
+    pub(crate) fn set_reply_address(&mut self, sender: SocketAddr, own: IpAddr) {
+        let known = &mut self.reply_addresses;
+        if known.insert(sender, own).is_none() && known.len() > MAX_SENDERS {
+            *known = BTreeMap::from([(sender, own)]);
+        }
+    }
+
+    /// Whether no long message is being sent, and no request waits for its reply.
+    pub fn is_idle(&self) -> bool {
+        self.long.is_idle() && self.requests.pending.is_empty()
+    }
+}
+
+/// A stop concerns every thread. All else that a thread waits for has a time, which may have
+/// passed, and the monitor wakes a thread that would sleep past it.
+impl Guarded for TransportState {
+    type Digest = bool;
+    type Audience = WaiterKind;
+
+    const AUDIENCES: &[WaiterKind] = &[
+        WaiterKind::Receiver,
+        WaiterKind::Sender,
+        WaiterKind::ProcessChecks,
+    ];
+
+    fn digest(&self) -> bool {
+        self.stopping
+    }
+
+    fn alarm(&self, audience: WaiterKind) -> Option<Time> {
+        match audience {
+            WaiterKind::Receiver => None,
+            WaiterKind::Sender => Some(self.long.alarm().min(self.lookups.due())),
+            WaiterKind::ProcessChecks => self.process_check.map(|_| Time::ZERO),
+        }
+    }
+
+    fn check(&self, was_stopping: &bool) -> Result<(), String> {
+        if *was_stopping && !self.stopping {
+            return Err("a stopped transport stays stopped".into());
+        }
+        if !CHECKED || self.broken.is_some() {
+            return Ok(());
+        }
+        Ok(self.long.check().and(self.addresses.check_limits())?)
+    }
+
+    fn give_up(&mut self, section: &'static str) {
+        self.stopping = true;
+        self.broken.get_or_insert(section);
+    }
+}
+
+impl fmt::Debug for TransportState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TransportState").finish_non_exhaustive()
+    }
+}

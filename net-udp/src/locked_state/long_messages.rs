@@ -1,0 +1,405 @@
+//! The queues of messages that are longer than a datagram. A plain value without a socket.
+//!
+//! Entries that follow a long message wait for it, because the follower needs them in order.
+//! Heartbeats, votes and replies do not: they leave as datagrams of their own.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem::take;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use biglock::raft::Body;
+use biglock::{Message, NodeId, Time};
+use bytes::Bytes;
+
+use crate::codec::{NO_NODE, Part, size_of};
+use crate::compat::old_nodes::OldNodes;
+use crate::fragment::{FragmentSender, Packet, SenderFactory};
+
+/// The number of bytes of waiting messages that are sent together.
+const TOGETHER: usize = 1 << 20;
+
+/// The number of datagrams that are taken from a queue at once.
+const AT_ONCE: usize = 16;
+
+/// A message is abandoned after this time without an ack. Raft and clients repeat what matters.
+const UNTIL_GIVEN_UP: Duration = Duration::from_secs(2);
+
+/// The maximum size of the replies that are being sent to clients, in bytes.
+const MAX_REPLIES: usize = 128 << 20;
+
+/// The number of clients whose queues are kept.
+const MAX_CLIENTS: usize = 256;
+
+/// A receiver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum To {
+    Node(NodeId),
+    Client(SocketAddr),
+}
+
+impl To {
+    /// The receiver that sent a datagram.
+    pub(crate) fn sender(id: NodeId, from: SocketAddr) -> To {
+        match id {
+            NO_NODE => To::Client(from),
+            id => To::Node(id),
+        }
+    }
+
+    pub(crate) fn id(self) -> NodeId {
+        match self {
+            To::Node(id) => id,
+            To::Client(_) => NO_NODE,
+        }
+    }
+}
+
+/// The long messages to all receivers.
+pub(crate) struct LongMessages {
+    to: BTreeMap<To, Queue>,
+    senders: SenderFactory,
+    /// Whether a thread sends datagrams now. Two at a time would reorder them.
+    sending: bool,
+    /// The result of [`due`](LongMessages::due) after the latest change. Every section reads it.
+    alarm: Time,
+    pub(crate) discarded: Discarded,
+}
+
+/// Messages and their encoding. They may be long, so they are freed without the lock.
+type Discarded = Vec<(Vec<Message>, Bytes)>;
+
+/// Datagrams to send. If there are any, the thread calls [`sent`](LongMessages::sent) afterwards.
+pub(crate) type Packets = Vec<(To, SocketAddr, Packet)>;
+
+/// The messages to one receiver.
+struct Queue {
+    address: SocketAddr,
+    sender: FragmentSender,
+    /// What is being sent.
+    content: Bytes,
+    /// Whether `sender` may have a datagram before its next timeout.
+    ready: bool,
+    /// The Raft messages that are being sent, and those that wait.
+    current: Vec<Message>,
+    waiting: VecDeque<Message>,
+    /// The number of the request whose reply is being sent to a client.
+    reply: Option<u64>,
+    used: Time,
+}
+
+/// What the thread "sender" does next, without the lock.
+pub(crate) enum Step {
+    Send(Packets),
+    /// Encode these messages, and begin to send them.
+    Begin(To, Vec<Message>),
+    /// Send these messages in datagrams as long as necessary.
+    SendWhole(SocketAddr, Vec<Message>),
+}
+
+/// Whether a message carries entries or a part of a snapshot, whose order matters.
+pub(crate) fn is_bulk(message: &Message) -> bool {
+    match message.body.request() {
+        Body::AppendEntries { entries, .. } => !entries.is_empty(),
+        Body::InstallSnapshot { chunk, .. } => !chunk.bytes.is_empty(),
+        _ => false,
+    }
+}
+
+impl LongMessages {
+    pub(crate) fn new(senders: SenderFactory) -> LongMessages {
+        LongMessages {
+            to: BTreeMap::new(),
+            senders,
+            sending: false,
+            alarm: Time::NEVER,
+            discarded: Vec::new(),
+        }
+    }
+
+    /// Whether messages to this node are being sent.
+    pub(crate) fn is_busy(&self, to: NodeId) -> bool {
+        self.to.get(&To::Node(to)).is_some_and(Queue::is_busy)
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        let is_idle = |queue: &Queue| !queue.is_busy() && queue.content.is_empty();
+        !self.sending && self.to.values().all(is_idle)
+    }
+
+    /// Adds a message to a node.
+    pub(crate) fn add(&mut self, now: Time, address: SocketAddr, message: Message) {
+        let queue = self.to.entry(To::Node(message.to));
+        let queue = queue.or_insert_with(|| Queue::new(self.senders.to(address), address, now));
+        if queue.address != address {
+            queue.end_current(&mut self.discarded);
+            (queue.address, queue.sender) = (address, self.senders.to(address));
+        }
+        queue.add(message, &mut self.discarded);
+        self.alarm = self.due();
+    }
+
+    /// Sends the reply to a client. `xid` is the number of its request. Returns false, and does
+    /// nothing, if too many replies are being sent.
+    pub(crate) fn reply(
+        &mut self,
+        now: Time,
+        address: SocketAddr,
+        xid: u64,
+        content: &Bytes,
+    ) -> bool {
+        let client = To::Client(address);
+        let replies = self.to.iter().filter(|(_, queue)| queue.reply.is_some());
+        let others = replies.filter(|(to, _)| **to != client);
+        let size: usize = others.map(|(_, queue)| queue.content.len()).sum();
+        if size + content.len() > MAX_REPLIES {
+            return false;
+        }
+        self.limit_clients();
+        let queue = self.to.entry(client);
+        let queue = queue.or_insert_with(|| Queue::new(self.senders.to(address), address, now));
+        queue.used = now;
+        if queue.reply != Some(xid) {
+            queue.end_current(&mut self.discarded);
+            queue.reply = Some(xid);
+            queue.begin(now, content);
+        }
+        self.alarm = self.due();
+        true
+    }
+
+    /// Begins to send the messages of a [`Step::Begin`], unless they were discarded meanwhile.
+    pub(crate) fn begin(&mut self, now: Time, to: To, content: &Bytes) -> Packets {
+        if let Some(queue) = self.to.get_mut(&to)
+            && !queue.current.is_empty()
+        {
+            queue.begin(now, content);
+        }
+        self.packets(now)
+    }
+
+    /// Handles a greeting reply or an ack. Also returns the number of Raft messages that have
+    /// arrived completely.
+    pub(crate) fn on_reply(&mut self, now: Time, to: To, reply: &Part<'_>) -> (Packets, usize) {
+        let mut arrived = 0;
+        if let Some(queue) = self.to.get_mut(&to) {
+            queue.ready = true;
+            if queue.sender.on_reply(now, reply) {
+                arrived = queue.current.len();
+                queue.end_current(&mut self.discarded);
+            }
+        }
+        (self.packets(now), arrived)
+    }
+
+    /// Lets the current messages to a node wait again, unless it has shown that it knows transfers.
+    /// Returns whether they do.
+    pub(crate) fn take_back(&mut self, node: NodeId) -> bool {
+        let queue = self.to.get_mut(&To::Node(node));
+        let Some(queue) = queue.filter(|queue| !queue.sender.is_known()) else {
+            return false;
+        };
+        for message in take(&mut queue.current).into_iter().rev() {
+            queue.waiting.push_front(message);
+        }
+        queue.end_current(&mut self.discarded);
+        queue.sender.abandon();
+        self.alarm = self.due();
+        true
+    }
+
+    pub(crate) fn next_step(&mut self, now: Time, old_nodes: &OldNodes) -> Step {
+        let Some((to, queue)) = self.to.iter_mut().find(|(_, queue)| queue.can_begin()) else {
+            return Step::Send(self.packets(now));
+        };
+        let step = if old_nodes.contains(now, to.id()) {
+            Step::SendWhole(queue.address, take(&mut queue.waiting).into())
+        } else {
+            queue.take_waiting();
+            Step::Begin(*to, queue.current.clone())
+        };
+        self.alarm = self.due();
+        step
+    }
+
+    /// The next datagrams, from all queues in turn, unless another thread sends.
+    fn packets(&mut self, now: Time) -> Packets {
+        let mut packets = Vec::new();
+        if !self.sending {
+            for (to, queue) in &mut self.to {
+                queue.give_up(now, &mut self.discarded);
+                let before = packets.len();
+                let next = std::iter::from_fn(|| queue.sender.poll(now)).take(AT_ONCE);
+                packets.extend(next.map(|packet| (*to, queue.address, packet)));
+                queue.ready = packets.len() - before == AT_ONCE;
+            }
+            self.sending = !packets.is_empty();
+        }
+        self.alarm = self.due();
+        packets
+    }
+
+    /// The thread has sent its datagrams. It gets the next ones if it `continues`.
+    pub(crate) fn sent(&mut self, now: Time, continues: bool) -> Packets {
+        self.sending = false;
+        if continues {
+            return self.packets(now);
+        }
+        self.alarm = self.due();
+        Vec::new()
+    }
+
+    /// From when on the thread "sender" has something to do.
+    pub(crate) fn due(&self) -> Time {
+        let due = |queue: &Queue| match queue.sender.due() {
+            _ if queue.can_begin() => Some(Time::ZERO),
+            _ if self.sending => None,
+            Some(_) if queue.ready => Some(Time::ZERO),
+            timeout => timeout,
+        };
+        let times = self.to.values().filter_map(due);
+        times.min().unwrap_or(Time::NEVER)
+    }
+
+    pub(crate) fn alarm(&self) -> Time {
+        self.alarm
+    }
+
+    pub(crate) fn check(&self) -> Result<(), &'static str> {
+        for queue in self.to.values() {
+            if queue.sender.is_busy() && queue.current.is_empty() && queue.reply.is_none() {
+                return Err("a queue sends only the current messages or the current reply");
+            }
+            if queue.sender.is_busy() == queue.content.is_empty() {
+                return Err("the content of a message is kept exactly while it is sent");
+            }
+        }
+        Ok(())
+    }
+
+    /// Forgets the client that was idle the longest, if there are too many.
+    fn limit_clients(&mut self) {
+        let clients = self.to.iter().filter(|(to, _)| matches!(to, To::Client(_)));
+        if clients.clone().count() >= MAX_CLIENTS {
+            let idle = clients.filter(|(_, queue)| !queue.sender.is_busy());
+            let oldest = idle.min_by_key(|(_, queue)| queue.used).map(|(to, _)| *to);
+            oldest.map(|to| self.to.remove(&to));
+        }
+    }
+}
+
+impl Queue {
+    fn new(sender: FragmentSender, address: SocketAddr, now: Time) -> Queue {
+        Queue {
+            address,
+            sender,
+            content: Bytes::new(),
+            ready: false,
+            current: Vec::new(),
+            waiting: VecDeque::new(),
+            reply: None,
+            used: now,
+        }
+    }
+
+    fn is_busy(&self) -> bool {
+        !self.current.is_empty() || !self.waiting.is_empty()
+    }
+
+    fn can_begin(&self) -> bool {
+        self.current.is_empty() && !self.waiting.is_empty()
+    }
+
+    fn begin(&mut self, now: Time, content: &Bytes) {
+        (self.content, self.ready) = (content.clone(), true);
+        self.sender.begin(now, content.clone());
+    }
+
+    /// Ends the transfer, so that a late ack for it cannot confirm the next messages.
+    fn end_current(&mut self, discarded: &mut Discarded) {
+        self.sender.cancel();
+        self.reply = None;
+        discarded.push((take(&mut self.current), take(&mut self.content)));
+    }
+
+    fn clear(&mut self, discarded: &mut Discarded) {
+        self.current.extend(self.waiting.drain(..));
+        self.end_current(discarded);
+    }
+
+    /// Adds a message, unless the earlier ones contain the same. The leader repeats what it
+    /// believes to be lost, but this queue repeats it anyway.
+    fn add(&mut self, message: Message, discarded: &mut Discarded) {
+        let all = || self.current.iter().chain(&self.waiting);
+        if all().any(|earlier| earlier.term < message.term) {
+            // Another leader, or another log.
+            self.clear(discarded);
+        } else if contains(all(), &message) {
+            return;
+        }
+        if let Some((first, _)) = entries(&message) {
+            // The leader went back: it repeats what follows, too.
+            let follows = |earlier: &mut Message| {
+                entries(earlier).is_some_and(|(earlier, _)| earlier >= first)
+            };
+            let mut waiting = Vec::from(take(&mut self.waiting));
+            discarded.push((waiting.extract_if(.., follows).collect(), Bytes::new()));
+            self.waiting = waiting.into();
+        }
+        self.waiting.push_back(message);
+    }
+
+    /// Moves waiting messages to the current ones, to be sent together.
+    fn take_waiting(&mut self) {
+        let mut size = 0;
+        while let Some(message) = self.waiting.front() {
+            size += size_of(message);
+            if size > TOGETHER && !self.current.is_empty() {
+                break;
+            }
+            self.current.extend(self.waiting.pop_front());
+        }
+    }
+
+    /// Abandons a message whose receiver is silent.
+    fn give_up(&mut self, now: Time, discarded: &mut Discarded) {
+        if self.sender.silence(now) >= UNTIL_GIVEN_UP {
+            self.sender.abandon();
+            self.clear(discarded);
+        }
+    }
+}
+
+/// The index before the first entry of a message, and that of the last.
+fn entries(message: &Message) -> Option<(u64, u64)> {
+    match message.body.request() {
+        Body::AppendEntries { prev, entries, .. } => {
+            Some((prev.index, prev.index + entries.len() as u64))
+        }
+        _ => None,
+    }
+}
+
+/// Whether earlier messages of the same term contain all entries of this one, or the same part of
+/// the same snapshot.
+fn contains<'a>(mut earlier: impl Iterator<Item = &'a Message>, message: &Message) -> bool {
+    if let Body::InstallSnapshot { chunk, .. } = message.body.request() {
+        return earlier.any(|earlier| match earlier.body.request() {
+            Body::InstallSnapshot { chunk: other, .. } => {
+                (other.last, other.offset) == (chunk.last, chunk.offset)
+                    && other.bytes.len() >= chunk.bytes.len()
+                    && other.head.is_some() == chunk.head.is_some()
+            }
+            _ => false,
+        });
+    }
+    let Some((mut reached, last)) = entries(message) else {
+        return false;
+    };
+    for (first, last) in earlier.filter_map(entries) {
+        if first <= reached {
+            reached = reached.max(last);
+        }
+    }
+    reached >= last
+}

@@ -1,0 +1,257 @@
+//! Processes the requests of [clients](crate::Client), and status requests.
+//!
+//! The receiver thread proposes a request and continues. The thread that obtains the result sends
+//! the reply. If a request arrives again while it is being processed, it is the *pending duplicate*
+//! of lecture 2, and is dropped, because the first copy will be answered. A copy that arrives later
+//! is proposed again, and the client's session shows that the command has already run.
+
+mod outcomes;
+mod reply;
+#[cfg(test)]
+mod tests;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use biglock::node::{Decided, Reply, Served, SnapshotTaken};
+use biglock::raft::{Change, ChangeRefused, Payload};
+use biglock::{Inbox, NoLeader, NodeId, Outside, ProposeError, SessionRequest, Time};
+use bytes::Bytes;
+
+use crate::codec::{
+    self, AnyAsk, ClientRequest, Details, Outcome, Refused, Report, STATUS_DATAGRAM,
+};
+use crate::compat::log_targets::RECEIVER;
+use crate::link::Link;
+use outcomes::{change_failed, not_leader, propose_failed, read_failed, transfer_failed};
+use reply::OpenRequest;
+
+/// The maximum number of pending requests. Further ones are answered with [`Outcome::Busy`].
+const MAX_PENDING: usize = 65_536;
+
+/// Reads the state machine for a client; see [`with_reader`](crate::UdpTransport::with_reader).
+pub(crate) type Reader = Arc<dyn Fn(&[u8]) -> Bytes + Send + Sync>;
+
+/// If an operation has started, the node causes its reply later. Otherwise, the outcome to send.
+type Started = Result<(), Outcome>;
+
+/// The part of the receiver thread that serves clients.
+pub(crate) struct Server {
+    link: Arc<Link>,
+    inbox: Inbox,
+    reader: Option<Reader>,
+    /// Session requests that are to be proposed together.
+    batch: Vec<(SessionRequest, OpenRequest)>,
+}
+
+impl Server {
+    pub(crate) fn new(link: Arc<Link>, inbox: Inbox, reader: Option<Reader>) -> Server {
+        Server {
+            link,
+            inbox,
+            reader,
+            batch: Vec::new(),
+        }
+    }
+
+    /// Starts to process a request, without blocking. A session request is only added to the batch
+    /// for [`propose`](Server::propose).
+    pub(crate) fn handle(
+        &mut self,
+        outside: &mut Outside,
+        ClientRequest { client, xid, ask }: ClientRequest<AnyAsk>,
+        from: SocketAddr,
+        long_reply: bool,
+    ) {
+        self.link.counts.client_requests.add(1);
+        let id = (client, xid);
+        let (is_full, is_new) = self.link.enter(outside, "begin a request", |state| {
+            let pending = &mut state.requests.pending;
+            (pending.len() >= MAX_PENDING, pending.insert(id))
+        });
+        if !is_new {
+            return;
+        }
+        let open = OpenRequest {
+            link: self.link.clone(),
+            id,
+            from,
+            long_reply,
+        };
+        let started = match ask {
+            _ if is_full => Err(Outcome::Busy),
+            AnyAsk::Session(request) => return self.batch.push((request, open)),
+            AnyAsk::Read(question) => match self.reader.clone() {
+                Some(read) => self.read(outside, &open, move || Outcome::Value(read(&question))),
+                None => Err(Outcome::Refused(Refused::NoReads)),
+            },
+            AnyAsk::Members => {
+                let (leader, members) = (self.inbox.status(outside).leader, Default::default());
+                self.read(outside, &open, move || Outcome::Members { members, leader })
+            }
+            AnyAsk::Change(change) => self.change(outside, &open, &change, false),
+            AnyAsk::ForceChange(change) => self.change(outside, &open, &change, true),
+            AnyAsk::Move { id, address } => {
+                let (node, caller) = (self.inbox.node(), open.responder(changed));
+                let started = node.move_member(outside, id, &address, caller);
+                started.map_err(|why| self.change_failed(outside, why))
+            }
+            AnyAsk::Transfer(to) => Err(self.transfer(outside, &open, to, false)),
+            AnyAsk::ForceTransfer(to) => Err(self.transfer(outside, &open, to, true)),
+            AnyAsk::Snapshot => {
+                let taken = |last: SnapshotTaken| last.map_or(not_leader(None), Outcome::Snapshot);
+                let started = self.inbox.node().snapshot(outside, open.responder(taken));
+                started.map_err(|_| not_leader(None))
+            }
+        };
+        if let Err(outcome) = started {
+            self.reply_now(outside, &open, outcome);
+        }
+    }
+
+    /// Proposes the batch, in one critical section unless a request is refused.
+    pub(crate) fn propose(&mut self, outside: &mut Outside) {
+        let mut rest = self.batch.as_slice();
+        while !rest.is_empty() {
+            let proposals = rest.iter().map(|(request, open)| {
+                let payload = Payload::Session(request.clone().into());
+                (payload, open.responder(applied))
+            });
+            // They are allocated before the node takes its lock.
+            let proposals: Vec<_> = proposals.collect();
+            let (accepted, proposed) = self.inbox.node().propose(outside, proposals);
+            let Err(why) = proposed else { break };
+            // A command that is too large does not affect the others. Any other reason applies to
+            // all.
+            let refused = match why {
+                ProposeError::TooLarge { .. } => &rest[accepted..=accepted],
+                _ => &rest[accepted..],
+            };
+            for (_, open) in refused {
+                self.reply_now(outside, open, propose_failed(&why));
+            }
+            rest = &rest[accepted + refused.len()..];
+        }
+        self.batch.clear();
+    }
+
+    /// Replies with the result of `answer`, once this node has applied everything that is committed
+    /// now.
+    fn read(
+        &self,
+        outside: &mut Outside,
+        open: &OpenRequest,
+        answer: impl FnOnce() -> Outcome + Send + 'static,
+    ) -> Started {
+        let caller = open.responder(move |served: Served| match served {
+            Ok(()) => answer(),
+            Err(why) => read_failed(&why),
+        });
+        let started = self.inbox.node().read(outside, caller);
+        started.map_err(|why| read_failed(&why))
+    }
+
+    fn change(
+        &self,
+        outside: &mut Outside,
+        open: &OpenRequest,
+        change: &Change,
+        force: bool,
+    ) -> Started {
+        let (node, caller) = (self.inbox.node(), open.responder(changed));
+        let started = if force {
+            node.force_change(outside, change, caller)
+        } else {
+            let (asked, _) = self.first_copy(outside, open);
+            node.guarded_change(outside, change, asked, caller)
+        };
+        started.map_err(|why| self.change_failed(outside, why))
+    }
+
+    fn change_failed(&self, outside: &mut Outside, why: ChangeRefused) -> Outcome {
+        change_failed(why, || self.inbox.status(outside).leader)
+    }
+
+    /// Starts a transfer, and returns [`Outcome::Busy`]. The client repeats the request, and finds
+    /// that `to` is the leader, or starts another attempt. A forced transfer has only one: the
+    /// target may be down, and each attempt stops all writes.
+    fn transfer(
+        &self,
+        outside: &mut Outside,
+        open: &OpenRequest,
+        to: NodeId,
+        force: bool,
+    ) -> Outcome {
+        let (node, status) = (self.inbox.node(), self.inbox.status(outside));
+        if status.leader == Some(to) {
+            return Outcome::Leads(to);
+        }
+        let begun = match force && status.leader == Some(status.id) {
+            true if self.first_copy(outside, open).1 => node.force_transfer(outside, to),
+            true if status.transferring_to.is_some() => return Outcome::Busy,
+            true => return Outcome::Refused(Refused::NotTransferred(to)),
+            false => node.begin_transfer(outside, to),
+        };
+        begun.map_or_else(|why| transfer_failed(why, status.leader), |_| Outcome::Busy)
+    }
+
+    /// When the first copy of this request was processed, and whether this is the first one.
+    fn first_copy(&self, outside: &mut Outside, open: &OpenRequest) -> (Time, bool) {
+        let now = self.inbox.node().monitor().clock().now();
+        let earlier = self.link.enter(outside, "record a change", |state| {
+            state.requests.record_change(open.id, now)
+        });
+        (earlier.unwrap_or(now), earlier.is_none())
+    }
+
+    /// Replies to a request that started nothing. If the node knows no leader because it was
+    /// removed, the client learns that.
+    fn reply_now(&self, outside: &mut Outside, open: &OpenRequest, mut outcome: Outcome) {
+        // A client without long replies is of release 0.1.0, and cannot decode the other answer.
+        if outcome == not_leader(None)
+            && open.long_reply
+            && self.inbox.status(outside).no_leader == Some(NoLeader::Removed)
+        {
+            outcome = Outcome::Refused(Refused::Removed);
+        }
+        open.reply(outside, outcome);
+    }
+
+    /// Answers a status request. The answer is not longer than the request.
+    pub(crate) fn report(&self, outside: &mut Outside, request: &[u8], asker: SocketAddr) {
+        let (link, buffer) = (&*self.link, &mut [0; STATUS_DATAGRAM]);
+        link.counts.status_requests.add(1);
+        let status = self.inbox.status(outside);
+        let (encoded, what) = if codec::asks_for_details(request) {
+            let (status, metrics) = (status.details, self.inbox.node().metrics(outside));
+            let details = Details { status, metrics };
+            let encoded = codec::encode_details(buffer, link.cluster, link.id, &details);
+            (encoded, "status details")
+        } else {
+            let threads = self.inbox.threads().into_iter();
+            let threads = threads.map(|of| format!("{} {}", of.thread, of.activity));
+            let report = Report::new(status, link.counts.snapshot(), threads);
+            let encode = match link.keys {
+                Some(_) => codec::encode_authenticated_report,
+                None => codec::encode_report,
+            };
+            (encode(buffer, link.cluster, &report), "status")
+        };
+        if let Err(error) = link.send_encoded(outside, encoded, asker) {
+            tracing::debug!(target: RECEIVER, node = link.id.0, %asker, %error, "{what} not sent");
+        }
+    }
+}
+
+/// The outcome of a session request.
+fn applied(decided: Decided) -> Outcome {
+    match decided {
+        Ok(Reply::Session(reply)) => Outcome::Session(reply),
+        Ok(_) | Err(_) => Outcome::Undecided,
+    }
+}
+
+/// The outcome of a change of the members.
+fn changed(decided: Decided) -> Outcome {
+    decided.map_or(Outcome::Undecided, |_| Outcome::Changed)
+}

@@ -1,0 +1,90 @@
+use std::collections::BTreeSet;
+use std::net::UdpSocket;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use biglock::{Clock, Config, MemoryStorage, Message, Node, Transport, TransportError};
+
+use super::*;
+use crate::{UdpConfig, UdpTransport};
+
+/// A transport that sends nothing, and makes its inbox available to the test.
+struct Nowhere(Arc<Mutex<Option<Inbox>>>);
+
+impl Transport for Nowhere {
+    fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
+        *self.0.lock().unwrap() = Some(inbox);
+        Ok(())
+    }
+
+    fn send(&self, _: &Outside, _: &[Message]) {}
+
+    fn max_payload(&self) -> usize {
+        2000
+    }
+
+    fn stop(&self, _: &Outside) {
+        *self.0.lock().unwrap() = None;
+    }
+}
+
+fn pending<R>(link: &Link, body: impl FnOnce(&mut BTreeSet<(u64, u64)>) -> R) -> R {
+    let outside = &mut Outside::caller();
+    link.enter(outside, "test", |state| body(&mut state.requests.pending))
+}
+
+#[test]
+fn pending_requests_are_limited_and_each_is_answered_once() {
+    let mut config = Config::new(1, [1, 2]);
+    config.clock = Clock::manual();
+    let slot = Arc::new(Mutex::new(None));
+    let nowhere = Nowhere(slot.clone());
+    let node = Node::start(config, MemoryStorage::new(), nowhere, ()).unwrap();
+    let inbox = slot.lock().unwrap().clone().unwrap();
+
+    let loopback = || "127.0.0.1:0".parse().unwrap();
+    let transport = UdpTransport::bind(UdpConfig::new(NodeId(1), 1, loopback())).unwrap();
+    let link = transport.link;
+    let mut server = Server::new(link.clone(), inbox, None);
+    let client = UdpSocket::bind(loopback()).unwrap();
+    client
+        .set_read_timeout(Some(Duration::from_secs(20)))
+        .unwrap();
+    let at = client.local_addr().unwrap();
+    let mut outside = Outside::claim("test");
+    let mut handle = |client, xid| {
+        let ask = AnyAsk::Transfer(NodeId(2));
+        let request = ClientRequest { client, xid, ask };
+        server.handle(&mut outside, request, at, false);
+        assert!(
+            server.batch.is_empty(),
+            "a transfer is not a session request"
+        );
+    };
+    let receive = || {
+        let mut buffer = [0; 2000];
+        let length = client.recv(&mut buffer).unwrap();
+        let (_, reply) = codec::decode_client_reply(&buffer[..length], 1).unwrap();
+        (reply.xid, reply.outcome)
+    };
+    // A pending request is neither processed again nor answered.
+    pending(&link, |all| all.insert((7, 1)));
+    handle(7, 1);
+    // The same number of another client is another request. This one is answered immediately, and
+    // then no longer pending.
+    handle(8, 1);
+    handle(8, 2);
+    let no_leader = || Outcome::NotLeader { leader: None };
+    assert_eq!([receive(), receive()], [(1, no_leader()), (2, no_leader())]);
+    assert_eq!(pending(&link, |all| all.len()), 1);
+
+    pending(&link, |all| {
+        all.extend((0..MAX_PENDING as u64).map(|xid| (9, xid)))
+    });
+    handle(8, 3);
+    assert_eq!(receive(), (3, Outcome::Busy));
+    pending(&link, |all| all.retain(|(client, _)| *client != 9));
+    handle(8, 4);
+    assert_eq!(receive(), (4, no_leader()));
+    node.shutdown().unwrap();
+}
