@@ -46,6 +46,8 @@ mod section_7_install_snapshot;
 mod section_7_snapshots;
 #[path = "paper/clients.rs"]
 mod section_8_clients;
+#[path = "paper/sessions.rs"]
+mod section_8_sessions;
 #[path = "paper/snapshot_replies.rs"]
 mod snapshot_replies;
 #[path = "paper/state_version.rs"]

@@ -5,15 +5,14 @@
 //! counts only when it is durable. A finished write identifies the end of the log by index **and
 //! term**.
 
-use std::collections::VecDeque;
+pub(super) mod state;
+
 use std::mem::discriminant;
+use std::time::Duration;
 
-use super::{Batch, Body, HardState, Message, NodeId, Position, Raft, Suffix, Term};
-
-/// The number of a change to the persistent state. The loaded state has 0, and each change has the
-/// next number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
-pub struct WriteId(pub u64);
+use self::state::{Outgoing, Writing};
+use super::{Batch, Body, HardState, Message, NodeId, Raft, Role, Suffix, Term, WriteId};
+use crate::Time;
 
 /// A write for the storage.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -23,92 +22,6 @@ pub struct Write {
     pub id: WriteId,
     /// The data to write.
     pub batch: Batch,
-}
-
-/// A message, and the write that must be durable before it is sent.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Outgoing {
-    pub(super) relies_on: WriteId,
-    pub(super) message: Message,
-}
-
-/// The write in progress.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Writing {
-    pub(super) id: WriteId,
-    /// The end of the log that the write makes durable. The term is needed because a different
-    /// entry may have replaced that index when the write finishes.
-    end: Position,
-    /// The length of the snapshot data in the write, in bytes.
-    pub(super) snapshot: usize,
-}
-
-/// Which parts of the persistent state are durable.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
-pub(super) struct Durability {
-    /// The latest change.
-    latest: WriteId,
-    /// The latest change to the term or the vote.
-    hard_state: WriteId,
-    /// The latest change that is durable.
-    durable: WriteId,
-    /// The write in progress.
-    pub(super) writing: Option<Writing>,
-    /// The index of the first entry that is not in any write yet.
-    unwritten: Option<u64>,
-    /// The change that installed the latest snapshot.
-    snapshot: WriteId,
-    /// Whether the latest snapshot is not in any write yet.
-    snapshot_unwritten: bool,
-    /// The index up to which the current log is durable.
-    pub(super) log: u64,
-    pub(super) outbox: VecDeque<Outgoing>,
-}
-
-impl Durability {
-    pub(super) fn loaded(last: u64) -> Durability {
-        Durability {
-            log: last,
-            ..Durability::default()
-        }
-    }
-
-    fn add_change(&mut self) {
-        self.latest.0 += 1;
-    }
-
-    /// Records a change to the term or the vote.
-    pub(super) fn hard_state_changed(&mut self) {
-        self.add_change();
-        self.hard_state = self.latest;
-    }
-
-    /// Records that the log changed from `index` on.
-    pub(super) fn log_changed(&mut self, index: u64) {
-        self.add_change();
-        let first = self.unwritten.map_or(index, |first| first.min(index));
-        self.unwritten = Some(first);
-        self.log = self.log.min(index - 1);
-    }
-
-    /// Records that the whole log was replaced by one that begins at `index`.
-    pub(super) fn log_replaced(&mut self, index: u64) {
-        self.add_change();
-        self.unwritten = Some(index);
-        self.log = 0;
-    }
-
-    /// Records that the folder needs a new copy of the registry.
-    pub(super) fn registry_changed(&mut self) {
-        self.add_change();
-    }
-
-    /// Records a new snapshot.
-    pub(super) fn snapshot_changed(&mut self) {
-        self.add_change();
-        self.snapshot = self.latest;
-        self.snapshot_unwritten = true;
-    }
 }
 
 impl Raft {
@@ -123,13 +36,13 @@ impl Raft {
         let end = self.log.last();
         let id = durability.latest;
         let snapshot = std::mem::take(&mut durability.snapshot_unwritten);
-        let data = self.snapshot.as_ref().filter(|_| snapshot);
+        let data = self.snapshots.latest.as_ref().filter(|_| snapshot);
         durability.writing = Some(Writing {
             id,
             end,
             snapshot: data.map_or(0, |snapshot| snapshot.data.len()),
         });
-        let held = self.snapshot.as_ref().map_or(0, |s| s.last.index);
+        let held = self.snapshots.last().index;
         let log = durability.unwritten.take().map(|first| {
             // The snapshot covers the entries before this index.
             let first = first.max(held + 1);
@@ -137,8 +50,8 @@ impl Raft {
             Suffix { first, entries }
         });
         let mut batch = Batch::new(self.hard_state());
-        batch.snapshot = self.snapshot.clone().filter(|_| snapshot);
-        batch.snapshot_length = self.stored_length().filter(|_| snapshot);
+        batch.snapshot = data.cloned();
+        batch.snapshot_length = self.snapshots.stored_length.filter(|_| snapshot);
         batch.keep_from = self.keep_from().filter(|_| snapshot);
         batch.log = log;
         batch.registry = self.identities.take_unwritten();
@@ -146,11 +59,11 @@ impl Raft {
     }
 
     /// The size of the entries in the write in progress, in bytes.
-    pub(super) fn bytes_in_write(&self) -> usize {
+    #[doc(hidden)]
+    pub fn bytes_being_written(&self) -> u64 {
         let (durable, writing) = (self.durability.log, self.durability.writing);
-        writing.map_or(0, |writing| {
-            self.log.bytes_between(durable, writing.end.index)
-        })
+        let end = writing.map(|writing| writing.end.index);
+        end.map_or(0, |end| self.log.bytes_between(durable, end) as u64)
     }
 
     /// Records that the write returned by [`take_write`](Raft::take_write) is durable.
@@ -191,11 +104,13 @@ impl Raft {
     }
 
     /// The number of the latest change to the persistent state.
+    #[doc(hidden)]
     pub fn latest_write(&self) -> WriteId {
         self.durability.latest
     }
 
     /// The number of the latest change that is durable.
+    #[doc(hidden)]
     pub fn durable_write(&self) -> WriteId {
         self.durability.durable
     }
@@ -206,16 +121,19 @@ impl Raft {
     }
 
     /// Whether the current term and vote are durable.
+    #[doc(hidden)]
     pub fn is_hard_state_durable(&self) -> bool {
         self.durability.hard_state <= self.durability.durable
     }
 
     /// The change that installed the latest snapshot.
+    #[doc(hidden)]
     pub fn snapshot_write(&self) -> WriteId {
         self.durability.snapshot
     }
 
     /// Whether a write is in progress.
+    #[doc(hidden)]
     pub fn is_writing(&self) -> bool {
         self.durability.writing.is_some()
     }
@@ -241,12 +159,10 @@ impl Raft {
             // A new term invalidates queued messages of earlier terms, and the partial snapshot of
             // an earlier leader.
             self.durability.outbox.clear();
-            self.incoming = None;
-            if let Some(stored) = &mut self.stored {
-                stored.term_changed();
-            }
+            self.snapshots.end_transfers();
             if let Some(disk) = &mut self.disk_log {
-                disk.term_changed();
+                disk.to_read.clear();
+                disk.reading.clear();
             }
         }
         self.hard_state = new;
@@ -275,4 +191,28 @@ impl Raft {
         }
         outbox.push_back(Outgoing { relies_on, message });
     }
+
+    /// Whether a write has taken so long that another node should lead. Heartbeats do not need the
+    /// disk, so the followers cannot detect this.
+    pub(super) fn disk_is_stuck(&mut self, now: Time) -> bool {
+        let writing = self.durability.writing;
+        // A storage without files for snapshots writes each one in a batch.
+        let snapshot = writing.map_or(0, |writing| writing.snapshot as u64);
+        let patience = self.settings.patience() + time_for(snapshot + self.bytes_being_written());
+        let Role::Leader(leading) = &mut self.role else {
+            return false;
+        };
+        leading.disk = writing.map(|writing| match leading.disk {
+            Some((id, since)) if id == writing.id => (id, since),
+            _ => (writing.id, now),
+        });
+        leading
+            .disk
+            .is_some_and(|(_, since)| now >= since + patience)
+    }
+}
+
+/// How long a disk may take for this many bytes: it writes at least 10 MB per second.
+fn time_for(bytes: u64) -> Duration {
+    Duration::from_millis(bytes / 10_000)
 }

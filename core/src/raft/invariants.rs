@@ -1,7 +1,7 @@
 //! Invariants that are checked whenever a critical section ends or waits. A violation stops the
 //! node.
 
-use super::{HardState, NodeId, ProgressState, Raft, Role};
+use super::{HardState, ProgressState, Raft, Role};
 
 macro_rules! require {
     ($holds:expr, $($sentence:tt)+) => {
@@ -27,6 +27,7 @@ pub struct Before {
     pub applied: u64,
 }
 
+#[doc(hidden)]
 impl Raft {
     /// The state with which the next critical section begins.
     pub fn before(&self) -> Before {
@@ -87,11 +88,9 @@ impl Raft {
             self.durable_write() <= self.latest_write(),
             "the latest durable change is not after the latest change"
         );
+        let mut queued = self.durability.outbox.iter();
         require!(
-            self.durability
-                .outbox
-                .iter()
-                .all(|out| out.relies_on <= self.latest_write() && out.message.term <= self.term()),
+            queued.all(|it| it.relies_on <= self.latest_write() && it.message.term <= self.term()),
             "no queued message relies on a later change or has a later term"
         );
         Ok(())
@@ -127,18 +126,14 @@ impl Raft {
                     voted_for == Some(me),
                     "a leader of {term} voted for itself in it, not for {voted_for:?}"
                 );
-                let others = self.members().ids().filter(|&id| id != me);
                 require!(
-                    others
-                        .into_iter()
-                        .all(|id| leading.followers.contains_key(&id))
+                    self.peers().all(|id| leading.followers.contains_key(&id))
                         && !leading.followers.contains_key(&me),
                     "a leader replicates to all other members"
                 );
+                let first = self.log.term_at(leading.noop_index);
                 require!(
-                    self.log
-                        .term_at(leading.noop_index)
-                        .is_none_or(|of| of == term),
+                    first.is_none_or(|of| of == term),
                     "a leader's term begins with an entry of its own"
                 );
                 for (id, follower) in &leading.followers {
@@ -158,10 +153,7 @@ impl Raft {
         }
         if let Some(tally) = self.role.tally() {
             require!(
-                tally
-                    .granted
-                    .iter()
-                    .all(|id: &NodeId| !tally.refused.contains_key(id)),
+                tally.refused.keys().all(|id| !tally.granted.contains(id)),
                 "no voter both grants and refuses"
             );
         }
@@ -178,28 +170,17 @@ impl Raft {
             self.durability.log <= last.index,
             "the durable index is within the log"
         );
+        let (removed, covered) = (self.log.before().index, self.snapshots.last().index);
         require!(
-            self.disk_log.is_some()
-                || self.log.before() == Default::default()
-                || self
-                    .snapshot
-                    .as_ref()
-                    .is_some_and(|snapshot| snapshot.last.index >= self.log.before().index),
+            self.disk_log.is_some() || removed <= covered,
             "the snapshot covers all entries removed from the log"
         );
         require!(
-            self.disk_log.is_none()
-                || self.log.before().index < self.applied.max(1)
-                || self
-                    .snapshot
-                    .as_ref()
-                    .is_some_and(|s| s.last.index >= self.log.before().index),
+            self.disk_log.is_none() || removed < self.applied || removed <= covered,
             "only applied entries leave the memory"
         );
         require!(
-            self.snapshot
-                .as_ref()
-                .is_none_or(|snapshot| snapshot.last.index <= self.commit),
+            covered <= self.commit,
             "a snapshot covers only committed entries"
         );
         require!(

@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Chunk, Entries, ExpectedIdentity, Introduction, NodeId, Position, Term, registration};
+use super::{Chunk, Entries, ExpectedIdentity, Introduction, NodeId, Position, Term};
 use crate::Time;
 
 /// A message from one node to another. All messages are one-way. A reply is a separate message. The
@@ -27,6 +27,12 @@ pub struct Message {
 }
 
 /// The content of a message.
+///
+/// A node that knows its cluster wraps requests and replies in [`Body::Addressed`]. A transport
+/// that treats kinds of messages differently matches on [`Body::inner`].
+///
+/// This enum gets no further variants, so a `match` on it stays complete. The protocol grows by
+/// [state versions](crate::raft::StateVersion#how-the-protocol-grows).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Body {
     /// Asks whether the receiver would vote for the sender in the next term (dissertation, 9.6).
@@ -98,7 +104,8 @@ pub enum Body {
     TimeoutNow,
     /// Asks the leader for a read index (dissertation, 6.4).
     ReadIndex {
-        /// The number of the read. Later reads of the same node have higher numbers.
+        /// The number of the read. Later reads of the same node have higher numbers. The highest
+        /// numbers are [questions of a leader](crate::raft::StateVersion#how-the-protocol-grows).
         read: u64,
     },
     /// The answer to [`Body::ReadIndex`].
@@ -131,8 +138,8 @@ pub enum Body {
 pub struct HeartbeatRound {
     /// The number of the round, unique within the term.
     pub round: u64,
-    /// When this message was sent, by the leader's clock. The reply returns it; if the leader relies
-    /// on a promise that ends with a restart of the follower, the highest bit is set.
+    /// When this message was sent, by the leader's clock. The reply returns it; if the leader
+    /// relies on a promise that ends with a restart of the follower, the highest bit is set.
     pub sent: Time,
 }
 
@@ -180,44 +187,28 @@ impl Body {
         }
     }
 
-    /// The content without an address.
-    pub fn request(&self) -> &Body {
+    /// The request or reply within [`Body::Addressed`]. Any other body is its own inner message.
+    ///
+    /// ```
+    /// use biglock::raft::{Body, ClusterId, ExpectedIdentity};
+    ///
+    /// let to = ExpectedIdentity { cluster: Some(ClusterId(7)), folder: None };
+    /// let addressed = Body::Addressed { to, request: Box::new(Body::TimeoutNow) };
+    /// assert_eq!(addressed.inner(), &Body::TimeoutNow);
+    /// assert_eq!(Body::TimeoutNow.inner(), &Body::TimeoutNow);
+    /// ```
+    pub fn inner(&self) -> &Body {
         match self {
             Body::Addressed { request, .. } => request,
             body => body,
         }
     }
 
-    /// As [`request`](Body::request), to change it.
-    pub fn request_mut(&mut self) -> &mut Body {
+    /// As [`inner`](Body::inner), to change it.
+    pub fn inner_mut(&mut self) -> &mut Body {
         match self {
             Body::Addressed { request, .. } => request,
             body => body,
-        }
-    }
-
-    /// Whether this answers a request, with or without an address.
-    pub(super) fn is_reply(&self) -> bool {
-        matches!(
-            self.request(),
-            Body::PreVoteReply { .. }
-                | Body::VoteReply { .. }
-                | Body::AppendReply { .. }
-                | Body::SnapshotReply { .. }
-                | Body::ReadIndexReply { .. }
-        )
-    }
-
-    /// Whether this is a request that only a certain data folder may answer.
-    pub(super) fn needs_address(&self) -> bool {
-        match self {
-            Body::PreVote { .. }
-            | Body::RequestVote { .. }
-            | Body::AppendEntries { .. }
-            | Body::InstallSnapshot { .. }
-            | Body::TimeoutNow => true,
-            Body::ReadIndex { read } => *read != registration::QUESTION,
-            _ => false,
         }
     }
 }
@@ -225,7 +216,7 @@ impl Body {
 impl fmt::Display for Message {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} of {} to {}", self.body.name(), self.term, self.to)?;
-        match self.body.request() {
+        match self.body.inner() {
             Body::PreVoteReply { answer, .. } | Body::VoteReply { answer } => {
                 write!(f, ": {answer}")
             }

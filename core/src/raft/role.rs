@@ -5,11 +5,11 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::read::Reads;
-use super::registration::Registration;
-use super::state_version::Upgrade;
-use super::transfer::Transfer;
-use super::{HeartbeatRound, NodeId, Progress, Tally};
+use super::client::read::state::Reads;
+use super::election::state::Transfer;
+use super::identity::state::Registration;
+use super::upgrade::state::Negotiation;
+use super::{HeartbeatRound, NodeId, Progress, Tally, WriteId};
 use crate::Time;
 
 /// A node's role (figure 4). Each variant holds the data that only this role uses.
@@ -86,9 +86,9 @@ pub struct LeaderState {
     /// The log time at which the term began, and this node's time at that moment.
     pub(super) log_clock: (Time, Time),
     /// The write in progress at the last heartbeat, and when it was first seen.
-    pub(super) disk: Option<(super::WriteId, Time)>,
+    pub(super) disk: Option<(WriteId, Time)>,
     /// Whether and how far the leader raises the version of the replicated state.
-    pub(super) upgrade: Option<Upgrade>,
+    pub(super) upgrade: Option<Negotiation>,
     /// The data folders that the leader registers.
     pub(super) registration: Registration,
 }
@@ -144,6 +144,33 @@ impl Role {
     pub fn leading(&self) -> Option<&LeaderState> {
         match self {
             Role::Leader(leading) => Some(leading),
+            _ => None,
+        }
+    }
+
+    /// The follower's state, if this is a follower.
+    pub(super) fn following(&self) -> Option<&FollowerState> {
+        match self {
+            Role::Follower(following) => Some(following),
+            _ => None,
+        }
+    }
+
+    /// The leader that this node follows.
+    pub(super) fn followed(&self) -> Option<NodeId> {
+        self.following()?.leader
+    }
+
+    /// The progress of each follower. Empty unless this is a leader.
+    pub(super) fn followers(&self) -> impl Iterator<Item = (NodeId, &Progress)> {
+        let followers = self.leading().into_iter().flat_map(|it| &it.followers);
+        followers.map(|(&id, follower)| (id, follower))
+    }
+
+    /// The progress of this follower, if this is its leader.
+    pub(super) fn follower_mut(&mut self, id: NodeId) -> Option<&mut Progress> {
+        match self {
+            Role::Leader(leading) => leading.followers.get_mut(&id),
             _ => None,
         }
     }

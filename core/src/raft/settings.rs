@@ -66,8 +66,8 @@ impl Settings {
         }
     }
 
-    /// The maximum length of a command, in bytes, unless [long messages](super::LongMessages) are
-    /// in force. It must fit into one message together with the overhead of an entry, and of a
+    /// The maximum length of a command, in bytes, unless [long messages](crate::raft::LongMessages)
+    /// are in force. It must fit into one message together with the overhead of an entry, and of a
     /// session request.
     pub fn max_command(&self) -> usize {
         self.max_payload.saturating_sub(Entry::OVERHEAD + 48)

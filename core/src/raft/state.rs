@@ -1,82 +1,23 @@
 //! The state of a Raft server (figure 2), message dispatch, and changes of term, role and log.
 
-use std::fmt;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use super::disk_log::DiskLog;
-use super::durability::Durability;
-use super::identity::Identities;
-use super::leader_process::LeaderProcess;
-use super::log::Discarded;
-use super::snapshot::Incoming;
-use super::stored_snapshot::StoredSnapshots;
+use super::client::read::state::OwnReads;
+use super::durability::state::Durability;
+use super::election::state::PreVote;
+use super::failure_detector::state::FailureDetector;
+use super::identity::state::Identities;
+use super::lease::state::Promise;
+use super::log::disk::state::DiskLog;
+use super::membership::state::Membership;
+use super::snapshot::state::Snapshots;
+use super::transient::Transient;
+use super::upgrade::state::{Upgrades, VERSION};
 use super::{
-    Body, FollowerState, Log, LongMessages, Members, Message, Payload, Role, Settings, Snapshot,
-    Stored, VoteResult,
+    Body, Entries, FollowerState, HardState, Log, Message, NodeId, Role, Settings, StepContext,
+    Stored, Term, VoteResult,
 };
 use crate::Time;
-
-/// The number that identifies a node in its cluster.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
-)]
-pub struct NodeId(pub u64);
-
-impl From<u64> for NodeId {
-    fn from(id: u64) -> NodeId {
-        NodeId(id)
-    }
-}
-
-impl From<NodeId> for u64 {
-    fn from(id: NodeId) -> u64 {
-        id.0
-    }
-}
-
-impl fmt::Display for NodeId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "node {}", self.0)
-    }
-}
-
-/// A term (5.1): Raft's logical clock.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
-)]
-pub struct Term(pub u64);
-
-impl fmt::Display for Term {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "term {}", self.0)
-    }
-}
-
-/// The size of a majority of `members` nodes.
-pub const fn majority(members: usize) -> usize {
-    members / 2 + 1
-}
-
-/// The persistent term and vote (figure 2). They are **one** record, so that a crash cannot store
-/// one without the other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
-pub struct HardState {
-    /// The latest term this node has seen.
-    pub term: Term,
-    /// The node that received this node's vote in that term.
-    pub voted_for: Option<NodeId>,
-}
-
-/// The time and the randomness that accompany every input.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StepContext {
-    /// The current time.
-    pub now: Time,
-    /// A new random number that uses all 64 bits.
-    pub random: u64,
-}
 
 /// One node's Raft state machine: a plain value without threads or I/O.
 ///
@@ -90,53 +31,65 @@ pub struct StepContext {
 /// 3. applies the entries that are [committed](Raft::commit).
 ///
 /// `Raft` holds a message back until the write that the message relies on was reported as durable.
+///
+/// ```
+/// use biglock::Time;
+/// use biglock::raft::{Members, NodeId, Payload, Raft, Settings, StepContext, Stored};
+///
+/// let at = StepContext { now: Time::ZERO, random: 7 };
+/// let settings = Settings::new(NodeId(1), Members::voting([NodeId(1)]));
+/// let mut raft = Raft::new(at, settings, Stored::default());
+/// let mut disk = Stored::default();
+/// let mut sync = |raft: &mut Raft| {
+///     if let Some(write) = raft.take_write() {
+///         disk.apply(write.batch);
+///         raft.written(write.id);
+///     }
+/// };
+///
+/// // The only voter wins the pre-vote, and the election once its vote is durable.
+/// let mut campaign = Some(raft.campaign(at));
+/// while let Some(ballot) = campaign {
+///     sync(&mut raft);
+///     campaign = raft.count_votes(at, ballot);
+/// }
+/// let position = raft.propose(at, Payload::Command("hello".into()))?;
+/// assert!(raft.commit() < position.index);
+/// sync(&mut raft);
+/// assert_eq!(raft.commit(), position.index);
+/// # Ok::<(), biglock::raft::ProposalRefused>(())
+/// ```
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Raft {
     pub(super) settings: Settings,
     /// Persistent state on all servers (figure 2). Only `set_hard_state` changes it.
     pub(super) hard_state: HardState,
     pub(super) log: Log,
-    pub(super) snapshot: Option<Snapshot>,
+    pub(super) snapshots: Snapshots,
     /// Volatile state on all servers (figure 2): commitIndex.
     pub(super) commit: u64,
     /// The last entry that the state machine has applied (figure 2, lastApplied), and the size of
     /// the entries after it, in bytes.
     pub(super) applied: u64,
     pub(super) unapplied: usize,
-    /// The size of the entries that are still in memory although the snapshot covers them, in
-    /// bytes.
-    pub(super) kept_bytes: usize,
-    /// The cluster configurations, each with the index at which it begins. The last one applies,
-    /// "whether they are committed or not" (dissertation, 4.1). An earlier one applies again if the
-    /// entry of a later one is truncated.
-    pub(super) configs: Vec<(u64, Members)>,
+    pub(super) membership: Membership,
     pub(super) role: Role,
     /// When to start a campaign unless a message from a leader arrives first. Only `reset_deadline`
     /// chooses it, once per reset.
     pub(super) deadline: Time,
     /// Whether the leader requested an election by this node (TimeoutNow).
     pub(super) handed_over: bool,
-    /// When the last message from a leader arrived, in this term or an earlier one.
-    pub(super) last_leader_contact: Option<Time>,
-    /// The part of a snapshot that has been received.
-    pub(super) incoming: Option<Incoming>,
-    /// The transfers of snapshots, if their data is not in this value.
-    pub(super) stored: Option<StoredSnapshots>,
     /// The log on disk, if the storage can read it.
     pub(super) disk_log: Option<DiskLog>,
     /// Entries that left the log. They are freed without the lock.
-    pub(super) discarded: Discarded,
-    /// Whether voters answered that this node was removed.
-    pub(super) told_removed: bool,
-    /// Reads by callers of this node.
-    pub(super) own_reads: super::read::OwnReads,
-    /// For how long after the last contact with a leader this node keeps its promise to it, if that
-    /// is longer than its own shortest election timeout.
-    pub(super) promised: Duration,
-    pub(super) leader_process: LeaderProcess,
+    pub(super) discarded: Transient<Vec<Entries>>,
+    pub(super) own_reads: OwnReads,
+    // Leases, failure detection, identity and upgrades. The paper has none of them.
+    pub(super) promise: Promise,
+    pub(super) failure_detector: FailureDetector,
     pub(super) identities: Identities,
-    /// The limits of the transport for messages that release 0.1.0 could not receive.
-    pub(super) long_messages: Option<LongMessages>,
+    pub(super) upgrades: Upgrades,
+    /// The last field: the model checker finds the numbers of the writes at the end of the hash.
     pub(super) durability: Durability,
 }
 
@@ -156,61 +109,38 @@ impl Raft {
             settings.election_timeout_min <= settings.election_timeout_max,
             "the shortest election timeout must not exceed the longest"
         );
-        let Stored {
-            // The settings already contain them.
-            founders: _,
-            hard_state,
-            snapshot,
-            log,
-            identity,
-            ..
-        } = stored;
-        let (commit, members) = match &snapshot {
+        // The settings already contain the founders.
+        let (commit, members) = match &stored.snapshot {
             Some(snapshot) => (snapshot.last.index, &snapshot.members),
             None => (0, &settings.members),
         };
         assert_eq!(
-            log.before().index,
+            stored.log.before().index,
             commit,
             "the log must directly follow the snapshot"
         );
-        let mut configs = vec![(commit, members.clone())];
-        let mut identities = Identities::loaded(identity);
-        for (index, entry) in log.iter() {
-            identities.add_entry(index, &entry.payload);
-            if let Payload::Members(members) = &entry.payload {
-                configs.push((index, members.clone()));
-            }
-        }
-        // Before a restart, this node may have answered a leader and so promised not to vote for
-        // another node for a while (dissertation, 6.4.1).
-        let last_leader_contact = settings.lease.map(|_| at.now);
         let mut raft = Raft {
-            durability: Durability::loaded(log.last().index),
-            identities,
-            unapplied: log.bytes(),
+            durability: Durability::loaded(stored.log.last().index),
+            membership: Membership::new(commit, members.clone()),
             settings,
-            hard_state,
-            log,
-            snapshot,
+            hard_state: stored.hard_state,
+            log: stored.log,
+            snapshots: Snapshots::loaded(stored.snapshot),
             commit,
             applied: 0,
-            kept_bytes: 0,
-            configs,
+            unapplied: 0,
             role: Role::follower(),
             deadline: Time::NEVER,
             handed_over: false,
-            last_leader_contact,
-            incoming: None,
-            stored: None,
             disk_log: None,
-            discarded: Discarded::default(),
-            own_reads: super::read::OwnReads::starting_at(at.random),
-            promised: Duration::ZERO,
-            leader_process: LeaderProcess::default(),
-            told_removed: false,
-            long_messages: None,
+            discarded: Transient::default(),
+            own_reads: OwnReads::starting_at(at.random),
+            promise: Promise::default(),
+            failure_detector: FailureDetector::default(),
+            identities: Identities::loaded(stored.identity),
+            upgrades: Upgrades::default(),
         };
+        raft.track_entries(commit + 1);
         raft.reset_deadline(at);
         raft.promise_after_restart(at);
         raft
@@ -246,7 +176,14 @@ impl Raft {
         } = message;
         let current = term == self.term();
         match body {
-            Body::PreVote { attempt, last } => self.on_pre_vote(at, from, term, attempt, last),
+            Body::PreVote { attempt, last } => {
+                let request = PreVote {
+                    term,
+                    attempt,
+                    last,
+                };
+                self.on_pre_vote(at, from, request);
+            }
             Body::RequestVote { last, handed_over } => {
                 self.on_request_vote(at, from, term, last, handed_over);
             }
@@ -266,6 +203,7 @@ impl Raft {
             Body::InstallSnapshot { chunk, beat } => {
                 self.on_install_snapshot(at, from, chunk, beat)
             }
+            Body::ReadIndex { read: VERSION } => self.answer_version(from),
             // A read request is answered whatever its term: the answer describes the present state.
             Body::ReadIndex { read } => self.on_read_index(at, from, read),
             // A reply from another term belongs to a request that is no longer relevant.
@@ -279,6 +217,10 @@ impl Raft {
                 beat,
             } => self.on_snapshot_reply(at, from, last, received, beat),
             Body::TimeoutNow => self.on_timeout_now(at, from),
+            Body::ReadIndexReply {
+                read: VERSION,
+                index,
+            } => self.on_version_reply(at, from, index),
             Body::ReadIndexReply { read, index } => self.on_read_index_reply(at, from, read, index),
             // `admit` has handled them.
             Body::Addressed { .. } | Body::Introduction(_) => {}
@@ -369,18 +311,14 @@ impl Raft {
         }
     }
 
-    pub(super) fn deadline(&self) -> Time {
-        self.deadline
-    }
-
     /// Enters a later term, without a vote.
     pub(super) fn enter_term(&mut self, at: StepContext, term: Term) {
         self.set_hard_state(HardState {
             term,
             voted_for: None,
         });
-        // `last_leader_contact` stays: this node promised the leader not to vote for another node
-        // for a while (dissertation, 6.4.1), and a later term elsewhere does not end that promise.
+        // `promise` stays: this node promised the leader not to vote for another node for a while
+        // (dissertation, 6.4.1), and a later term elsewhere does not end that promise.
         // A transfer requested by the leader of an earlier term is void.
         self.handed_over = false;
         self.become_follower(at, None);
@@ -390,21 +328,16 @@ impl Raft {
     /// deadline. In other roles the deadline stays, because only a message from the leader or a
     /// granted vote resets it (5.2).
     pub(super) fn become_follower(&mut self, at: StepContext, leader: Option<NodeId>) {
-        let old = std::mem::replace(&mut self.role, Role::follower());
-        match old {
-            // The known match with the leader's log remains valid while the leader is the same.
-            Role::Follower(following) if following.leader == leader => {
-                self.role = Role::Follower(FollowerState {
-                    gave_up: None,
-                    ..following
-                });
-                return;
-            }
-            Role::Leader(_) => {
-                self.reschedule_reads(at);
-                self.reset_deadline(at);
-            }
-            _ => {}
+        // The known match with the leader's log remains valid while the leader is the same.
+        if let Role::Follower(following) = &mut self.role
+            && following.leader == leader
+        {
+            following.gave_up = None;
+            return;
+        }
+        if self.role.leading().is_some() {
+            self.reschedule_reads(at);
+            self.reset_deadline(at);
         }
         self.role = Role::Follower(FollowerState {
             leader,
@@ -415,11 +348,8 @@ impl Raft {
     /// Chooses a new election deadline: "election timeouts are chosen randomly from a fixed
     /// interval" (5.2).
     pub(super) fn reset_deadline(&mut self, at: StepContext) {
-        let Settings {
-            election_timeout_min: min,
-            election_timeout_max: max,
-            ..
-        } = self.settings;
+        let min = self.settings.election_timeout_min;
+        let max = self.settings.election_timeout_max;
         let range = u64::try_from((max - min).as_nanos()).unwrap_or(u64::MAX);
         let extra = at.random % range.saturating_add(1).max(1);
         self.deadline = at.now + min + Duration::from_nanos(extra);
@@ -429,14 +359,17 @@ impl Raft {
     /// Updates the dependent state after entries were appended from `first` on. All of them count
     /// as one change.
     pub(super) fn after_append(&mut self, first: u64) {
+        self.track_entries(first);
+        self.durability.log_changed(first);
+    }
+
+    /// Updates what this node derives from its log with the entries from `first` on.
+    fn track_entries(&mut self, first: u64) {
         for (index, entry) in self.log.iter_from(first) {
             self.identities.add_entry(index, &entry.payload);
-            if let Payload::Members(members) = &entry.payload {
-                self.configs.push((index, members.clone()));
-            }
+            self.membership.add_entry(index, &entry.payload);
             self.unapplied += entry.size();
         }
-        self.durability.log_changed(first);
     }
 
     /// Removes the entry at `index` and all that follow it: "if an existing entry conflicts with a
@@ -455,16 +388,8 @@ impl Raft {
         let before = self.log.bytes();
         self.log.truncate_from(index);
         self.unapplied -= before - self.log.bytes();
-        self.configs.retain(|(from, _)| *from < index);
+        self.membership.truncate(index);
         self.identities.truncate(index);
         self.durability.log_changed(index);
-    }
-
-    /// Removes the entries up to `index`. The snapshot covers them.
-    pub(super) fn compact_to(&mut self, index: u64) {
-        self.discarded.add(self.log.compact_to(index));
-        let old = self.configs.iter().filter(|(from, _)| *from <= index);
-        let old = old.count().saturating_sub(1);
-        self.configs.drain(..old);
     }
 }

@@ -1,8 +1,10 @@
 //! The version of the rules of the replicated state: an entry raises it when all members know it.
 
-use biglock::raft::{Body, Payload, StateVersion};
+use biglock::codec::{self, Malformed};
+use biglock::raft::{Body, Entry, HeartbeatRound, Payload, StateVersion};
+use biglock::{Term, Time};
 
-use crate::common::Cluster;
+use crate::common::{Cluster, message};
 
 /// The number in a read index request that asks for the version.
 const QUESTION: u64 = u64::MAX;
@@ -83,4 +85,76 @@ fn a_leader_without_followers_asks_no_member() {
     cluster.elect(1);
     cluster.with_raft(1, |raft, at| raft.raise_state_version(at));
     assert_eq!(raised(&cluster, 1), 1);
+}
+
+// ---- How the protocol grows: node 1 stands in for a later release, which leads this one ----
+
+/// The replies of node 2 to a request of its leader, without their addresses.
+fn replies(cluster: &mut Cluster, request: Body) -> Vec<Body> {
+    let replies = cluster.tell(2, 1, 1, request);
+    replies.iter().map(|it| it.body.inner().clone()).collect()
+}
+
+#[test]
+fn a_later_release_learns_the_version_of_this_one() {
+    let (read, index) = (QUESTION, Some(StateVersion::LATEST.0.into()));
+    let replies = replies(&mut wanting(), Body::ReadIndex { read });
+    assert_eq!(replies, [Body::ReadIndexReply { read, index }]);
+}
+
+#[test]
+fn an_unknown_question_gets_an_empty_answer_and_changes_nothing() {
+    let mut cluster = wanting();
+    let before = cluster.raft(2).clone();
+    let (read, index) = (QUESTION - 2, None);
+    let replies = replies(&mut cluster, Body::ReadIndex { read });
+    assert_eq!(replies, [Body::ReadIndexReply { read, index }]);
+    assert_eq!(cluster.raft(2), &before);
+}
+
+#[test]
+fn a_version_is_raised_only_if_each_member_knows_it_or_a_later_one() {
+    let latest = u64::from(StateVersion::LATEST.0);
+    for (known, entries) in [(latest - 1, 0), (latest, 1), (latest + 1, 1)] {
+        let mut cluster = wanting();
+        for (member, known) in [(2, latest), (3, known)] {
+            let (read, index) = (QUESTION, Some(known));
+            cluster.tell(1, member, 1, Body::ReadIndexReply { read, index });
+        }
+        assert_eq!(raised(&cluster, 1), entries, "a member knows {known}");
+    }
+}
+
+/// This release decodes the entry of a later version, and so can name the reason for its refusal.
+#[test]
+fn the_entry_of_a_later_version_is_decoded_and_refused() {
+    let cluster = wanting();
+    let entry = Entry {
+        term: Term(1),
+        time: Time::ZERO,
+        payload: Payload::StateVersion(StateVersion(StateVersion::LATEST.0 + 1)),
+    };
+    let request = Body::AppendEntries {
+        prev: cluster.raft(2).log().last(),
+        entries: vec![entry].into(),
+        commit: 0,
+        beat: HeartbeatRound::default(),
+    };
+    let request = codec::decode(&codec::encode(&request)).expect("no new variant");
+    let refusal = cluster.raft(2).contradiction(&message(1, 2, 1, request));
+    assert_eq!(refusal, Some("an entry needs a later release"));
+}
+
+/// `Body` has 13 variants and `Payload` 6. This test fails if one of them gets another.
+#[test]
+fn a_further_variant_could_not_be_decoded() {
+    let (body, payload) = (codec::encode(&13_u32), codec::encode(&6_u32));
+    assert_eq!(codec::decode::<Body>(&body), Err(Malformed::Nonsense));
+    assert_eq!(codec::decode::<Payload>(&payload), Err(Malformed::Nonsense));
+    let (body, payload) = (codec::encode(&12_u32), codec::encode(&5_u32));
+    assert_eq!(codec::decode::<Body>(&body), Err(Malformed::Truncated));
+    assert_eq!(
+        codec::decode::<Payload>(&payload),
+        Err(Malformed::Truncated)
+    );
 }

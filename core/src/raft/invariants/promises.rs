@@ -7,24 +7,23 @@ use crate::Time;
 use crate::raft::{Body, HeartbeatRound, Message, Raft, Role, StepContext, Term};
 
 /// The longest promise that a leader of any release relies on.
-const LONGEST: Duration = Duration::from_secs(1);
+const MAX_PROMISE: Duration = Duration::from_secs(1);
 
 /// The promise of a node to a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Promise {
+pub(super) struct Promised {
     since: Time,
     until: Time,
     /// Whether the election deadline is not before its end.
     delays_campaign: bool,
 }
 
-impl Promise {
-    pub(super) fn of(raft: &Raft) -> Option<Promise> {
-        let since = raft
-            .last_leader_contact
-            .filter(|_| !raft.promised.is_zero())?;
-        let until = since + raft.promised;
-        Some(Promise {
+impl Promised {
+    pub(super) fn of(raft: &Raft) -> Option<Promised> {
+        let length = raft.promise.length;
+        let since = raft.promise.last_contact.filter(|_| !length.is_zero())?;
+        let until = since + length;
+        Some(Promised {
             since,
             until,
             delays_campaign: raft.deadline >= until,
@@ -32,29 +31,27 @@ impl Promise {
     }
 }
 
+#[doc(hidden)]
 impl HeartbeatRound {
     fn asked_promise(self) -> Duration {
-        Duration::from_micros(self.round >> 40).min(LONGEST)
+        Duration::from_micros(self.round >> 40).min(MAX_PROMISE)
     }
 
     /// Whether a reply with this beat lets the leader rely on a promise.
-    #[doc(hidden)]
     pub fn grants_lease(self) -> bool {
         !self.asked_promise().is_zero() && self.sent.as_nanos() >> 63 == 0
     }
 }
 
+#[doc(hidden)]
 impl Raft {
     /// Whether this node would serve a read by its lease at this time.
-    #[doc(hidden)]
     pub fn holds_lease(&self, now: Time) -> bool {
-        self.role
-            .leading()
-            .is_some_and(|leading| self.has_lease(leading, now))
+        let leading = self.role.leading();
+        leading.is_some_and(|leading| self.has_lease(leading, now))
     }
 
     /// Whether this node would ignore a candidate of the next term at this time.
-    #[doc(hidden)]
     pub fn ignores_candidates(&self, now: Time) -> bool {
         let request = Message {
             from: self.id(),
@@ -72,28 +69,33 @@ impl Raft {
     pub(super) fn check_promise_after_restart(&self) -> Result<(), String> {
         let may_have_promised = self.settings.lease.is_some() && self.term() > Term(0);
         require!(
-            !may_have_promised || (Promise::of(self).is_some() && self.promised >= LONGEST),
+            !may_have_promised
+                || (Promised::of(self).is_some() && self.promise.length >= MAX_PROMISE),
             "a promise survives a restart (dissertation, 6.4.1)"
         );
         self.check_promise(None, false)
     }
 
-    pub(super) fn check_promise(&self, old: Option<Promise>, new_term: bool) -> Result<(), String> {
+    pub(super) fn check_promise(
+        &self,
+        old: Option<Promised>,
+        new_term: bool,
+    ) -> Result<(), String> {
         // A campaign begins at the election deadline, which is checked before.
         let Role::Follower(following) = &self.role else {
             return Ok(());
         };
-        let new = Promise::of(self);
+        let new = Promised::of(self);
         let asked = following.beat.asked_promise();
         require!(
-            asked.is_zero() || (new.is_some() && self.promised >= asked),
+            asked.is_zero() || (new.is_some() && self.promise.length >= asked),
             "a follower makes the promise that its leader relies on: {asked:?}"
         );
         if let Some(old) = old {
             // A leader may ask for less: the leases of earlier terms ended before its election.
             let renewed = following.leader.is_some() || new_term;
             require!(
-                self.last_leader_contact >= Some(old.since)
+                self.promise.last_contact >= Some(old.since)
                     && (renewed || new.is_some_and(|new| new.until >= old.until)),
                 "only a leader shortens a promise: {old:?} became {new:?}"
             );

@@ -1,7 +1,7 @@
 //! Properties of every step, for the model checkers and the simulator. A node does not check them:
 //! they take time, and some hold only if all messages come from correct nodes.
 
-use super::promises::Promise;
+use super::promises::Promised;
 use crate::raft::{
     HardState, HeartbeatRound, LeaderState, MAX_MEMBERS, NodeId, Position, ProgressState, Raft,
     Role, Term,
@@ -20,7 +20,7 @@ pub struct Checkpoint {
     growing_in_term: [u64; GROWING_IN_TERM.len()],
     /// The match index and the latest beat of each follower. A follower has its own ones here.
     matches: [Option<(NodeId, u64, HeartbeatRound)>; MAX_MEMBERS],
-    promise: Option<Promise>,
+    promise: Option<Promised>,
 }
 
 /// A number in a state, and its name.
@@ -33,7 +33,7 @@ const GROWING: [Measure<Raft>; 7] = [
         raft.latest_write().0
     }),
     ("the index of the snapshot", |raft| {
-        raft.snapshot_end().index
+        raft.snapshots.last().index
     }),
     ("the number of the snapshot's change", |raft| {
         raft.snapshot_write().0
@@ -46,9 +46,7 @@ const GROWING: [Measure<Raft>; 7] = [
         raft.disk_log.as_ref().map_or(0, |disk| disk.first)
     }),
     ("the version of the message limits", |raft| {
-        raft.long_messages
-            .is_some_and(|long| long.is_in_force())
-            .into()
+        raft.upgrades.limits_in_force().is_some().into()
     }),
 ];
 
@@ -92,7 +90,7 @@ impl Checkpoint {
             growing: GROWING.map(|(_, measure)| measure(raft)),
             growing_in_term,
             matches,
-            promise: Promise::of(raft),
+            promise: Promised::of(raft),
         }
     }
 
@@ -173,18 +171,10 @@ impl Checkpoint {
 }
 
 impl Raft {
-    fn snapshot_end(&self) -> Position {
-        self.snapshot
-            .as_ref()
-            .map_or_else(Position::default, |snapshot| snapshot.last)
-    }
-
     /// What belongs to a term ends with it. The step may include messages of the new leader.
     fn check_new_term(&self) -> Result<(), String> {
-        let reads = self
-            .disk_log
-            .as_ref()
-            .is_some_and(|disk| !disk.reading.is_empty());
+        let disk = self.disk_log.as_ref();
+        let reads = disk.is_some_and(|disk| !disk.reading.is_empty());
         require!(
             !reads || self.role.leading().is_some(),
             "the reading of entries for a follower ends with its term"
@@ -197,7 +187,7 @@ impl Raft {
             "a request to campaign ends with its term"
         );
         require!(
-            self.incoming.is_none(),
+            self.snapshots.incoming.is_none(),
             "a partial snapshot ends with its term"
         );
         if let Role::Follower(following) = &self.role {
@@ -218,12 +208,14 @@ impl Raft {
             queued.all(|it| it.term == term || it.term == Term(0)),
             "a queued message ends with its term"
         );
-        if let Some(stored) = &self.stored {
-            require!(
-                stored.terms().all(|of| of == term),
-                "the transfer of a snapshot ends with its term"
-            );
-        }
+        let snapshots = &self.snapshots;
+        let sent = snapshots.to_send.iter().map(|it| it.message.term);
+        let received = snapshots.to_store.iter().map(|it| it.so_far.term);
+        let incoming = snapshots.incoming.as_ref().map(|it| it.partial.term);
+        require!(
+            sent.chain(received).chain(incoming).all(|of| of == term),
+            "the transfer of a snapshot ends with its term"
+        );
         if let Some(disk) = &self.disk_log {
             require!(
                 disk.to_read.iter().all(|wanted| wanted.term == term),
@@ -235,7 +227,7 @@ impl Raft {
 
     /// Computes again what the node derives from its log step by step.
     fn check_sizes(&self) -> Result<(), String> {
-        let snapshot = self.snapshot_end();
+        let snapshot = self.snapshots.last();
         require!(
             snapshot.index < self.log.before().index || self.log.contains(snapshot),
             "the log continues the snapshot, which ends at {snapshot:?}"
@@ -248,9 +240,9 @@ impl Raft {
         );
         let kept = self.log.bytes_until(snapshot.index);
         require!(
-            self.kept_bytes == kept,
+            self.snapshots.kept_bytes == kept,
             "the kept entries are those that the snapshot covers: {kept} bytes, not {}",
-            self.kept_bytes
+            self.snapshots.kept_bytes
         );
         Ok(())
     }
@@ -274,7 +266,8 @@ impl Raft {
                 ProgressState::Snapshot {
                     snapshot, stored, ..
                 } => require!(
-                    snapshot.last < self.snapshot_end() || *stored == self.stored_length(),
+                    snapshot.last < self.snapshots.last()
+                        || *stored == self.snapshots.stored_length,
                     "a snapshot is sent to {id} with its own length"
                 ),
                 ProgressState::Probing { .. } => {}

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::super::durability::Outgoing;
+use super::super::durability::state::Outgoing;
 use super::super::role::{FollowerState, LeaderState};
 use super::super::{
-    AppendResult, Body, Entry, HeartbeatRound, Log, Members, Message, Payload, Position, Progress,
-    Refusal, Settings, Snapshot, StepContext, Stored, Tally, Term, Voters, WriteId,
+    AppendResult, Body, Entry, HeartbeatRound, Log, Members, Message, NodeId, Payload, Position,
+    Progress, Refusal, Settings, Snapshot, StepContext, Stored, Tally, Term, Voters, WriteId,
 };
 use super::*;
 use crate::Time;
@@ -202,12 +202,12 @@ fn every_invariant_of_a_state_can_fail() {
         ),
         (
             follower(),
-            |raft| raft.snapshot = Some(snapshot(1)),
+            |raft| raft.snapshots.latest = Some(snapshot(1)),
             "a snapshot covers only committed entries",
         ),
         (
             follower(),
-            |raft| raft.configs.push((1, Members::default())),
+            |raft| raft.membership.configs.push((1, Members::default())),
             "the current members come from an entry in the log",
         ),
     ];

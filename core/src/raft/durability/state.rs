@@ -1,0 +1,92 @@
+//! Which changes are durable, and the messages that wait for the others.
+
+use std::collections::VecDeque;
+
+use crate::raft::{Message, Position};
+
+/// The number of a change to the persistent state. The loaded state has 0, and each change has the
+/// next number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct WriteId(pub u64);
+
+/// A message, and the write that must be durable before it is sent.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(in crate::raft) struct Outgoing {
+    pub(in crate::raft) relies_on: WriteId,
+    pub(in crate::raft) message: Message,
+}
+
+/// The write in progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(in crate::raft) struct Writing {
+    pub(super) id: WriteId,
+    /// The end of the log that the write makes durable. The term is needed because a different
+    /// entry may have replaced that index when the write finishes.
+    pub(super) end: Position,
+    /// The length of the snapshot data in the write, in bytes.
+    pub(super) snapshot: usize,
+}
+
+/// Which parts of the persistent state are durable.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
+pub(in crate::raft) struct Durability {
+    /// The latest change.
+    pub(super) latest: WriteId,
+    /// The latest change to the term or the vote.
+    pub(super) hard_state: WriteId,
+    /// The latest change that is durable.
+    pub(super) durable: WriteId,
+    /// The write in progress.
+    pub(super) writing: Option<Writing>,
+    /// The index of the first entry that is not in any write yet.
+    pub(super) unwritten: Option<u64>,
+    /// The change that installed the latest snapshot.
+    pub(super) snapshot: WriteId,
+    /// Whether the latest snapshot is not in any write yet.
+    pub(super) snapshot_unwritten: bool,
+    /// The index up to which the current log is durable.
+    pub(in crate::raft) log: u64,
+    pub(in crate::raft) outbox: VecDeque<Outgoing>,
+}
+
+impl Durability {
+    pub(in crate::raft) fn loaded(last: u64) -> Durability {
+        Durability {
+            log: last,
+            ..Durability::default()
+        }
+    }
+
+    /// Records a change to the term or the vote.
+    pub(in crate::raft) fn hard_state_changed(&mut self) {
+        self.add_change();
+        self.hard_state = self.latest;
+    }
+
+    /// Records that the log changed from `index` on.
+    pub(in crate::raft) fn log_changed(&mut self, index: u64) {
+        self.add_change();
+        let first = self.unwritten.map_or(index, |first| first.min(index));
+        self.unwritten = Some(first);
+        self.log = self.log.min(index - 1);
+    }
+
+    /// Records that the whole log was replaced by one that begins at `index`.
+    pub(in crate::raft) fn log_replaced(&mut self, index: u64) {
+        self.add_change();
+        self.unwritten = Some(index);
+        self.log = 0;
+    }
+
+    /// Records a change that the next write includes in any case, such as a new registry.
+    pub(in crate::raft) fn add_change(&mut self) {
+        self.latest.0 += 1;
+    }
+
+    /// Records a new snapshot.
+    pub(in crate::raft) fn snapshot_changed(&mut self) {
+        self.add_change();
+        self.snapshot = self.latest;
+        self.snapshot_unwritten = true;
+    }
+}

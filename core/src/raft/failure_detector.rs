@@ -1,0 +1,116 @@
+//! Failure detection: whether the process of the leader still runs.
+//!
+//! If a process ends, its machine refuses the datagrams that arrive for it, and a transport can
+//! notice that. So a follower that misses a heartbeat asks the transport, and need not wait for the
+//! election timeout. An answer may be wrong. It has these effects and no others:
+//!
+//! - The follower forgets its contact with the leader. It grants votes, but keeps its
+//!   [promise](crate::raft::lease) to a leader with a lease.
+//! - It campaigns earlier, always with a pre-vote, which the voters refuse that receive heartbeats.
+//!
+//! A message from the leader ends both. It also proves that the answer was wrong, and the follower
+//! asks no more in this term. To find that out before it matters, the follower asks once while it
+//! receives heartbeats: then the answer has no effect if it is right, and none if it is wrong.
+
+pub(super) mod state;
+
+use super::election::state::PreVote;
+use super::{NodeId, Raft, Refusal, StepContext, Term, VoteResult};
+use crate::Time;
+
+/// A question to the transport: has the process of this node ended?
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct ProcessCheck {
+    /// The node.
+    pub node: NodeId,
+    /// The term in which the node leads.
+    term: Term,
+    /// When the latest message from it had arrived.
+    last_contact: Time,
+}
+
+#[doc(hidden)]
+impl Raft {
+    /// Lets this node ask its transport whether the process of its leader has ended:
+    /// [`check_process`](Raft::check_process).
+    pub fn allow_process_checks(&mut self) {
+        self.failure_detector.can_ask = true;
+    }
+
+    /// When to ask next whether the process of the leader has ended. `None` if there is no use in
+    /// asking.
+    pub fn process_check_due(&self) -> Option<Time> {
+        let follows = || self.role.followed().is_some() && self.may_campaign();
+        self.failure_detector.next_check().filter(|_| follows())
+    }
+
+    /// The question that is due now. [`process_ended`](Raft::process_ended) takes the answer.
+    pub fn check_process(&mut self, at: StepContext) -> Option<ProcessCheck> {
+        self.process_check_due().filter(|&due| due <= at.now)?;
+        let heartbeat = self.settings.heartbeat;
+        self.failure_detector.record_check(at.now, heartbeat);
+        Some(ProcessCheck {
+            node: self.leader()?,
+            term: self.term(),
+            last_contact: self.promise.last_contact?,
+        })
+    }
+
+    /// The transport has found out that a process has ended. Returns whether this node takes its
+    /// leader for ended because of it. Ignores answers about another leader, or from before its
+    /// latest message.
+    pub fn process_ended(&mut self, at: StepContext, check: ProcessCheck) -> bool {
+        let since = self.promise.last_contact;
+        if self.process_check_due().is_none()
+            || (self.leader(), self.term()) != (Some(check.node), check.term)
+            || since != Some(check.last_contact)
+        {
+            return false;
+        }
+        let heartbeat = self.settings.heartbeat;
+        if !self.failure_detector.record_end(at.now, heartbeat) {
+            return false;
+        }
+        // The other followers know it at nearly the same time. If all of them campaigned now, they
+        // would split the vote. So each leaves the ones before it the time for an election.
+        let turn = at.now + heartbeat.saturating_mul(self.turn_after(check.node));
+        let promised = check.last_contact + self.promise.length;
+        self.deadline = self.deadline.min(turn.max(promised));
+        for (candidate, request) in std::mem::take(&mut self.failure_detector.refused) {
+            self.on_pre_vote(at, candidate, request);
+        }
+        true
+    }
+
+    /// Whether this node takes the process of its leader for ended.
+    pub fn leader_has_ended(&self) -> bool {
+        self.failure_detector.has_ended
+    }
+
+    /// Records a message from the leader, which belongs to this round of heartbeats.
+    pub(super) fn leader_process_runs(&mut self, at: StepContext, leader: NodeId, round: u64) {
+        let (leader, heartbeat) = ((self.term(), leader), self.settings.heartbeat);
+        let detector = &mut self.failure_detector;
+        detector.record_message(at.now, leader, round, heartbeat);
+    }
+
+    /// Remembers a pre-vote that this node refuses. If it soon learns that the leader has ended,
+    /// like the candidate, it answers again.
+    pub(super) fn remember_pre_vote(&mut self, from: NodeId, request: PreVote, answer: VoteResult) {
+        if answer == VoteResult::Refused(Refusal::LeaderAlive)
+            && self.process_check_due().is_some()
+            && self.members().votes(from)
+        {
+            self.failure_detector.refused.insert(from, request);
+        }
+    }
+
+    /// The number of voters that campaign before this one if this leader ends. The first one is the
+    /// voter with the next higher id.
+    fn turn_after(&self, leader: NodeId) -> u32 {
+        let turn = |id: NodeId| (id < leader, id);
+        let me = turn(self.id());
+        let others = self.members().voters().filter(|&id| id != leader);
+        others.filter(|&id| turn(id) < me).count() as u32
+    }
+}

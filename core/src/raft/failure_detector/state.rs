@@ -1,0 +1,101 @@
+//! What a follower knows about the process of its leader, and when it asks next.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::Time;
+use crate::raft::election::state::PreVote;
+use crate::raft::{NodeId, Term};
+
+/// What a follower knows about the process of its leader.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(in crate::raft) struct FailureDetector {
+    /// Whether the transport can answer.
+    pub(super) can_ask: bool,
+    /// The leader and its term.
+    leader: Option<(Term, NodeId)>,
+    /// The latest round of heartbeats, and when its first message arrived.
+    heartbeat: (u64, Time),
+    /// When to ask next, unless a message arrives first.
+    ask_at: Time,
+    /// Whether the first question was asked, which tests the answers.
+    has_asked: bool,
+    /// When the latest answer arrived that the process has ended.
+    reported: Option<Time>,
+    /// Whether a message arrived after such an answer.
+    answers_are_wrong: bool,
+    /// Whether the process is taken for ended.
+    pub(super) has_ended: bool,
+    /// The pre-votes that this node has refused because of its contact with the leader.
+    pub(super) refused: BTreeMap<NodeId, PreVote>,
+}
+
+impl FailureDetector {
+    /// When to ask next. `None` if an answer would be of no use.
+    pub(super) fn next_check(&self) -> Option<Time> {
+        (self.can_ask && !self.has_ended && !self.answers_are_wrong).then_some(self.ask_at)
+    }
+
+    /// Records a question. `interval` is that of the heartbeats, here and below.
+    pub(super) fn record_check(&mut self, now: Time, interval: Duration) {
+        self.has_asked = true;
+        // The answer to an early question has no effect. If the next one were early too, this node
+        // would learn of the end an interval late, and campaign during the turn of another one.
+        self.ask_at = match self.missing_at(interval) {
+            missing_at if now < missing_at => missing_at,
+            _ => now + interval,
+        };
+    }
+
+    /// Records the answer that the process has ended, and returns whether it counts. It does not
+    /// while no heartbeat is missing: if the next one arrives, the answer was wrong.
+    pub(super) fn record_end(&mut self, now: Time, interval: Duration) -> bool {
+        self.reported = Some(now);
+        self.has_ended = now >= self.missing_at(interval);
+        self.has_ended
+    }
+
+    /// Records that this node campaigns. The pre-vote now decides whether the leader has ended.
+    pub(in crate::raft) fn campaign_began(&mut self) {
+        self.has_ended = false;
+    }
+
+    /// Records a message from a leader, which belongs to this round of heartbeats.
+    pub(super) fn record_message(
+        &mut self,
+        now: Time,
+        leader: (Term, NodeId),
+        round: u64,
+        interval: Duration,
+    ) {
+        if !self.can_ask {
+            return;
+        }
+        if self.leader != Some(leader) {
+            *self = FailureDetector {
+                can_ask: true,
+                leader: Some(leader),
+                heartbeat: (round, now),
+                ask_at: now + interval / 2,
+                ..FailureDetector::default()
+            };
+            return;
+        }
+        // An earlier message may have been in flight when the process ended.
+        self.answers_are_wrong |= self.reported.is_some_and(|at| now >= at + interval);
+        self.has_ended = false;
+        self.refused.clear();
+        if round > self.heartbeat.0 {
+            self.heartbeat = (round, now);
+        }
+        if self.has_asked {
+            // Entries do not put off the next heartbeat. But one question is enough for each.
+            self.ask_at = self.ask_at.max(self.missing_at(interval));
+        }
+    }
+
+    /// From this time on, the next heartbeat is missing.
+    fn missing_at(&self, interval: Duration) -> Time {
+        self.heartbeat.1 + interval.saturating_add(interval / 2)
+    }
+}

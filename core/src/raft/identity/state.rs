@@ -1,0 +1,166 @@
+//! What a node knows about identities, and what a leader knows about the folders of its followers.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::Time;
+use crate::raft::{
+    ClusterId, ExpectedIdentity, Identity, Introduction, MAX_MEMBERS, Mismatch, NodeId, Payload,
+    Registry, RegistryAt, StorageId,
+};
+
+/// What a node knows about identities.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
+pub(in crate::raft) struct Identities {
+    /// The folder of this node.
+    pub(super) folder: Option<StorageId>,
+    /// The latest registry that is known to be committed.
+    pub(super) committed: Option<RegistryAt>,
+    /// Later ones in the log.
+    pub(super) logged: VecDeque<RegistryAt>,
+    /// Whether the folder lacks the committed one.
+    pub(super) unwritten: bool,
+    /// The registry of the applied state, while a snapshot is restored.
+    pub(super) applied: Option<RegistryAt>,
+    /// The nodes that do not match.
+    pub(super) introduced: BTreeMap<NodeId, Introduced>,
+    /// The cluster in the latest request of a node, unless it is the committed one.
+    pub(super) asked: BTreeMap<NodeId, ClusterId>,
+}
+
+impl Identities {
+    /// The identity that a storage contains.
+    pub(in crate::raft) fn loaded(stored: Option<Identity>) -> Identities {
+        Identities {
+            folder: stored.as_ref().map(|identity| identity.folder),
+            committed: stored.and_then(|identity| identity.registry),
+            ..Identities::default()
+        }
+    }
+
+    /// The latest registry in the log, "regardless of whether the entry is committed", as for the
+    /// members.
+    pub(super) fn registry(&self) -> Option<&Registry> {
+        let latest = self.logged.back().or(self.committed.as_ref());
+        latest.map(|(_, registry)| registry)
+    }
+
+    pub(in crate::raft) fn cluster(&self) -> Option<ClusterId> {
+        Some(self.committed.as_ref()?.1.cluster)
+    }
+
+    /// The index of the entry that set the committed registry. Zero if there is none.
+    pub(super) fn committed_since(&self) -> u64 {
+        self.committed.as_ref().map_or(0, |(since, _)| *since)
+    }
+
+    /// Records a new entry of the log. Removed members lose their folder, so they may return with
+    /// another one.
+    pub(in crate::raft) fn add_entry(&mut self, index: u64, payload: &Payload) {
+        let new = match payload {
+            Payload::Registry(registry) => Some((**registry).clone()),
+            Payload::Members(members) => self.registry().and_then(|r| r.limited_to(members)),
+            _ => return,
+        };
+        if let Some(new) = new.filter(|_| index > self.committed_since()) {
+            self.logged.push_back((index, new));
+        }
+    }
+
+    /// Records that the log was truncated at this index.
+    pub(in crate::raft) fn truncate(&mut self, index: u64) {
+        self.logged.retain(|(since, _)| *since < index);
+    }
+
+    /// Records the commit index. Returns whether the folder needs a new copy.
+    pub(super) fn commit(&mut self, commit: u64) -> bool {
+        let mut changed = false;
+        while self.logged.front().is_some_and(|next| next.0 <= commit) {
+            self.committed = self.logged.pop_front();
+            changed = true;
+        }
+        self.unwritten |= changed && self.folder.is_some();
+        changed && self.unwritten
+    }
+
+    /// The copy for the next write, if it has changed.
+    pub(in crate::raft) fn take_unwritten(&mut self) -> Option<RegistryAt> {
+        let unwritten = std::mem::take(&mut self.unwritten);
+        self.committed.clone().filter(|_| unwritten)
+    }
+
+    /// Whether a request with this address is meant for this node, whose number is `me`. A
+    /// registered folder belongs to one cluster. Before it is registered, the node may lag behind
+    /// the entry with which its cluster [recovered](ClusterId) under another number.
+    pub(super) fn accepts(&self, me: NodeId, to: &ExpectedIdentity) -> bool {
+        let registry = self.committed.as_ref().map(|(_, registry)| registry);
+        let known = registry.and_then(|registry| registry.folder(me));
+        match to.folder.zip(self.folder) {
+            Some((meant, own)) if meant != own => false,
+            Some((_, own)) if known != Some(own) => true,
+            _ => !differ(to.cluster, self.cluster()),
+        }
+    }
+
+    pub(super) fn mismatch(&self, id: NodeId, its: &Introduction) -> Option<Mismatch> {
+        let known = self.registry().and_then(|registry| registry.folder(id));
+        let lost = Some(StorageId::LOST);
+        let is_outside = its.cluster.is_some() && !its.member && self.cluster().is_none();
+        match (differ(its.folder, known), differ(its.yours, self.folder)) {
+            _ if differ(its.cluster, self.cluster()) => Some(Mismatch::OtherCluster),
+            (true, _) if known == lost => Some(Mismatch::OtherLost),
+            (true, _) => Some(Mismatch::OtherFolder),
+            (_, true) if its.yours == lost => Some(Mismatch::ThisLost),
+            (_, true) => Some(Mismatch::ThisFolder),
+            _ => is_outside.then_some(Mismatch::NoMember),
+        }
+    }
+}
+
+/// The latest introduction of a node that does not match.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Introduced {
+    pub(super) its: Introduction,
+    /// When it arrived.
+    pub(super) at: Time,
+    /// When the first one of this mismatch arrived.
+    pub(super) since: Time,
+}
+
+/// Whether both are known and different.
+pub(super) fn differ<T: PartialEq>(one: Option<T>, other: Option<T>) -> bool {
+    one.is_some() && other.is_some() && one != other
+}
+
+/// Inserts a value. Senders need not be members, so the size of the map is limited.
+pub(in crate::raft) fn remember<T>(map: &mut BTreeMap<NodeId, T>, id: NodeId, value: T) {
+    if map.len() >= 2 * MAX_MEMBERS {
+        map.clear();
+    }
+    map.insert(id, value);
+}
+
+/// The folders that are not registered yet.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
+pub(in crate::raft) struct Registration {
+    pub(in crate::raft) told: BTreeMap<NodeId, Told>,
+    pub(super) checks: BTreeMap<NodeId, Check>,
+}
+
+/// A follower that lacks an entry which it had confirmed has lost it. A conflict may also be older
+/// than the confirmation, so only the reply to a later request proves the loss.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Check {
+    /// The last entry that the follower has confirmed.
+    pub(super) confirmed: u64,
+    /// All requests that may be older than the confirmation belong to this round or earlier ones.
+    pub(super) since: u64,
+    /// A later request that follows a confirmed entry: its round, and the index of that entry.
+    pub(super) request: Option<(u64, u64)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(in crate::raft) struct Told {
+    pub(super) folder: Option<StorageId>,
+    /// The heartbeat round in which the member told it. Later rounds have it as their address.
+    pub(super) round: u64,
+}

@@ -1,0 +1,40 @@
+//! What a node knows of its log on disk.
+
+use std::collections::BTreeSet;
+
+use crate::raft::{NodeId, Position, Term};
+
+/// Entries that must be read for a follower.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct EntriesToRead {
+    /// The follower.
+    pub to: NodeId,
+    /// The term in which this node leads.
+    pub term: Term,
+    /// The index of the first entry to send.
+    pub first: u64,
+    /// The position before it. `None` if the entry there must be read, too, for its term.
+    pub prev: Option<Position>,
+    /// The index of the last entry that may be read.
+    pub last: u64,
+    /// Whether to read only the term before the first entry, for a message without entries.
+    pub only_term: bool,
+    /// The maximum size of the entries, in bytes. A single entry may be longer.
+    pub max_payload: usize,
+}
+
+/// What a node knows of its log on disk.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
+pub(in crate::raft) struct DiskLog {
+    /// The size of the log that stays in memory, in bytes.
+    pub(super) memory: usize,
+    /// The index of the first entry that the storage has.
+    pub(in crate::raft) first: u64,
+    /// The size of the entries after the latest snapshot that are no longer in memory, in bytes.
+    pub(in crate::raft) left: usize,
+    /// The size of the entries since the previous snapshot that the snapshot in progress covers.
+    pub(in crate::raft) covered: usize,
+    pub(in crate::raft) to_read: Vec<EntriesToRead>,
+    /// The followers for which entries are being read.
+    pub(in crate::raft) reading: BTreeSet<NodeId>,
+}

@@ -1,0 +1,92 @@
+//! The leader's periodic work: heartbeats, and stepping down without a majority or a working disk.
+
+use crate::Time;
+use crate::raft::{
+    Entries, GaveUp, NodeId, Position, Progress, ProgressState, Raft, Role, StepContext,
+};
+
+impl Raft {
+    /// When the next heartbeats are due. `None` unless this node leads.
+    pub fn heartbeat_due(&self) -> Option<Time> {
+        Some(self.role.leading()?.next_heartbeat)
+    }
+
+    /// Does a leader's periodic work. Steps down if a majority no longer answers or the disk is
+    /// stuck. Otherwise it sends heartbeats "to prevent election timeouts" (figure 2) and repeats
+    /// lost messages. Does nothing unless this node leads.
+    pub fn heartbeat(&mut self, at: StepContext) {
+        if self.settings.check_quorum && !self.has_quorum_contact(at.now) {
+            return self.step_down(at, GaveUp::NoQuorum);
+        }
+        if self.disk_is_stuck(at.now) {
+            return self.step_down(at, GaveUp::StuckDisk);
+        }
+        let heartbeat = self.settings.heartbeat;
+        let Role::Leader(leading) = &mut self.role else {
+            return;
+        };
+        leading.next_heartbeat = at.now + heartbeat;
+        self.give_up_transfer(at);
+        self.give_up_reads(at);
+        self.resend_snapshots();
+        self.negotiate(at);
+        self.register_folders(at);
+        self.send_heartbeats(at);
+        self.advance_reads(at);
+    }
+
+    /// Starts a new heartbeat round: sends one message to every follower.
+    pub(in crate::raft) fn send_heartbeats(&mut self, at: StepContext) {
+        if let Role::Leader(leading) = &mut self.role {
+            leading.round += 1;
+            leading.now = at.now;
+        }
+        self.for_each_follower(Raft::send_heartbeat);
+    }
+
+    pub(in crate::raft) fn send_heartbeat(&mut self, to: NodeId) {
+        let Some(follower) = self.role.follower_mut(to) else {
+            return;
+        };
+        match &mut follower.sending {
+            // The last probe or its reply may be lost. The repetition carries no entries, because
+            // the follower may be down.
+            ProgressState::Probing { asked } => {
+                let empty = *asked;
+                self.send_append(to, empty);
+            }
+            // The reply confirms all earlier entries, or shows that a message was lost.
+            ProgressState::Streaming { .. } => {
+                let (index, last) = (follower.heartbeat_index(), follower.next - 1);
+                match self.log.term_at(index).filter(|_| index < last) {
+                    Some(term) => {
+                        let prev = Position { term, index };
+                        self.send_entries_after(to, prev, Entries::default());
+                    }
+                    None => self.send_append(to, true),
+                }
+            }
+            ProgressState::Snapshot { .. } => self.send_snapshot_heartbeat(to),
+        }
+        self.resend_timeout_now(to);
+    }
+
+    /// Steps down: "a leader in Raft steps down if an election timeout elapses without a successful
+    /// round of heartbeats to a majority of its cluster" (dissertation, 6.2). The term and the vote
+    /// stay the same.
+    pub(in crate::raft) fn step_down(&mut self, at: StepContext, why: GaveUp) {
+        self.become_follower(at, None);
+        if let Role::Follower(following) = &mut self.role {
+            following.gave_up = Some(why);
+        }
+    }
+
+    fn has_quorum_contact(&self, now: Time) -> bool {
+        let Some(leading) = self.role.leading() else {
+            return true;
+        };
+        let heard = |follower: &Progress| follower.heard;
+        let since = self.reached_by_majority(leading, now, heard);
+        since.is_none_or(|since| now < since + self.settings.election_timeout_max)
+    }
+}
