@@ -17,9 +17,9 @@ impl Raft {
         }
     }
 
-    /// "If there exists an N such that N > commitIndex, a majority of matchIndex[i] >= N, and
-    /// log[N].term == currentTerm: set commitIndex = N" (figure 2). An entry of an earlier term is
-    /// never committed by counting (5.4.2).
+    /// "If there exists an N such that N > commitIndex, a majority of `matchIndex[i]` >= N, and
+    /// `log[N].term` == currentTerm: set commitIndex = N" (figure 2). An entry of an earlier term
+    /// is never committed by counting (5.4.2).
     pub(super) fn advance_commit(&mut self, at: StepContext) {
         let own = self.durability.log;
         let Some(leading) = self.role.leading() else {
