@@ -5,6 +5,7 @@ pub(crate) mod names;
 mod node;
 pub(crate) mod node_fields;
 pub(crate) mod node_status;
+mod raft;
 pub(crate) mod redb;
 pub mod rules;
 #[cfg(feature = "redb")]

@@ -29,7 +29,7 @@ const RULES: &[Rule] = &[
     Rule {
         words: &["sync", "Arc", "Rc"],
         within: "raft",
-        except: &["raft/entries.rs"],
+        except: &["raft/log/entries.rs"],
         why: "the protocol is plain data: only entries are shared, because they never change",
         bad: ("raft/state.rs", "use std::sync::Arc;"),
     },

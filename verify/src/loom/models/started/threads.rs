@@ -82,7 +82,12 @@ fn receivers(world: &World) {
     for address in ["first", "second"] {
         let task = Task::new({
             let leader = leader.clone();
-            async move { leader.move_member_async(2, address).await.expect("it leads") }
+            async move {
+                leader
+                    .move_member_async(2, address)
+                    .await
+                    .expect("it leads")
+            }
         });
         task.wake_by_ref();
         assert!(cluster.pass_until(|_| task.has_ended()));

@@ -1,7 +1,7 @@
 //! The faults of a swarm test, and the actions of its operator.
 
-use biglock::{Message, NodeId};
 use biglock::raft::{Change, Members, Raft};
+use biglock::{Message, NodeId};
 
 use super::{Focus, HEARTBEAT, Swarm, TIMEOUT};
 use crate::simulator::callers::Call;
@@ -179,7 +179,10 @@ impl Swarm {
             let payload = self.payload(leader);
             self.call(leader, Call::Propose(payload));
         }
-        let (id, address) = (self.any_node(), format!("host {}", self.sim.random().u8(..)));
+        let (id, address) = (
+            self.any_node(),
+            format!("host {}", self.sim.random().u8(..)),
+        );
         match self.one_in(2) {
             true => drop(self.with_raft(leader, |raft, at| raft.move_member(at, id, &address))),
             false => {
