@@ -84,6 +84,7 @@ pub(crate) mod explore_modules {
 
 /// Former names in [`crate::simulator`].
 pub(crate) mod simulator_names {
+    #[doc(hidden)]
     pub use crate::simulator::{DiskFaults as DiskHabits, LinkFaults as Weather};
 }
 
