@@ -162,7 +162,7 @@ const RULES: &[Rule] = &[
         within: "",
         except: &["codec.rs"],
         why: "one file defines the format of stored and sent data, so that bincode can be replaced",
-        bad: ("node/applier.rs", "use bincode::serde::encode_to_vec;"),
+        bad: ("node/work/applier.rs", "use bincode::serde::encode_to_vec;"),
     },
     Rule {
         words: &["async", "await", "todo", "unimplemented"],
