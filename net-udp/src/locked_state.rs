@@ -9,7 +9,7 @@ pub(crate) mod long_messages;
 pub(crate) mod lookups;
 pub(crate) mod requests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::compat::old_nodes::OldNodes;
 use crate::peers::Addresses;
 use long_messages::LongMessages;
 use lookups::Lookups;
-use requests::Requests;
+use requests::{RequestId, Requests};
 
 /// The maximum number of senders whose reply address is stored.
 const MAX_SENDERS: usize = 4096;
@@ -93,6 +93,12 @@ impl TransportState {
         if known.insert(sender, own).is_none() && known.len() > MAX_SENDERS {
             *known = BTreeMap::from([(sender, own)]);
         }
+    }
+
+    /// The requests without a reply. A model cannot send enough of them to reach their limit.
+    #[doc(hidden)]
+    pub fn pending_requests(&mut self) -> &mut BTreeSet<RequestId> {
+        &mut self.requests.pending
     }
 
     /// Whether no long message is being sent, and no request waits for its reply.

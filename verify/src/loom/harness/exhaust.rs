@@ -12,8 +12,8 @@ use super::{Model, Search, Until, execute, locked};
 use crate::loom::checker;
 
 /// More thread switches than any execution has. Loom panics beyond this number, so it does not
-/// limit a search.
-const MAX_BRANCHES: usize = 20_000;
+/// limit a search. It counts them in 16 bits.
+const MAX_BRANCHES: usize = 60_000;
 
 /// What a search found.
 #[derive(Clone, Debug)]

@@ -1,9 +1,17 @@
 //! The threads of the UDP transport, over a fake socket.
 
 pub(super) mod clients;
+pub(super) mod datagrams;
 pub(super) mod exchanges;
+pub(super) mod lengths;
 mod network;
+pub(super) mod paths;
 mod process;
+pub(super) mod reassembly;
+pub(super) mod requests;
+mod single;
+pub(super) mod texts;
+pub(super) mod tickets;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -80,6 +88,14 @@ const SEQUENTIAL: Model = Model {
     start: Start::Free,
     ..GATED
 };
+
+/// The same for a model without a network.
+const PLAIN: Model = Model {
+    goals: &[CHECKED],
+    ..SEQUENTIAL
+};
+
+const CHECKED: &str = "all results are compared";
 
 const HOST: &str = "node.example:4000";
 

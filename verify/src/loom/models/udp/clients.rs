@@ -1,17 +1,19 @@
 //! The requests of clients, on the side of the node. The client is a fake.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use biglock::raft::Change;
 use biglock::{Members, NodeId, Outside, SessionReply, SessionRequest, Stopped, Transport};
+use biglock_udp::UdpConfig;
 use biglock_udp::codec::{
     self, Ack, AnyAsk, ClientReply, ClientRequest, Content, Outcome, Part, Piece, Refused,
     SAFE_DATAGRAM,
 };
 use bytes::Bytes;
 
-use super::network::{Fault, LONG, Network, bytes};
+use super::network::{CLIENT, Fault, LONG, Network, bytes};
 use super::process::{CLUSTER, Datagram, RECEIVE_BUFFER, address, answer, config};
 use super::{SEQUENTIAL, Shared};
 use crate::loom::harness::{GATED, Model};
@@ -41,12 +43,12 @@ pub(in crate::loom) const MODELS: &[Model] = &[
     },
 ];
 
-const CLIENT: u64 = 100;
-
 /// A client of node 1.
-struct Client {
-    net: Network,
-    accepts_long: bool,
+pub(super) struct Client {
+    pub(super) net: Network,
+    pub(super) address: SocketAddr,
+    pub(super) accepts_long: bool,
+    pub(super) greetings: usize,
     xid: u64,
     transfer: u64,
     /// By transfer and position.
@@ -55,10 +57,12 @@ struct Client {
 }
 
 impl Client {
-    fn new(net: Network) -> Client {
+    pub(super) fn new(net: Network) -> Client {
         Client {
             net,
+            address: address(CLIENT),
             accepts_long: true,
+            greetings: 0,
             xid: 0,
             transfer: 0,
             pieces: BTreeMap::new(),
@@ -66,12 +70,8 @@ impl Client {
         }
     }
 
-    /// With a session. Node 1 is the only member, and listens on one address or `on_all`.
-    fn of_leader(world: &World, on_all: bool) -> (Client, u64) {
-        let mut config = config(1, false);
-        if on_all {
-            config.listen.set_ip([0; 4].into());
-        }
+    /// With a session. Node 1 is the only member.
+    pub(super) fn of_leader(world: &World, config: UdpConfig) -> (Client, u64) {
         let mut client = Client::new(Network::new(world, &[config]));
         let (node, outside) = (client.net.process(1).node, &mut Outside::claim("election"));
         node.monitor().tick(outside, DEADLINE);
@@ -86,12 +86,12 @@ impl Client {
     }
 
     fn send(&mut self, bytes: &[u8]) {
-        let (from, to, bytes) = (address(CLIENT), address(1), bytes.into());
+        let (from, to, bytes) = (self.address, address(1), bytes.into());
         self.net.in_flight.push_back(Datagram { from, to, bytes });
     }
 
     fn send_part(&mut self, part: Part<'_>) {
-        let buffer = &mut [0; SAFE_DATAGRAM];
+        let buffer = &mut vec![0; self.net.process(1).config().max_datagram];
         self.send(
             part.encode(buffer, CLUSTER, NodeId(0), NodeId(0))
                 .expect("it fits"),
@@ -116,7 +116,8 @@ impl Client {
         }
         self.transfer += 1;
         let content = codec::request_content(&request, LONG);
-        let (transfer, total, size) = (self.transfer, content.len() as u32, 1000_u16);
+        let size = self.net.process(1).config().max_datagram as u16 - 200;
+        let (transfer, total) = (self.transfer, content.len() as u32);
         for (bytes, index) in content.chunks(size.into()).zip(0..) {
             self.send_part(Part::Piece(Piece {
                 transfer,
@@ -132,7 +133,7 @@ impl Client {
     fn receive(&mut self, Datagram { from, to, bytes }: Datagram) {
         assert_eq!(
             (from, to),
-            (address(1), address(CLIENT)),
+            (address(1), self.address),
             "a reply takes the way of its request"
         );
         match codec::decode_part(&bytes, CLUSTER).expect("a node sends valid datagrams") {
@@ -142,7 +143,9 @@ impl Client {
                     .push(reply.expect("a client receives replies").1);
             }
             Some((.., Part::Greeting { number, length })) => {
-                let buffer = RECEIVE_BUFFER as u32;
+                self.greetings += 1;
+                let buffer = self.net.process(1).config().receive_buffer;
+                let buffer = buffer.unwrap_or(RECEIVE_BUFFER) as u32;
                 self.send_part(Part::GreetingReply {
                     number,
                     length,
@@ -157,8 +160,8 @@ impl Client {
                     .zip(0..)
                     .filter(|(index, at)| *index == at)
                     .count() as u32;
-                let content = Vec::from_iter(pieces.values().map(Vec::as_slice)).concat();
-                if content.len() == piece.total as usize {
+                if pieces.values().map(Vec::len).sum::<usize>() == piece.total as usize {
+                    let content = Vec::from_iter(pieces.values().map(Vec::as_slice)).concat();
                     match codec::decode_content(content, from, to) {
                         Ok(Content::Reply(reply)) => self.replies.push(reply),
                         _ => panic!("a long reply is damaged"),
@@ -178,7 +181,7 @@ impl Client {
     }
 
     /// Continues until all queues are empty. Returns the outcome of this request.
-    fn outcome(&mut self, xid: u64) -> Option<Outcome> {
+    pub(super) fn outcome(&mut self, xid: u64) -> Option<Outcome> {
         while self.net.advance() {
             for datagram in std::mem::take(&mut self.net.elsewhere) {
                 self.receive(datagram);
@@ -196,9 +199,20 @@ impl Client {
         Some(first.outcome.clone())
     }
 
+    /// Sends a request once, and returns its outcome if that needs no time and no ack.
+    pub(super) fn ask(&mut self, xid: u64, ask: &AnyAsk) -> Option<Outcome> {
+        self.request(xid, ask);
+        while self.net.step() {}
+        let sent = self.net.elsewhere.drain(..);
+        let mut replies = sent.flat_map(|it| codec::decode_client_reply(&it.bytes, CLUSTER));
+        let (_, reply) = replies.next()?;
+        assert_eq!((reply.xid, replies.count()), (xid, 0), "one reply is sent");
+        Some(reply.outcome)
+    }
+
     /// Sends a request, and repeats it once for each fault.
-    fn call(&mut self, ask: AnyAsk) -> Outcome {
-        self.xid += 1;
+    pub(super) fn call(&mut self, ask: AnyAsk) -> Outcome {
+        (self.xid, self.net.steps) = (self.xid + 1, 0);
         let mut attempts = 0;
         while attempts <= self.net.faults.len() {
             attempts += 1;
@@ -210,7 +224,7 @@ impl Client {
         panic!("a request gets no reply (faults: {:?})", self.net.faults);
     }
 
-    fn finish(&mut self, commands: &[Bytes]) {
+    pub(super) fn finish(&mut self, commands: &[Bytes]) {
         self.net.finish();
         assert!(
             self.net.process(1).record().applied == commands,
@@ -219,7 +233,7 @@ impl Client {
     }
 }
 
-fn command(session: u64, sequence: u64, command: &Bytes) -> AnyAsk {
+pub(super) fn command(session: u64, sequence: u64, command: &Bytes) -> AnyAsk {
     AnyAsk::Session(SessionRequest::Call {
         session,
         sequence,
@@ -228,12 +242,12 @@ fn command(session: u64, sequence: u64, command: &Bytes) -> AnyAsk {
     })
 }
 
-fn done(command: &[u8]) -> Outcome {
+pub(super) fn done(command: &[u8]) -> Outcome {
     Outcome::Session(SessionReply::Done(answer(command)))
 }
 
 fn race(world: &World) {
-    let (mut client, session) = Client::of_leader(world, false);
+    let (mut client, session) = Client::of_leader(world, config(1, false));
     let (process, text) = (client.net.process(1), bytes(1, world.choose([10, 500])));
     for is_copy in [false, true] {
         client.request(2, &command(session, 1, &text));
@@ -271,7 +285,7 @@ fn race(world: &World) {
 }
 
 fn faults(world: &World) {
-    let (mut client, session) = Client::of_leader(world, false);
+    let (mut client, session) = Client::of_leader(world, config(1, false));
     world.explore();
     let text = bytes(1, world.choose([10, 500, LONG]));
     client.net.bursts = true;
@@ -292,7 +306,11 @@ fn faults(world: &World) {
 }
 
 fn kinds(world: &World) {
-    let (mut client, session) = Client::of_leader(world, world.choose([false, true]));
+    let mut config = config(1, false);
+    if world.choose([false, true]) {
+        config.listen.set_ip([0; 4].into());
+    }
+    let (mut client, session) = Client::of_leader(world, config);
     let (process, outside) = (client.net.process(1), &mut Outside::caller());
     let (one, two) = (NodeId(1), NodeId(2));
     world.explore();

@@ -23,6 +23,9 @@ const LATE: usize = 6;
 /// The length of a command that takes two pieces.
 pub(super) const LONG: usize = 1300;
 
+/// The host of the clients.
+pub(super) const CLIENT: u64 = 100;
+
 /// What happens to a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -79,7 +82,7 @@ pub(super) struct Network {
     earlier: Vec<Message>,
     pub(super) elapsed: Duration,
     starts: u64,
-    steps: usize,
+    pub(super) steps: usize,
 }
 
 /// Bytes in which every piece differs.
@@ -241,7 +244,7 @@ impl Network {
         for datagram in process.record().sent.drain(..) {
             let (length, limit) = (datagram.bytes.len(), process.config().max_datagram);
             assert!(
-                length <= limit,
+                length <= limit || datagram.to.ip().is_loopback(),
                 "a datagram of {length} bytes exceeds the limit of {limit}"
             );
             self.in_flight.push_back(datagram);
@@ -250,10 +253,11 @@ impl Network {
         let in_flight: usize = self
             .in_flight
             .iter()
+            .filter(|datagram| datagram.from.ip() != address(CLIENT).ip())
             .map(|datagram| datagram.bytes.len())
             .sum();
         assert!(
-            in_flight <= RECEIVE_BUFFER / 3,
+            in_flight <= process.config().receive_buffer.unwrap_or(RECEIVE_BUFFER) / 3,
             "{in_flight} bytes in flight exceed the window"
         );
     }
@@ -306,7 +310,7 @@ impl Network {
     }
 
     /// Lets the receivers process what has arrived.
-    fn receive(&mut self) {
+    pub(super) fn receive(&mut self) {
         for at in 0..self.peers.len() {
             while !self.peers[at].process.record().arrived.is_empty() {
                 self.peers[at].receive();

@@ -10,14 +10,17 @@ use std::time::Duration;
 
 use biglock::lock::{Guarded, Observer, Step, sync};
 use biglock::node::{NodeState, NodeThreads};
+use biglock::raft::LongMessages;
 use biglock::{
     Applied, Clock, Config, Inbox, MemoryStorage, Message, Node, NodeId, Outside, RestoreError,
     StateMachine, Time, Transport, TransportError,
 };
+use biglock_udp::codec::MAX_DATAGRAM;
 use biglock_udp::internals::{Datagrams, Received, System, WaiterKind};
 use biglock_udp::{Keys, NodeAddress, QueryError, UdpConfig, UdpTransport};
 use bytes::Bytes;
 
+use super::network::bytes;
 use crate::history::{Event, View};
 use crate::loom::harness::Gate;
 use crate::loom::probe::assert_unlocked;
@@ -26,6 +29,9 @@ use crate::loom::world::{HEARTBEAT, TIMEOUT, World};
 pub(super) const CLUSTER: u64 = 7;
 pub(super) const KEY: &str = "the-first-key-of-the-models-00001";
 pub(super) const RECEIVE_BUFFER: usize = 96 << 10;
+
+/// The documented length of the longest command and answer.
+pub(super) const LONGEST: usize = 16 << 20;
 
 /// An address for documentation (RFC 5737). No model opens a socket.
 pub(super) fn address(host: u64) -> SocketAddr {
@@ -37,6 +43,12 @@ pub(super) fn config(id: u64, has_key: bool) -> UdpConfig {
     let mut config = UdpConfig::new(NodeId(id), CLUSTER, address(id));
     config.peers = [1, 2].map(|id| (NodeId(id), address(id))).into();
     config.keys = has_key.then(|| Keys::new([KEY]).expect("a long key"));
+    config
+}
+
+/// With the longest datagrams and a large buffer. Only such a node accepts long commands.
+pub(super) fn wide(mut config: UdpConfig) -> UdpConfig {
+    (config.max_datagram, config.receive_buffer) = (MAX_DATAGRAM, Some(4 << 20));
     config
 }
 
@@ -73,6 +85,8 @@ pub(super) struct Record {
     /// Whether receiving waits for the datagram of a stop, or fails. By default it times out.
     pub(super) blocks: bool,
     pub(super) fails: bool,
+    /// Whether the system refuses to send.
+    pub(super) refuses: bool,
     /// Whether the messages of the node go to the transport.
     pub(super) replies: bool,
     pub(super) has_stopped: bool,
@@ -172,7 +186,20 @@ impl Process {
 
 /// The result of a command or a read.
 pub(super) fn answer(question: &[u8]) -> Bytes {
-    question.repeat(3).into()
+    match question
+        .strip_prefix(b"length: ")
+        .and_then(<[u8]>::first_chunk)
+    {
+        Some(length) => bytes(0, u64::from_be_bytes(*length) as usize),
+        None => question.repeat(3).into(),
+    }
+}
+
+/// A command or a question whose result has this length.
+pub(super) fn asking_for(length: usize) -> Bytes {
+    [*b"length: ", (length as u64).to_be_bytes()]
+        .concat()
+        .into()
 }
 
 impl Gate for UdpTransport {
@@ -205,6 +232,8 @@ impl Datagrams for Fake {
             let mut is_woken = self.is_woken.lock();
             *is_woken = true;
             self.woken.notify_all();
+        } else if record.refuses {
+            return Err(io::ErrorKind::NetworkUnreachable.into());
         } else {
             let (from, bytes) = (
                 (own.unwrap_or(local.ip()), local.port()).into(),
@@ -240,7 +269,7 @@ impl Datagrams for Fake {
     }
 
     fn receive_buffer(&self) -> usize {
-        RECEIVE_BUFFER
+        self.config.receive_buffer.unwrap_or(RECEIVE_BUFFER)
     }
 }
 
@@ -351,6 +380,11 @@ impl Transport for Wire {
 
     fn max_payload(&self) -> usize {
         self.1.max_payload()
+    }
+
+    fn long_messages(&self) -> Option<LongMessages> {
+        let is_wide = self.0.config.max_datagram == MAX_DATAGRAM;
+        self.1.long_messages().filter(|_| is_wide)
     }
 
     fn check_address(&self, node: NodeId, address: &str) -> Result<(), String> {
