@@ -134,15 +134,20 @@ impl Raft {
     }
 
     /// Sends entries that were read from disk. `found` has the position before them. It is `None`
-    /// if the storage no longer has them: the follower gets a snapshot instead.
+    /// if the storage no longer has them or cannot read them. The follower then gets the snapshot,
+    /// if that covers the first entry. Otherwise the read is repeated after the next heartbeat.
     pub fn entries_read(&mut self, of: &EntriesToRead, found: Option<(Position, Entries)>) {
         let (to, first) = (of.to, of.first);
         if of.term != self.term() {
             return;
         }
+        let is_covered = first <= self.snapshots.last().index;
         if let Some(disk) = &mut self.disk_log {
             disk.reading.remove(&to);
             if found.is_none() {
+                if !is_covered {
+                    return;
+                }
                 disk.first = disk.first.max(first + 1);
             }
         }
