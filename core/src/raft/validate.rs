@@ -68,6 +68,9 @@ impl Raft {
             return Some("its index is too high");
         }
         let before = self.log().before();
+        // A leader never replaces its own entries.
+        let following = self.role.following().filter(|_| term == self.term());
+        let matched = following.map_or(0, |following| following.matched);
         let mut latest = prev.term;
         for (index, entry) in (prev.index + 1..).zip(entries) {
             // The entry before it may differ from the one that this log no longer has.
@@ -76,11 +79,12 @@ impl Raft {
                 return Some("the terms of its entries decrease");
             }
             latest = entry.term;
-            if index <= self.commit()
-                && index > before.index
-                && self.log().term_at(index) != Some(entry.term)
-            {
+            let differs = || index > before.index && self.log().term_at(index) != Some(entry.term);
+            if index <= self.commit() && differs() {
                 return Some("it contradicts a committed entry");
+            }
+            if index <= matched && differs() {
+                return Some("it contradicts an earlier message of its sender");
             }
             if entry.time > Time::from_nanos(NEVER_REACHED) {
                 return Some("an entry has an impossible time");
