@@ -23,6 +23,7 @@
 //! ```
 
 mod actions;
+mod altered;
 mod callers;
 mod client;
 mod clock;

@@ -388,9 +388,13 @@ impl Cluster {
         matches!(last, Some((_, None)))
     }
 
-    /// Another data folder takes the number of this node. Its next start is a first one.
+    /// Another data folder takes the number of this node. Its next start is a first one, and it
+    /// is another voter in the terms that the cluster has not passed yet.
     pub(crate) fn replace_folder(&mut self, id: NodeId) {
         self.nodes.remove(&id);
+        let current = self.committed.last().term;
+        self.votes
+            .retain(|&(term, voter), _| voter != id || term < current);
     }
 
     /// Whether this node has started.

@@ -9,7 +9,7 @@ use biglock::{Message, NodeId, Position, Stored, Term, Time};
 use super::goals::Reached;
 use super::machine::Machine;
 use super::network::is_reply;
-use super::{Context, Sim};
+use super::{Context, Sim, altered};
 
 /// Whether to probe after this message. Of the frequent kinds, only some are probed.
 pub(super) fn is_due(context: &Context, message: &Message) -> bool {
@@ -28,6 +28,17 @@ pub(super) fn is_due(context: &Context, message: &Message) -> bool {
 impl Sim {
     /// Probes the receiver of a message.
     pub(super) fn probe(&mut self, message: Message) {
+        if let Some(receiver) = self.raft(message.to) {
+            let (at, number) = (
+                self.machines[&message.to].input(self.now()),
+                self.context.number,
+            );
+            // Each altered message costs a copy of the node.
+            if number.is_multiple_of(7) {
+                altered::check(receiver, at, &message, number);
+                altered::check_earlier_reads(receiver, at);
+            }
+        }
         match is_reply(message.body.request()) {
             true => self.check_lease(message.to),
             false => self.check_wrong_folder(message),
