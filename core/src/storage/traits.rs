@@ -192,7 +192,8 @@ pub trait SnapshotStore: Send + Sync {
     fn complete(&self, head: &SnapshotHead) -> Result<(), StorageError>;
 
     /// The partial snapshot that an earlier run of this node left, if it can be continued. Called
-    /// once, before the first `receive`.
+    /// once, before the first `receive`. It must lack at least one byte, because only a further
+    /// chunk completes it.
     fn partial(&self) -> Option<PartialSnapshot>;
 }
 

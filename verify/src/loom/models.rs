@@ -21,6 +21,7 @@ mod storage;
 mod storing_snapshots;
 mod transferring;
 mod udp;
+mod values;
 mod votes;
 mod watching;
 mod wider;
@@ -53,6 +54,11 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         started::calls::MODELS,
         started::threads::MODELS,
         started::ends::MODELS,
+        started::restarts::MODELS,
+        started::waits::MODELS,
+        values::sessions::MODELS,
+        values::settings::MODELS,
+        values::store::MODELS,
         promises::MODELS,
         futures::MODELS,
         shutdown::MODELS,

@@ -168,6 +168,12 @@ impl NodeState {
         self.watches.add(condition, by, caller);
     }
 
+    /// The number of stored waits, for the models.
+    #[doc(hidden)]
+    pub fn watch_count(&self) -> usize {
+        self.watches.len()
+    }
+
     /// Ends the waits whose conditions hold at the end of this section.
     pub(super) fn end_watches(&mut self) {
         let seen = self.leadership();

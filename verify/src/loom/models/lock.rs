@@ -266,7 +266,6 @@ fn spinning_reply(world: &World) {
             "await" => futures::run(&there, awaited),
             _ => awaited
                 .wait_for(outside, Duration::MAX)
-                .ok()
                 .expect("the timeout has not passed"),
         });
         assert_eq!(got, reply, "the caller gets the reply");

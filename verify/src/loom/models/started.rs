@@ -6,5 +6,7 @@
 pub(super) mod calls;
 mod cluster;
 pub(super) mod ends;
+pub(super) mod restarts;
 mod task;
 pub(super) mod threads;
+pub(super) mod waits;

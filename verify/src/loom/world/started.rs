@@ -35,6 +35,10 @@ pub(crate) const THREADS: [&str; 6] = [
 pub(crate) enum Failure {
     /// A write returns an error.
     Error,
+    /// A read of the log or of a snapshot returns an error.
+    Read,
+    /// The state machine refuses a snapshot.
+    Restore,
     /// Any call panics.
     Panic,
 }
@@ -110,12 +114,35 @@ impl Host {
         }
     }
 
-    /// Assembles its node, one of nodes 1 to `members`. Node 1 has the shortest election timeout.
-    /// All messages are [held](World::held).
+    /// The host after a restart of its machine, with the same disk. Its node must have stopped.
+    pub(crate) fn restarted(&self) -> Host {
+        let mut ledger = self.world.ledger();
+        ledger.roles.remove(&self.id);
+        ledger.restarted(self.id);
+        *ledger.boots.entry(self.id).or_default() += 1;
+        Host {
+            record: Arc::default(),
+            ..self.clone()
+        }
+    }
+
+    /// The length of the file of the stored snapshot.
+    pub(crate) fn snapshot_length(&self) -> Option<u64> {
+        let last = self.world.disk(self.id.0).snapshot?.last;
+        self.files.data(last).map(|data| data.len() as u64)
+    }
+
+    fn boot(&self) -> u64 {
+        let boots = &self.world.ledger().boots;
+        boots.get(&self.id).copied().unwrap_or(0)
+    }
+
+    /// Assembles its node. Nodes 1 to `members` found the cluster, and a later one joins it. Node 1
+    /// has the shortest election timeout. All messages are [held](World::held).
     pub(crate) fn assemble(&self, members: u64) -> Arc<NodeThreads> {
         let machine = ModelMachine {
             node: self.id,
-            boot: 0,
+            boot: self.boot(),
             // A started node must use the apply thread nevertheless.
             instant: true,
             world: self.world.clone(),
@@ -130,8 +157,11 @@ impl Host {
         members: u64,
         state: impl StateMachine + 'static,
     ) -> Arc<NodeThreads> {
-        let (node, boot, world) = (self.id, 0, &self.world);
-        let mut config = Config::new(node.0, 1..=members);
+        let (node, boot, world) = (self.id, self.boot(), &self.world);
+        let mut config = match node.0 <= members {
+            true => Config::new(node.0, 1..=members),
+            false => Config::joining(node.0),
+        };
         let timeout = TIMEOUT + Duration::from_millis(50 * (node.0 - 1));
         (config.election_timeout_min, config.election_timeout_max) = (timeout, timeout);
         config.heartbeat_interval = HEARTBEAT;
@@ -221,8 +251,12 @@ impl Host {
 
     /// A call that may also return an error.
     fn write(&self, what: &'static str) -> Result<(), StorageError> {
+        self.access(what, Failure::Error)
+    }
+
+    fn access(&self, what: &'static str, failure: Failure) -> Result<(), StorageError> {
         self.call(what);
-        match self.is_due(Failure::Error) {
+        match self.is_due(failure) {
             true => Err(StorageError::new("the disk is broken")),
             false => Ok(()),
         }
@@ -275,6 +309,7 @@ impl Storage for Hosted<ModelDisk> {
     fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
         let mut stored = self.1.load(outside)?;
         stored.identity = None;
+        stored.snapshot_length = self.0.snapshot_length();
         Ok(stored)
     }
 
@@ -307,7 +342,7 @@ impl Storage for Hosted<ModelDisk> {
 
 impl LogReader for Host {
     fn entries(&self, first: u64, last: u64, _: usize) -> Result<Entries, StorageError> {
-        self.call("reads the log");
+        self.access("reads the log", Failure::Read)?;
         let commit = self.view().commit;
         assert!(
             first <= last && last <= commit,
@@ -334,7 +369,7 @@ impl SnapshotStore for Host {
     }
 
     fn open(&self, last: Position) -> Result<Box<dyn SnapshotData>, StorageError> {
-        self.call("opens a snapshot");
+        self.access("opens a snapshot", Failure::Read)?;
         self.files.open(last)
     }
 
@@ -349,7 +384,8 @@ impl SnapshotStore for Host {
     }
 
     fn partial(&self) -> Option<PartialSnapshot> {
-        self.files.partial()
+        let partial = self.files.partial();
+        partial.filter(|it| it.received < it.head.length)
     }
 }
 
@@ -400,6 +436,9 @@ impl StateMachine for Hosted<ModelMachine> {
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
         self.0.call("restores a snapshot");
+        if self.0.is_due(Failure::Restore) {
+            return Err(RestoreError::new("the snapshot has another format"));
+        }
         self.1.restore(snapshot)
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use biglock::lock::promise;
 use biglock::raft::Change;
-use biglock::{Leadership, Members, NodeId, Outside, Stopped, Term};
+use biglock::{Leadership, Members, NodeId, Outside, SessionReply, SessionRequest, Stopped, Term};
 
 use super::cluster::{Cluster, Member};
 use super::task::Task;
@@ -24,7 +24,12 @@ pub const MODELS: &[Model] = &[
         property: "a proposal on a started node gets a true result, and only the apply thread runs the user's code",
         threads: 2,
         goals: &["succeeded", "failed", "applies a command"],
-        body: |world| model(world, &[(1, Call::Propose), (1, Call::Callback)]),
+        body: |world| {
+            model(
+                world,
+                &[(1, Call::Propose), (1, Call::Callback), (1, Call::Session)],
+            )
+        },
         ..GATED
     },
     Model {
@@ -45,7 +50,17 @@ pub const MODELS: &[Model] = &[
         property: "a wait for an entry or for another leader ends when its goal is reached, and not before",
         threads: 2,
         goals: &["succeeded", "failed", "a change of leadership"],
-        body: |world| model(world, &[(2, Call::AwaitApplied), (1, Call::AwaitChange)]),
+        body: |world| {
+            model(
+                world,
+                &[
+                    (2, Call::AwaitApplied),
+                    (1, Call::AwaitChange),
+                    (1, Call::AwaitLeader),
+                    (1, Call::AwaitStop),
+                ],
+            )
+        },
         ..GATED
     },
     Model {
@@ -53,7 +68,16 @@ pub const MODELS: &[Model] = &[
         property: "a transfer, also that of a shutdown, ends, and reports success only if the successor leads",
         threads: 2,
         goals: &["succeeded", "failed", "the transfer"],
-        body: |world| model(world, &[(1, Call::Transfer), (1, Call::HandOver)]),
+        body: |world| {
+            model(
+                world,
+                &[
+                    (1, Call::Transfer),
+                    (1, Call::ForceTransfer),
+                    (1, Call::HandOver),
+                ],
+            )
+        },
         ..GATED
     },
     Model {
@@ -68,6 +92,7 @@ pub const MODELS: &[Model] = &[
                     (1, Call::RemoveLeader),
                     (1, Call::ForceLearner),
                     (1, Call::Move),
+                    (1, Call::Promote),
                 ],
             )
         },
@@ -88,6 +113,11 @@ pub(super) enum Call {
     RemoveLeader,
     ForceLearner,
     Move,
+    Promote,
+    Session,
+    AwaitLeader,
+    AwaitStop,
+    ForceTransfer,
 }
 
 /// What happens to the two nodes meanwhile.
@@ -106,13 +136,8 @@ enum Event {
 fn model(world: &World, calls: &[(u64, Call)]) {
     let (id, call) = world.choose(calls.iter().copied());
     let blocks = call == Call::HandOver || call != Call::Callback && world.choose([false, true]);
-    let event = world.choose([
-        Event::Command,
-        Event::NewLeader,
-        Event::Partition,
-        Event::DiskError,
-    ]);
-    let mut cluster = Cluster::led(world, 2);
+    let event = world.choose(events(call).iter().copied());
+    let mut cluster = prepare(world, call);
     cluster.tick(Duration::from_millis(1));
     let (there, member) = (world.clone(), cluster.member(id).clone());
     let task = Task::new(async move {
@@ -134,6 +159,33 @@ fn model(world: &World, calls: &[(u64, Call)]) {
         }
     };
     cluster.run(script, move |cluster| check_end(cluster, id, call, &task));
+}
+
+/// A call that shares most of its code with another one meets only some events.
+fn events(call: Call) -> &'static [Event] {
+    use Event::*;
+    match call {
+        Call::AwaitLeader | Call::ForceTransfer | Call::Promote => &[Command],
+        Call::AwaitStop => &[DiskError],
+        _ => &[Command, NewLeader, Partition, DiskError],
+    }
+}
+
+fn prepare(world: &World, call: Call) -> Cluster {
+    let mut cluster = match call {
+        Call::AwaitLeader => Cluster::new(world, 1),
+        Call::ForceTransfer => Cluster::led(world, 3),
+        _ => Cluster::led(world, 2),
+    };
+    if call == Call::Promote {
+        cluster.add_learner();
+    } else if call == Call::ForceTransfer {
+        // The target is silent for so long that an ordinary transfer is refused.
+        world.cut(1, 2);
+        (0..3).for_each(|_| cluster.pass(HEARTBEAT));
+        world.mend();
+    }
+    cluster
 }
 
 fn happen(event: Event, cluster: &mut Cluster, id: u64) {
@@ -163,7 +215,10 @@ fn stop(member: &Member) {
 }
 
 fn check_end(cluster: &mut Cluster, id: u64, call: Call, task: &Arc<Task>) {
-    if matches!(call, Call::AwaitApplied | Call::AwaitChange) {
+    if matches!(
+        call,
+        Call::AwaitApplied | Call::AwaitChange | Call::AwaitLeader | Call::AwaitStop
+    ) {
         // These have no timeout.
         cluster.pass(HEARTBEAT);
         stop(cluster.member(id));
@@ -271,11 +326,54 @@ pub(super) async fn make(
             };
             assert_ne!(next, seen, "the leadership has not changed yet");
         }
-        Call::Transfer => {
-            let next = if blocks {
-                node.transfer_leadership(2)
-            } else {
-                node.transfer_leadership_async(2).await
+        Call::AwaitLeader => {
+            let next = match blocks {
+                true => node.wait_for_leader(Duration::MAX)?,
+                false => node.wait_for_leader_async().await?,
+            };
+            let leader = world.leader_of(next.term.0);
+            assert!(
+                leader.is_some() && next.leader == leader,
+                "{next:?} is not true"
+            );
+        }
+        Call::AwaitStop => {
+            let why = match blocks {
+                true => node.wait_until_stopped(),
+                false => node.wait_until_stopped_async().await,
+            };
+            assert!(host.view().stopped, "the node has not stopped yet");
+            let has_failed = matches!(why, Stopped::Storage(_));
+            assert_eq!(has_failed, host.has_failed(), "the cause is not {why:?}");
+        }
+        Call::Session => {
+            let call = node.call(SessionRequest::Open { patience: TIMEOUT })?;
+            let reply = if blocks { call.wait() } else { call.await }?;
+            let new = committed + 1..=host.view().applied;
+            assert!(
+                matches!(reply, SessionReply::Opened { session } if new.contains(&session)),
+                "{reply:?} does not name an applied entry"
+            );
+        }
+        Call::Promote => {
+            let change = &Change::Promote(NodeId(3));
+            match blocks {
+                true => node.change_members(change),
+                false => node.change_members_async(change).await,
+            }?;
+            is_committed(|members| members.votes(NodeId(3)));
+            let stored = world.disk(3).log.last().index;
+            assert!(
+                stored >= committed,
+                "a learner is promoted before it has caught up"
+            );
+        }
+        Call::Transfer | Call::ForceTransfer => {
+            let next = match (call, blocks) {
+                (Call::Transfer, true) => node.transfer_leadership(2),
+                (Call::Transfer, false) => node.transfer_leadership_async(2).await,
+                (_, true) => node.force_transfer_leadership(2),
+                (_, false) => node.force_transfer_leadership_async(2).await,
             }?;
             let leaders = [next.leader, world.leader_of(next.term.0)];
             assert_eq!(leaders, [Some(NodeId(2)); 2], "the target leads");

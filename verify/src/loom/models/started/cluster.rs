@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use biglock::node::{NodeThreads, OpenSnapshots};
 use biglock::raft::Ballot;
-use biglock::{Inbox, Message, Node, NodeId, Outside, Term};
+use biglock::{Change, Inbox, Message, Node, NodeId, Outside, Term};
 
 use crate::loom::world::{Due, HEARTBEAT, Host, THREADS, TIMEOUT, World};
 
@@ -45,6 +45,19 @@ pub(super) struct Member {
     threads: Arc<NodeThreads>,
 }
 
+impl Member {
+    fn start(id: u64, host: Host, founders: u64) -> Member {
+        let threads = host.assemble(founders);
+        let node = Arc::new(Node::over(threads.clone()));
+        Member {
+            id,
+            node,
+            host,
+            threads,
+        }
+    }
+}
+
 pub(super) struct Cluster {
     pub(super) world: World,
     pub(super) members: Vec<Member>,
@@ -60,17 +73,7 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Nodes 1 to `size`. The election deadline of node 1 has just passed.
     pub(super) fn new(world: &World, size: u64) -> Cluster {
-        let member = |id| {
-            let host = Host::new(world, id);
-            let threads = host.assemble(size);
-            let node = Arc::new(Node::over(threads.clone()));
-            Member {
-                id,
-                node,
-                host,
-                threads,
-            }
-        };
+        let member = |id| Member::start(id, Host::new(world, id), size);
         let mut cluster = Cluster {
             world: world.clone(),
             members: (1..=size).map(member).collect(),
@@ -93,6 +96,28 @@ impl Cluster {
             "a new cluster elects a leader"
         );
         cluster
+    }
+
+    /// Starts a joining node. Node 1 adds it as a learner, which has received nothing yet.
+    pub(super) fn add_learner(&mut self) {
+        let id = self.members.len() as u64 + 1;
+        let host = Host::new(&self.world, id);
+        self.members.push(Member::start(id, host, id - 1));
+        self.loops.push(Loops::default());
+        self.due.push(Due::default());
+        self.world.cut(1, id);
+        let (id, address) = (NodeId(id), String::new());
+        let change = Change::AddLearner { id, address };
+        drop(self.member(1).node.change_members_async(&change));
+        self.settle();
+        self.world.mend();
+    }
+
+    /// Starts a stopped founder again.
+    pub(super) fn restart(&mut self, id: u64) {
+        let (at, host) = (id as usize - 1, self.member(id).host.restarted());
+        self.members[at] = Member::start(id, host, self.members.len() as u64);
+        self.loops[at] = Loops::default();
     }
 
     pub(super) fn member(&self, id: u64) -> &Member {
