@@ -108,6 +108,16 @@ pub(crate) fn assert_unlocked(what: &str) {
     }
 }
 
+/// Runs `body` as if in a thread of another node, which holds none of the current thread's locks.
+pub(crate) fn as_another_thread(body: impl FnOnce()) {
+    let held: Vec<_> = RECORD.with_borrow_mut(|record| {
+        let is_own = |(holder, _): &mut (ThreadId, _)| *holder == thread::current().id();
+        record.holders.extract_if(.., is_own).collect()
+    });
+    body();
+    RECORD.with_borrow_mut(|record| record.holders.extend(held));
+}
+
 /// The places at which a thread took a lock, or slept and woke, in any execution so far.
 pub(crate) fn reached() -> Vec<Place> {
     RECORD.with_borrow(|record| record.reached.values().copied().collect())

@@ -1,5 +1,5 @@
 //! The threads of a simulated node for snapshots in files and entries on disk: see
-//! `core/src/node/snapshot_threads.rs`.
+//! `core/src/node/threads/`.
 
 use std::collections::VecDeque;
 

@@ -9,7 +9,7 @@ const OTHER: &str = "other models";
 
 /// The topics in the order of the table, with the levels of their checks or, for models of threads,
 /// the first words of their names.
-const TOPICS: [(&str, &[&str]); 13] = [
+const TOPICS: [(&str, &[&str]); 14] = [
     (
         "lock and waiting callers",
         &["lock", "promises", "futures", "watching"],
@@ -22,7 +22,6 @@ const TOPICS: [(&str, &[&str]); 13] = [
             "replicating",
             "durable",
             "pausing",
-            "sessions",
             "reading",
             "reads",
         ],
@@ -33,6 +32,7 @@ const TOPICS: [(&str, &[&str]); 13] = [
         &["members", "promoting", "transferring"],
     ),
     ("start and shutdown", &["started", "shutdown"]),
+    ("sessions and limits", &["sessions", "values"]),
     ("storage", &["storage"]),
     ("transport", &["udp", "local"]),
     (OTHER, &[]),

@@ -219,7 +219,7 @@ impl Transport for ModelWire {
                 // The type of `outside` proves that the thread holds no lock here, so it may run
                 // the receiver's handler itself.
                 let mut there = Outside::claim(outside.thread());
-                receiver.receive(&mut there, message.clone());
+                probe::as_another_thread(|| receiver.receive(&mut there, message.clone()));
             }
         }
     }
