@@ -19,7 +19,7 @@ use bytes::Bytes;
 use super::fakes::{ModelDisk, ModelMachine, ModelWire, Watch};
 use super::{MAX_PAYLOAD, TIMEOUT, Wire, World};
 use crate::history::View;
-use crate::loom::probe;
+use crate::loom::{checker, probe};
 use crate::snapshot_files::SnapshotFiles;
 
 /// The heartbeat interval of these nodes.
@@ -50,6 +50,8 @@ pub(crate) struct Host {
     world: World,
     files: SnapshotFiles,
     record: Arc<Mutex<Record>>,
+    /// Shows the checker that the order of two reports of the members matters.
+    reports: Arc<checker::Mutex<()>>,
 }
 
 #[derive(Default)]
@@ -111,6 +113,7 @@ impl Host {
             world: world.clone(),
             files,
             record: Arc::default(),
+            reports: Arc::default(),
         }
     }
 
@@ -411,6 +414,7 @@ impl Transport for Hosted<ModelWire> {
 
     fn members_changed(&self, _: &Outside, members: &Members) {
         probe::assert_unlocked("passes the members to the transport");
+        let _ordered = self.0.reports.lock();
         self.0.record().members = Some(members.clone());
     }
 

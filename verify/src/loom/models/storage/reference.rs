@@ -172,9 +172,12 @@ pub fn check_data(data: &mut dyn SnapshotData, expected: &Snapshot) {
         let read = data
             .seek(SeekFrom::Start(from as u64))
             .and_then(|_| data.read_to_end(&mut found));
+        if let Err(error) = read {
+            panic!("an open snapshot does not return what was written: {error}");
+        }
         assert!(
-            read.is_ok() && found == expected.data[from..],
-            "an open snapshot does not return what was written: {read:?}"
+            found == expected.data[from..],
+            "an open snapshot does not return what was written"
         );
     }
 }
