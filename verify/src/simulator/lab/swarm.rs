@@ -82,6 +82,8 @@ pub fn an_old_copy_is_expelled(seed: u64) {
     let id = NodeId(leader.0 % 3 + 1);
     let copy = swarm.sim.disk(id).backup();
     swarm.commit_everywhere(leader);
+    // The copy lacks an acknowledged entry only after the leader has the acknowledgement.
+    swarm.sim.run_for(HEARTBEAT);
     swarm.sim.crash(id);
     swarm.replace_disk(id, copy);
     swarm.sim.start(id);
