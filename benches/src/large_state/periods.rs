@@ -3,9 +3,9 @@
 use crate::support::statistics::{median, quantile};
 use crate::support::stopwatch::Moment;
 
-/// A period is divided into parts with so many commits, about a second of the steady writes. A longer
-/// period has more stalls of a shared disk, so its quantiles cannot be compared with those of a
-/// shorter one.
+/// A period is divided into parts with so many commits, about a second of the steady writes. A
+/// longer period has more stalls of a shared disk, so its quantiles cannot be compared with those
+/// of a shorter one.
 const PART: usize = 200;
 
 /// The nanoseconds of the commits in each period.

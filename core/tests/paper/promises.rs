@@ -105,8 +105,8 @@ fn a_learner_that_never_answered_is_not_promoted() {
     );
 }
 
-/// The size of the replies that clients have not confirmed is limited, so that the table always fits
-/// into a snapshot. A client that never confirms replies loses its own session and no other.
+/// The size of the replies that clients have not confirmed is limited, so that the table always
+/// fits into a snapshot. A client that never confirms replies loses its own session and no other.
 #[test]
 fn unconfirmed_replies_are_limited() {
     let mut sessions = Sessions::default();

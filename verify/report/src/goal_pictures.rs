@@ -97,8 +97,8 @@ fn list(all: &[Drawn]) -> String {
     all.iter().map(of).collect()
 }
 
-/// The first check with a goal of this name, or whose name has these words. If `filter` is the whole
-/// name of a check, only that one.
+/// The first check with a goal of this name, or whose name has these words. If `filter` is the
+/// whole name of a check, only that one.
 fn choose<'a>(
     all: &'a [Drawn],
     goal: &str,

@@ -170,8 +170,8 @@ impl NodeSpec {
         self
     }
 
-    /// With snapshots in these files. The snapshot thread and the transfer thread write them, if the
-    /// model has these threads.
+    /// With snapshots in these files. The snapshot thread and the transfer thread write them, if
+    /// the model has these threads.
     pub fn snapshot_files(mut self, files: &SnapshotFiles) -> NodeSpec {
         self.files = Some(files.clone());
         self
@@ -324,8 +324,8 @@ impl World {
         message
     }
 
-    /// Names the message that `thread` handles in its current critical section, for the diagram: for
-    /// example `VoteReply, term 1, from server 3`.
+    /// Names the message that `thread` handles in its current critical section, for the diagram:
+    /// for example `VoteReply, term 1, from server 3`.
     pub fn receives(&self, thread: &'static str, message: impl Into<String>) {
         let text = message.into();
         self.run.record(Event::Receives { thread, text });

@@ -257,8 +257,8 @@ fn a_commit_is_learned_no_further_than_proved() {
         now.log_durable = 2;
     });
     three.step(1, &[], |now| now.commit = 2);
-    let hears = "no further than the last new entry (figure 2, 5.3)";
-    three.refused(3, hears, |now| {
+    let learns = "no further than the last new entry (figure 2, 5.3)";
+    three.refused(3, learns, |now| {
         vote(3, None)(now);
         now.role = RoleKind::Follower;
         now.commit = 1;
@@ -489,11 +489,11 @@ fn a_section_may_hear_leaders_of_two_terms() {
     three.step(3, &[], stand(3, 2));
     three.cluster.assume_vote(Term(2), NodeId(1), NodeId(3));
     three.step(3, &[], |now| now.role = RoleKind::Leader);
-    let hears = |now: &mut TracedState| {
+    let learns = |now: &mut TracedState| {
         vote(2, None)(now);
         now.log = vec![at(1, 1)];
     };
-    let accepts = three.step(2, &[at(1, 1)], hears);
+    let accepts = three.step(2, &[at(1, 1)], learns);
     let expected = [
         Action::UpdateTerm(Term(2)),
         Action::AcceptEntries(1),

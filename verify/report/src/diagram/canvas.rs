@@ -320,8 +320,8 @@ impl<'a> Canvas<'a> {
 }
 
 impl Word {
-    /// The line. Some can cross arrows, so they have a halo: the same text below in the color of the
-    /// paper. Not all viewers can draw both as one element.
+    /// The line. Some can cross arrows, so they have a halo: the same text below in the color of
+    /// the paper. Not all viewers can draw both as one element.
     fn drawn(&self) -> Markup {
         let Word { x, y, class, text } = self;
         let has_halo = ["again", "does", "step"].contains(class);

@@ -1,8 +1,8 @@
 //! Plain sentences for the messages of the checks.
 //!
-//! The messages of the rules name what a node must not do, and most of them can be read as they are.
-//! This table has a sentence for the others: those that state the rule instead of the mistake, or
-//! show values of the program.
+//! The messages of the rules name what a node must not do, and most of them can be read as they
+//! are. This table has a sentence for the others: those that state the rule instead of the mistake,
+//! or show values of the program.
 
 /// The thread or node that acted last.
 pub(super) struct Actor<'a> {
@@ -15,8 +15,9 @@ pub(super) struct Actor<'a> {
 }
 
 /// A part of each message, and the sentence. In the message `{}` is a value; in the sentence `{1}`
-/// is the first of them, `{left}` and `{right}` are the values that an assertion compares, `{who}` is
-/// the thread or node that acted last, `{node}` its node, and `{section}` what it held the lock for.
+/// is the first of them, `{left}` and `{right}` are the values that an assertion compares, `{who}`
+/// is the thread or node that acted last, `{node}` its node, and `{section}` what it held the lock
+/// for.
 #[rustfmt::skip]
 pub(super) const SENTENCES: [(&str, &str); 24] = [
     (
