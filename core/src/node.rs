@@ -21,6 +21,8 @@
 //! | `work/` | outside it | what a section hands to its thread: messages, jobs, replies |
 //! | `observe/` | on both sides | status, metrics, log and traces |
 //!
+//! Code outside the lock takes it only for the closure that it passes to `enter` or `run_section`.
+//!
 //! # Reading order
 //!
 //! The page of [`raft`](crate::raft) leads through election, replication and commit as a plain

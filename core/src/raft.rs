@@ -41,7 +41,8 @@
 //! # Reading the source
 //!
 //! These files of `src/raft/` are the Raft of the paper. `message.rs` has the messages that they
-//! exchange, and `durability.rs` the queue behind `send`.
+//! exchange, `log/` their log, and `durability.rs` the queue behind `send`. A first reading can
+//! skip `replication/pacing.rs`, which only decides when entries share a message.
 //!
 //! | | file | content |
 //! |---|---|---|
