@@ -164,3 +164,17 @@ pub(in crate::raft) struct Told {
     /// The heartbeat round in which the member told it. Later rounds have it as their address.
     pub(super) round: u64,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn several_senders_are_remembered_up_to_a_limit() {
+        let mut map = BTreeMap::new();
+        for id in 0..10 * MAX_MEMBERS {
+            remember(&mut map, NodeId(id as u64), ());
+            assert_eq!(map.len(), id % (2 * MAX_MEMBERS) + 1);
+        }
+    }
+}
