@@ -1,4 +1,4 @@
-//! What a plain `cargo bench` runs: one table with the elections, failovers and commits that matter
+//! What a plain `cargo bench` runs: one table with the outages, elections and commits that matter
 //! most. With a filter or another argument it runs criterion's benchmarks instead.
 
 use biglock_benches::report::overview;

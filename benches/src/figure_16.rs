@@ -3,15 +3,14 @@
 //! The elections are simulated in virtual time, so one seed always gives the same figure.
 
 pub mod outage;
-pub mod plot;
 
 use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
 use fastrand::Rng;
 use outage::{Conditions, crash};
-use plot::{Diagram, Line, svg};
 
+use crate::support::plot::{Diagram, Line, svg};
 use crate::support::results::nanos;
 use crate::support::statistics::{mean, quantile};
 
@@ -180,24 +179,37 @@ impl Figure {
                     points.map(|(part, time)| (part, time as f64)).into()
                 }),
         };
-        let diagrams = [
+        let [_, _, default] = self.lower.last().expect("the default range");
+        let default = || Line::solid("Biglock's default", &default.times);
+        let diagram = |title: &str, ticks: &[u32], mut lines: Vec<Line>| {
+            lines.push(default());
             Diagram {
-                title: "More randomness in the election timeout".into(),
-                ticks: &[50, 100, 200, 500, 1000, 2000, 5000, 10000, 20000, 50000],
-                lines: self
-                    .upper
+                title: title.into(),
+                axis: "time without a leader, ms",
+                ticks: ticks.iter().copied().map(f64::from).collect(),
+                lines,
+            }
+        };
+        let diagrams = [
+            diagram(
+                "More randomness in the election timeout",
+                &[50, 100, 200, 500, 1000, 2000, 5000, 10000, 20000, 50000],
+                self.upper
                     .iter()
                     .chain(self.lower.last())
                     .map(line)
                     .collect(),
-            },
-            Diagram {
-                title: "Shorter election timeouts".into(),
-                ticks: &[10, 20, 50, 100, 200, 500, 1000],
-                lines: self.lower.iter().map(line).collect(),
-            },
+            ),
+            diagram(
+                "Shorter election timeouts",
+                &[10, 20, 50, 100, 200, 500, 1000],
+                self.lower.iter().map(line).collect(),
+            ),
         ];
-        svg(&diagrams, ["broadcast 15 ms", "broadcast 9 ms", "paper"])
+        svg(
+            &diagrams,
+            Some(["broadcast 15 ms", "broadcast 9 ms", "paper"]),
+        )
     }
 
     /// The table, in Markdown with aligned columns.

@@ -8,6 +8,7 @@ pub mod failover;
 pub mod figure_16;
 pub mod large_state;
 pub mod report;
+pub mod situation;
 pub mod support;
 
 /// Whether this run measures.

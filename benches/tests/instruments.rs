@@ -1,7 +1,11 @@
 //! Each measurement runs a few times and gives plausible results.
 
+#[path = "instruments/failovers.rs"]
+mod failovers;
+#[path = "instruments/situation.rs"]
+mod situation;
+
 use std::path::Path;
-use std::time::Duration;
 
 use biglock_benches::commit::cluster::Kind;
 use biglock_benches::commit::floor::CommitFloor;
@@ -11,7 +15,6 @@ use biglock_benches::election::floor::MessageFloor;
 use biglock_benches::election::floor::hand_offs::HandOffFloor;
 use biglock_benches::election::hops::{HOPS, measure};
 use biglock_benches::election::protocol_only::ProtocolOnly;
-use biglock_benches::failover::silent::{self, FailoverCluster};
 use biglock_benches::support::disk::Disk;
 use biglock_benches::support::nodes::{Store, Wire};
 use biglock_benches::support::statistics::quantile;
@@ -115,29 +118,6 @@ fn the_path_of_an_election_has_every_hop() {
         };
         let rows = measure(setup, scratch(), 5);
         assert!(rows.iter().all(|row| row.len() == HOPS.len()));
-    }
-}
-
-#[test]
-fn a_stopped_leader_is_replaced() {
-    let setup = silent::Setup {
-        nodes: 3,
-        pre_vote: true,
-        wire: Wire::Udp,
-        store: Store::Memory,
-        min: Duration::from_millis(50),
-        max: Duration::from_millis(100),
-        heartbeat: Duration::from_millis(10),
-    };
-    let mut cluster = FailoverCluster::start(setup, scratch());
-    let mut stopped = 0;
-    while stopped < 3 {
-        // On a machine that stalls, the leader may change before it is stopped.
-        if let Ok(failover) = cluster.stop_leader() {
-            assert!(failover.terms >= 1);
-            assert!(!failover.took.is_zero());
-            stopped += 1;
-        }
     }
 }
 

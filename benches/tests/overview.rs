@@ -2,85 +2,129 @@
 
 use std::path::Path;
 
-use biglock_benches::report::overview::{Figures, SECTIONS, print, prints_table, reason};
-use biglock_benches::support::results::{Commits, Elections, Failovers, Pair, save};
-use tempfile::TempDir;
+use biglock_benches::failover::benchmarks::OUTAGES;
+use biglock_benches::failover::scenario::{Samples, Scenario, System};
+use biglock_benches::report::overview::{
+    Figures, Row, SECTIONS, Source, print, prints_table, reason,
+};
+use biglock_benches::support::results::{Commits, Elections, Pair};
 
-const LONGEST: Figures = Figures {
+/// The same results for every row.
+struct Fixed {
+    figures: Result<Figures, String>,
+    etcd: Result<(), String>,
+}
+
+impl Source for Fixed {
+    fn outages(&mut self, scenario: &Scenario) -> Result<Samples, String> {
+        self.figures.clone()?;
+        let outages = match scenario.system {
+            System::Etcd(_) => self
+                .etcd
+                .clone()
+                .map(|()| vec![100_000_000, 1_300_000_000])?,
+            _ => vec![10_000_000, 20_000_000, 60_000_000],
+        };
+        Ok(Samples {
+            outages,
+            ..Samples::default()
+        })
+    }
+
+    fn row(&mut self, _: &Row) -> Result<Figures, String> {
+        self.figures.clone()
+    }
+}
+
+const FIGURES: Figures = Figures {
     samples: 50_000,
-    typical: 123_456_789.0,
-    p99: 1_234_567_890.0,
-    floor: 98_765_432.0,
+    median: 3_000_000.0,
+    p99: 900_000_000.0,
+    floor: 2_000_000.0,
 };
 
-fn table(scratch: &Path, result: Result<Figures, String>) -> String {
-    let mut page = Vec::new();
-    print(&mut page, scratch, |_| result.clone()).expect("a vector");
-    String::from_utf8(page).expect("text")
+/// `etcd` is `None` if it is not installed.
+fn table(figures: Result<Figures, String>, etcd: Option<Result<(), String>>) -> String {
+    let (mut page, program) = (Vec::new(), etcd.as_ref().map(|_| Path::new("etcd")));
+    let mut source = Fixed {
+        figures,
+        etcd: etcd.unwrap_or(Ok(())),
+    };
+    print(&mut page, Path::new("target/tmp"), program, &mut source).expect("a vector");
+    let page = String::from_utf8(page).expect("text");
+    assert_fits(&page);
+    page
 }
 
 fn assert_fits(page: &str) {
     // cargo prints three more lines.
     assert!(page.lines().count() <= 37, "{page}");
-    for line in page.lines().filter(|line| !line.contains('/')) {
+    for line in page.lines() {
         assert!(line.chars().count() <= 100, "{line}");
     }
 }
 
-#[test]
-fn the_table_fits_on_a_screen() {
-    let scratch = TempDir::new().expect("a folder");
-    let killed = Failovers {
-        nodes: 5,
-        min: 150_000_000,
-        max: 300_000_000,
-        heartbeat: 30_000_000,
-        took: vec![36_000_000; 30],
-        ..Failovers::default()
-    };
-    save(scratch.path(), "killed_leader", &vec![killed; 3]).expect("a file");
-    let page = table(scratch.path(), Ok(LONGEST));
-    assert_eq!(page.matches("5 nodes, kill -9").count(), 3);
-    let floor_and_ratio = " 30.0    1.20 ";
-    assert_eq!(page.matches(floor_and_ratio).count(), 3, "{page}");
-    assert_fits(&page);
+/// The words of the line that contains this text.
+fn words(page: &str, text: &str) -> String {
+    let line = page
+        .lines()
+        .find(|line| line.contains(text))
+        .expect("a line");
+    line.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 #[test]
-fn every_row_has_a_floor_and_its_ratio() {
-    let scratch = TempDir::new().expect("a folder");
-    let figures = Figures {
-        samples: 7,
-        typical: 3_000_000.0,
-        p99: 9_000_000.0,
-        floor: 2_000_000.0,
-    };
-    let page = table(scratch.path(), Ok(figures));
-    let rows = page.lines().filter(|line| line.ends_with("  1.50"));
-    let has_floor = |line: &&str| line.contains(" 2000.0 ") || line.contains(" 2.0 ");
-    let count: usize = SECTIONS.iter().map(|section| section.rows.len()).sum();
-    assert_eq!(rows.filter(has_floor).count(), count, "{page}");
-}
-
-#[test]
-fn a_row_that_could_not_be_measured_says_why() {
-    let scratch = TempDir::new().expect("a folder");
-    let why = "no leader is elected ".repeat(20);
-    let page = table(scratch.path(), Err(why));
-    let says_why = |line: &&str| line.contains("not measured: no leader is elected");
-    let rows = SECTIONS.iter().flat_map(|section| section.rows);
+fn the_outages_come_first_with_their_goals_and_etcd() {
+    let page = table(Ok(FIGURES), Some(Ok(())));
+    assert!(page.find("OUTAGES").expect("outages") < page.find("ELECTIONS").expect("elections"));
     assert_eq!(
-        page.lines().filter(says_why).count(),
-        rows.count(),
+        words(&page, "silent, 5"),
+        "falls silent, 5 nodes 3 30.0 60.0 60.0 160, p99 180 700.0 1300.0"
+    );
+    assert_eq!(
+        words(&page, "removed"),
+        "is removed, 3 nodes 3 30.0 60.0 60.0 8 - -"
+    );
+}
+
+#[test]
+fn the_table_does_not_depend_on_etcd() {
+    let broken = Some(Err("it has ended ".repeat(20)));
+    for (etcd, note) in [
+        (None, "install it"),
+        (broken, "etcd was not measured: it has ended"),
+    ] {
+        let page = table(Ok(FIGURES), etcd);
+        assert_eq!(
+            words(&page, "killed"),
+            "is killed, 3 nodes 3 30.0 60.0 60.0 25 - -"
+        );
+        assert!(page.contains(note), "{page}");
+    }
+}
+
+#[test]
+fn elections_and_commits_have_a_floor_and_its_ratio() {
+    let page = table(Ok(FIGURES), None);
+    let count: usize = SECTIONS.iter().map(|section| section.rows.len()).sum();
+    assert_eq!(page.matches(" 2000.0    1.50\n").count(), count, "{page}");
+}
+
+#[test]
+fn a_row_that_could_not_be_measured_shows_why() {
+    let page = table(Err("no leader is elected ".repeat(20)), Some(Ok(())));
+    let rows = SECTIONS.iter().flat_map(|section| section.rows).count() + OUTAGES.len();
+    assert_eq!(
+        page.matches("not measured: no leader is elected").count(),
+        rows,
         "{page}"
     );
-    assert_fits(&page);
 }
 
 #[test]
 fn the_reason_is_the_message_of_a_panic_or_the_last_line() {
     let panic = "Benchmarking 3 nodes\n\
-        thread 'main' (7) panicked at benches/src/failover/silent.rs:180:9:\n\
+        thread 'main' (7) panicked at benches/src/failover/rounds.rs:180:9:\n\
         no leader is elected\n\
         note: run with `RUST_BACKTRACE=1`\n";
     assert_eq!(reason(panic), Some("no leader is elected"));
@@ -105,7 +149,7 @@ fn the_figures_of_a_row_are_medians_of_its_samples() {
         ..Elections::default()
     };
     let figures = Figures::of_elections(&elections).expect("samples");
-    assert_eq!((figures.samples, figures.typical), (5, 40.0));
+    assert_eq!((figures.samples, figures.median), (5, 40.0));
     assert_eq!((figures.p99, figures.floor), (1000.0, 8.0));
 
     // A sample may contain several commands.
@@ -115,24 +159,7 @@ fn the_figures_of_a_row_are_medians_of_its_samples() {
         ..Commits::default()
     };
     let figures = Figures::of_commits(&commits).expect("samples");
-    assert_eq!((figures.typical, figures.floor), (70.0, 40.0));
-
-    // The ideal mean: 150 + 150 / 5 - 15 / 2 + 1 ms. Five nodes have four survivors.
-    let failovers = Failovers {
-        nodes: 5,
-        min: 150_000_000,
-        max: 300_000_000,
-        heartbeat: 15_000_000,
-        took: vec![100_000_000, 100_000_000, 400_000_000],
-        round: 1_000_000,
-        ..Failovers::default()
-    };
-    let figures = Figures::of_failovers(&failovers).expect("samples");
-    assert_eq!(
-        (figures.typical, figures.floor),
-        (200_000_000.0, 173_500_000.0)
-    );
-    assert_eq!(Figures::of_failovers(&Failovers::default()), None);
+    assert_eq!((figures.median, figures.floor), (70.0, 40.0));
 }
 
 #[test]

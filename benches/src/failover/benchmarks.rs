@@ -1,156 +1,169 @@
-//! Failovers: from the moment at which the leader stops sending until a majority knows the next.
+//! The failovers that criterion measures.
 //!
 //! Each sample of criterion is one failover, so its plot of the samples shows their distribution.
 
 use std::path::Path;
 use std::time::Duration;
 
-use crate::election::floor::MessageFloor;
-use crate::failover::silent::{FailoverCluster, Setup};
-use crate::support::disk::Disk;
-use crate::support::nodes::{Store, Wire};
-use crate::support::results::{Failovers, add, nanos, save_if_measured};
-use crate::support::statistics::median;
 use criterion::{Criterion, SamplingMode};
 
-/// How often to measure the request rounds and durable writes of the ideal failover.
-const ROUNDS: usize = 100;
+use super::etcd;
+use super::rounds::{Round, Rounds};
+use super::scenario::{Failure, Measured, Scenario, System, Timeouts};
+use crate::support::nodes::Store;
+use crate::support::results::save_if_measured;
 
-/// More unprompted changes of the leader point to a bug, or to a machine that is too busy.
-const MAX_REJECTED: usize = 100;
+/// The number of failovers, unless `--sample-size` sets another.
+const ROUNDS: usize = 30;
 
-/// Runs the benchmarks that the arguments select.
-///
-/// # Panics
-/// If a measurement is impossible.
-pub fn run(scratch: &Path) {
+/// A row of the table of outages.
+#[derive(Clone, Copy, Debug)]
+pub struct OutageRow {
+    /// What happens to the leader.
+    pub failure: Failure,
+    /// The number of nodes.
+    pub nodes: usize,
+    /// The goal for the mean, and for p99 if there is one, in milliseconds.
+    pub goal: (u64, Option<u64>),
+}
+
+/// The table of outages.
+pub const OUTAGES: [OutageRow; 5] = [
+    OutageRow::new(Failure::Killed, 3, (25, None)),
+    OutageRow::new(Failure::Silent, 3, (160, Some(180))),
+    OutageRow::new(Failure::Silent, 5, (160, Some(180))),
+    OutageRow::new(Failure::Terminated, 3, (8, None)),
+    OutageRow::new(Failure::Removed, 3, (8, None)),
+];
+
+impl OutageRow {
+    const fn new(failure: Failure, nodes: usize, goal: (u64, Option<u64>)) -> OutageRow {
+        OutageRow {
+            failure,
+            nodes,
+            goal,
+        }
+    }
+
+    /// The scenario for Biglock.
+    pub fn biglock(&self) -> Scenario {
+        Scenario::new(self.failure, self.nodes)
+    }
+
+    /// The same for this program of etcd. `None` for a removal: the member could not return.
+    pub fn etcd(&self, program: &Path) -> Option<Scenario> {
+        (self.failure != Failure::Removed).then(|| Scenario {
+            system: System::Etcd(program.into()),
+            ..self.biglock()
+        })
+    }
+}
+
+/// The name of the benchmark that measures the outage in a scenario of [`OUTAGES`].
+pub(crate) fn outage_name(scenario: &Scenario) -> String {
+    format!("outage/{}", outage_function(scenario))
+}
+
+fn outage_function(scenario: &Scenario) -> String {
+    let is_etcd = matches!(scenario.system, System::Etcd(_));
+    let system = if is_etcd { "etcd" } else { "Biglock" };
+    format!("{system}, {}, {} nodes", scenario.failure, scenario.nodes)
+}
+
+/// Measures the outages of a client. Biglock and etcd, if it is installed, take turns.
+pub(crate) fn outages(scratch: &Path) {
+    let program = etcd::find();
+    let both = |row: &OutageRow| {
+        let etcd = program.as_ref().and_then(|program| row.etcd(program));
+        [Some(row.biglock()), etcd]
+    };
+    let scenarios = OUTAGES.iter().flat_map(both).flatten();
+    let named = scenarios.map(|scenario| (outage_function(&scenario), scenario));
+    run("outage", named, |round| round.outage, scratch);
+}
+
+/// Measures the elections after a leader falls silent, with several settings.
+pub(crate) fn silent_leaders(scratch: &Path) {
+    let (usual, short) = (Timeouts::new(150, 300, 15), Timeouts::new(12, 24, 2));
+    let settings = [
+        (Store::Memory, 3, true, usual),
+        (Store::Memory, 5, true, usual),
+        (Store::Memory, 5, false, usual),
+        (Store::Memory, 5, true, short),
+        (Store::Memory, 5, false, short),
+        (Store::Durable, 5, true, usual),
+        (Store::Durable, 5, true, short),
+    ];
+    let named = settings.map(|(store, nodes, pre_vote, timeouts)| {
+        let (Timeouts { min, max, .. }, asks) =
+            (timeouts, if pre_vote { ", pre-vote" } else { "" });
+        let scenario = Scenario {
+            timeouts,
+            pre_vote,
+            store,
+            ..Scenario::new(Failure::Silent, nodes)
+        };
+        (
+            format!("UDP {store}, {nodes} nodes, {min}-{max} ms{asks}"),
+            scenario,
+        )
+    });
+    run("failover", named, election, scratch);
+}
+
+/// Measures the elections after a leader is killed, with and without checks of its process.
+pub(crate) fn killed_leaders(scratch: &Path) {
+    let named = [(30, false), (30, true), (10, true)].map(|(heartbeat, check_processes)| {
+        let scenario = Scenario {
+            timeouts: Timeouts::new(150, 300, heartbeat),
+            check_processes,
+            ..Scenario::new(Failure::Killed, 5)
+        };
+        let checks = if check_processes { ", checks" } else { "" };
+        (format!("heartbeat {heartbeat} ms{checks}"), scenario)
+    });
+    run("killed_leader", named, election, scratch);
+}
+
+fn election(round: Round) -> Duration {
+    round.election.expect("Biglock reports its elections")
+}
+
+/// Runs the benchmarks of a target that the arguments select, and saves their samples.
+fn run(
+    target: &str,
+    scenarios: impl IntoIterator<Item = (String, Scenario)>,
+    time: fn(Round) -> Duration,
+    scratch: &Path,
+) {
     let mut criterion = Criterion::default()
+        .sample_size(ROUNDS)
         .warm_up_time(Duration::from_nanos(1))
         .nresamples(10_000)
         .configure_from_args();
-    let mut measured = Vec::new();
-    for setup in setups() {
-        let failovers = if setup.min.as_millis() < 100 { 200 } else { 30 };
-        measured.push(bench(&mut criterion, setup, failovers, scratch));
-    }
-    criterion.final_summary();
-    measured.retain(|failovers| !failovers.took.is_empty());
-    save_if_measured(scratch, "failover", &measured);
-}
-
-/// The shortest and the longest election timeout, and the heartbeat interval, in milliseconds.
-pub(crate) type Timing = (u64, u64, u64);
-pub(crate) const USUAL: Timing = (150, 300, 15);
-pub(crate) const SHORT: Timing = (12, 24, 2);
-
-fn setups() -> Vec<Setup> {
-    vec![
-        setup(Wire::Local, Store::Memory, 5, true, SHORT),
-        setup(Wire::Udp, Store::Memory, 3, true, USUAL),
-        setup(Wire::Udp, Store::Memory, 5, true, USUAL),
-        setup(Wire::Udp, Store::Memory, 5, false, USUAL),
-        setup(Wire::Udp, Store::Memory, 5, true, SHORT),
-        setup(Wire::Udp, Store::Memory, 5, false, SHORT),
-        setup(Wire::Udp, Store::Durable, 5, true, USUAL),
-        setup(Wire::Udp, Store::Durable, 5, true, SHORT),
-    ]
-}
-
-fn setup(wire: Wire, store: Store, nodes: usize, pre_vote: bool, timing: Timing) -> Setup {
-    let (min, max, heartbeat) = timing;
-    Setup {
-        nodes,
-        pre_vote,
-        wire,
-        store,
-        min: Duration::from_millis(min),
-        max: Duration::from_millis(max),
-        heartbeat: Duration::from_millis(heartbeat),
-    }
-}
-
-const GROUP: &str = "failover";
-
-/// The name of the benchmark over UDP with the in-memory storage and pre-vote.
-pub(crate) fn name(nodes: usize, timing: Timing) -> String {
-    let setup = setup(Wire::Udp, Store::Memory, nodes, true, timing);
-    format!("{GROUP}/{}", function(&setup))
-}
-
-fn function(setup: &Setup) -> String {
-    let asks = if setup.pre_vote { ", pre-vote" } else { "" };
-    format!(
-        "{} {}, {} nodes, {}-{} ms{asks}",
-        setup.wire,
-        setup.store,
-        setup.nodes,
-        setup.min.as_millis(),
-        setup.max.as_millis()
-    )
-}
-
-fn bench(criterion: &mut Criterion, setup: Setup, failovers: usize, scratch: &Path) -> Failovers {
-    let mut record = Failovers {
-        wire: setup.wire.to_string(),
-        store: setup.store.to_string(),
-        nodes: setup.nodes,
-        pre_vote: setup.pre_vote,
-        min: nanos(setup.min),
-        max: nanos(setup.max),
-        heartbeat: nanos(setup.heartbeat),
-        ..Failovers::default()
-    };
-    let mut group = criterion.benchmark_group(GROUP);
+    let mut group = criterion.benchmark_group(target);
     group.sampling_mode(SamplingMode::Flat);
-    group.sample_size(failovers);
     // Too short for more than one failover per sample.
-    group.measurement_time(Duration::from_millis(1));
-    let mut cluster = None;
-    group.bench_function(function(&setup), |bencher| {
-        let cluster = cluster.get_or_insert_with(|| {
-            (record.round, record.write) = ideal(setup, scratch);
-            FailoverCluster::start(setup, scratch)
+    group.measurement_time(Duration::from_micros(1));
+    let mut measured: Vec<Measured> = Vec::new();
+    for (name, scenario) in scenarios {
+        let mut running = None;
+        group.bench_function(name, |bencher| {
+            let rounds = running.get_or_insert_with(|| or_panic(Rounds::start(&scenario, scratch)));
+            bencher.iter_custom(|many| {
+                (0..many)
+                    .map(|_| time(or_panic(rounds.fail_leader())))
+                    .sum()
+            });
         });
-        bencher.iter_custom(|failovers| {
-            (0..failovers)
-                .map(|_| stop_leader(cluster, &mut record))
-                .sum()
-        });
-    });
+        measured.extend(running.map(|rounds| (scenario, rounds.samples().clone())));
+    }
     group.finish();
-    record
+    criterion.final_summary();
+    save_if_measured(scratch, target, &measured);
 }
 
-fn stop_leader(cluster: &mut FailoverCluster, record: &mut Failovers) -> Duration {
-    loop {
-        match cluster.stop_leader() {
-            Ok(failover) => {
-                add(&mut record.took, failover.took);
-                record.terms.push(failover.terms);
-                return failover.took;
-            }
-            Err(rejected) => {
-                record.rejected += 1;
-                assert!(record.rejected < MAX_REJECTED, "{rejected}");
-            }
-        }
-    }
-}
-
-/// Medians of the floor's request rounds and of a durable write, in nanoseconds.
-fn ideal(setup: Setup, scratch: &Path) -> (u64, u64) {
-    let mut floor = MessageFloor::start(setup.wire, setup.nodes, setup.pre_vote);
-    let (mut rounds, mut writes) = (Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
-        let election = floor.elect().expect("no message is lost");
-        add(&mut rounds, election.leader);
-    }
-    if setup.store == Store::Durable {
-        let mut disk = Disk::open(scratch).expect("a disk");
-        for _ in 0..ROUNDS {
-            add(&mut writes, disk.raw().expect("a disk without errors"));
-        }
-    }
-    let median = |samples: &[u64]| median(samples).unwrap_or_default() as u64;
-    (median(&rounds), median(&writes))
+/// criterion has no other way to fail. The table of `cargo bench` shows the message.
+fn or_panic<T>(result: Result<T, String>) -> T {
+    result.unwrap_or_else(|why| panic!("{why}"))
 }

@@ -10,7 +10,7 @@ use crate::election::floor::MessageFloor;
 use crate::election::paired::PairedElections;
 use crate::support::disk::ParallelWrites;
 use crate::support::nodes::{Store, Wire};
-use crate::support::results::{ELECTION_WRITES, nanos};
+use crate::support::results::nanos;
 use crate::support::statistics::median;
 use crate::support::stopwatch::{SILENCE, keep_silent};
 
@@ -47,8 +47,7 @@ pub(super) fn elections(extent: Extent, scratch: &Path) {
             elections.elect();
         }
         let measured = elections.finish();
-        let what =
-            format!("election of {nodes} nodes, to its messages + {ELECTION_WRITES} raw syncs");
+        let what = format!("election of {nodes} nodes, to its messages + a raw sync");
         let time = median(&measured.majority.measured).unwrap_or(f64::INFINITY);
         let floor = measured.majority.floor_with(&measured.raw_write);
         print_ratio(&what, time / floor.unwrap_or_default());

@@ -1,4 +1,4 @@
-//! The table of a plain `cargo bench`: the figures that matter most, each with its floor.
+//! The table of a plain `cargo bench`: the figures that matter most, each with its goal or floor.
 //!
 //! Each row is one of criterion's benchmarks. A process of its own measures it and writes
 //! criterion's output to a file, so that only the table is on the screen. If it fails, its row
@@ -13,8 +13,9 @@ use std::path::Path;
 use std::process::Command;
 
 pub use rows::{Kind, Row, SECTIONS, Section};
-pub use table::{Figures, print, reason};
+pub use table::{Figures, Source, print, reason};
 
+use crate::failover::etcd;
 use crate::report::targets::{self, Target};
 
 /// The arguments with which the table is printed. cargo adds `--bench`.
@@ -26,8 +27,13 @@ pub fn main(scratch: &Path) {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     if prints_table(&arguments) {
         let mut measure = measure::Measurement::start(scratch, &arguments);
-        print(&mut io::stdout().lock(), scratch, |row| measure.row(row))
-            .expect("standard output is open");
+        print(
+            &mut io::stdout().lock(),
+            scratch,
+            etcd::find().as_deref(),
+            &mut measure,
+        )
+        .expect("standard output is open");
         return;
     }
     if selects_nothing(&arguments) {

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 
+use super::failovers;
 use crate::commit::cluster::COMMAND;
-use crate::support::results::{Commits, ELECTION_WRITES, Elections, Failovers, Pair, load};
-use crate::support::statistics::{mean, median, quantile};
+use crate::support::results::{Commits, Elections, Pair, load};
+use crate::support::statistics::{median, quantile};
 
 /// The tables of everything that the bench targets saved under `scratch`.
 pub fn of(scratch: &Path) -> String {
@@ -21,8 +22,10 @@ pub fn since(scratch: &Path, time: Duration) -> String {
 }
 
 fn tables(scratch: &Path, max_age: Option<Duration>) -> String {
-    table(scratch, max_age, "elections", elections)
-        + &table(scratch, max_age, "failover", failovers)
+    table(scratch, max_age, "outage", failovers::outages)
+        + &table(scratch, max_age, "elections", elections)
+        + &table(scratch, max_age, "failover", failovers::elections)
+        + &table(scratch, max_age, "killed_leader", failovers::elections)
         + &table(scratch, max_age, "replication", commits)
 }
 
@@ -60,9 +63,9 @@ fn elections(page: &mut String, measured: &[Elections], age: u64) -> fmt::Result
         measured.iter().partition(|one| !one.raw_write.is_empty());
     let floor = " between plain sockets or channels";
     election_table(page, floor, &in_memory, |_| &[])?;
-    let floor = ", and two durable writes to a plain file in sequence";
+    let floor = ", and a durable write to a plain file";
     election_table(page, floor, &durable, |one| &one.raw_write)?;
-    let floor = ", and two commits of DiskStorage in sequence";
+    let floor = ", and a commit of DiskStorage";
     election_table(page, floor, &durable, |one| &one.store_write)?;
     *page += "\nRatio: median of the elections / median of the floor. \
         Turns: median of the ratios of each election to the floor measured right after it.\n";
@@ -112,7 +115,7 @@ fn pair(pair: &Pair, writes: &[u64]) -> String {
 fn turns(pair: &Pair, writes: &[u64]) -> f64 {
     let ratio = |(turn, (&measured, &floor)): (usize, (&u64, &u64))| {
         let write = writes.get(turn).map_or(0.0, |&write| write as f64);
-        measured as f64 / (floor as f64 + ELECTION_WRITES * write)
+        measured as f64 / (floor as f64 + write)
     };
     let turns = pair.measured.iter().zip(&pair.floor).enumerate();
     let mut ratios: Vec<f64> = turns.map(ratio).collect();
@@ -137,35 +140,6 @@ fn disk(page: &mut String, measured: &[Elections]) -> fmt::Result {
          a commit of DiskStorage {store:.0}, p99 {store99:.0}: {:.2} times the raw one.",
         store / raw,
     )
-}
-
-fn failovers(page: &mut String, measured: &[Failovers], age: u64) -> fmt::Result {
-    let rejected: usize = measured.iter().map(|one| one.rejected).sum();
-    writeln!(
-        page,
-        "\nFAILOVERS, from the leader's stop until a majority knows the next leader; milliseconds\n\
-         measured {age} s ago; {rejected} times the leader changed before it was stopped\n"
-    )?;
-    *page += "wire     store    pre-vote  nodes timeouts deaths |    p50   mean    p90    p99    \
-        max |  ideal  ratio |  split\n";
-    for one in measured {
-        let setup = setup(&one.wire, &one.store, one.pre_vote, one.nodes);
-        let timeouts = format!("{}-{}", one.min / 1_000_000, one.max / 1_000_000);
-        let at = |part| quantile(&one.took, part).unwrap_or_default() / 1e6;
-        let [p50, p90, p99, max] = [0.5, 0.9, 0.99, 1.0].map(at);
-        let (mean, ideal) = (mean(&one.took).unwrap_or_default() / 1e6, one.ideal() / 1e6);
-        let (deaths, ratio) = (one.took.len(), mean / ideal);
-        // No candidate won the first term.
-        let split = one.terms.iter().filter(|&&terms| terms > 1).count();
-        writeln!(
-            page,
-            "{setup} {timeouts:>8} {deaths:>6} | {p50:>6.1} {mean:>6.1} {p90:>6.1} {p99:>6.1} \
-             {max:>6.1} | {ideal:>6.1} {ratio:>6.2} | {split:>6}"
-        )?;
-    }
-    *page += "\nIdeal mean: min + range / (survivors + 1) + the floor's request rounds \
-        + one raw durable write - heartbeat / 2. Ratio: mean / ideal.\n";
-    Ok(())
 }
 
 fn commits(page: &mut String, measured: &[Commits], age: u64) -> fmt::Result {

@@ -9,27 +9,42 @@ use crate::{commit, election, failover, measures};
 /// A bench target that uses criterion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
+    /// The outages of a client, beside those of etcd.
+    Outage,
     /// Elections and their floor.
     Elections,
-    /// Failovers.
+    /// Failovers after a leader falls silent.
     Failover,
+    /// Failovers after a leader is killed.
+    KilledLeader,
     /// Commits, and followers that catch up.
     Replication,
 }
 
 impl Target {
     /// All of them.
-    pub const ALL: [Target; 3] = [Target::Elections, Target::Failover, Target::Replication];
+    pub const ALL: [Target; 5] = [
+        Target::Outage,
+        Target::Elections,
+        Target::Failover,
+        Target::KilledLeader,
+        Target::Replication,
+    ];
 }
 
 /// Runs the benchmarks of these targets that the arguments select. Prints what was measured as
 /// tables of ratios.
 pub fn run(targets: &[Target], scratch: &Path) {
+    if failover::child::run_node() {
+        return;
+    }
     let begin = now();
     for target in targets {
         match target {
             Target::Elections => election::benchmarks::run(scratch),
-            Target::Failover => failover::benchmarks::run(scratch),
+            Target::Outage => failover::benchmarks::outages(scratch),
+            Target::Failover => failover::benchmarks::silent_leaders(scratch),
+            Target::KilledLeader => failover::benchmarks::killed_leaders(scratch),
             Target::Replication => commit::benchmarks::run(scratch),
         }
     }

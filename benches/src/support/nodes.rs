@@ -14,6 +14,7 @@ use biglock::{
     SnapshotStore, Storage, StorageError, Stored, Transport,
 };
 use biglock_udp::{Keys, UdpConfig, UdpTransport};
+use serde::{Deserialize, Serialize};
 
 /// Any key costs the same.
 const KEY: &str = "0123456789abcdef0123456789abcdef";
@@ -46,7 +47,7 @@ impl fmt::Display for Wire {
 }
 
 /// The storage. The benchmarks' names and tables use the text of its `Display`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Store {
     /// [`MemoryStorage`].
     Memory,

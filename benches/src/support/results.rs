@@ -13,10 +13,6 @@ use serde::{Deserialize, Serialize};
 use crate::measures;
 use crate::support::statistics::median;
 
-/// The durable writes in sequence before a candidate is leader: its own vote, then the votes of the
-/// other nodes, which write in parallel.
-pub(crate) const ELECTION_WRITES: f64 = 2.0;
-
 /// The elections of one configuration, with the floor and the durable writes that were measured
 /// in turn with them. All times are in nanoseconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -51,47 +47,10 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// The median of the floor, with the durable writes of an election. `None` without samples.
+    /// The median of the floor, with the one durable write of an election: the candidate and
+    /// the voters write at the same time. `None` without samples.
     pub(crate) fn floor_with(&self, writes: &[u64]) -> Option<f64> {
-        Some(median(&self.floor)? + ELECTION_WRITES * median(writes).unwrap_or_default())
-    }
-}
-
-/// The failovers of one configuration. All times are in nanoseconds.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Failovers {
-    /// The name of the transport.
-    pub wire: String,
-    /// The name of the storage.
-    pub store: String,
-    /// Number of nodes.
-    pub nodes: usize,
-    /// Whether pre-vote is on.
-    pub pre_vote: bool,
-    /// The shortest election timeout.
-    pub min: u64,
-    /// The longest election timeout.
-    pub max: u64,
-    /// The heartbeat interval.
-    pub heartbeat: u64,
-    /// From the moment at which the leader stops sending until a majority knows the next leader.
-    pub took: Vec<u64>,
-    /// The number of terms that each failover used.
-    pub terms: Vec<u64>,
-    /// How often the leader changed before the benchmark stopped it.
-    pub rejected: usize,
-    /// Median of the floor's request rounds.
-    pub round: u64,
-    /// Median of one durable write. 0 with the in-memory storage.
-    pub write: u64,
-}
-
-impl Failovers {
-    /// The mean that uniformly drawn deadlines give if only messages and durable writes take time.
-    pub(crate) fn ideal(&self) -> f64 {
-        // The earliest of n uniform deadlines is at range / (n + 1), and n = nodes - 1 survive.
-        let first_deadline = self.min as f64 + (self.max - self.min) as f64 / self.nodes as f64;
-        first_deadline + (self.round + self.write) as f64 - self.heartbeat as f64 / 2.0
+        Some(median(&self.floor)? + median(writes).unwrap_or_default())
     }
 }
 

@@ -9,12 +9,18 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::rows::{Kind, Row};
-use super::table::{Figures, OUTPUT, reason};
-use crate::support::results::{Commits, Elections, Failovers, load, save};
+use super::table::{Figures, OUTPUT, Source, reason};
+use crate::failover::benchmarks::outage_name;
+use crate::failover::scenario::{Measured, Samples, Scenario, System};
+use crate::support::results::{Commits, Elections, load, save};
 use crate::support::stopwatch::now;
 
 /// How long criterion measures elections and commits, in seconds.
-const SECONDS: &str = "3";
+const SECONDS: &str = "1.5";
+
+/// The failovers of Biglock in a row, and those of etcd, which take longer.
+const ROUNDS: &str = "20";
+const ETCD_ROUNDS: &str = "10";
 
 /// The measurement of a table. Saves the samples of all its rows, as a run of the targets does.
 pub(super) struct Measurement {
@@ -23,7 +29,7 @@ pub(super) struct Measurement {
     /// What the processes have printed.
     output: String,
     elections: Vec<Elections>,
-    failovers: Vec<Failovers>,
+    outages: Vec<Measured>,
     commits: Vec<Commits>,
 }
 
@@ -35,39 +41,17 @@ impl Measurement {
             arguments: arguments.into(),
             output: String::new(),
             elections: Vec::new(),
-            failovers: Vec::new(),
+            outages: Vec::new(),
             commits: Vec::new(),
         }
     }
 
-    /// Measures a row.
-    pub(super) fn row(&mut self, row: &Row) -> Result<Figures, String> {
+    /// Runs one of criterion's benchmarks, and returns how long that took.
+    fn run(&mut self, benchmark: &str, extent: [&str; 2]) -> Result<Duration, String> {
         let begin = now();
-        self.run(&row.benchmark())?;
-        let age = now().since(begin);
-        let scratch = &self.scratch;
-        let figures = match row.kind {
-            Kind::Election { .. } => {
-                let new = keep(scratch, "elections", age, &mut self.elections)?;
-                Figures::of_elections(new)
-            }
-            Kind::Failover(_) => {
-                let new = keep(scratch, "failover", age, &mut self.failovers)?;
-                Figures::of_failovers(new)
-            }
-            Kind::Commit(_) => {
-                let new = keep(scratch, "replication", age, &mut self.commits)?;
-                Figures::of_commits(new)
-            }
-        };
-        figures.ok_or_else(|| "the run was too short for a sample".into())
-    }
-
-    /// Runs one of criterion's benchmarks.
-    fn run(&mut self, benchmark: &str) -> Result<(), String> {
         let program = std::env::current_exe().map_err(|error| error.to_string())?;
         let mut process = Command::new(program);
-        process.args([benchmark, "--exact", "--measurement-time", SECONDS]);
+        process.args([benchmark, "--exact"]).args(extent);
         let ended = process.args(&self.arguments).output();
         let ended = ended.map_err(|error| format!("no process started: {error}"))?;
         let errors = String::from_utf8_lossy(&ended.stderr);
@@ -78,9 +62,35 @@ impl Measurement {
         let written = fs::write(self.scratch.join(OUTPUT), &self.output);
         written.map_err(|error| format!("{OUTPUT} can't be written: {error}"))?;
         match ended.status.success() {
-            true => Ok(()),
+            true => Ok(now().since(begin)),
             false => Err(reason(&errors).map_or_else(|| ended.status.to_string(), str::to_string)),
         }
+    }
+}
+
+impl Source for Measurement {
+    fn outages(&mut self, scenario: &Scenario) -> Result<Samples, String> {
+        let is_etcd = matches!(scenario.system, System::Etcd(_));
+        let rounds = if is_etcd { ETCD_ROUNDS } else { ROUNDS };
+        let age = self.run(&outage_name(scenario), ["--sample-size", rounds])?;
+        let (_, samples) = keep(&self.scratch, "outage", age, &mut self.outages)?;
+        Ok(samples.clone())
+    }
+
+    fn row(&mut self, row: &Row) -> Result<Figures, String> {
+        let age = self.run(&row.benchmark(), ["--measurement-time", SECONDS])?;
+        let scratch = &self.scratch;
+        let figures = match row.kind {
+            Kind::Election { .. } => {
+                let new = keep(scratch, "elections", age, &mut self.elections)?;
+                Figures::of_elections(new)
+            }
+            Kind::Commit(_) => {
+                let new = keep(scratch, "replication", age, &mut self.commits)?;
+                Figures::of_commits(new)
+            }
+        };
+        figures.ok_or_else(|| "the run was too short for a sample".into())
     }
 }
 

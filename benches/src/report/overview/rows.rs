@@ -1,31 +1,19 @@
 //! The rows of the table, and the benchmark that measures each.
 
-use crate::failover::benchmarks::{SHORT, Timing, USUAL};
 use crate::support::nodes::Store;
-use crate::{commit, election, failover};
+use crate::{commit, election};
 
-/// A part of the table, whose rows have the same unit and the same kind of floor.
+/// A part of the table, whose rows have the same kind of floor.
 #[derive(Clone, Copy, Debug)]
 pub struct Section {
     /// What is measured, from where to where.
     pub title: &'static str,
-    /// The unit.
-    pub unit: Unit,
-    /// What the column with the typical time contains.
-    pub typical: &'static str,
     /// What the floor is.
     pub floor: &'static str,
+    /// The goal, as a sentence.
+    pub goal: &'static str,
     /// The rows.
     pub rows: &'static [Row],
-}
-
-/// The unit of times.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unit {
-    /// 1,000 nanoseconds.
-    Microseconds,
-    /// 1,000,000 nanoseconds.
-    Milliseconds,
 }
 
 /// One row.
@@ -45,19 +33,16 @@ pub enum Kind {
         /// Whether pre-vote is on, as it is by default.
         pre_vote: bool,
     },
-    /// A failover with these timeouts.
-    Failover(Timing),
     /// A commit with this storage.
     Commit(Store),
 }
 
-/// The table.
-pub const SECTIONS: [Section; 3] = [
+/// The table below the outages.
+pub const SECTIONS: [Section; 2] = [
     Section {
         title: "ELECTIONS, from the election timeout until a majority knows the leader",
-        unit: Unit::Microseconds,
-        typical: "median",
         floor: "the same messages between bare sockets",
+        goal: "at most the time of raft-rs, and 0.7 of it if durable; `benches/peers` measures that",
         rows: &[
             row(3, PRE_VOTE),
             row(5, PRE_VOTE),
@@ -68,21 +53,9 @@ pub const SECTIONS: [Section; 3] = [
         ],
     },
     Section {
-        title: "FAILOVERS, from the leader's silence until a majority knows the next leader",
-        unit: Unit::Milliseconds,
-        typical: "mean",
-        floor: "the mean if only timeouts and the messages between bare sockets took time",
-        rows: &[
-            row(3, Kind::Failover(USUAL)),
-            row(5, Kind::Failover(USUAL)),
-            row(5, Kind::Failover(SHORT)),
-        ],
-    },
-    Section {
         title: "COMMITS, one command in flight, from the proposal until its reply",
-        unit: Unit::Microseconds,
-        typical: "median",
         floor: "a round trip between bare sockets; if durable, also a write on all nodes at once",
+        goal: "no slower than before; criterion's `--save-baseline` and `--baseline` compare commits",
         rows: &[
             row(3, Kind::Commit(Store::Memory)),
             row(5, Kind::Commit(Store::Memory)),
@@ -107,7 +80,6 @@ impl Row {
                 format!("{nodes} nodes")
             }
             Kind::Election { pre_vote: false } => format!("{nodes} nodes, without pre-vote"),
-            Kind::Failover((min, max, _)) => format!("{nodes} nodes, timeouts {min}-{max} ms"),
             Kind::Commit(Store::Durable) => format!("{nodes} nodes, durable"),
         }
     }
@@ -116,7 +88,6 @@ impl Row {
     pub fn benchmark(&self) -> String {
         match self.kind {
             Kind::Election { pre_vote } => election::benchmarks::name(self.nodes, pre_vote),
-            Kind::Failover(timing) => failover::benchmarks::name(self.nodes, timing),
             Kind::Commit(store) => commit::benchmarks::name(self.nodes, store),
         }
     }

@@ -2,11 +2,15 @@
 
 use std::io::{self, Write};
 use std::path::Path;
-use std::time::Duration;
 
-use super::rows::{Row, SECTIONS, Section, Unit};
-use crate::support::results::{Commits, Elections, Failovers, load};
-use crate::support::statistics::{mean, median, quantile};
+use super::rows::{Row, SECTIONS, Section};
+use crate::failover::benchmarks::OUTAGES;
+use crate::failover::scenario::{Samples, Scenario};
+use crate::report::failovers::{
+    CONDITIONS, biglock_cells, etcd_cells, outage_heading, outage_label,
+};
+use crate::support::results::{Commits, Elections};
+use crate::support::statistics::{median, quantile};
 
 /// The longest line.
 const COLUMNS: usize = 100;
@@ -16,8 +20,8 @@ const COLUMNS: usize = 100;
 pub struct Figures {
     /// The number of samples.
     pub samples: usize,
-    /// Their median or mean.
-    pub typical: f64,
+    /// Their median.
+    pub median: f64,
     /// The time that 99 % of them do not exceed.
     pub p99: f64,
     /// The floor.
@@ -30,16 +34,6 @@ impl Figures {
         Figures::with_median(&measured.majority.measured, &measured.majority.floor)
     }
 
-    /// Of failovers. `None` without samples.
-    pub fn of_failovers(measured: &Failovers) -> Option<Figures> {
-        Some(Figures {
-            samples: measured.took.len(),
-            typical: mean(&measured.took)?,
-            p99: quantile(&measured.took, 0.99)?,
-            floor: measured.ideal(),
-        })
-    }
-
     /// Of commits with one command in flight. `None` without samples.
     pub fn of_commits(measured: &Commits) -> Option<Figures> {
         let each = |&(commands, nanos): &(u64, u64)| nanos / commands.max(1);
@@ -50,41 +44,58 @@ impl Figures {
     fn with_median(times: &[u64], floor: &[u64]) -> Option<Figures> {
         Some(Figures {
             samples: times.len(),
-            typical: median(times)?,
+            median: median(times)?,
             p99: quantile(times, 0.99)?,
             floor: median(floor)?,
         })
     }
 }
 
-/// Prints the table. `measure` measures a row, or returns why that failed.
+/// Measures the rows of the table.
+pub trait Source {
+    /// The outages in a scenario.
+    ///
+    /// # Errors
+    /// Why they could not be measured.
+    fn outages(&mut self, scenario: &Scenario) -> Result<Samples, String>;
+
+    /// A row of elections or commits.
+    ///
+    /// # Errors
+    /// Why it could not be measured.
+    fn row(&mut self, row: &Row) -> Result<Figures, String>;
+}
+
+/// Prints the table, each row as soon as it is measured. `etcd` is that program, if it is installed.
 ///
 /// # Errors
 /// If `out` can't be written.
 pub fn print(
     out: &mut impl Write,
     scratch: &Path,
-    mut measure: impl FnMut(&Row) -> Result<Figures, String>,
+    etcd: Option<&Path>,
+    source: &mut impl Source,
 ) -> io::Result<()> {
     writeln!(
         out,
-        "\nBiglock over UDP on loopback, in memory if not durable. This takes about a minute."
+        "\nBiglock over UDP on loopback. This takes one to two minutes."
     )?;
+    outages(out, etcd, source)?;
     for section in &SECTIONS {
         heading(out, section)?;
         for row in section.rows {
             write!(out, "  {:<31}", row.label())?;
             out.flush()?;
-            let text = match measure(row) {
-                Ok(figures) => cells(&figures, section.unit),
-                Err(why) => format!(" not measured: {why}"),
-            };
-            writeln!(out, "{}", shortened(&text, COLUMNS - 33))?;
+            let text = source
+                .row(row)
+                .map_or_else(not_measured, |figures| cells(&figures));
+            writeln!(out, "{text}")?;
         }
-        writeln!(out, "  Floor: {}.", section.floor)?;
-        if section.unit == Unit::Milliseconds {
-            killed_leaders(out, scratch)?;
-        }
+        writeln!(
+            out,
+            "  Floor: {}.\n  Goal: {}.",
+            section.floor, section.goal
+        )?;
     }
     let target = scratch.parent().unwrap_or(scratch);
     let plots = target.join("criterion/report/index.html");
@@ -92,70 +103,67 @@ pub fn print(
     writeln!(out, "Output: {}", scratch.join(OUTPUT).display())?;
     writeln!(
         out,
-        "More:   docs/benchmarks.md, or `cargo bench -- --list`"
+        "More:   docs/benchmarks.md; your own network: `cargo bench --bench situation -- --help`"
     )
 }
 
 /// The file with criterion's output.
 pub(super) const OUTPUT: &str = "overview.txt";
 
+fn outages(out: &mut impl Write, etcd: Option<&Path>, source: &mut impl Source) -> io::Result<()> {
+    writeln!(out, "{}", outage_heading())?;
+    let mut note = match etcd {
+        Some(_) => "etcd has its best case: a client that retries through a survivor every 10 ms.",
+        None => "To compare with etcd, install it: the program `etcd` is not in the PATH.",
+    }
+    .to_string();
+    for row in &OUTAGES {
+        write!(out, "{}", outage_label(row))?;
+        out.flush()?;
+        match source.outages(&row.biglock()) {
+            Ok(samples) => write!(out, "{}", biglock_cells(row, &samples))?,
+            Err(why) => {
+                writeln!(out, "{}", not_measured(why))?;
+                continue;
+            }
+        }
+        out.flush()?;
+        let scenario = etcd.and_then(|program| row.etcd(program));
+        let samples = scenario
+            .map(|scenario| source.outages(&scenario))
+            .transpose();
+        if let Err(why) = &samples {
+            note = format!("etcd was not measured: {why}");
+        }
+        writeln!(
+            out,
+            "{}",
+            etcd_cells(&samples.ok().flatten().unwrap_or_default())
+        )?;
+    }
+    writeln!(out, "{CONDITIONS}\n  {}", shortened(&note, COLUMNS - 2))
+}
+
 fn heading(out: &mut impl Write, section: &Section) -> io::Result<()> {
-    let unit = match section.unit {
-        Unit::Microseconds => "microseconds",
-        Unit::Milliseconds => "milliseconds",
-    };
-    writeln!(out, "\n{}; {unit}", section.title)?;
+    writeln!(out, "\n{}; microseconds", section.title)?;
     writeln!(
         out,
         "  {:<31}{:>8}{:>9}{:>9}{:>9}{:>8}",
-        "", "samples", section.typical, "p99", "floor", "ratio"
+        "in memory if not durable", "samples", "median", "p99", "floor", "ratio"
     )
 }
 
-fn cells(figures: &Figures, unit: Unit) -> String {
-    let time = |nanos: f64| match unit {
-        Unit::Microseconds => nanos / 1e3,
-        Unit::Milliseconds => nanos / 1e6,
-    };
-    let ratio = figures.typical / figures.floor;
+fn cells(figures: &Figures) -> String {
+    let ratio = figures.median / figures.floor;
+    let [median, p99, floor] = [figures.median, figures.p99, figures.floor].map(|it| it / 1e3);
     format!(
-        "{:>8}{:>9.1}{:>9.1}{:>9.1}{ratio:>8.2}",
-        figures.samples,
-        time(figures.typical),
-        time(figures.p99),
-        time(figures.floor),
+        "{:>8}{median:>9.1}{p99:>9.1}{floor:>9.1}{ratio:>8.2}",
+        figures.samples
     )
 }
 
-/// Rows from the saved samples of the target `killed_leader`, whose nodes are processes.
-fn killed_leaders(out: &mut impl Write, scratch: &Path) -> io::Result<()> {
-    let saved = load::<Vec<Failovers>>(scratch, "killed_leader");
-    for (measured, age) in saved
-        .iter()
-        .flat_map(|(all, age)| all.iter().map(move |one| (one, age)))
-    {
-        let Some(mut figures) = Figures::of_failovers(measured) else {
-            continue;
-        };
-        // On average half an interval until the heartbeat is due, and half until it is missing.
-        figures.floor = measured.heartbeat as f64;
-        let (nodes, heartbeat) = (measured.nodes, measured.heartbeat / 1_000_000);
-        let label = format!("{nodes} nodes, kill -9, heartbeat {heartbeat}");
-        let cells = cells(&figures, Unit::Milliseconds);
-        writeln!(out, "  {label:<31}{cells}  {}", ago(*age))?;
-    }
-    writeln!(
-        out,
-        "  After kill -9 the floor is one heartbeat interval: `cargo bench --bench killed_leader`."
-    )
-}
-
-fn ago(age: Duration) -> String {
-    match age.as_secs() / 60 {
-        minutes @ ..120 => format!("{minutes} min ago"),
-        minutes @ ..2880 => format!("{} h ago", minutes / 60),
-        minutes => format!("{} days ago", minutes / 1440),
-    }
+fn not_measured(why: impl AsRef<str>) -> String {
+    shortened(&format!(" not measured: {}", why.as_ref()), COLUMNS - 33)
 }
 
 fn shortened(text: &str, length: usize) -> String {

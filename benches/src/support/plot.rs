@@ -9,8 +9,10 @@ use crate::support::statistics::quantile;
 pub struct Diagram {
     /// The line above it.
     pub title: String,
+    /// What the times are.
+    pub axis: &'static str,
     /// The labelled times of the axis, in milliseconds. The first and the last are its ends.
-    pub ticks: &'static [u64],
+    pub ticks: Vec<f64>,
     /// The distributions.
     pub lines: Vec<Line>,
 }
@@ -28,6 +30,34 @@ pub struct Line {
     pub marks: Vec<(f64, f64)>,
 }
 
+impl Line {
+    /// A line without a dashed one and without marks.
+    pub fn solid(name: &str, times: &[u64]) -> Line {
+        Line {
+            name: name.into(),
+            times: times.into(),
+            dashed: Vec::new(),
+            marks: Vec::new(),
+        }
+    }
+}
+
+/// The ticks of the series 1, 2, 5, 10 that enclose all samples.
+pub fn ticks_around(lines: &[Line]) -> Vec<f64> {
+    let times = lines.iter().flat_map(|line| &line.times);
+    let [least, most] = [times.clone().min(), times.max()].map(|time| time.copied().unwrap_or(0));
+    // In nanoseconds, from 10 microseconds on.
+    let decades = (4..13).flat_map(|power| [1, 2, 5].map(|digit| digit * 10_u64.pow(power)));
+    let series: Vec<u64> = decades.collect();
+    let first = series.iter().rposition(|&tick| tick <= least).unwrap_or(0);
+    let last = series
+        .iter()
+        .position(|&tick| tick > most)
+        .unwrap_or(series.len() - 1);
+    let ticks = series.iter().take(last.max(first + 1) + 1).skip(first);
+    ticks.map(|&tick| tick as f64 / 1e6).collect()
+}
+
 const WIDTH: f64 = 800.0;
 const LEFT: f64 = 60.0;
 const RIGHT: f64 = 600.0;
@@ -38,7 +68,9 @@ const PLOT: f64 = 210.0;
 const TOP: f64 = 40.0;
 
 /// The colours of the lines. They are readable on both backgrounds.
-const COLOURS: [&str; 5] = ["#2f81d0", "#d9730d", "#2b9a66", "#c2439b", "#8a6fd1"];
+const COLOURS: [&str; 6] = [
+    "#2f81d0", "#d9730d", "#2b9a66", "#c2439b", "#8a6fd1", "#e5322d",
+];
 
 const STYLE: &str = "\
 <style>
@@ -58,7 +90,7 @@ const STYLE: &str = "\
 ";
 
 /// Draws the diagrams. `legend` explains solid lines, dashed lines and marks.
-pub fn svg(diagrams: &[Diagram], legend: [&str; 3]) -> String {
+pub fn svg(diagrams: &[Diagram], legend: Option<[&str; 3]>) -> String {
     let height = HEIGHT * diagrams.len() as f64 + 10.0;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" \
@@ -83,22 +115,24 @@ impl Diagram {
             svg += &grid((LEFT, y), (RIGHT, y));
             svg += &text(LEFT - 8.0, y + 4.0, "end", &format!("{percent} %"));
         }
-        for &tick in self.ticks {
-            let x = self.x(tick as f64);
+        for &tick in &self.ticks {
+            let x = self.x(tick);
             svg += &grid((x, top), (x, bottom));
             svg += &text(x, bottom + 18.0, "middle", &tick.to_string());
         }
         let middle = f64::midpoint(LEFT, RIGHT);
-        svg + &text(middle, bottom + 36.0, "middle", "time without a leader, ms")
+        svg + &text(middle, bottom + 36.0, "middle", self.axis)
     }
 
-    fn lines_and_legend(&self, top: f64, legend: [&str; 3]) -> String {
+    fn lines_and_legend(&self, top: f64, legend: Option<[&str; 3]>) -> String {
         let (mut svg, bottom) = (String::new(), top + PLOT);
         let (from, middle, to) = (RIGHT + 16.0, RIGHT + 28.0, RIGHT + 40.0);
         let sample = |colour, dashes, y: f64| line(colour, dashes, &format!("M{from} {y}H{to}"));
         let label = |y: f64, name: &str| text(to + 8.0, y + 4.0, "start", name);
         for (number, (one, colour)) in self.lines.iter().zip(COLOURS).enumerate() {
-            svg += &line(colour, DASHES, &self.curve(bottom, &one.dashed));
+            if !one.dashed.is_empty() {
+                svg += &line(colour, DASHES, &self.curve(bottom, &one.dashed));
+            }
             svg += &line(colour, "", &self.curve(bottom, &one.times));
             for &(part, time) in &one.marks {
                 svg += &circle(colour, self.x(time), bottom - PLOT * part);
@@ -106,6 +140,9 @@ impl Diagram {
             let y = top + 12.0 + 22.0 * number as f64;
             svg += &(sample(colour, "", y) + &label(y, &one.name));
         }
+        let Some(legend) = legend else {
+            return svg;
+        };
         let y = |number: usize| top + 24.0 + 22.0 * (self.lines.len() + number) as f64;
         svg += &(sample(GREY, "", y(0)) + &label(y(0), legend[0]));
         svg += &(sample(GREY, DASHES, y(1)) + &label(y(1), legend[1]));
@@ -125,7 +162,7 @@ impl Diagram {
 
     /// The position of a time in milliseconds. Times outside the axis are at its ends.
     fn x(&self, time: f64) -> f64 {
-        let end = |tick: Option<&u64>| tick.map_or(1.0, |&tick| tick as f64).ln();
+        let end = |tick: Option<&f64>| tick.map_or(0.0, |tick| tick.ln());
         let (first, last) = (end(self.ticks.first()), end(self.ticks.last()));
         let part = (time.max(f64::MIN_POSITIVE).ln() - first) / (last - first);
         LEFT + (RIGHT - LEFT) * part.clamp(0.0, 1.0)

@@ -1,0 +1,25 @@
+//! Elections and outages under your conditions: `cargo bench --bench situation -- --help`.
+
+use std::io;
+use std::process::ExitCode;
+
+use biglock_benches::failover::child::run_node;
+use biglock_benches::situation::{self, arguments::Arguments};
+use clap::Parser;
+
+fn main() -> ExitCode {
+    if run_node() || std::env::args().any(|argument| argument == "--list") {
+        return ExitCode::SUCCESS;
+    }
+    let scratch = env!("CARGO_TARGET_TMPDIR").as_ref();
+    match situation::run(&Arguments::parse(), scratch, &mut io::stderr()) {
+        Ok(results) => {
+            print!("{results}");
+            ExitCode::SUCCESS
+        }
+        Err(why) => {
+            eprintln!("error: {why}");
+            ExitCode::from(2)
+        }
+    }
+}

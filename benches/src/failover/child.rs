@@ -1,0 +1,134 @@
+//! A node in a child process. It behaves like `biglock node --events --exit-with-stdin`, and its
+//! disk can be slow.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use biglock::kv::KvStore;
+use biglock::raft::Identity;
+use biglock::{
+    Batch, DiskStorage, HardState, Leadership, LogReader, MemoryStorage, Node, NodeId, Outside,
+    SnapshotStore, Storage, StorageError, Stored,
+};
+use biglock_udp::{UdpConfig, UdpTransport};
+use serde::{Deserialize, Serialize};
+use signal_hook::consts::SIGTERM;
+use signal_hook::iterator::Signals;
+
+use super::history::Event;
+use super::scenario::Scenario;
+use crate::support::nodes::Store;
+use crate::support::processes::{self, report, spawn};
+use crate::support::stopwatch::{keep_silent, now};
+
+/// What a node starts with.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Description {
+    pub(super) scenario: Scenario,
+    /// Counts from 0.
+    pub(super) node: usize,
+    pub(super) cluster: u64,
+    pub(super) listen: SocketAddr,
+    pub(super) peers: BTreeMap<NodeId, SocketAddr>,
+    pub(super) folder: PathBuf,
+}
+
+/// If this process is to be a node, runs it until SIGTERM or the end of its parent. Returns whether
+/// it was one. Each program that measures failovers calls this first.
+///
+/// # Panics
+/// If the node does not start.
+pub fn run_node() -> bool {
+    let Some(description) = processes::description::<Description>() else {
+        return false;
+    };
+    let mut signals = Signals::new([SIGTERM]).expect("a signal handler");
+    let orphaned = signals.handle();
+    spawn("parent", move || {
+        processes::orders::<()>().for_each(drop);
+        orphaned.close();
+    });
+    let node = Arc::new(start(description));
+    let watched = node.clone();
+    spawn("leadership", move || report_leaders(&watched));
+    signals.forever().next();
+    node.shutdown().expect("the node ran until now");
+    true
+}
+
+fn start(description: Description) -> Node {
+    let scenario = description.scenario;
+    let config = scenario.config(description.node);
+    let mut udp = UdpConfig::new(config.id, description.cluster, description.listen);
+    udp.peers = description.peers;
+    udp.check_processes = scenario.check_processes;
+    let transport = UdpTransport::bind(udp).expect("a socket");
+    let storage = ReportingStorage {
+        inner: match scenario.store {
+            Store::Memory => Box::new(MemoryStorage::new()),
+            Store::Durable => {
+                Box::new(DiskStorage::open(description.folder, config.id).expect("a folder"))
+            }
+        },
+        sync: scenario.sync,
+        reported: HardState::default(),
+    };
+    Node::start(config, storage, transport, KvStore::new()).expect("the node starts")
+}
+
+fn report_leaders(node: &Node) {
+    let (mut seen, mut change) = (Leadership::default(), 0);
+    while let Ok(next) = node.wait_for_change(seen, None) {
+        (seen, change) = (next, change + 1);
+        report(&Event::Leadership {
+            change,
+            term: seen.term.0,
+            leader: seen.leader.map(|id| id.0),
+        });
+    }
+}
+
+/// Reports each vote, and lets each write take at least `sync`.
+struct ReportingStorage {
+    inner: Box<dyn Storage>,
+    sync: Duration,
+    reported: HardState,
+}
+
+impl Storage for ReportingStorage {
+    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+        self.inner.load(outside)
+    }
+
+    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
+        let (begin, written) = (now(), batch.hard_state);
+        self.inner.write(outside, batch)?;
+        keep_silent(self.sync.saturating_sub(now().since(begin)));
+        if std::mem::replace(&mut self.reported, written) != written {
+            report(&Event::Durable {
+                term: written.term.0,
+                voted_for: written.voted_for.map(|id| id.0),
+            });
+        }
+        Ok(())
+    }
+
+    fn identity(&mut self, outside: &Outside) -> Result<Option<Identity>, StorageError> {
+        self.inner.identity(outside)
+    }
+
+    fn is_instant(&self) -> bool {
+        self.inner.is_instant() && self.sync.is_zero()
+    }
+
+    fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
+        self.inner.snapshot_store()
+    }
+
+    fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
+        self.inner.log_reader()
+    }
+}

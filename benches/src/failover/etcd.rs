@@ -1,0 +1,200 @@
+//! A cluster of etcd on loopback, and a client that shows its best case.
+//!
+//! The client writes through a node that will survive the next failure. Until a write is
+//! acknowledged, it sends another every 10 ms, and still accepts replies to the earlier ones.
+
+use std::fs::{self, File};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::channel;
+use std::time::Duration;
+
+use serde_json::Value;
+use tempfile::TempDir;
+use ureq::Agent;
+
+use super::cluster::{Cluster, Write};
+use super::history::{Election, Leader, survivors};
+use super::scenario::Scenario;
+use crate::support::nodes::node_folder;
+use crate::support::processes::{Process, free_addresses, spawn};
+use crate::support::stopwatch::{keep_silent, now};
+
+const RETRY: Duration = Duration::from_millis(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The key `key` and the value `value`, in Base64.
+const PUT: &str = r#"{"key": "a2V5", "value": "dmFsdWU="}"#;
+
+/// The program `etcd`, if it is in the `PATH`.
+pub fn find() -> Option<PathBuf> {
+    let folders = std::env::var_os("PATH")?;
+    let mut programs = std::env::split_paths(&folders).map(|folder| folder.join("etcd"));
+    programs.find(|program| program.is_file())
+}
+
+pub(super) struct Etcd {
+    program: PathBuf,
+    scenario: Scenario,
+    /// The addresses of the nodes for each other, and for clients.
+    peers: Vec<SocketAddr>,
+    servers: Vec<SocketAddr>,
+    processes: Vec<Process>,
+    /// The node through which the client writes.
+    follower: Arc<AtomicUsize>,
+    http: Agent,
+    folder: TempDir,
+}
+
+impl Etcd {
+    /// Starts the nodes, with their files in `folder`. etcd's longest election timeout is always
+    /// twice the shortest.
+    pub(super) fn start(
+        program: &Path,
+        scenario: &Scenario,
+        folder: TempDir,
+    ) -> Result<Etcd, String> {
+        let mut peers = free_addresses(2 * scenario.nodes)?;
+        let http = Agent::config_builder()
+            .proxy(None)
+            .timeout_global(Some(REQUEST_TIMEOUT));
+        let mut etcd = Etcd {
+            program: program.into(),
+            scenario: scenario.clone(),
+            servers: peers.split_off(scenario.nodes),
+            peers,
+            processes: Vec::new(),
+            follower: Arc::default(),
+            http: http.build().into(),
+            folder,
+        };
+        let processes = (0..scenario.nodes).map(|node| etcd.start_node(node));
+        etcd.processes = processes.collect::<Result<_, _>>()?;
+        Ok(etcd)
+    }
+
+    fn start_node(&self, node: usize) -> Result<Process, String> {
+        let peers = self.peers.iter().enumerate();
+        let peers: Vec<String> = peers.map(|(n, at)| format!("{n}=http://{at}")).collect();
+        let (peer, server, timeouts) =
+            (self.peers[node], self.servers[node], self.scenario.timeouts);
+        let log = File::create(self.log(node)).map_err(|why| format!("no log for etcd: {why}"))?;
+        let mut command = Command::new(&self.program);
+        command
+            // Variables would configure etcd, too.
+            .env_clear()
+            .arg(format!("--name={node}"))
+            .arg(format!("--initial-cluster={}", peers.join(",")))
+            .arg(format!("--listen-peer-urls=http://{peer}"))
+            .arg(format!("--initial-advertise-peer-urls=http://{peer}"))
+            .arg(format!("--listen-client-urls=http://{server}"))
+            .arg(format!("--advertise-client-urls=http://{server}"))
+            .arg(format!("--election-timeout={}", timeouts.min))
+            .arg(format!("--heartbeat-interval={}", timeouts.heartbeat))
+            // Otherwise a node that restarts campaigns early, and may depose the leader.
+            .arg("--initial-election-tick-advance=false")
+            .arg("--data-dir")
+            .arg(node_folder(self.folder.path(), node))
+            .stderr(log);
+        Process::run(command, |(): ()| ())
+    }
+
+    fn log(&self, node: usize) -> PathBuf {
+        node_folder(self.folder.path(), node).with_extension("log")
+    }
+
+    /// The leader on which these nodes agree.
+    fn ask(&self, failed: Option<Leader>) -> Option<Leader> {
+        let mut statuses = Vec::new();
+        for node in survivors(self.scenario.nodes, failed) {
+            let status = post(&self.http, self.servers[node], "maintenance/status", "{}")?;
+            statuses.push((node, serde_json::from_str::<Value>(&status).ok()?));
+        }
+        let view = |(_, status): &(usize, Value)| {
+            let leads =
+                |(_, other): &&(usize, Value)| other["header"]["member_id"] == status["leader"];
+            Some(Leader {
+                term: status["raftTerm"].as_str()?.parse().ok()?,
+                node: statuses.iter().find(leads)?.0,
+            })
+        };
+        Leader::agreed(statuses.iter().map(view), failed)
+    }
+}
+
+impl Cluster for Etcd {
+    fn client(&self) -> Result<Write, String> {
+        let (http, servers, follower) = (
+            self.http.clone(),
+            self.servers.clone(),
+            self.follower.clone(),
+        );
+        Ok(Box::new(move || {
+            let (begin, (acknowledge, acknowledged)) = (now(), channel());
+            while now().since(begin) < REQUEST_TIMEOUT {
+                let (http, acknowledge) = (http.clone(), acknowledge.clone());
+                let server = servers[follower.load(Ordering::Relaxed)];
+                spawn("attempt", move || {
+                    if post(&http, server, "kv/put", PUT).is_some() {
+                        let _ = acknowledge.send(());
+                    }
+                });
+                if acknowledged.recv_timeout(RETRY).is_ok() {
+                    return true;
+                }
+            }
+            false
+        }))
+    }
+
+    fn leader(&mut self, failed: Option<Leader>) -> Result<Option<Leader>, String> {
+        for node in survivors(self.scenario.nodes, failed) {
+            if let Some(status) = self.processes[node].ended() {
+                let log = fs::read_to_string(self.log(node)).unwrap_or_default();
+                let last = log.lines().last().unwrap_or_default();
+                return Err(format!("etcd has ended: {status}: {last}"));
+            }
+        }
+        // The questions must not slow a transfer of the leadership down.
+        if failed.is_some() {
+            keep_silent(self.scenario.heartbeat());
+        }
+        let leader = self.ask(failed);
+        match (leader, failed) {
+            (Some(leader), None) => {
+                let follower = (leader.node + 1) % self.scenario.nodes;
+                self.follower.store(follower, Ordering::Relaxed);
+            }
+            (None, None) => keep_silent(self.scenario.heartbeat()),
+            (_, Some(_)) => {}
+        }
+        Ok(leader)
+    }
+
+    fn election(&self, _: Leader) -> Option<Election> {
+        None
+    }
+
+    fn process(&mut self, node: usize) -> &mut Process {
+        &mut self.processes[node]
+    }
+
+    fn restart(&mut self, node: usize) -> Result<(), String> {
+        self.processes[node].end();
+        self.processes[node] = self.start_node(node)?;
+        Ok(())
+    }
+
+    fn set_member(&mut self, _: usize, _: bool) -> Result<(), String> {
+        Err("a member that was removed from etcd cannot return with its data".into())
+    }
+}
+
+/// Calls etcd's JSON gateway. `None` unless the call succeeds.
+fn post(http: &Agent, server: SocketAddr, call: &str, body: &str) -> Option<String> {
+    let reply = http.post(format!("http://{server}/v3/{call}")).send(body);
+    reply.ok()?.body_mut().read_to_string().ok()
+}

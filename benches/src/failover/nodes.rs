@@ -1,0 +1,186 @@
+//! A cluster of Biglock with a process per node, and its default client.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Command;
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use biglock::NodeId;
+use biglock::raft::Change;
+use biglock_udp::{Client, ClientConfig, KvClient};
+use tempfile::TempDir;
+
+use super::child::Description;
+use super::cluster::{Cluster, Write};
+use super::history::{Election, Event, History, Leader, survivors};
+use super::relay::{Relay, Route};
+use super::scenario::{Network, Scenario, System};
+use crate::support::nodes::node_folder;
+use crate::support::processes::{Process, child_command, free_addresses};
+use crate::support::stopwatch::{Moment, keep_silent, now};
+
+/// An event of a node, and when it arrived.
+type Report = (usize, Event, Moment);
+
+pub(super) struct Nodes {
+    scenario: Scenario,
+    /// Distinguishes this cluster from those of other benchmarks.
+    cluster: u64,
+    routes: Vec<Route>,
+    processes: Vec<Process>,
+    relay: Option<Relay>,
+    history: History,
+    sender: Sender<Report>,
+    reports: Receiver<Report>,
+    folder: TempDir,
+}
+
+impl Nodes {
+    /// Starts the nodes, with their files in `folder`.
+    pub(super) fn start(scenario: &Scenario, folder: TempDir) -> Result<Nodes, String> {
+        let is_relayed = scenario.network != Network::default();
+        let addresses = free_addresses(2 * scenario.nodes)?;
+        let route = |pair: &[SocketAddr]| Route {
+            listen: pair[0],
+            public: pair[usize::from(is_relayed)],
+        };
+        let routes: Vec<Route> = addresses.chunks(2).map(route).collect();
+        let relay = is_relayed.then(|| Relay::start(scenario.network, routes.clone()));
+        let (sender, reports) = channel();
+        let mut nodes = Nodes {
+            scenario: scenario.clone(),
+            cluster: fastrand::u32(1..).into(),
+            routes,
+            processes: Vec::new(),
+            relay,
+            history: History::new(scenario.nodes),
+            sender,
+            reports,
+            folder,
+        };
+        let processes = (0..scenario.nodes).map(|node| nodes.start_node(node));
+        nodes.processes = processes.collect::<Result<_, _>>()?;
+        Ok(nodes)
+    }
+
+    fn start_node(&self, node: usize) -> Result<Process, String> {
+        let mut peers = self.addresses();
+        peers.remove(&id(node));
+        let description = Description {
+            scenario: self.scenario.clone(),
+            node,
+            cluster: self.cluster,
+            listen: self.routes[node].listen,
+            peers,
+            folder: node_folder(self.folder.path(), node),
+        };
+        let command = match &self.scenario.system {
+            System::Program(program) => program_command(program, &description),
+            _ => child_command(&description),
+        };
+        let sender = self.sender.clone();
+        let port = self.relay.as_ref().map(|relay| relay.open(node));
+        Process::run(command, move |event| {
+            // This closure is dropped when the process ends, which closes its public port.
+            let _ = &port;
+            let _ = sender.send((node, event, now()));
+        })
+    }
+
+    fn addresses(&self) -> BTreeMap<NodeId, SocketAddr> {
+        let public = self.routes.iter().map(|route| route.public);
+        (0..).map(id).zip(public).collect()
+    }
+
+    fn client_config(&self) -> ClientConfig {
+        ClientConfig::new(self.cluster, self.addresses())
+    }
+
+    fn take_reports(&mut self) {
+        for (node, event, at) in self.reports.try_iter() {
+            self.history.add(node, event, at);
+        }
+    }
+
+    /// Repeats a change until it is made: a leader refuses it while a node catches up.
+    fn change(&self, change: &Change) -> Result<(), String> {
+        let mut client = Client::connect(self.client_config()).map_err(|why| why.to_string())?;
+        let begin = now();
+        while let Err(why) = client.change_members(change.clone()) {
+            if now().since(begin) > self.scenario.patience() {
+                return Err(format!("the members cannot be changed: {why}"));
+            }
+            keep_silent(self.scenario.heartbeat());
+        }
+        Ok(())
+    }
+}
+
+impl Cluster for Nodes {
+    fn client(&self) -> Result<Write, String> {
+        let mut client = KvClient::connect(self.client_config()).map_err(|why| why.to_string())?;
+        Ok(Box::new(move || client.put("key", "value").is_ok()))
+    }
+
+    fn leader(&mut self, failed: Option<Leader>) -> Result<Option<Leader>, String> {
+        self.take_reports();
+        if self.history.leader(failed).is_none()
+            && let Ok((node, event, at)) = self.reports.recv_timeout(self.scenario.heartbeat())
+        {
+            self.history.add(node, event, at);
+        }
+        for node in survivors(self.scenario.nodes, failed) {
+            if let Some(status) = self.processes[node].ended() {
+                return Err(format!("the process of {} has ended: {status}", id(node)));
+            }
+        }
+        Ok(self.history.leader(failed))
+    }
+
+    fn election(&self, failed: Leader) -> Option<Election> {
+        self.history.election(failed)
+    }
+
+    fn process(&mut self, node: usize) -> &mut Process {
+        &mut self.processes[node]
+    }
+
+    fn restart(&mut self, node: usize) -> Result<(), String> {
+        self.processes[node].end();
+        self.take_reports();
+        self.history.restart(node);
+        self.processes[node] = self.start_node(node)?;
+        Ok(())
+    }
+
+    fn set_member(&mut self, node: usize, is_member: bool) -> Result<(), String> {
+        let (id, address) = (id(node), self.routes[node].public.to_string());
+        if !is_member {
+            return self.change(&Change::Remove(id));
+        }
+        self.change(&Change::AddLearner { id, address })?;
+        self.change(&Change::Promote(id))
+    }
+}
+
+fn id(node: usize) -> NodeId {
+    NodeId(node as u64 + 1)
+}
+
+/// Runs a node with the program `biglock`.
+fn program_command(program: &Path, description: &Description) -> Command {
+    let peers = description.peers.iter();
+    let peers: Vec<String> = peers.map(|(id, at)| format!("{}={at}", id.0)).collect();
+    let mut command = Command::new(program);
+    command
+        .args(["node", "--events", "--exit-with-stdin"])
+        .arg(format!("--id={}", id(description.node).0))
+        .arg(format!("--cluster={}", description.cluster))
+        .arg(format!("--listen={}", description.listen))
+        .arg(format!("--peers={}", peers.join(",")))
+        .args(description.scenario.timeouts.flags())
+        .arg("--data")
+        .arg(&description.folder);
+    command
+}

@@ -1,0 +1,204 @@
+//! Lets the leader of a cluster fail again and again, and measures each failover.
+
+use std::path::Path;
+use std::time::Duration;
+
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use super::cluster::Cluster;
+use super::etcd::Etcd;
+use super::history::Leader;
+use super::nodes::Nodes;
+use super::scenario::{Failure, Samples, Scenario, System};
+use super::writer::{Acknowledged, Writer};
+use crate::support::results::{add, nanos};
+use crate::support::stopwatch::{Moment, keep_silent, now};
+
+/// Before a failure, the cluster is complete for so many heartbeat intervals and so many writes:
+/// the node that has returned catches up.
+const BEFORE: (u32, usize) = (4, 5);
+
+/// A gap counts until so many heartbeat intervals and writes after all survivors knew the next
+/// leader. The client may still use the old one.
+const AFTER: (u32, usize) = (1, 3);
+
+/// How often in a row the leader may change before the benchmark lets it fail.
+const MAX_ATTEMPTS: usize = 20;
+
+const REMEDY: &str = "raise the election timeouts, or lower the loss or the load";
+
+/// One failover.
+#[derive(Clone, Copy, Debug)]
+pub struct Round {
+    /// The longest time between two acknowledged writes.
+    pub outage: Duration,
+    /// The time from the failure until a majority knew the next leader. `None` for etcd.
+    pub election: Option<Duration>,
+}
+
+/// A running cluster with a client that writes.
+pub struct Rounds {
+    scenario: Scenario,
+    /// It is dropped first, while the cluster still replies.
+    writer: Writer,
+    cluster: Box<dyn Cluster>,
+    /// The latest term with a leader, and the latest acknowledged write.
+    term: u64,
+    written: Moment,
+    /// The time until which `samples.healthy` is counted.
+    counted: Moment,
+    samples: Samples,
+}
+
+impl Rounds {
+    /// Starts the cluster, with its files in a new folder under `scratch`.
+    ///
+    /// # Errors
+    /// If a node does not start, or the cluster elects no leader or acknowledges no write.
+    pub fn start(scenario: &Scenario, scratch: &Path) -> Result<Rounds, String> {
+        let folder = TempDir::new_in(scratch).map_err(|why| format!("no data folder: {why}"))?;
+        let mut cluster: Box<dyn Cluster> = match &scenario.system {
+            System::Etcd(program) => Box::new(Etcd::start(program, scenario, folder)?),
+            _ => Box::new(Nodes::start(scenario, folder)?),
+        };
+        let first = await_leader(&mut *cluster, scenario, None)?;
+        let mut rounds = Rounds {
+            scenario: scenario.clone(),
+            writer: Writer::start(cluster.client()?),
+            cluster,
+            term: first.term,
+            written: now(),
+            counted: now(),
+            samples: Samples::default(),
+        };
+        // The first write also opens a session.
+        rounds.counted = rounds.next_write()?.at;
+        Ok(rounds)
+    }
+
+    /// What was measured so far.
+    pub fn samples(&self) -> &Samples {
+        &self.samples
+    }
+
+    /// Leaves the cluster alone for this time, and counts its needless elections.
+    ///
+    /// # Errors
+    /// If the cluster elects no leader or acknowledges no write.
+    pub fn observe(&mut self, time: Duration) -> Result<(), String> {
+        keep_silent(time);
+        self.record_writes(1)?;
+        self.healthy_leader().map(drop)
+    }
+
+    /// Lets the leader fail at a random moment. When the client writes again, the node returns.
+    ///
+    /// # Errors
+    /// If the cluster elects no leader or acknowledges no write, or its leader changes all the time.
+    pub fn fail_leader(&mut self) -> Result<Round, String> {
+        let leader = self.stable_leader()?;
+        let failed = now();
+        match self.scenario.failure {
+            Failure::Killed => self.cluster.process(leader.node).signal(Signal::KILL)?,
+            Failure::Silent => self.cluster.process(leader.node).signal(Signal::STOP)?,
+            Failure::Terminated => self.cluster.process(leader.node).signal(Signal::TERM)?,
+            Failure::Removed => self.cluster.set_member(leader.node, false)?,
+        }
+        self.term = await_leader(&mut *self.cluster, &self.scenario, Some(leader))?.term;
+        let outage = self.longest_gap(failed)?;
+        self.counted = now();
+        match self.scenario.failure {
+            Failure::Killed | Failure::Terminated => self.cluster.restart(leader.node)?,
+            Failure::Silent => self.cluster.process(leader.node).signal(Signal::CONT)?,
+            Failure::Removed => self.cluster.set_member(leader.node, true)?,
+        }
+        add(&mut self.samples.outages, outage);
+        let election = self.cluster.election(leader).map(|election| {
+            let took = election.known.since(failed);
+            add(&mut self.samples.elections, took);
+            self.samples.split_votes += election.split_votes;
+            took
+        });
+        Ok(Round { outage, election })
+    }
+
+    /// Waits until all nodes have followed one leader for a while, and then for a random part of a
+    /// heartbeat interval.
+    fn stable_leader(&mut self) -> Result<Leader, String> {
+        let heartbeat = self.scenario.heartbeat();
+        for _ in 0..MAX_ATTEMPTS {
+            let leader = self.healthy_leader()?;
+            keep_silent(heartbeat * BEFORE.0);
+            self.record_writes(BEFORE.1)?;
+            // The failure must also be independent of the client's writes.
+            let write = Duration::from_nanos(self.samples.writes.last().copied().unwrap_or(0));
+            keep_silent(heartbeat.max(write).mul_f64(fastrand::f64()));
+            if self.healthy_leader()? == leader {
+                return Ok(leader);
+            }
+        }
+        Err(format!("the leader changes all the time: {REMEDY}"))
+    }
+
+    /// The current leader. No failure was the cause of the terms since the last call.
+    fn healthy_leader(&mut self) -> Result<Leader, String> {
+        let leader = await_leader(&mut *self.cluster, &self.scenario, None)?;
+        let at = now();
+        self.samples.needless_elections += leader.term.saturating_sub(self.term);
+        self.samples.healthy += nanos(at.since(self.counted));
+        (self.term, self.counted) = (leader.term, at);
+        Ok(leader)
+    }
+
+    /// Records the writes of a healthy cluster: those until now, and so many more.
+    fn record_writes(&mut self, mut more: usize) -> Result<(), String> {
+        let begin = now();
+        while more > 0 {
+            let write = self.next_write()?;
+            add(&mut self.samples.writes, write.took);
+            self.samples.stall = self.samples.stall.max(nanos(write.stall));
+            more -= usize::from(write.at > begin);
+        }
+        Ok(())
+    }
+
+    /// The longest time between two writes, of which the second was acknowledged after the failure.
+    fn longest_gap(&mut self, failed: Moment) -> Result<Duration, String> {
+        let (replaced, least) = (now(), self.scenario.heartbeat() * AFTER.0);
+        let (mut longest, mut writes) = (Duration::ZERO, 0);
+        while writes < AFTER.1 || self.written.since(replaced) < least {
+            let before = self.written;
+            let at = self.next_write()?.at;
+            if at > failed {
+                longest = longest.max(at.since(before));
+            }
+            writes += usize::from(at > replaced);
+        }
+        Ok(longest)
+    }
+
+    fn next_write(&mut self) -> Result<Acknowledged, String> {
+        let patience = self.scenario.patience();
+        let write = self.writer.acknowledged.recv_timeout(patience);
+        let write = write.map_err(|_| format!("no write succeeded in {patience:.0?}: {REMEDY}"))?;
+        self.written = write.at;
+        Ok(write)
+    }
+}
+
+fn await_leader(
+    cluster: &mut dyn Cluster,
+    scenario: &Scenario,
+    failed: Option<Leader>,
+) -> Result<Leader, String> {
+    let (begin, patience) = (now(), scenario.patience());
+    while now().since(begin) < patience {
+        if let Some(leader) = cluster.leader(failed)? {
+            return Ok(leader);
+        }
+    }
+    Err(format!(
+        "the nodes agreed on no leader in {patience:.0?}: {REMEDY}"
+    ))
+}

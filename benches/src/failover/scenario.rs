@@ -1,0 +1,182 @@
+//! What a benchmark of failovers varies, and what it measures.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use biglock::Config;
+use serde::{Deserialize, Serialize};
+
+use crate::support::nodes::Store;
+
+/// What happens to the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum Failure {
+    /// Its process ends (SIGKILL), and its machine refuses datagrams
+    Killed,
+    /// It falls silent (SIGSTOP), as if its machine or its network had failed
+    Silent,
+    /// It shuts down (SIGTERM)
+    Terminated,
+    /// It is removed from the members
+    Removed,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Failure::Killed => "killed",
+            Failure::Silent => "silent",
+            Failure::Terminated => "terminated",
+            Failure::Removed => "removed",
+        })
+    }
+}
+
+/// The program of the nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum System {
+    /// The libraries that this benchmark links.
+    Linked,
+    /// The program `biglock` at this path, of any release.
+    Program(PathBuf),
+    /// The program `etcd` at this path.
+    Etcd(PathBuf),
+}
+
+/// The network between all nodes and clients. The default is plain loopback.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Network {
+    /// A datagram takes half of it.
+    pub round_trip: Duration,
+    /// A datagram takes up to this much longer, uniformly distributed.
+    pub jitter: Duration,
+    /// The probability that a datagram is lost, 0 to 1.
+    pub loss: f64,
+}
+
+impl Network {
+    /// The longest round trip without a loss.
+    pub fn longest_round_trip(&self) -> Duration {
+        self.round_trip + 2 * self.jitter
+    }
+}
+
+/// The election timeouts and the heartbeat interval, in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Timeouts {
+    /// The shortest election timeout.
+    pub min: u64,
+    /// The longest election timeout.
+    pub max: u64,
+    /// The heartbeat interval.
+    pub heartbeat: u64,
+}
+
+impl Timeouts {
+    /// Those of [`Config::new`].
+    pub const DEFAULT: Timeouts = Timeouts::new(150, 300, 30);
+
+    /// In the order of the fields.
+    pub const fn new(min: u64, max: u64, heartbeat: u64) -> Timeouts {
+        Timeouts {
+            min,
+            max,
+            heartbeat,
+        }
+    }
+
+    /// The flags of `biglock node`, which the benchmark `situation` also takes.
+    pub fn flags(&self) -> [String; 3] {
+        [
+            format!("--election-timeout-min-ms={}", self.min),
+            format!("--election-timeout-max-ms={}", self.max),
+            format!("--heartbeat-ms={}", self.heartbeat),
+        ]
+    }
+}
+
+/// A cluster of processes, and the failure of its leader.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Scenario {
+    /// The program of the nodes.
+    pub system: System,
+    /// The number of nodes.
+    pub nodes: usize,
+    /// What happens to the leader.
+    pub failure: Failure,
+    /// The timers.
+    pub timeouts: Timeouts,
+    /// [`Config::pre_vote`].
+    pub pre_vote: bool,
+    /// [`UdpConfig::check_processes`](biglock_udp::UdpConfig::check_processes).
+    pub check_processes: bool,
+    /// The storage. A node in memory must not restart.
+    pub store: Store,
+    /// The shortest time of a durable write.
+    pub sync: Duration,
+    /// The network.
+    pub network: Network,
+}
+
+impl Scenario {
+    /// Durable nodes with the default settings on loopback.
+    pub fn new(failure: Failure, nodes: usize) -> Scenario {
+        Scenario {
+            system: System::Linked,
+            nodes,
+            failure,
+            timeouts: Timeouts::DEFAULT,
+            pre_vote: true,
+            check_processes: true,
+            store: Store::Durable,
+            sync: Duration::ZERO,
+            network: Network::default(),
+        }
+    }
+
+    /// The configuration of a node. Nodes count from 0, and their ids from 1.
+    pub fn config(&self, node: usize) -> Config {
+        let mut config = Config::new(node as u64 + 1, 1..=self.nodes as u64);
+        config.election_timeout_min = Duration::from_millis(self.timeouts.min);
+        config.election_timeout_max = Duration::from_millis(self.timeouts.max);
+        config.heartbeat_interval = self.heartbeat();
+        config.pre_vote = self.pre_vote;
+        config
+    }
+
+    pub(super) fn heartbeat(&self) -> Duration {
+        Duration::from_millis(self.timeouts.heartbeat)
+    }
+
+    /// The time after which the wait for a leader or for a write fails.
+    pub(super) fn patience(&self) -> Duration {
+        let timeout = Duration::from_millis(self.timeouts.max);
+        Duration::from_secs(15) + 20 * (timeout + self.network.longest_round_trip() + self.sync)
+    }
+}
+
+/// The samples of a scenario. All times are in nanoseconds.
+///
+/// The cluster is *healthy* from the end of a failover until the next failure.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Samples {
+    /// For each failure, the longest time between two acknowledged writes.
+    pub outages: Vec<u64>,
+    /// For each failure, the time until a majority knew the next leader. Empty for etcd.
+    pub elections: Vec<u64>,
+    /// The terms without a leader in which several candidates competed. 0 for etcd.
+    pub split_votes: usize,
+    /// The terms that began while the cluster was healthy.
+    pub needless_elections: u64,
+    /// For how long the cluster was healthy.
+    pub healthy: u64,
+    /// The times of writes while the cluster was healthy.
+    pub writes: Vec<u64>,
+    /// The longest time by which the machine delayed the client after a pause.
+    pub stall: u64,
+}
+
+/// A scenario and its samples, as a bench target saves them.
+pub type Measured = (Scenario, Samples);

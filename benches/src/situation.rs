@@ -1,0 +1,89 @@
+//! Failovers under the conditions of a user: a table, a plot, JSON, and suggested timeouts.
+
+pub mod arguments;
+pub mod results;
+pub mod suggestion;
+
+use std::fs;
+use std::io::Write;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arguments::Arguments;
+use results::Results;
+
+use crate::failover::rounds::Rounds;
+use crate::failover::scenario::{Samples, Scenario};
+use crate::support::processes::spawn;
+
+/// Measures a situation, and writes the plot and the JSON. Returns the text for the user. Data
+/// folders are under `scratch`, and `progress` gets a line for each step.
+///
+/// # Errors
+/// If a value is impossible, the cluster does not work with these values, or a file cannot be
+/// written.
+pub fn run(
+    arguments: &Arguments,
+    scratch: &Path,
+    progress: &mut dyn Write,
+) -> Result<String, String> {
+    let scenario = arguments.scenario()?;
+    let folder = arguments.output().unwrap_or_else(|| scratch.into());
+    let unwritable = |path: &Path, why| {
+        format!(
+            "cannot write {}: {why}; choose another --output",
+            path.display()
+        )
+    };
+    fs::create_dir_all(&folder).map_err(|why| unwritable(&folder, why))?;
+    let samples = measure(arguments, &scenario, scratch, progress)?;
+    let results = Results::new(scenario, arguments.busy, samples);
+    let mut text = results.table();
+    for (name, file, content) in [
+        ("Plot", "situation.svg", results.plot()),
+        ("JSON", "situation.json", results.json()),
+    ] {
+        let path = folder.join(file);
+        fs::write(&path, content).map_err(|why| unwritable(&path, why))?;
+        text += &format!("{name}: {}\n", path.display());
+    }
+    Ok(text)
+}
+
+fn measure(
+    arguments: &Arguments,
+    scenario: &Scenario,
+    scratch: &Path,
+    progress: &mut dyn Write,
+) -> Result<Samples, String> {
+    let mut show = |line: String| drop(writeln!(progress, "{line}"));
+    show(format!("starting {} nodes", scenario.nodes));
+    let mut rounds = Rounds::start(scenario, scratch)?;
+    let _load = occupy_processors(arguments.busy);
+    let (seconds, failures) = arguments.extent();
+    for second in 1..=seconds {
+        rounds.observe(Duration::from_secs(1))?;
+        let needless = rounds.samples().needless_elections;
+        show(format!(
+            "second {second} of {seconds} without a failure: {needless} elections"
+        ));
+    }
+    for failure in 1..=failures {
+        let outage = rounds.fail_leader()?.outage;
+        show(format!(
+            "failure {failure} of {failures}: outage {outage:.1?}"
+        ));
+    }
+    Ok(rounds.samples().clone())
+}
+
+/// Starts threads that spin until the result is dropped.
+fn occupy_processors(threads: usize) -> Arc<()> {
+    let load = Arc::new(());
+    for _ in 0..threads {
+        let load = Arc::downgrade(&load);
+        spawn("busy", move || while load.strong_count() > 0 {});
+    }
+    load
+}

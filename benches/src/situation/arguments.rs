@@ -1,0 +1,166 @@
+//! The command line of `situation`.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use biglock::raft::MAX_MEMBERS;
+
+use crate::failover::scenario::{Failure, Network, Scenario, System, Timeouts};
+
+/// The longest time that a flag accepts, in milliseconds.
+const MAX_MILLIS: f64 = 60_000.0;
+const MAX_BUSY: usize = 1024;
+
+/// Measures elections and outages under your conditions, and suggests timeouts.
+///
+/// Each node is a process with a data folder, and one client writes all the time.
+#[derive(Debug, clap::Parser)]
+#[command(name = "situation", bin_name = "cargo bench --bench situation --")]
+#[command(allow_negative_numbers = true)]
+pub struct Arguments {
+    /// The number of nodes, 3 to 9
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    nodes: usize,
+    /// What happens to the leader
+    #[arg(long, value_enum, default_value_t = Failure::Silent)]
+    failure: Failure,
+    /// The round trip between any two nodes, and between the client and a node
+    #[arg(long, value_name = "MS", default_value_t = 0.0)]
+    round_trip_ms: f64,
+    /// Each datagram takes up to this much longer
+    #[arg(long, value_name = "MS", default_value_t = 0.0)]
+    jitter_ms: f64,
+    /// How many of 100 datagrams are lost
+    #[arg(long, value_name = "PERCENT", default_value_t = 0.0)]
+    loss_percent: f64,
+    /// Each durable write takes at least this long
+    #[arg(long, value_name = "MS", default_value_t = 0.0)]
+    sync_ms: f64,
+    /// The shortest election timeout
+    #[arg(long, value_name = "MS", default_value_t = Timeouts::DEFAULT.min)]
+    election_timeout_min_ms: u64,
+    /// The longest election timeout [default: twice the shortest]
+    #[arg(long, value_name = "MS")]
+    election_timeout_max_ms: Option<u64>,
+    /// The heartbeat interval [default: a fifth of the shortest election timeout]
+    #[arg(long, value_name = "MS")]
+    heartbeat_ms: Option<u64>,
+    /// How often the leader fails; with 0, only needless elections are counted
+    #[arg(long, value_name = "N", default_value_t = 30)]
+    rounds: usize,
+    /// For how long the cluster runs before the first failure
+    #[arg(long, value_name = "N", default_value_t = 5)]
+    seconds: u64,
+    /// The number of threads that compete with the nodes for the processors
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub(super) busy: usize,
+    /// Run the nodes with this program `biglock`, for example of another release
+    #[arg(long, value_name = "FILE")]
+    program: Option<PathBuf>,
+    /// The folder for situation.svg and situation.json [default: target/tmp]
+    #[arg(long, value_name = "DIR")]
+    output: Option<PathBuf>,
+    /// At most one second and five rounds
+    #[arg(long)]
+    quick: bool,
+    /// cargo passes it.
+    #[arg(long = "bench", hide = true)]
+    _bench: bool,
+}
+
+impl Arguments {
+    /// The scenario.
+    ///
+    /// # Errors
+    /// The first value that is impossible, and the remedy.
+    pub fn scenario(&self) -> Result<Scenario, String> {
+        let (nodes, loss) = (self.nodes, self.loss_percent);
+        if !(3..=MAX_MEMBERS).contains(&nodes) {
+            return Err(format!(
+                "--nodes is {nodes}: give 3 to {MAX_MEMBERS}; fewer cannot replace a leader"
+            ));
+        }
+        if !(0.0..100.0).contains(&loss) {
+            return Err(format!(
+                "--loss-percent is {loss}: give at least 0 and less than 100"
+            ));
+        }
+        if (self.rounds, self.seconds) == (0, 0) {
+            return Err("--rounds and --seconds are both 0: raise one of them".into());
+        }
+        if self.busy > MAX_BUSY {
+            return Err(format!("--busy is {}: give at most {MAX_BUSY}", self.busy));
+        }
+        let scenario = Scenario {
+            system: self.system()?,
+            timeouts: self.timeouts()?,
+            sync: time("--sync-ms", self.sync_ms)?,
+            network: Network {
+                round_trip: time("--round-trip-ms", self.round_trip_ms)?,
+                jitter: time("--jitter-ms", self.jitter_ms)?,
+                loss: loss / 100.0,
+            },
+            ..Scenario::new(self.failure, nodes)
+        };
+        scenario
+            .config(0)
+            .validate()
+            .map_err(|why| why.to_string())?;
+        Ok(scenario)
+    }
+
+    /// The seconds without a failure, and the number of failures.
+    pub(super) fn extent(&self) -> (u64, usize) {
+        match self.quick {
+            true => (self.seconds.min(1), self.rounds.min(5)),
+            false => (self.seconds, self.rounds),
+        }
+    }
+
+    pub(super) fn output(&self) -> Option<PathBuf> {
+        self.output.as_deref().map(as_typed)
+    }
+
+    fn timeouts(&self) -> Result<Timeouts, String> {
+        let min = self.election_timeout_min_ms;
+        time("--election-timeout-min-ms", min as f64)?;
+        if let Some(max) = self.election_timeout_max_ms {
+            time("--election-timeout-max-ms", max as f64)?;
+        }
+        let max = self.election_timeout_max_ms.unwrap_or(2 * min);
+        let heartbeat = self.heartbeat_ms.unwrap_or((min / 5).max(1));
+        Ok(Timeouts::new(min, max, heartbeat))
+    }
+
+    fn system(&self) -> Result<System, String> {
+        let Some(program) = self.program.as_deref().map(as_typed) else {
+            return Ok(System::Linked);
+        };
+        if self.sync_ms != 0.0 {
+            return Err(
+                "--sync-ms cannot slow down the disk of --program: omit one of them".into(),
+            );
+        }
+        if !program.is_file() {
+            return Err(format!(
+                "--program is {}, which is no file: give the path of the program `biglock`",
+                program.display()
+            ));
+        }
+        Ok(System::Program(program))
+    }
+}
+
+fn time(flag: &str, millis: f64) -> Result<Duration, String> {
+    match (0.0..=MAX_MILLIS).contains(&millis) {
+        true => Ok(Duration::from_secs_f64(millis / 1e3)),
+        false => Err(format!(
+            "{flag} is {millis}: give 0 to {MAX_MILLIS} milliseconds"
+        )),
+    }
+}
+
+/// A path relative to the folder of the user's shell. cargo runs a benchmark in that of its package.
+fn as_typed(path: &Path) -> PathBuf {
+    std::env::var_os("PWD").map_or_else(|| path.into(), |folder| Path::new(&folder).join(path))
+}

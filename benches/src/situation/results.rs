@@ -1,0 +1,181 @@
+//! The results of a situation as a table, a plot and JSON.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::suggestion::{Suggestion, suggest};
+use crate::failover::scenario::{Samples, Scenario, System, Timeouts};
+use crate::support::plot::{Diagram, Line, svg, ticks_around};
+use crate::support::statistics::{mean, quantile};
+
+/// The columns of a distribution.
+const COLUMNS: [&str; 6] = ["min", "p50", "mean", "p90", "p99", "max"];
+
+/// A situation, and what was measured in it.
+#[derive(Debug)]
+pub struct Results {
+    scenario: Scenario,
+    busy: usize,
+    samples: Samples,
+    suggestion: Suggestion,
+}
+
+impl Results {
+    /// `busy` is the number of threads that competed with the nodes.
+    pub fn new(scenario: Scenario, busy: usize, samples: Samples) -> Results {
+        Results {
+            suggestion: suggest(&scenario, &samples),
+            scenario,
+            busy,
+            samples,
+        }
+    }
+
+    /// The name, the meaning and the samples of each distribution.
+    fn distributions(&self) -> [(&'static str, &'static str, &[u64]); 3] {
+        let samples = &self.samples;
+        [
+            (
+                "election",
+                "until a majority knows the next leader",
+                &samples.elections,
+            ),
+            ("outage", "longest gap between two writes", &samples.outages),
+            ("write", "one write without a failure", &samples.writes),
+        ]
+    }
+
+    /// The conditions, the distributions, the counts and the suggestion.
+    pub fn table(&self) -> String {
+        let (scenario, samples) = (&self.scenario, &self.samples);
+        let mut text = format!(
+            "\n{}\nround trip {} ms, jitter {} ms, loss {} %, sync {} ms, {} busy threads\n\n",
+            self.title(),
+            millis(scenario.network.round_trip),
+            millis(scenario.network.jitter),
+            self.loss_percent(),
+            millis(scenario.sync),
+            self.busy,
+        );
+        let heads = COLUMNS.map(|name| format!("{name:>7}")).concat();
+        text += &format!("{:9}{:>8}{heads}\n", "ms", "samples");
+        for (name, meaning, times) in self.distributions() {
+            if let Some(figures) = figures(times) {
+                let cells = figures.map(|time| format!(" {time:>6.1}")).concat();
+                text += &format!("{name:9}{:>8}{cells}  {meaning}\n", times.len());
+            }
+        }
+        text + &format!(
+            "\nSplit votes:        {} in {} failovers\n\
+             Needless elections: {} in {:.1} s without a failure\n\
+             Longest stall:      {:.1} ms\n\n\
+             Suggested: {}\n\
+             The shortest timeout is {}.\n\
+             Run this benchmark with these flags to check them; `biglock node` takes the same.\n\n",
+            samples.split_votes,
+            samples.outages.len(),
+            samples.needless_elections,
+            samples.healthy as f64 / 1e9,
+            samples.stall as f64 / 1e6,
+            self.suggestion.timeouts.flags().join(" "),
+            self.suggestion.reason,
+        )
+    }
+
+    /// The cumulative distributions as SVG.
+    pub fn plot(&self) -> String {
+        let all = self.distributions().into_iter();
+        let lines = all.filter(|(_, _, times)| !times.is_empty());
+        let lines: Vec<Line> = lines
+            .map(|(name, _, times)| Line::solid(name, times))
+            .collect();
+        let diagram = Diagram {
+            title: self.title(),
+            axis: "time, ms",
+            ticks: ticks_around(&lines),
+            lines,
+        };
+        svg(&[diagram], None)
+    }
+
+    /// Everything as JSON. The names of the conditions are those of the flags.
+    pub fn json(&self) -> String {
+        let (scenario, samples) = (&self.scenario, &self.samples);
+        let mut all = json!({
+            "situation": {
+                "nodes": scenario.nodes,
+                "failure": scenario.failure,
+                "round_trip_ms": millis(scenario.network.round_trip),
+                "jitter_ms": millis(scenario.network.jitter),
+                "loss_percent": self.loss_percent(),
+                "sync_ms": millis(scenario.sync),
+                "timeouts": timeouts(scenario.timeouts),
+                "busy": self.busy,
+                "program": match &scenario.system {
+                    System::Program(program) => Some(program.display().to_string()),
+                    _ => None,
+                },
+            },
+            "split_votes": samples.split_votes,
+            "needless_elections": samples.needless_elections,
+            "seconds_without_failure": samples.healthy as f64 / 1e9,
+            "longest_stall_ms": samples.stall as f64 / 1e6,
+            "suggested": timeouts(self.suggestion.timeouts),
+        });
+        for (name, _, times) in self.distributions() {
+            let each: Vec<f64> = times.iter().map(|&time| time as f64 / 1e6).collect();
+            let mut distribution = json!({ "samples": each });
+            for (column, time) in COLUMNS.iter().zip(figures(times).into_iter().flatten()) {
+                distribution[column] = time.into();
+            }
+            all[format!("{name}_ms")] = distribution;
+        }
+        format!("{all:#}\n")
+    }
+
+    fn title(&self) -> String {
+        let Timeouts {
+            min,
+            max,
+            heartbeat,
+        } = self.scenario.timeouts;
+        let failure = match self.samples.outages.is_empty() {
+            true => "no failure".into(),
+            false => format!("leader {}", self.scenario.failure),
+        };
+        let nodes = self.scenario.nodes;
+        format!("{nodes} nodes, {failure}, timeouts {min}-{max} ms, heartbeat {heartbeat} ms")
+    }
+
+    /// Without the error of the division by 100.
+    fn loss_percent(&self) -> f64 {
+        (self.scenario.network.loss * 1e11).round() / 1e9
+    }
+}
+
+/// The [`COLUMNS`] in milliseconds. `None` without samples.
+fn figures(times: &[u64]) -> Option<[f64; 6]> {
+    let at = |part| quantile(times, part);
+    let figures = [
+        at(0.0)?,
+        at(0.5)?,
+        mean(times)?,
+        at(0.9)?,
+        at(0.99)?,
+        at(1.0)?,
+    ];
+    Some(figures.map(|nanos| nanos / 1e6))
+}
+
+fn timeouts(timeouts: Timeouts) -> Value {
+    json!({
+        "election_timeout_min_ms": timeouts.min,
+        "election_timeout_max_ms": timeouts.max,
+        "heartbeat_ms": timeouts.heartbeat,
+    })
+}
+
+fn millis(time: Duration) -> f64 {
+    time.as_nanos() as f64 / 1e6
+}

@@ -1,0 +1,62 @@
+//! The timeouts that suit a situation.
+
+use crate::failover::scenario::{Samples, Scenario, Timeouts};
+use crate::support::statistics::median;
+
+/// The accepted probability that all heartbeats of one election timeout are lost.
+const ALL_LOST: f64 = 1e-6;
+
+/// The fewest heartbeats per election timeout.
+const HEARTBEATS: f64 = 5.0;
+
+/// Timeouts, and what determines the shortest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Suggestion {
+    /// The timeouts.
+    pub timeouts: Timeouts,
+    /// Completes "The shortest timeout is".
+    pub reason: &'static str,
+}
+
+/// The shortest timeouts with which neither elections fail nor needless ones are to be expected.
+pub fn suggest(scenario: &Scenario, samples: &Samples) -> Suggestion {
+    let network = scenario.network;
+    // A write and an election both take two round trips and one sync.
+    let expected = (2 * network.longest_round_trip() + scenario.sync).as_secs_f64() * 1e3;
+    let election = expected.max(median(&samples.writes).unwrap_or_default() / 1e6);
+    let delay = samples.stall as f64 / 1e6 + network.jitter.as_secs_f64() * 1e3;
+    let heartbeats = (ALL_LOST.ln() / network.loss.ln()).ceil().max(HEARTBEATS);
+    let too_short = match samples.needless_elections {
+        0 => 0.0,
+        _ => scenario.timeouts.min as f64,
+    };
+    let bounds = [
+        (
+            50.0,
+            "50 ms, because a short run misses the rare stalls of a machine",
+        ),
+        (
+            3.0 * election,
+            "three times the round trips and the sync of an election",
+        ),
+        (
+            3.0 * delay,
+            "three times the longest stall of this machine and the jitter",
+        ),
+        (
+            2.0 * too_short,
+            "twice the one with which there were needless elections",
+        ),
+        (
+            2.0 * heartbeats,
+            "long enough for the heartbeats that the loss requires",
+        ),
+    ];
+    let longer = |a: (f64, _), b: (f64, _)| if b.0 > a.0 { b } else { a };
+    let (min, reason) = bounds.into_iter().fold(bounds[0], longer);
+    let min = (min.round() as u64).next_multiple_of(10);
+    Suggestion {
+        timeouts: Timeouts::new(min, 2 * min, min / heartbeats as u64),
+        reason,
+    }
+}

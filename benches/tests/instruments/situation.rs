@@ -1,0 +1,149 @@
+//! The benchmark of a user's situation: its arguments, its results and its suggestion.
+
+use std::fs;
+
+use biglock_benches::failover::scenario::{Samples, Scenario, Timeouts};
+use biglock_benches::situation::arguments::Arguments;
+use biglock_benches::situation::results::Results;
+use biglock_benches::situation::run;
+use biglock_benches::situation::suggestion::suggest;
+use clap::Parser;
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::scratch;
+
+fn parse(line: &str) -> Result<Arguments, String> {
+    let words = std::iter::once("situation").chain(line.split_whitespace());
+    Arguments::try_parse_from(words).map_err(|why| why.to_string())
+}
+
+fn scenario(line: &str) -> Result<Scenario, String> {
+    parse(line)?.scenario()
+}
+
+#[test]
+fn an_impossible_value_is_named_with_a_remedy() {
+    for (line, error) in [
+        ("--nodes 2", "--nodes is 2: give 3 to 9"),
+        ("--nodes 10", "--nodes is 10: give 3 to 9"),
+        ("--nodes -3", "invalid value '-3' for '--nodes"),
+        (
+            "--loss-percent 100",
+            "--loss-percent is 100: give at least 0",
+        ),
+        ("--loss-percent -1", "--loss-percent is -1: give at least 0"),
+        ("--loss-percent NaN", "--loss-percent is NaN"),
+        (
+            "--round-trip-ms -5",
+            "--round-trip-ms is -5: give 0 to 60000",
+        ),
+        ("--jitter-ms inf", "--jitter-ms is inf: give 0 to 60000"),
+        ("--sync-ms 1e9", "--sync-ms is 1000000000: give 0 to 60000"),
+        (
+            "--election-timeout-min-ms 18446744073709551615",
+            "give 0 to 60000",
+        ),
+        ("--election-timeout-min-ms 0", "make it at most half"),
+        (
+            "--election-timeout-max-ms 100",
+            "is longer than the longest",
+        ),
+        ("--heartbeat-ms 0", "the heartbeat is zero"),
+        ("--heartbeat-ms 100", "make it at most half"),
+        ("--failure flood", "killed, silent, terminated, removed"),
+        ("--rounds 0 --seconds 0", "raise one of them"),
+        ("--busy 100000", "give at most 1024"),
+        ("--program missing", "which is no file"),
+        ("--program missing --sync-ms 1", "omit one of them"),
+    ] {
+        let why = scenario(line).expect_err(line);
+        assert!(why.contains(error), "{line}: {why}");
+    }
+}
+
+#[test]
+fn the_other_timers_follow_the_shortest_timeout() {
+    let timeouts = |line| scenario(line).expect(line).timeouts;
+    assert_eq!(timeouts("--bench"), Timeouts::DEFAULT);
+    assert_eq!(
+        timeouts("--election-timeout-min-ms 1000"),
+        Timeouts::new(1000, 2000, 200)
+    );
+}
+
+#[test]
+fn the_suggestion_covers_the_network_the_disk_the_machine_and_needless_elections() {
+    let quiet = Samples::default();
+    let slow_writes = Samples {
+        writes: vec![100_000_000],
+        ..Samples::default()
+    };
+    let stalls = Samples {
+        stall: 40_000_000,
+        ..Samples::default()
+    };
+    let unstable = Samples {
+        needless_elections: 1,
+        ..Samples::default()
+    };
+    for (line, samples, (min, heartbeat)) in [
+        ("", &quiet, (50, 10)),
+        ("--round-trip-ms 80 --jitter-ms 10", &quiet, (600, 120)),
+        ("--sync-ms 500", &quiet, (1500, 300)),
+        ("--loss-percent 20", &quiet, (50, 5)),
+        ("--loss-percent 90", &quiet, (270, 2)),
+        ("", &slow_writes, (300, 60)),
+        ("", &stalls, (120, 24)),
+        ("", &unstable, (300, 60)),
+    ] {
+        let suggested = suggest(&scenario(line).expect(line), samples).timeouts;
+        assert_eq!(suggested, Timeouts::new(min, 2 * min, heartbeat), "{line}");
+        let again = scenario(&suggested.flags().join(" ")).expect("valid flags");
+        assert_eq!(again.timeouts, suggested);
+    }
+}
+
+#[test]
+fn the_table_and_the_json_have_the_same_figures() {
+    let samples = Samples {
+        outages: vec![30_000_000, 10_000_000, 110_000_000],
+        split_votes: 2,
+        needless_elections: 4,
+        ..Samples::default()
+    };
+    let results = Results::new(scenario("--loss-percent 7").expect("a loss"), 0, samples);
+    let table = results.table();
+    let words = table.split_whitespace().collect::<Vec<_>>().join(" ");
+    for part in [
+        "loss 7 %",
+        "outage 3 10.0 30.0 50.0 110.0",
+        "votes: 2 in 3",
+        "elections: 4 in",
+    ] {
+        assert!(words.contains(part), "{part}: {table}");
+    }
+    let json: Value = serde_json::from_str(&results.json()).expect("JSON");
+    assert_eq!(json["outage_ms"]["mean"], 50.0);
+    assert_eq!(json["outage_ms"]["samples"][2], 110.0);
+    assert_eq!(json["split_votes"], 2);
+    assert_eq!(json["needless_elections"], 4);
+}
+
+#[test]
+fn a_run_with_a_slow_network_and_disk_reports_its_progress_and_writes_both_files() {
+    let line = "--failure killed --rounds 1 --seconds 0 --round-trip-ms 10 --sync-ms 15";
+    let (folder, mut progress) = (TempDir::new_in(scratch()).expect("a folder"), Vec::new());
+    let text = run(&parse(line).expect(line), folder.path(), &mut progress).expect("a run");
+    assert!(
+        text.contains("Suggested: --election-timeout-min-ms="),
+        "{text}"
+    );
+    assert!(String::from_utf8_lossy(&progress).contains("failure 1 of 1"));
+
+    let read = |name| fs::read_to_string(folder.path().join(name)).expect(name);
+    assert!(read("situation.svg").contains(">outage</text>"));
+    let json: Value = serde_json::from_str(&read("situation.json")).expect("JSON");
+    // A lower bound, which holds on any machine: two round trips and a sync.
+    assert!(json["write_ms"]["p50"].as_f64() >= Some(35.0), "{json}");
+}
