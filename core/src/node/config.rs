@@ -42,6 +42,11 @@ pub struct Config {
     /// range, the rarer are split votes (paper, figure 16). An empty range is meant for tests.
     /// Default: 300 ms.
     pub election_timeout_max: Duration,
+    /// Whether the followers of a silent leader campaign in the order of their ids: the first one
+    /// with an up-to-date log at the shortest election timeout, the others later in the range.
+    /// Further timeouts are random, and grow up to eightfold while elections keep failing. If
+    /// false, all timeouts are random and within the range, as in the paper. Default: true.
+    pub ordered_succession: bool,
     /// The time between two heartbeats of a leader. At most half of the shortest election timeout;
     /// a fifth is better, because heartbeats can be lost. Default: 30 ms.
     #[doc(alias = "heartbeat_tick")]
@@ -142,6 +147,7 @@ impl Config {
             members: members.into_iter().map(NodeId).collect(),
             election_timeout_min: Duration::from_millis(150),
             election_timeout_max: Duration::from_millis(300),
+            ordered_succession: true,
             heartbeat_interval: HEARTBEAT_INTERVAL,
             pre_vote: true,
             check_quorum: true,

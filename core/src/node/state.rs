@@ -29,7 +29,7 @@ use super::observe::log::EventLog;
 use super::observe::measures::Measures;
 use super::{Applier, Completion, FrozenSnapshot, Leadership, StateMachine, Stopped};
 use crate::lock::opaque_debug;
-use crate::raft::{Mismatch, NodeId, Position, ProcessCheck, Raft, StepContext};
+use crate::raft::{Ballot, Mismatch, NodeId, Position, ProcessCheck, Raft, StepContext};
 use crate::{Storage, Time};
 
 /// Everything that a node's threads share behind the one lock.
@@ -68,6 +68,9 @@ pub struct NodeState {
     pub(super) awaited_changes: u32,
     /// The events of the current section, if they are logged.
     events: EventLog,
+    /// The ballot of an election that a receiving thread has started, until the election thread
+    /// takes it.
+    next_ballot: Option<Ballot>,
     /// The question about the leader's process that is due.
     process_check: Option<ProcessCheck>,
     /// The time at which the current section took the lock.
@@ -109,6 +112,8 @@ struct Reported {
     members_changes: u64,
     /// Whether this node was removed from its cluster.
     removed: bool,
+    /// Whether failed elections have lengthened the timeouts.
+    lengthened: bool,
     mismatches: BTreeSet<(NodeId, Mismatch)>,
 }
 
@@ -138,6 +143,7 @@ impl NodeState {
             },
             awaited_changes: 0,
             events: EventLog::new(&raft),
+            next_ballot: None,
             process_check: None,
             now: Time::ZERO,
             random: fastrand::Rng::with_seed(seed),

@@ -192,6 +192,13 @@ impl Raft {
         outbox.push_back(Outgoing { relies_on, message });
     }
 
+    /// Lets the queued messages leave without their write.
+    pub(super) fn release_messages(&mut self) {
+        for out in &mut self.durability.outbox {
+            out.relies_on = self.durability.durable;
+        }
+    }
+
     /// Whether a write has taken so long that another node should lead. Heartbeats do not need the
     /// disk, so the followers cannot detect this.
     pub(super) fn disk_is_stuck(&mut self, now: Time) -> bool {

@@ -2,5 +2,6 @@
 
 pub(super) mod candidate;
 pub(super) mod state;
+mod succession;
 pub(super) mod transfer;
 mod voter;

@@ -2,7 +2,8 @@
 //!
 //! If a process ends, its machine refuses the datagrams that arrive for it, and a transport can
 //! notice that. So a follower that misses a heartbeat asks the transport, and need not wait for the
-//! election timeout. An answer may be wrong. It has these effects and no others:
+//! election timeout. It asks at once if a client or another voter misses the leader. An answer may
+//! be wrong. It has these effects and no others:
 //!
 //! - The follower forgets its contact with the leader. It grants votes, but keeps its
 //!   [promise](crate::raft::lease) to a leader with a lease.
@@ -44,6 +45,14 @@ impl Raft {
         self.failure_detector.next_check().filter(|_| follows())
     }
 
+    /// Asks about the leader's process now, because a client or another voter misses the leader.
+    pub fn suspect_leader(&mut self, at: StepContext) {
+        if self.process_check_due().is_some() {
+            let heartbeat = self.settings.heartbeat;
+            self.failure_detector.record_suspicion(at.now, heartbeat);
+        }
+    }
+
     /// The question that is due now. [`process_ended`](Raft::process_ended) takes the answer.
     pub fn check_process(&mut self, at: StepContext) -> Option<ProcessCheck> {
         self.process_check_due().filter(|&due| due <= at.now)?;
@@ -73,9 +82,10 @@ impl Raft {
         }
         // The other followers know it at nearly the same time. If all of them campaigned now, they
         // would split the vote. So each leaves the ones before it the time for an election.
-        let turn = at.now + heartbeat.saturating_mul(self.turn_after(check.node));
         let promised = check.last_contact + self.promise.length;
-        self.deadline = self.deadline.min(turn.max(promised));
+        let turn = at.now.max(promised) + heartbeat.saturating_mul(self.turn_after(check.node));
+        self.deadline = self.deadline.min(turn);
+        self.alert_first_successor(check.node);
         for (candidate, request) in std::mem::take(&mut self.failure_detector.refused) {
             self.on_pre_vote(at, candidate, request);
         }
@@ -94,23 +104,21 @@ impl Raft {
         detector.record_message(at.now, leader, round, heartbeat);
     }
 
-    /// Remembers a pre-vote that this node refuses. If it soon learns that the leader has ended,
-    /// like the candidate, it answers again.
-    pub(super) fn remember_pre_vote(&mut self, from: NodeId, request: PreVote, answer: VoteResult) {
+    /// Remembers a pre-vote that this node refuses, and asks about the leader. If it learns that
+    /// the leader has ended, like the candidate, it answers again.
+    pub(super) fn remember_pre_vote(
+        &mut self,
+        at: StepContext,
+        from: NodeId,
+        request: PreVote,
+        answer: VoteResult,
+    ) {
         if answer == VoteResult::Refused(Refusal::LeaderAlive)
             && self.process_check_due().is_some()
             && self.members().votes(from)
         {
             self.failure_detector.refused.insert(from, request);
+            self.suspect_leader(at);
         }
-    }
-
-    /// The number of voters that campaign before this one if this leader ends. The first one is the
-    /// voter with the next higher id.
-    fn turn_after(&self, leader: NodeId) -> u32 {
-        let turn = |id: NodeId| (id < leader, id);
-        let me = turn(self.id());
-        let others = self.members().voters().filter(|&id| id != leader);
-        others.filter(|&id| turn(id) < me).count() as u32
     }
 }

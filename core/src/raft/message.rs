@@ -100,7 +100,8 @@ pub enum Body {
         beat: HeartbeatRound,
     },
     /// Asks the receiver to start an election immediately, for a leadership transfer (dissertation,
-    /// 3.10).
+    /// 3.10). From a node that does not lead, it offers the receiver the turn to succeed a leader
+    /// that has failed.
     TimeoutNow,
     /// Asks the leader for a read index (dissertation, 6.4).
     ReadIndex {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::client::read::state::OwnReads;
 use super::durability::state::Durability;
-use super::election::state::PreVote;
+use super::election::state::{PreVote, Succession};
 use super::failure_detector::state::FailureDetector;
 use super::identity::state::Identities;
 use super::lease::state::Promise;
@@ -74,8 +74,8 @@ pub struct Raft {
     pub(super) unapplied: usize,
     pub(super) membership: Membership,
     pub(super) role: Role,
-    /// When to start a campaign unless a message from a leader arrives first. Only `reset_deadline`
-    /// chooses it, once per reset.
+    /// When to start a campaign unless a message from a leader arrives first. It is chosen once
+    /// per reset.
     pub(super) deadline: Time,
     /// Whether the leader requested an election by this node (TimeoutNow).
     pub(super) handed_over: bool,
@@ -84,7 +84,8 @@ pub struct Raft {
     /// Entries that left the log. They are freed without the lock.
     pub(super) discarded: Transient<Vec<Entries>>,
     pub(super) own_reads: OwnReads,
-    // Leases, failure detection, identity and upgrades. The paper has none of them.
+    // Succession, leases, failure detection, identity and upgrades. The paper has none of them.
+    pub(super) succession: Succession,
     pub(super) promise: Promise,
     pub(super) failure_detector: FailureDetector,
     pub(super) identities: Identities,
@@ -135,6 +136,7 @@ impl Raft {
             disk_log: None,
             discarded: Transient::default(),
             own_reads: OwnReads::starting_at(at.random),
+            succession: Succession::default(),
             promise: Promise::default(),
             failure_detector: FailureDetector::default(),
             identities: Identities::loaded(stored.identity),
@@ -208,7 +210,9 @@ impl Raft {
             Body::ReadIndex { read } => self.on_read_index(at, from, read),
             // A reply from another term belongs to a request that is no longer relevant.
             _ if !current => {}
-            Body::PreVoteReply { attempt, answer } => self.on_pre_vote_reply(from, attempt, answer),
+            Body::PreVoteReply { attempt, answer } => {
+                self.on_pre_vote_reply(at, from, attempt, answer);
+            }
             Body::VoteReply { answer } => self.on_vote_reply(from, answer),
             Body::AppendReply { beat, answer } => self.on_append_reply(at, from, beat, answer),
             Body::SnapshotReply {
@@ -352,7 +356,7 @@ impl Raft {
         let max = self.settings.election_timeout_max;
         let range = u64::try_from((max - min).as_nanos()).unwrap_or(u64::MAX);
         let extra = at.random % range.saturating_add(1).max(1);
-        self.deadline = at.now + min + Duration::from_nanos(extra);
+        self.deadline = at.now + self.lengthened(min + Duration::from_nanos(extra));
         self.handed_over = false;
     }
 

@@ -109,6 +109,9 @@ impl Node {
         if let Some(limits) = transport.long_messages() {
             raft.allow_long_messages(limits);
         }
+        if config.ordered_succession {
+            raft.order_succession();
+        }
         if transport.checks_processes() {
             raft.allow_process_checks();
         }

@@ -1,6 +1,8 @@
 //! The lines that a node logs. A subscriber may block, so each function that logs takes the
 //! thread's permission. Users filter by the targets, so these do not follow the module paths.
 
+use std::time::Duration;
+
 use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 
 use super::events::{Event, EventFinder};
@@ -19,6 +21,8 @@ pub struct Events {
     all: Vec<Event>,
     /// Set in the section that lost the leader.
     lost: Option<Box<LostLeader>>,
+    /// Set in the section that found this shortest election timeout too short.
+    slow_elections: Option<Duration>,
     /// Set in the section that stopped the node.
     stopped: Option<Box<Stopped>>,
 }
@@ -28,6 +32,14 @@ impl Events {
     pub(crate) fn with_loss(self, lost: Option<LostLeader>) -> Events {
         let lost = lost.map(Box::new);
         Events { lost, ..self }
+    }
+
+    /// Adds the warning that elections need longer than this timeout.
+    pub(crate) fn with_slow_elections(self, slow_elections: Option<Duration>) -> Events {
+        Events {
+            slow_elections,
+            ..self
+        }
     }
 
     /// Logs what a section of this node changed. Call it before the messages of the section leave.
@@ -45,6 +57,14 @@ impl Events {
             );
         }
         let (NodeId(node), Term(term)) = (node, self.term);
+        if let Some(timeout) = self.slow_elections {
+            let message = format!(
+                "elections keep failing, so this node lengthens its timeouts for now: if a sync \
+                 and a round trip take about {timeout:?} or longer, raise election_timeout_min and \
+                 election_timeout_max on all nodes"
+            );
+            tracing::warn!(target: LOG_TARGET, node, term, message = %message);
+        }
         for event in &self.all {
             // The line about the leadership has the same content.
             if !matches!(event, Event::Follows(_)) {
@@ -91,6 +111,7 @@ impl EventLog {
             term: raft.term(),
             all,
             lost: None,
+            slow_elections: None,
             stopped: stopped.filter(|_| is_new).cloned().map(Box::new),
         }
     }

@@ -31,7 +31,7 @@ pub enum NoLeader {
     NotAVoter,
     /// It asks the voters whether they would elect it, and has no majority yet (dissertation, 9.6).
     PreVotesMissing(Votes),
-    /// Its own vote is not durable yet. It sends no messages before that.
+    /// Its own vote is not durable yet. It cannot win before that.
     VoteNotDurable,
     /// It asks for votes, and has no majority yet (5.2).
     VotesMissing(Votes),

@@ -5,18 +5,22 @@ use crate::raft::{Ballot, ProcessCheck};
 use crate::{Message, Time};
 
 impl NodeState {
-    /// Handles a message.
+    /// Handles a message. If it wins a pre-vote, the election begins without another thread.
     pub fn receive(&mut self, now: Time, message: Message) {
         if self.stopped.is_none() {
             let at = self.at(now);
             self.measures.receives(&self.raft, &message);
             self.raft.receive(at, message);
+            if let Some(ballot) = self.raft.follow_pre_vote(at) {
+                self.next_ballot = Some(ballot);
+            }
         }
     }
 
     /// Starts an election, because the election deadline has passed.
     pub fn campaign(&mut self, now: Time) -> Ballot {
         let at = self.at(now);
+        self.next_ballot = None;
         self.raft.campaign(at)
     }
 
@@ -24,6 +28,7 @@ impl NodeState {
     /// assumed. Spending the ballot checks everything again.
     pub fn count_votes(&mut self, now: Time, ballot: Ballot) -> Option<Ballot> {
         let at = self.at(now);
+        let ballot = self.next_ballot.take().unwrap_or(ballot);
         self.raft.count_votes(at, ballot)
     }
 
@@ -62,6 +67,14 @@ impl NodeState {
         self.pending.abandon(self.raft.commit(), now);
         self.pending
             .give_up_uncommitted_reads(self.raft.commit(), now);
+    }
+
+    /// Asks about the leader's process now, unless a question was asked a moment ago. Then the
+    /// leader thread asks later.
+    pub fn check_leader(&mut self, now: Time) {
+        let at = self.at(now);
+        self.raft.suspect_leader(at);
+        self.process_check = self.raft.check_process(at);
     }
 
     /// Handles the transport's report that a process has crashed. Returns whether this node now

@@ -3,6 +3,8 @@
 //! Every section ends here, and most leave little. So each part first checks whether it has
 //! anything to do, and the frequent sections fill a [`Work`] in place: it is too large to move.
 
+use std::time::Duration;
+
 use super::NodeState;
 use crate::node::Work;
 use crate::raft::{Members, Mismatch, NodeId, Position, Role};
@@ -67,7 +69,9 @@ impl NodeState {
         let taking = self.takes_snapshot();
         let lost = self.measures.section_ends(&self.raft, self.now, taking);
         let events = self.events.take(&self.raft, &work.messages, None);
-        work.events = events.with_loss(lost);
+        work.events = events
+            .with_loss(lost)
+            .with_slow_elections(self.take_slow_elections());
         work.members = self.take_members();
         work.removal = self.take_removal();
         if self.raft.may_have_mismatches() {
@@ -110,6 +114,13 @@ impl NodeState {
             self.reported.members_changes += 1;
             (self.reported.members_changes, self.raft.members().clone())
         })
+    }
+
+    /// The shortest election timeout, if elections have just turned out to need a longer one.
+    fn take_slow_elections(&mut self) -> Option<Duration> {
+        let lengthened = self.raft.has_lengthened_timeouts();
+        let logged = std::mem::replace(&mut self.reported.lengthened, lengthened);
+        (lengthened && !logged).then(|| self.raft.settings().election_timeout_min)
     }
 
     fn take_removal(&mut self) -> Option<bool> {

@@ -57,6 +57,15 @@ impl NodeThreads {
         (dropped.len(), dropped.last().map(|(why, _)| *why))
     }
 
+    /// Makes a follower [check the process](crate::Transport::check_process) of its leader now.
+    /// A transport calls this for a client that misses the leader. It does not block, the checks
+    /// are limited in rate, and a leader that runs is not affected.
+    pub fn check_leader(&self, outside: &mut Outside) {
+        self.run_section(outside, "check the leader", |section, now| {
+            section.check_leader(now);
+        });
+    }
+
     /// Handles the transport's report that the process of a node has crashed.
     #[doc(hidden)]
     pub fn process_ended(&self, outside: &mut Outside, check: ProcessCheck) {

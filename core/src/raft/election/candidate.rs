@@ -70,6 +70,7 @@ impl Raft {
         );
         // The failure detector may be wrong, so its campaigns begin with a pre-vote.
         let pre_vote = self.settings.pre_vote || self.leader_has_ended();
+        self.record_campaign(at.now, pre_vote);
         if self.handed_over || !pre_vote {
             return self.start_election(at);
         }
@@ -78,7 +79,7 @@ impl Raft {
         // The node's own pre-vote counts at once. It promises nothing, so it need not be durable.
         self.role = Role::PreCandidate {
             attempt: at.random,
-            tally: Tally::new([self.id()].into(), at.now + self.settings.heartbeat),
+            tally: Tally::new([self.id()].into(), self.next_repetition(at.now)),
         };
         self.promise.end();
         self.send_vote_requests();
@@ -92,6 +93,8 @@ impl Raft {
     /// transitions to candidate state. It then votes for itself and issues RequestVote RPCs" (5.2).
     /// This is one critical section, so that no other thread sees an intermediate state.
     fn start_election(&mut self, at: StepContext) -> Ballot {
+        let asks_early = self.log_only_grows();
+        self.record_election();
         let term = Term(self.term().0.checked_add(1).expect("terms do not overflow"));
         self.set_hard_state(HardState {
             term,
@@ -106,10 +109,32 @@ impl Raft {
         };
         self.promise.end();
         self.send_vote_requests();
+        if asks_early {
+            self.release_messages();
+        }
         Ballot {
             term,
             attempt: None,
         }
+    }
+
+    /// Whether the vote requests may leave while the node's own vote is written, so that the voters
+    /// write theirs at the same time.
+    ///
+    /// If the node crashes before its write, it may campaign in the same term again, and count the
+    /// votes that it asked for before. They were granted for its former log, so its log must not
+    /// have lost an entry in between. That holds if the log is durable and ends with an entry of
+    /// the current term: it is then a prefix of the log of that term's leader, which only appends.
+    fn log_only_grows(&self) -> bool {
+        let last = self.log.last();
+        self.is_durable() && last.index > 0 && last.term == self.term()
+    }
+
+    /// Starts the election if a pre-vote has just been won, and returns its ballot. The ballot of
+    /// the pre-vote is void then. After the deadline, no thread may wait with that ballot any more.
+    pub(crate) fn follow_pre_vote(&mut self, at: StepContext) -> Option<Ballot> {
+        let is_running = matches!(self.role, Role::PreCandidate { .. }) && at.now < self.deadline;
+        (is_running && self.standing() == Some(Verdict::Won)).then(|| self.start_election(at))
     }
 
     /// What to do about the campaign of this ballot at time `now`. `None` while it waits for votes.
@@ -132,7 +157,8 @@ impl Raft {
     pub fn standing(&self) -> Option<Verdict> {
         let tally = self.role.tally()?;
         let members = self.members();
-        if members.are_majority(&tally.granted) {
+        // Without its own durable vote, a node could win the same term again after a crash.
+        if members.are_majority(&tally.granted) && tally.granted.contains(&self.id()) {
             return Some(Verdict::Won);
         }
         if tally.refused.is_empty() {
@@ -183,15 +209,20 @@ impl Raft {
     /// Counts the reply to a pre-vote request of the current attempt.
     pub(in crate::raft) fn on_pre_vote_reply(
         &mut self,
+        at: StepContext,
         from: NodeId,
         attempt: u64,
         answer: VoteResult,
     ) {
         let answer = self.check_removal(answer);
-        if let Role::PreCandidate { attempt: id, tally } = &mut self.role
-            && *id == attempt
-        {
+        let Role::PreCandidate { attempt: id, tally } = &mut self.role else {
+            return;
+        };
+        if *id == attempt {
             tally.count(from, answer);
+            self.pass_turn(at, from, answer);
+        } else if answer == VoteResult::Granted {
+            self.record_election();
         }
     }
 
@@ -243,7 +274,7 @@ impl Raft {
     }
 
     fn resend_vote_requests(&mut self, at: StepContext) {
-        let again = at.now + self.settings.heartbeat;
+        let again = self.next_repetition(at.now);
         if let Role::PreCandidate { tally, .. } | Role::Candidate { tally, .. } = &mut self.role {
             tally.ask_again = again;
         }

@@ -65,6 +65,19 @@ impl Tally {
     }
 }
 
+/// What chooses the time of a campaign besides the settings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(in crate::raft) struct Succession {
+    /// Whether the followers take turns. If not, the other fields keep their defaults.
+    pub(super) is_ordered: bool,
+    /// When the running pre-vote began, if it is this node's turn.
+    pub(super) turn_began: Option<Time>,
+    /// Whether this node took part in an election whose winner has not committed an entry yet.
+    pub(super) awaits_result: bool,
+    /// The number of such elections that have failed in a row, up to a limit.
+    pub(super) failures: u8,
+}
+
 /// A request for a pre-vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(in crate::raft) struct PreVote {

@@ -4,7 +4,7 @@ use thiserror::Error;
 
 use super::state::Transfer;
 use crate::Time;
-use crate::raft::{Body, NodeId, Progress, ProgressState, Raft, Role, StepContext};
+use crate::raft::{Body, GaveUp, NodeId, Progress, ProgressState, Raft, Role, StepContext};
 
 /// Why a leader refused a transfer. Its state is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -172,11 +172,45 @@ impl Raft {
         }
     }
 
-    /// The leader transfers its leadership to this node: the election deadline is now.
+    /// Steps down after the removal of this leader is committed (dissertation, 4.2.2). It first
+    /// commits the rest of its log, so that its callers get their replies and a voter can take over
+    /// at once. Meanwhile it refuses proposals.
+    pub(in crate::raft) fn leave_leadership(&mut self, at: StepContext) {
+        let last = self.log.last().index;
+        if self.commit < last {
+            return;
+        }
+        // The last heartbeats inform the followers of the commit index.
+        self.send_heartbeats(at);
+        let fits = |&(id, it): &(NodeId, &Progress)| self.members().votes(id) && it.matched == last;
+        let latest = self
+            .role
+            .followers()
+            .filter(fits)
+            .max_by_key(|(_, it)| it.heard);
+        let successor = latest.map(|(id, _)| id);
+        let is_sent = self
+            .role
+            .leading()
+            .is_some_and(|it| it.transfer.is_some_and(|it| it.timeout_now_sent));
+        self.step_down(at, GaveUp::Removed);
+        if let Some(successor) = successor.filter(|_| !is_sent) {
+            self.send(successor, Body::TimeoutNow);
+        }
+    }
+
+    /// Whether the committed members do not include this node as a voter.
+    pub(in crate::raft) fn is_leaving(&self) -> bool {
+        self.members_since() <= self.commit && !self.members().votes(self.id())
+    }
+
+    /// If the leader transfers its leadership to this node, the election deadline is now.
     pub(in crate::raft) fn on_timeout_now(&mut self, at: StepContext, from: NodeId) {
         if self.leader() == Some(from) && self.may_campaign() {
             self.deadline = at.now;
             self.handed_over = true;
+        } else if self.members().votes(from) && self.may_campaign() {
+            self.on_turn_offered(at);
         }
     }
 }

@@ -14,7 +14,7 @@ impl Raft {
         let has_leader = self.has_leader_contact(at.now) || self.awaits_winner(at.now, from);
         let objection = has_leader.then_some(Refusal::LeaderAlive);
         let answer = self.check_vote_request(from, request.term, request.last, objection);
-        self.remember_pre_vote(from, request, answer);
+        self.remember_pre_vote(at, from, request, answer);
         let attempt = request.attempt;
         self.send(from, Body::PreVoteReply { attempt, answer });
     }
@@ -47,6 +47,7 @@ impl Raft {
             self.reset_deadline(at);
             self.await_winner(at.now);
             self.keep_promise();
+            self.record_election();
         }
         self.send(from, Body::VoteReply { answer });
     }
@@ -104,7 +105,7 @@ impl Raft {
     /// because the voters have a leader by then, but its new term would end the leadership.
     fn awaits_winner(&self, now: Time, from: NodeId) -> bool {
         let voted = self.role.following().and_then(|following| following.voted);
-        self.hard_state().voted_for != Some(from)
-            && voted.is_some_and(|voted| now < voted + self.settings.election_timeout_min)
+        let wait = self.lengthened(self.settings.election_timeout_min);
+        self.hard_state().voted_for != Some(from) && voted.is_some_and(|voted| now < voted + wait)
     }
 }

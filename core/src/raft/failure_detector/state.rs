@@ -7,6 +7,9 @@ use crate::Time;
 use crate::raft::election::state::PreVote;
 use crate::raft::{NodeId, Term};
 
+/// However many clients miss the leader, a follower asks this often per heartbeat interval at most.
+const MAX_CHECKS_PER_INTERVAL: u32 = 8;
+
 /// What a follower knows about the process of its leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::raft) struct FailureDetector {
@@ -18,8 +21,10 @@ pub(in crate::raft) struct FailureDetector {
     heartbeat: (u64, Time),
     /// When to ask next, unless a message arrives first.
     ask_at: Time,
-    /// Whether the first question was asked, which tests the answers.
-    has_asked: bool,
+    /// When the first question was asked, which tests the answers, and when the latest one.
+    asked: Option<(Time, Time)>,
+    /// Whether another party misses the leader, and no message from the leader has arrived since.
+    is_suspected: bool,
     /// When the latest answer arrived that the process has ended.
     reported: Option<Time>,
     /// Whether a message arrived after such an answer.
@@ -38,7 +43,7 @@ impl FailureDetector {
 
     /// Records a question. `interval` is that of the heartbeats, here and below.
     pub(super) fn record_check(&mut self, now: Time, interval: Duration) {
-        self.has_asked = true;
+        self.asked = Some((self.asked.map_or(now, |(first, _)| first), now));
         // The answer to an early question has no effect. If the next one were early too, this node
         // would learn of the end an interval late, and campaign during the turn of another one.
         self.ask_at = match self.missing_at(interval) {
@@ -47,11 +52,23 @@ impl FailureDetector {
         };
     }
 
+    /// Records that another party misses the leader. That counts only if the answers have passed
+    /// their test, so that it cannot make a wrong answer depose a leader.
+    pub(super) fn record_suspicion(&mut self, now: Time, interval: Duration) {
+        let tested =
+            |&(first, _): &(Time, Time)| now >= first + interval && self.reported.is_none();
+        if let Some((_, latest)) = self.asked.filter(tested) {
+            self.is_suspected = true;
+            let earliest = latest + interval / MAX_CHECKS_PER_INTERVAL;
+            self.ask_at = self.ask_at.min(now.max(earliest));
+        }
+    }
+
     /// Records the answer that the process has ended, and returns whether it counts. It does not
-    /// while no heartbeat is missing: if the next one arrives, the answer was wrong.
+    /// while nothing else is amiss: if the next heartbeat arrives, the answer was wrong.
     pub(super) fn record_end(&mut self, now: Time, interval: Duration) -> bool {
         self.reported = Some(now);
-        self.has_ended = now >= self.missing_at(interval);
+        self.has_ended = self.is_suspected || now >= self.missing_at(interval);
         self.has_ended
     }
 
@@ -84,11 +101,12 @@ impl FailureDetector {
         // An earlier message may have been in flight when the process ended.
         self.answers_are_wrong |= self.reported.is_some_and(|at| now >= at + interval);
         self.has_ended = false;
+        self.is_suspected = false;
         self.refused.clear();
         if round > self.heartbeat.0 {
             self.heartbeat = (round, now);
         }
-        if self.has_asked {
+        if self.asked.is_some() {
             // Entries do not put off the next heartbeat. But one question is enough for each.
             self.ask_at = self.ask_at.max(self.missing_at(interval));
         }

@@ -6,8 +6,8 @@ use thiserror::Error;
 
 use crate::Time;
 use crate::raft::{
-    BadChange, Change, GaveUp, HeartbeatRound, LeaderState, Members, NodeId, Payload, Position,
-    Progress, ProposalRefused, Raft, Role, StepContext,
+    BadChange, Change, HeartbeatRound, LeaderState, Members, NodeId, Payload, Position, Progress,
+    ProposalRefused, Raft, Role, StepContext,
 };
 
 /// Why a leader refused a membership change. Its state is unchanged.
@@ -311,9 +311,7 @@ impl Raft {
         let gone: Vec<NodeId> = all.filter(|&id| !members.contains(id)).collect();
         let removed = !members.votes(me);
         if removed {
-            // The last heartbeats inform the followers of the commit index.
-            self.send_heartbeats(at);
-            return self.step_down(at, GaveUp::Removed);
+            return self.leave_leadership(at);
         }
         for id in gone {
             self.send_heartbeat(id);

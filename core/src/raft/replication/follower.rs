@@ -148,7 +148,7 @@ impl Raft {
         );
         self.become_follower(at, Some(from));
         self.leader_process_runs(at, from, beat.round);
-        self.reset_deadline(at);
+        self.await_turn(at, from);
         let beat = self.renew_promise(at, beat);
         if let Role::Follower(following) = &mut self.role {
             following.beat = following.beat.max(beat);

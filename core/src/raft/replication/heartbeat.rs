@@ -26,6 +26,7 @@ impl Raft {
             return;
         };
         leading.next_heartbeat = at.now + heartbeat;
+        self.forget_failed_elections();
         self.give_up_transfer(at);
         self.give_up_reads(at);
         self.resend_snapshots();
@@ -87,6 +88,7 @@ impl Raft {
         };
         let heard = |follower: &Progress| follower.heard;
         let since = self.reached_by_majority(leading, now, heard);
-        since.is_none_or(|since| now < since + self.settings.election_timeout_max)
+        let timeout = self.lengthened(self.settings.election_timeout_max);
+        since.is_none_or(|since| now < since + timeout)
     }
 }

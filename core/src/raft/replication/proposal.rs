@@ -69,7 +69,7 @@ impl Raft {
             return Err(ProposalRefused::NotLeader);
         };
         leading.now = now;
-        if leading.transfer.is_some() {
+        if leading.transfer.is_some() || self.is_leaving() {
             return Err(ProposalRefused::Transferring);
         }
         self.check_command_length(payload.command_len())?;

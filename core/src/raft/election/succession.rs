@@ -1,0 +1,131 @@
+//! Succession in order: the followers of a silent leader campaign one after the other.
+//!
+//! With the random timeouts of the paper (5.2), the first campaign begins somewhere in their range,
+//! and two may begin together. Here each voter has a *turn*, by the order of the ids after the
+//! leader's. The first turn begins at the shortest timeout, and the others divide the range.
+//!
+//! - A successor whose log is behind passes its turn to the voter that refused it, with TimeoutNow.
+//! - Each follower has one turn. If that fails, the timeouts are random.
+//! - Elections that fail repeatedly lengthen the timeouts, until a leader commits an entry. So they
+//!   end although the disks or the network are slower than the settings assume.
+//!
+//! All of this only chooses the times of campaigns, on which safety does not depend.
+
+use std::time::Duration;
+
+use crate::Time;
+use crate::raft::{Body, NodeId, Raft, Refusal, StepContext, Verdict, VoteResult};
+
+/// One failed election may be a split vote. Each further one doubles the timeouts, up to this
+/// number of times.
+const MAX_DOUBLINGS: u8 = 3;
+
+/// A successor first repeats its request after this part of the heartbeat interval.
+const FIRST_REPETITION: u32 = 16;
+
+impl Raft {
+    /// Replaces the paper's random timeouts by turns, as
+    /// [`Config::ordered_succession`](crate::Config::ordered_succession) does.
+    pub fn order_succession(&mut self) {
+        self.succession.is_ordered = true;
+    }
+
+    /// Sets the election deadline after a message from the leader.
+    pub(in crate::raft) fn await_turn(&mut self, at: StepContext, leader: NodeId) {
+        self.forget_failed_elections();
+        self.reset_deadline(at);
+        if self.succession.is_ordered {
+            let min = self.settings.election_timeout_min;
+            let successors = self.successors(leader).count().max(1) as u32;
+            let turn = (self.settings.election_timeout_max - min) / successors;
+            self.deadline = at.now + self.lengthened(min + turn * self.turn_after(leader));
+        }
+    }
+
+    /// The voters that may succeed this leader, each with its place in the order.
+    fn successors(&self, leader: NodeId) -> impl Iterator<Item = (bool, NodeId)> {
+        let others = self.members().voters().filter(move |&id| id != leader);
+        others.map(move |id| (id < leader, id))
+    }
+
+    /// The number of voters whose turn is before that of this node.
+    pub(in crate::raft) fn turn_after(&self, leader: NodeId) -> u32 {
+        let own = (self.id() < leader, self.id());
+        self.successors(leader).filter(|&other| other < own).count() as u32
+    }
+
+    /// Asks the first successor of a leader that has ended to take its turn.
+    pub(in crate::raft) fn alert_first_successor(&mut self, leader: NodeId) {
+        let first = self.successors(leader).min().map(|(_, id)| id);
+        if let Some(first) = first.filter(|&id| self.succession.is_ordered && id != self.id()) {
+            self.send(first, Body::TimeoutNow);
+        }
+    }
+
+    /// Ends the pre-vote of this node's turn if a voter has a better log. That voter gets the turn.
+    pub(super) fn pass_turn(&mut self, at: StepContext, voter: NodeId, answer: VoteResult) {
+        let is_behind = answer == VoteResult::Refused(Refusal::LogBehind);
+        if is_behind
+            && self.succession.turn_began.is_some()
+            && self.standing() != Some(Verdict::Won)
+        {
+            self.succession.turn_began = None;
+            self.become_follower(at, None);
+            self.send(voter, Body::TimeoutNow);
+        }
+    }
+
+    /// Another follower offers this node a turn. That does not count against a leader that this
+    /// node is in contact with.
+    pub(super) fn on_turn_offered(&mut self, at: StepContext) {
+        if self.has_leader_contact(at.now) {
+            self.suspect_leader(at);
+        } else if self.succession.is_ordered && self.role.followed().is_some() {
+            self.deadline = self.deadline.min(at.now);
+        }
+    }
+
+    /// Records that a campaign begins, before the role changes.
+    pub(super) fn record_campaign(&mut self, now: Time, pre_vote: bool) {
+        let is_turn = self.succession.is_ordered && pre_vote && self.role.followed().is_some();
+        self.succession.turn_began = is_turn.then_some(now);
+        if std::mem::take(&mut self.succession.awaits_result) {
+            self.succession.failures = (self.succession.failures + 1).min(MAX_DOUBLINGS + 1);
+        }
+    }
+
+    /// Records that this node has voted, or has received a pre-vote too late. If it campaigns
+    /// before a leader has committed an entry, an election has failed. Campaigns without answers do
+    /// not count: a longer timeout does not help against nodes that are down.
+    pub(super) fn record_election(&mut self) {
+        self.succession.awaits_result = self.succession.is_ordered;
+        self.succession.turn_began = None;
+    }
+
+    /// Returns to the configured timeouts if the leader has committed an entry of its term.
+    pub(in crate::raft) fn forget_failed_elections(&mut self) {
+        let is_pending = self.succession.awaits_result || self.succession.failures > 0;
+        if is_pending && self.log.term_at(self.commit) == Some(self.term()) {
+            (self.succession.awaits_result, self.succession.failures) = (false, 0);
+        }
+    }
+
+    /// Whether failed elections have lengthened the timeouts.
+    pub(crate) fn has_lengthened_timeouts(&self) -> bool {
+        self.succession.failures > 1
+    }
+
+    /// A timeout after the elections that have failed.
+    pub(in crate::raft) fn lengthened(&self, timeout: Duration) -> Duration {
+        timeout.saturating_mul(1 << self.succession.failures.saturating_sub(1))
+    }
+
+    /// When a campaign next repeats its requests. In a turn, the voters' contact with the leader
+    /// ends at nearly the same time as this node's, so the pauses begin short and double.
+    pub(super) fn next_repetition(&self, now: Time) -> Time {
+        let heartbeat = self.settings.heartbeat;
+        let shortest = (heartbeat / FIRST_REPETITION).max(Duration::from_nanos(1));
+        let began = self.succession.turn_began;
+        now + began.map_or(heartbeat, |at| now.since(at).max(shortest).min(heartbeat))
+    }
+}
