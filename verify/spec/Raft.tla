@@ -5,9 +5,10 @@
 (* not from the code. README.md describes how the two are compared.        *)
 (*                                                                         *)
 (* There are no messages. A message can only contain what its sender had   *)
-(* on its disk at some time. So all such facts are in sets that only grow  *)
-(* (the ghosts). An action may use any of them, at any time, repeatedly or *)
-(* never: that is a network that loses, repeats, delays and reorders.      *)
+(* on its disk at some time (Timeout has the one exception). So all such   *)
+(* facts are in sets that only grow (the ghosts). An action may use any of *)
+(* them, at any time, repeatedly or never: that is a network that loses,   *)
+(* repeats, delays and reorders.                                           *)
 (***************************************************************************)
 EXTENDS Naturals, FiniteSets, Sequences, TLC
 
@@ -22,7 +23,7 @@ VARIABLES
   term, vote, log, dTerm, dVote, dLog,
   role, commit,
   \* Ghosts: everything that a message may contain.
-  requests,   \* [term, candidate, last]: vote requests, whose candidacy is durable
+  requests,   \* [term, candidate, last]: vote requests
   votes,      \* <<term, voter, candidate>>: durable votes
   elections,  \* [term, leader, voters, log]: each elected leader, its voters and its log
   leaderLog,  \* term -> the log of the leader of that term
@@ -55,12 +56,16 @@ Init ==
   /\ restarts = 0
 
 \* 5.2: "To begin an election, a follower increments its current term and transitions to candidate state. It then votes for itself."
+\* Not in the paper: its requests leave before its write if no crash and no leader can shorten its log. After a crash it may stand in the
+\* same term again, and count the votes that it asked for before.
 Timeout(n) ==
   /\ role[n] # "leader" /\ term[n] < MaxTerm
   /\ term' = [term EXCEPT ![n] = @ + 1]
   /\ vote' = [vote EXCEPT ![n] = n]
   /\ role' = [role EXCEPT ![n] = "candidate"]
-  /\ UNCHANGED <<log, dTerm, dVote, dLog, commit, requests, votes, elections, leaderLog, acked, committed, restarts>>
+  /\ requests' = IF <<dTerm[n], dVote[n], dLog[n]>> = <<term[n], vote[n], log[n]>> /\ log[n] # <<>> /\ Last(log[n]).term = term[n]
+                 THEN requests \cup {[term |-> term[n] + 1, candidate |-> n, last |-> Last(log[n])]} ELSE requests
+  /\ UNCHANGED <<log, dTerm, dVote, dLog, commit, votes, elections, leaderLog, acked, committed, restarts>>
 
 \* Figure 2, all servers: "If RPC request or response contains term T > currentTerm: set currentTerm = T, convert to follower" (5.1).
 \* No message has a term before its first candidate requests votes.
@@ -83,7 +88,7 @@ GrantVote(n, c) ==
 \* counts when it is durable, like any other (figure 2: "updated on stable storage before responding").
 BecomeLeader(n) ==
   LET voters == {v \in Server : <<term[n], v, n>> \in votes} IN
-  /\ role[n] = "candidate" /\ voters \in Quorum
+  /\ role[n] = "candidate" /\ voters \in Quorum /\ n \in voters
   /\ role' = [role EXCEPT ![n] = "leader"]
   /\ elections' = elections \cup {[term |-> term[n], leader |-> n, voters |-> voters, log |-> log[n]]}
   /\ leaderLog' = [leaderLog EXCEPT ![term[n]] = log[n]]

@@ -62,6 +62,9 @@ pub const GOALS: &[&str] = &[
     "a term ends while entries are read",
     "a snapshot is obsolete when it has arrived",
     "a term ends while a chunk is stored",
+    "a vote arrives before the candidate's own is durable",
+    "a node stands again in a term that it lost in a crash",
+    "a successor passes its turn",
 ];
 
 /// If this message is a reply: the role in which its receiver sent the request.

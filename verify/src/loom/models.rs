@@ -19,6 +19,7 @@ mod shutdown;
 mod started;
 mod storage;
 mod storing_snapshots;
+mod succession;
 mod transferring;
 mod udp;
 mod values;
@@ -33,6 +34,7 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
     [
         votes::MODELS,
         campaign::MODELS,
+        succession::MODELS,
         cluster::MODELS,
         durability::MODELS,
         leading::MODELS,

@@ -77,6 +77,7 @@ pub struct NodeSpec {
     pre_vote: bool,
     check_quorum: bool,
     checks_leader: bool,
+    ordered: bool,
     wire: Wire,
     disk: Stored,
     files: Option<SnapshotFiles>,
@@ -97,6 +98,7 @@ impl NodeSpec {
             pre_vote: false,
             check_quorum: false,
             checks_leader: false,
+            ordered: false,
             wire: Wire::Nowhere,
             disk: Stored::default(),
             files: None,
@@ -137,6 +139,12 @@ impl NodeSpec {
     /// With a transport that can find out whether the process of the leader has ended.
     pub fn checks_leader(mut self) -> NodeSpec {
         self.checks_leader = true;
+        self
+    }
+
+    /// With succession in order.
+    pub fn ordered(mut self) -> NodeSpec {
+        self.ordered = true;
         self
     }
 
@@ -252,6 +260,9 @@ impl World {
         };
         let snapshot_length = spec.disk.snapshot_length.unwrap_or_default();
         let mut raft = Raft::new(at, settings, spec.disk);
+        if spec.ordered {
+            raft.order_succession();
+        }
         if spec.checks_leader {
             raft.allow_process_checks();
         }

@@ -12,6 +12,7 @@ use super::network::is_reply;
 /// entries.
 #[derive(Clone, Debug)]
 pub(super) struct Features {
+    pub(super) ordered_succession: bool,
     pub(super) process_checks: bool,
     pub(super) long_messages: Option<LongMessages>,
     /// Whether waiting messages with entries share a section.
@@ -31,6 +32,7 @@ pub(super) struct Features {
 impl Default for Features {
     fn default() -> Features {
         Features {
+            ordered_succession: false,
             process_checks: false,
             long_messages: None,
             receives_together: false,

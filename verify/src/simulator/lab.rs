@@ -14,6 +14,7 @@
 //! | [`liveness`] | nodes that could keep others from leading |
 //! | [`members`] | changes of members, learners, transfers |
 //! | [`reads`] | linearizable reads without a log entry |
+//! | [`succession`] | how soon the next leader follows, with the default settings |
 //! | [`swarm`] | nodes with all features, random settings and random faults |
 //!
 //! Each test is a function of a seed. `cargo test -p biglock-verify --test lab` always runs the
@@ -40,6 +41,7 @@ pub mod reads;
 pub mod rsm;
 mod sample;
 pub mod seeds;
+pub mod succession;
 pub mod swarm;
 
 use std::panic::resume_unwind;
@@ -196,6 +198,17 @@ macro_rules! lab_suite {
                 a_leader_that_is_cut_off 1,
                 followers_under_partition 2,
                 reads_write_nothing 2,
+            }
+            succession {
+                a_silent_leader_is_replaced_at_the_shortest_timeout 6,
+                a_successor_that_is_behind_passes_its_turn 4,
+                any_follower_of_an_ended_leader_starts_the_election 6,
+                clients_depose_no_leader 2,
+                leases_cause_no_split_vote 6,
+                a_removed_leader_hands_over 4,
+                an_election_takes_one_sync 2,
+                elections_end_with_slow_disks 3,
+                elections_end_with_long_round_trips 3,
             }
             swarm {
                 any_faults 4,

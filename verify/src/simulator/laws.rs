@@ -238,6 +238,7 @@ pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
         }
         body => (false, matches!(body, Body::RequestVote { .. })),
     };
+    let is_pre_vote = matches!(message.body.request(), Body::PreVoteReply { .. });
     node.receive(now, message);
     let (raft, after) = (&node.raft, node.raft.election_deadline());
     let voted = asks && raft.hard_state().voted_for == Some(from);
@@ -245,7 +246,9 @@ pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
         before
             .zip(after)
             .is_none_or(|(before, after)| before == after)
-            || (term == raft.term() && (leads || voted)),
+            || (term == raft.term() && (leads || voted))
+            // A won pre-vote starts the election.
+            || (is_pre_vote && raft.hard_state().voted_for == Some(id) && raft.term() > term),
         "{name} of {from} moves the election deadline of {id}: only a leader or a vote may (5.2)"
     );
 }

@@ -24,6 +24,11 @@ impl Sim {
         self.settled(ticket, result)
     }
 
+    /// A client tells this node that it misses the leader.
+    pub fn check_leader(&mut self, id: NodeId) {
+        self.call(id, |shared, now| shared.check_leader(now));
+    }
+
     /// Reads `key` from the store of a node, after the node has confirmed a read index.
     ///
     /// # Errors

@@ -42,6 +42,9 @@ impl Machine {
         if let Some(limits) = self.features.long_messages {
             raft.allow_long_messages(limits);
         }
+        if self.features.ordered_succession {
+            raft.order_succession();
+        }
         if self.features.process_checks {
             raft.allow_process_checks();
         }

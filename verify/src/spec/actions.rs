@@ -52,7 +52,7 @@ pub(super) fn explain(
         step.grant_vote(vote)?;
     }
     if role == RoleKind::Leader && step.node.role != RoleKind::Leader {
-        step.become_leader()?;
+        step.become_leader(now.hard_state_durable)?;
     }
     if (step.node.role, role) == (RoleKind::Candidate, RoleKind::Follower)
         && !step.cluster.elections.contains_key(&term)

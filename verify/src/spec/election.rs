@@ -25,6 +25,23 @@ impl Step<'_> {
                 self.node.term
             ));
         }
+        // The votes for an earlier candidacy in this term, which a crash ended, count for this one.
+        let last = self.node.log.last();
+        if let Some(former) = self.cluster.requests.get(&(term, self.id))
+            && last < *former
+        {
+            return self.refuse(format!(
+                "stands for election in {term} again without entry {} of {}, with which it asked for votes before (5.4.1)",
+                former.index, former.term
+            ));
+        }
+        // Its requests need not wait for its disk if no crash and no leader can shorten its log.
+        let is_durable = self.node.durable == (self.node.term, self.node.vote)
+            && self.node.log_durable >= last.index;
+        if is_durable && last.index > 0 && last.term == self.node.term {
+            self.cluster.terms.insert(term);
+            self.cluster.requests.insert((term, self.id), last);
+        }
         self.node.term = term;
         self.node.vote = Some(self.id);
         self.node.role = RoleKind::Candidate;
@@ -87,7 +104,7 @@ impl Step<'_> {
 
     /// 5.2: "A candidate wins an election if it receives votes from a majority of the servers in
     /// the full cluster for the same term."
-    pub(super) fn become_leader(&mut self) -> Result<(), Refused> {
+    pub(super) fn become_leader(&mut self, is_durable: bool) -> Result<(), Refused> {
         let (id, term) = (self.id, self.node.term);
         if self.node.role != RoleKind::Candidate {
             return self.refuse(format!("leads {term}, in which it is no candidate (5.2)"));
@@ -111,6 +128,11 @@ impl Step<'_> {
             return self.lacks(format!(
                 "leads {term} with {} of the {needed} durable votes that make a majority (5.2)",
                 voters.len()
+            ));
+        }
+        if !is_durable {
+            return self.refuse(format!(
+                "leads {term} before its own vote is durable: after a crash it could lead it again (5.2)"
             ));
         }
         // Leader completeness: "if a log entry is committed in a given term, then that entry will

@@ -18,6 +18,12 @@ impl Cluster {
             return Ok(());
         };
         let refuse = |why: String| Err(refused(from, why));
+        // The action `Timeout` allows some requests before their term is durable.
+        if let Body::RequestVote { last, .. } = message.body.request()
+            && self.requests.get(&(term, from)) == Some(last)
+        {
+            return Ok(());
+        }
         if stored < term {
             return refuse(format!(
                 "sends {message}, and its disk holds {stored}: a term must be durable before it is sent (figure 2)"
@@ -28,12 +34,10 @@ impl Cluster {
             Body::RequestVote { .. } if vote != Some(from) => refuse(format!(
                 "asks for votes in {term} without a durable vote for itself in it (5.2, figure 2)"
             )),
-            Body::RequestVote { last, .. } if self.requests.get(&(term, from)) != Some(last) => {
-                refuse(format!(
-                    "asks for votes in {term} with a log up to entry {} of {}, and began the election with another (5.4.1)",
-                    last.index, last.term
-                ))
-            }
+            Body::RequestVote { last, .. } => refuse(format!(
+                "asks for votes in {term} with a log up to entry {} of {}, and began the election with another (5.4.1)",
+                last.index, last.term
+            )),
             Body::VoteReply {
                 answer: VoteResult::Granted,
             } if vote != Some(to) => refuse(format!(

@@ -598,3 +598,31 @@ fn both_forms_have_the_same_actions() {
         );
     }
 }
+
+/// Node 2 has the entry of term 1, and stands in term 2. Its write has not finished.
+fn stands_with_entry(log_durable: u64) -> Three {
+    let mut three = Three::new();
+    three.elected();
+    three.step(2, &[at(1, 1)], |now| {
+        (now.log, now.log_durable) = (vec![at(1, 1)], log_durable);
+    });
+    three.step(2, &[], |now| {
+        stand(2, 2)(now);
+        now.hard_state_durable = false;
+    });
+    three
+}
+
+#[test]
+fn only_a_candidate_with_a_durable_log_gets_votes_before_its_own_is_durable() {
+    stands_with_entry(0).refused(3, "which no node has on disk", vote(2, Some(2)));
+    let mut three = stands_with_entry(1);
+    three.step(3, &[], vote(2, Some(2)));
+    three.step(1, &[], |now| {
+        now.role = RoleKind::Follower;
+        vote(2, Some(2))(now);
+    });
+    three.refused(2, "before its own vote is durable", |now| {
+        now.role = RoleKind::Leader;
+    });
+}

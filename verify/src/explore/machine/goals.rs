@@ -1,6 +1,6 @@
 //! The goals that one step of a node reaches.
 
-use biglock::raft::{Body, Raft, Role};
+use biglock::raft::{Body, Raft, Role, RoleKind};
 
 use super::{Machine, Step};
 
@@ -17,6 +17,23 @@ impl Step<'_> {
             if is.term().0 > 1 {
                 reached.push("a leader of a later term");
             }
+        }
+        if matches!(is.role(), Role::Candidate { tally, .. } if !tally.granted.is_empty())
+            && !is.is_hard_state_durable()
+        {
+            reached.push("a vote arrives before the candidate's own is durable");
+        }
+        if is.term() > was.term()
+            && old.past.vote == Some((is.term(), is.id()))
+            && received.is_none()
+        {
+            reached.push("a node stands again in a term that it lost in a crash");
+        }
+        if matches!(received, Some(Body::PreVoteReply { .. }))
+            && (was.role().kind(), was.term()) == (RoleKind::PreCandidate, is.term())
+            && is.role().kind() == RoleKind::Follower
+        {
+            reached.push("a successor passes its turn");
         }
         let uncommitted = end.index > was.commit();
         if old.leads() && !new.leads() {

@@ -59,6 +59,7 @@ impl Machine {
             raft.store_snapshots(disk.snapshot_length.unwrap_or_default(), files.partial());
         }
         if let Some(setup) = setup {
+            raft.order_succession();
             let limits = LongMessages::new(raft.settings().max_payload, raft.max_command());
             raft.allow_long_messages(limits);
             if setup.log_on_disk {

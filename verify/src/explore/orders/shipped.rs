@@ -89,6 +89,49 @@ pub(super) static NEIGHBOUR: Setup = Setup {
 pub(super) static SETUPS: &[Setup] = &[
     Setup {
         order: Order {
+            name: "orders-early-requests",
+            property: "votes that a candidate asked for before its write and a crash elect no leader that lacks a committed entry",
+            bounds: Bounds {
+                terms: 2,
+                campaigns: 2,
+                crashes: 1,
+                ..NONE
+            },
+            pre_vote: false,
+            check_quorum: false,
+            goals: &[
+                "a vote arrives before the candidate's own is durable",
+                "a node stands again in a term that it lost in a crash",
+                "a leader of a later term",
+            ],
+            ..THREE
+        },
+        // The committed entry is on its way to the third node.
+        opening: &[FOUND, COMMIT],
+        absent: &[0],
+        disturbed: &[2],
+        slow: &[2],
+        ..BASE
+    },
+    Setup {
+        order: Order {
+            name: "orders-succession",
+            property: "turns that successors pass and offer break no rule, and lock no node out",
+            bounds: Bounds {
+                terms: 2,
+                campaigns: 2,
+                ..NONE
+            },
+            noise: true,
+            goals: &["a successor passes its turn", "a leader of a later term"],
+            ..THREE
+        },
+        opening: &[FOUND, COMMIT, &[Lose]],
+        absent: &[0],
+        ..BASE
+    },
+    Setup {
+        order: Order {
             name: "orders-leases",
             property: "no majority can elect a leader during a lease, with unequal timeouts and a restart",
             bounds: Bounds {

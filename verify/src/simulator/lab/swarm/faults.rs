@@ -62,6 +62,7 @@ impl Swarm {
             let id = self.choose(&[leader, any, any]);
             self.cause(fault, id);
             self.sim.check_lease(leader);
+            self.sim.check_leader(any);
             let times = self.up_to(&[5, 100, 300]);
             let time = between(self.sim.random(), &times);
             self.work_for(time);

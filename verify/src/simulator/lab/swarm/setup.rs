@@ -141,6 +141,7 @@ impl Swarm {
     fn new_features(&mut self) -> Features {
         let long = LongMessages::new(2 * self.shared.max_payload, 3 * self.shared.max_payload);
         Features {
+            ordered_succession: !self.one_in(4),
             process_checks: self.shared.process_checks,
             long_messages: self.shared.long_messages.then_some(long),
             receives_together: self.one_in(2),
