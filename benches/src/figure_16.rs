@@ -56,11 +56,12 @@ const SCALE: [Range; 5] = [
 /// The simulated servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Servers {
-    /// As the paper describes them: without pre-vote, and a broadcast takes 15 ms.
+    /// As the paper describes them: random timeouts, no pre-vote, and a broadcast takes 15 ms.
     Described,
     /// The same with faster disks: a broadcast takes 9 ms.
     Faster,
-    /// As the paper describes them, but with the defaults of Biglock, which include pre-vote.
+    /// As the paper describes them, but with the defaults of Biglock: pre-vote, and
+    /// succession in order.
     Biglock,
 }
 
@@ -86,6 +87,8 @@ impl Servers {
             min: Duration::from_millis(range.min),
             max: Duration::from_millis(range.max),
             pre_vote: self == Servers::Biglock,
+            ordered_succession: self == Servers::Biglock,
+            early_requests: self == Servers::Biglock,
             message: MESSAGE,
             own_write: OWN_VOTE,
             write: broadcast - OWN_VOTE - 2 * MESSAGE,

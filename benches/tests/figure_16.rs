@@ -60,6 +60,8 @@ fn conditions() -> Conditions {
         min: Duration::from_millis(100),
         max: Duration::from_millis(200),
         pre_vote: false,
+        early_requests: false,
+        ordered_succession: false,
         message: Duration::from_millis(1),
         own_write: Duration::from_millis(2),
         write: Duration::from_millis(11),
@@ -77,6 +79,26 @@ fn an_outage_lasts_at_least_the_rest_of_a_timeout_and_a_broadcast() {
         assert!(
             lasted >= Duration::from_millis(50 + 2 + 1 + 11 + 1 + 1),
             "{lasted:?}"
+        );
+    }
+}
+
+#[test]
+fn succession_in_order_splits_no_vote_whichever_logs_are_behind() {
+    let ordered = Conditions {
+        pre_vote: true,
+        ordered_succession: true,
+        early_requests: true,
+        ..conditions()
+    };
+    let mut random = Rng::with_seed(1);
+    for _ in 0..100 {
+        let outage = crash(ordered, Duration::from_secs(60), &mut random).expect("a leader");
+        assert_eq!(outage.split_votes, 0);
+        // The first turn, and less than one more.
+        assert!(
+            outage.lasted < Duration::from_millis(100 + 25),
+            "{outage:?}"
         );
     }
 }

@@ -17,7 +17,7 @@ const MAX_REJECTED: usize = 100;
 /// The median times until a majority knows the leader, in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct ElectionTimes {
-    /// The same messages between bare sockets.
+    /// The same messages between bare sockets, without a write.
     pub floor: f64,
     /// The same with Biglock's hand-offs between threads.
     pub hand_offs: f64,
@@ -32,16 +32,22 @@ impl ElectionTimes {
     ///
     /// # Panics
     /// If a message of a floor is lost, or too many elections are invalid.
-    pub fn measure(nodes: usize, pre_vote: bool, elections: usize, scratch: &Path) -> Self {
+    pub fn measure(
+        nodes: usize,
+        pre_vote: bool,
+        store: Store,
+        elections: usize,
+        scratch: &Path,
+    ) -> Self {
         let setup = Setup {
             nodes,
             pre_vote,
             wire: Wire::Udp,
-            store: Store::Memory,
+            store,
         };
         let mut floor = MessageFloor::start(Wire::Udp, nodes, pre_vote);
         let hand_offs = HandOffFloor::start(nodes, pre_vote);
-        let mut raft_rs = Elections::start(nodes, pre_vote);
+        let mut raft_rs = Elections::start(setup, scratch);
         let mut biglock = Cluster::start(setup, scratch);
         let mut samples: [Vec<u64>; 4] = Default::default();
         let mut random = fastrand::Rng::with_seed(1);

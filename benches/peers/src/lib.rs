@@ -6,6 +6,7 @@ pub mod biglock;
 pub mod comparison;
 pub mod election_times;
 pub mod in_flight;
+#[cfg(feature = "openraft")]
 pub mod openraft;
 pub mod raft_rs;
 pub mod retired;

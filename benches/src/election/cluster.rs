@@ -81,6 +81,9 @@ impl Cluster {
                 };
                 let mut config = config(node, setup.nodes);
                 config.pre_vote = setup.pre_vote;
+                // It only chooses the times of campaigns, as this cluster does. It would lengthen
+                // the timeouts, because no leader here lasts until its first heartbeat.
+                config.ordered_succession = false;
                 config.clock = Clock::manual();
                 let storage = store(setup.store, folder.path(), node);
                 match trace {

@@ -13,13 +13,13 @@ use crate::support::stopwatch::Moment;
 pub const HOPS: [&str; 11] = [
     "deadline fires -> election thread has the lock",
     "it campaigns",
-    "own vote: write, report -> requests leave",
+    "requests leave, and its own write begins",
     "wire: request -> the deciding voter has it",
     "voter decides",
     "voter's vote: write, report -> answer leaves",
     "wire: answer -> candidate has it",
-    "candidate counts it: a majority",
-    "broadcast -> election thread has the lock",
+    "candidate counts it: enough other votes",
+    "rest of own write -> election thread has the lock",
     "it becomes leader: (a)",
     "wire: announcement -> a majority knows: (b)",
 ];
@@ -99,7 +99,7 @@ fn path(
     let requests = first(candidate, campaigns, &|event| {
         *event == Event::Sends("RequestVote")
     })?;
-    let (counted, voter) = deciding(steps, candidate, requests)?;
+    let (counted, voter) = deciding(steps, nodes, candidate, requests)?;
     let answered = last(candidate, counted, Event::Wants(handles))?;
     let decided = first(voter, requests, &leaves(handles, |_| true))?;
     let asked_voter = last(voter, decided, Event::Wants(handles))?;
@@ -131,16 +131,21 @@ fn path(
     ])
 }
 
-/// When the candidate had a majority of the votes, and which node's vote completed it.
-fn deciding(steps: &[TracedStep], candidate: usize, after: Moment) -> Option<(Moment, usize)> {
-    // The candidate counts its own vote before it requests others.
-    let mut before = 1 << candidate;
+/// When the candidate had the other votes of a majority, and which node's vote completed them. Its
+/// own vote may become durable before or after that.
+fn deciding(
+    steps: &[TracedStep],
+    nodes: usize,
+    candidate: usize,
+    after: Moment,
+) -> Option<(Moment, usize)> {
+    let mut before: u64 = 1 << candidate;
     for step in steps
         .iter()
         .filter(|step| step.node == candidate && step.at >= after)
     {
         if let Event::Left(_, left) = step.event {
-            if left.won {
+            if (before | left.granted).count_ones() as usize >= majority(nodes) {
                 let voter = (left.granted & !before).trailing_zeros();
                 return Some((step.at, usize::try_from(voter).ok()?));
             }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use biglock::lock::{Observer, Step};
 use biglock::node::NodeState;
-use biglock::raft::{RoleKind, Verdict};
+use biglock::raft::RoleKind;
 use biglock::{
     Batch, Inbox, LogReader, Members, Message, Outside, SnapshotStore, Storage, StorageError,
     Stored, Transport, TransportError,
@@ -50,8 +50,6 @@ pub struct Standing {
     pub role: RoleKind,
     /// The nodes that granted their vote, one bit each.
     pub granted: u64,
-    /// Whether these are a majority.
-    pub won: bool,
     /// Whether the node knows a leader.
     pub led: bool,
 }
@@ -122,7 +120,6 @@ impl Standing {
                 .into_iter()
                 .flatten()
                 .fold(0, |bits, id| bits | 1 << (id.0 - 1)),
-            won: raft.standing() == Some(Verdict::Won),
             led: raft.leader().is_some(),
         }
     }

@@ -29,6 +29,10 @@ pub struct Conditions {
     pub max: Duration,
     /// Whether a node asks with a pre-vote before it becomes a candidate.
     pub pre_vote: bool,
+    /// Whether the followers campaign in order, instead of after random timeouts.
+    pub ordered_succession: bool,
+    /// Whether vote requests may leave while the candidate writes its own vote.
+    pub early_requests: bool,
     /// The time of a message, from one server to another.
     pub message: Duration,
     /// The time in which a candidate makes its own vote durable.
@@ -88,6 +92,11 @@ impl Survivors {
     /// The followers at the moment at which the leader sends its last heartbeat.
     fn start(conditions: Conditions, random: &mut Rng) -> Survivors {
         let leader = NodeId(SERVERS);
+        let mut lengths: Vec<u64> = (1..SERVERS).rev().collect();
+        // The first successor may have any of the logs. With random timeouts, ids do not matter.
+        if conditions.ordered_succession {
+            random.shuffle(&mut lengths);
+        }
         let server = |id| {
             let mut settings =
                 Settings::new(NodeId(id), Members::voting((1..=SERVERS).map(NodeId)));
@@ -106,13 +115,15 @@ impl Survivors {
                 term: TERM,
                 voted_for: Some(leader),
             };
-            // Server 1 has the longest log.
-            let stored = Stored::new(vote).with_entries((id..SERVERS).map(entry));
+            let stored = Stored::new(vote).with_entries((0..lengths[id as usize - 1]).map(entry));
             let at = StepContext {
                 now: Time::ZERO,
                 random: random.u64(..),
             };
-            let raft = Raft::new(at, settings, stored);
+            let mut raft = Raft::new(at, settings, stored);
+            if conditions.ordered_succession {
+                raft.order_succession();
+            }
             Survivor {
                 due: raft.election_deadline().unwrap_or(Time::NEVER),
                 raft,
@@ -182,6 +193,7 @@ impl Survivors {
             message,
             own_write,
             write,
+            early_requests,
             ..
         } = self.conditions;
         let now = self.now;
@@ -193,16 +205,20 @@ impl Survivors {
         let before = server.raft.campaign_running();
         section(server, at());
         server.count_votes(&mut at);
+        let mut leaves = now;
         if let Some(begun) = server.raft.take_write() {
             let votes_for_itself = matches!(server.raft.campaign_running(), Some((_, None)));
             let time = if votes_for_itself { own_write } else { write };
             server.writing = Some((now + time, begun.id));
+            if votes_for_itself && !early_requests {
+                leaves = now + time;
+            }
         }
         server.due = server.next_event();
         let mut sent = server.raft.take_messages();
         sent.retain(|sent| sent.to != NodeId(SERVERS));
         self.wire
-            .extend(sent.into_iter().map(|sent| (now + message, sent)));
+            .extend(sent.into_iter().map(|sent| (leaves + message, sent)));
         match server.raft.campaign_running() {
             Some((term, None)) if before != Some((term, None)) => {
                 *self.candidates.entry(term).or_default() += 1;

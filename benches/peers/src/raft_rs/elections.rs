@@ -4,14 +4,19 @@
 //! heartbeat can interfere, as in the elections of `biglock-benches`.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::thread::{self, Builder, JoinHandle, Thread};
 use std::time::Duration;
 
+use biglock_benches::election::cluster::Setup;
+use biglock_benches::support::nodes::Store;
 use biglock_benches::support::stopwatch::{Moment, SILENCE, keep_silent, now};
+use tempfile::TempDir;
 
 use super::Node;
+use super::disk::Disk;
 use super::udp::{END, MESSAGES, Wire, messages};
 use crate::REPLY_TIMEOUT;
 
@@ -31,22 +36,28 @@ pub struct Elections {
     progress: Arc<Progress>,
     threads: Vec<JoinHandle<()>>,
     candidate: usize,
+    _folder: TempDir,
 }
 
 /// When the nodes learned of the current leader.
 struct Progress {
     known: Vec<AtomicU64>,
-    /// The number of nodes that know it. The last one wakes the waiting thread.
+    /// The number of nodes that know it and have finished their writes. The last one wakes the waiting thread.
     many: AtomicUsize,
     waiter: Thread,
 }
 
 impl Elections {
-    /// Starts the nodes. The calling thread is the one that calls [`elect`](Elections::elect).
+    /// Starts the nodes, with their files in a new folder under `scratch`. The calling thread is
+    /// the one that calls [`elect`](Elections::elect).
     ///
     /// # Panics
     /// If a socket or thread can't be created.
-    pub fn start(nodes: usize, pre_vote: bool) -> Elections {
+    pub fn start(setup: Setup, scratch: &Path) -> Elections {
+        let Setup {
+            nodes, pre_vote, ..
+        } = setup;
+        let folder = TempDir::new_in(scratch).expect("a temporary folder");
         let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a socket");
         let sockets: Vec<UdpSocket> = (0..nodes).map(|_| bind()).collect();
         let address = |socket: &UdpSocket| socket.local_addr().expect("an address");
@@ -57,11 +68,12 @@ impl Elections {
             waiter: thread::current(),
         });
         let run = |(index, socket)| {
-            let node = Node::with(index as u64 + 1, nodes as u64, MAX_MESSAGE, |config| {
+            let mut node = Node::with(index as u64 + 1, nodes as u64, MAX_MESSAGE, |config| {
                 config.pre_vote = pre_vote;
                 // Without a clock, a voter would refuse its vote as long as it knows a leader.
                 config.check_quorum = false;
             });
+            node.disk = (setup.store == Store::Durable).then(|| Disk::create(folder.path(), index));
             let mut member = Member {
                 index,
                 node,
@@ -81,6 +93,7 @@ impl Elections {
             progress,
             threads,
             candidate: 0,
+            _folder: folder,
         }
     }
 
@@ -163,22 +176,27 @@ impl Member {
                 Some((&CAMPAIGN, _)) => self.node.campaign(),
                 _ => return,
             }
+            // As in Biglock, a node knows the leader before it writes the leader's first entry.
+            let has_learned = self.note_leader();
             let wire = &mut self.wire;
             self.node.work(|messages| wire.send(&messages), |_| ());
-            self.report();
+            let progress = &*self.progress;
+            if has_learned
+                && progress.many.fetch_add(1, Ordering::AcqRel) + 1 == progress.known.len()
+            {
+                progress.waiter.unpark();
+            }
         }
     }
 
-    fn report(&mut self) {
+    /// Returns whether this node has just learned of a leader, and records when.
+    fn note_leader(&mut self) -> bool {
         let raft = &self.node.raft.raft;
-        if raft.leader_id == 0 || raft.term <= self.term {
-            return;
+        let has_learned = raft.leader_id != 0 && raft.term > self.term;
+        if has_learned {
+            self.term = raft.term;
+            self.progress.known[self.index].store(now().0, Ordering::Release);
         }
-        self.term = raft.term;
-        let progress = &*self.progress;
-        progress.known[self.index].store(now().0, Ordering::Release);
-        if progress.many.fetch_add(1, Ordering::AcqRel) + 1 == progress.known.len() {
-            progress.waiter.unpark();
-        }
+        has_learned
     }
 }

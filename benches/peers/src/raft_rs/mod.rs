@@ -3,6 +3,7 @@
 //! The crate has no threads and no transport. The ones here follow its examples and TiKV: one loop
 //! takes all input that has arrived, then handles the ready state once.
 
+mod disk;
 pub mod elections;
 pub mod protocol_only;
 pub mod threads;
@@ -13,6 +14,7 @@ use raft::storage::MemStorage;
 use raft::{Config, RawNode, StateRole};
 use slog::{Discard, Logger, o};
 
+use self::disk::Disk;
 use crate::{Command, ELECTION_TIMEOUT, HEARTBEAT, NODES};
 
 /// The node that starts the first election.
@@ -24,6 +26,8 @@ const TICK: std::time::Duration = std::time::Duration::from_millis(10);
 /// One node with its log in memory. Its state machine is the callback of [`work`](Node::work).
 struct Node {
     raft: RawNode<MemStorage>,
+    /// Where a durable node also writes.
+    disk: Option<Disk>,
 }
 
 impl Node {
@@ -56,6 +60,7 @@ impl Node {
         let logger = Logger::root(Discard, o!());
         Node {
             raft: RawNode::new(&config, storage, &logger).expect("a valid configuration"),
+            disk: None,
         }
     }
 
@@ -106,6 +111,9 @@ impl Node {
                 store.set_hardstate(state.clone());
             }
             drop(store);
+            if let Some(disk) = self.disk.as_mut().filter(|_| ready.must_sync()) {
+                disk.write(&self.raft.raft.hard_state(), ready.entries());
+            }
             send(ready.take_persisted_messages());
             let mut light = self.raft.advance(ready);
             if let Some(commit) = light.commit_index() {

@@ -1,0 +1,40 @@
+//! The durable writes of raft-rs in elections. They go to Biglock's `DiskStorage`, so that a write
+//! costs both libraries the same.
+
+use std::path::Path;
+
+use biglock::{Batch, Entry, HardState, NodeId, Outside, Payload, Storage, Term, Time};
+use biglock_benches::support::nodes::{Store, store};
+use raft::eraftpb;
+
+pub(super) struct Disk {
+    storage: Box<dyn Storage>,
+}
+
+impl Disk {
+    /// Creates the storage of a node under `folder`.
+    pub(super) fn create(folder: &Path, node: usize) -> Disk {
+        let mut storage = store(Store::Durable, folder, node);
+        storage.load(&Outside::caller()).expect("an empty storage");
+        Disk { storage }
+    }
+
+    /// Writes term, vote and entries with one sync. The entries of elections are empty.
+    pub(super) fn write(&mut self, state: &eraftpb::HardState, entries: &[eraftpb::Entry]) {
+        let mut batch = Batch::new(HardState {
+            term: Term(state.term),
+            voted_for: (state.vote != 0).then_some(NodeId(state.vote)),
+        });
+        if let Some(first) = entries.first() {
+            let empty = |entry: &eraftpb::Entry| Entry {
+                term: Term(entry.term),
+                time: Time::ZERO,
+                payload: Payload::Noop,
+            };
+            batch = batch.with_log(first.index, entries.iter().map(empty).collect::<Vec<_>>());
+        }
+        self.storage
+            .write(&Outside::caller(), batch)
+            .expect("a durable write");
+    }
+}
