@@ -6,7 +6,7 @@
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, Builder, JoinHandle, Thread};
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const CAMPAIGN: u8 = 3;
 /// The most bytes of entries in a message. Elections need few.
 const MAX_MESSAGE: u64 = 50_000;
 
-/// The time after which a campaign is considered lost.
+/// The time after which a campaign is considered lost. It doubles with each attempt.
 const AGAIN: Duration = Duration::from_millis(50);
 
 /// The threads of the nodes, and the addresses of their sockets.
@@ -36,15 +36,27 @@ pub struct Elections {
     progress: Arc<Progress>,
     threads: Vec<JoinHandle<()>>,
     candidate: usize,
+    /// The term of the latest election.
+    term: u64,
     _folder: TempDir,
 }
 
 /// When the nodes learned of the current leader.
 struct Progress {
     known: Vec<AtomicU64>,
-    /// The number of nodes that know it and have finished their writes. The last one wakes the waiting thread.
-    many: AtomicUsize,
+    /// The latest term whose leader each node knows, once its writes for that are finished.
+    terms: Vec<AtomicU64>,
     waiter: Thread,
+}
+
+impl Progress {
+    /// The term whose leader all nodes know.
+    fn agreed_term(&self) -> Option<u64> {
+        let mut terms = self.terms.iter().map(|term| term.load(Ordering::SeqCst));
+        terms
+            .next()
+            .filter(|&first| terms.all(|term| term == first))
+    }
 }
 
 impl Elections {
@@ -64,7 +76,7 @@ impl Elections {
         let members: Vec<SocketAddr> = sockets.iter().map(address).collect();
         let progress = Arc::new(Progress {
             known: (0..nodes).map(|_| AtomicU64::new(0)).collect(),
-            many: AtomicUsize::new(0),
+            terms: (0..nodes).map(|_| AtomicU64::new(0)).collect(),
             waiter: thread::current(),
         });
         let run = |(index, socket)| {
@@ -93,6 +105,7 @@ impl Elections {
             progress,
             threads,
             candidate: 0,
+            term: 0,
             _folder: folder,
         }
     }
@@ -106,13 +119,13 @@ impl Elections {
     pub fn elect(&mut self) -> Option<Duration> {
         self.candidate = (self.candidate + 1) % self.members.len();
         let first = now();
-        let mut begin = first;
-        while !self.campaign(begin) {
+        let (mut begin, mut patience) = (first, AGAIN);
+        while !self.campaign(begin, patience) {
             assert!(
                 now().since(first) < REPLY_TIMEOUT,
                 "all know the leader in time"
             );
-            begin = now();
+            (begin, patience) = (now(), 2 * patience);
         }
         let known = self.progress.known.iter();
         let mut known: Vec<Moment> = known.map(|at| Moment(at.load(Ordering::Acquire))).collect();
@@ -122,17 +135,16 @@ impl Elections {
     }
 
     /// Starts a campaign. Returns whether all nodes know the leader soon.
-    fn campaign(&self, begin: Moment) -> bool {
-        let progress = &*self.progress;
-        progress.many.store(0, Ordering::Release);
+    fn campaign(&mut self, begin: Moment, patience: Duration) -> bool {
         self.send(self.candidate, CAMPAIGN);
-        while progress.many.load(Ordering::Acquire) < self.members.len() {
-            if now().since(begin) >= AGAIN {
-                return false;
+        while now().since(begin) < patience {
+            if let Some(term) = self.progress.agreed_term().filter(|&term| term > self.term) {
+                self.term = term;
+                return true;
             }
-            thread::park_timeout(AGAIN);
+            thread::park_timeout(patience);
         }
-        true
+        false
     }
 
     fn send(&self, to: usize, kind: u8) {
@@ -181,10 +193,11 @@ impl Member {
             let wire = &mut self.wire;
             self.node.work(|messages| wire.send(&messages), |_| ());
             let progress = &*self.progress;
-            if has_learned
-                && progress.many.fetch_add(1, Ordering::AcqRel) + 1 == progress.known.len()
-            {
-                progress.waiter.unpark();
+            if has_learned {
+                progress.terms[self.index].store(self.term, Ordering::SeqCst);
+                if progress.agreed_term().is_some() {
+                    progress.waiter.unpark();
+                }
             }
         }
     }
