@@ -1,14 +1,15 @@
 //! A cluster of etcd on loopback, and a client that shows its best case.
 //!
-//! The client writes through a node that will survive the next failure. Until a write is
-//! acknowledged, it sends another every 10 ms, and still accepts replies to the earlier ones.
+//! The client writes through a node that will survive the next failure. During a failover it sends
+//! another request every 10 ms, and still accepts replies to the earlier ones. At other times it
+//! does not, because repetitions would overload a slow machine.
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
@@ -45,6 +46,7 @@ pub(super) struct Etcd {
     processes: Vec<Process>,
     /// The node through which the client writes.
     follower: Arc<AtomicUsize>,
+    is_failing_over: Arc<AtomicBool>,
     http: Agent,
     folder: TempDir,
 }
@@ -68,6 +70,7 @@ impl Etcd {
             peers,
             processes: Vec::new(),
             follower: Arc::default(),
+            is_failing_over: Arc::default(),
             http: http.build().into(),
             folder,
         };
@@ -132,9 +135,10 @@ impl Cluster for Etcd {
             self.servers.clone(),
             self.follower.clone(),
         );
+        let is_failing_over = self.is_failing_over.clone();
         Ok(Box::new(move || {
             let (begin, (acknowledge, acknowledged)) = (now(), channel());
-            while now().since(begin) < REQUEST_TIMEOUT {
+            let attempt = || {
                 let (http, acknowledge) = (http.clone(), acknowledge.clone());
                 let server = servers[follower.load(Ordering::Relaxed)];
                 spawn("attempt", move || {
@@ -142,15 +146,23 @@ impl Cluster for Etcd {
                         let _ = acknowledge.send(());
                     }
                 });
-                if acknowledged.recv_timeout(RETRY).is_ok() {
-                    return true;
+            };
+            attempt();
+            while acknowledged.recv_timeout(RETRY).is_err() {
+                if now().since(begin) > REQUEST_TIMEOUT {
+                    return false;
+                }
+                if is_failing_over.load(Ordering::Relaxed) {
+                    attempt();
                 }
             }
-            false
+            true
         }))
     }
 
     fn leader(&mut self, failed: Option<Leader>) -> Result<Option<Leader>, String> {
+        self.is_failing_over
+            .store(failed.is_some(), Ordering::Relaxed);
         for node in survivors(self.scenario.nodes, failed) {
             if let Some(status) = self.processes[node].ended() {
                 let log = fs::read_to_string(self.log(node)).unwrap_or_default();

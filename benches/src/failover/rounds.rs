@@ -95,7 +95,7 @@ impl Rounds {
     /// Lets the leader fail at a random moment. When the client writes again, the node returns.
     ///
     /// # Errors
-    /// If the cluster elects no leader or acknowledges no write, or its leader changes all the time.
+    /// If the cluster elects no leader or acknowledges no write, or its leader keeps changing.
     pub fn fail_leader(&mut self) -> Result<Round, String> {
         let leader = self.stable_leader()?;
         let failed = now();

@@ -160,7 +160,7 @@ fn time(flag: &str, millis: f64) -> Result<Duration, String> {
     }
 }
 
-/// A path relative to the folder of the user's shell. cargo runs a benchmark in that of its package.
+/// A path relative to the folder of the shell. cargo runs a benchmark in that of its package.
 fn as_typed(path: &Path) -> PathBuf {
     std::env::var_os("PWD").map_or_else(|| path.into(), |folder| Path::new(&folder).join(path))
 }

@@ -2,8 +2,8 @@
 //!
 //! The messages are those of [`MessageFloor`](super::MessageFloor). But a timer wakes the
 //! candidate's election thread, and another thread receives the replies. It counts them under a
-//! lock. With a majority it sends the requests that follow a pre-vote, or wakes the election thread.
-//! There is no other logic.
+//! lock. With a majority it sends the requests that follow a pre-vote, or wakes the election
+//! thread. There is no other logic.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;

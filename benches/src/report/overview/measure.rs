@@ -47,7 +47,7 @@ impl Measurement {
     }
 
     /// Runs one of criterion's benchmarks, and returns how long that took.
-    fn run(&mut self, benchmark: &str, extent: [&str; 2]) -> Result<Duration, String> {
+    fn run(&mut self, benchmark: &str, extent: &[&str]) -> Result<Duration, String> {
         let begin = now();
         let program = std::env::current_exe().map_err(|error| error.to_string())?;
         let mut process = Command::new(program);
@@ -72,13 +72,20 @@ impl Source for Measurement {
     fn outages(&mut self, scenario: &Scenario) -> Result<Samples, String> {
         let is_etcd = matches!(scenario.system, System::Etcd(_));
         let rounds = if is_etcd { ETCD_ROUNDS } else { ROUNDS };
-        let age = self.run(&outage_name(scenario), ["--sample-size", rounds])?;
+        // criterion refuses a number of samples together with `--quick`.
+        let is_quick = self.arguments.iter().any(|argument| argument == "--quick");
+        let extent: &[&str] = if is_quick {
+            &[]
+        } else {
+            &["--sample-size", rounds]
+        };
+        let age = self.run(&outage_name(scenario), extent)?;
         let (_, samples) = keep(&self.scratch, "outage", age, &mut self.outages)?;
         Ok(samples.clone())
     }
 
     fn row(&mut self, row: &Row) -> Result<Figures, String> {
-        let age = self.run(&row.benchmark(), ["--measurement-time", SECONDS])?;
+        let age = self.run(&row.benchmark(), &["--measurement-time", SECONDS])?;
         let scratch = &self.scratch;
         let figures = match row.kind {
             Kind::Election { .. } => {

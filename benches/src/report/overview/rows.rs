@@ -42,7 +42,7 @@ pub const SECTIONS: [Section; 2] = [
     Section {
         title: "ELECTIONS, from the election timeout until a majority knows the leader",
         floor: "the same messages between bare sockets",
-        goal: "at most the time of raft-rs, and 0.7 of it if durable; `benches/peers` measures that",
+        goal: "at most the time of raft-rs, and 0.7 of it if durable; see benches/peers",
         rows: &[
             row(3, PRE_VOTE),
             row(5, PRE_VOTE),
@@ -55,7 +55,7 @@ pub const SECTIONS: [Section; 2] = [
     Section {
         title: "COMMITS, one command in flight, from the proposal until its reply",
         floor: "a round trip between bare sockets; if durable, also a write on all nodes at once",
-        goal: "no slower than before; criterion's `--save-baseline` and `--baseline` compare commits",
+        goal: "no slower than before; `--save-baseline` and `--baseline` compare two runs",
         rows: &[
             row(3, Kind::Commit(Store::Memory)),
             row(5, Kind::Commit(Store::Memory)),

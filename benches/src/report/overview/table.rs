@@ -66,7 +66,7 @@ pub trait Source {
     fn row(&mut self, row: &Row) -> Result<Figures, String>;
 }
 
-/// Prints the table, each row as soon as it is measured. `etcd` is that program, if it is installed.
+/// Prints the table, each row as soon as it is measured. `etcd` is that program, if installed.
 ///
 /// # Errors
 /// If `out` can't be written.
