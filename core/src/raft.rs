@@ -36,7 +36,8 @@
 //! leader has needed a vote of a node with that entry, and has the entry itself.
 //!
 //! **Durability.** A vote or an acknowledgement must survive a crash. So a message leaves only
-//! after the [write](Raft::take_write) that it relies on is durable.
+//! after the [write](Raft::take_write) that it relies on is durable. A vote request promises
+//! nothing, and may leave earlier.
 //!
 //! # Reading the source
 //!

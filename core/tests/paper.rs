@@ -52,5 +52,7 @@ mod section_8_sessions;
 mod snapshot_replies;
 #[path = "paper/state_version.rs"]
 mod state_version;
+#[path = "paper/succession.rs"]
+mod succession;
 #[path = "paper/transfer.rs"]
 mod transfer;

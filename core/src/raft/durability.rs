@@ -3,7 +3,7 @@
 //! A change is visible in memory before it is durable. Therefore each message records the write
 //! that it relies on, and is not sent before that write is durable. A vote or an entry of this node
 //! counts only when it is durable. A finished write identifies the end of the log by index **and
-//! term**.
+//! term**. Only vote requests may leave before their write.
 
 pub(super) mod state;
 

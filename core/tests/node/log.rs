@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use biglock::MemoryStorage;
+use biglock::{Clock, Config, LocalNetwork, MemoryStorage, Node, Outside, Time};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt;
 use tracing_subscriber::prelude::*;
@@ -134,4 +134,24 @@ fn votes_and_entries_are_logged_and_heartbeats_are_not() {
     ];
     let line = |(event, term)| format!("biglock::node node=1 term={term} message={event} ");
     assert_eq!(lines, expected.map(line));
+}
+
+/// No voter answers, and the test's thread is the election thread.
+#[test]
+fn elections_that_keep_failing_cause_one_warning_that_names_the_setting() {
+    let mut config = Config::new(1, [1, 2, 3]);
+    (config.clock, config.pre_vote) = (Clock::manual(), false);
+    let (storage, transport) = (MemoryStorage::new(), LocalNetwork::new().transport(1));
+    let node = Node::assemble(config, storage, transport, (), None).expect("it starts");
+    let mut outside = Outside::claim("election");
+    let warnings = (1..=6).map(|campaign| {
+        let lines = Lines::of(|| {
+            node.monitor()
+                .tick(&mut outside, Time::from_millis(campaign * 10_000));
+            let _ = node.election_turn(&mut outside, None).expect("it runs");
+        });
+        let warns = |line: &&String| line.contains("raise election_timeout_min");
+        lines.iter().filter(warns).count()
+    });
+    assert_eq!(Vec::from_iter(warnings), [0, 0, 1, 0, 0, 0]);
 }

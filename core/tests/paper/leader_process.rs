@@ -339,3 +339,49 @@ fn the_second_question_is_due_when_a_heartbeat_is_missing() {
     assert_eq!(cluster.now, missing_at);
     assert!(cluster.process_ended(2, second));
 }
+
+/// Tells this follower that a client misses the leader, and returns its question.
+fn suspect(cluster: &mut Cluster, id: u64) -> Option<ProcessCheck> {
+    cluster.with_raft(id, |raft, at| {
+        raft.suspect_leader(at);
+        raft.check_process(at)
+    })
+}
+
+#[test]
+fn a_suspicion_makes_the_answer_count_before_a_heartbeat_is_missing() {
+    let mut cluster = led_by_1(3, |_| {});
+    beat(&mut cluster);
+    let check = suspect(&mut cluster, 2).expect("it asks at once");
+    assert!(cluster.process_ended(2, check));
+}
+
+#[test]
+fn suspicions_cause_a_few_questions_per_heartbeat_at_most() {
+    let mut cluster = led_by_1(3, |_| {});
+    beat(&mut cluster);
+    let mut questions = 0;
+    for _ in 0..1000 {
+        questions += u32::from(suspect(&mut cluster, 2).is_some());
+        cluster.pass(HEARTBEAT / 1000);
+    }
+    assert_eq!(questions, 8);
+}
+
+/// A firewall refuses the questions, and clients suspect the leader all the time.
+#[test]
+fn suspicions_do_not_make_wrong_answers_count() {
+    let mut cluster = asking(3, |_| {});
+    cluster.elect(1);
+    for step in 1..100 {
+        for id in [2, 3] {
+            if let Some(check) = suspect(&mut cluster, id) {
+                assert!(!cluster.process_ended(id, check), "in step {step}");
+            }
+        }
+        match step % 10 {
+            0 => beat(&mut cluster),
+            _ => cluster.pass(HEARTBEAT / 10),
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Succession in order, and vote requests that do not wait for the disk. Not in the paper.
+
+use biglock::raft::{Body, RoleKind};
+use biglock::{Message, NodeId};
+
+use crate::common::{Cluster, MAX, MIN};
+
+/// Server `leader` leads, and all others have its first entry.
+fn ordered(n: u64, leader: u64) -> Cluster {
+    let mut cluster = Cluster::of(n);
+    for id in cluster.ids() {
+        cluster.with_raft(id, |raft, _| raft.order_succession());
+    }
+    cluster.elect(leader);
+    for _ in 0..2 {
+        cluster.heartbeat(leader);
+        cluster.deliver_all();
+    }
+    cluster
+}
+
+fn asks_for_votes(cluster: &Cluster, id: u64) -> bool {
+    let asks = |it: &Message| it.from == NodeId(id) && matches!(it.body, Body::RequestVote { .. });
+    cluster.wire.iter().any(asks)
+}
+
+#[test]
+fn the_turns_begin_after_the_leader_at_the_shortest_timeout_and_divide_the_range() {
+    let cluster = ordered(5, 3);
+    for (turn, id) in (0..).zip([4, 5, 1, 2]) {
+        assert_eq!(
+            cluster.deadline(id),
+            cluster.now + MIN + (MAX - MIN) / 4 * turn
+        );
+    }
+}
+
+#[test]
+fn an_offered_turn_does_not_count_against_a_leader_that_is_in_contact() {
+    let mut cluster = ordered(3, 1);
+    let deadline = cluster.deadline(3);
+    cluster.tell(3, 2, 1, Body::TimeoutNow);
+    assert_eq!(cluster.deadline(3), deadline);
+    cluster.pass(MIN);
+    cluster.tell(3, 9, 1, Body::TimeoutNow);
+    assert_eq!(cluster.deadline(3), deadline, "the sender is no voter");
+    cluster.tell(3, 2, 1, Body::TimeoutNow);
+    assert_eq!(cluster.deadline(3), cluster.now);
+}
+
+#[test]
+fn failed_elections_lengthen_the_timeout_up_to_a_limit_until_an_entry_is_committed() {
+    let mut cluster = ordered(3, 1);
+    for factor in [1, 1, 2, 4, 8, 8] {
+        cluster.time_out(2);
+        cluster.lose(|_| true);
+        let timeout = cluster.deadline(2).since(cluster.now);
+        assert!(
+            (MIN * factor..=MAX * factor).contains(&timeout),
+            "{timeout:?}"
+        );
+    }
+    cluster.time_out(2);
+    cluster.deliver_all();
+    cluster.heartbeat(2);
+    cluster.deliver_all();
+    cluster.time_out(3);
+    cluster.deliver_all();
+    for _ in 0..2 {
+        cluster.heartbeat(3);
+        cluster.deliver_all();
+    }
+    assert!(cluster.deadline(2) <= cluster.now + MAX);
+}
+
+#[test]
+fn vote_requests_leave_during_the_write_and_the_win_waits_for_it() {
+    let mut cluster = ordered(3, 1);
+    cluster.stuck = Some(2);
+    cluster.time_out(2);
+    assert!(asks_for_votes(&cluster, 2));
+    cluster.deliver_all();
+    assert_eq!((cluster.vote(1), cluster.vote(3)), (Some(2), Some(2)));
+    assert_eq!(cluster.role(2), RoleKind::Candidate);
+    cluster.release(2);
+    assert_eq!(cluster.role(2), RoleKind::Leader);
+}
+
+#[test]
+fn vote_requests_wait_if_a_crash_can_shorten_the_log() {
+    let mut cluster = ordered(3, 1);
+    cluster.stuck = Some(2);
+    cluster.propose(1, b"not durable");
+    cluster.deliver_all();
+    cluster.time_out(2);
+    assert!(!asks_for_votes(&cluster, 2));
+}
+
+/// The leader of the current term may replace the entries of earlier terms.
+#[test]
+fn vote_requests_wait_if_a_leader_can_shorten_the_log() {
+    let mut cluster = ordered(3, 1);
+    cluster.time_out(2);
+    cluster.lose(|_| true);
+    cluster.stuck = Some(2);
+    cluster.time_out(2);
+    assert!(!asks_for_votes(&cluster, 2));
+}
