@@ -7,7 +7,6 @@ use biglock::{NodeId, Term};
 
 use super::cluster::{BUDGET, Cluster};
 use super::kv::anything;
-use super::load::conclude;
 use crate::simulator::{DiskFaults, Sim};
 
 const MILLI: Duration = Duration::from_millis(1);
@@ -72,7 +71,9 @@ impl Led {
         let successor = self.await_successor(limit);
         let term = self.cluster.sim.term(successor);
         assert_eq!(term.0, self.term.0 + 1, "the votes do not split");
-        conclude(self.cluster);
+        let sim = &mut self.cluster.sim;
+        let committed = sim.last_committed();
+        assert!(sim.run_until(BUDGET, |sim| sim.last_committed() > committed));
         successor
     }
 
