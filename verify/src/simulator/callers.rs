@@ -151,10 +151,9 @@ impl Caller {
 
     fn propose(&mut self, node: &mut NodeState, now: Time, payload: Payload) -> bool {
         let (raft, size) = (&node.raft, payload.command_len());
-        let (leads, transfers) = (
-            raft.role().leading().is_some(),
-            raft.transferring_to().is_some(),
-        );
+        let leads = raft.role().leading().is_some();
+        let leaves = raft.members_since() <= raft.commit() && !raft.members().votes(raft.id());
+        let transfers = raft.transferring_to().is_some() || (leads && leaves);
         let (fits, is_long) = (
             size <= raft.max_command(),
             size > raft.settings().max_command(),

@@ -12,7 +12,7 @@ pub enum ProposalRefused {
     /// This node is not the leader.
     #[error("this node does not lead")]
     NotLeader,
-    /// A leadership transfer is in progress.
+    /// A leadership transfer is in progress, or the leader has been removed and hands over.
     #[error("the leader is handing over to another node")]
     Transferring,
     /// Too many bytes wait to be committed and applied, or it is not known yet whether all members
