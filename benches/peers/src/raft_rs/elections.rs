@@ -4,14 +4,19 @@
 //! heartbeat can interfere, as in the elections of `biglock-benches`.
 
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::{self, Builder, JoinHandle, Thread};
 use std::time::Duration;
 
+use biglock_benches::election::cluster::Setup;
+use biglock_benches::support::nodes::Store;
 use biglock_benches::support::stopwatch::{Moment, SILENCE, keep_silent, now};
+use tempfile::TempDir;
 
 use super::Node;
+use super::disk::Disk;
 use super::udp::{END, MESSAGES, Wire, messages};
 use crate::REPLY_TIMEOUT;
 
@@ -21,7 +26,7 @@ const CAMPAIGN: u8 = 3;
 /// The most bytes of entries in a message. Elections need few.
 const MAX_MESSAGE: u64 = 50_000;
 
-/// The time after which a campaign is considered lost.
+/// The time after which a campaign is considered lost. It doubles with each attempt.
 const AGAIN: Duration = Duration::from_millis(50);
 
 /// The threads of the nodes, and the addresses of their sockets.
@@ -31,37 +36,56 @@ pub struct Elections {
     progress: Arc<Progress>,
     threads: Vec<JoinHandle<()>>,
     candidate: usize,
+    /// The term of the latest election.
+    term: u64,
+    _folder: TempDir,
 }
 
 /// When the nodes learned of the current leader.
 struct Progress {
     known: Vec<AtomicU64>,
-    /// The number of nodes that know it. The last one wakes the waiting thread.
-    many: AtomicUsize,
+    /// The latest term whose leader each node knows, once its writes for that are finished.
+    terms: Vec<AtomicU64>,
     waiter: Thread,
 }
 
+impl Progress {
+    /// The term whose leader all nodes know.
+    fn agreed_term(&self) -> Option<u64> {
+        let mut terms = self.terms.iter().map(|term| term.load(Ordering::SeqCst));
+        terms
+            .next()
+            .filter(|&first| terms.all(|term| term == first))
+    }
+}
+
 impl Elections {
-    /// Starts the nodes. The calling thread is the one that calls [`elect`](Elections::elect).
+    /// Starts the nodes, with their files in a new folder under `scratch`. The calling thread is
+    /// the one that calls [`elect`](Elections::elect).
     ///
     /// # Panics
     /// If a socket or thread can't be created.
-    pub fn start(nodes: usize, pre_vote: bool) -> Elections {
+    pub fn start(setup: Setup, scratch: &Path) -> Elections {
+        let Setup {
+            nodes, pre_vote, ..
+        } = setup;
+        let folder = TempDir::new_in(scratch).expect("a temporary folder");
         let bind = || UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a socket");
         let sockets: Vec<UdpSocket> = (0..nodes).map(|_| bind()).collect();
         let address = |socket: &UdpSocket| socket.local_addr().expect("an address");
         let members: Vec<SocketAddr> = sockets.iter().map(address).collect();
         let progress = Arc::new(Progress {
             known: (0..nodes).map(|_| AtomicU64::new(0)).collect(),
-            many: AtomicUsize::new(0),
+            terms: (0..nodes).map(|_| AtomicU64::new(0)).collect(),
             waiter: thread::current(),
         });
         let run = |(index, socket)| {
-            let node = Node::with(index as u64 + 1, nodes as u64, MAX_MESSAGE, |config| {
+            let mut node = Node::with(index as u64 + 1, nodes as u64, MAX_MESSAGE, |config| {
                 config.pre_vote = pre_vote;
                 // Without a clock, a voter would refuse its vote as long as it knows a leader.
                 config.check_quorum = false;
             });
+            node.disk = (setup.store == Store::Durable).then(|| Disk::create(folder.path(), index));
             let mut member = Member {
                 index,
                 node,
@@ -81,6 +105,8 @@ impl Elections {
             progress,
             threads,
             candidate: 0,
+            term: 0,
+            _folder: folder,
         }
     }
 
@@ -93,13 +119,13 @@ impl Elections {
     pub fn elect(&mut self) -> Option<Duration> {
         self.candidate = (self.candidate + 1) % self.members.len();
         let first = now();
-        let mut begin = first;
-        while !self.campaign(begin) {
+        let (mut begin, mut patience) = (first, AGAIN);
+        while !self.campaign(begin, patience) {
             assert!(
                 now().since(first) < REPLY_TIMEOUT,
                 "all know the leader in time"
             );
-            begin = now();
+            (begin, patience) = (now(), 2 * patience);
         }
         let known = self.progress.known.iter();
         let mut known: Vec<Moment> = known.map(|at| Moment(at.load(Ordering::Acquire))).collect();
@@ -109,17 +135,16 @@ impl Elections {
     }
 
     /// Starts a campaign. Returns whether all nodes know the leader soon.
-    fn campaign(&self, begin: Moment) -> bool {
-        let progress = &*self.progress;
-        progress.many.store(0, Ordering::Release);
+    fn campaign(&mut self, begin: Moment, patience: Duration) -> bool {
         self.send(self.candidate, CAMPAIGN);
-        while progress.many.load(Ordering::Acquire) < self.members.len() {
-            if now().since(begin) >= AGAIN {
-                return false;
+        while now().since(begin) < patience {
+            if let Some(term) = self.progress.agreed_term().filter(|&term| term > self.term) {
+                self.term = term;
+                return true;
             }
-            thread::park_timeout(AGAIN);
+            thread::park_timeout(patience);
         }
-        true
+        false
     }
 
     fn send(&self, to: usize, kind: u8) {
@@ -163,22 +188,28 @@ impl Member {
                 Some((&CAMPAIGN, _)) => self.node.campaign(),
                 _ => return,
             }
+            // As in Biglock, a node knows the leader before it writes the leader's first entry.
+            let has_learned = self.note_leader();
             let wire = &mut self.wire;
             self.node.work(|messages| wire.send(&messages), |_| ());
-            self.report();
+            let progress = &*self.progress;
+            if has_learned {
+                progress.terms[self.index].store(self.term, Ordering::SeqCst);
+                if progress.agreed_term().is_some() {
+                    progress.waiter.unpark();
+                }
+            }
         }
     }
 
-    fn report(&mut self) {
+    /// Returns whether this node has just learned of a leader, and records when.
+    fn note_leader(&mut self) -> bool {
         let raft = &self.node.raft.raft;
-        if raft.leader_id == 0 || raft.term <= self.term {
-            return;
+        let has_learned = raft.leader_id != 0 && raft.term > self.term;
+        if has_learned {
+            self.term = raft.term;
+            self.progress.known[self.index].store(now().0, Ordering::Release);
         }
-        self.term = raft.term;
-        let progress = &*self.progress;
-        progress.known[self.index].store(now().0, Ordering::Release);
-        if progress.many.fetch_add(1, Ordering::AcqRel) + 1 == progress.known.len() {
-            progress.waiter.unpark();
-        }
+        has_learned
     }
 }
