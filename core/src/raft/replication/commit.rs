@@ -32,6 +32,7 @@ impl Raft {
         if majority > self.commit && self.log.term_at(majority) == Some(self.term()) {
             self.commit = majority;
             self.commit_registry();
+            self.forget_failed_elections();
             self.complete_member_change(at);
             self.advance_reads(at);
         }

@@ -26,7 +26,6 @@ impl Raft {
             return;
         };
         leading.next_heartbeat = at.now + heartbeat;
-        self.forget_failed_elections();
         self.give_up_transfer(at);
         self.give_up_reads(at);
         self.resend_snapshots();
