@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `sender` | greets a receiver, finds the length of datagrams, sends one message at a time |
 //! | `retransmission` | sends a fragment again if later ones have arrived, or after a timeout |
-//! | `congestion` | adapts the bytes in flight to loss and delay, so that no buffer overflows |
+//! | `congestion` | adapts the bytes in flight to delay and loss, so that queues stay short |
 //! | `reassembly` | stores what has arrived, within a limit of memory, and acknowledges it |
 
 mod congestion;

@@ -1,6 +1,11 @@
 //! Congestion control: the window and the timeout of a sender, from the loss and the delay.
+//!
+//! Heartbeats wait in the same queues of the network as fragments. So the delay limits the window
+//! long before anything is lost, and the fragments of a window are spread over a round trip.
 
 use std::time::Duration;
+
+use biglock::Time;
 
 use crate::codec::SAFE_DATAGRAM;
 
@@ -11,18 +16,34 @@ pub(crate) const LOOPBACK_DATAGRAM: usize = 32_000;
 /// The length that every host accepts: 576 bytes with the headers of IPv4.
 const MIN_DATAGRAM: usize = 548;
 
-/// The number of bytes in flight: at the beginning, and its limits. The limit is below the usual
-/// size of a send buffer, so that other messages find room there.
-const FIRST_WINDOW: usize = 64 << 10;
-const MIN_WINDOW: usize = 16 << 10;
-const MAX_WINDOW: usize = 1 << 20;
+/// The number of fragments that may always be in flight.
+const MIN_FRAGMENTS: usize = 2;
+
+/// The window on a path of unknown speed: some bytes, and what half of 1 Mbit/s carries in a round
+/// trip. The rate is in bytes per second.
+const FIRST_WINDOW: usize = 3600;
+const FIRST_RATE: f64 = 62_500.0;
+
+/// The range to which loss and buffers limit the bytes in flight. The end is below the usual size
+/// of a send buffer, so that other messages find room there.
+const MIN_LIMIT: usize = 16 << 10;
+const MAX_LIMIT: usize = 1 << 20;
 
 /// The limits of the time without an ack after which the sender repeats fragments.
 const MIN_TIMEOUT: Duration = Duration::from_millis(4);
 const MAX_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The shortest timeout without a recent measurement.
+const FIRST_TIMEOUT: Duration = Duration::from_millis(50);
+
 /// The delay that the sender's own fragments may add.
-const QUEUE: Duration = Duration::from_millis(5);
+const QUEUE: Duration = Duration::from_millis(20);
+
+/// The fragments that are due within this time may leave together, because timers are not exact.
+const BURST: Duration = Duration::from_millis(5);
+
+/// After this time without an ack, the path may have changed.
+const IDLE: Duration = Duration::from_millis(500);
 
 /// What a sender knows of the way to a receiver: the length of datagrams, the time for a round
 /// trip, and how many bytes may be in flight.
@@ -38,11 +59,18 @@ pub(super) struct Path {
     pub(super) longest: usize,
     /// The average time of a round trip, and its average deviation.
     round_trip: Option<(Duration, Duration)>,
-    /// The shortest time of a round trip.
+    /// The time of a round trip without a queue, and the latest times.
     shortest: Duration,
+    recent: [Duration; 3],
+    /// When the latest time was measured. `None` if the next one replaces all earlier ones.
+    measured: Option<Time>,
+    /// The bytes in flight that the delay permits, the loss, and the buffer of the receiver.
     window: usize,
-    max_window: usize,
-    /// Whether the window doubles with each round: until something is lost or late.
+    limit: usize,
+    max_limit: usize,
+    /// When the next fragment is due.
+    paced: Time,
+    /// Whether the window doubles with each round: until fragments are late.
     doubling: bool,
 }
 
@@ -54,10 +82,6 @@ pub(super) struct Round {
     pub(super) end: u32,
     pub(super) arrived: usize,
     pub(super) lost: usize,
-    /// The shortest time of a round trip.
-    pub(super) fastest: Option<Duration>,
-    /// Whether the window prevented the sender from sending.
-    pub(super) limited: bool,
 }
 
 impl Path {
@@ -69,9 +93,13 @@ impl Path {
             least: MIN_DATAGRAM - (SAFE_DATAGRAM - safe),
             longest,
             round_trip: None,
-            shortest: Duration::MAX,
+            shortest: Duration::ZERO,
+            recent: [Duration::ZERO; 3],
+            measured: None,
             window: FIRST_WINDOW,
-            max_window: MAX_WINDOW,
+            limit: MAX_LIMIT,
+            max_limit: MAX_LIMIT,
+            paced: Time::ZERO,
             doubling: true,
         }
     }
@@ -79,17 +107,50 @@ impl Path {
     /// Limits the window to a part of the receive buffer. A short datagram takes twice its length
     /// there, and other senders use it, too.
     pub(super) fn set_receive_buffer(&mut self, bytes: usize) {
-        self.max_window = (bytes / 4).clamp(MIN_WINDOW, MAX_WINDOW);
-        self.window = self.window.min(self.max_window);
+        self.max_limit = (bytes / 4).clamp(MIN_LIMIT, MAX_LIMIT);
+        self.limit = self.limit.min(self.max_limit);
     }
 
-    /// The number of fragments of this length that may be in flight.
-    pub(super) fn window(&self, fragment: usize) -> u32 {
-        (self.window / fragment).max(2) as u32
+    /// Begins slowly again if the path was idle.
+    pub(super) fn resume(&mut self, now: Time) {
+        if self.measured.take_if(|at| now.since(*at) > IDLE).is_some() {
+            self.start_slowly();
+        }
     }
 
-    pub(super) fn measured(&mut self, time: Duration) {
+    /// Returns to the window of a path of unknown speed.
+    pub(super) fn start_slowly(&mut self) {
+        self.window = FIRST_WINDOW + (FIRST_RATE * self.shortest.as_secs_f64()) as usize;
+        self.doubling = true;
+    }
+
+    /// The number of bytes that may be in flight.
+    pub(super) fn bytes(&self) -> usize {
+        self.window.min(self.limit)
+    }
+
+    /// The same in fragments of this length.
+    pub(super) fn window(&self, fragment: usize) -> usize {
+        (self.bytes() / fragment).max(MIN_FRAGMENTS)
+    }
+
+    /// From when on the next fragment may leave.
+    pub(super) fn next_departure(&self) -> Time {
+        Time::ZERO + self.paced.since(Time::ZERO + BURST)
+    }
+
+    /// Records that a fragment of this length leaves.
+    pub(super) fn depart(&mut self, now: Time, fragment: usize) {
+        self.paced = self.paced.max(now) + self.shortest / self.window(fragment) as u32;
+    }
+
+    /// Records the time of a round trip.
+    pub(super) fn measured(&mut self, now: Time, time: Duration) {
+        if self.measured.replace(now).is_none() {
+            (self.round_trip, self.shortest, self.recent) = (None, time, [time; 3]);
+        }
         self.shortest = self.shortest.min(time);
+        self.recent = [self.recent[1], self.recent[2], time];
         self.round_trip = Some(match self.round_trip {
             None => (time, time / 2),
             Some((average, deviation)) => {
@@ -101,36 +162,45 @@ impl Path {
 
     /// The time without an ack after which fragments are sent again.
     pub(super) fn timeout(&self) -> Duration {
-        let measured = self.round_trip;
-        let expected = measured.map_or(MAX_TIMEOUT / 20, |(average, deviation)| {
-            average * 2 + deviation * 4
-        });
-        expected.clamp(MIN_TIMEOUT, MAX_TIMEOUT)
+        let (average, deviation) = self.round_trip.unwrap_or_default();
+        let least = self.measured.map_or(FIRST_TIMEOUT, |_| MIN_TIMEOUT);
+        (average * 2 + deviation * 4).clamp(least, MAX_TIMEOUT)
     }
 
-    /// Adapts the window after a round. Random loss does not reduce it, only the loss of a
-    /// considerable part: then a buffer was full, and what has arrived shows its size.
-    pub(super) fn adapt(&mut self, round: &Round, fragment: usize) {
-        let mut late = false;
-        if let Some(fastest) = round.fastest {
-            late = fastest > self.shortest * 2 + QUEUE;
-            // The route may have changed.
-            self.shortest += fastest.saturating_sub(self.shortest) / 64;
+    /// Adapts the window to the latest round trip, of a fragment that left as the last of
+    /// `in_flight`. The path has carried those in that time, which shows how many it carries in a
+    /// round trip with the permitted queue. So the window grows only as far as it is used.
+    pub(super) fn adapt_to_delay(&mut self, in_flight: usize, fragment: usize) {
+        let (permitted, bytes) = (self.shortest + QUEUE, in_flight * fragment);
+        // The further fragment lets senders that share a link approach equal shares.
+        let fitting = |time| (bytes as f64 * permitted.div_duration_f64(time)) as usize + fragment;
+        let [first, second, latest] = self.recent;
+        // A single late ack shows a busy machine, not a queue.
+        let time = latest.min(first).min(second);
+        if latest <= permitted {
+            let grown = match self.doubling {
+                true => 2 * bytes,
+                false => fitting(latest.max(permitted / 2)),
+            };
+            self.window = self.window.max(grown);
+        } else if time > permitted {
+            self.doubling = false;
+            if in_flight <= MIN_FRAGMENTS && self.window(fragment) == MIN_FRAGMENTS {
+                // The delay is not that of this sender's fragments: the route may have changed.
+                self.shortest += time.saturating_sub(self.shortest) / 8;
+            }
+            self.window = self.window.min(fitting(time));
         }
-        let window = if round.lost >= 4 && round.lost * 5 > round.arrived + round.lost {
-            self.doubling = false;
-            self.window.min(round.arrived * fragment) / 8 * 7
-        } else if late {
-            self.doubling = false;
-            self.window / 4 * 3
-        } else if !round.limited {
-            return;
-        } else if self.doubling {
-            self.window * 2
-        } else {
-            self.window + self.window / 8
+    }
+
+    /// Adapts the limit after a round. Random loss does not reduce it, only the loss of a
+    /// considerable part: then a buffer was full, and what has arrived shows its size.
+    pub(super) fn adapt_to_loss(&mut self, round: &Round, fragment: usize) {
+        let limit = match round.lost >= 4 && round.lost * 5 > round.arrived + round.lost {
+            true => self.bytes().min(round.arrived * fragment) / 8 * 7,
+            false => self.limit + self.limit / 8,
         };
-        self.window = window.clamp(MIN_WINDOW, self.max_window);
+        self.limit = limit.clamp(MIN_LIMIT, self.max_limit);
     }
 
     /// Returns to datagrams that every network carries.

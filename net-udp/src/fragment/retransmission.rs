@@ -51,6 +51,10 @@ struct Flight {
     number: u32,
     index: usize,
     at: Time,
+    /// The number of fragments in flight when it left, itself included.
+    position: usize,
+    /// Whether a timeout has repeated it. Its ack still shows the time of a round trip.
+    is_repeated: bool,
 }
 
 impl Transfer {
@@ -70,10 +74,26 @@ impl Transfer {
         }
     }
 
-    /// The next fragment that the window permits: a lost one, or else a new one.
-    pub(super) fn next_fragment(&mut self, now: Time, path: &Path) -> Option<Fragment<Bytes>> {
-        if self.urgent == 0 && self.number - self.latest >= path.window(self.size) {
-            self.round.limited = true;
+    /// When the next fragment leaves unless an ack arrives.
+    pub(super) fn due(&self, path: &Path) -> Time {
+        let has_more = !self.lost.is_empty() || self.unsent < self.arrived.len();
+        match has_more && self.has_room(path) {
+            true => self.timer.min(path.next_departure()),
+            false => self.timer,
+        }
+    }
+
+    fn unanswered(&self) -> usize {
+        (self.number - self.latest) as usize
+    }
+
+    fn has_room(&self, path: &Path) -> bool {
+        self.unanswered() < path.window(self.size)
+    }
+
+    /// The next fragment that the window and the pace permit: a lost one, or else a new one.
+    pub(super) fn next_fragment(&mut self, now: Time, path: &mut Path) -> Option<Fragment<Bytes>> {
+        if self.urgent == 0 && !(self.has_room(path) && path.next_departure() <= now) {
             return None;
         }
         let index = loop {
@@ -92,8 +112,15 @@ impl Transfer {
         };
         self.urgent = self.urgent.saturating_sub(1);
         self.number += 1;
-        let (number, at) = (self.number, now);
-        self.in_flight.push_back(Flight { number, index, at });
+        let number = self.number;
+        path.depart(now, self.size);
+        self.in_flight.push_back(Flight {
+            number,
+            index,
+            at: now,
+            position: self.unanswered(),
+            is_repeated: false,
+        });
         let start = index * self.size;
         let end = self.content.len().min(start + self.size);
         Some(Fragment {
@@ -161,10 +188,9 @@ impl Transfer {
         if latest > self.latest {
             self.latest = latest;
             let flight = self.in_flight.iter().find(|it| it.number == latest);
-            if let Some(time) = flight.map(|flight| now.since(flight.at)) {
-                path.measured(time);
-                let fastest = self.round.fastest.map_or(time, |fastest| fastest.min(time));
-                self.round.fastest = Some(fastest);
+            if let Some(flight) = flight {
+                path.measured(now, now.since(flight.at));
+                path.adapt_to_delay(flight.position, self.size);
             }
             self.timeouts = 0;
             self.timer = now + path.timeout();
@@ -173,13 +199,15 @@ impl Transfer {
 
     /// Queues the fragments for retransmission that later ones have overtaken.
     fn detect_losses(&mut self) {
-        while let Some(&Flight { number, index, .. }) = self.in_flight.front() {
-            if !self.arrived[index] {
-                if number + REORDERED > self.latest {
+        while let Some(flight) = self.in_flight.front() {
+            if !self.arrived[flight.index] {
+                if flight.number + REORDERED > self.latest {
                     break;
                 }
-                self.round.lost += 1;
-                self.lost.push_back(index);
+                if !flight.is_repeated {
+                    self.round.lost += 1;
+                    self.lost.push_back(flight.index);
+                }
             }
             self.in_flight.pop_front();
         }
@@ -187,7 +215,7 @@ impl Transfer {
 
     fn end_round(&mut self, path: &mut Path) {
         if self.latest >= self.round.end {
-            path.adapt(&std::mem::take(&mut self.round), self.size);
+            path.adapt_to_loss(&std::mem::take(&mut self.round), self.size);
             self.round.end = self.number + 1;
         }
     }
@@ -199,13 +227,10 @@ impl Transfer {
         let doubled = path.timeout() * (1 << self.timeouts.min(8));
         self.timer = now + doubled.min(Duration::from_secs(1));
         self.urgent = 2;
-        for _ in 0..2 {
-            while let Some(flight) = self.in_flight.pop_front() {
-                if !self.arrived[flight.index] {
-                    self.lost.push_front(flight.index);
-                    break;
-                }
-            }
+        let is_missing = |it: &&mut Flight| !it.is_repeated && !self.arrived[it.index];
+        for flight in self.in_flight.iter_mut().filter(is_missing).take(2) {
+            flight.is_repeated = true;
+            self.lost.push_front(flight.index);
         }
     }
 }

@@ -114,6 +114,7 @@ impl FragmentSender {
 
     /// Begins to send a message. An earlier one that is incomplete is abandoned.
     pub(crate) fn begin(&mut self, now: Time, content: Bytes) {
+        self.path.resume(now);
         let tries_longer = match self.contact {
             Contact::Unknown => true,
             Contact::Greeting { .. } => false,
@@ -162,6 +163,11 @@ impl FragmentSender {
         }
     }
 
+    /// The number of bytes that may be in flight.
+    pub(crate) fn window(&self) -> usize {
+        self.path.bytes()
+    }
+
     /// The time without any sign of the receiver since the current message began.
     pub(crate) fn silence(&self, now: Time) -> Duration {
         let transfer = self.transfer.as_ref();
@@ -186,7 +192,7 @@ impl FragmentSender {
         let transfer = self.transfer.as_ref()?;
         Some(match self.contact {
             Contact::Greeting { until, .. } => until,
-            _ => transfer.timer,
+            _ => transfer.due(&self.path),
         })
     }
 
@@ -212,7 +218,7 @@ impl FragmentSender {
         if self.transfer.as_ref()?.timer <= now {
             self.time_out(now);
         }
-        let (transfer, path) = (self.transfer.as_mut()?, &self.path);
+        let (transfer, path) = (self.transfer.as_mut()?, &mut self.path);
         transfer.next_fragment(now, path).map(Packet::Fragment)
     }
 
@@ -259,7 +265,8 @@ impl FragmentSender {
         }
         if !*answered && (length == STATUS_DATAGRAM || length == self.path.least) {
             *answered = true;
-            self.path.measured(round_trip);
+            self.path.measured(now, round_trip);
+            self.path.start_slowly();
             // The reply to a longer greeting follows soon, or not at all.
             *until = now + self.path.timeout();
             if length == STATUS_DATAGRAM {

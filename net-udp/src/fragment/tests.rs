@@ -320,7 +320,7 @@ fn messages_arrive_over_long_distances() {
             let message = content(&mut Rng::with_seed(1), 50_000);
             let time = world.transfer(&message);
             assert!(world.got == [message]);
-            assert!(time <= 10 * delay, "{time:?} at {delay:?}");
+            assert!(time <= 13 * delay, "{time:?} at {delay:?}");
         }
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! Entries that follow a long message wait for it, because the follower needs them in order.
 //! Heartbeats, votes and replies do not: they leave as datagrams of their own.
+//!
+//! Only this layer sends lost data again. The leader does that if the reply to a *loss probe* shows
+//! a gap, so a queue drops the probes for data that it still has.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
@@ -9,15 +12,17 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use biglock::raft::Body;
-use biglock::{Message, NodeId, Time};
+use biglock::{Message, NodeId, Term, Time};
 use bytes::Bytes;
 
 use crate::codec::{NO_NODE, Part, size_of};
 use crate::compat::old_nodes::OldNodes;
 use crate::fragment::{FragmentSender, Packet, SenderFactory};
 
-/// The number of bytes of waiting messages that are sent together.
+/// The waiting messages that are sent together: up to this many bytes, and this many windows. The
+/// link is idle for a round trip after a transfer, but its first message arrives with its last.
 const TOGETHER: usize = 1 << 20;
+const WINDOWS_TOGETHER: usize = 8;
 
 /// The number of datagrams that are taken from a queue at once.
 const AT_ONCE: usize = 16;
@@ -86,6 +91,43 @@ struct Queue {
     /// The number of the request whose reply is being sent to a client.
     reply: Option<u64>,
     used: Time,
+    /// The latest heartbeat round that has left for this node.
+    round: Option<Round>,
+}
+
+/// A heartbeat round, and its term.
+type Round = (Term, u64);
+
+/// The state of a queue, for a thread that sends messages to its node without the lock.
+#[derive(Default)]
+pub(crate) struct Backlog {
+    is_busy: bool,
+    /// The index before the first entry in the queue.
+    before: Option<u64>,
+    round: Option<Round>,
+}
+
+impl Backlog {
+    /// Whether the next message must not overtake the queue. Heartbeats may: the first message
+    /// without entries of each round, and any that compares no entry of the queue.
+    pub(crate) fn holds_back(&mut self, message: &Message) -> bool {
+        let round = heartbeat_round(message);
+        let is_first = round > self.round;
+        self.round = self.round.max(round);
+        match message.body.request() {
+            Body::AppendEntries { prev, .. } if round.is_some() => {
+                !is_first && self.before.is_some_and(|before| before < prev.index)
+            }
+            Body::AppendEntries { .. } | Body::InstallSnapshot { .. } => self.is_busy,
+            _ => false,
+        }
+    }
+
+    /// Records that this message is added to the queue.
+    pub(crate) fn add(&mut self, message: &Message) {
+        self.is_busy = true;
+        self.before = self.before.or(entries(message).map(|(before, _)| before));
+    }
 }
 
 /// What the thread "sender" does next, without the lock.
@@ -95,15 +137,6 @@ pub(crate) enum Step {
     Begin(To, Vec<Message>),
     /// Send these messages in datagrams as long as necessary.
     SendWhole(SocketAddr, Vec<Message>),
-}
-
-/// Whether a message carries entries or a part of a snapshot, whose order matters.
-pub(crate) fn is_bulk(message: &Message) -> bool {
-    match message.body.request() {
-        Body::AppendEntries { entries, .. } => !entries.is_empty(),
-        Body::InstallSnapshot { chunk, .. } => !chunk.bytes.is_empty(),
-        _ => false,
-    }
 }
 
 impl LongMessages {
@@ -117,9 +150,23 @@ impl LongMessages {
         }
     }
 
-    /// Whether messages to this node are being sent.
-    pub(crate) fn is_busy(&self, to: NodeId) -> bool {
-        self.to.get(&To::Node(to)).is_some_and(Queue::is_busy)
+    /// The state of the queue to a node before these messages are sent to it.
+    pub(crate) fn backlog<'a>(
+        &mut self,
+        to: NodeId,
+        messages: impl Iterator<Item = &'a Message>,
+    ) -> Backlog {
+        let Some(queue) = self.to.get_mut(&To::Node(to)) else {
+            return Backlog::default();
+        };
+        let round = queue.round;
+        queue.round = round.max(messages.filter_map(heartbeat_round).max());
+        let mut queued = queue.current.iter().chain(&queue.waiting);
+        Backlog {
+            is_busy: queue.is_busy(),
+            before: queued.find_map(entries).map(|(before, _)| before),
+            round,
+        }
     }
 
     pub(crate) fn is_idle(&self) -> bool {
@@ -299,6 +346,7 @@ impl Queue {
             waiting: VecDeque::new(),
             reply: None,
             used: now,
+            round: None,
         }
     }
 
@@ -328,7 +376,7 @@ impl Queue {
     }
 
     /// Adds a message, unless the earlier ones contain the same. The leader repeats what it
-    /// believes to be lost, but this queue repeats it anyway.
+    /// believes to be lost, but this queue repeats it anyway. A loss probe contains nothing.
     fn add(&mut self, message: Message, discarded: &mut Discarded) {
         let all = || self.current.iter().chain(&self.waiting);
         if all().any(|earlier| earlier.term < message.term) {
@@ -351,10 +399,10 @@ impl Queue {
 
     /// Moves waiting messages to the current ones, to be sent together.
     fn take_waiting(&mut self) {
-        let mut size = 0;
+        let (mut size, limit) = (0, TOGETHER.min(WINDOWS_TOGETHER * self.sender.window()));
         while let Some(message) = self.waiting.front() {
             size += size_of(message);
-            if size > TOGETHER && !self.current.is_empty() {
+            if size > limit && !self.current.is_empty() {
                 break;
             }
             self.current.extend(self.waiting.pop_front());
@@ -367,6 +415,16 @@ impl Queue {
             self.sender.abandon();
             self.clear(discarded);
         }
+    }
+}
+
+/// The round of an AppendEntries without entries.
+fn heartbeat_round(message: &Message) -> Option<Round> {
+    match message.body.request() {
+        Body::AppendEntries { entries, beat, .. } if entries.is_empty() => {
+            Some((message.term, beat.round))
+        }
+        _ => None,
     }
 }
 
@@ -384,6 +442,9 @@ fn entries(message: &Message) -> Option<(u64, u64)> {
 /// the same snapshot.
 fn contains<'a>(mut earlier: impl Iterator<Item = &'a Message>, message: &Message) -> bool {
     if let Body::InstallSnapshot { chunk, .. } = message.body.request() {
+        if chunk.bytes.is_empty() && chunk.head.is_none() {
+            return true;
+        }
         return earlier.any(|earlier| match earlier.body.request() {
             Body::InstallSnapshot { chunk: other, .. } => {
                 (other.last, other.offset) == (chunk.last, chunk.offset)
