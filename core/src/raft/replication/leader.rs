@@ -14,7 +14,7 @@ impl Raft {
         self.count_own_entries();
     }
 
-    pub(super) fn for_each_follower(&mut self, act: impl Fn(&mut Raft, NodeId)) {
+    pub(in crate::raft) fn for_each_follower(&mut self, act: impl Fn(&mut Raft, NodeId)) {
         let mut after = Bound::Unbounded;
         while let Some(leading) = self.role.leading()
             && let Some((&id, _)) = leading.followers.range((after, Bound::Unbounded)).next()
@@ -67,6 +67,13 @@ impl Raft {
             false => self.log.share(next, self.message_payload()),
         };
         self.send_entries_after(to, Position { term, index }, entries);
+    }
+
+    /// Sends a heartbeat that compares only an entry which the follower has confirmed, so it may
+    /// overtake other messages. If that entry is not in memory, every log matches at index 0.
+    pub(in crate::raft) fn send_heartbeat_at(&mut self, to: NodeId, index: u64) {
+        let prev = self.log.term_at(index).map(|term| Position { term, index });
+        self.send_entries_after(to, prev.unwrap_or_default(), Entries::default());
     }
 
     /// Sends one AppendEntries with these entries, which follow `prev`.

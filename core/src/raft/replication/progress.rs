@@ -24,7 +24,9 @@ pub struct Progress {
     pub told: u64,
     /// How the leader sends to it.
     pub sending: ProgressState,
-    /// The last entry of the latest [long message](crate::raft::LongMessages).
+    /// What the transport may still be sending: the last entry of the latest
+    /// [long message](crate::raft::LongMessages), or of one that waits behind it. While a snapshot
+    /// is sent, the heartbeat round of its latest chunk.
     pub long: u64,
     /// The number of heartbeats since then, or since the follower confirmed new entries.
     pub quiet: u8,
@@ -96,6 +98,7 @@ impl Progress {
             ProgressState::Probing { .. } if self.matched + 1 >= self.next => self.stream(),
             ProgressState::Probing { .. } => {}
             ProgressState::Snapshot { snapshot, .. } if self.matched >= snapshot.last.index => {
+                self.long = 0;
                 self.stream();
             }
             ProgressState::Snapshot { .. } => {}

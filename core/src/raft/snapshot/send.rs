@@ -1,13 +1,17 @@
 //! The leader sends its snapshot to a follower that needs entries which the log no longer has.
+//!
+//! Time does not show that a chunk is lost, because a slow link may still carry it. Only the reply
+//! to a later message does: to a later chunk, or to a *loss probe*, which is a chunk without data
+//! at the end of what was sent.
 
 use bytes::Bytes;
 
 use crate::raft::{
     Body, Chunk, HeartbeatRound, LeaderState, Message, NodeId, OutgoingChunk, Position, Progress,
-    ProgressState, Raft, Role, Snapshot, SnapshotHead, StepContext,
+    ProgressState, Raft, Snapshot, SnapshotHead, StepContext,
 };
 
-/// After this many replies without progress, a chunk is considered lost.
+/// After this many replies without progress to the chunks of one round, a chunk is lost.
 const REPLIES_UNTIL_LOST: u8 = 3;
 
 #[doc(hidden)]
@@ -29,6 +33,7 @@ impl Raft {
         while let Some(follower) = self.role.follower_mut(to)
             && let Some((chunk, unread)) = follower.next_chunk(limit, in_flight)
         {
+            follower.long = beat.round;
             match unread {
                 0 => self.send(to, Body::InstallSnapshot { chunk, beat }),
                 _ => self.read_chunk(to, chunk, unread),
@@ -73,34 +78,29 @@ impl Raft {
         followers.filter_map(|(_, it)| it.snapshot_sent()).collect()
     }
 
-    /// Called once per heartbeat, so that unanswered chunks are sent again.
+    /// Called once per heartbeat. Sends a loss probe to each follower whose snapshot makes no
+    /// progress.
     pub(in crate::raft) fn resend_snapshots(&mut self) {
-        let (latest, stored) = (self.snapshots.latest.as_ref(), self.snapshots.stored_length);
-        if let Role::Leader(leading) = &mut self.role {
-            for follower in leading.followers.values_mut() {
-                follower.resend_chunks(latest, stored);
+        self.for_each_follower(|raft, to| {
+            let (latest, stored) = (raft.snapshots.latest.as_ref(), raft.snapshots.stored_length);
+            let follower = raft.role.follower_mut(to);
+            let Some(chunk) = follower.and_then(|it| it.loss_probe(latest, stored)) else {
+                return;
+            };
+            let beat = raft.beat();
+            match stored {
+                // It must not overtake the chunks that wait for the disk.
+                Some(_) => raft.read_chunk(to, chunk, 0),
+                None => raft.send(to, Body::InstallSnapshot { chunk, beat }),
             }
-        }
+        });
     }
 
-    /// Sends the chunks that are due. If no message leaves, a chunk without data is the heartbeat.
+    /// Sends a heartbeat, and the chunks that are due. The heartbeat is no chunk, so it may
+    /// overtake them, and its reply shows nothing about them.
     pub(in crate::raft) fn send_snapshot_heartbeat(&mut self, to: NodeId) {
-        let (beat, queued) = (self.beat(), self.durability.outbox.len());
+        self.send_heartbeat_at(to, 0);
         self.send_chunks(to);
-        let sending = self.follower(to).map(|follower| &follower.sending);
-        if let Some(ProgressState::Snapshot {
-            snapshot, acked, ..
-        }) = sending
-            && self.durability.outbox.len() == queued
-        {
-            let chunk = Chunk {
-                last: snapshot.last,
-                head: None,
-                offset: *acked,
-                bytes: Bytes::new(),
-            };
-            self.send(to, Body::InstallSnapshot { chunk, beat });
-        }
     }
 
     /// Records how much of a snapshot a follower has, and sends the next chunks.
@@ -115,6 +115,7 @@ impl Raft {
         let Some(follower) = self.record_follower_contact(at, from, beat) else {
             return;
         };
+        let latest_chunk = follower.long;
         if let ProgressState::Snapshot {
             snapshot,
             acked,
@@ -130,9 +131,11 @@ impl Raft {
                 *sent = sent.map(|sent| sent.max(received));
             } else if received == *acked {
                 // Chunks arrive, but not the next one. After one or two replies it may only be
-                // delayed. After more it is lost.
-                *repeated = (*repeated).min(REPLIES_UNTIL_LOST) + 1;
-                if *repeated == REPLIES_UNTIL_LOST {
+                // delayed. A request of an earlier round may have left before it, and one of a
+                // later round has left after all chunks.
+                let counts = beat.round == latest_chunk && *repeated < REPLIES_UNTIL_LOST;
+                *repeated += u8::from(counts);
+                if beat.round > latest_chunk || (counts && *repeated == REPLIES_UNTIL_LOST) {
                     *sent = Some(received).filter(|&sent| sent > 0);
                 }
             } else if received == 0 || *silent {
@@ -211,16 +214,15 @@ impl Progress {
         Some((chunk, unread))
     }
 
-    /// Called at every heartbeat. If the follower has received nothing since the last one, the
-    /// unconfirmed chunks are sent again. If it has received nothing at all, the latest snapshot
-    /// replaces the current one, so that an unreachable follower does not keep an old snapshot in
-    /// memory.
-    pub(in crate::raft) fn resend_chunks(
+    /// Called at every heartbeat. Returns a loss probe if the follower has received nothing since
+    /// the last one. If it has received nothing at all, the latest snapshot replaces the current
+    /// one, so that an unreachable follower does not keep an old snapshot in memory.
+    pub(in crate::raft) fn loss_probe(
         &mut self,
         latest: Option<&Snapshot>,
         length: Option<u64>,
-    ) {
-        if let ProgressState::Snapshot {
+    ) -> Option<Chunk> {
+        let ProgressState::Snapshot {
             snapshot,
             stored,
             acked,
@@ -228,19 +230,24 @@ impl Progress {
             silent,
             ..
         } = &mut self.sending
-        {
-            if *silent
-                && *acked == 0
-                && let Some(latest) = latest
-                && snapshot.last < latest.last
-            {
-                (*snapshot, *stored) = (latest.clone(), length);
-            }
-            if *silent {
-                *sent = Some(*acked).filter(|&acked| acked > 0);
-            }
-            *silent = true;
+        else {
+            return None;
+        };
+        if !std::mem::replace(silent, true) {
+            return None;
         }
+        if *acked == 0
+            && let Some(latest) = latest
+            && snapshot.last < latest.last
+        {
+            (*snapshot, *stored, *sent) = (latest.clone(), length, None);
+        }
+        sent.map(|offset| Chunk {
+            last: snapshot.last,
+            head: None,
+            offset,
+            bytes: Bytes::new(),
+        })
     }
 }
 

@@ -112,7 +112,7 @@ impl Snapshots {
         }
     }
 
-    /// Accepts a chunk from the leader of `term`. `None` if the chunk waits for the disk:
+    /// Accepts a chunk from the leader of `term`. `None` if the reply waits for the disk:
     /// [`chunk_written`](Snapshots::chunk_written) continues then.
     pub(super) fn accept(&mut self, term: Term, chunk: Chunk) -> Option<Reception> {
         // A leader's snapshots only advance, so an earlier one belongs to a late message.
@@ -143,7 +143,11 @@ impl Snapshots {
             return self.record_written(written);
         }
         if length == 0 {
-            return Some(Reception::Partial(incoming.written));
+            // All bytes before this chunk have arrived, and some are being written. A reply now
+            // would report those as lost.
+            let is_early =
+                (incoming.written + 1..=incoming.partial.received).contains(&chunk.offset);
+            return (!is_early).then_some(Reception::Partial(incoming.written));
         }
         let so_far = incoming.partial.clone();
         incoming.partial.received += length;

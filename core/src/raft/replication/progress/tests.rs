@@ -103,34 +103,26 @@ fn state(follower: &Progress) -> (u64, u64, Option<u64>, bool) {
 }
 
 #[test]
-fn unconfirmed_snapshot_chunks_are_sent_again() {
-    let mut follower = asked();
-    follower.begin_snapshot(snapshot(6), None);
-    let latest = snapshot(8);
-    let mut set = |a: u64, s: Option<u64>| {
+fn a_snapshot_without_progress_is_probed_and_not_sent_again() {
+    let sending = |confirmed| {
+        let mut follower = asked();
+        follower.begin_snapshot(snapshot(6), None);
         if let ProgressState::Snapshot { acked, sent, .. } = &mut follower.sending {
-            (*acked, *sent) = (a, s);
+            (*acked, *sent) = (confirmed, Some(9));
         }
-        follower.resend_chunks(Some(&latest), None);
-        state(&follower)
+        assert_eq!(follower.loss_probe(Some(&snapshot(8)), None), None);
+        assert_eq!(state(&follower), (6, confirmed, Some(9), true));
+        follower
     };
     // After the second heartbeat without progress, the latest snapshot replaces the current one.
-    assert_eq!(set(0, Some(9)), (6, 0, Some(9), true));
-    assert_eq!(set(0, Some(9)), (8, 0, None, true));
-    // If a part has arrived, the current snapshot is continued, even if there is a newer one.
-    let newest = snapshot(9);
-    let mut follower = asked();
-    follower.begin_snapshot(snapshot(6), None);
-    if let ProgressState::Snapshot { acked, sent, .. } = &mut follower.sending {
-        (*acked, *sent) = (4, Some(9));
+    let mut follower = sending(0);
+    assert_eq!(follower.loss_probe(Some(&snapshot(8)), None), None);
+    assert_eq!(state(&follower), (8, 0, None, true));
+    // The current one is continued if a part has arrived, or if the other one is not newer.
+    for (confirmed, latest) in [(4, 8), (0, 5)] {
+        let mut follower = sending(confirmed);
+        let probe = follower.loss_probe(Some(&snapshot(latest)), None).unwrap();
+        assert_eq!((probe.offset, probe.bytes.len()), (9, 0));
+        assert_eq!(state(&follower), (6, confirmed, Some(9), true));
     }
-    follower.resend_chunks(Some(&newest), None);
-    follower.resend_chunks(Some(&newest), None);
-    assert_eq!(state(&follower), (6, 4, Some(4), true));
-    // An older snapshot never replaces the current one.
-    let mut follower = asked();
-    follower.begin_snapshot(snapshot(6), None);
-    follower.resend_chunks(Some(&snapshot(5)), None);
-    follower.resend_chunks(Some(&snapshot(5)), None);
-    assert_eq!(state(&follower).0, 6);
 }
