@@ -5,24 +5,30 @@
 //! | `arguments.rs` | the command line |
 //! | `sandbox.rs` | starts this program again in namespaces of its own |
 //! | `host.rs` | one machine of the test: a network namespace with a cable |
+//! | `jobs.rs` | runs several tests at once |
 //! | `wire.rs`, `links.rs` | carries the datagrams between the hosts, or loses and delays them |
 //! | `disk.rs` | the file system of one node, which can be full, slow, stuck or lose power |
+//! | `damage.rs` | flips bits in the files of a running node |
 //! | `plan.rs` | the faults of each round, derived from the seed |
 //! | `cluster.rs` | the processes of the nodes |
 //! | `members.rs` | replaces a member while other faults happen |
 //! | `clients.rs` | the load, and the history of what the clients saw |
 //! | `rounds.rs` | carries out the plan |
+//! | `progress.rs` | demands service while a minority is faulty |
 //! | `recovery.rs` | waits for the cluster to recover |
 //! | `upgrade.rs` | replaces the program of each node, one by one |
 
 mod arguments;
 mod clients;
 mod cluster;
+mod damage;
 mod disk;
 mod host;
+mod jobs;
 mod links;
 mod members;
 mod plan;
+mod progress;
 mod recovery;
 mod rounds;
 mod sandbox;
@@ -41,8 +47,12 @@ use rounds::{Interrupted, Run};
 /// Parses the arguments and runs the test.
 pub fn main() -> ExitCode {
     let args = Args::parse();
+    // A short number, which is easy to type again.
+    let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
+    let seeds = (0..args.jobs).map(|job| seed.wrapping_add(job.into()));
     let result = match args.inside {
-        true => test(&args),
+        true => test(&args, seed),
+        false if args.jobs > 1 => jobs::run(seeds, &args.logs),
         false => sandbox::enter(),
     };
     match result.map_err(|error| (error.is::<Interrupted>(), error)) {
@@ -55,13 +65,11 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn test(args: &Args) -> anyhow::Result<()> {
+fn test(args: &Args, seed: u64) -> anyhow::Result<()> {
     let program = match &args.program {
         Some(program) => program.clone(),
         None => std::env::current_exe()?.with_file_name("biglock"),
     };
-    // A short number, which is easy to type again.
-    let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
     let mut run = Run::new(
         args,
         seed,

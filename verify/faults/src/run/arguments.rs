@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 
 use super::plan::Kind;
 
 /// Runs real nodes on a faulty network, faulty disks and faulty machines, and checks that all
-/// replies to clients are linearizable.
+/// replies to clients are linearizable. In every second round only a minority is faulty, and the
+/// others must serve all clients meanwhile.
 ///
 /// Everything happens in namespaces that end with this program: it changes no interface, mount or
 /// clock of the machine. All choices come from the printed seed. Their exact timing differs from
@@ -15,7 +16,7 @@ use super::plan::Kind;
 ///
 /// The exit status is 1 if a check fails. The logs of the nodes are kept then.
 #[derive(Debug, Parser)]
-#[command(name = "just faults", max_term_width = 100)]
+#[command(name = "just faults", max_term_width = 100, args_override_self = true)]
 pub struct Args {
     /// How long to disturb the cluster, in minutes
     #[arg(long, value_name = "N", default_value_t = 5.0, value_parser = minutes)]
@@ -31,7 +32,19 @@ pub struct Args {
     pub(super) clients: u8,
     /// Only these kinds of faults, with commas between them
     #[arg(long, value_name = "KIND", value_enum, value_delimiter = ',')]
-    pub(super) only: Vec<Kind>,
+    only: Vec<Kind>,
+    /// All kinds of faults but these, with commas between them
+    #[arg(
+        long,
+        value_name = "KIND",
+        value_enum,
+        value_delimiter = ',',
+        conflicts_with = "only"
+    )]
+    except: Vec<Kind>,
+    /// Run this many independent clusters at once, with consecutive seeds: 1 to 64
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=64))]
+    pub(super) jobs: u8,
     /// Record the state of each node after each critical section, and check the records against the
     /// specification of Raft at the end
     #[arg(long)]
@@ -49,6 +62,15 @@ pub struct Args {
     /// Set when this program has started itself in its namespaces
     #[arg(long, hide = true)]
     pub(super) inside: bool,
+}
+
+impl Args {
+    /// The kinds of faults that may happen.
+    pub(super) fn kinds(&self) -> Vec<Kind> {
+        let is_chosen = |kind: &Kind| self.only.is_empty() || self.only.contains(kind);
+        let all = Kind::value_variants().iter().copied().filter(is_chosen);
+        all.filter(|kind| !self.except.contains(kind)).collect()
+    }
 }
 
 fn minutes(text: &str) -> Result<f64, String> {

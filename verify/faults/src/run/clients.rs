@@ -3,7 +3,7 @@
 //! Each round has keys and a history of its own, so a history stays short. An operation that is
 //! still running when its history is checked counts as one with an unknown outcome.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use biglock::kv::{Command, Reply};
-use biglock::{Clock, NodeId};
+use biglock::{Clock, NodeId, Time};
 use biglock_udp::{ClientConfig, ClientError, KvClient, Swapped};
 use biglock_verify::simulator::linearizable::{self, History};
 use bytes::Bytes;
@@ -48,6 +48,14 @@ struct Shared {
     clock: Clock,
     round: Mutex<Arc<Round>>,
     counts: Mutex<Counts>,
+    served: Mutex<Served>,
+}
+
+/// The operations that began after a time and got a reply: the client, and whether it was a read.
+#[derive(Default)]
+struct Served {
+    since: Time,
+    operations: BTreeSet<(u64, bool)>,
 }
 
 /// One round, as the clients see it.
@@ -74,6 +82,7 @@ impl Load {
             clock: Clock::monotonic(),
             round: Mutex::new(round.clone()),
             counts: Mutex::default(),
+            served: Mutex::default(),
         };
         Load {
             shared: Arc::new(shared),
@@ -161,6 +170,22 @@ impl Load {
         self.rounds.iter().try_for_each(|round| round.check())
     }
 
+    /// Only operations that begin from now on count for [`unserved`](Load::unserved).
+    pub fn forget_served(&self) {
+        let (since, operations) = (self.shared.clock.now(), BTreeSet::new());
+        *locked(&self.shared.served) = Served { since, operations };
+    }
+
+    /// The clients that have not completed both a read and a write.
+    pub fn unserved(&self) -> Vec<u64> {
+        let served = locked(&self.shared.served);
+        let has = |client, reads| served.operations.contains(&(client, reads));
+        let clients = 1..=self.threads.len() as u64;
+        clients
+            .filter(|it| !(has(*it, true) && has(*it, false)))
+            .collect()
+    }
+
     /// The numbers of operations so far.
     pub fn counts(&self) -> Counts {
         locked(&self.shared.counts).clone()
@@ -209,7 +234,13 @@ impl Shared {
     ) -> Result<Reply, ClientError> {
         let now = || self.clock.now();
         let id = locked(&round.history).invoke(now(), client, command.clone());
-        let result = execute(kv, command);
+        let (begin, result) = (now(), execute(kv, command));
+        let mut served = locked(&self.served);
+        if result.is_ok() && begin >= served.since {
+            let reads = matches!(command, Command::Get { .. });
+            served.operations.insert((client, reads));
+        }
+        drop(served);
         let mut history = locked(&round.history);
         match &result {
             Ok(reply) => history.complete(now(), id, reply.clone()),

@@ -13,8 +13,9 @@ use anyhow::{Context, bail};
 use biglock::{NodeId, Status};
 use biglock_udp::query_status;
 use fastrand::Rng;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
+use super::damage::Damage;
 use super::disk::{Disk, Disks};
 use super::host::{Host, HostId, LAST_NODE, Namespace};
 use super::links::Links;
@@ -38,6 +39,7 @@ pub struct Cluster {
     founders: u8,
     disks: Disks,
     wire: Wire,
+    hosts: BTreeMap<HostId, Host>,
     logs: PathBuf,
     trace: bool,
     /// Whether each process can have a clock of its own.
@@ -54,6 +56,10 @@ struct Node {
     joined: Option<String>,
     /// Whether its process may end by itself, because its disk is full.
     may_end: bool,
+    /// The current damage of its files, and the files that were damaged since its start. It may end
+    /// by itself if it names one of them.
+    damage: Option<Damage>,
+    damaged: Vec<String>,
     /// Whether it is no longer a member.
     is_retired: bool,
 }
@@ -77,6 +83,7 @@ impl Cluster {
             founders: nodes,
             disks,
             wire: Wire::start(links, seed)?,
+            hosts: BTreeMap::new(),
             logs: logs.into(),
             trace,
             has_clocks,
@@ -92,10 +99,48 @@ impl Cluster {
     }
 
     /// Connects a host that runs no node. Its processes belong into the returned namespace.
-    pub fn connect(&self, id: HostId) -> anyhow::Result<Namespace> {
-        let Host { inside, cable } = Host::new(id)?;
-        self.wire.connect(id, cable);
-        Ok(inside)
+    pub fn connect(&mut self, id: HostId) -> anyhow::Result<Namespace> {
+        let host = Host::new(id)?;
+        self.wire.connect(id, host.cable.try_clone()?);
+        self.hosts.entry(id).or_insert(host).inside.try_clone()
+    }
+
+    /// Switches the machine of a node on or off, as all others see it.
+    pub fn set_power(&self, id: u8, is_on: bool) -> anyhow::Result<()> {
+        let is_retired = |host: &HostId| self.nodes.get(&host.0).is_some_and(|it| it.is_retired);
+        let others = self.hosts.iter();
+        let mut others = others.filter(|(other, _)| other.0 != id && !is_retired(other));
+        others.try_for_each(|(_, host)| host.set_power_of(HostId(id), is_on))
+    }
+
+    /// Flips bits in the files of a node.
+    pub fn damage(&mut self, id: u8, seed: u64) -> anyhow::Result<()> {
+        self.while_stopped(id, |node| {
+            let damage = Damage::inflict(&node.disk.data(), &mut Rng::with_seed(seed))?;
+            node.damaged.extend(damage.names());
+            node.damage = Some(damage);
+            Ok(())
+        })
+    }
+
+    /// Restores the flipped bits.
+    pub fn undo_damage(&mut self, id: u8) -> anyhow::Result<()> {
+        self.while_stopped(id, |node| node.damage.take().map_or(Ok(()), Damage::undo))
+    }
+
+    /// Changes the files of a node while none of its threads runs.
+    fn while_stopped(
+        &mut self,
+        id: u8,
+        change: impl FnOnce(&mut Node) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        self.signal(id, Signal::STOP)?;
+        let node = self.nodes.get_mut(&id).context("no such node")?;
+        if let Some(process) = &node.process {
+            let until = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            waitid(WaitId::Pid(Pid::from_child(process)), until)?;
+        }
+        change(node).and(self.signal(id, Signal::CONT))
     }
 
     fn create(&mut self, id: u8, joined: Option<String>) -> anyhow::Result<()> {
@@ -105,6 +150,8 @@ impl Cluster {
             process: None,
             joined,
             may_end: false,
+            damage: None,
+            damaged: Vec::new(),
             is_retired: false,
         };
         self.nodes.insert(id, node);
@@ -132,6 +179,7 @@ impl Cluster {
         let offset = self.rng.u64(..LONGEST_OFFSET).to_string();
         let node = self.nodes.get_mut(&id).context("no such node")?;
         node.may_end = false;
+        node.damaged.clear();
         let mut command = match self.has_clocks {
             // A process that is started again continues with another clock, as after a reboot.
             true => {
@@ -182,7 +230,7 @@ impl Cluster {
         if let Some(mut process) = node.process.take() {
             process.kill()?;
             // A process that waits for a stuck disk ends after that.
-            node.disk.wait();
+            node.disk.resume();
             process.wait()?;
         }
         Ok(())
@@ -197,7 +245,7 @@ impl Cluster {
             if !status.success() {
                 bail!(
                     "node {id} did not stop properly: {status}{}",
-                    self.last_words(id)
+                    last_words(&self.logs, id)
                 );
             }
         }
@@ -264,7 +312,9 @@ impl Cluster {
             };
             if let Some(status) = process.try_wait()? {
                 node.process = None;
-                if !node.may_end {
+                let words = last_words(&self.logs, *id);
+                let names_damage = node.damaged.iter().any(|name| words.contains(name));
+                if !(node.may_end || (names_damage && status.code() == Some(1))) {
                     ended = Some((*id, status));
                 }
             }
@@ -273,16 +323,9 @@ impl Cluster {
             None => Ok(()),
             Some((id, status)) => bail!(
                 "node {id} ended by itself ({status}){}",
-                self.last_words(id)
+                last_words(&self.logs, id)
             ),
         }
-    }
-
-    fn last_words(&self, id: u8) -> String {
-        let log = fs::read_to_string(log_of(&self.logs, id)).unwrap_or_default();
-        let lines: Vec<&str> = log.lines().collect();
-        let last = &lines[lines.len().saturating_sub(12)..];
-        last.iter().map(|line| format!("\n    {line}")).collect()
     }
 
     /// The status of each running node. `None` if it does not answer.
@@ -309,6 +352,8 @@ impl Drop for Cluster {
         for id in self.running().collect::<Vec<_>>() {
             let _ = self.kill(id);
         }
+        // Open files would prevent the unmounting of their disks.
+        self.nodes.values_mut().for_each(|node| node.damage = None);
     }
 }
 
@@ -327,6 +372,13 @@ pub fn servers(nodes: impl IntoIterator<Item = u8>) -> BTreeMap<NodeId, SocketAd
     nodes
         .map(|id| (NodeId(id.into()), SocketAddr::V4(HostId(id).node())))
         .collect()
+}
+
+fn last_words(logs: &Path, id: u8) -> String {
+    let log = fs::read_to_string(log_of(logs, id)).unwrap_or_default();
+    let lines: Vec<&str> = log.lines().collect();
+    let last = &lines[lines.len().saturating_sub(12)..];
+    last.iter().map(|line| format!("\n    {line}")).collect()
 }
 
 fn log_of(logs: &Path, id: u8) -> PathBuf {

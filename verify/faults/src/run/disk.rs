@@ -9,7 +9,6 @@ use std::io::Write;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
@@ -29,19 +28,17 @@ pub struct Disk {
     mount: PathBuf,
     /// The file with the file system, and how many it had before.
     image: Option<(PathBuf, u32)>,
-    /// The process that stops the disk from time to time, and ends by itself.
+    /// The process that stops the disk from time to time, until its standard input ends.
     staller: Option<Child>,
 }
 
-/// How long a disk is stuck, and how often.
+/// How the writes of a disk are blocked.
 #[derive(Clone, Copy, Debug)]
-pub struct Stall {
-    /// How many times.
-    pub times: u32,
-    /// For how long each time.
-    pub stuck: Duration,
-    /// The time between.
-    pub free: Duration,
+pub enum Stall {
+    /// All the time.
+    Stuck,
+    /// Three quarters of the time.
+    Slow,
 }
 
 impl Disks {
@@ -127,22 +124,21 @@ impl Disk {
         self.mount.join("ballast")
     }
 
-    /// Blocks all writes from time to time. The process that does it always ends with a working
-    /// disk, even if this program is killed.
+    /// Blocks all writes until [`resume`](Disk::resume). The process that does it always ends with
+    /// a working disk, even if this program is killed.
     pub fn stall(&mut self, stall: Stall) -> anyhow::Result<()> {
-        let script = "for turn in $(seq \"$1\"); do \
-                          fsfreeze --freeze \"$0\" && sleep \"$2\"; fsfreeze --unfreeze \"$0\"; \
-                          sleep \"$3\"; \
-                      done";
-        let seconds = |time: Duration| time.as_secs_f64().to_string();
+        let script = match stall {
+            Stall::Stuck => "fsfreeze --freeze \"$0\" && cat; fsfreeze --unfreeze \"$0\"",
+            Stall::Slow => {
+                "while timeout 0.02 cat; [ $? = 124 ]; do \
+                     fsfreeze --freeze \"$0\" && sleep 0.06; fsfreeze --unfreeze \"$0\"; \
+                 done"
+            }
+        };
         let staller = Command::new("sh")
             .args(["-c", script])
             .arg(&self.mount)
-            .args([
-                stall.times.to_string(),
-                seconds(stall.stuck),
-                seconds(stall.free),
-            ])
+            .stdin(Stdio::piped())
             .stderr(Stdio::null())
             .process_group(0)
             .spawn()?;
@@ -150,9 +146,10 @@ impl Disk {
         Ok(())
     }
 
-    /// Waits until the disk is no longer stuck.
-    pub fn wait(&mut self) {
+    /// Ends a stall, and waits until the disk works.
+    pub fn resume(&mut self) {
         if let Some(mut staller) = self.staller.take() {
+            drop(staller.stdin.take());
             let _ = staller.wait();
         }
     }
@@ -179,7 +176,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        self.wait();
+        self.resume();
         // Without this, the disk lasts until the end of the namespace.
         let _ = run(Command::new("umount").arg(&self.mount));
         let _ = fs::remove_dir(&self.mount);

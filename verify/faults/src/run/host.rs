@@ -86,16 +86,32 @@ impl Host {
             id.ip()
         ))?;
         let others = HostId::all().filter(|other| *other != id);
-        let others = others.map(|other| format!("address add {}/24 dev cable\n", other.ip()));
+        // Without a common subnet, each address can be removed on its own.
+        let others = others.map(|other| format!("address add {}/32 dev cable\n", other.ip()));
         cable.configure(&format!(
-            "link set cable up\n{}",
-            others.collect::<String>()
+            "link set cable up\n{}route add {}/32 dev cable\n",
+            others.collect::<String>(),
+            id.ip()
         ))?;
         for holder in [&mut first, &mut second] {
             drop(holder.stdin.take());
             holder.wait()?;
         }
         Ok(Host { inside, cable })
+    }
+
+    /// Lets another machine answer the ARP requests of this one, or not. Without an answer, the
+    /// datagrams for it wait in the kernel of this machine, and then cause an error.
+    pub fn set_power_of(&self, other: HostId, is_on: bool) -> anyhow::Result<()> {
+        let address = format!("address replace {}/32 dev cable\n", other.ip());
+        if is_on {
+            return self.cable.configure(&address);
+        }
+        self.cable
+            .configure(&address.replace("replace", "delete"))?;
+        // As if the entry had expired.
+        let flush = format!("neighbour flush to {} dev eth0\n", other.ip());
+        self.inside.configure(&flush)
     }
 }
 
@@ -117,6 +133,11 @@ impl Namespace {
         ensure!(line == "ready\n", "cannot create a network namespace");
         let file = File::open(format!("/proc/{}/ns/net", holder.id()))?;
         Ok((Namespace(file), holder))
+    }
+
+    /// Another handle to the same namespace.
+    pub fn try_clone(&self) -> anyhow::Result<Namespace> {
+        Ok(Namespace(self.0.try_clone()?))
     }
 
     /// Runs commands of `ip` in this namespace.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use biglock::Time;
 use fastrand::Rng;
 
 use super::host::HostId;
@@ -47,6 +48,27 @@ impl fmt::Display for LinkFaults {
     }
 }
 
+/// The links of one host, if they are slow. Each direction of each link has this rate and delay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Narrow {
+    /// The rate, in Mbit/s.
+    pub megabits: u8,
+    /// The delay in each direction.
+    pub delay_ms: u8,
+}
+
+/// A datagram that would wait longer for a narrow link is lost.
+const QUEUE: Duration = Duration::from_secs(1);
+
+/// The headers of IPv4 and UDP, in bytes.
+const HEADERS: usize = 28;
+
+impl fmt::Display for Narrow {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} Mbit/s, {} ms late", self.megabits, self.delay_ms)
+    }
+}
+
 /// All links between the hosts.
 #[derive(Debug, Default)]
 pub struct Links {
@@ -54,6 +76,10 @@ pub struct Links {
     pub weather: LinkFaults,
     /// For each fault, the links that it cuts, each in one direction.
     cut: BTreeMap<usize, BTreeSet<(HostId, HostId)>>,
+    /// For each fault, the host whose links it slows down.
+    narrow: BTreeMap<usize, (HostId, Narrow)>,
+    /// When each narrow link has sent all that waits.
+    free: BTreeMap<(HostId, HostId), Time>,
 }
 
 impl Links {
@@ -65,9 +91,32 @@ impl Links {
         self.cut.entry(fault).or_default().extend(pairs);
     }
 
-    /// Repairs the links that a fault has cut.
+    /// Slows down the links of a host, until `fault` ends.
+    pub fn narrow(&mut self, fault: usize, host: HostId, narrow: Narrow) {
+        self.narrow.insert(fault, (host, narrow));
+    }
+
+    /// Puts a datagram of this length into the queue of its link. Returns when it leaves the link.
+    /// `None` if the queue is full.
+    pub fn enqueue(&mut self, now: Time, link: (HostId, HostId), length: usize) -> Option<Time> {
+        let ends = <[HostId; 2]>::from(link);
+        let narrow = self.narrow.values().find(|(host, _)| ends.contains(host));
+        let Some((_, narrow)) = narrow.filter(|_| !ends.contains(&HostId::CONTROL)) else {
+            return Some(now);
+        };
+        let free = self.free.entry(link).or_default();
+        if free.since(now) > QUEUE {
+            return None;
+        }
+        let bits = 8 * (length + HEADERS) as u64;
+        *free = now.max(*free) + Duration::from_micros(bits / u64::from(narrow.megabits));
+        Some(*free + Duration::from_millis(narrow.delay_ms.into()))
+    }
+
+    /// Repairs the links that a fault has cut or slowed down.
     pub fn repair(&mut self, fault: usize) {
         self.cut.remove(&fault);
+        self.narrow.remove(&fault);
     }
 
     /// The delay of each copy of a datagram that arrives.
@@ -100,6 +149,22 @@ mod tests {
         assert_eq!(links.copies(HostId::CONTROL, B, &mut rng).len(), 1);
         links.repair(1);
         assert_eq!(links.copies(A, B, &mut rng), [Duration::ZERO]);
+    }
+
+    #[test]
+    fn a_narrow_link_has_a_rate_and_a_queue() {
+        let mut links = Links::default();
+        let (megabits, delay_ms) = (1, 20);
+        links.narrow(1, B, Narrow { megabits, delay_ms });
+        let mut send = |link| links.enqueue(Time::ZERO, link, 1250 - HEADERS);
+        let at = |millis| Some(Time::ZERO + Duration::from_millis(millis));
+        let arrivals: Vec<_> = (0..102).map(|_| send((A, B))).collect();
+        assert_eq!(arrivals[..2], [at(30), at(40)]);
+        assert_eq!(arrivals[100..], [at(1030), None]);
+        assert_eq!(send((B, A)), at(30));
+        assert_eq!(send((HostId::CONTROL, B)), at(0));
+        links.repair(1);
+        assert_eq!(links.enqueue(Time::ZERO, (A, B), 1), at(0));
     }
 
     #[test]

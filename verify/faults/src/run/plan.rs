@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 
-use super::links::LinkFaults;
+use super::links::{LinkFaults, Narrow};
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -15,6 +15,8 @@ pub enum Kind {
     KillAll,
     /// Kill a node, lose what its disk had not synced, and restart it (root only)
     Power,
+    /// Switch a machine off, so that not even ARP is answered, and on again
+    Off,
     /// Stop a process with SIGSTOP, which also makes its clock jump, and continue it
     Pause,
     /// Cut all links of a node
@@ -27,6 +29,10 @@ pub enum Kind {
     Split,
     /// Lose, repeat, delay and reorder datagrams on all links
     Weather,
+    /// Limit the links of a node to 1 to 10 Mbit/s, with a queue of a second and a delay
+    Narrow,
+    /// Flip bits in the log and the snapshot of a running node, from which a follower catches up
+    Damage,
     /// Fill the disk of a node, free it, and restart the node
     Full,
     /// Block all writes of a node for some time (root only)
@@ -41,17 +47,31 @@ pub enum Kind {
     Snapshot,
 }
 
+impl Kind {
+    /// Whether a fault of this kind leaves all nodes but one healthy.
+    fn concerns_one_node(self) -> bool {
+        use Kind::{KillAll, Replace, Snapshot, Split, Transfer, Weather};
+        !matches!(
+            self,
+            KillAll | Split | Weather | Replace | Transfer | Snapshot
+        )
+    }
+}
+
 /// How often each kind occurs.
-const FREQUENCIES: [(Kind, usize); 15] = [
+const FREQUENCIES: [(Kind, usize); 18] = [
     (Kind::Kill, 3),
     (Kind::KillAll, 1),
     (Kind::Power, 2),
+    (Kind::Off, 2),
     (Kind::Pause, 3),
     (Kind::Isolate, 2),
     (Kind::Deaf, 2),
     (Kind::Mute, 2),
     (Kind::Split, 3),
     (Kind::Weather, 4),
+    (Kind::Narrow, 3),
+    (Kind::Damage, 2),
     (Kind::Full, 1),
     (Kind::Stuck, 2),
     (Kind::Slow, 1),
@@ -98,13 +118,11 @@ impl Fault {
 /// The faults of one round, of which several can happen at the same time.
 pub fn round(seed: u64, number: u64, only: &[Kind]) -> Vec<Fault> {
     let mut rng = Rng::with_seed(seed.wrapping_mul(1_000_003).wrapping_add(number));
-    let allowed = FREQUENCIES
-        .iter()
-        .filter(|(kind, _)| only.is_empty() || only.contains(kind));
+    let allowed = FREQUENCIES.iter().filter(|(kind, _)| only.contains(kind));
     let kinds: Vec<Kind> = allowed
         .flat_map(|(kind, times)| std::iter::repeat_n(*kind, *times))
         .collect();
-    let faults = rng.usize(1..=4);
+    let faults = rng.usize(1..=4) * usize::from(!kinds.is_empty());
     let mut next = || {
         let from = rng.u64(..3000);
         let lasts = rng.u64(200..4000);
@@ -122,6 +140,24 @@ pub fn round(seed: u64, number: u64, only: &[Kind]) -> Vec<Fault> {
     (0..faults).map(|_| next()).collect()
 }
 
+/// The faults of a round in which a majority of these nodes stays healthy. Empty if `only` has no
+/// kind for that.
+pub fn minority_round(seed: u64, number: u64, only: &[Kind], nodes: usize) -> Vec<Fault> {
+    let kinds = only.iter().copied().filter(|kind| kind.concerns_one_node());
+    let mut faults = round(seed, number, &kinds.collect::<Vec<Kind>>());
+    faults.truncate(nodes.saturating_sub(1) / 2);
+    faults
+}
+
+/// The links of a node during a fault of the kind [`Kind::Narrow`].
+pub fn narrow(seed: u64) -> Narrow {
+    let mut rng = Rng::with_seed(seed);
+    Narrow {
+        megabits: [1, 1, 2, 10][rng.usize(..4)],
+        delay_ms: [0, 5, 20, 100][rng.usize(..4)],
+    }
+}
+
 /// The condition of the links during a fault of the kind [`Kind::Weather`].
 pub fn weather(seed: u64) -> LinkFaults {
     let mut rng = Rng::with_seed(seed);
@@ -134,18 +170,35 @@ pub fn weather(seed: u64) -> LinkFaults {
 
 #[cfg(test)]
 mod tests {
+    use clap::ValueEnum;
+
     use super::*;
 
     #[test]
     fn the_seed_determines_the_faults() {
-        let rounds = |seed| -> Vec<_> { (1..200).map(|n| round(seed, n, &[])).collect() };
+        let all = Kind::value_variants();
+        let rounds = |seed| -> Vec<_> { (1..200).map(|n| round(seed, n, all)).collect() };
         assert_eq!(rounds(7), rounds(7));
         assert_ne!(rounds(7), rounds(8));
         let all = rounds(7).concat();
-        for (kind, _) in FREQUENCIES {
-            assert!(all.iter().any(|fault| fault.kind == kind), "{kind:?}");
+        for kind in Kind::value_variants() {
+            assert!(all.iter().any(|fault| fault.kind == *kind), "{kind:?}");
         }
         assert!(all.iter().all(|fault| fault.from < fault.to));
+    }
+
+    #[test]
+    fn a_minority_round_leaves_a_majority_healthy() {
+        for (nodes, most) in [(3, 1), (4, 1), (5, 2), (7, 3)] {
+            let round = |number| minority_round(7, number, Kind::value_variants(), nodes);
+            assert_eq!((1..50).map(|n| round(n).len()).max(), Some(most));
+            assert!(
+                (1..50)
+                    .flat_map(round)
+                    .all(|it| it.kind.concerns_one_node())
+            );
+        }
+        assert_eq!(minority_round(7, 1, &[Kind::Split], 5), []);
     }
 
     #[test]

@@ -23,6 +23,7 @@ use tempfile::TempDir;
 use super::arguments::Args;
 use super::clients::Load;
 use super::cluster::{CLUSTER, Cluster, leader, servers};
+use super::damage::UNTIL_FORGOTTEN;
 use super::disk::{Disks, Stall};
 use super::host::HostId;
 use super::links::{LinkFaults, Links};
@@ -43,7 +44,7 @@ impl std::error::Error for Interrupted {}
 
 /// The whole test. The order of the fields is that in which they end.
 pub struct Run {
-    load: Load,
+    pub(super) load: Load,
     /// The nodes.
     pub cluster: Cluster,
     /// The program that replaces that of the nodes, in a test of an upgrade.
@@ -99,7 +100,7 @@ impl Run {
         };
         let has_images = disks.no_images.is_none();
         let disks = (disks, logs.as_path());
-        let cluster = Cluster::new(first, args.nodes, links.clone(), disks, args.trace, seed)?;
+        let mut cluster = Cluster::new(first, args.nodes, links.clone(), disks, args.trace, seed)?;
         if !cluster.has_clocks {
             println!("All nodes share one clock: `unshare` or the kernel has no time namespaces.");
         }
@@ -119,7 +120,7 @@ impl Run {
             replacement: None,
             errands: Vec::new(),
             seed,
-            only: args.only.clone(),
+            only: args.kinds(),
             clock: Clock::monotonic(),
             signals,
             logs,
@@ -153,7 +154,12 @@ impl Run {
             if self.clock.now() >= end {
                 break;
             }
-            self.round(number, &self.only.clone())?;
+            let nodes = self.cluster.running().count();
+            let minority = plan::minority_round(self.seed, number, &self.only, nodes);
+            match number % 2 == 0 && !minority.is_empty() {
+                true => self.carry_out(minority, Run::disturb_minority)?,
+                false => self.round(number, &self.only.clone())?,
+            }
         }
         Ok(())
     }
@@ -161,12 +167,19 @@ impl Run {
     /// Disturbs the cluster for some seconds, with these kinds of faults, and waits until it has
     /// recovered.
     pub fn round(&mut self, number: u64, kinds: &[Kind]) -> anyhow::Result<()> {
+        self.carry_out(plan::round(self.seed, number, kinds), Run::disturb)
+    }
+
+    fn carry_out(
+        &mut self,
+        mut faults: Vec<Fault>,
+        disturb: fn(&mut Run, &[Fault]) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
         self.next_round();
-        let mut faults = plan::round(self.seed, number, kinds);
         if !self.has_images {
             faults.iter_mut().for_each(Fault::spare_the_disk);
         }
-        self.disturb(&faults)?;
+        disturb(self, &faults)?;
         self.recover()?;
         self.load.check_previous()
     }
@@ -195,14 +208,39 @@ impl Run {
             self.wait((start + time).since(self.clock.now()))?;
             self.cluster.check_processes()?;
             match begins {
-                true => self.begin(first + at, &faults[at])?,
+                true => drop(self.begin(first + at, &faults[at])?),
                 false => self.end_fault(first + at, &faults[at])?,
             }
         }
         Ok(())
     }
 
-    fn begin(&mut self, number: usize, fault: &Fault) -> anyhow::Result<()> {
+    /// Begins all faults, and ends them only after the other nodes have shown progress.
+    fn disturb_minority(&mut self, faults: &[Fault]) -> anyhow::Result<()> {
+        let numbered: Vec<(&Fault, usize)> = faults.iter().zip(self.faults..).collect();
+        self.faults += faults.len();
+        self.tell(format_args!(
+            "these faults last until the others have served"
+        ));
+        let mut healthy: BTreeSet<u8> = self.cluster.running().collect();
+        for (fault, number) in &numbered {
+            if let Some(victim) = self.begin(*number, fault)? {
+                healthy.remove(&victim);
+            }
+        }
+        // A node may need any time to catch up from a leader whose links are narrow.
+        if faults.iter().any(|fault| fault.kind == Kind::Narrow) {
+            healthy.clear();
+        }
+        let lasts = faults.iter().map(|fault| fault.to - fault.from).max();
+        self.wait(lasts.unwrap_or_default())?;
+        self.demand_progress(&healthy)?;
+        let mut numbered = numbered.into_iter();
+        numbered.try_for_each(|(fault, number)| self.end_fault(number, fault))
+    }
+
+    /// Begins a fault. Returns its victim, unless there is none without another fault.
+    fn begin(&mut self, number: usize, fault: &Fault) -> anyhow::Result<Option<u8>> {
         let disturbed: BTreeSet<u8> = self.disturbed.values().flatten().copied().collect();
         let free: Vec<u8> = self
             .cluster
@@ -210,7 +248,7 @@ impl Run {
             .filter(|id| !disturbed.contains(id))
             .collect();
         let Some(victim) = self.victim(fault.victim, &free) else {
-            return Ok(());
+            return Ok(None);
         };
         let lasts = fault.to - fault.from;
         let mut concerned = vec![victim];
@@ -228,6 +266,21 @@ impl Run {
             Kind::Power => {
                 self.cluster.kill(victim)?;
                 self.cluster.disk(victim, false)?.lose_power()?;
+            }
+            Kind::Off => {
+                self.cluster.set_power(victim, false)?;
+                self.cluster.kill(victim)?;
+                self.cluster.disk(victim, false)?.lose_power()?;
+            }
+            Kind::Narrow => {
+                let narrow = plan::narrow(fault.seed);
+                self.links().narrow(number, HostId(victim), narrow);
+                details += &format!(", {narrow}");
+                concerned = Vec::new();
+            }
+            Kind::Damage => {
+                let reader = free.iter().copied().find(|id| *id != victim);
+                self.damage(victim, reader, fault.seed)?;
             }
             Kind::Pause => self.cluster.signal(victim, Signal::STOP)?,
             Kind::Isolate | Kind::Deaf | Kind::Mute => {
@@ -265,17 +318,8 @@ impl Run {
                 .cluster
                 .disk(victim, true)?
                 .fill(fault.seed % 100_000)?,
-            Kind::Stuck => self.cluster.disk(victim, false)?.stall(Stall {
-                times: 1,
-                stuck: lasts,
-                free: Duration::ZERO,
-            })?,
-            Kind::Slow => {
-                let (stuck, free) = (Duration::from_millis(60), Duration::from_millis(20));
-                let times = (lasts.as_millis() / 80) as u32;
-                let stall = Stall { times, stuck, free };
-                self.cluster.disk(victim, false)?.stall(stall)?;
-            }
+            Kind::Stuck => self.cluster.disk(victim, false)?.stall(Stall::Stuck)?,
+            Kind::Slow => self.cluster.disk(victim, false)?.stall(Stall::Slow)?,
             Kind::Replace => {
                 concerned = Vec::new();
                 if self.replacement.is_none() {
@@ -303,7 +347,26 @@ impl Run {
             "{kind} for {:.1} s: {details}",
             lasts.as_secs_f64()
         ));
-        Ok(())
+        Ok(Some(victim))
+    }
+
+    /// Damages the files of `victim`. If the other faults permit, it leads then, and `reader` needs
+    /// its snapshot.
+    fn damage(&mut self, victim: u8, reader: Option<u8>, seed: u64) -> anyhow::Result<()> {
+        reader.map_or(Ok(()), |id| self.cluster.kill(id))?;
+        self.wait(UNTIL_FORGOTTEN)?;
+        let mut kv = self.client(Duration::from_secs(2))?;
+        let _ = kv.client().snapshot(victim.into());
+        // After a restart, only the snapshot has the earlier entries.
+        self.cluster.kill(victim)?;
+        self.cluster.start(victim)?;
+        // A node that does not answer yet may still be reading its folder.
+        let has_started = kv.client().snapshot(victim.into()).is_ok();
+        let _ = kv.client().transfer_leadership(victim.into());
+        if has_started {
+            self.cluster.damage(victim, seed)?;
+        }
+        reader.map_or(Ok(()), |id| self.cluster.start(id))
     }
 
     fn end_fault(&mut self, number: usize, fault: &Fault) -> anyhow::Result<()> {
@@ -317,9 +380,14 @@ impl Run {
         for id in nodes {
             match fault.kind {
                 Kind::Kill | Kind::KillAll | Kind::Power => self.cluster.start(id)?,
+                Kind::Off => {
+                    self.cluster.set_power(id, true)?;
+                    self.cluster.start(id)?;
+                }
+                Kind::Damage => self.cluster.undo_damage(id)?,
                 Kind::Pause => self.cluster.signal(id, Signal::CONT)?,
                 Kind::Full => self.cluster.disk(id, true)?.free()?,
-                Kind::Stuck | Kind::Slow => self.cluster.disk(id, false)?.wait(),
+                Kind::Stuck | Kind::Slow => self.cluster.disk(id, false)?.resume(),
                 _ => {}
             }
         }

@@ -7,6 +7,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
+use std::io::ErrorKind;
 use std::net::{SocketAddr, SocketAddrV4, UdpSocket};
 use std::os::fd::AsFd;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -141,6 +142,10 @@ impl Carrier {
         }
         let cable = self.cables.get(&host).context("no such host")?;
         let socket = cable.visit(|| UdpSocket::bind(remote))?;
+        // The remote machine is switched off.
+        if matches!(&socket, Err(error) if error.kind() == ErrorKind::AddrNotAvailable) {
+            return Ok(());
+        }
         let socket = socket.with_context(|| format!("cannot stand for {remote} at {host:?}"))?;
         socket.set_nonblocking(true)?;
         let used = self.clock.now();
@@ -177,14 +182,18 @@ impl Carrier {
             while let Ok((length, from)) = port.socket.recv_from(&mut self.buffer) {
                 let SocketAddr::V4(from) = from else { continue };
                 port.used = now;
-                let links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
-                let copies = links.copies(HostId::of(from), HostId::of(*to), &mut self.rng);
+                let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
+                let link = (HostId::of(from), HostId::of(*to));
+                let Some(leaves) = links.enqueue(now, link, length) else {
+                    continue;
+                };
+                let copies = links.copies(link.0, link.1, &mut self.rng);
                 drop(links);
                 let content: Arc<[u8]> = self.buffer[..length].into();
                 for delay in copies {
                     self.datagrams += 1;
                     self.on_the_way.push(Reverse(Datagram {
-                        arrives: now + delay,
+                        arrives: leaves + delay,
                         number: self.datagrams,
                         from,
                         to: *to,

@@ -1,0 +1,119 @@
+//! Flips bits in the log and the snapshot of a running node, and makes the node read them.
+//!
+//! The bits return when the fault ends. Otherwise, damage that no node has read would add up until
+//! a majority cannot start.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::Context;
+use fastrand::Rng;
+
+/// The distance between two flipped bits, in bytes. A read of a message meets one of them.
+const DISTANCE: usize = 50_000;
+
+/// The number of bytes, up to a flipped one, that show whether the node has overwritten it.
+const CONTEXT: usize = 32;
+
+/// After this time, a leader keeps no entries for a follower that does not reply.
+pub const UNTIL_FORGOTTEN: Duration = Duration::from_millis(1200);
+
+/// The damaged files of one node.
+pub struct Damage(Vec<Damaged>);
+
+struct Damaged {
+    name: String,
+    /// It stays the same file when the node renames it.
+    file: File,
+    flips: Vec<Flip>,
+}
+
+/// The bytes that begin at `offset`. The last one has a flipped bit.
+struct Flip {
+    offset: u64,
+    bytes: [u8; CONTEXT],
+    bit: u8,
+}
+
+impl Damage {
+    /// Damages the log and the snapshots in a data folder. No process may write meanwhile.
+    pub fn inflict(folder: &Path, rng: &mut Rng) -> anyhow::Result<Damage> {
+        let mut files = Vec::new();
+        for entry in fs::read_dir(folder)? {
+            let name = entry?.file_name().display().to_string();
+            let is_data = name.starts_with("log-") || name.starts_with("snapshot-");
+            if is_data && name.ends_with(".biglock") {
+                let damaged = Damaged::new(folder, name.clone(), rng);
+                files.push(damaged.with_context(|| format!("cannot damage {name}"))?);
+            }
+        }
+        Ok(Damage(files))
+    }
+
+    /// The names of the files.
+    pub fn names(&self) -> Vec<String> {
+        self.0.iter().map(|file| file.name.clone()).collect()
+    }
+
+    /// Restores the bits that the node has not overwritten. No process may write meanwhile.
+    pub fn undo(self) -> anyhow::Result<()> {
+        for Damaged { file, flips, .. } in self.0 {
+            for flip in flips {
+                let mut bytes = [0; CONTEXT];
+                if file.read_exact_at(&mut bytes, flip.offset).is_ok() && bytes == flip.bytes {
+                    bytes[CONTEXT - 1] ^= flip.bit;
+                    file.write_all_at(&bytes, flip.offset)?;
+                }
+            }
+            file.sync_data()?;
+        }
+        Ok(())
+    }
+}
+
+impl Damaged {
+    fn new(folder: &Path, name: String, rng: &mut Rng) -> anyhow::Result<Damaged> {
+        let path = folder.join(&name);
+        let file = File::options().read(true).write(true).open(path)?;
+        let end = file.metadata()?.len().saturating_sub(CONTEXT as u64);
+        let first = rng.u64(..=end.min(DISTANCE as u64));
+        let mut flips = Vec::new();
+        for offset in (first..end).step_by(DISTANCE) {
+            let (mut bytes, bit) = ([0; CONTEXT], 1 << rng.u8(..8));
+            file.read_exact_at(&mut bytes, offset)?;
+            // Zeros are unused room, and a later record could look like the damage.
+            if bytes != [0; CONTEXT] {
+                bytes[CONTEXT - 1] ^= bit;
+                file.write_all_at(&bytes, offset)?;
+                flips.push(Flip { offset, bytes, bit });
+            }
+        }
+        Ok(Damaged { name, file, flips })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damage_is_undone_except_where_the_node_has_written() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name| folder.path().join(name);
+        let names = ["log-1.biglock", "snapshot-5-1.biglock", "identity.biglock"];
+        let content = vec![7; 4 * DISTANCE];
+        for name in names {
+            fs::write(path(name), &content).unwrap();
+        }
+        let damage = Damage::inflict(folder.path(), &mut Rng::with_seed(1)).unwrap();
+        let is_intact = |name| fs::read(path(name)).unwrap() == content;
+        assert_eq!(names.map(is_intact), [false, false, true]);
+        let other = vec![9; 2 * DISTANCE];
+        fs::write(path(names[0]), &other).unwrap();
+        damage.undo().unwrap();
+        assert!(is_intact(names[1]));
+        assert!(fs::read(path(names[0])).unwrap() == other);
+    }
+}

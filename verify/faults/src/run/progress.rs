@@ -1,0 +1,66 @@
+//! Demands that a healthy majority serves the clients while the other nodes are faulty.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::bail;
+
+use super::rounds::Run;
+
+/// How long it may take until each client has completed a read and a write, and until the healthy
+/// nodes have caught up. A client may first wait for a faulty node until its timeout.
+const LIMIT: Duration = Duration::from_secs(15);
+
+/// How often the clients must do that in sequence.
+const TIMES: usize = 3;
+
+const POLL: Duration = Duration::from_millis(50);
+
+impl Run {
+    /// Waits until all clients are served, and until these nodes have applied what is committed
+    /// now. The current faults continue meanwhile.
+    ///
+    /// # Errors
+    /// If this takes too long.
+    pub(super) fn demand_progress(&mut self, healthy: &BTreeSet<u8>) -> anyhow::Result<()> {
+        let mut longest = Duration::ZERO;
+        for _ in 0..TIMES {
+            self.load.forget_served();
+            longest = longest.max(self.wait_for(|run| {
+                let waiting = run.load.unserved();
+                (!waiting.is_empty()).then(|| format!("the clients {waiting:?} are not served"))
+            })?);
+        }
+        let statuses = self.cluster.statuses().into_values().flatten();
+        let goal = statuses.map(|it| it.commit_index).max().unwrap_or_default();
+        self.wait_for(|run| {
+            let statuses = run.cluster.statuses();
+            healthy.iter().find_map(|id| match statuses.get(id)? {
+                Some(status) if status.applied_index >= goal => None,
+                Some(status) => Some(format!("node {id} lacks entry {goal}: {status}")),
+                None => Some(format!("node {id} does not answer")),
+            })
+        })?;
+        let longest = longest.as_secs_f64();
+        self.tell(format_args!(
+            "meanwhile, each client read and wrote within {longest:.1} s"
+        ));
+        Ok(())
+    }
+
+    /// Waits until nothing is `missing`. Returns how long that took.
+    fn wait_for(&mut self, missing: impl Fn(&Run) -> Option<String>) -> anyhow::Result<Duration> {
+        let begin = self.clock.now();
+        loop {
+            self.cluster.check_processes()?;
+            let (why, time) = (missing(self), self.clock.now().since(begin));
+            match why {
+                None => return Ok(time),
+                Some(why) if time > LIMIT => {
+                    bail!("no progress for {LIMIT:?}, although a majority is healthy: {why}")
+                }
+                Some(_) => self.wait(POLL)?,
+            }
+        }
+    }
+}
