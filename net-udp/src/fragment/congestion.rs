@@ -198,7 +198,7 @@ impl Path {
     pub(super) fn adapt_to_loss(&mut self, round: &Round, fragment: usize) {
         let limit = match round.lost >= 4 && round.lost * 5 > round.arrived + round.lost {
             true => self.bytes().min(round.arrived * fragment) / 8 * 7,
-            false => self.limit + self.limit / 8,
+            false => self.limit + self.limit / 16,
         };
         self.limit = limit.clamp(MIN_LIMIT, self.max_limit);
     }
