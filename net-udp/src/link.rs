@@ -18,7 +18,7 @@ use crate::codec::{Frame, MAX_DATAGRAM, Part, size_of};
 use crate::compat::log_targets::TRANSPORT as LOG;
 use crate::fragment::{LOOPBACK_DATAGRAM, Source};
 use crate::locked_state::TransportState;
-use crate::locked_state::long_messages::{Packets, is_bulk};
+use crate::locked_state::long_messages::Packets;
 use crate::socket::{Datagrams, with_buffer};
 use counters::LiveCounters;
 use system::System;
@@ -106,9 +106,9 @@ impl Link {
         let route = self.enter(outside, "find a node", |state| {
             let (address, stranger) = (state.addresses.find(to)?, state.addresses.stranger(to));
             let is_old = state.old_nodes.contains(state.now(), to);
-            Some((address, stranger, is_old, state.long.is_busy(to)))
+            Some((address, stranger, is_old, state.long.backlog(to, mine())))
         });
-        let Some((address, stranger, is_old, mut is_busy)) = route else {
+        let Some((address, stranger, is_old, mut backlog)) = route else {
             mine().for_each(|message| self.not_sent(message, &"no known address of the receiver"));
             return;
         };
@@ -127,7 +127,7 @@ impl Link {
                 self.send_whole(outside, message, stranger);
             }
             // Entries must not overtake the ones before them.
-            let follows = is_busy && is_bulk(message);
+            let follows = backlog.holds_back(message);
             if !follows && frame.push(message).is_ok() {
                 continue;
             }
@@ -139,7 +139,7 @@ impl Link {
                 self.send_whole(outside, message, address);
                 continue;
             }
-            is_busy = true;
+            backlog.add(message);
             let message = message.clone();
             self.enter(outside, "queue a long message", |state| {
                 let now = state.now();

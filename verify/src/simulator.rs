@@ -57,7 +57,7 @@ use fastrand::Rng;
 
 pub use client::{ClientId, Commands, Plan};
 pub use disk::{Disk, DiskFaults};
-pub use network::{LinkFaults, Network, Traffic};
+pub use network::{LinkFaults, NarrowLink, Network, Traffic};
 
 #[doc(hidden)]
 pub use crate::compat::simulator_names::*;

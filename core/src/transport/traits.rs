@@ -85,6 +85,10 @@ pub trait Transport: Send + Sync {
     /// [`max_payload`](Transport::max_payload). The nodes of earlier releases cannot receive such
     /// messages, so these limits apply once all members [know](crate::raft::StateVersion) them.
     /// Such a transport must send a long message again until it has arrived. `None` by default.
+    ///
+    /// The leader sends data again only if the reply to a later message shows that it is missing.
+    /// So keep the order of the messages to a node, or drop those that would overtake. Only the
+    /// first AppendEntries without entries of each round, the heartbeat, should overtake.
     fn long_messages(&self) -> Option<LongMessages> {
         None
     }

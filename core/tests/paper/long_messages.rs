@@ -163,6 +163,31 @@ fn heartbeats_do_not_repeat_a_long_message_that_is_on_its_way() {
     assert_eq!(cluster.log(2), cluster.log(1));
 }
 
+/// A transport may drop a loss probe while it has the entries, so the heartbeat is another message.
+/// The same holds for a short entry that waits behind the long one.
+#[test]
+fn a_heartbeat_precedes_each_loss_probe() {
+    let mut cluster = upgraded();
+    cluster.deliver_all();
+    let before = cluster.end(1);
+    propose(&mut cluster, 100_000).unwrap();
+    propose(&mut cluster, 10).unwrap();
+    cluster.deliver(1, 2);
+    cluster.lose(|message| message.to.0 == 2);
+    cluster.deliver_all();
+    for _ in 0..11 {
+        cluster.lose(|message| message.to.0 == 2);
+        cluster.deliver_all();
+        cluster.heartbeat(1);
+    }
+    let compared = |message: &biglock::Message| match &message.body {
+        Body::AppendEntries { prev, .. } => Some(prev.index - before),
+        _ => None,
+    };
+    let compared: Vec<u64> = cluster.between(1, 2).iter().filter_map(compared).collect();
+    assert_eq!(compared, [1, 2]);
+}
+
 /// Heartbeats do not show for a while that a long message was lost. The next entry does, so it does
 /// not wait for the reply.
 #[test]

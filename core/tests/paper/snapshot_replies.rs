@@ -10,6 +10,8 @@ use crate::common::Cluster;
 struct Sending {
     cluster: Cluster,
     last: Position,
+    /// The round that the replies name.
+    beat: HeartbeatRound,
 }
 
 const HEAD: u64 = 256;
@@ -26,8 +28,22 @@ fn sending() -> Sending {
     cluster.heartbeat(1);
     let sent: Vec<_> = cluster.between(1, 3).iter().filter_map(piece).collect();
     assert_eq!(sent, [(0, true), (HEAD, false), (HEAD + 400, false)]);
+    let beat = latest_beat(&cluster);
     cluster.wire.clear();
-    Sending { cluster, last }
+    Sending {
+        cluster,
+        last,
+        beat,
+    }
+}
+
+/// The round of the latest chunk or loss probe.
+fn latest_beat(cluster: &Cluster) -> HeartbeatRound {
+    let beat = |message: &Message| match message.body {
+        Body::InstallSnapshot { beat, .. } => Some(beat),
+        _ => None,
+    };
+    cluster.said.iter().rev().find_map(beat).unwrap()
 }
 
 /// The offset of each chunk, and whether it includes the metadata.
@@ -41,8 +57,7 @@ fn piece(message: &Message) -> Option<(u64, bool)> {
 impl Sending {
     /// Server 3 confirms `received` bytes. Returns the chunks that are sent in response.
     fn has(&mut self, received: u64) -> Vec<(u64, bool)> {
-        let last = self.last;
-        let beat = HeartbeatRound::default();
+        let (last, beat) = (self.last, self.beat);
         let body = Body::SnapshotReply {
             last,
             received,
@@ -60,20 +75,50 @@ impl Sending {
             _ => None,
         };
         let pieces = self.cluster.between(1, 3);
+        let is_heartbeat = |m: &Message| matches!(m.body, Body::AppendEntries { .. });
+        assert!(pieces.iter().any(is_heartbeat));
         let pieces = pieces.iter().filter_map(piece).collect();
         self.cluster.wire.clear();
         pieces
     }
 }
 
-/// A follower that receives a snapshot gets a message with every heartbeat: a chunk, or an empty
-/// one if none is due.
+/// A slow link may still carry the chunks, so no time shows that they are lost. The reply to a loss
+/// probe does, unless chunks have left after that probe.
 #[test]
-fn a_heartbeat_carries_a_chunk_or_is_empty() {
+fn chunks_are_sent_again_only_if_a_loss_probe_shows_a_gap() {
     let mut sending = sending();
     assert_eq!(sending.has(HEAD), []);
-    assert_eq!(sending.heartbeat(), [(HEAD, 0)], "the next is under way");
-    assert_eq!(sending.heartbeat(), [(HEAD, 400)], "it was silent since");
+    assert_eq!(sending.heartbeat(), [], "the next is under way");
+    for _ in 0..20 {
+        assert_eq!(sending.heartbeat(), [(HEAD + 800, 0)]);
+    }
+    sending.beat = latest_beat(&sending.cluster);
+    assert_eq!(sending.has(HEAD), [(HEAD, false)]);
+    for _ in 0..19 {
+        assert_eq!(sending.has(HEAD), [], "the reply to another probe");
+    }
+}
+
+/// A follower confirms only what it has written. A reply to a probe would report the rest as lost.
+#[test]
+fn a_slow_disk_of_the_follower_causes_no_repetition() {
+    let Sending { mut cluster, .. } = sending();
+    cluster.with_raft(3, |raft, _| raft.store_snapshots(0, None));
+    let chunks = |cluster: &Cluster| {
+        let has_data = |m: &&Message| match &m.body {
+            Body::InstallSnapshot { chunk, .. } => !chunk.bytes.is_empty(),
+            _ => false,
+        };
+        cluster.said.iter().filter(has_data).cloned().collect()
+    };
+    let first: Vec<Message> = chunks(&cluster);
+    cluster.wire.clone_from(&first);
+    for _ in 0..20 {
+        cluster.deliver_all();
+        cluster.heartbeat(1);
+    }
+    assert_eq!(chunks(&cluster), first);
 }
 
 #[test]

@@ -24,6 +24,9 @@ pub(super) struct LongRequests {
     cluster: u64,
     senders: SenderFactory,
     to: Option<(SocketAddr, FragmentSender)>,
+    /// When the request began to leave, and when a copy of it may leave.
+    begun: Time,
+    next_copy: Time,
     reassembler: Reassembler,
     /// Whether the node that gets the request has answered a greeting with its status.
     old: bool,
@@ -54,6 +57,8 @@ impl LongRequests {
                 random,
             },
             to: None,
+            begun: Time::ZERO,
+            next_copy: Time::ZERO,
             old: false,
             receive_buffer: socket.plain.receive_buffer(),
             buffer: Vec::new(),
@@ -66,6 +71,15 @@ impl LongRequests {
         self.to.take_if(|(address, _)| *address != to);
         let (_, sender) = self.to.get_or_insert_with(|| (to, self.senders.to(to)));
         sender.begin(now, content);
+        self.begun = now.max(self.next_copy);
+    }
+
+    /// Ends the previous request. A copy of it that arrived later would be replicated again.
+    pub(super) fn cancel(&mut self) {
+        self.next_copy = Time::ZERO;
+        if let Some((_, sender)) = &mut self.to {
+            sender.cancel();
+        }
     }
 
     /// Whether the node is of release 0.1.0, which does not know transfers.
@@ -80,6 +94,9 @@ impl LongRequests {
     /// Sends the fragments that are due. Returns when to call this again.
     pub(super) fn send(&mut self, now: Time, socket: &mut ClientSocket) -> Option<Time> {
         let (to, sender) = self.to.as_mut()?;
+        if now < self.next_copy {
+            return Some(self.next_copy);
+        }
         while let Some(packet) = sender.poll(now) {
             send_part(socket, self.cluster, &packet.part(), (NO_NODE, *to));
         }
@@ -113,6 +130,9 @@ impl LongRequests {
                 }
             }
             self.buffer = buffer;
+        }
+        if matches!(got, Arrived::Reply(..)) {
+            self.next_copy = Time::ZERO;
         }
         let send = |to, ack: &Part<'_>| send_part(socket, self.cluster, ack, to);
         self.reassembler.send_acks(send);
@@ -152,7 +172,10 @@ impl LongRequests {
                 },
             },
             (reply, Some((address, sender))) if *address == from => {
-                sender.on_reply(now, &reply);
+                if sender.on_reply(now, &reply) {
+                    // The node sends it to the others, whose links may be as slow as this one.
+                    self.next_copy = now + 2 * now.since(self.begun);
+                }
                 Arrived::Part
             }
             _ => Arrived::Nothing,
@@ -173,6 +196,38 @@ fn send_part(socket: &mut ClientSocket, cluster: u64, part: &Part<'_>, (id, to):
 mod tests {
     use super::*;
     use crate::codec::{Fragment, MAX_LONG, Outcome, reply_content};
+
+    /// The upload takes a second, so no copy follows for two more. A cancelled one never does.
+    #[test]
+    fn a_copy_waits_for_the_replication_of_a_slow_request() {
+        let bind = || ClientSocket::bind("127.0.0.1:0".parse().unwrap(), None).unwrap();
+        let (mut socket, node) = (bind(), bind());
+        let address = node.plain.udp.local_addr().unwrap();
+        let at = |seconds| Time::ZERO + std::time::Duration::from_secs(seconds);
+        let mut long = LongRequests::new(1, SAFE_DATAGRAM, &socket, 1);
+        let mut reassembler = Reassembler::new(0, 0);
+        let (mut buffer, mut reply) = (vec![0; MAX_DATAGRAM], vec![0; MAX_DATAGRAM]);
+        long.begin(at(1), address, vec![7; 2000].into());
+        while long.send(at(2), &mut socket).is_some_and(|due| due < at(4)) {
+            let (length, from, _) = node.plain.receive(&mut buffer, false).unwrap();
+            let mut answer = |part: &Part<'_>| {
+                let datagram = part.encode(&mut reply, 1, NodeId(1), NO_NODE).unwrap();
+                long.receive(at(2), &mut socket, datagram, address);
+            };
+            match codec::decode_part(&buffer[..length], 1).unwrap().unwrap().2 {
+                Part::Greeting { number, length } => {
+                    answer(&Part::greeting_reply(number, length, 1 << 20));
+                }
+                Part::Piece(it) => drop(reassembler.add(at(2), (NO_NODE, from), &it)),
+                other => panic!("{other:?}"),
+            }
+            reassembler.send_acks(|_, ack| answer(ack));
+        }
+        long.begin(at(3), address, vec![7; 2000].into());
+        assert_eq!(long.send(at(3), &mut socket), Some(at(4)));
+        long.cancel();
+        assert_eq!(long.send(at(5), &mut socket), None);
+    }
 
     /// A node fails in the middle of a long answer. The next one sends all of it.
     #[test]

@@ -227,6 +227,7 @@ impl Requester {
         let length = written.map_or(0, <[u8]>::len);
         // A longer datagram may not arrive, and only fragments are acknowledged.
         let long = length == 0 || length > self.socket.room(SAFE_DATAGRAM);
+        self.long.cancel();
         self.long_request = long.then(|| codec::request_content(&request, size).into());
         if length > 0 {
             codec::accept_long_reply(&mut self.request[..length]);

@@ -6,6 +6,7 @@ mod random_datagrams;
 mod release_0_1_0;
 #[path = "../samples/mod.rs"]
 mod samples;
+mod slow_links;
 
 use std::collections::BTreeMap;
 

@@ -13,6 +13,7 @@
 //! | [`lagging`] | slow state machines |
 //! | [`liveness`] | nodes that could keep others from leading |
 //! | [`members`] | changes of members, learners, transfers |
+//! | [`narrow_links`] | links with a rate and a queue |
 //! | [`reads`] | linearizable reads without a log entry |
 //! | [`swarm`] | nodes with all features, random settings and random faults |
 //!
@@ -35,6 +36,7 @@ mod load;
 mod log;
 pub mod members;
 pub mod mixed_faults;
+pub mod narrow_links;
 pub mod network_faults;
 pub mod reads;
 pub mod rsm;
@@ -187,6 +189,11 @@ macro_rules! lab_suite {
                 a_transfer_to_nobody_is_given_up 2,
                 one_change_at_a_time 2,
                 two_leaders_begin_a_change 3,
+            }
+            narrow_links {
+                a_snapshot_is_sent_once 3,
+                a_short_queue_loses_chunks 2,
+                clients_are_served 1,
             }
             reads {
                 read_index 2,

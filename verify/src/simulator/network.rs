@@ -1,6 +1,8 @@
 //! A network that loses, delays, repeats and reorders messages, between nodes and between nodes and
 //! clients.
 
+mod narrow;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -10,6 +12,7 @@ use biglock::{Entry, Message, NodeId, Time};
 use fastrand::Rng;
 
 use super::between;
+pub use narrow::NarrowLink;
 
 /// The behaviour of a link.
 #[derive(Clone, Debug, PartialEq)]
@@ -113,6 +116,8 @@ pub struct Network {
     pub weather: LinkFaults,
     /// Links with a setting of their own: from, to.
     pub local_weather: BTreeMap<(NodeId, NodeId), LinkFaults>,
+    /// Links with a rate and a queue: from, to.
+    pub narrow: BTreeMap<(NodeId, NodeId), NarrowLink>,
     /// The behaviour of links between clients and nodes.
     pub to_clients: LinkFaults,
     /// Whether only replies to AppendEntries are lost.
@@ -131,6 +136,7 @@ impl Network {
             to_clients: weather.clone(),
             weather,
             local_weather: BTreeMap::new(),
+            narrow: BTreeMap::new(),
             loses_acks: false,
             cut: BTreeSet::new(),
             latest: BTreeMap::new(),
@@ -177,6 +183,10 @@ impl Network {
         if self.loses_acks && ack || self.cut.contains(&link) {
             return Vec::new();
         }
+        let narrow = self.narrow.get_mut(&link);
+        let Some(now) = narrow.map_or(Some(now), |it| it.enqueue(now, size(body) as u64)) else {
+            return Vec::new();
+        };
         let weather = self.local_weather.get(&link).unwrap_or(&self.weather);
         let mut arrivals = weather.arrivals(random, now, reply);
         if !weather.reorders {

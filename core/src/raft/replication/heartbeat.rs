@@ -1,9 +1,7 @@
 //! The leader's periodic work: heartbeats, and stepping down without a majority or a working disk.
 
 use crate::Time;
-use crate::raft::{
-    Entries, GaveUp, NodeId, Position, Progress, ProgressState, Raft, Role, StepContext,
-};
+use crate::raft::{GaveUp, NodeId, Progress, ProgressState, Raft, Role, StepContext};
 
 impl Raft {
     /// When the next heartbeats are due. `None` unless this node leads.
@@ -57,13 +55,12 @@ impl Raft {
             }
             // The reply confirms all earlier entries, or shows that a message was lost.
             ProgressState::Streaming { .. } => {
-                let (index, last) = (follower.heartbeat_index(), follower.next - 1);
-                match self.log.term_at(index).filter(|_| index < last) {
-                    Some(term) => {
-                        let prev = Position { term, index };
-                        self.send_entries_after(to, prev, Entries::default());
-                    }
-                    None => self.send_append(to, true),
+                let (matched, probes) = (follower.matched, follower.is_loss_probe_due());
+                if matched < follower.long {
+                    self.send_heartbeat_at(to, matched);
+                }
+                if probes {
+                    self.send_append(to, true);
                 }
             }
             ProgressState::Snapshot { .. } => self.send_snapshot_heartbeat(to),

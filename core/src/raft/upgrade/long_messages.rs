@@ -58,16 +58,18 @@ impl Raft {
     }
 
     /// Records a message with these entries if it takes longer than others, so that later ones
-    /// overtake it.
+    /// overtake it, or if it waits behind such a message.
     pub(in crate::raft) fn record_long_message(
         &mut self,
         to: NodeId,
         prev: Position,
         entries: &Entries,
     ) {
-        if self.upgrades.limits_in_force().is_some()
-            && entries.iter().map(Entry::size).sum::<usize>() > self.settings.max_payload
+        let is_long = || entries.iter().map(Entry::size).sum::<usize>() > self.settings.max_payload;
+        if self.upgrades.long_messages.is_some()
+            && !entries.is_empty()
             && let Some(follower) = self.role.follower_mut(to)
+            && (follower.matched < follower.long || is_long())
         {
             (follower.long, follower.quiet) = (prev.index + entries.len() as u64, 0);
         }
@@ -75,14 +77,12 @@ impl Raft {
 }
 
 impl Progress {
-    /// The index that the next heartbeat compares. Usually that is the last entry sent, so that the
-    /// reply shows whether a message was lost. But a heartbeat overtakes a long message, and would
-    /// report it as lost.
-    pub(in crate::raft) fn heartbeat_index(&mut self) -> u64 {
-        if self.matched < self.long && self.quiet < HEARTBEATS_UNTIL_LOST {
-            self.quiet += 1;
-            return self.matched;
-        }
-        self.next - 1
+    /// Whether this heartbeat compares the last entry sent, so that the reply shows whether a
+    /// message was lost. Usually it does. But it could overtake a long message, and would report it
+    /// as lost.
+    pub(in crate::raft) fn is_loss_probe_due(&mut self) -> bool {
+        let waits = self.matched < self.long && self.quiet < HEARTBEATS_UNTIL_LOST;
+        self.quiet += u8::from(waits);
+        !waits
     }
 }

@@ -24,6 +24,7 @@ pub(super) fn conclude(mut cluster: Cluster) {
     network.weather = LinkFaults::fair();
     network.to_clients = LinkFaults::fair();
     network.local_weather.clear();
+    network.narrow.clear();
     network.loses_acks = false;
     cluster.connect_all();
     cluster.sim.start_all();

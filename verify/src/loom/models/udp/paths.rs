@@ -1,5 +1,6 @@
 //! The sender of fragments on slow and congested paths, and with acks that are wrong.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use biglock::NodeId;
@@ -39,20 +40,36 @@ fn slow_paths(world: &World) {
     let mut net = Network::new(world, &configs);
     net.bursts = true;
     net.send(&[entry(1, 1, FRAGMENTS * 1150)]);
-    let (mut sent, mut delays) = (0, 0);
+    // The sender spreads its fragments over a round trip, so time passes in shorter steps.
+    let step = delay.min(Duration::from_millis(5));
+    let steps = delay.div_duration_f64(step).round() as usize;
+    let mut path: VecDeque<Vec<Datagram>> = vec![Vec::new(); steps - 1].into();
+    let mut sent = 0;
     while net.process(2).record().delivered.is_empty() {
-        let mut burst = std::mem::take(&mut net.in_flight);
+        let mut burst = Vec::from(std::mem::take(&mut net.in_flight));
         sent += burst.iter().filter(|it| it.to == address(2)).count();
-        burst.truncate(capacity);
-        net.pass(delay);
-        burst.into_iter().for_each(|it| net.deliver(it, false));
+        let mut carried = path
+            .iter()
+            .flatten()
+            .filter(|it| it.to == address(2))
+            .count();
+        burst.retain(|it| {
+            carried += usize::from(it.to == address(2));
+            it.to != address(2) || carried <= capacity
+        });
+        path.push_back(burst);
+        net.steps = 0;
+        net.pass(step);
+        let arrived = path.pop_front().into_iter().flatten();
+        arrived.for_each(|it| net.deliver(it, false));
         net.receive();
-        delays += 1;
-        assert!(delays < 200, "a transfer does not end");
+        assert!(net.elapsed < 200 * delay, "a transfer does not end");
     }
+    net.in_flight.extend(path.into_iter().flatten());
+    let delays = net.elapsed.div_duration_f64(delay) as usize;
     // At best, each round trip carries the capacity, or twice as much as the one before.
     let (most, longest) = match capacity {
-        FRAGMENTS => (FRAGMENTS + 20, 16),
+        FRAGMENTS => (FRAGMENTS + 20, 24),
         _ => (FRAGMENTS / 4 * 5, 2 * (2 * FRAGMENTS / capacity)),
     };
     assert!(
