@@ -13,8 +13,8 @@ use super::member_changes::{Request, change_outcome};
 use super::operation::{Operation, or_stopped};
 use crate::lock::OneshotReceiver;
 use crate::node::{
-    ChangeError, Decided, Leadership, NodeThreads, ReadError, Seen, Stopped, TransferError,
-    WaitCondition,
+    ChangeError, ConfirmError, Decided, Leadership, NodeThreads, ReadError, Seen, Stopped,
+    TransferError, WaitCondition,
 };
 use crate::raft::{Change, ChangeRefused, NodeId, Position};
 use crate::{Outside, Term, Time};
@@ -46,6 +46,17 @@ impl Node {
         &self,
     ) -> impl Future<Output = Result<(), ReadError>> + Send + Unpin + use<> {
         self.begin_read(&mut Outside::caller())
+    }
+
+    /// As [`confirm_leadership`](Node::confirm_leadership), for async code. The result refers to
+    /// the time of this call, not to that of the first poll.
+    ///
+    /// # Errors
+    /// As [`confirm_leadership`](Node::confirm_leadership).
+    pub fn confirm_leadership_async(
+        &self,
+    ) -> impl Future<Output = Result<Term, ConfirmError>> + Send + Unpin + use<> {
+        self.begin_confirmation(&mut Outside::caller())
     }
 
     /// As [`snapshot`](Node::snapshot), for async code.

@@ -1,21 +1,79 @@
-//! The leadership: which node leads, waits for a change, and transfers.
+//! The leadership: which node leads, its confirmation, waits for a change, and transfers.
 
 use std::time::Duration;
 
 use super::Node;
 use super::member_changes::await_condition;
+use super::operation::Operation;
 use crate::Outside;
 use crate::lock::WaitState;
 use crate::node::{
-    Leadership, NodeThreads, TransferError, WaitCondition, WaitError, WaiterKind::Callers,
+    ConfirmError, Leadership, NodeThreads, ReadError, Responder, Served, TransferError,
+    WaitCondition, WaitError, WaiterKind::Callers,
 };
 use crate::raft::{NodeId, Raft, RoleKind, StepContext, Term, TransferRefused};
 
+/// The outcome of a confirmation of the leadership.
+type Confirmed = Result<Term, ConfirmError>;
+
 impl Node {
-    /// Whether this node is the leader of its current term. Another node may already lead a later
-    /// term: use [`read_barrier`](Node::read_barrier) before a read. A stopped node does not lead.
+    /// Whether this node is the leader of its current term. **Another node may already lead a later
+    /// term.** Use [`confirm_leadership`](Node::confirm_leadership) before work that only the
+    /// leader may do, and [`read_barrier`](Node::read_barrier) before a read. A stopped node does
+    /// not lead.
     pub fn is_leader(&self) -> bool {
         self.role().0 == RoleKind::Leader
+    }
+
+    /// Confirms with a majority that this node leads, and returns its term. No node had been
+    /// elected in a later term when the call began, and the state machine of this node has applied
+    /// every command that was committed by then.
+    ///
+    /// The leadership can end right after the call. So use the term as a **fencing token**: each
+    /// term has at most one leader, and later leaders have higher terms. Send it with every write
+    /// to another system, which must refuse a token below the highest one that it has received.
+    ///
+    /// The call costs one round of heartbeats, which concurrent calls share. It writes nothing to
+    /// the log, and always returns. It never relies on a [lease](crate::Config::lease); other reads
+    /// wait for the round, too, while it is in progress.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use biglock::*;
+    /// # let (config, transport) = (Config::new(1, [1]), LocalNetwork::new().transport(1));
+    /// # let node = Node::start(config, MemoryStorage::new(), transport, ())?;
+    /// # node.wait_for_leader(Duration::from_secs(10))?;
+    /// let token = node.confirm_leadership()?;
+    /// assert_eq!(token, Term(1));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// If this node does not lead, its leadership ends during the call, no majority replies for
+    /// several election timeouts, too many reads are waiting, or the node stops.
+    #[doc(alias = "VerifyLeader")]
+    #[doc(alias = "fencing")]
+    pub fn confirm_leadership(&self) -> Result<Term, ConfirmError> {
+        let mut outside = Outside::caller();
+        self.begin_confirmation(&mut outside).wait(&outside)
+    }
+
+    pub(super) fn begin_confirmation(
+        &self,
+        outside: &mut Outside,
+    ) -> Operation<Served, Confirmed, impl Fn(Option<Served>) -> Confirmed + Send + Unpin + use<>>
+    {
+        let (caller, receiver) = Responder::promise();
+        let threads = &self.shared;
+        let begun = threads.run_section(outside, "confirm the leadership", |state, now| {
+            state.confirm_leadership(now, caller)
+        });
+        let term = begun.as_ref().copied().unwrap_or_default();
+        Operation::new(begun.map(|_| receiver), move |served| match served {
+            Some(Ok(())) => Ok(term),
+            Some(Err(ReadError::Stopped(why))) => Err(why.into()),
+            Some(Err(_)) | None => Err(ConfirmError::Unconfirmed),
+        })
     }
 
     /// The current term and its leader, as known to this node.

@@ -13,6 +13,9 @@ impl Node {
     /// any node. It costs a message to the leader, and writes nothing to the log. It always
     /// returns.
     ///
+    /// **It does not show that this node leads**: a deposed leader gets its answer from the next
+    /// one. Use [`confirm_leadership`](Node::confirm_leadership) for that.
+    ///
     /// ```
     /// # use std::time::Duration;
     /// # use biglock::{kv::{Command, KvStore}, *};
@@ -30,7 +33,6 @@ impl Node {
     /// If no leader answers for several election timeouts, too many reads are waiting, or the node
     /// stops.
     #[doc(alias = "ReadIndex")]
-    #[doc(alias = "VerifyLeader")]
     #[doc(alias = "ensure_linearizable")]
     pub fn read_barrier(&self) -> Result<(), ReadError> {
         let mut outside = Outside::caller();
@@ -46,6 +48,8 @@ impl Node {
     /// Waits until the state machine of this node has applied the entry with this index, for at
     /// most `timeout` of the machine's time. A client that has seen a reply on one node can read
     /// its own write on another one in this way, without a message to the leader.
+    /// [`Proposal::index`](crate::Proposal::index) and
+    /// [`SessionCall::index`](crate::SessionCall::index) return the index of a write.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -55,8 +59,9 @@ impl Node {
     /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
     /// # node.wait_for_leader(Duration::from_secs(10))?;
     /// # let leader = &node;
-    /// leader.propose(Command::put("fruit", "apple"))?.wait()?;
-    /// let index = leader.status().applied_index;
+    /// let proposal = leader.propose(Command::put("fruit", "apple"))?;
+    /// let index = proposal.index();
+    /// proposal.wait()?;
     ///
     /// node.wait_for_applied(index, Duration::from_secs(10))?; // on any node
     /// assert_eq!(store.get("fruit").unwrap(), "apple");

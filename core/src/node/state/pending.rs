@@ -1,11 +1,13 @@
 //! The callers that wait for a result, each with its own request.
 
+mod confirmations;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 
+use self::confirmations::Confirmations;
 use crate::Time;
 use crate::node::{
     Completion, Decided, ReadError, Reply, Responder, Served, SnapshotTaken, Stopped, Undecided,
@@ -42,6 +44,8 @@ pub(super) struct PendingRequests {
     /// Reads that have an index and wait until it is applied. Each has the time at which it is
     /// given up if its index is not committed on this node by then.
     ready: BTreeMap<u64, Vec<(Time, Responder<Served>)>>,
+    /// Reads that confirm the leadership of this node.
+    confirmations: Confirmations,
     /// Callers that wait for a snapshot, with the entry that it must contain.
     snapshots: Vec<(u64, Responder<SnapshotTaken>)>,
     /// Callers whose snapshot was taken, and is not durable yet.
@@ -69,6 +73,17 @@ impl PendingRequests {
 
     pub(super) fn add_read(&mut self, id: ReadId, caller: Responder<Served>) {
         self.reads.insert(id, caller);
+    }
+
+    pub(super) fn add_confirmation(&mut self, id: ReadId, term: Term, caller: Responder<Served>) {
+        self.confirmations.add(id, term, caller);
+    }
+
+    /// Ends the confirmations that are decided. `led` is the term that this node leads now.
+    pub(super) fn settle_confirmations(&mut self, led: Option<Term>, applied: u64) {
+        while let Some(result) = self.confirmations.take_decided(led, applied) {
+            self.results.push(result);
+        }
     }
 
     pub(super) fn add_snapshot_request(&mut self, applied: u64, caller: Responder<SnapshotTaken>) {
@@ -169,7 +184,7 @@ impl PendingRequests {
     /// read fails.
     pub(super) fn read_answered(&mut self, answer: ReadAnswer, applied: u64, deadline: Time) {
         let Some(caller) = self.reads.remove(&answer.id) else {
-            return;
+            return self.confirmations.record(answer);
         };
         match answer.index {
             None => self.add_result(Completion::Read(caller, Err(ReadError::NoLeader))),
@@ -264,6 +279,7 @@ impl PendingRequests {
             self.refuse_stopped(proposed.caller, why);
         }
         let reads = take(&mut self.reads).into_values();
+        let reads = reads.chain(self.confirmations.take_all());
         let ready = take(&mut self.ready).into_values().flatten();
         for caller in reads.chain(ready.map(|(_, caller)| caller)) {
             self.add_result(Completion::Read(caller, Err(why.clone().into())));
@@ -303,7 +319,7 @@ impl PendingRequests {
     /// The number of waiting reads.
     pub(super) fn reads_waiting(&self) -> usize {
         let ready: usize = self.ready.values().map(Vec::len).sum();
-        self.reads.len() + ready
+        self.reads.len() + ready + self.confirmations.len()
     }
 
     /// The number of waiting callers.

@@ -3,11 +3,12 @@
 use super::NodeState;
 use crate::Time;
 use crate::node::{
-    Completion, Decided, ProposeError, ReadError, Responder, Seen, Served, SnapshotTaken, Stopped,
-    WaitCondition,
+    Completion, ConfirmError, Decided, ProposeError, ReadError, Responder, Seen, Served,
+    SnapshotTaken, Stopped, WaitCondition,
 };
 use crate::raft::{
-    Change, ChangeRefused, NodeId, Payload, Position, Raft, ReadId, StepContext, TransferRefused,
+    Change, ChangeRefused, NodeId, Payload, Position, Raft, ReadId, StepContext, Term,
+    TransferRefused,
 };
 
 impl NodeState {
@@ -67,6 +68,36 @@ impl NodeState {
         }
         let at = self.at(now);
         Ok(self.raft.read(at)?)
+    }
+
+    /// Begins to confirm that this node leads, and returns its term. `caller` receives
+    /// [`ReadError::NoLeader`] if no majority confirms it, or if the leadership ends first.
+    pub fn confirm_leadership(
+        &mut self,
+        now: Time,
+        caller: Responder<Served>,
+    ) -> Result<Term, ConfirmError> {
+        let term = self.raft.term();
+        match self.begin_confirmation(now) {
+            Ok(id) => self.pending.add_confirmation(id, term, caller),
+            Err(why) => {
+                self.pending.drop_later(caller);
+                return Err(why);
+            }
+        }
+        Ok(term)
+    }
+
+    fn begin_confirmation(&mut self, now: Time) -> Result<ReadId, ConfirmError> {
+        self.check_running()?;
+        if self.raft.role().leading().is_none() {
+            let leader = self.raft.leader();
+            return Err(ConfirmError::NotLeader { leader });
+        }
+        let has_room = self.pending.reads_waiting() < self.raft.settings().max_reads;
+        let at = self.at(now);
+        let begun = has_room.then(|| self.raft.read_without_lease(at).ok());
+        begun.flatten().ok_or(ConfirmError::Busy)
     }
 
     /// Begins a change of the members.

@@ -44,6 +44,13 @@ impl Raft {
         Ok(id)
     }
 
+    /// As [`read`](Raft::read), but a leader answers it only after a heartbeat round. A lease
+    /// answers a node's reads in order, so it answers none until this one has ended.
+    pub(crate) fn read_without_lease(&mut self, at: StepContext) -> Result<ReadId, ReadRefused> {
+        self.own_reads.first_leased = self.own_reads.next + 1;
+        self.read(at)
+    }
+
     /// Sets the number of the first read. Call it before any read. A reply to an earlier run of
     /// this node must match no new read, so `random` must differ in each run, even if the seed is
     /// the same.
@@ -143,7 +150,7 @@ impl Raft {
             let commit = self.commit;
             let round = leading.round;
             let proved = self.reached_by_majority(leading, round, |follower| follower.beat.round);
-            let leased = self.has_lease(leading, at.now);
+            let leased = self.has_lease(leading, at.now) && !self.own_reads.need_round();
             // "If the leader has not yet marked an entry from its current term committed, it waits
             // until it has done so": only then does it know the latest committed entries
             // (dissertation, 6.4).

@@ -65,6 +65,8 @@ pub(super) struct ReadRound {
 pub(in crate::raft) struct OwnReads {
     /// The number of the next read.
     pub(super) next: u64,
+    /// A lease answers no read with a lower number.
+    pub(super) first_leased: u64,
     /// The pending reads, and when each is given up. All have the same timeout, so the first one
     /// expires first.
     pub(super) waiting: BTreeMap<ReadId, Time>,
@@ -100,6 +102,12 @@ impl OwnReads {
             self.retry_at = None;
         }
         !answered.is_empty()
+    }
+
+    /// Whether a read is pending that a lease must not answer.
+    pub(super) fn need_round(&self) -> bool {
+        let first = self.waiting.first_key_value();
+        first.is_some_and(|(id, _)| id.0 < self.first_leased)
     }
 
     pub(super) fn latest(&self) -> Option<ReadId> {

@@ -1,0 +1,64 @@
+//! The callers that wait until the leadership of this node is confirmed.
+//!
+//! Each has a read that no lease answers. The read counts only while this node still leads the term
+//! in which it began, so its answer is from a heartbeat round of this node, not of a successor.
+
+use std::collections::BTreeMap;
+
+use crate::node::{Completion, ReadError, Responder, Served};
+use crate::raft::{ReadAnswer, ReadId, Term};
+
+struct Confirmation {
+    /// The term that this node led when the read began.
+    term: Term,
+    answer: Option<ReadAnswer>,
+    caller: Responder<Served>,
+}
+
+/// The confirmations in the order of their reads, which is also the order of their answers.
+#[derive(Default)]
+pub(super) struct Confirmations(BTreeMap<ReadId, Confirmation>);
+
+impl Confirmations {
+    pub(super) fn add(&mut self, id: ReadId, term: Term, caller: Responder<Served>) {
+        let confirmation = Confirmation {
+            term,
+            answer: None,
+            caller,
+        };
+        self.0.insert(id, confirmation);
+    }
+
+    /// Records the answer to a read, if a confirmation waits for it.
+    pub(super) fn record(&mut self, answer: ReadAnswer) {
+        if let Some(confirmation) = self.0.get_mut(&answer.id) {
+            confirmation.answer = Some(answer);
+        }
+    }
+
+    /// Takes the first confirmation, if it is decided. `led` is the term that this node leads now.
+    pub(super) fn take_decided(&mut self, led: Option<Term>, applied: u64) -> Option<Completion> {
+        let first = self.0.first_entry()?;
+        let still_leads = led == Some(first.get().term);
+        let index = match still_leads {
+            true => first.get().answer?.index,
+            false => None,
+        };
+        let outcome = match index {
+            Some(index) if applied < index => return None,
+            Some(_) => Ok(()),
+            None => Err(ReadError::NoLeader),
+        };
+        Some(Completion::Read(first.remove().caller, outcome))
+    }
+
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = Responder<Served>> + use<> {
+        std::mem::take(&mut self.0)
+            .into_values()
+            .map(|it| it.caller)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+}
