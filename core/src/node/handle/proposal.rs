@@ -1,5 +1,6 @@
 //! Proposals, and their handles. A thread waits for a handle, or a task awaits it.
 
+use std::ops::Range;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -37,8 +38,8 @@ impl Node {
     #[doc(alias = "client_write")]
     pub fn propose(&self, command: impl Into<Bytes>) -> Result<Proposal, ProposeError> {
         let (caller, receiver) = Responder::promise();
-        self.propose_one(Payload::Command(command.into()), caller)?;
-        Ok(Proposal(receiver))
+        let index = self.propose_one(Payload::Command(command.into()), caller)?;
+        Ok(Proposal { index, receiver })
     }
 
     /// Proposes a command, and calls `then` with its outcome. The apply thread runs `then`,
@@ -66,7 +67,8 @@ impl Node {
         command: impl Into<Bytes>,
         then: impl FnOnce(&Outside, Decided) + Send + 'static,
     ) -> Result<(), ProposeError> {
-        self.propose_one(Payload::Command(command.into()), Responder::call(then))
+        self.propose_one(Payload::Command(command.into()), Responder::call(then))?;
+        Ok(())
     }
 
     /// Proposes several commands in one critical section, and in as few messages as possible.
@@ -96,16 +98,17 @@ impl Node {
         // The iterator is the caller's code: it runs before the lock is taken.
         let commands = commands.into_iter();
         let count = commands.size_hint().0;
-        let (mut proposals, mut handles) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        let (mut proposals, mut receivers) = (Vec::with_capacity(count), Vec::with_capacity(count));
         for command in commands {
             let (caller, receiver) = Responder::promise();
             proposals.push((Payload::Command(command.into()), caller));
-            handles.push(Proposal(receiver));
+            receivers.push(receiver);
         }
         let mut outside = Outside::caller();
-        let (count, result) = self.shared.propose(&mut outside, proposals);
-        handles.truncate(count);
-        (handles, result)
+        let (indexes, result) = self.shared.propose_indexed(&mut outside, proposals);
+        let handles = indexes.zip(receivers);
+        let handles = handles.map(|(index, receiver)| Proposal { index, receiver });
+        (handles.collect(), result)
     }
 
     /// Proposes a request to a client session. A command that is sent again with the same sequence
@@ -134,8 +137,8 @@ impl Node {
     /// As [`propose`](Node::propose).
     pub fn call(&self, request: SessionRequest) -> Result<SessionCall, ProposeError> {
         let (caller, receiver) = Responder::promise();
-        self.propose_one(Payload::Session(request.into()), caller)?;
-        Ok(SessionCall(receiver))
+        let index = self.propose_one(Payload::Session(request.into()), caller)?;
+        Ok(SessionCall { index, receiver })
     }
 
     /// The length of the longest command that can be proposed, in bytes.
@@ -146,13 +149,15 @@ impl Node {
         })
     }
 
+    /// Returns the index of the entry.
     fn propose_one(
         &self,
         payload: Payload,
         caller: Responder<Decided>,
-    ) -> Result<(), ProposeError> {
-        let mut outside = Outside::caller();
-        self.shared.propose(&mut outside, [(payload, caller)]).1
+    ) -> Result<u64, ProposeError> {
+        let outside = &mut Outside::caller();
+        let (indexes, result) = self.shared.propose_indexed(outside, [(payload, caller)]);
+        result.map(|()| indexes.start)
     }
 }
 
@@ -165,10 +170,22 @@ impl NodeThreads {
         outside: &mut Outside,
         proposals: impl IntoIterator<Item = (Payload, Responder<Decided>)>,
     ) -> (usize, Result<(), ProposeError>) {
+        let (indexes, result) = self.propose_indexed(outside, proposals);
+        (indexes.count(), result)
+    }
+
+    /// As [`propose`](NodeThreads::propose), but returns the indexes of the new entries.
+    fn propose_indexed(
+        &self,
+        outside: &mut Outside,
+        proposals: impl IntoIterator<Item = (Payload, Responder<Decided>)>,
+    ) -> (Range<u64>, Result<(), ProposeError>) {
         // The caller's values are dropped without the lock if they are refused.
         let mut proposals = proposals.into_iter();
         self.run_section(outside, "propose", |state, now| {
-            state.propose(now, &mut proposals)
+            let first = state.raft.log().last().index + 1;
+            let (count, result) = state.propose(now, &mut proposals);
+            (first..first + count as u64, result)
         })
     }
 }
@@ -177,18 +194,30 @@ impl NodeThreads {
 ///
 /// It is also a future with the same outcome as [`wait`](Proposal::wait), for async code.
 #[must_use = "what becomes of a proposal is known only by waiting for it"]
-pub struct Proposal(OneshotReceiver<Decided>);
+pub struct Proposal {
+    index: u64,
+    receiver: OneshotReceiver<Decided>,
+}
 
 /// A proposed request to a client session. It continues even if the handle is dropped.
 ///
 /// It is also a future with the same outcome as [`wait`](SessionCall::wait), for async code.
 #[must_use = "what becomes of a request is known only by waiting for it"]
-pub struct SessionCall(OneshotReceiver<Decided>);
+pub struct SessionCall {
+    index: u64,
+    receiver: OneshotReceiver<Decided>,
+}
 
 opaque_debug!(Proposal);
 opaque_debug!(SessionCall);
 
 impl Proposal {
+    /// The index of the command in the log, for [`Node::wait_for_applied`] on any node. Take it
+    /// before you wait, and use it only after a reply: without one, another entry may have it.
+    pub fn index(&self) -> u64 {
+        self.index
+    }
+
     /// Waits for the outcome, and returns the reply of the state machine. The command is committed
     /// then, and applied on this node. The wait always ends: if this node is no longer the leader
     /// and cannot learn the outcome, or is the leader and can commit nothing, it ends after a few
@@ -197,7 +226,7 @@ impl Proposal {
     /// # Errors
     /// If there is no reply. [`Undecided`] distinguishes whether the command was run.
     pub fn wait(self) -> Result<Bytes, Undecided> {
-        command(self.0.wait(&Outside::caller()))
+        command(self.receiver.wait(&Outside::caller()))
     }
 
     /// As [`wait`](Proposal::wait), for at most `timeout` of the machine's time.
@@ -205,19 +234,26 @@ impl Proposal {
     /// # Errors
     /// The proposal itself, if the time is up. It continues, and can be waited for again.
     pub fn wait_for(self, timeout: Duration) -> Result<Result<Bytes, Undecided>, Proposal> {
-        let end = self.0.wait_for(&Outside::caller(), timeout);
-        end.map(command).map_err(Proposal)
+        let end = self.receiver.wait_for(&Outside::caller(), timeout);
+        end.map(command)
+            .map_err(|receiver| Proposal { receiver, ..self })
     }
 }
 
 impl SessionCall {
+    /// As [`Proposal::index`]. A repeated request has a later index than its first run, so a node
+    /// that has applied this index has run the command.
+    pub fn index(&self) -> u64 {
+        self.index
+    }
+
     /// Waits for the outcome.
     ///
     /// # Errors
     /// If there is no reply. **Send the request again with the same sequence number**, to this node
     /// or another one: it runs once.
     pub fn wait(self) -> Result<SessionReply, Undecided> {
-        session(self.0.wait(&Outside::caller()))
+        session(self.receiver.wait(&Outside::caller()))
     }
 
     /// As [`wait`](SessionCall::wait), for at most `timeout` of the machine's time.
@@ -228,8 +264,9 @@ impl SessionCall {
         self,
         timeout: Duration,
     ) -> Result<Result<SessionReply, Undecided>, SessionCall> {
-        let end = self.0.wait_for(&Outside::caller(), timeout);
-        end.map(session).map_err(SessionCall)
+        let end = self.receiver.wait_for(&Outside::caller(), timeout);
+        end.map(session)
+            .map_err(|receiver| SessionCall { receiver, ..self })
     }
 }
 
@@ -237,7 +274,7 @@ impl Future for Proposal {
     type Output = Result<Bytes, Undecided>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(context).map(command)
+        Pin::new(&mut self.receiver).poll(context).map(command)
     }
 }
 
@@ -245,7 +282,7 @@ impl Future for SessionCall {
     type Output = Result<SessionReply, Undecided>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(context).map(session)
+        Pin::new(&mut self.receiver).poll(context).map(session)
     }
 }
 

@@ -1,0 +1,62 @@
+//! Commands, replies and states as serde types instead of bytes.
+//!
+//! ```
+//! use biglock::typed::{Command, State, Typed};
+//! use biglock::{Applied, Config, LocalNetwork, MemoryStorage, Node};
+//! use serde::{Deserialize, Serialize};
+//!
+//! #[derive(Serialize, Deserialize)]
+//! struct Add(u64);
+//!
+//! impl Command for Add {
+//!     type Reply = Option<u64>;
+//! }
+//!
+//! #[derive(Default, Serialize, Deserialize)]
+//! struct Sum(u64);
+//!
+//! impl State for Sum {
+//!     type Command = Add;
+//!
+//!     fn apply(&mut self, _: Applied, Add(number): Add) -> Option<u64> {
+//!         self.0 = self.0.checked_add(number)?;
+//!         Some(self.0)
+//!     }
+//! }
+//!
+//! let sum = Typed::new(Sum::default());
+//! let (config, transport) = (Config::new(1, [1]), LocalNetwork::new().transport(1));
+//! let node = Node::start(config, MemoryStorage::new(), transport, sum.clone())?;
+//! # node.wait_for_leader(std::time::Duration::from_secs(10))?;
+//! assert_eq!(node.propose_typed(&Add(2))?.wait()?, Some(2));
+//! node.read_barrier()?;
+//! assert_eq!(sum.read(|sum| sum.0), 2);
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! | to | use |
+//! |---|---|
+//! | replicate a serde value | [`State`], [`Typed`] |
+//! | use typed commands in a [`StateMachine`](crate::StateMachine) of your own | [`apply`] |
+//! | propose on a node | [`Node::propose_typed`](crate::Node::propose_typed) |
+//! | send through a session or a client | [`encode`], [`decode_reply`] |
+//!
+//! # The encoding
+//!
+//! The bytes are those of [`codec`](crate::codec), and contain no names. So it cannot decode a type
+//! with `#[serde(flatten)]`, `untagged`, `tag` or `skip_serializing_if`, nor a `serde_json::Value`.
+//! [`encode`] refuses a command that it cannot decode again.
+//!
+//! A node skips bytes that are no command: the state stays as it is, the node logs a warning, and
+//! the caller gets [`TypedError::Undecodable`]. All nodes with the same command type skip the same
+//! entries. **A node also skips a variant that only a later version of your program knows**, so a
+//! new variant must have no effect until all nodes know it; the manual shows how. Decoding a
+//! recursive type uses the stack for each level, so avoid one in commands of untrusted clients.
+
+mod encoding;
+mod proposal;
+mod state;
+
+pub use encoding::{Command, TypedError, apply, decode_reply, encode};
+pub use proposal::TypedProposal;
+pub use state::{State, Typed};

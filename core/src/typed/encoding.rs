@@ -1,0 +1,122 @@
+//! The bytes of typed commands and replies.
+//!
+//! A command is its encoded value. A reply is one byte for the outcome, and then its encoded value.
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use thiserror::Error;
+
+use crate::codec::{self, Malformed};
+use crate::{Applied, ProposeError, Undecided};
+
+const REPLIED: u8 = 0;
+const SKIPPED: u8 = 1;
+/// The command was run. The text of the error follows.
+const UNENCODABLE_REPLY: u8 = 2;
+
+/// The most that a wrong length in a shorter input can make a node allocate, in bytes.
+const MAX_CLAIM: usize = 256 << 20;
+
+/// A command, and the type of its reply.
+pub trait Command: Serialize + DeserializeOwned {
+    /// What the state machine returns for it.
+    type Reply: Serialize + DeserializeOwned;
+}
+
+/// Why a typed command has no reply.
+#[derive(Clone, Debug, Error)]
+#[non_exhaustive]
+pub enum TypedError {
+    /// The command cannot be encoded, or not decoded again. It was not proposed.
+    #[error(
+        "the command does not survive encoding: {0} (its type must not use serde's flatten, \
+         untagged, tag or skip_serializing_if, nor contain a JSON value)"
+    )]
+    Unencodable(String),
+    /// The command was not proposed.
+    #[error(transparent)]
+    Propose(#[from] ProposeError),
+    /// The command was proposed, and has no reply.
+    #[error(transparent)]
+    Undecided(#[from] Undecided),
+    /// The state machine could not decode the command, and skipped it.
+    #[error(
+        "the state machine could not decode the command, and skipped it (use the command type of \
+         the program that the nodes run)"
+    )]
+    Undecodable,
+    /// **The command was run**, but its reply could not be encoded or decoded.
+    #[error("the command was run, but its reply is unreadable: {0} (check the type of the reply)")]
+    UnreadableReply(String),
+}
+
+/// The bytes of a command, for a session or a client.
+///
+/// # Errors
+/// [`TypedError::Unencodable`] if a node could not decode them.
+pub fn encode<C: Command>(command: &C) -> Result<Bytes, TypedError> {
+    let bytes = codec::try_encode(command).map_err(TypedError::Unencodable)?;
+    decode::<C>(&bytes).map_err(|why| TypedError::Unencodable(why.to_string()))?;
+    Ok(bytes.into())
+}
+
+/// Decodes a command, passes it to `run`, and encodes the reply. Call it in
+/// [`StateMachine::apply`](crate::StateMachine::apply). It skips bytes that are no command.
+///
+/// ```
+/// use biglock::typed::{self, Command};
+/// use biglock::{Applied, Time};
+///
+/// #[derive(serde::Serialize, serde::Deserialize)]
+/// struct Double(u32);
+///
+/// impl Command for Double {
+///     type Reply = u64;
+/// }
+///
+/// let (at, command) = (Applied::at(1, Time::ZERO), typed::encode(&Double(21))?);
+/// let reply = typed::apply(at, &command, |Double(number)| 2 * u64::from(number));
+/// assert_eq!(typed::decode_reply::<Double>(&reply)?, 42);
+/// # Ok::<(), typed::TypedError>(())
+/// ```
+pub fn apply<C: Command>(at: Applied, command: &[u8], run: impl FnOnce(C) -> C::Reply) -> Bytes {
+    match decode(command) {
+        Ok(command) => codec::try_encode(&(REPLIED, run(command)))
+            .unwrap_or_else(|why| [&[UNENCODABLE_REPLY], why.as_bytes()].concat())
+            .into(),
+        Err(why) => {
+            tracing::warn!(
+                target: "biglock::typed",
+                index = at.index,
+                "skipped a command that is no `{}`: {why}; if other nodes run a later version \
+                 that applied it, replace this node",
+                std::any::type_name::<C>()
+            );
+            Bytes::from_static(&[SKIPPED])
+        }
+    }
+}
+
+/// The reply to a command of type `C`, from the bytes that a session or a client returns.
+///
+/// # Errors
+/// [`TypedError::Undecodable`] or [`TypedError::UnreadableReply`].
+pub fn decode_reply<C: Command>(reply: &[u8]) -> Result<C::Reply, TypedError> {
+    let decoded = match reply {
+        [SKIPPED] => return Err(TypedError::Undecodable),
+        [REPLIED, value @ ..] => decode(value).map_err(|why| why.to_string()),
+        [UNENCODABLE_REPLY, why @ ..] => Err(String::from_utf8_lossy(why).into_owned()),
+        _ => Err("it is not the reply of a typed state machine".into()),
+    };
+    decoded.map_err(TypedError::UnreadableReply)
+}
+
+/// Decodes bytes that may be of another type. Any eight of them may be taken for a length, and a
+/// failed allocation would end the process.
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malformed> {
+    match bytes.len() <= MAX_CLAIM / 2 {
+        true => codec::decode_within::<T, MAX_CLAIM>(bytes),
+        false => codec::decode_within::<T, { isize::MAX as usize }>(bytes),
+    }
+}

@@ -1,0 +1,240 @@
+//! Typed commands, and the index of a proposal.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use biglock::typed::{self, Command, State, Typed, TypedError};
+use biglock::{
+    Applied, Bytes, LocalNetwork, MemoryStorage, Node, ProposeError, SessionReply, SessionRequest,
+    StateMachine, Time,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::harness::{PATIENCE, config, tick};
+use crate::watchdog::start_node;
+
+#[derive(Serialize, Deserialize)]
+enum Visit {
+    Record(String),
+}
+
+impl Command for Visit {
+    /// The index at which the command was applied.
+    type Reply = u64;
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Visits(BTreeMap<String, u64>);
+
+impl State for Visits {
+    type Command = Visit;
+
+    fn apply(&mut self, at: Applied, Visit::Record(name): Visit) -> u64 {
+        *self.0.entry(name).or_default() += 1;
+        at.index
+    }
+}
+
+fn visit(name: &str) -> Visit {
+    Visit::Record(name.into())
+}
+
+const AT: fn() -> Applied = || Applied::at(1, Time::ZERO);
+
+/// Two nodes, of which the first one leads.
+fn cluster() -> [(Node, Typed<Visits>); 2] {
+    let network = LocalNetwork::new();
+    let nodes = [1, 2].map(|id| {
+        let (state, transport) = (Typed::default(), network.transport(id));
+        let node = start_node(
+            config(id, 2),
+            MemoryStorage::new(),
+            transport,
+            state.clone(),
+        );
+        (node.unwrap(), state)
+    });
+    tick(&nodes[0].0, 300);
+    for (node, _) in &nodes {
+        node.wait_for_leader(PATIENCE).unwrap();
+    }
+    nodes
+}
+
+/// Waits until the follower has applied this index. Its read makes the leader send the commit.
+fn catch_up(follower: &Node, index: u64) {
+    drop(follower.read_barrier_async());
+    follower.wait_for_applied(index, PATIENCE).unwrap();
+}
+
+#[test]
+fn every_kind_of_proposal_has_the_index_at_which_it_is_applied() {
+    let [(leader, _), (follower, replica)] = cluster();
+    let decode = |reply: Bytes| typed::decode_reply::<Visit>(&reply).unwrap();
+    let command = typed::encode(&visit("Ada")).unwrap();
+
+    let proposal = leader.propose_typed(&visit("Ada")).unwrap();
+    assert_eq!(proposal.index(), proposal.wait().unwrap());
+    let proposal = leader.propose_typed(&visit("Ada")).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    assert_eq!(
+        proposal.index(),
+        runtime.unwrap().block_on(proposal).unwrap()
+    );
+
+    let too_long = Bytes::from(vec![0; leader.max_command_bytes() + 1]);
+    let commands = [command.clone(), command.clone(), too_long, command.clone()];
+    let (proposals, refusal) = leader.propose_all(commands);
+    assert!(proposals.len() == 2 && refusal.is_err());
+    for proposal in proposals {
+        assert_eq!(proposal.index(), decode(proposal.wait().unwrap()));
+    }
+
+    let open = leader
+        .call(SessionRequest::Open { patience: PATIENCE })
+        .unwrap();
+    let session = open.index();
+    assert_eq!(open.wait().unwrap(), SessionReply::Opened { session });
+    let request = SessionRequest::Call {
+        session,
+        sequence: 1,
+        seen: 1,
+        command,
+    };
+    let [first, again] = [request.clone(), request].map(|it| leader.call(it).unwrap());
+    let (ran_at, repeated_at) = (first.index(), again.index());
+    let SessionReply::Done(reply) = again.wait().unwrap() else {
+        panic!("the session is open");
+    };
+    assert_eq!((decode(reply), repeated_at), (ran_at, ran_at + 1));
+    catch_up(&follower, repeated_at);
+    assert_eq!(replica.read(|visits| visits.0["Ada"]), 5);
+
+    let refused = follower.propose_typed(&visit("Ada")).unwrap_err();
+    assert!(matches!(
+        refused,
+        TypedError::Propose(ProposeError::NotLeader { .. })
+    ));
+}
+
+#[test]
+fn all_nodes_skip_what_is_no_command_and_continue() {
+    let [(leader, state), (follower, replica)] = cluster();
+    let valid = typed::encode(&visit("Ada")).unwrap();
+    let with_length = |length: u64| [&[0; 4][..], &length.to_be_bytes()].concat();
+    for bytes in [
+        Vec::new(),
+        valid[..valid.len() - 1].to_vec(),
+        [&valid[..], b"!"].concat(),
+        vec![0, 0, 0, 9],
+        [with_length(1), vec![0xff]].concat(),
+        with_length(1 << 27),
+        with_length(1 << 50),
+        with_length(u64::MAX),
+    ] {
+        let reply = leader.propose(bytes).unwrap().wait().unwrap();
+        let skipped = typed::decode_reply::<Visit>(&reply);
+        assert!(
+            matches!(skipped, Err(TypedError::Undecodable)),
+            "{skipped:?}"
+        );
+    }
+    let last = leader.propose_typed(&visit("Bob")).unwrap();
+    catch_up(&follower, last.wait_for(PATIENCE).unwrap().unwrap());
+    for state in [state, replica] {
+        assert_eq!(state.read(|it| it.0.clone()), [("Bob".into(), 1)].into());
+    }
+}
+
+#[test]
+fn a_type_that_the_encoding_does_not_support_is_refused() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Untagged {
+        Number(u64),
+    }
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "kind")]
+    enum Tagged {
+        Path { path: PathBuf },
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Flat(BTreeMap<u8, Flattened>);
+    #[derive(Default, Serialize, Deserialize)]
+    struct Flattened {
+        #[serde(flatten)]
+        rest: BTreeMap<String, u8>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Skipping {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        note: Option<u8>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Any<T>(T);
+    impl<T: Serialize + serde::de::DeserializeOwned> Command for Any<T> {
+        type Reply = ();
+    }
+    for encoded in [
+        typed::encode(&Any(Untagged::Number(1))),
+        typed::encode(&Any(Tagged::Path { path: "a".into() })),
+        typed::encode(&Any(Flat([(1, Flattened::default())].into()))),
+        typed::encode(&Any(Skipping { note: None })),
+        typed::encode(&Any(serde_json::json!({ "a": 1 }))),
+    ] {
+        assert!(
+            matches!(encoded, Err(TypedError::Unencodable(_))),
+            "{encoded:?}"
+        );
+    }
+}
+
+#[test]
+fn an_unreadable_reply_is_not_taken_for_a_skipped_command() {
+    #[derive(Serialize, Deserialize)]
+    struct When;
+    impl Command for When {
+        type Reply = SystemTime;
+    }
+    let before_1970 = |When| SystemTime::UNIX_EPOCH - Duration::from_secs(1);
+    let unencodable = typed::apply(AT(), &typed::encode(&When).unwrap(), before_1970);
+    let command = typed::encode(&visit("Ada")).unwrap();
+    let of_other_type = Typed::<Visits>::default().apply(AT(), &command);
+    for reply in [unencodable, of_other_type, Bytes::new()] {
+        let reply = typed::decode_reply::<When>(&reply);
+        assert!(
+            matches!(reply, Err(TypedError::UnreadableReply(_))),
+            "{reply:?}"
+        );
+    }
+}
+
+#[test]
+fn a_snapshot_replaces_the_state_unless_it_is_of_another_type() {
+    let [mut source, mut target] = ["Ada", "Bob"].map(|name| {
+        let mut state = Typed::<Visits>::default();
+        state.apply(AT(), &typed::encode(&visit(name)).unwrap());
+        state
+    });
+    let other = biglock::codec::encode(&(1_u64, 1_u64 << 50));
+    let refused = target.restore(&other).unwrap_err().to_string();
+    assert!(refused.contains("Visits`"), "{refused}");
+    target.restore(&source.snapshot()).unwrap();
+    assert_eq!(target.read(|it| it.0.clone()), [("Ada".into(), 1)].into());
+}
+
+#[test]
+#[should_panic(expected = "does not survive encoding")]
+fn a_state_that_could_not_be_restored_gives_no_snapshot() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Json(serde_json::Value);
+    impl State for Json {
+        type Command = Visit;
+
+        fn apply(&mut self, _: Applied, _: Visit) -> u64 {
+            0
+        }
+    }
+    Typed::<Json>::default().snapshot();
+}
