@@ -1,0 +1,367 @@
+//! The check of a storage. It writes as a node does, and compares with [`Stored::apply`].
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::samples::{self, KINDS};
+use super::snapshots;
+use super::violation::{Checked, Violation, failed, same};
+use crate::raft::{
+    Batch, HardState, Identity, NodeId, PartialSnapshot, Payload, Position, Snapshot, SnapshotHead,
+    StorageId, Stored, Term,
+};
+use crate::{LogReader, Outside, SnapshotStore, Storage, StorageError};
+
+const OPENS: &str = "a storage opens and loads, also after it was dropped";
+const EMPTY: &str = "a new storage loads `Stored::default()`";
+const WRITES: &str = "`write` accepts every batch of a node";
+const FOUNDERS: &str = "the founders stay, although only the first batch has them";
+const TERM: &str = "the term of the latest batch survives a restart";
+const VOTE: &str = "the vote of the latest batch survives a restart";
+const SNAPSHOT: &str = "the snapshot of the latest batch that has one survives a restart";
+const LENGTH: &str = "`load` returns `snapshot_length` if the data is in a snapshot store";
+const COMPACTS: &str = "the log begins directly after the snapshot";
+const KEEPS: &str = "every written entry survives a restart, unchanged";
+const TRUNCATES: &str = "the log of a batch replaces all entries from its first index on";
+const FOLDER: &str = "the identity keeps its number, which is not 0";
+const REGISTRY: &str = "the identity has the registry of the latest batch that has one";
+const READS: &str = "the log reader returns the entries since the snapshot or `keep_from`";
+const LIMITS: &str = "the log reader returns a single entry if no more fit into the bytes";
+
+/// Tests a storage against the contract of [`Storage`], and of its [`SnapshotStore`], its
+/// [`LogReader`] and its identity if it has them.
+///
+/// `open` opens the same storage each time, which must be empty at first. The check writes votes,
+/// entries of all kinds, truncations and snapshots, alone and together. Between them, it drops the
+/// storage, opens it again, and compares what it loads. Each run makes the same calls.
+///
+/// It cannot cut the power. So it finds neither a missing sync nor a batch that is not atomic.
+///
+/// ```
+/// use biglock::{DiskStorage, contract::check_storage};
+///
+/// let folder = tempfile::tempdir()?;
+/// check_storage(|| DiskStorage::open(folder.path(), 1))?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// # Errors
+/// The first rule that the storage breaks.
+pub fn check_storage<S: Storage + 'static>(
+    mut open: impl FnMut() -> Result<S, StorageError>,
+) -> Result<(), Violation> {
+    let mut open = || Ok(Box::new(open()?) as Box<dyn Storage>);
+    let mut check = Check {
+        open: &mut open,
+        storage: None,
+        store: None,
+        reader: None,
+        partial: None,
+        identity: None,
+        expected: Stored::default(),
+        data: Bytes::new(),
+        outside: Outside::caller(),
+    };
+    check.start()?;
+    for (name, step) in STEPS {
+        step(&mut check).map_err(|why| why.after(name))?;
+        let restarted = check.restart();
+        restarted.map_err(|why| why.after(&format!("{name}, and a restart")))?;
+    }
+    Ok(())
+}
+
+type Step = fn(&mut Check<'_>) -> Checked;
+
+const STEPS: &[(&str, Step)] = &[
+    ("a new term", |it| it.write(it.next_term(None))),
+    ("a vote in the same term", |it| {
+        let mut batch = it.batch();
+        batch.hard_state.voted_for = Some(NodeId(2));
+        it.write(batch)
+    }),
+    ("a new term without a vote", |it| {
+        it.write(it.next_term(None))
+    }),
+    ("entries of all kinds", |it| it.append(KINDS)),
+    // The indexes need more than one digit and one byte, so their order as keys matters.
+    ("300 entries", |it| it.append(300)),
+    ("a command of 1 MiB", |it| {
+        let (mut entry, next) = (samples::entry(it.term(), it.last() + 1), it.last() + 1);
+        entry.payload = Payload::Command(samples::data(0, 1 << 20));
+        it.write(it.batch().with_log(next, vec![entry]))
+    }),
+    ("replacing 5 entries by 2", |it| it.replace(5, 2)),
+    ("removing 3 entries", |it| it.replace(3, 0)),
+    ("replacing an entry by 4", |it| it.replace(1, 4)),
+    ("a registry", |it| it.register()),
+    ("a snapshot within the log", |it| it.compact(20, 0)),
+    ("a second snapshot, with new entries", |it| {
+        it.compact(10, 3)
+    }),
+    ("a snapshot that no batch names", |it| {
+        it.abandon_snapshots()
+    }),
+    ("a snapshot of the whole log", |it| it.compact(0, 0)),
+    ("entries directly after a snapshot", |it| it.append(6)),
+    ("a leader's snapshot that contradicts the log", |it| {
+        it.install(it.last() - 3, 0)
+    }),
+    ("a leader's snapshot beyond the log, with entries", |it| {
+        it.install(it.last() + 50, 2)
+    }),
+    ("a transfer that a restart interrupted", |it| {
+        it.resume_transfer()
+    }),
+    ("many writes", |it| {
+        for round in 0..3 {
+            it.append(9)?;
+            it.replace(4, 1 + round)?;
+            it.write(it.next_term(Some(NodeId(u64::MAX))))?;
+            it.compact(2 + round, round)?;
+            it.register()?;
+            it.replace(1, 0)?;
+        }
+        Ok(())
+    }),
+];
+
+/// The length of a snapshot: several chunks.
+const SNAPSHOT_BYTES: usize = 200_000;
+
+struct Check<'a> {
+    open: &'a mut dyn FnMut() -> Result<Box<dyn Storage>, StorageError>,
+    storage: Option<Box<dyn Storage>>,
+    store: Option<Arc<dyn SnapshotStore>>,
+    reader: Option<Arc<dyn LogReader>>,
+    /// What the store reported at the latest start.
+    partial: Option<PartialSnapshot>,
+    /// The expected identity.
+    identity: Option<Identity>,
+    expected: Stored,
+    /// The data of the expected snapshot.
+    data: Bytes,
+    outside: Outside,
+}
+
+impl Check<'_> {
+    /// Opens the storage with the calls of a node, in their order.
+    fn open(&mut self) -> Checked<(Stored, Option<Identity>)> {
+        // As the handle of a stopped node, this keeps the store and the reader.
+        self.storage = None;
+        let storage = self.storage.insert((self.open)().map_err(failed(OPENS))?);
+        self.store = storage.snapshot_store();
+        self.reader = self.store.as_ref().and_then(|_| storage.log_reader());
+        let stored = storage.load(&self.outside).map_err(failed(OPENS))?;
+        if self.expected.founders.is_none() {
+            same(EMPTY, &self.expected, &stored.clone().with_identity(None))?;
+            let first = self.batch().with_founders(samples::founders());
+            self.write(first)?;
+        }
+        let storage = self.storage.as_mut().expect("it was opened");
+        let identity = storage.identity(&self.outside).map_err(failed(OPENS))?;
+        self.partial = self.store.as_ref().and_then(|store| store.partial());
+        Ok((stored, identity))
+    }
+
+    fn start(&mut self) -> Checked {
+        self.identity = self.open()?.1;
+        if let Some(identity) = &mut self.identity {
+            identity.registry = None;
+            if identity.folder == StorageId::LOST {
+                return Err(Violation::new(FOLDER, "a new storage has the number 0"));
+            }
+        }
+        let restarted = self.restart();
+        restarted.map_err(|why| why.after("the first batch, and a restart"))
+    }
+
+    /// Opens the storage again, and compares all that it has.
+    fn restart(&mut self) -> Checked {
+        let (found, identity) = self.open()?;
+        let expected = &self.expected;
+        same(FOUNDERS, &expected.founders, &found.founders)?;
+        let (written, loaded) = (expected.hard_state, found.hard_state);
+        same(TERM, written.term, loaded.term)?;
+        same(VOTE, written.voted_for, loaded.voted_for)?;
+        same(SNAPSHOT, &expected.snapshot, &found.snapshot)?;
+        same(LENGTH, expected.snapshot_length, found.snapshot_length)?;
+        same(COMPACTS, expected.log.before(), found.log.before())?;
+        for (index, entry) in expected.log.iter() {
+            let loaded = found.log.get(index);
+            let is_replaced = loaded.is_some_and(|loaded| loaded.term < entry.term);
+            let rule = if is_replaced { TRUNCATES } else { KEEPS };
+            same(rule, (index, Some(entry)), (index, loaded))?;
+        }
+        same(TRUNCATES, expected.log.last(), found.log.last())?;
+        let known = self.identity.as_ref();
+        let folder = identity.as_ref().map(|it| it.folder);
+        same(FOLDER, known.map(|it| it.folder), folder)?;
+        same(REGISTRY, known, identity.as_ref())?;
+        self.check_snapshot_data()
+    }
+
+    fn check_snapshot_data(&self) -> Checked {
+        match (&self.store, &self.expected.snapshot) {
+            (Some(store), Some(latest)) => snapshots::check_data(&**store, latest.last, &self.data),
+            _ => Ok(()),
+        }
+    }
+
+    fn write(&mut self, batch: Batch) -> Checked {
+        self.expected.apply(batch.clone());
+        let storage = self.storage.as_mut().expect("it was opened");
+        storage.write(&self.outside, batch).map_err(failed(WRITES))
+    }
+
+    fn term(&self) -> Term {
+        self.expected.hard_state.term
+    }
+
+    fn last(&self) -> u64 {
+        self.expected.log.last().index
+    }
+
+    /// A batch that changes nothing.
+    fn batch(&self) -> Batch {
+        Batch::new(self.expected.hard_state)
+    }
+
+    fn next_term(&self, voted_for: Option<NodeId>) -> Batch {
+        let term = Term(self.term().0 + 1);
+        Batch::new(HardState { term, voted_for })
+    }
+
+    fn append(&mut self, count: u64) -> Checked {
+        self.write(with_entries(self.batch(), self.last() + 1, count))
+    }
+
+    /// The leader of the next term replaces the last entries.
+    fn replace(&mut self, old: u64, new: u64) -> Checked {
+        let batch = self.next_term(Some(NodeId(3)));
+        self.write(with_entries(batch, self.last() + 1 - old, new))
+    }
+
+    fn register(&mut self) -> Checked {
+        let (mut batch, index) = (self.batch(), self.last());
+        if let Some(identity) = &mut self.identity {
+            identity.registry = Some((index, samples::registry(index)));
+            batch.registry = identity.registry.clone();
+        }
+        self.write(batch)
+    }
+
+    /// Takes a snapshot of all but the last `rest` entries, and appends `new` ones.
+    fn compact(&mut self, rest: u64, new: u64) -> Checked {
+        let (log, index) = (self.expected.log.clone(), self.last() - rest);
+        let term = log.term_at(index).expect("the steps leave enough entries");
+        let (head, data) = snapshot_at(Position { term, index });
+        if let Some(store) = &self.store {
+            snapshots::save(&**store, &head, &data)?;
+        }
+        let mut batch = self.naming(self.batch(), head, data);
+        if new > 0 {
+            batch = with_entries(batch, self.last() + 1, new);
+        }
+        let Some(reader) = self.reader.clone() else {
+            return self.write(batch);
+        };
+        // Only committed entries are read: here, those that the snapshot covers.
+        let check_from = |mut next: u64| {
+            let one = reader.entries(next, index, 0).map_err(failed(READS))?;
+            same(LIMITS, 1, one.len())?;
+            while next <= index {
+                let read = reader.entries(next, index, usize::MAX);
+                let read = read.map_err(failed(READS))?;
+                for at in 0..read.len().max(1) {
+                    let expected = log.get(next).filter(|_| next <= index);
+                    same(READS, (next, expected), (next, read.get(at)))?;
+                    next += 1;
+                }
+            }
+            Ok(())
+        };
+        check_from(log.first())?;
+        let kept = log.first().max(index - 3);
+        batch.keep_from = Some(kept);
+        self.write(batch)?;
+        check_from(kept)
+    }
+
+    /// Adds a snapshot to a batch, without its data if that is in the store.
+    fn naming(&mut self, mut batch: Batch, head: SnapshotHead, data: Bytes) -> Batch {
+        self.data = data.clone();
+        batch.snapshot_length = self.store.as_ref().map(|_| head.length);
+        batch.with_snapshot(Snapshot {
+            last: head.last,
+            time: head.time,
+            members: head.members,
+            data: if self.store.is_some() {
+                Bytes::new()
+            } else {
+                data
+            },
+        })
+    }
+
+    /// Neither a snapshot that fails nor one that no batch names replaces the latest one.
+    fn abandon_snapshots(&mut self) -> Checked {
+        let Some(store) = &self.store else {
+            return Ok(());
+        };
+        let (mut head, data) = snapshot_at(self.expected.log.last());
+        head.length = 0;
+        snapshots::fail_to_save(&**store, &head)?;
+        head.last.index -= 1;
+        snapshots::save(&**store, &head, &data)?;
+        self.check_snapshot_data()
+    }
+
+    /// Installs a snapshot from the leader of the next term, followed by `new` entries.
+    fn install(&mut self, index: u64, new: u64) -> Checked {
+        self.write(self.next_term(None))?;
+        let term = self.term();
+        let (head, data) = snapshot_at(Position { term, index });
+        if let Some(store) = &self.store {
+            // The first chunk replaces another partial snapshot.
+            let (other, begun) = snapshot_at(Position {
+                term,
+                index: index - 1,
+            });
+            snapshots::receive(&**store, (term, &other), &begun[..1000], 0)?;
+            snapshots::receive(&**store, (term, &head), &data, 0)?;
+        }
+        let batch = self.naming(self.batch(), head, data);
+        self.write(with_entries(batch, index + 1, new))
+    }
+
+    fn resume_transfer(&mut self) -> Checked {
+        let Some(store) = self.store.clone() else {
+            return Ok(());
+        };
+        let (term, index) = (self.term(), self.last() + 50);
+        let (head, data) = snapshot_at(Position { term, index });
+        let (sent, received) = ((term, &head), SNAPSHOT_BYTES * 3 / 4);
+        snapshots::receive(&*store, sent, &data[..received], 0)?;
+        self.restart()?;
+        let next = snapshots::resume_at(self.partial.as_ref(), sent, received)?;
+        if let Some(store) = &self.store {
+            snapshots::receive(&**store, sent, &data, next)?;
+        }
+        let batch = self.naming(self.batch(), head, data);
+        self.write(with_entries(batch, index + 1, 0))
+    }
+}
+
+/// Sets the end of the log to so many entries of the batch's term.
+fn with_entries(batch: Batch, first: u64, count: u64) -> Batch {
+    let term = batch.hard_state.term;
+    let entries = (first..first + count).map(|index| samples::entry(term, index));
+    batch.with_log(first, Vec::from_iter(entries))
+}
+
+fn snapshot_at(last: Position) -> (SnapshotHead, Bytes) {
+    let data = samples::data(last.index, SNAPSHOT_BYTES);
+    (samples::head(last, data.len()), data)
+}

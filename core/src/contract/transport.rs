@@ -1,0 +1,310 @@
+//! The check of a transport. Its inboxes record the messages, and reply as a node does.
+
+use std::any::Any;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use super::samples::{self, TERM};
+use super::violation::{Checked, Violation, brief, failed};
+use crate::lock::sync::spawn;
+use crate::node::{MIN_PAYLOAD, NodeThreads};
+use crate::raft::{Body, Entry, Message, NodeId};
+use crate::transport::Receive;
+use crate::{Clock, Config, Inbox, LocalNetwork, MemoryStorage, Node, Outside, Transport};
+
+const PAYLOAD: &str = "`max_payload` is at least `MIN_PAYLOAD`";
+const STARTS: &str = "`start` succeeds, and returns";
+const ARRIVES: &str = "a message of each kind reaches the node that it names, if it is repeated";
+const UNCHANGED: &str = "a transport neither alters nor invents a message";
+const ADDRESSED: &str = "a message reaches only the node that it names";
+const TOGETHER: &str = "`send` sends all its messages, also to different nodes";
+const REPLIES: &str = "the thread that delivers a message can send the reply meanwhile";
+const LONGEST: &str = "a message with `max_payload` bytes of entries or of a snapshot arrives";
+const LONG: &str = "a message within the limits of `long_messages` arrives";
+const DROPS: &str = "`send` drops a message that it cannot send, and returns";
+const STOPS: &str = "`stop` returns when the transport has dropped its inbox";
+const RUNS: &str = "the check needs a thread and an idle node";
+
+/// The time until the check repeats a short message.
+const REPEAT: Duration = Duration::from_millis(20);
+/// The longest payload that the check sends, whatever a transport permits.
+const MAX_TESTED: usize = 16 << 20;
+
+/// An inbox replies to this request.
+const REQUEST: Body = Body::ReadIndex { read: 1 };
+const REPLY: Body = Body::ReadIndexReply {
+    read: 1,
+    index: Some(1),
+};
+
+/// Tests three transports against the contract of [`Transport`]. They are those of the nodes 1, 2
+/// and 3, can reach each other, and are not started yet.
+///
+/// The check sends messages of all kinds, and of the greatest length that the transport permits (up
+/// to 16 MiB). It repeats them as a node does, so a transport may lose, duplicate and reorder some.
+/// It replies from the delivering thread, sends to an unknown and to a stopped node, and stops the
+/// transports.
+///
+/// `patience` is how long a call may block, and how long a message is repeated. Only a check that
+/// fails waits that long, so choose several seconds. A call that blocks leaves a thread behind.
+///
+/// ```
+/// use std::time::Duration;
+/// use biglock::{LocalNetwork, contract::check_transport};
+///
+/// let network = LocalNetwork::new();
+/// check_transport([1, 2, 3].map(|id| network.transport(id)), Duration::from_secs(10))?;
+/// # Ok::<(), biglock::contract::Violation>(())
+/// ```
+///
+/// # Errors
+/// The first rule that a transport breaks.
+pub fn check_transport<T: Transport + 'static>(
+    transports: [T; 3],
+    patience: Duration,
+) -> Result<(), Violation> {
+    supervise(transports.map(|it| Arc::new(it) as _), patience)
+}
+
+/// What the thread of the check reports.
+enum Progress {
+    /// It makes a call that tests this rule.
+    Tests(&'static str),
+    Ended(Checked),
+}
+
+/// Runs the check in another thread, to report a call that blocks or panics.
+fn supervise(transports: [Arc<dyn Transport>; 3], patience: Duration) -> Checked {
+    let (progress, reports) = channel();
+    let run = move || {
+        let (recorded, arrivals) = channel();
+        let mut check = Check {
+            transports,
+            running: Vec::new(),
+            arrivals,
+            sent: Vec::new(),
+            progress,
+            patience,
+            outside: Outside::claim("check"),
+        };
+        let result = check.start(&recorded).and_then(|()| check.run());
+        let _ = check.progress.send(Progress::Ended(result));
+        while !check.running.is_empty() {
+            let _ = check.stop_last();
+        }
+    };
+    let _detached = spawn("check", run).map_err(failed(RUNS))?;
+    let (mut rule, mut result) = (RUNS, None);
+    let observed = loop {
+        match reports.recv_timeout(patience.saturating_add(REPEAT)) {
+            Ok(Progress::Tests(next)) => rule = next,
+            Ok(Progress::Ended(ended)) => result = Some(ended),
+            Err(RecvTimeoutError::Timeout) => break format!("a call blocks for {patience:?}"),
+            Err(RecvTimeoutError::Disconnected) => break "a call panicked".into(),
+        }
+    };
+    result.unwrap_or_else(|| Err(Violation::new(rule, observed)))
+}
+
+/// The receiver behind an inbox.
+struct Recorder {
+    id: NodeId,
+    transport: Weak<dyn Transport>,
+    recorded: Sender<Arrival>,
+    stand_in: Arc<NodeThreads>,
+}
+
+/// A message that arrived at this node. `None` if its receiving thread panicked.
+type Arrival = (NodeId, Option<Message>);
+
+impl Receive for Recorder {
+    fn receive(&self, outside: &mut Outside, message: Message) {
+        let reply = (message.body == REQUEST).then(|| between(self.id.0, message.from.0, REPLY));
+        let _ = self.recorded.send((self.id, Some(message)));
+        if let (Some(reply), Some(transport)) = (reply, self.transport.upgrade()) {
+            transport.send(outside, &[reply]);
+        }
+    }
+
+    fn receive_all(&self, outside: &mut Outside, messages: Vec<Message>) {
+        for message in messages {
+            self.receive(outside, message);
+        }
+    }
+
+    fn receiver_panicked(&self) {
+        let _ = self.recorded.send((self.id, None));
+    }
+
+    fn stand_in(&self) -> Option<&dyn Any> {
+        Some(&*self.stand_in)
+    }
+}
+
+struct Check {
+    transports: [Arc<dyn Transport>; 3],
+    /// The receivers of the first transports, which were started and not stopped yet.
+    running: Vec<Weak<Recorder>>,
+    arrivals: Receiver<Arrival>,
+    /// All messages so far. Each may arrive at any later time.
+    sent: Vec<Message>,
+    progress: Sender<Progress>,
+    patience: Duration,
+    outside: Outside,
+}
+
+impl Check {
+    fn tests(&self, rule: &'static str) {
+        let _ = self.progress.send(Progress::Tests(rule));
+    }
+
+    fn start(&mut self, recorded: &Sender<Arrival>) -> Checked {
+        for (id, transport) in (1..).zip(&self.transports) {
+            let payload = transport.max_payload();
+            if payload < MIN_PAYLOAD {
+                let observed = format!("{payload} is less than {MIN_PAYLOAD}");
+                return Err(Violation::new(PAYLOAD, observed));
+            }
+            let mut config = Config::new(id, [1, 2, 3]);
+            config.clock = Clock::manual();
+            let (storage, unused) = (MemoryStorage::new(), LocalNetwork::new().transport(id));
+            let recorder = Arc::new(Recorder {
+                id: NodeId(id),
+                transport: Arc::downgrade(transport),
+                recorded: recorded.clone(),
+                stand_in: Node::assemble(config, storage, unused, (), None)
+                    .map_err(failed(RUNS))?,
+            });
+            self.running.push(Arc::downgrade(&recorder));
+            self.tests(STARTS);
+            let started = transport.start(Inbox::new(recorder));
+            started.map_err(failed(STARTS))?;
+            transport.members_changed(&self.outside, &samples::founders());
+        }
+        Ok(())
+    }
+
+    fn run(&mut self) -> Checked {
+        for (from, to) in [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)] {
+            self.transmit(ARRIVES, &[between(from, to, Body::TimeoutNow)])?;
+        }
+        for body in samples::bodies() {
+            self.transmit(ARRIVES, &[between(1, 2, body)])?;
+        }
+        let read = |to, read| between(1, to, Body::ReadIndex { read });
+        self.transmit(TOGETHER, &[read(2, 2), read(3, 3), read(2, 4), read(3, 5)])?;
+        self.exchange(REPLIES, &[between(1, 2, REQUEST)], &[between(2, 1, REPLY)])?;
+
+        self.transmit_longest(LONGEST, self.transports[0].max_payload())?;
+        if let Some(long) = self.transports[0].long_messages() {
+            self.transmit_longest(LONG, long.max_payload)?;
+            let command = samples::commands(1, long.max_command.min(MAX_TESTED));
+            self.transmit(LONG, &[between(1, 2, samples::addressed(command))])?;
+        }
+
+        self.exchange(DROPS, &[read(9, 6), read(2, 7)], &[read(2, 7)])?;
+        self.stop_last()?;
+        for number in 8..12 {
+            let messages = [read(3, number), read(2, number)];
+            self.exchange(DROPS, &messages, &messages[1..])?;
+        }
+        // A thread of a node may still send while the node shuts down.
+        self.exchange(DROPS, &[between(3, 1, Body::TimeoutNow)], &[])?;
+        self.stop_last()?;
+        self.stop_last()?;
+        let mut late = self.arrivals.try_iter();
+        late.try_for_each(|arrival| self.judge(DROPS, arrival).map(drop))
+    }
+
+    /// Sends this many bytes as one entry, as many entries, and as a chunk of a snapshot.
+    fn transmit_longest(&mut self, rule: &'static str, payload: usize) -> Checked {
+        let payload = payload.min(MAX_TESTED);
+        let count = (payload / Entry::OVERHEAD).clamp(1, 1000);
+        let entries =
+            |count| samples::commands(count, (payload / count).saturating_sub(Entry::OVERHEAD));
+        for body in [entries(1), entries(count), samples::chunk(payload)] {
+            self.transmit(rule, &[between(1, 2, samples::addressed(body))])?;
+        }
+        Ok(())
+    }
+
+    fn transmit(&mut self, rule: &'static str, messages: &[Message]) -> Checked {
+        self.exchange(rule, messages, messages)
+    }
+
+    /// Repeats `messages`, which have the same sender, until all `awaited` ones have arrived.
+    fn exchange(
+        &mut self,
+        rule: &'static str,
+        messages: &[Message],
+        awaited: &[Message],
+    ) -> Checked {
+        self.sent.extend(messages.iter().chain(awaited).cloned());
+        let (sender, mut missing) = (messages[0].from.0 as usize - 1, awaited.to_vec());
+        // A long message gets the time for 1 MiB/s before it is repeated.
+        let turns_per_attempt = 1 + payload_of(&messages[0]) as u128 / (20 << 10);
+        for turn in 0..=self.patience.as_millis() / REPEAT.as_millis() {
+            self.tests(rule);
+            if turn % turns_per_attempt == 0 {
+                self.transports[sender].send(&self.outside, messages);
+            }
+            while !missing.is_empty()
+                && let Ok(arrival) = self.arrivals.recv_timeout(REPEAT)
+            {
+                let arrived = self.judge(rule, arrival)?;
+                missing.retain(|message| *message != arrived);
+            }
+            if missing.is_empty() {
+                return Ok(());
+            }
+        }
+        let (patience, lost) = (self.patience, brief(&missing[0]));
+        let observed = format!("this did not arrive within {patience:?}: {lost}");
+        Err(Violation::new(rule, observed))
+    }
+
+    /// Checks that a message was sent to the node at which it arrived.
+    fn judge(&self, rule: &'static str, (node, message): Arrival) -> Checked<Message> {
+        let panicked = || Violation::new(rule, format!("a receiving thread of {node} panicked"));
+        let message = message.ok_or_else(panicked)?;
+        let broken = match self.sent.contains(&message) {
+            true if message.to == node => return Ok(message),
+            true => ADDRESSED,
+            false => UNCHANGED,
+        };
+        let observed = format!("{node} received {}", brief(&message));
+        Err(Violation::new(broken, observed))
+    }
+
+    /// Stops the last transport that runs.
+    fn stop_last(&mut self) -> Checked {
+        let recorder = self.running.pop().unwrap_or_default();
+        self.tests(STOPS);
+        self.transports[self.running.len()].stop(&self.outside);
+        match recorder.upgrade() {
+            Some(kept) => Err(Violation::new(
+                STOPS,
+                format!("the inbox of {} still exists", kept.id),
+            )),
+            None => Ok(()),
+        }
+    }
+}
+
+fn between(from: u64, to: u64, body: Body) -> Message {
+    Message {
+        from: NodeId(from),
+        to: NodeId(to),
+        term: TERM,
+        body,
+    }
+}
+
+fn payload_of(message: &Message) -> usize {
+    match message.body.inner() {
+        Body::AppendEntries { entries, .. } => entries.iter().map(Entry::size).sum(),
+        Body::InstallSnapshot { chunk, .. } => chunk.bytes.len(),
+        _ => 0,
+    }
+}

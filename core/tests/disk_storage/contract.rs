@@ -1,0 +1,330 @@
+//! `check_storage`: correct storages pass, and each wrong one fails for its reason.
+
+use std::collections::BTreeMap;
+use std::io::{self, Cursor, Write};
+use std::sync::{Arc, Mutex};
+
+use biglock::contract::{Violation, check_storage};
+use biglock::raft::{Identity, PartialSnapshot, StorageId};
+use biglock::{
+    Batch, DiskStorage, Entries, Entry, LogReader, MemoryStorage, Outside, Payload, Position,
+    SnapshotData, SnapshotHead, SnapshotStore, Storage, StorageError, Stored, Time,
+    WithSnapshotFiles,
+};
+
+use crate::folder;
+
+/// A `MemoryStorage` that outlives its node.
+#[derive(Clone, Default)]
+pub struct Kept(Arc<Mutex<MemoryStorage>>);
+
+impl Storage for Kept {
+    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+        self.0.lock().unwrap().load(outside)
+    }
+
+    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
+        self.0.lock().unwrap().write(outside, batch)
+    }
+}
+
+#[test]
+fn the_storages_of_the_library_pass() {
+    let (folder, memory) = (folder(), [Kept::default(), Kept::default()]);
+    check_storage(|| Ok(memory[0].clone())).unwrap();
+    check_storage(|| DiskStorage::open(folder.path().join("disk"), 1)).unwrap();
+    let files = folder.path().join("files");
+    check_storage(|| WithSnapshotFiles::open(memory[1].clone(), &files)).unwrap();
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Fault {
+    None,
+    ForgetsVotes,
+    SavesVotesOnlyWithANewTerm,
+    KeepsOldVotes,
+    ForgetsTerms,
+    OverwritesFounders,
+    LimitsCommands,
+    ForgetsTimes,
+    ForgetsSessions,
+    OverwritesWithoutTruncating,
+    IgnoresEmptySuffixes,
+    ForgetsSnapshots,
+    KeepsTheFirstSnapshot,
+    KeepsCoveredEntries,
+    DropsTheLogAtASnapshot,
+    ForgetsLengths,
+    NewNumberAtEachStart,
+    ForgetsRegistries,
+    MiscountsSnapshots,
+    HidesErrorsOfSave,
+    KeepsOtherPartialSnapshots,
+    OverstatesPartialSnapshots,
+    IgnoresKeepFrom,
+    IgnoresTheByteLimit,
+}
+
+/// A storage with tables, as in a database, and with all optional parts.
+#[derive(Clone)]
+struct Faulty(Fault, Arc<Mutex<Tables>>);
+
+#[derive(Default)]
+struct Tables {
+    /// Everything but the entries.
+    head: Stored,
+    entries: BTreeMap<u64, Entry>,
+    identity: Option<Identity>,
+    files: BTreeMap<Position, Vec<u8>>,
+    partial: Option<(PartialSnapshot, Vec<u8>)>,
+}
+
+impl Faulty {
+    fn tables(&self) -> std::sync::MutexGuard<'_, Tables> {
+        self.1.lock().unwrap()
+    }
+}
+
+impl Storage for Faulty {
+    fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
+        let tables = self.tables();
+        let mut stored = tables.head.clone();
+        if self.0 == Fault::KeepsCoveredEntries {
+            stored.log = Default::default();
+        }
+        let mut term = stored.log.last().term;
+        let rest = tables.entries.range(stored.log.first()..);
+        // An entry that should have been removed has an earlier term, at which `Log` would panic.
+        Ok(stored.with_entries(rest.map(|(_, entry)| {
+            term = term.max(entry.term);
+            Entry {
+                term,
+                ..entry.clone()
+            }
+        })))
+    }
+
+    fn write(&mut self, _: &Outside, mut batch: Batch) -> Result<(), StorageError> {
+        use Fault::*;
+        let (fault, mut tables) = (self.0, self.tables());
+        let (old, new) = (tables.head.hard_state, &mut batch.hard_state);
+        match fault {
+            ForgetsVotes => new.voted_for = Option::None,
+            SavesVotesOnlyWithANewTerm if new.term == old.term => *new = old,
+            KeepsOldVotes => new.voted_for = new.voted_for.or(old.voted_for),
+            ForgetsTerms => new.term = old.term,
+            OverwritesFounders => tables.head.founders = Option::None,
+            IgnoresEmptySuffixes => drop(batch.log.take_if(|it| it.entries.is_empty())),
+            ForgetsSnapshots => batch.snapshot = Option::None,
+            KeepsTheFirstSnapshot if tables.head.snapshot.is_some() => {
+                batch.snapshot = Option::None
+            }
+            DropsTheLogAtASnapshot if batch.snapshot.is_some() => tables.entries.clear(),
+            ForgetsLengths => batch.snapshot_length = Option::None,
+            ForgetsRegistries => batch.registry = Option::None,
+            IgnoresKeepFrom => batch.keep_from = Option::None,
+            _ => {}
+        }
+        if let Some(snapshot) = batch
+            .snapshot
+            .as_ref()
+            .filter(|_| fault != KeepsCoveredEntries)
+        {
+            let first = batch.keep_from.unwrap_or(snapshot.last.index + 1);
+            tables.entries = tables.entries.split_off(&first);
+        }
+        if let Some(suffix) = batch.log.take() {
+            if fault != OverwritesWithoutTruncating {
+                tables.entries.split_off(&suffix.first);
+            }
+            for (index, mut entry) in (suffix.first..).zip(suffix.entries.iter().cloned()) {
+                match (fault, &entry.payload) {
+                    (ForgetsTimes, _) => entry.time = Time::ZERO,
+                    (ForgetsSessions, Payload::Session(_)) => entry.payload = Payload::Noop,
+                    (LimitsCommands, _) if entry.size() > 65_535 => {
+                        return Err(StorageError::new("the value is too long"));
+                    }
+                    _ => {}
+                }
+                tables.entries.insert(index, entry);
+            }
+        }
+        if let Some((identity, registry)) = tables.identity.as_mut().zip(batch.registry.take()) {
+            identity.registry = Some(registry);
+        }
+        tables.head.apply(batch);
+        Ok(())
+    }
+
+    fn identity(&mut self, _: &Outside) -> Result<Option<Identity>, StorageError> {
+        let mut tables = self.tables();
+        let (folder, registry) = (StorageId(5), None);
+        let identity = tables.identity.get_or_insert(Identity { folder, registry });
+        identity.folder.0 += u64::from(self.0 == Fault::NewNumberAtEachStart);
+        Ok(Some(identity.clone()))
+    }
+
+    fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
+        Some(Arc::new(self.clone()))
+    }
+
+    fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
+        let is_tested = [
+            Fault::None,
+            Fault::IgnoresKeepFrom,
+            Fault::IgnoresTheByteLimit,
+        ];
+        is_tested
+            .contains(&self.0)
+            .then(|| Arc::new(self.clone()) as _)
+    }
+}
+
+impl SnapshotStore for Faulty {
+    fn save(
+        &self,
+        head: &SnapshotHead,
+        state: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<u64, StorageError> {
+        let mut data = Vec::new();
+        if state(&mut data).is_err() && self.0 != Fault::HidesErrorsOfSave {
+            return Err(StorageError::new("the state failed"));
+        }
+        let length = data.len() as u64 + u64::from(self.0 == Fault::MiscountsSnapshots);
+        self.tables().files.insert(head.last, data);
+        Ok(length)
+    }
+
+    fn open(&self, last: Position) -> Result<Box<dyn SnapshotData>, StorageError> {
+        Ok(Box::new(Cursor::new(self.tables().files[&last].clone())))
+    }
+
+    fn receive(&self, so_far: &PartialSnapshot, chunk: &[u8]) -> Result<(), StorageError> {
+        let mut tables = self.tables();
+        let mut data = tables.partial.take().map_or(Vec::new(), |(_, data)| data);
+        if self.0 != Fault::KeepsOtherPartialSnapshots {
+            data.truncate(so_far.received as usize);
+        }
+        data.extend(chunk);
+        tables.partial = Some((so_far.clone(), data));
+        Ok(())
+    }
+
+    fn complete(&self, head: &SnapshotHead) -> Result<(), StorageError> {
+        let mut tables = self.tables();
+        let (_, data) = tables.partial.take().unwrap();
+        tables.files.insert(head.last, data);
+        Ok(())
+    }
+
+    fn partial(&self) -> Option<PartialSnapshot> {
+        let (mut partial, data) = self.tables().partial.clone()?;
+        partial.received =
+            data.len() as u64 + u64::from(self.0 == Fault::OverstatesPartialSnapshots);
+        Some(partial)
+    }
+}
+
+impl LogReader for Faulty {
+    fn entries(&self, first: u64, last: u64, bytes: usize) -> Result<Entries, StorageError> {
+        let tables = self.tables();
+        if !tables.entries.contains_key(&first) {
+            return Err(StorageError::new("the entry is gone"));
+        }
+        let count = if self.0 == Fault::IgnoresTheByteLimit {
+            50
+        } else {
+            bytes.clamp(1, 50)
+        };
+        let entries = tables.entries.range(first..=last).take(count);
+        Ok(entries.map(|(_, entry)| entry.clone()).collect())
+    }
+}
+
+fn check(fault: Fault) -> Result<(), Violation> {
+    let storage = Faulty(fault, Arc::default());
+    check_storage(|| Ok(storage.clone()))
+}
+
+#[test]
+fn each_wrong_storage_fails_for_its_reason() {
+    use Fault::*;
+    check(None).unwrap();
+    for (fault, rule, step) in [
+        (
+            ForgetsVotes,
+            "the vote of the latest batch",
+            "a vote in the same term",
+        ),
+        (
+            SavesVotesOnlyWithANewTerm,
+            "the vote of",
+            "a vote in the same term",
+        ),
+        (KeepsOldVotes, "the vote of", "without a vote"),
+        (ForgetsTerms, "the term of", "a new term"),
+        (OverwritesFounders, "the founders stay", "a new term"),
+        (LimitsCommands, "accepts every batch", "too long"),
+        (ForgetsTimes, "unchanged", "of all kinds"),
+        (ForgetsSessions, "unchanged", "of all kinds"),
+        (
+            OverwritesWithoutTruncating,
+            "replaces all entries",
+            "replacing 5",
+        ),
+        (IgnoresEmptySuffixes, "replaces all entries", "removing 3"),
+        (ForgetsSnapshots, "the snapshot of", "within the log"),
+        (
+            KeepsTheFirstSnapshot,
+            "the snapshot of",
+            "a second snapshot",
+        ),
+        (
+            KeepsCoveredEntries,
+            "directly after the snapshot",
+            "within the log",
+        ),
+        (
+            DropsTheLogAtASnapshot,
+            "every written entry",
+            "within the log",
+        ),
+        (ForgetsLengths, "`snapshot_length`", "within the log"),
+        (NewNumberAtEachStart, "keeps its number", "the first batch"),
+        (ForgetsRegistries, "has the registry", "a registry"),
+        (MiscountsSnapshots, "returns its length", "within the log"),
+        (
+            HidesErrorsOfSave,
+            "`SnapshotStore::save` fails",
+            "no batch names",
+        ),
+        (
+            KeepsOtherPartialSnapshots,
+            "`SnapshotStore::open`",
+            "a leader's snapshot",
+        ),
+        (
+            OverstatesPartialSnapshots,
+            "`SnapshotStore::partial`",
+            "interrupted",
+        ),
+        (IgnoresKeepFrom, "`keep_from`", "is gone"),
+        (IgnoresTheByteLimit, "a single entry", "within the log"),
+    ] {
+        let Err(found) = check(fault) else {
+            panic!("{fault:?} passes");
+        };
+        let fits = found.rule.contains(rule) && found.observed.contains(step);
+        assert!(fits, "{fault:?}: {found}");
+    }
+}
+
+#[test]
+fn a_storage_must_be_empty_at_first_and_the_same_each_time() {
+    let used = Kept::default();
+    check_storage(|| Ok(used.clone())).unwrap();
+    let again = check_storage(|| Ok(used.clone())).unwrap_err();
+    assert!(again.rule.starts_with("a new storage"), "{again}");
+    let fresh = check_storage(|| Ok(MemoryStorage::new())).unwrap_err();
+    assert!(fresh.rule.starts_with("the founders stay"), "{fresh}");
+}
