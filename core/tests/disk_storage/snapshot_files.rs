@@ -1,0 +1,95 @@
+//! `WithSnapshotFiles`: the snapshots of another storage are in files.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use biglock::kv::{Command, KvStore};
+use biglock::{
+    Batch, Clock, Config, DiskStorage, LocalNetwork, Outside, StartError, Storage, StorageError,
+    Stored, Time, WithSnapshotFiles,
+};
+
+use crate::contract::Kept;
+use crate::folder;
+use crate::watchdog::start_node;
+
+/// Runs the only node of a cluster, appends a letter, and takes a snapshot. Returns all letters.
+fn run(storage: impl Storage + 'static, letter: &'static str) -> Result<String, StartError> {
+    let (mut config, store) = (Config::new(1, [1]), KvStore::new());
+    config.clock = Clock::manual();
+    let transport = LocalNetwork::new().transport(1);
+    let node = start_node(config, storage, transport, store.clone())?;
+    let monitor = node.internals().monitor();
+    monitor.tick(&mut Outside::claim("time"), Time::from_millis(300));
+    node.wait_for_leader(Duration::from_secs(30)).unwrap();
+    // The periodic work of a node must accept a folder without a log.
+    monitor.tick(&mut Outside::claim("time"), Time::from_millis(3000));
+    let proposal = node.propose(Command::append("word", letter)).unwrap();
+    proposal.wait().unwrap();
+    node.snapshot().unwrap();
+    node.shutdown().unwrap();
+    Ok(String::from_utf8_lossy(&store.get("word").unwrap()).into())
+}
+
+fn with_files(log: &Kept, folder: &Path) -> WithSnapshotFiles<Kept> {
+    WithSnapshotFiles::open(log.clone(), folder).unwrap()
+}
+
+fn snapshot_files(folder: &Path) -> usize {
+    let names = fs::read_dir(folder)
+        .unwrap()
+        .map(|it| it.unwrap().file_name());
+    names.filter(|name| name != "lock").count()
+}
+
+#[test]
+fn a_storage_with_a_snapshot_gets_files_and_keeps_only_the_latest() {
+    let (log, folder) = (Kept::default(), folder());
+    let bytes_in_log = || {
+        let stored = log.clone().load(&Outside::claim("test")).unwrap();
+        stored.snapshot.unwrap().data.len()
+    };
+    run(log.clone(), "a").unwrap();
+    assert!(bytes_in_log() > 0);
+    assert_eq!(run(with_files(&log, folder.path()), "b").unwrap(), "ab");
+    assert_eq!(run(with_files(&log, folder.path()), "c").unwrap(), "abc");
+    assert_eq!((bytes_in_log(), snapshot_files(folder.path())), (0, 1));
+
+    // A wrapper that does not forward the store passes snapshots with their data.
+    struct Plain(WithSnapshotFiles<Kept>);
+    impl Storage for Plain {
+        fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+            self.0.load(outside)
+        }
+
+        fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
+            self.0.write(outside, batch)
+        }
+    }
+    assert_eq!(
+        run(Plain(with_files(&log, folder.path())), "d").unwrap(),
+        "abcd"
+    );
+    assert_eq!((bytes_in_log(), snapshot_files(folder.path())), (0, 1));
+    assert_eq!(run(with_files(&log, folder.path()), "e").unwrap(), "abcde");
+}
+
+#[test]
+fn a_folder_that_does_not_fit_is_refused_and_keeps_its_files() {
+    let (log, root) = (Kept::default(), folder());
+    let [own, empty, disk] = ["own", "empty", "disk"].map(|name| root.path().join(name));
+    let refusal = |log: &Kept, folder: &Path| {
+        let opened = WithSnapshotFiles::open(log.clone(), folder);
+        let ran = opened.map_err(StartError::from).and_then(|it| run(it, "x"));
+        ran.unwrap_err().to_string()
+    };
+    run(with_files(&log, &own), "a").unwrap();
+    assert!(refusal(&log, &empty).contains("it is missing"));
+    assert!(refusal(&Kept::default(), &own).contains("the storage is new"));
+    drop(DiskStorage::open(&disk, 1).unwrap());
+    assert!(refusal(&log, &disk).contains("the folder of a `DiskStorage`"));
+    let open = with_files(&log, &own);
+    assert!(refusal(&log, &own).contains("is in use"));
+    assert_eq!(run(open, "b").unwrap(), "ab");
+}
