@@ -78,7 +78,9 @@ impl Jobs {
 /// Leaders are cut off, return and transfer their leadership. Without check-quorum, one that is cut
 /// off considers itself the leader for as long as it receives nothing.
 pub fn deposed_leaders(seed: u64) {
-    let mut cluster = Cluster::with(seed, 3, |settings| settings.check_quorum = seed % 2 == 0);
+    let mut cluster = Cluster::with(seed, 3, |settings| {
+        settings.check_quorum = seed.is_multiple_of(2)
+    });
     cluster.sim.network().weather = LinkFaults {
         repeated: 0.2,
         ..LinkFaults::unreliable()
