@@ -77,6 +77,11 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     encode_to_vec(value, CONFIG).expect("plain data can be encoded")
 }
 
+/// Encodes a value of a user's type, or returns why that is not possible.
+pub(crate) fn try_encode<T: Serialize>(value: &T) -> Result<Vec<u8>, String> {
+    encode_to_vec(value, CONFIG).map_err(|why| why.to_string())
+}
+
 /// Encodes a value and appends it to `buffer`.
 ///
 /// # Panics

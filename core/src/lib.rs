@@ -13,7 +13,8 @@
 //! `UdpTransport` is in the package `biglock-udp`.
 //!
 //! [`Node`] has the methods that a program calls. The page of each trait has an example, and links
-//! the types that an implementation needs.
+//! the types that an implementation needs. [`typed`] encodes commands and replies with serde, and
+//! [`contract`] tests a storage or a transport of your own.
 //!
 //! # Reading the source
 //!
@@ -29,6 +30,7 @@ extern crate self as biglock;
 
 pub mod codec;
 mod compat;
+pub mod contract;
 mod cow_map;
 pub mod kv;
 pub mod lock;
@@ -37,6 +39,7 @@ pub mod raft;
 mod storage;
 mod time;
 mod transport;
+pub mod typed;
 
 #[doc(no_inline)]
 pub use bytes::Bytes;
@@ -45,10 +48,10 @@ pub use bytes::Bytes;
 pub use lock::Clock;
 #[doc(inline)]
 pub use node::{
-    Applied, ChangeError, CommitLatency, Config, ConfigError, FrozenState, LeaderLoss, Leadership,
-    LostLeader, Metric, MetricKind, Metrics, NoLeader, Node, Proposal, ProposeError, ReadError,
-    RestoreError, SessionCall, StartError, StateMachine, Status, StatusDetails, Stopped,
-    TransferError, Undecided, Votes, WaitError,
+    Applied, ChangeError, CommitLatency, Config, ConfigError, ConfirmError, FrozenState,
+    LeaderLoss, Leadership, LostLeader, Metric, MetricKind, Metrics, NoLeader, Node, Proposal,
+    ProposeError, ReadError, RestoreError, SessionCall, StartError, StateMachine, Status,
+    StatusDetails, Stopped, TransferError, Undecided, Votes, WaitError,
 };
 #[doc(inline)]
 pub use raft::{
@@ -57,6 +60,7 @@ pub use raft::{
 };
 pub use storage::{
     DiskStorage, LogReader, MemoryStorage, SnapshotData, SnapshotStore, Storage, StorageError,
+    WithSnapshotFiles,
 };
 pub use time::Time;
 pub use transport::{Inbox, LocalNetwork, LocalTransport, Transport, TransportError};

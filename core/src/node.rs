@@ -53,7 +53,8 @@ mod work;
 
 pub use config::{Config, ConfigError, MIN_PAYLOAD};
 pub use error::{
-    ChangeError, ProposeError, ReadError, StartError, Stopped, TransferError, Undecided, WaitError,
+    ChangeError, ConfirmError, ProposeError, ReadError, StartError, Stopped, TransferError,
+    Undecided, WaitError,
 };
 pub use handle::Node;
 pub use handle::proposal::{Proposal, SessionCall};

@@ -5,7 +5,7 @@ mod error;
 mod memory;
 mod traits;
 
-pub use disk::DiskStorage;
+pub use disk::{DiskStorage, WithSnapshotFiles};
 pub use error::StorageError;
 pub use memory::MemoryStorage;
 pub use traits::{LogReader, SnapshotData, SnapshotStore, Storage};

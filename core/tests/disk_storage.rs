@@ -4,6 +4,8 @@
 mod cluster;
 #[path = "disk_storage/contents.rs"]
 mod contents;
+#[path = "disk_storage/contract.rs"]
+mod contract;
 #[path = "disk_storage/damage.rs"]
 mod damage;
 #[path = "disk_storage/harness.rs"]
@@ -12,6 +14,8 @@ mod harness;
 mod identity;
 #[path = "disk_storage/log_reader.rs"]
 mod log_reader;
+#[path = "disk_storage/snapshot_files.rs"]
+mod snapshot_files;
 #[path = "common/watchdog.rs"]
 mod watchdog;
 

@@ -8,6 +8,8 @@ mod broken;
 mod clusters;
 #[path = "node/config.rs"]
 mod config;
+#[path = "node/confirmations.rs"]
+mod confirmations;
 #[path = "node/disk.rs"]
 mod disk;
 #[path = "node/edges.rs"]
@@ -44,6 +46,10 @@ mod shutdown_transfer;
 mod state;
 #[path = "node/stored_snapshots.rs"]
 mod stored_snapshots;
+#[path = "node/transport_contract.rs"]
+mod transport_contract;
+#[path = "node/typed.rs"]
+mod typed;
 #[path = "node/waiting.rs"]
 mod waiting;
 #[path = "common/watchdog.rs"]

@@ -113,6 +113,19 @@ pub use transport::{UdpConfig, UdpTransport};
 #[doc(hidden)]
 pub use compat::names::root::*;
 
+/// Compiles and runs the code of the manual.
+#[cfg(doctest)]
+mod manual {
+    #[doc = include_str!("../../docs/guide.md")]
+    struct Guide;
+    #[doc = include_str!("../../docs/leadership.md")]
+    struct Leadership;
+    #[doc = include_str!("../../docs/storage-and-transport.md")]
+    struct StorageAndTransport;
+    #[doc = include_str!("../../docs/typed-commands.md")]
+    struct TypedCommands;
+}
+
 /// For the models of `cargo verify`.
 #[doc(hidden)]
 pub mod internals {

@@ -1,6 +1,8 @@
 //! Nodes on loopback: elections, status requests, and invalid datagrams.
 
 mod common;
+#[path = "transport/contract.rs"]
+mod contract;
 mod samples;
 #[path = "../../core/tests/common/watchdog.rs"]
 mod watchdog;

@@ -164,6 +164,28 @@ impl From<ReadRefused> for ReadError {
     }
 }
 
+/// The error of [`Node::confirm_leadership`](crate::Node::confirm_leadership). The caller must not
+/// act as the leader.
+#[derive(Clone, Debug, Error)]
+#[non_exhaustive]
+pub enum ConfirmError {
+    /// This node is not the leader.
+    #[error("this node is not the leader{}", .leader.map(|id| format!("; {id} is")).unwrap_or_default())]
+    NotLeader {
+        /// The leader, if this node knows it.
+        leader: Option<NodeId>,
+    },
+    /// The leadership ended during the call, or no majority replied for several election timeouts.
+    #[error("the leadership of this node has ended, or a majority does not reply")]
+    Unconfirmed,
+    /// Too many reads and confirmations are waiting.
+    #[error("the node is busy: too many reads are waiting")]
+    Busy,
+    /// The node stopped.
+    #[error(transparent)]
+    Stopped(#[from] Stopped),
+}
+
 /// The error of a leadership transfer.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]

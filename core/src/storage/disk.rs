@@ -41,9 +41,11 @@ mod opening;
 pub(crate) mod shared;
 pub(crate) mod sizes;
 pub(crate) mod snapshot;
+mod snapshot_files;
 mod space;
 mod storage;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub use snapshot_files::WithSnapshotFiles;
 pub use storage::DiskStorage;

@@ -16,6 +16,8 @@ use crate::raft::{Batch, Entries, Identity, PartialSnapshot, Position, SnapshotH
 /// A storage receives each change as a [`Batch`], and returns the sum of them as [`Stored`].
 /// [`Outside`] shows that the calling thread holds no lock, and [`codec`](crate::codec) turns a
 /// batch into bytes. Only `load` and `write` are required.
+/// [`WithSnapshotFiles`](crate::WithSnapshotFiles) adds files for snapshots, and
+/// [`check_storage`](crate::contract::check_storage) tests an implementation.
 ///
 /// # Example
 ///

@@ -32,6 +32,11 @@ pub trait Receive: Any + Send + Sync {
 
     /// Stops the node, because one of its receiving threads panicked.
     fn receiver_panicked(&self);
+
+    /// If this receiver only records messages: an idle node for the other calls of a transport.
+    fn stand_in(&self) -> Option<&dyn Any> {
+        None
+    }
 }
 
 impl Drop for Inbox {

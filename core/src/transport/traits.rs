@@ -16,6 +16,7 @@ use crate::raft::{LongMessages, Members, Message, NodeId, ProcessCheck};
 /// A transport sends each [`Message`] to the node that it names, and delivers it to the [`Inbox`]
 /// there. [`Outside`] shows that the calling thread holds no lock, and [`codec`](crate::codec)
 /// turns a message into bytes. Only `start`, `send`, `max_payload` and `stop` are required.
+/// [`check_transport`](crate::contract::check_transport) tests an implementation.
 ///
 /// # Example
 ///

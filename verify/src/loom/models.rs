@@ -2,6 +2,7 @@
 
 mod campaign;
 mod cluster;
+mod confirming;
 mod deep;
 mod durability;
 mod futures;
@@ -43,6 +44,7 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         storing_snapshots::MODELS,
         storage::MODELS,
         reading::MODELS,
+        confirming::MODELS,
         transferring::MODELS,
         promoting::MODELS,
         watching::MODELS,

@@ -14,6 +14,7 @@
 //! | [`liveness`] | nodes that could keep others from leading |
 //! | [`members`] | changes of members, learners, transfers |
 //! | [`reads`] | linearizable reads without a log entry |
+//! | [`fencing`] | confirmations of the leadership |
 //! | [`swarm`] | nodes with all features, random settings and random faults |
 //!
 //! Each test is a function of a seed. `cargo test -p biglock-verify --test lab` always runs the
@@ -24,6 +25,7 @@
 pub mod cluster;
 pub mod disk_faults;
 mod failure;
+pub mod fencing;
 pub mod kv;
 pub mod lab_2a;
 pub mod lab_2b;
@@ -196,6 +198,10 @@ macro_rules! lab_suite {
                 a_leader_that_is_cut_off 1,
                 followers_under_partition 2,
                 reads_write_nothing 2,
+            }
+            fencing {
+                deposed_leaders 2,
+                no_token_by_lease 1,
             }
             swarm {
                 any_faults 4,

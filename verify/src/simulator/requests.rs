@@ -2,7 +2,7 @@
 
 use biglock::node::{NodeState, Served};
 use biglock::raft::{Change, ChangeRefused, Payload, TransferRefused};
-use biglock::{NodeId, ProposeError, ReadError, Time};
+use biglock::{ConfirmError, NodeId, ProposeError, ReadError, Term, Time};
 use bytes::Bytes;
 
 use super::{ClientId, Outcome, Plan, Sim, Ticket};
@@ -38,6 +38,20 @@ impl Sim {
         });
         let result = self.call(id, |shared, now| shared.read(now, tell));
         self.settled(ticket, result)
+    }
+
+    /// Asks a node to confirm its leadership. If the outcome is a served read, the term is a token.
+    ///
+    /// # Errors
+    /// If the node refuses it or does not run.
+    pub fn confirm_leadership(
+        &mut self,
+        id: NodeId,
+    ) -> Result<(Ticket, Term), Option<ConfirmError>> {
+        let (ticket, tell) = self.context.ticket(|served| Outcome::Served(served, None));
+        let result = self.call(id, |shared, now| shared.confirm_leadership(now, tell));
+        let term = result.ok_or(None)?.map_err(Some)?;
+        Ok((self.settled(ticket, Some(Ok(())))?, term))
     }
 
     /// Requests a change of the members at a node.

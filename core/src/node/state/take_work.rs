@@ -84,6 +84,8 @@ impl NodeState {
             self.pending.read_answered(answer, applied, deadline);
         }
         let leads = matches!(self.raft.role(), Role::Leader(_));
+        let led = leads.then(|| self.raft.term());
+        self.pending.settle_confirmations(led, applied);
         self.pending
             .update_timeout(leads, self.raft.commit(), deadline);
         if self.pending.awaits_snapshots() {

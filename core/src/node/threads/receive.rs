@@ -93,7 +93,7 @@ impl Inbox {
     /// ([`Responder`](crate::node::Responder)) with each request, so that the receiving thread does
     /// not wait for the reply.
     pub fn node(&self) -> &NodeThreads {
-        let receiver: &dyn Any = self.receiver();
+        let receiver: &dyn Any = self.receiver().stand_in().unwrap_or(self.receiver());
         receiver
             .downcast_ref()
             .expect("only a node makes an inbox, of its threads")
@@ -106,6 +106,10 @@ impl Inbox {
         outside: &mut Outside,
         messages: impl IntoIterator<Item = Message>,
     ) -> (usize, Option<&'static str>) {
+        if self.receiver().stand_in().is_some() {
+            self.deliver_all(outside, messages.into_iter().collect());
+            return (0, None);
+        }
         self.node()
             .receive_from(outside, Senders::Unproven, messages)
     }

@@ -22,7 +22,7 @@ use crate::raft::{NodeId, Position};
 use crate::{Clock, StorageError, compat};
 
 /// Locked by the process that uses the folder.
-const LOCK: &str = "lock";
+pub(super) const LOCK: &str = "lock";
 
 impl DiskStorage {
     /// Opens the folder of a node. If the folder does not exist or is empty, creates the storage of
@@ -125,7 +125,7 @@ fn lock_folder(folder: &Path) -> Result<Vec<File>, StorageError> {
     names.iter().map(|name| lock_file(folder, name)).collect()
 }
 
-fn lock_file(folder: &Path, name: &str) -> Result<File, StorageError> {
+pub(super) fn lock_file(folder: &Path, name: &str) -> Result<File, StorageError> {
     let path = folder.join(name);
     let remedy = "check that this user may write to the folder";
     let fail = |cause| failed("lock", &path, cause, remedy);

@@ -4,6 +4,7 @@
 //! [`races`] interleave its threads. Those of [`faults`] have one thread, and enumerate workloads,
 //! crashes, errors and damage.
 
+mod beside;
 #[allow(dead_code, reason = "the unit tests of the storage use the rest")]
 #[path = "../../../../core/src/storage/disk/tests/fake_disk.rs"]
 mod fake_disk;
@@ -96,6 +97,14 @@ pub const MODELS: &[Model] = &[
             "the end of all changes of files",
         ],
         body: races::snapshots,
+        ..GATED
+    },
+    Model {
+        name: "storage-beside-another-log",
+        property: "beside the log of another storage, a replaced snapshot stays readable while it is open, and is freed",
+        threads: 1,
+        goals: &["a job of the storage"],
+        body: beside::replaced,
         ..GATED
     },
 ];
