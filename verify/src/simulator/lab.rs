@@ -16,6 +16,7 @@
 //! | [`narrow_links`] | links with a rate and a queue |
 //! | [`reads`] | linearizable reads without a log entry |
 //! | [`succession`] | how soon the next leader follows, with the default settings |
+//! | [`fencing`] | confirmations of the leadership |
 //! | [`swarm`] | nodes with all features, random settings and random faults |
 //!
 //! Each test is a function of a seed. `cargo test -p biglock-verify --test lab` always runs the
@@ -26,6 +27,7 @@
 pub mod cluster;
 pub mod disk_faults;
 mod failure;
+pub mod fencing;
 pub mod kv;
 pub mod lab_2a;
 pub mod lab_2b;
@@ -216,6 +218,10 @@ macro_rules! lab_suite {
                 an_election_takes_one_sync 2,
                 elections_end_with_slow_disks 3,
                 elections_end_with_long_round_trips 3,
+            }
+            fencing {
+                deposed_leaders 2,
+                no_token_by_lease 1,
             }
             swarm {
                 any_faults 4,
