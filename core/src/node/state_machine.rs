@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use thiserror::Error;
 
+use super::machine_error::{BoxError, StateMachineError};
 use crate::Time;
 
 /// The replicated state. Every node applies the same commands in the same order (section 2).
@@ -49,6 +50,81 @@ use crate::Time;
 /// assert_eq!(node.propose("count")?.wait()?, "1");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Batches and failures
+///
+/// The node applies commands in batches: it calls [`try_apply`](StateMachine::try_apply) for each
+/// command, and then [`end_batch`](StateMachine::end_batch). Replies and read barriers wait until
+/// that has returned. A restored snapshot is a batch of its own. Snapshots are taken between
+/// batches.
+///
+/// If a method returns an error, the node stops, and calls no further method. So an error is for a
+/// failure of this machine, such as a full disk. A command that is invalid on every node needs a
+/// reply instead, or it stops them all.
+///
+/// # A state on disk
+///
+/// A state machine that keeps its state across restarts makes each batch one transaction. In that
+/// transaction it stores the [`Bookmark`] of the batch, and it returns the stored ones from
+/// [`bookmarks`](StateMachine::bookmarks). The node then continues after the last stored batch, and
+/// its client sessions have the same replies as before.
+///
+/// The transaction must be atomic, but it need not be synced. If a crash undoes the last batches,
+/// the node applies them again.
+///
+/// ```
+/// use biglock::{Applied, Bookmark, BoxError, Bytes, RestoreError, StateMachine, codec};
+///
+/// /// Counts the commands. Its "transaction" replaces one small file.
+/// struct Counter {
+///     count: u64,
+///     bookmarks: Vec<Bytes>,
+///     path: std::path::PathBuf,
+/// }
+///
+/// impl StateMachine for Counter {
+///     fn bookmarks(&mut self) -> Result<Option<Vec<Bytes>>, BoxError> {
+///         if self.path.try_exists()? {
+///             (self.count, self.bookmarks) = codec::decode(&std::fs::read(&self.path)?)?;
+///         }
+///         Ok(Some(self.bookmarks.clone()))
+///     }
+///
+///     fn end_batch(&mut self, bookmark: &Bookmark) -> Result<(), BoxError> {
+///         if bookmark.replaces_earlier {
+///             self.bookmarks.clear();
+///         }
+///         self.bookmarks.push(bookmark.bytes.clone());
+///         let new = self.path.with_extension("new");
+///         std::fs::write(&new, codec::encode(&(self.count, &self.bookmarks)))?;
+///         std::fs::File::open(&new)?.sync_all()?; // the contents before the name
+///         Ok(std::fs::rename(new, &self.path)?)
+///     }
+///
+///     // `apply`, `snapshot` and `restore` are as above.
+/// #   fn apply(&mut self, _: Applied, _: &[u8]) -> Bytes {
+/// #       self.count += 1;
+/// #       self.count.to_string().into()
+/// #   }
+/// #   fn snapshot(&mut self) -> Bytes { codec::encode(&self.count).into() }
+/// #   fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+/// #       self.count = codec::decode(snapshot).map_err(|_| RestoreError::new("no count"))?;
+/// #       Ok(())
+/// #   }
+/// }
+/// # use biglock::{Config, DiskStorage, LocalNetwork, Node};
+/// # let folder = tempfile::tempdir()?;
+/// # for expected in ["1", "2"] {
+/// #     let path = folder.path().join("count");
+/// #     let counter = Counter { count: 0, bookmarks: Vec::new(), path };
+/// #     let storage = DiskStorage::open(folder.path().join("log"), 1)?;
+/// #     let transport = LocalNetwork::new().transport(1);
+/// #     let node = Node::start(Config::new(1, [1]), storage, transport, counter)?;
+/// #     node.wait_for_leader(std::time::Duration::from_secs(10))?;
+/// #     assert_eq!(node.propose("count")?.wait()?, expected);
+/// # }
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 pub trait StateMachine: Send {
     /// Applies one committed command, and returns the reply for the caller that proposed it. **It
     /// must be deterministic**: the same commands must produce the same states and replies on every
@@ -81,7 +157,10 @@ pub trait StateMachine: Send {
     /// memory. A node with [`DiskStorage`](crate::DiskStorage) calls `freeze`; one with
     /// [`MemoryStorage`](crate::MemoryStorage) calls `snapshot`. Both must use the same format.
     fn freeze(&mut self) -> Box<dyn FrozenState> {
-        Box::new(self.snapshot())
+        match self.try_snapshot() {
+            Ok(snapshot) => Box::new(snapshot),
+            Err(why) => Box::new(FailedSnapshot(Some(why))),
+        }
     }
 
     /// As [`restore`](StateMachine::restore), but reads the snapshot as a stream. By default it
@@ -94,6 +173,83 @@ pub trait StateMachine: Send {
         let read = snapshot.read_to_end(&mut whole);
         read.map_err(RestoreError::unreadable)?;
         self.restore(&whole)
+    }
+
+    /// As [`apply`](StateMachine::apply), which it calls by default, but it can fail. The node
+    /// calls only this method.
+    ///
+    /// # Errors
+    /// If this machine cannot apply the command. The node stops, and does not end the batch.
+    fn try_apply(&mut self, at: Applied, command: &[u8]) -> Result<Bytes, BoxError> {
+        Ok(self.apply(at, command))
+    }
+
+    /// Ends a batch: the commands since the last call, or a restored snapshot. When it returns,
+    /// readers of the state must see the batch. A batch may have no command, and its bounds differ
+    /// from node to node, so neither the state nor a reply may depend on them.
+    ///
+    /// A [state on disk](StateMachine#a-state-on-disk) stores `bookmark` and commits here.
+    ///
+    /// # Errors
+    /// If the batch may be incomplete. The node stops, and gives no reply from the batch.
+    fn end_batch(&mut self, bookmark: &Bookmark) -> Result<(), BoxError> {
+        let _ = bookmark;
+        Ok(())
+    }
+
+    /// The [bytes](Bookmark::bytes) of the bookmarks that are stored with the state, in the order
+    /// of their indexes. They tell the node up to which entry the state is durable. The list is
+    /// empty for a new state on disk. `None`, the default, means that the state is in memory.
+    ///
+    /// [`Node::start`](crate::Node::start) calls it once, before any command.
+    ///
+    /// # Errors
+    /// If they cannot be read. The node does not start.
+    fn bookmarks(&mut self) -> Result<Option<Vec<Bytes>>, BoxError> {
+        Ok(None)
+    }
+
+    /// As [`snapshot`](StateMachine::snapshot), which it calls by default, but it can fail. The
+    /// node and the default of [`freeze`](StateMachine::freeze) call only this method.
+    ///
+    /// # Errors
+    /// If the state cannot be read. The node stops, and keeps its log and its earlier snapshot.
+    fn try_snapshot(&mut self) -> Result<Bytes, BoxError> {
+        Ok(self.snapshot())
+    }
+
+    /// As [`freeze`](StateMachine::freeze), which it calls by default, but it can fail. The node
+    /// calls only this method.
+    ///
+    /// # Errors
+    /// As [`try_snapshot`](StateMachine::try_snapshot).
+    fn try_freeze(&mut self) -> Result<Box<dyn FrozenState>, BoxError> {
+        Ok(self.freeze())
+    }
+}
+
+/// The end of a batch. A [state on disk](StateMachine#a-state-on-disk) stores it together with the
+/// changes of that batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Bookmark {
+    /// The index of the last entry of the batch. It is higher than that of each stored bookmark.
+    pub index: u64,
+    /// What the node needs to continue here: the position in the log, the identity of the cluster,
+    /// and the client sessions or their changes. Empty for a state in memory.
+    pub bytes: Bytes,
+    /// Whether the earlier bookmarks are no longer needed. Delete them in the same transaction.
+    pub replaces_earlier: bool,
+}
+
+impl Bookmark {
+    /// The bookmark for a state in memory.
+    pub(crate) fn empty(index: u64) -> Bookmark {
+        Bookmark {
+            index,
+            bytes: Bytes::new(),
+            replaces_earlier: true,
+        }
     }
 }
 
@@ -124,13 +280,24 @@ pub trait FrozenState: Send {
     /// keeps a part, the state machine needs memory for another copy of all that it changes there.
     ///
     /// # Errors
-    /// Only those of `output`.
+    /// Those of `output`, or if the state cannot be read. The node stops, and reports a failure of
+    /// the storage in the first case, and one of the state machine in the second.
     fn write_to(&mut self, output: &mut dyn Write) -> io::Result<()>;
 }
 
 impl FrozenState for Bytes {
     fn write_to(&mut self, output: &mut dyn Write) -> io::Result<()> {
         output.write_all(self)
+    }
+}
+
+/// Passes the error of a snapshot through [`StateMachine::freeze`], which cannot return it.
+struct FailedSnapshot(Option<BoxError>);
+
+impl FrozenState for FailedSnapshot {
+    fn write_to(&mut self, _: &mut dyn Write) -> io::Result<()> {
+        let why = self.0.take();
+        Err(why.map_or(io::ErrorKind::Other.into(), io::Error::other))
     }
 }
 
@@ -176,6 +343,16 @@ impl RestoreError {
             "the snapshot cannot be read, check the disk: {why}"
         ))
         .caused_by(why)
+    }
+
+    /// Carries the failure of another step through the result of a job.
+    pub(crate) fn of(step: StateMachineError) -> RestoreError {
+        RestoreError::new(step.to_string()).caused_by(step)
+    }
+
+    /// The failure that [`of`](RestoreError::of) was given.
+    pub(crate) fn failed_step(&self) -> Option<StateMachineError> {
+        self.source.as_ref()?.downcast_ref().cloned()
     }
 
     /// The same error with its cause.
@@ -227,5 +404,25 @@ impl<M: StateMachine + ?Sized> StateMachine for Box<M> {
 
     fn restore_from(&mut self, snapshot: &mut dyn Read) -> Result<(), RestoreError> {
         (**self).restore_from(snapshot)
+    }
+
+    fn try_apply(&mut self, at: Applied, command: &[u8]) -> Result<Bytes, BoxError> {
+        (**self).try_apply(at, command)
+    }
+
+    fn end_batch(&mut self, bookmark: &Bookmark) -> Result<(), BoxError> {
+        (**self).end_batch(bookmark)
+    }
+
+    fn bookmarks(&mut self) -> Result<Option<Vec<Bytes>>, BoxError> {
+        (**self).bookmarks()
+    }
+
+    fn try_snapshot(&mut self) -> Result<Bytes, BoxError> {
+        (**self).try_snapshot()
+    }
+
+    fn try_freeze(&mut self) -> Result<Box<dyn FrozenState>, BoxError> {
+        (**self).try_freeze()
     }
 }

@@ -9,7 +9,7 @@ use crate::lock::sync::spawn;
 use crate::lock::{Monitor, Observer};
 use crate::node::observe::log::log_start;
 use crate::node::{
-    Config, ConfigError, MIN_PAYLOAD, NodeState, NodeThreads, StartError, StateMachine,
+    Config, ConfigError, MIN_PAYLOAD, NodeState, NodeThreads, Resumption, StartError, StateMachine,
 };
 use crate::raft::{Batch, Raft, StepContext};
 use crate::{Inbox, Outside, Storage, StorageError, Transport};
@@ -23,7 +23,8 @@ impl Node {
     /// receive. A storage with files for snapshots adds the snapshot thread and the transfer
     /// thread. The number of threads does not depend on the size of the cluster. `state_machine`
     /// must be freshly created: the node restores the latest snapshot into it, if there is one, and
-    /// replays the log after it.
+    /// replays the log after it. A [state on disk](StateMachine#a-state-on-disk) continues after
+    /// its last batch.
     ///
     /// If the storage is new, the node first writes the [members](Config::members) to it.
     ///
@@ -41,8 +42,8 @@ impl Node {
     ///
     /// # Errors
     /// If the settings are invalid, the storage cannot be read or belongs to a cluster with other
-    /// members, the transport cannot start, or the system cannot create a thread. No thread keeps
-    /// running then.
+    /// members, a state on disk does not fit the log, the transport cannot start, or the system
+    /// cannot create a thread. No thread keeps running then.
     pub fn start(
         config: Config,
         storage: impl Storage + 'static,
@@ -123,9 +124,13 @@ impl Node {
         raft.number_reads_from(system_random()?);
         // The unit state machine has no code that could hold up the thread that calls it.
         let is_unit = state_machine.type_id() == TypeId::of::<()>();
-        let machine = Box::new(state_machine);
+        let mut machine = Box::new(state_machine);
+        let resumption = Resumption::find(&outside, &mut machine, &mut raft, &mut storage)?;
         log_start(&outside, &raft);
         let mut state = NodeState::new(raft, Box::new(storage), machine, random.u64(..));
+        if let Some(resumption) = resumption {
+            state.resume(resumption);
+        }
         state.run_user_code_apart(!is_unit);
         if !config.clock.is_manual() {
             state.allow_apply_pauses(APPLY_PAUSE);

@@ -2,7 +2,7 @@
 
 use super::{NodeState, Taking};
 use crate::Time;
-use crate::node::{Applier, ApplyResult, Job, Stopped, Work};
+use crate::node::{Applier, ApplyResult, Job, Resumption, Stopped, Work};
 
 /// The most bytes of entries that are applied in one go, so that their replies are not delayed for
 /// long.
@@ -14,6 +14,29 @@ impl NodeState {
     pub fn run_user_code_apart(&mut self, machine_has_code: bool) {
         self.instant_calls = false;
         self.instant_state &= !machine_has_code;
+    }
+
+    /// Continues with the state that the state machine has on disk. Call it before any section.
+    pub fn resume(&mut self, from: Resumption) {
+        self.state_on_disk = true;
+        let applier = self.applier.as_mut().expect("no job has begun");
+        applier.resume(from);
+    }
+
+    /// The index up to which entries, or a snapshot of them, may be applied.
+    ///
+    /// Other nodes can commit an entry before it is durable here. A state on disk waits for that
+    /// write. Otherwise a crash could leave it ahead of the log, like the state of a lost folder.
+    fn applicable(&self) -> u64 {
+        if !self.state_on_disk {
+            return self.raft.commit();
+        }
+        let durable = self.raft.commit().min(self.raft.durable_log());
+        match durable < self.raft.log().before().index {
+            // A received snapshot has replaced the next entries, and the log does not name it yet.
+            true => self.raft.applied(),
+            false => durable,
+        }
     }
 
     /// Whether there is work for the apply thread.
@@ -41,7 +64,10 @@ impl NodeState {
     /// Whether there is work that takes time with any state machine: restoring or taking a
     /// snapshot.
     pub(super) fn needs_apply_thread(&self) -> bool {
-        self.raft.applied() < self.raft.log().before().index || self.is_snapshot_due()
+        match self.raft.applied() < self.raft.log().before().index {
+            true => self.has_entries(),
+            false => self.is_snapshot_due(),
+        }
     }
 
     fn is_snapshot_due(&self) -> bool {
@@ -50,7 +76,7 @@ impl NodeState {
     }
 
     pub(super) fn has_entries(&self) -> bool {
-        self.raft.commit() > self.raft.applied()
+        self.applicable() > self.raft.applied()
     }
 
     /// Takes the next job of the apply thread, and the replicated state. [`NodeState::finish_job`]
@@ -59,7 +85,7 @@ impl NodeState {
         let applied = self.raft.applied();
         let job = if applied < self.raft.log().before().index {
             // Entries that are no longer in the log are in the snapshot.
-            let snapshot = self.raft.snapshot()?;
+            let snapshot = self.raft.snapshot().filter(|_| self.has_entries())?;
             match self.raft.stores_snapshots() {
                 true => Job::RestoreStored(snapshot.last),
                 false => Job::Restore(snapshot.clone()),
@@ -86,8 +112,10 @@ impl NodeState {
         if self.stopped.is_some() || self.applier.is_none() || !self.has_entries() {
             return None;
         }
-        let (first, commit) = (self.raft.applied() + 1, self.raft.commit());
+        let (first, commit) = (self.raft.applied() + 1, self.applicable());
+        // The end of a batch on disk costs more than a copy of its entries.
         let shared = self.raft.log().shared_until(first);
+        let shared = shared.filter(|_| !self.state_on_disk);
         let last = shared.map_or(commit, |shared| shared.min(commit));
         // Entries that follow are left for the next job: a follower learns that the last entries
         // are committed when the next ones arrive.
@@ -119,7 +147,10 @@ impl NodeState {
             }
             ApplyResult::Frozen(frozen) => self.taking = Taking::Frozen(frozen),
             ApplyResult::Unreadable(error) => self.stop(Stopped::Storage(error)),
-            ApplyResult::Failed(error) => self.stop(Stopped::StateMachine(error)),
+            ApplyResult::Failed(error) => self.stop(match error.failed_step() {
+                Some(step) => Stopped::StateMachineFailed(step),
+                None => Stopped::StateMachine(error),
+            }),
         }
         if wants_later_rules && self.stopped().is_none() {
             let at = self.at(now);

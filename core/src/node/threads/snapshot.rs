@@ -45,10 +45,14 @@ impl NodeThreads {
                 unchecked: 0,
             })
         });
+        let failure = frozen.failure();
         // Freeing a large state takes time, and no other thread waits for this one.
         drop(frozen);
         guard.disarm();
         self.run_section(outside, "finish a snapshot", |state, now| {
+            if let Some(failure) = failure {
+                state.stop(Stopped::StateMachineFailed(failure));
+            }
             state.finish_snapshot(now, head, written);
         });
         Ok(())

@@ -4,11 +4,17 @@ use std::io::Read;
 
 use bytes::Bytes;
 
-use super::snapshot_data::{check_version, encode_sessions, read_sessions, split_sessions};
-use crate::node::{Applied, FrozenSnapshot, RestoreError, StateMachine};
+use super::bookmarks::BookmarkWriter;
+use super::replicated::{Reply, apply_entry};
+use super::resume::Resumption;
+use super::snapshot_data::{encode_sessions, read_sessions, split_sessions};
+use super::watched_file::WatchedFile;
+use crate::node::{
+    Applied, Bookmark, BoxError, FrozenSnapshot, RestoreError, StateMachine, StateMachineError,
+};
 use crate::raft::{
-    Entries, Entry, Members, Payload, Position, Registry, RegistryAt, SessionReply, Sessions,
-    Snapshot, SnapshotHead, StateVersion, Term,
+    Entries, Entry, Members, Position, RegistryAt, Sessions, Snapshot, SnapshotHead, StateVersion,
+    Term,
 };
 use crate::{Outside, StorageError, Time};
 
@@ -20,6 +26,8 @@ pub struct Applier<M = Box<dyn StateMachine>> {
     machine: M,
     /// Boxed, because each job moves the applier.
     sessions: Box<Sessions>,
+    /// Only for a state on disk.
+    bookmarks: Option<Box<BookmarkWriter>>,
 }
 
 /// A job for the replicated state.
@@ -67,19 +75,9 @@ pub enum ApplyResult {
     Frozen(Box<FrozenSnapshot>),
     /// A stored snapshot could not be read.
     Unreadable(StorageError),
-    /// The state machine could not read the snapshot.
+    /// The state machine could not read the snapshot. If another step failed, the source of the
+    /// error is a [`StateMachineError`].
     Failed(RestoreError),
-}
-
-/// The reply to an entry.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
-    /// The entry is no command: it is the no-op of a term, or a change of the members.
-    Nothing,
-    /// The reply of the state machine.
-    Command(Bytes),
-    /// The reply of a client session.
-    Session(SessionReply),
 }
 
 impl<M: StateMachine> Applier<M> {
@@ -89,6 +87,15 @@ impl<M: StateMachine> Applier<M> {
         Applier {
             machine,
             sessions: Box::new(Sessions::default().with_version(StateVersion::FIRST)),
+            bookmarks: None,
+        }
+    }
+
+    /// Continues with the state that the state machine has on disk.
+    pub(crate) fn resume(&mut self, from: Resumption) {
+        self.bookmarks = Some(Box::new(from.writer));
+        if let Some(sessions) = from.sessions {
+            *self.sessions = sessions;
         }
     }
 
@@ -107,107 +114,140 @@ impl<M: StateMachine> Applier<M> {
         self.sessions.wants_later_rules()
     }
 
-    /// Runs one job.
-    pub fn run(&mut self, _: &Outside, job: Job) -> ApplyResult {
-        match job {
-            Job::Restore(snapshot) => self.restore(&snapshot).unwrap_or_else(ApplyResult::Failed),
-            Job::Apply { first, entries } => {
-                let numbered = (first..).zip(&entries);
-                let replies =
-                    numbered.map(|(index, entry)| Ok((entry.term, self.apply(index, entry)?)));
-                match replies.collect() {
-                    Ok(replies) => ApplyResult::Applied { first, replies },
-                    Err(error) => ApplyResult::Failed(error),
-                }
-            }
-            Job::Snapshot {
-                last,
-                time,
-                members,
-            } => ApplyResult::Taken(Snapshot {
-                last,
-                time,
-                members,
-                data: self.snapshot(),
-            }),
-            Job::Freeze(head) => ApplyResult::Frozen(Box::new(FrozenSnapshot {
-                head,
-                sessions: (*self.sessions).clone(),
-                state: self.machine.freeze(),
-            })),
-            Job::RestoreStored(last) => ApplyResult::Unreadable(StorageError::new(format!(
-                "the snapshot up to entry {} has no store",
-                last.index
-            ))),
-        }
-    }
-
-    fn apply(&mut self, index: u64, entry: &Entry) -> Result<Reply, RestoreError> {
-        let at = Applied::at(index, entry.time);
-        Ok(match &entry.payload {
-            Payload::Noop => Reply::Nothing,
-            Payload::Members(members) => {
-                let registry = self.sessions.registry();
-                let limited = registry.and_then(|(_, registry)| registry.limited_to(members));
-                if let Some(registry) = limited {
-                    self.register(index, registry);
-                }
-                Reply::Nothing
-            }
-            Payload::Registry(registry) => {
-                self.register(index, (**registry).clone());
-                Reply::Nothing
-            }
-            Payload::Command(command) => Reply::Command(self.machine.apply(at, command)),
-            Payload::Session(request) => {
-                let run = |command: &[u8]| self.machine.apply(at, command);
-                Reply::Session(self.sessions.handle(index, entry.time, request, run))
-            }
-            Payload::StateVersion(version) => {
-                check_version(*version)?;
-                *self.sessions = std::mem::take(&mut *self.sessions).with_version(*version);
-                Reply::Nothing
-            }
-        })
-    }
-
-    /// Records the identity of the cluster. All members know this version when the first registry
-    /// is appended.
-    fn register(&mut self, index: u64, registry: Registry) {
-        let sessions = std::mem::take(&mut *self.sessions);
-        let version = sessions.version().max(StateVersion::REGISTRY);
-        *self.sessions = sessions
-            .with_version(version)
-            .with_registry(Some((index, registry)));
-    }
-
     /// The identity of the cluster.
     pub fn registry(&self) -> Option<&RegistryAt> {
         self.sessions.registry()
     }
 
+    /// Runs one job. After a failure the state is incomplete, and must get no further job.
+    pub fn run(&mut self, _: &Outside, job: Job) -> ApplyResult {
+        let done = match job {
+            Job::Restore(snapshot) => self.restore(&snapshot),
+            Job::Apply { first, entries } => self.apply_batch(first, &entries),
+            Job::Snapshot {
+                last,
+                time,
+                members,
+            } => self.snapshot(last.index).map(|data| {
+                ApplyResult::Taken(Snapshot {
+                    last,
+                    time,
+                    members,
+                    data,
+                })
+            }),
+            Job::Freeze(head) => self.freeze(head),
+            Job::RestoreStored(last) => Ok(ApplyResult::Unreadable(StorageError::new(format!(
+                "the snapshot up to entry {} has no store",
+                last.index
+            )))),
+        };
+        done.unwrap_or_else(ApplyResult::Failed)
+    }
+
+    fn apply_batch(&mut self, first: u64, entries: &[Entry]) -> Result<ApplyResult, RestoreError> {
+        let mut replies = Vec::with_capacity(entries.len());
+        for (index, entry) in (first..).zip(entries) {
+            replies.push((entry.term, self.apply(index, entry)?));
+        }
+        if let Some(&Entry { term, time, .. }) = entries.last() {
+            let index = first + entries.len() as u64 - 1;
+            self.end_batch(index, |bookmarks, sessions| {
+                let applied = entries.iter().zip(replies.iter().map(|(_, reply)| reply));
+                bookmarks.after_entries((Position { term, index }, time), applied, sessions)
+            })?;
+        }
+        Ok(ApplyResult::Applied { first, replies })
+    }
+
+    fn apply(&mut self, index: u64, entry: &Entry) -> Result<Reply, RestoreError> {
+        let (at, mut failure) = (Applied::at(index, entry.time), None);
+        let reply = apply_entry(&mut self.sessions, index, entry, |command| {
+            self.machine.try_apply(at, command).unwrap_or_else(|why| {
+                failure = Some(why.into());
+                Bytes::new()
+            })
+        });
+        match failure {
+            Some(source) => Err(RestoreError::of(StateMachineError::Apply { index, source })),
+            None => reply,
+        }
+    }
+
+    /// Ends the batch whose last entry has this index. Only a state on disk gets a `bookmark`.
+    fn end_batch(
+        &mut self,
+        index: u64,
+        bookmark: impl FnOnce(&mut BookmarkWriter, &Sessions) -> Bookmark,
+    ) -> Result<(), RestoreError> {
+        let bookmark = match &mut self.bookmarks {
+            Some(bookmarks) => bookmark(bookmarks, &self.sessions),
+            None => Bookmark::empty(index),
+        };
+        self.machine.end_batch(&bookmark).map_err(|why| {
+            let source = why.into();
+            RestoreError::of(StateMachineError::EndBatch { index, source })
+        })
+    }
+
     /// The sessions belong to the replicated state, so the snapshot contains them (dissertation,
     /// 6.3).
-    fn snapshot(&mut self) -> Bytes {
+    fn snapshot(&mut self, index: u64) -> Result<Bytes, RestoreError> {
+        let state = self.machine.try_snapshot().map_err(no_snapshot(index))?;
         let mut data = encode_sessions(&self.sessions);
-        data.extend_from_slice(&self.machine.snapshot());
-        data.into()
+        data.extend_from_slice(&state);
+        Ok(data.into())
+    }
+
+    fn freeze(&mut self, head: SnapshotHead) -> Result<ApplyResult, RestoreError> {
+        let state = self.machine.try_freeze();
+        Ok(ApplyResult::Frozen(Box::new(FrozenSnapshot {
+            state: state.map_err(no_snapshot(head.last.index))?,
+            head,
+            sessions: (*self.sessions).clone(),
+            failure: None,
+        })))
     }
 
     /// Replaces the state with that of a stored snapshot.
     pub fn restore_stored(&mut self, last: Position, data: &mut dyn Read) -> ApplyResult {
-        let restored = read_sessions(data).and_then(|sessions| {
-            self.machine.restore_from(data)?;
-            *self.sessions = sessions;
-            Ok(ApplyResult::Restored(last.index))
+        let mut data = WatchedFile::new(data);
+        let sessions = read_sessions(&mut data).and_then(|sessions| {
+            self.machine.restore_from(&mut data)?;
+            Ok(sessions)
         });
+        if let Some(why) = data.error {
+            let message = format!("the snapshot cannot be read, check the disk: {why}");
+            return ApplyResult::Unreadable(StorageError::new(message).caused_by(why));
+        }
+        let restored = sessions.and_then(|sessions| self.end_restore(last, None, sessions));
         restored.unwrap_or_else(ApplyResult::Failed)
     }
 
     fn restore(&mut self, snapshot: &Snapshot) -> Result<ApplyResult, RestoreError> {
         let (sessions, state) = split_sessions(&snapshot.data)?;
         self.machine.restore(state)?;
+        self.end_restore(snapshot.last, Some(snapshot.time), sessions)
+    }
+
+    /// A restored snapshot is a batch of its own.
+    fn end_restore(
+        &mut self,
+        last: Position,
+        time: Option<Time>,
+        sessions: Sessions,
+    ) -> Result<ApplyResult, RestoreError> {
         *self.sessions = sessions;
-        Ok(ApplyResult::Restored(snapshot.last.index))
+        self.end_batch(last.index, |bookmarks, sessions| {
+            bookmarks.whole(last, time, sessions)
+        })?;
+        Ok(ApplyResult::Restored(last.index))
+    }
+}
+
+fn no_snapshot(index: u64) -> impl FnOnce(BoxError) -> RestoreError {
+    move |why| {
+        let source = why.into();
+        RestoreError::of(StateMachineError::Snapshot { index, source })
     }
 }

@@ -2,9 +2,11 @@
 
 use std::fmt;
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 
+use super::watched_file::WatchedFile;
 use crate::codec;
-use crate::node::{FrozenState, RestoreError};
+use crate::node::{FrozenState, RestoreError, StateMachineError};
 use crate::raft::{RegistryAt, Sessions, SnapshotHead, StateVersion};
 
 /// The length of the head of the sessions in a snapshot, in bytes: the version of the replicated
@@ -23,16 +25,33 @@ pub struct FrozenSnapshot {
     pub(super) sessions: Sessions,
     /// The state of the user's state machine.
     pub(super) state: Box<dyn FrozenState>,
+    /// Why that state could not be written, if the output was not the cause.
+    pub(super) failure: Option<StateMachineError>,
 }
 
 impl FrozenSnapshot {
     /// Writes the data of the snapshot. The state may release it meanwhile.
     ///
     /// # Errors
-    /// Those of `output`.
+    /// Those of `output`, and those of the state: see [`failure`](FrozenSnapshot::failure).
     pub fn write_to(&mut self, output: &mut dyn Write) -> io::Result<()> {
         output.write_all(&encode_sessions(&self.sessions))?;
-        self.state.write_to(output)
+        let mut output = WatchedFile::new(output);
+        let written = self.state.write_to(&mut output);
+        if let Some(error) = output.error {
+            return Err(error);
+        }
+        written.map_err(|why| {
+            let (index, source) = (self.head.last.index, Arc::new(why));
+            let failure = StateMachineError::Snapshot { index, source };
+            io::Error::other(self.failure.insert(failure).clone())
+        })
+    }
+
+    /// The error of the state machine, if [`write_to`](FrozenSnapshot::write_to) failed although
+    /// its output worked.
+    pub fn failure(&self) -> Option<StateMachineError> {
+        self.failure.clone()
     }
 }
 
