@@ -446,6 +446,6 @@ fn bookmarks_keep_their_bytes() {
     let ends = ends.map(|(length, checksum)| (length, u32::from_be_bytes(*checksum)));
     assert_eq!(
         Vec::from_iter(ends),
-        [(1167, 1369819039), (518, 3488444414)]
+        [(1166, 1825948314), (517, 2036073591)]
     );
 }

@@ -86,6 +86,7 @@ impl NodeState {
         let job = if applied < self.raft.log().before().index {
             // Entries that are no longer in the log are in the snapshot.
             let snapshot = self.raft.snapshot().filter(|_| self.has_entries())?;
+            self.applier.as_mut()?.expect_snapshot(snapshot.time);
             match self.raft.stores_snapshots() {
                 true => Job::RestoreStored(snapshot.last),
                 false => Job::Restore(snapshot.clone()),

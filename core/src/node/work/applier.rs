@@ -99,6 +99,13 @@ impl<M: StateMachine> Applier<M> {
         }
     }
 
+    /// Notes the log time of the snapshot that the next job restores, for its bookmark.
+    pub(crate) fn expect_snapshot(&mut self, time: Time) {
+        if let Some(bookmarks) = &mut self.bookmarks {
+            bookmarks.snapshot_time = time;
+        }
+    }
+
     /// The state machine.
     pub fn machine(&self) -> &M {
         &self.machine
@@ -220,26 +227,25 @@ impl<M: StateMachine> Applier<M> {
             let message = format!("the snapshot cannot be read, check the disk: {why}");
             return ApplyResult::Unreadable(StorageError::new(message).caused_by(why));
         }
-        let restored = sessions.and_then(|sessions| self.end_restore(last, None, sessions));
+        let restored = sessions.and_then(|sessions| self.end_restore(last, sessions));
         restored.unwrap_or_else(ApplyResult::Failed)
     }
 
     fn restore(&mut self, snapshot: &Snapshot) -> Result<ApplyResult, RestoreError> {
         let (sessions, state) = split_sessions(&snapshot.data)?;
         self.machine.restore(state)?;
-        self.end_restore(snapshot.last, Some(snapshot.time), sessions)
+        self.end_restore(snapshot.last, sessions)
     }
 
     /// A restored snapshot is a batch of its own.
     fn end_restore(
         &mut self,
         last: Position,
-        time: Option<Time>,
         sessions: Sessions,
     ) -> Result<ApplyResult, RestoreError> {
         *self.sessions = sessions;
         self.end_batch(last.index, |bookmarks, sessions| {
-            bookmarks.whole(last, time, sessions)
+            bookmarks.whole(last, bookmarks.snapshot_time, sessions)
         })?;
         Ok(ApplyResult::Restored(last.index))
     }

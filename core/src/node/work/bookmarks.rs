@@ -22,8 +22,8 @@ const FORMAT: u8 = 1;
 pub(super) struct Place {
     /// The last applied entry.
     pub(super) last: Position,
-    /// Its log time. Unknown directly after a stored snapshot.
-    pub(super) time: Option<Time>,
+    /// Its log time.
+    pub(super) time: Time,
     /// The data folder of the node that applied it.
     pub(super) folder: Option<StorageId>,
 }
@@ -45,11 +45,17 @@ pub(super) struct BookmarkWriter {
     folder: Option<StorageId>,
     /// How many bytes of changes may follow before the next table. A run begins with a table.
     room: usize,
+    /// The log time of the snapshot that is restored next. The job for a stored one lacks it.
+    pub(super) snapshot_time: Time,
 }
 
 impl BookmarkWriter {
     pub(super) fn new(folder: Option<StorageId>) -> BookmarkWriter {
-        BookmarkWriter { folder, room: 0 }
+        BookmarkWriter {
+            folder,
+            room: 0,
+            snapshot_time: Time::ZERO,
+        }
     }
 
     /// The bookmark after these entries, each with its index and its reply.
@@ -63,29 +69,24 @@ impl BookmarkWriter {
         let entries = (after + 1..).zip(applied);
         let entries = entries.filter_map(|(index, (it, reply))| Some((index, change(it, reply)?)));
         let entries = entries.collect();
-        let changes = self.encode(last, Some(time), Content::Changes { after, entries });
+        let changes = self.encode(last, time, Content::Changes { after, entries });
         match self.room.checked_sub(changes.bytes.len()) {
             Some(room) => {
                 self.room = room;
                 changes
             }
-            None => self.whole(last, Some(time), sessions),
+            None => self.whole(last, time, sessions),
         }
     }
 
     /// A bookmark that needs no earlier one.
-    pub(super) fn whole(
-        &mut self,
-        last: Position,
-        time: Option<Time>,
-        sessions: &Sessions,
-    ) -> Bookmark {
+    pub(super) fn whole(&mut self, last: Position, time: Time, sessions: &Sessions) -> Bookmark {
         let table = self.encode(last, time, Content::Table(encode_sessions(sessions).into()));
         self.room = table.bytes.len();
         table
     }
 
-    fn encode(&self, last: Position, time: Option<Time>, content: Content) -> Bookmark {
+    fn encode(&self, last: Position, time: Time, content: Content) -> Bookmark {
         let (folder, replaces_earlier) = (self.folder, matches!(content, Content::Table(_)));
         let mut bytes = vec![FORMAT];
         codec::append(&mut bytes, &(Place { last, time, folder }, content));

@@ -63,16 +63,15 @@ fn check_fit(place: &Place, sessions: &Sessions, raft: &Raft) -> Result<(), Resu
     // Two logs often have the same term at an index, but hardly the same time in nanoseconds.
     let time = log.get(last.index).map(|entry| entry.time);
     let time = time.or(snapshot.map(|snapshot| snapshot.time));
-    let is_in_log = log.contains(last) && place.time.is_none_or(|own| Some(own) == time);
+    let is_in_log = log.contains(last) && Some(place.time) == time;
 
     let clusters = sessions.registry().zip(raft.registry());
     let clusters = clusters.map(|((_, state), log)| (state.cluster, log.cluster));
     if let Some((state, of_log)) = clusters.filter(|(state, log)| state != log) {
         // A recovery gives the cluster another number, by an entry in a copy of the folder.
         let mut later = log.iter_from(last.index + 1);
-        let is_recovered = is_in_log
-            && place.time.is_some()
-            && later.any(|(_, entry)| matches!(entry.payload, Payload::Registry(_)));
+        let is_recovered =
+            is_in_log && later.any(|(_, entry)| matches!(entry.payload, Payload::Registry(_)));
         let has_same_folder = place.folder.is_some() && place.folder == raft.folder();
         if !is_recovered && !has_same_folder {
             return Err(ResumeError::OtherCluster { state, log: of_log });
@@ -83,8 +82,9 @@ fn check_fit(place: &Place, sessions: &Sessions, raft: &Raft) -> Result<(), Resu
         return Err(ResumeError::Ahead { state, log });
     }
     // Terms and times never decrease along a log.
-    let precedes_log =
-        last.index < log.before().index && last.term <= log.before().term && place.time <= time;
+    let precedes_log = last.index < log.before().index
+        && last.term <= log.before().term
+        && Some(place.time) <= time;
     match is_in_log || precedes_log {
         true => Ok(()),
         false => Err(ResumeError::OtherLog { state: last }),
