@@ -87,7 +87,8 @@ pub enum ResumeError {
     },
     /// The state belongs to another cluster.
     #[error(
-        "the state machine belongs to another cluster: to {:016x}, and the log to {:016x}; {REMEDY}",
+        "the state machine belongs to another cluster: to {:016x}, and the log to {:016x}; \
+         {REMEDY}",
         state.0,
         log.0
     )]
