@@ -1,0 +1,171 @@
+//! Throughput, the time of a restart, and the memory to catch up. `cargo bench -- throughput` runs
+//! only the first, and `cargo bench -- size` only the others.
+
+#[path = "../tests/processes/mod.rs"]
+mod processes;
+
+use std::collections::VecDeque;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use biglock::{
+    Applied, BoxError, Bytes, Change, Config, DiskStorage, LocalNetwork, Node, NodeId,
+    RestoreError, StateMachine,
+};
+use notes::{Notes, Reader};
+use processes::{Process, client, free_addresses};
+use rusqlite::Connection;
+
+const IN_FLIGHT: usize = 256;
+const MIB: usize = 1 << 20;
+const LARGE_NOTE: usize = 16 << 10;
+const PATIENCE: Duration = Duration::from_secs(300);
+
+fn main() -> Result<(), BoxError> {
+    let filter = std::env::args().skip(1).find(|it| !it.starts_with('-'));
+    let runs = |name| filter.as_deref().is_none_or(|filter| filter == name);
+    if runs("throughput") {
+        throughput()?;
+    }
+    if runs("size") {
+        restarts(tempfile::tempdir()?.path(), 10)?;
+        let folder = tempfile::tempdir()?;
+        restarts(folder.path(), 1024)?;
+        catch_up(folder.path())?;
+    }
+    Ok(())
+}
+
+/// Starts a cluster of one node, with the folders of the program `notes`.
+fn start(folder: &Path, state: impl StateMachine + 'static) -> Result<Node, BoxError> {
+    let storage = DiskStorage::open(folder.join("log"), 1)?;
+    let transport = LocalNetwork::new().transport(1);
+    Ok(Node::start(Config::new(1, [1]), storage, transport, state)?)
+}
+
+fn open(folder: &Path) -> Result<Notes, BoxError> {
+    Ok(Notes::open(&folder.join("notes.sqlite"))?)
+}
+
+/// Adds notes of this length as long as `more` holds for their count, and returns that count.
+fn add(node: &Node, length: usize, more: impl Fn(usize) -> bool) -> Result<usize, BoxError> {
+    node.wait_for_leader(PATIENCE)?;
+    let (text, mut waiting, mut count) = (Bytes::from(vec![b'x'; length]), VecDeque::new(), 0);
+    loop {
+        while waiting.len() < IN_FLIGHT && more(count) {
+            waiting.push_back(node.propose(text.clone())?);
+            count += 1;
+        }
+        match waiting.pop_front() {
+            Some(proposal) => proposal.wait()?,
+            None => return Ok(count),
+        };
+    }
+}
+
+/// The baseline: each command is a synced transaction.
+struct OneByOne(Connection);
+
+impl StateMachine for OneByOne {
+    fn apply(&mut self, _: Applied, text: &[u8]) -> Bytes {
+        let insert = self.0.prepare_cached("INSERT INTO notes (text) VALUES (?)");
+        insert.unwrap().insert([text]).unwrap().to_string().into()
+    }
+
+    fn snapshot(&mut self) -> Bytes {
+        unreachable!("the run is too short for a snapshot")
+    }
+
+    fn restore(&mut self, _: &[u8]) -> Result<(), RestoreError> {
+        Err(RestoreError::new("the baseline has no snapshots"))
+    }
+}
+
+/// The median of five runs of a second, in commands of 100 bytes per second.
+fn rate<M: StateMachine + 'static>(
+    state: impl Fn(&Path) -> Result<M, BoxError>,
+) -> Result<f64, BoxError> {
+    let mut rates = Vec::new();
+    for _ in 0..5 {
+        let folder = tempfile::tempdir()?;
+        let node = start(folder.path(), state(folder.path())?)?;
+        node.wait_for_leader(PATIENCE)?;
+        let began = Instant::now();
+        let count = add(&node, 100, |_| began.elapsed().as_secs() < 1)?;
+        rates.push(count as f64 / began.elapsed().as_secs_f64());
+    }
+    rates.sort_by(f64::total_cmp);
+    Ok(rates[2])
+}
+
+fn throughput() -> Result<(), BoxError> {
+    let baseline = rate(|folder| {
+        drop(open(folder)?);
+        let database = Connection::open(folder.join("notes.sqlite"))?;
+        database.pragma_update(None, "synchronous", "FULL")?;
+        Ok(OneByOne(database))
+    })?;
+    println!("a synced transaction per command: {baseline:.0} commands/s");
+    for (kind, synchronous) in [("a synced", "FULL"), ("an unsynced", "NORMAL")] {
+        let rate = rate(|folder| {
+            let notes = open(folder)?;
+            notes.set("synchronous", synchronous)?;
+            Ok(notes)
+        })?;
+        let factor = rate / baseline;
+        println!("{kind} transaction per batch: {rate:.0} commands/s, {factor:.1} times as many");
+    }
+    Ok(())
+}
+
+/// Fills a node with this many MiB. Then restarts it: as it is, and after a snapshot.
+fn restarts(folder: &Path, mebibytes: usize) -> Result<(), BoxError> {
+    let mut node = start(folder, open(folder)?)?;
+    add(&node, LARGE_NOTE, |count| {
+        count * LARGE_NOTE < mebibytes * MIB
+    })?;
+    for _ in 0..2 {
+        let mut times = Vec::new();
+        for _ in 0..5 {
+            drop(node);
+            let began = Instant::now();
+            node = start(folder, open(folder)?)?;
+            let started = began.elapsed();
+            node.wait_for_leader(PATIENCE)?;
+            node.read_barrier()?;
+            times.push((began.elapsed(), started));
+        }
+        times.sort();
+        let (status, (read, started)) = (node.status(), times[2]);
+        let log = (status.applied_index - status.last_snapshot.index) as usize * LARGE_NOTE / MIB;
+        println!(
+            "restart with {mebibytes} MiB, {log} MiB of it after the snapshot: started after \
+             {started:.1?}, first read after {read:.1?}"
+        );
+        node.snapshot()?;
+    }
+    Ok(())
+}
+
+/// Adds an empty node to the filled one. Each is a process of its own.
+fn catch_up(folder: &Path) -> Result<(), BoxError> {
+    let (nodes, empty) = (free_addresses(2), tempfile::tempdir()?);
+    let leader = Process::start("node", &nodes[..1], 1, folder, 64 * MIB);
+    let learner = Process::start("join", &nodes, 2, empty.path(), 64 * MIB);
+    let (began, mut client) = (Instant::now(), client(&nodes, [1]));
+    let (id, address) = (NodeId(2), nodes[1].to_string());
+    client.change_members(Change::AddLearner { id, address })?;
+    let count: i64 = str::from_utf8(&client.call("the last note")?)?.parse()?;
+    let reader = Reader::open(&empty.path().join("notes.sqlite"))?;
+    while reader.count()? < count {
+        assert!(began.elapsed() < PATIENCE, "node 2 does not catch up");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    println!("a new node has caught up after {:.1?}", began.elapsed());
+    for (name, process) in [("the new node", learner), ("the leader", leader)] {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", process.0.id()))?;
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+        println!("peak memory of {name}: {}", peak.unwrap_or("?").trim());
+    }
+    Ok(())
+}

@@ -1,0 +1,95 @@
+//! A node of the replicated notes over UDP, and its client.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::{Mutex, PoisonError};
+
+use biglock::{BoxError, Bytes, Config, DiskStorage, Node, NodeId};
+use biglock_udp::{Client, ClientConfig, UdpConfig, UdpTransport};
+use notes::{Notes, Reader};
+
+/// The cluster number, which separates clusters that share a network.
+const CLUSTER: u64 = 1;
+
+const USAGE: &str = "usage: notes node NODES ID FOLDER   run a node
+       notes join NODES ID FOLDER   run a node that waits to be added
+       notes add NODES TEXT         add a note, and print its number
+       notes get NODES NUMBER       print a note
+       notes count NODES            print the number of notes
+NODES has the addresses of the nodes 1, 2, ..., such as 127.0.0.1:7001,127.0.0.1:7002.
+The variable SNAPSHOT_AFTER_BYTES sets the size of the log that causes a snapshot.";
+
+type Addresses = BTreeMap<NodeId, SocketAddr>;
+
+fn main() -> ExitCode {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    match run(&arguments.iter().map(String::as_str).collect::<Vec<_>>()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(why) => {
+            eprintln!("{why}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(arguments: &[&str]) -> Result<(), BoxError> {
+    let [verb, nodes, rest @ ..] = arguments else {
+        return Err(USAGE.into());
+    };
+    let mut addresses = Addresses::new();
+    for (id, address) in (1..).zip(nodes.split(',')) {
+        let invalid = |_| format!("{address:?} is no address\n{USAGE}");
+        addresses.insert(NodeId(id), address.parse().map_err(invalid)?);
+    }
+    let client = || Client::connect(ClientConfig::new(CLUSTER, addresses.clone()));
+    let answer = match (*verb, rest) {
+        ("node" | "join", [id, folder]) => {
+            let id: u64 = id.parse().map_err(|_| USAGE)?;
+            let config = match *verb {
+                "node" => Config::new(id, 1..=addresses.len() as u64),
+                _ => Config::joining(id),
+            };
+            return serve(config, addresses, Path::new(folder));
+        }
+        // The client repeats a call until it has the reply. Its session runs the command once.
+        ("add", [text]) => client()?.call(text.to_string())?,
+        ("get", [number]) => client()?.read(number.to_string())?,
+        ("count", []) => client()?.read("count")?,
+        _ => return Err(USAGE.into()),
+    };
+    println!("{}", String::from_utf8_lossy(&answer));
+    Ok(())
+}
+
+/// Runs a node until it fails.
+fn serve(mut config: Config, addresses: Addresses, folder: &Path) -> Result<(), BoxError> {
+    if let Ok(bytes) = std::env::var("SNAPSHOT_AFTER_BYTES") {
+        config.snapshot_after_bytes = bytes.parse().map_err(|_| USAGE)?;
+    }
+    let id = config.id;
+    let own = *addresses.get(&id).ok_or("NODES has no address for ID")?;
+    // The storage locks its folder, so no second process gets to the database.
+    let storage = DiskStorage::open(folder.join("log"), id)?;
+    let database = folder.join("notes.sqlite");
+    let notes = Notes::open(&database)?;
+    let reader = Mutex::new(Reader::open(&database)?);
+    let transport = UdpTransport::bind(UdpConfig::new(id, CLUSTER, own))?
+        .with_peers(addresses)
+        .with_reader(move |question| {
+            let reader = reader.lock().unwrap_or_else(PoisonError::into_inner);
+            answer(&reader, question).unwrap_or_else(|why| format!("error: {why}").into())
+        });
+    let node = Node::start(config, storage, transport, notes)?;
+    println!("{id} continues after entry {}", node.status().applied_index);
+    Err(node.wait_until_stopped().into())
+}
+
+/// Answers a read. The transport has passed a read barrier before.
+fn answer(reader: &Reader, question: &[u8]) -> Result<Bytes, BoxError> {
+    Ok(match str::from_utf8(question)? {
+        "count" => reader.count()?.to_string().into(),
+        number => reader.get(number.parse()?)?.ok_or("no such note")?.into(),
+    })
+}

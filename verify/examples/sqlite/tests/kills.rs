@@ -1,0 +1,80 @@
+//! Kills nodes while clients add notes. In the end, each database must have exactly the notes that
+//! the clients added, under the numbers that they were told.
+
+mod processes;
+
+use std::collections::BTreeMap;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use notes::Reader;
+use processes::{Process, client, free_addresses};
+
+const CLIENTS: usize = 8;
+
+#[test]
+fn kills_lose_and_double_nothing() {
+    let kills = std::env::var("KILLS").map_or(6, |kills| kills.parse().unwrap());
+    let (temporary, nodes) = (tempfile::tempdir().unwrap(), free_addresses(3));
+    let folder = |id: usize| temporary.path().join(id.to_string());
+    // With so small a log, nodes often take, send and restore snapshots.
+    let start = |id| Some(Process::start("node", &nodes, id, &folder(id), 4096));
+    let mut processes = [1, 2, 3].map(start);
+
+    // A client reports each reply, and stops after the first one that is no longer wanted.
+    let (sender, replies) = mpsc::sync_channel(CLIENTS);
+    let clients = (0..CLIENTS).map(|name| {
+        let (mut client, sender) = (client(&nodes, 1..=3), sender.clone());
+        let add = move || {
+            let mut added = Vec::new();
+            while added.is_empty() || sender.send(()).is_ok() {
+                let text = format!("note {} of client {name}", added.len());
+                let number = client.call(text.clone()).unwrap();
+                let number: i64 = str::from_utf8(&number).unwrap().parse().unwrap();
+                added.push((number, text));
+            }
+            added
+        };
+        thread::Builder::new().spawn(add).unwrap()
+    });
+    let clients: Vec<_> = clients.collect();
+    let wait_for_replies = || {
+        for _ in 0..fastrand::usize(3 * CLIENTS..100) {
+            replies.recv_timeout(Duration::from_secs(120)).unwrap();
+        }
+    };
+    for kill in 0..kills {
+        wait_for_replies();
+        // Every third time, all nodes are killed. Otherwise, two continue without the third.
+        let one = fastrand::usize(1..=3);
+        let ids = if kill % 3 == 2 { 1..=3 } else { one..=one };
+        for id in ids.clone() {
+            let mut process = processes[id - 1].take().unwrap();
+            assert!(process.0.try_wait().unwrap().is_none(), "node {id} failed");
+        }
+        if kill % 3 != 2 {
+            wait_for_replies();
+        }
+        ids.for_each(|id| processes[id - 1] = start(id));
+    }
+    drop(replies);
+
+    let mut told = BTreeMap::new();
+    for (number, text) in clients.into_iter().flat_map(|it| it.join().unwrap()) {
+        assert_eq!(told.insert(number, text), None, "two notes are {number}");
+    }
+    for id in 1..=3 {
+        let reader = Reader::open(&folder(id).join("notes.sqlite")).unwrap();
+        // The node answers a read when it has caught up, unless the client turns to another one.
+        let deadline = Instant::now() + Duration::from_secs(120);
+        while reader.count().unwrap() < told.len() as i64 && Instant::now() < deadline {
+            client(&nodes, [id]).read("count").unwrap();
+        }
+        assert_eq!(reader.count().unwrap(), told.len() as i64, "node {id}");
+        for (number, text) in &told {
+            assert_eq!(reader.get(*number).unwrap().unwrap(), text.as_bytes());
+        }
+    }
+    println!("{kills} kills, {} notes", told.len());
+}
