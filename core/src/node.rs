@@ -45,6 +45,7 @@
 mod config;
 mod error;
 mod handle;
+mod machine_error;
 mod observe;
 mod state;
 mod state_machine;
@@ -57,14 +58,15 @@ pub use error::{
 };
 pub use handle::Node;
 pub use handle::proposal::{Proposal, SessionCall};
+pub use machine_error::{BoxError, ResumeError, StateMachineError};
 pub use observe::commit_latency::CommitLatency;
 pub use observe::leader_loss::{LeaderLoss, LostLeader};
 pub use observe::metrics::{Metric, MetricKind, Metrics};
 pub use observe::no_leader::{NoLeader, Votes};
 pub use observe::status::{Leadership, Status, StatusDetails};
-pub use state_machine::{Applied, FrozenState, RestoreError, StateMachine};
+pub use state_machine::{Applied, Bookmark, FrozenState, RestoreError, StateMachine};
 pub use threads::NodeThreads;
-pub use work::applier::Reply;
+pub use work::replicated::Reply;
 pub use work::responder::{Decided, Responder, Served, SnapshotTaken};
 
 // For the checker.
@@ -81,6 +83,7 @@ pub use {
     work::Work,
     work::applier::{Applier, ApplyResult, Job},
     work::responder::{Completion, Seen},
+    work::resume::Resumption,
     work::snapshot_data::FrozenSnapshot,
 };
 

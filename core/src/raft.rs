@@ -96,6 +96,7 @@ mod membership;
 mod message;
 mod primitives;
 mod replication;
+mod resume;
 mod role;
 mod settings;
 mod snapshot;

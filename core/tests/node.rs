@@ -8,6 +8,8 @@ mod broken;
 mod clusters;
 #[path = "node/config.rs"]
 mod config;
+#[path = "node/database.rs"]
+mod database;
 #[path = "node/disk.rs"]
 mod disk;
 #[path = "node/edges.rs"]
@@ -26,6 +28,8 @@ mod harness;
 mod local;
 #[path = "node/log.rs"]
 mod log;
+#[path = "node/machine_failures.rs"]
+mod machine_failures;
 #[path = "node/measures.rs"]
 mod measures;
 #[path = "node/member_changes.rs"]
@@ -34,6 +38,8 @@ mod member_changes;
 mod proposals;
 #[path = "node/reasons.rs"]
 mod reasons;
+#[path = "node/resuming.rs"]
+mod resuming;
 #[path = "node/sessions.rs"]
 mod sessions;
 #[path = "node/shutdown.rs"]

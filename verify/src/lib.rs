@@ -41,6 +41,7 @@ pub mod loom;
 pub mod simulator;
 mod snapshot_files;
 pub mod spec;
+mod state_disk;
 #[cfg(biglock_loom)]
 pub mod user_checks;
 

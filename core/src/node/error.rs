@@ -4,7 +4,7 @@ use std::io;
 
 use thiserror::Error;
 
-use super::{ConfigError, Leadership, RestoreError};
+use super::{ConfigError, Leadership, RestoreError, ResumeError, StateMachineError};
 use crate::raft::{
     ChangeRefused, NodeId, OtherMembers, ProposalRefused, ReadRefused, TransferRefused,
 };
@@ -29,6 +29,9 @@ pub enum StartError {
     /// The system could not create a thread.
     #[error("the system cannot create a thread: {0}")]
     Thread(io::Error),
+    /// The state that the state machine has on disk cannot be read, or does not fit the log.
+    #[error(transparent)]
+    Resume(#[from] ResumeError),
 }
 
 /// The reason why a node stopped.
@@ -40,7 +43,7 @@ pub enum Stopped {
     Shutdown,
     /// Its storage failed. The node has acknowledged nothing that is not durable. Repair the disk
     /// and start the node again.
-    #[error("the node stopped because a write failed: {0}")]
+    #[error("the node stopped because a read or a write failed: {0}")]
     Storage(StorageError),
     /// Its state machine could not read a snapshot. Start the node with the version of the state
     /// machine that took the snapshot.
@@ -63,6 +66,10 @@ pub enum Stopped {
         /// The critical section that violated it.
         section: &'static str,
     },
+    /// Its state machine returned an error. No caller has got a reply from the failed batch. Remove
+    /// the cause and start the node again: it continues with that batch.
+    #[error("the node stopped because its state machine {0}")]
+    StateMachineFailed(#[source] StateMachineError),
 }
 
 /// The error of a wait.

@@ -53,6 +53,8 @@ pub struct NodeState {
     /// Whether the thread that learns of a result runs the callback for it. In a running node the
     /// apply thread does it.
     instant_calls: bool,
+    /// Whether the state machine keeps its state across a restart.
+    state_on_disk: bool,
     /// Futures that wait for a change of the node.
     watches: Watches,
     /// What the node measures about itself.
@@ -128,6 +130,7 @@ impl NodeState {
             applier: Some(Applier::new(machine)),
             watches: Watches::default(),
             measures: Measures::new(&raft),
+            state_on_disk: false,
             apply_pause: ApplyPause::default(),
             taking: Taking::default(),
             pending: PendingRequests::default(),

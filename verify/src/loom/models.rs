@@ -62,6 +62,7 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         started::threads::MODELS,
         started::ends::MODELS,
         started::restarts::MODELS,
+        started::state_on_disk::MODELS,
         started::waits::MODELS,
         values::sessions::MODELS,
         values::settings::MODELS,

@@ -9,6 +9,7 @@ use biglock::raft::{Identity, StorageId};
 use biglock::{Batch, Entries, Entry, LogReader, Outside, Storage, StorageError, Stored, Time};
 
 use crate::snapshot_files::SnapshotFiles;
+use crate::state_disk::StateDisk;
 
 /// The behaviour of a disk from now on.
 #[derive(Clone, Debug)]
@@ -43,6 +44,8 @@ pub struct Disk {
     /// The files with the data of snapshots, if it is not in the batches. Then the log is read from
     /// the disk, too.
     files: Option<SnapshotFiles>,
+    /// The state of the state machine, if that is on the disk, too.
+    pub(super) state: Option<StateDisk>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -65,6 +68,7 @@ impl Disk {
         Disk {
             platters: Arc::new(Mutex::new(platters)),
             files: None,
+            state: None,
         }
     }
 
@@ -87,6 +91,7 @@ impl Disk {
         Disk {
             platters,
             files: self.files.clone(),
+            state: None,
         }
     }
 

@@ -202,6 +202,7 @@ macro_rules! lab_suite {
                 leases 4,
                 snapshots 4,
                 replacements 4,
+                states_on_disk 4,
                 two_clusters 2,
                 an_old_copy_is_expelled 1,
                 goals_are_reached 1,

@@ -48,7 +48,7 @@ pub(super) struct Laws {
 #[derive(Default)]
 pub(super) struct Seen {
     commit: u64,
-    applied: u64,
+    pub(super) applied: u64,
     /// The end of its latest snapshot.
     snapshot: Option<Position>,
     /// The latest change, the latest durable one, and whether the snapshot was restored.

@@ -16,7 +16,7 @@ use std::time::Duration;
 use biglock::kv::KvStore;
 use biglock::lock::Guarded;
 use biglock::node::{
-    Applier, ApplyResult, Completion, EventFinder, Job, NodeState, WaiterKind, Work,
+    Applier, ApplyResult, Completion, EventFinder, Job, NodeState, Resumption, WaiterKind, Work,
 };
 use biglock::raft::{Ballot, Body, Members, ProcessCheck, Settings, StepContext, Write};
 use biglock::{
@@ -35,6 +35,7 @@ use super::laws::{Awaited, Seen};
 use super::snapshot_threads::FileWork;
 use super::{Context, Event, between};
 use crate::spec::{Cluster, Watched, is_on_disk};
+use crate::state_disk::UNSYNCED;
 
 /// A machine of the cluster.
 pub(super) struct Machine {
@@ -143,15 +144,29 @@ impl Machine {
             random: context.random.u64(..),
         };
         let stored = stored.expect("it can be read");
-        let raft = self.load(at, stored);
+        let mut raft = self.load(at, stored);
         let store = KvStore::new();
         let machine = Box::new(Paced {
             store: store.clone(),
             instant: self.apply_time.is_none(),
         });
-        let disk = Box::new(self.disk.clone());
+        let mut disk = Box::new(self.disk.clone());
+        let mut machine: Box<dyn StateMachine> = machine;
+        if let Some(state) = &disk.state {
+            state.undo(context.random.usize(..=UNSYNCED));
+            let log = self.disk.clone();
+            machine = state.open(machine, move |index| {
+                let end = log.look(|stored| stored.log.last().index);
+                assert!(index <= end, "a state on disk gets ahead of its log");
+                Ok(())
+            });
+        }
+        let resumption = Resumption::find(&context.outside, &mut machine, &mut raft, &mut disk);
         let seed = context.random.u64(..);
         let mut shared = NodeState::new(raft, disk, machine, seed);
+        if let Some(resumption) = resumption.unwrap_or_else(|why| panic!("{}: {why}", self.id)) {
+            shared.resume(resumption);
+        }
         if let Some(pause) = self.features.apply_pause {
             shared.run_user_code_apart(self.apply_time.is_some());
             shared.allow_apply_pauses(pause);
@@ -161,6 +176,7 @@ impl Machine {
             shared.raft.snapshot_received().is_some(),
         );
         let mut seen = Seen::default();
+        seen.applied = shared.raft.applied();
         context
             .laws
             .after_section(&mut seen, &shared.raft, &self.disk);

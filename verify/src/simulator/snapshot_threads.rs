@@ -100,7 +100,11 @@ impl Machine {
         let head = frozen.head.clone();
         let written = self.usable(files);
         let written = written.and_then(|files| files.save(&head, &mut |to| frozen.write_to(to)));
+        let failure = frozen.failure();
         self.report(context, Thread::Snapshot, move |shared, now| {
+            if let Some(failure) = failure {
+                shared.stop(biglock::Stopped::StateMachineFailed(failure));
+            }
             shared.finish_snapshot(now, head, written);
             shared.take_work()
         });

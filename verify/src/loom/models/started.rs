@@ -7,6 +7,7 @@ pub(super) mod calls;
 mod cluster;
 pub(super) mod ends;
 pub(super) mod restarts;
+pub(super) mod state_on_disk;
 mod task;
 pub(super) mod threads;
 pub(super) mod waits;

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use crate::loom::harness::Run;
 use crate::snapshot_files::SnapshotFiles;
 use crate::spec::{Cluster, Reference, Watched, is_on_disk};
+use crate::state_disk::StateDisk;
 
 /// What happened, across all nodes.
 #[derive(Default)]
@@ -21,6 +22,8 @@ pub(super) struct Ledger {
     pub(super) roles: BTreeMap<NodeId, RoleKind>,
     /// The content of each disk.
     pub(super) disks: BTreeMap<NodeId, Stored>,
+    /// The states that are on disk.
+    pub(super) states: BTreeMap<NodeId, StateDisk>,
     /// Crashed machines, which send and write nothing.
     pub(super) crashed: BTreeSet<NodeId>,
     /// Nodes whose disk has failed.

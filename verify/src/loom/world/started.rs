@@ -21,6 +21,7 @@ use super::{MAX_PAYLOAD, TIMEOUT, Wire, World};
 use crate::history::View;
 use crate::loom::{checker, probe};
 use crate::snapshot_files::SnapshotFiles;
+use crate::state_disk::StateDisk;
 
 /// The heartbeat interval of these nodes.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(40);
@@ -151,6 +152,12 @@ impl Host {
             world: self.world.clone(),
             done: Default::default(),
         };
+        let state = self.world.ledger().states.get(&self.id).cloned();
+        if let Some(state) = state {
+            let host = self.clone();
+            let machine = state.open(machine, move |index| Ok(host.end_batch(index)?));
+            return self.assemble_with(members, machine);
+        }
         self.assemble_with(members, Hosted(self.clone(), machine))
     }
 
@@ -252,6 +259,16 @@ impl Host {
         }
     }
 
+    /// The end of a batch of a state on disk.
+    fn end_batch(&self, index: u64) -> Result<(), StorageError> {
+        assert!(
+            index <= self.world.disk(self.id.0).log.last().index,
+            "a crash now would leave the state of {} ahead of its log",
+            self.id
+        );
+        self.write("ends a batch")
+    }
+
     /// A call that may also return an error.
     fn write(&self, what: &'static str) -> Result<(), StorageError> {
         self.access(what, Failure::Error)
@@ -267,6 +284,11 @@ impl Host {
 }
 
 impl World {
+    /// Lets node `id` keep its state on disk, from its next start on.
+    pub(crate) fn state_on_disk(&self, id: u64) -> StateDisk {
+        self.ledger().states.entry(NodeId(id)).or_default().clone()
+    }
+
     /// The highest commit index that any node has had.
     pub(crate) fn commit_index(&self) -> u64 {
         self.ledger().known_committed()

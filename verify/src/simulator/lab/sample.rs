@@ -10,6 +10,7 @@ const SEEDS: &[(&str, u64)] = &[
     ("swarm::leases", swarm::SEEDS),
     ("swarm::snapshots", swarm::SEEDS),
     ("swarm::replacements", swarm::SEEDS),
+    ("swarm::states_on_disk", 20),
     ("swarm::two_clusters", 20),
     ("liveness::", 2),
     ("holes::the_leaders_disk_stalls", 3),

@@ -34,6 +34,7 @@ enum Focus {
     Snapshots,
     Replacements,
     TwoClusters,
+    StatesOnDisk,
 }
 
 /// Any settings and faults.
@@ -54,6 +55,11 @@ pub fn snapshots(seed: u64) {
 /// Members leave, and return with empty folders, while others lag.
 pub fn replacements(seed: u64) {
     run(seed, Focus::Replacements);
+}
+
+/// Most nodes keep their state on disk, and resume there. A restart may undo its last batches.
+pub fn states_on_disk(seed: u64) {
+    run(seed, Focus::StatesOnDisk);
 }
 
 /// The messages of a second cluster arrive, as if its nodes had wrong addresses.

@@ -54,6 +54,7 @@ impl Swarm {
             Focus::Nothing | Focus::TwoClusters => &[Isolate][..],
             Focus::Leases => &[Weather, CutLink, Transfer],
             Focus::Snapshots => &[Isolate, Snapshot, Weather, RestartDuringSnapshot],
+            Focus::StatesOnDisk => &[Crash, Restart, Isolate, Snapshot, StallDisk],
             Focus::Replacements => &[Replace, Replace, ChangeMembers, ChangeMembers, Snapshot],
         });
         kinds.extend(vec![Repair; 1 + kinds.len() / 4]);

@@ -76,6 +76,9 @@ impl Swarm {
         if !self.one_in(4) {
             disk = disk.with_files();
         }
+        if self.focus == Focus::StatesOnDisk && !self.one_in(4) {
+            disk.state = Some(Default::default());
+        }
         match self.shared.identities {
             true => disk.with_identity(StorageId(self.sim.random().u64(1..u64::MAX))),
             false => disk,
