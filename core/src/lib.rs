@@ -54,6 +54,8 @@ pub use node::{
     StatusDetails, Stopped, TransferError, Undecided, Votes, WaitError,
 };
 #[doc(inline)]
+pub use node::{Bookmark, BoxError, ResumeError, StateMachineError};
+#[doc(inline)]
 pub use raft::{
     Change, FollowerProgress, NodeId, Position, RoleKind, SessionReply, SessionRequest,
     SnapshotProgress, Term,

@@ -97,6 +97,7 @@ mod membership;
 mod message;
 mod primitives;
 mod replication;
+mod resume;
 mod role;
 mod settings;
 mod snapshot;

@@ -10,6 +10,8 @@ mod clusters;
 mod config;
 #[path = "node/confirmations.rs"]
 mod confirmations;
+#[path = "node/database.rs"]
+mod database;
 #[path = "node/disk.rs"]
 mod disk;
 #[path = "node/edges.rs"]
@@ -28,6 +30,8 @@ mod harness;
 mod local;
 #[path = "node/log.rs"]
 mod log;
+#[path = "node/machine_failures.rs"]
+mod machine_failures;
 #[path = "node/measures.rs"]
 mod measures;
 #[path = "node/member_changes.rs"]
@@ -36,6 +40,8 @@ mod member_changes;
 mod proposals;
 #[path = "node/reasons.rs"]
 mod reasons;
+#[path = "node/resuming.rs"]
+mod resuming;
 #[path = "node/sessions.rs"]
 mod sessions;
 #[path = "node/shutdown.rs"]
