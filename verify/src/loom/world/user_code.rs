@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use biglock::lock::{Guarded, Monitor, Observer, Outside, Step};
-use biglock::{Applied, Clock, NodeId, RestoreError, StateMachine};
+use biglock::{Applied, Bookmark, BoxError, Clock, NodeId, RestoreError, StateMachine};
 use bytes::Bytes;
 
 use super::World;
@@ -116,28 +116,49 @@ impl JudgedMachine {
             last: 0,
         }
     }
-}
 
-impl StateMachine for JudgedMachine {
-    fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
+    fn judge(&mut self, at: Applied, command: &[u8]) {
         let mut ledger = self.world.ledger();
         ledger.applies(self.node, self.last, at.index, command);
         let ran = (self.node, Bytes::copy_from_slice(command));
         *ledger.ran.entry(ran).or_default() += 1;
         drop(ledger);
         self.last = at.index;
+    }
+
+    /// The snapshot of the user's machine, after the index that it covers.
+    fn with_index(&self, snapshot: &[u8]) -> Bytes {
+        [&self.last.to_be_bytes(), snapshot].concat().into()
+    }
+}
+
+impl StateMachine for JudgedMachine {
+    fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
+        self.judge(at, command);
         self.inner.apply(at, command)
+    }
+
+    fn try_apply(&mut self, at: Applied, command: &[u8]) -> Result<Bytes, BoxError> {
+        self.judge(at, command);
+        self.inner.try_apply(at, command)
+    }
+
+    fn end_batch(&mut self, bookmark: &Bookmark) -> Result<(), BoxError> {
+        self.inner.end_batch(bookmark)
     }
 
     fn is_instant(&self) -> bool {
         self.inner.is_instant()
     }
 
-    /// The snapshot of the user's machine, after the index that it covers.
     fn snapshot(&mut self) -> Bytes {
-        let mut bytes = self.last.to_be_bytes().to_vec();
-        bytes.extend(self.inner.snapshot());
-        bytes.into()
+        let snapshot = self.inner.snapshot();
+        self.with_index(&snapshot)
+    }
+
+    fn try_snapshot(&mut self) -> Result<Bytes, BoxError> {
+        let snapshot = self.inner.try_snapshot()?;
+        Ok(self.with_index(&snapshot))
     }
 
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
