@@ -1,7 +1,9 @@
-//! What a node reports about itself: status, metrics, log and traces. The protocol depends on none
-//! of it. A critical section only copies and counts; sorting and logging run without the lock.
+//! What a node reports about itself: status, metrics, log and traces. `Raft` depends on none of it.
+//! A critical section only copies and counts; sorting and logging run without the lock.
 
 pub(super) mod commit_latency;
+pub(super) mod disk_status;
+mod disk_watch;
 pub(super) mod events;
 pub(super) mod leader_loss;
 pub(super) mod log;

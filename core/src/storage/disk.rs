@@ -30,6 +30,11 @@
 //! segment. The new segment repeats that record, is durable before anything relies on it, and takes
 //! the place of the end of the one before.
 //!
+//! # While it runs
+//!
+//! After a failed read of the log, the next write begins a new segment. So a snapshot that covers
+//! this write lets the storage delete the damaged one. [`presence`] finds a deleted folder.
+//!
 //! The disk must write a sector of 512 bytes completely or not at all.
 
 mod background;
@@ -38,6 +43,7 @@ pub(crate) mod files;
 mod identity;
 pub(crate) mod log;
 mod opening;
+mod presence;
 pub(crate) mod shared;
 pub(crate) mod sizes;
 pub(crate) mod snapshot;

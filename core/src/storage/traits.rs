@@ -175,7 +175,8 @@ pub trait SnapshotStore: Send + Sync {
     /// Opens the data of a durable snapshot.
     ///
     /// # Errors
-    /// If it is no longer there, or cannot be read.
+    /// If it is no longer there, or cannot be read. Then, and after an error of the data, a node
+    /// that sends the snapshot takes a new one, and a node that restores it stops.
     fn open(&self, last: Position) -> Result<Box<dyn SnapshotData>, StorageError>;
 
     /// Writes the next chunk of a snapshot that another node sends, at offset `so_far.received`.
@@ -195,6 +196,15 @@ pub trait SnapshotStore: Send + Sync {
     /// once, before the first `receive`. It must lack at least one byte, because only a further
     /// chunk completes it.
     fn partial(&self) -> Option<PartialSnapshot>;
+
+    /// Checks that the files of the storage are still where the next start will look for them. A
+    /// node calls this once a second, also while it is idle. By default nothing is checked.
+    ///
+    /// # Errors
+    /// If they are lost. The node transfers its leadership, and stops.
+    fn check_files(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
 }
 
 /// The data of a stored snapshot, as [`SnapshotStore::open`] returns it. Each reader that can seek
@@ -246,6 +256,7 @@ pub trait LogReader: Send + Sync {
     /// [`Batch::keep_from`] on.
     ///
     /// # Errors
-    /// If the storage no longer has the first one, or cannot read it.
+    /// If the storage no longer has the first one, or cannot read it. If it should have it, the
+    /// node takes a snapshot that covers the entries, and sends that.
     fn entries(&self, first: u64, last: u64, bytes: usize) -> Result<Entries, StorageError>;
 }

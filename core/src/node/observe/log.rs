@@ -3,6 +3,7 @@
 
 use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 
+use super::disk_watch::DiskNews;
 use super::events::{Event, EventFinder};
 use crate::Outside;
 use crate::node::{Leadership, LostLeader, Stopped};
@@ -21,6 +22,7 @@ pub struct Events {
     lost: Option<Box<LostLeader>>,
     /// Set in the section that stopped the node.
     stopped: Option<Box<Stopped>>,
+    disk: Vec<DiskNews>,
 }
 
 impl Events {
@@ -30,12 +32,20 @@ impl Events {
         Events { lost, ..self }
     }
 
+    /// Adds news of the disk, which are logged even if the log does not want other events.
+    pub(crate) fn with_disk(self, disk: Vec<DiskNews>) -> Events {
+        Events { disk, ..self }
+    }
+
     /// Logs what a section of this node changed. Call it before the messages of the section leave.
     /// Then each line comes after those about its causes, also in the log of several nodes.
     pub(crate) fn log(&self, _: &Outside, node: NodeId) {
         // This may run because the subscriber panicked. A second panic would end the process.
         if std::thread::panicking() {
             return;
+        }
+        for news in &self.disk {
+            log_disk(node, news);
         }
         if let Some(lost) = &self.lost {
             let (node, term, leader, why) = (node.0, lost.term.0, lost.leader.0, lost.why);
@@ -91,6 +101,7 @@ impl EventLog {
             term: raft.term(),
             all,
             lost: None,
+            disk: Vec::new(),
             stopped: stopped.filter(|_| is_new).cloned().map(Box::new),
         }
     }
@@ -100,6 +111,33 @@ impl EventLog {
 /// which could block: the caller holds the lock.
 fn wanted() -> bool {
     STATIC_MAX_LEVEL >= LevelFilter::DEBUG && LevelFilter::current() >= LevelFilter::DEBUG
+}
+
+/// Logs a problem with a disk. Its end is a warning too, so that it appears in the same log.
+#[cold]
+fn log_disk(NodeId(node): NodeId, news: &DiskNews) {
+    let text = match news {
+        DiskNews::Hangs(time) => format!(
+            "the disk hangs: an access has not ended after {time:.1?}; check the disk, and \
+             replace this node if it does not recover"
+        ),
+        DiskNews::IsSlow(time) => format!(
+            "the disk is slow: several writes in a row took long, the last one {time:.0?}; check \
+             the disk and what else uses it, or move the node to a faster one"
+        ),
+        DiskNews::Recovered => "the disk works normally again".into(),
+        DiskNews::Damaged(problem) => format!(
+            "{problem}; this node replaces the data with a new snapshot of its state: keep it \
+             running until then, and check the disk"
+        ),
+        DiskNews::Replaced => "a new snapshot has replaced the damaged data".into(),
+        DiskNews::FollowerStalls(id) => format!(
+            "{id} replies, but confirms no new entries: its disk may hang; check its status, its \
+             state machine and the link to it"
+        ),
+        DiskNews::FollowerRecovered(id) => format!("{id} confirms new entries again"),
+    };
+    tracing::warn!(target: "biglock::disk", node, message = %text);
 }
 
 /// Logs that a node starts, and with how much of the log.

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::commit_latency::CommitTimer;
+use super::disk_watch::DiskWatch;
 use super::events::{Event, Observed};
 use super::leader_loss::{LeaderLoss, LostLeader, RaisedBy};
 use super::metrics::Metrics;
@@ -14,6 +15,7 @@ pub(crate) struct Measures {
     /// The counters. The gauges are read when they are asked for.
     pub(crate) counts: Metrics,
     pub(crate) commits: CommitTimer,
+    pub(crate) disk: DiskWatch,
     /// The leader that was lost last, and when.
     lost: Option<(Time, LostLeader)>,
     /// The message that raised the term in this section.
@@ -31,6 +33,7 @@ impl Measures {
         Measures {
             counts: Metrics::default(),
             commits: CommitTimer::default(),
+            disk: DiskWatch::default(),
             lost: None,
             raised: None,
             write_began: Time::ZERO,

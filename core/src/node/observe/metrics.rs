@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::disk_status::{DiskCondition, DiskStatus};
 use crate::time::micros;
 
 /// A number of a node, with all that a metrics system wants to know about it.
@@ -60,7 +61,8 @@ impl Number for Duration {
 macro_rules! metrics {
     ($(#[doc = $help:literal] $(#[$serde:meta])? $kind:ident $field:ident: $type:ty = $name:literal,)*) => {
         /// What a node has counted since it started, and its current numbers. All are from the same
-        /// moment.
+        /// moment. The serialized form leaves out those that begin with `disk_`, which a
+        /// [`DiskStatus`] has, too.
         ///
         /// This prints them in the text format of Prometheus:
         ///
@@ -163,6 +165,36 @@ metrics! {
     Counter snapshots_taken: u64 = "biglock_snapshots_taken_total",
     /// Snapshots that this node has received from a leader.
     Counter snapshots_received: u64 = "biglock_snapshots_received_total",
+
+    /// 1 if this node has been waiting for its disk for more than a second, otherwise 0.
+    #[serde(skip)]
+    Gauge disk_hung: u64 = "biglock_disk_hung",
+    /// 1 if the disk of this node is slow or hung, otherwise 0.
+    #[serde(skip)]
+    Gauge disk_slow: u64 = "biglock_disk_slow",
+    /// On a leader: the members that reply, but confirm no new entries.
+    #[serde(skip)]
+    Gauge disk_stalled_followers: u64 = "biglock_disk_stalled_followers",
+    /// Writes that took more than 100 ms, and a second for each 10 MB.
+    #[serde(skip)]
+    Counter disk_slow_writes: u64 = "biglock_disk_slow_writes_total",
+    /// Reads of the log or of a snapshot that have found damaged data.
+    #[serde(skip)]
+    Counter disk_failed_reads: u64 = "biglock_disk_failed_reads_total",
+}
+
+impl Metrics {
+    /// The same numbers, with those of this disk.
+    pub fn with_disk(self, disk: &DiskStatus) -> Metrics {
+        Metrics {
+            disk_hung: u64::from(disk.condition == DiskCondition::Hung),
+            disk_slow: u64::from(disk.condition != DiskCondition::Healthy),
+            disk_stalled_followers: disk.stalled_followers.len() as u64,
+            disk_slow_writes: disk.slow_writes,
+            disk_failed_reads: disk.failed_reads,
+            ..self
+        }
+    }
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::commit_latency::CommitLatency;
+use super::disk_status::DiskStatus;
 use super::leader_loss::LostLeader;
 use super::no_leader::NoLeader;
 use crate::compat::node_fields::Original;
@@ -36,8 +37,8 @@ impl Leadership {
 
 /// The state of a node. All fields are read in one critical section, so they are consistent.
 ///
-/// Comparison and serialization leave out [`details`](Status::details), which can be serialized on
-/// its own.
+/// Comparison and serialization leave out [`details`](Status::details) and
+/// [`disk`](Status::disk), which can be serialized on their own.
 ///
 /// Five fields were renamed, and their former names still work: `last`, `commit`, `applied`,
 /// `snapshot`, `durable_log`. An assignment to one name does not change what the other one reads.
@@ -85,6 +86,8 @@ pub struct Status {
     /// The nodes with which it does not work together, because their data folders do not fit. The
     /// serialized form does not have them.
     pub mismatches: BTreeMap<NodeId, Mismatch>,
+    /// Whether its disk is slow, hung or damaged, and which followers do not write.
+    pub disk: DiskStatus,
 
     // For earlier releases. `compat/node_status.rs` fills, compares and serializes them.
     pub(crate) original: Original,

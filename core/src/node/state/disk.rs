@@ -1,7 +1,7 @@
 //! The sections that lend the storage to a thread, and take it back.
 
 use super::NodeState;
-use crate::node::{Stopped, Work};
+use crate::node::{Stopped, WaitCondition, Work};
 use crate::raft::{Write, WriteId};
 use crate::{Storage, StorageError, Time};
 
@@ -26,6 +26,11 @@ impl NodeState {
         }
         let write = self.raft.take_write()?;
         self.measures.write_begins(&self.raft, &write, self.now);
+        if !self.instant_disk {
+            let snapshot = write.batch.snapshot.as_ref().map_or(0, |it| it.data.len());
+            let bytes = self.raft.bytes_being_written() + snapshot as u64;
+            self.measures.disk.write_begins(self.now, bytes);
+        }
         self.storage.take().map(|storage| (storage, write))
     }
 
@@ -45,6 +50,17 @@ impl NodeState {
             Err(error) => self.stop(Stopped::Storage(error)),
         }
         self.measures.write_ends(now);
+        self.measures.disk.write_ends(now);
+    }
+
+    /// Lets the voters show that they can write, if a caller waits until one may lose its vote. An
+    /// instant storage does not hang.
+    pub(crate) fn probe_disks(&mut self, condition: WaitCondition) {
+        if let WaitCondition::MemberChange { without, asked } = condition
+            && let Some(id) = without.filter(|_| !self.instant_disk && self.stopped.is_none())
+        {
+            self.raft.probe_disks(id, asked);
+        }
     }
 
     /// Takes the storage from a stopped node. Returns nothing while a thread still writes.

@@ -3,31 +3,33 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io::SeekFrom;
+use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::NodeThreads;
 use super::stop::StopOnPanic;
 use crate::lock::{WaitState, opaque_debug};
-use crate::node::{Stopped, WaiterKind::Transfer};
+use crate::node::{Stopped, WaiterKind::Transfer, Work};
 use crate::raft::{
     Body, Entries, EntriesToRead, IncomingChunk, Message, OutgoingChunk, Position, Term,
 };
-use crate::{LogReader, Outside, SnapshotData, SnapshotStore, StorageError};
+use crate::{LogReader, Outside, SnapshotData, SnapshotStore, StorageError, Time};
 
-/// The target of earlier releases, for the filters of users.
-const LOG_TARGET: &str = "biglock::node::snapshot_threads";
+/// The time between two [checks of the files](SnapshotStore::check_files).
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl NodeThreads {
-    /// The **transfer thread**: reads the chunks of a snapshot that this node sends, and writes
-    /// those that it receives. Returns when the node stops.
+    /// The **transfer thread**: reads the chunks of a snapshot that this node sends, writes those
+    /// that it receives, and checks that the files are still there. Returns when the node stops.
     #[doc(hidden)]
     pub fn transfer_loop(&self, outside: &mut Outside) {
         let mut open = OpenSnapshots::default();
         self.run_loop(outside, |outside| self.transfer_turn(outside, &mut open));
     }
 
-    /// One iteration of the transfer thread: waits until chunks are due, and sends or writes them.
+    /// One iteration of the transfer thread: waits until chunks or a check of the files are due,
+    /// and does that work.
     ///
     /// # Errors
     /// If the node stopped.
@@ -37,26 +39,24 @@ impl NodeThreads {
         outside: &mut Outside,
         open: &mut OpenSnapshots,
     ) -> Result<(), Stopped> {
-        let (monitor, has_files) = (&self.monitor, !open.0.is_empty());
-        let due = monitor.enter(outside, "take pieces of a snapshot", |section| {
-            section.wait_or_stop(Transfer, "pieces of a snapshot", move |state, _| {
+        let (monitor, has_files) = (&self.monitor, !open.files.is_empty());
+        let (due, checks) = monitor.enter(outside, "take pieces of a snapshot", |section| {
+            let check = open.checked + CHECK_INTERVAL;
+            section.wait_or_stop(Transfer, "pieces of a snapshot", move |state, now| {
                 // Also when the last transfer has ended, to close the files.
                 let closes = has_files && !state.sends_snapshots();
-                WaitState::ready_if(state.has_pieces() || closes, None)
+                WaitState::ready_if(state.has_pieces() || closes || check <= now, Some(check))
             })?;
-            Ok(section.take_pieces())
+            let now = section.now();
+            Ok((section.take_pieces(), Some(now).filter(|now| check <= *now)))
         })?;
         let Some(store) = self.snapshots.as_deref() else {
             return Ok(());
         };
-        let guard = StopOnPanic::of(self, outside);
-        open.0.retain(|last, _| due.sending.contains(last));
-        let read = |chunk| open.fill_message(store, chunk);
-        let messages: Vec<Message> = due.to_send.into_iter().filter_map(read).collect();
-        if !messages.is_empty() {
-            self.transport.send(outside, &messages);
+        open.files.retain(|last, _| due.sending.contains(last));
+        if !due.to_send.is_empty() {
+            self.send_chunks(outside, store, open, due.to_send);
         }
-        guard.disarm();
         for wanted in due.to_read {
             self.send_entries_from_disk(outside, &wanted);
         }
@@ -66,17 +66,67 @@ impl NodeThreads {
                 break;
             }
         }
+        if let Some(now) = checks {
+            open.checked = now;
+            self.check_files(outside, store);
+        }
         Ok(())
+    }
+
+    /// Reads and sends these chunks, and reports the snapshots that cannot be read.
+    fn send_chunks(
+        &self,
+        outside: &mut Outside,
+        store: &dyn SnapshotStore,
+        open: &mut OpenSnapshots,
+        chunks: Vec<OutgoingChunk>,
+    ) {
+        let guard = StopOnPanic::of(self, outside);
+        let (many, mut messages, mut unreadable) = (chunks.len(), Vec::new(), BTreeMap::new());
+        for chunk in chunks {
+            if let Entry::Vacant(failure) = unreadable.entry(chunk.last) {
+                match open.fill_message(store, chunk) {
+                    Ok(message) => messages.push(message),
+                    Err(error) => drop(failure.insert(error)),
+                }
+            }
+        }
+        guard.disarm();
+        // Before they are sent, so that a slow transport is not taken for a hung disk.
+        self.run_section(outside, "finish reading pieces", |state, now| {
+            state.finish_chunks(now, many);
+            for (last, error) in unreadable {
+                state.chunk_unreadable(now, last, error);
+            }
+        });
+        let work = Work {
+            messages,
+            ..Work::default()
+        };
+        self.run_effects(outside, work);
     }
 
     fn send_entries_from_disk(&self, outside: &mut Outside, wanted: &EntriesToRead) {
         let guard = StopOnPanic::of(self, outside);
-        let reader = self.log_reader.as_deref();
-        let found = reader.and_then(|reader| read_entries(reader, wanted, wanted.max_payload));
+        let found = match self.log_reader.as_deref() {
+            Some(reader) => try_read_entries(reader, wanted, wanted.max_payload),
+            None => Err(StorageError::new("it has no reader for the log")),
+        };
         guard.disarm();
-        self.run_section(outside, "send entries from disk", |state, _| {
-            state.raft.entries_read(wanted, found);
+        self.run_section(outside, "send entries from disk", |state, now| {
+            state.finish_read(now, wanted, found);
         });
+    }
+
+    fn check_files(&self, outside: &mut Outside, store: &dyn SnapshotStore) {
+        let guard = StopOnPanic::of(self, outside);
+        let checked = store.check_files();
+        guard.disarm();
+        if let Err(error) = checked {
+            self.run_section(outside, "report lost files", |state, now| {
+                state.data_lost(now, error);
+            });
+        }
     }
 
     /// Writes a received chunk, and reports the result. Returns whether the write succeeded.
@@ -101,28 +151,33 @@ impl NodeThreads {
     }
 }
 
-/// The snapshots that the transfer thread has open because it sends them. An open file stays
-/// readable when a newer snapshot replaces it.
+/// What the transfer thread keeps between its turns.
 #[derive(Default)]
-pub struct OpenSnapshots(BTreeMap<Position, Box<dyn SnapshotData>>);
+pub struct OpenSnapshots {
+    /// The snapshots that it sends. An open file stays readable when a newer snapshot replaces it.
+    files: BTreeMap<Position, Box<dyn SnapshotData>>,
+    /// When it last checked the files of the storage.
+    checked: Time,
+}
 
 opaque_debug!(OpenSnapshots);
 
 impl OpenSnapshots {
-    /// Completes a message with the data of its chunk. Without the data nothing is sent: the
-    /// follower asks again, or gets a later snapshot.
-    fn fill_message(&mut self, store: &dyn SnapshotStore, chunk: OutgoingChunk) -> Option<Message> {
-        let read = self.read(store, &chunk);
+    /// Completes a message with the data of its chunk.
+    ///
+    /// # Errors
+    /// If the data cannot be read.
+    pub fn fill_message(
+        &mut self,
+        store: &dyn SnapshotStore,
+        chunk: OutgoingChunk,
+    ) -> Result<Message, StorageError> {
+        let bytes = self.read(store, &chunk)?;
         let mut message = chunk.message;
-        match (message.body.request_mut(), read) {
-            (Body::InstallSnapshot { chunk, .. }, Ok(bytes)) => chunk.bytes = bytes,
-            (_, Err(error)) => {
-                tracing::warn!(target: LOG_TARGET, %error, "cannot send a snapshot");
-                return None;
-            }
-            _ => return None,
+        if let Body::InstallSnapshot { chunk, .. } = message.body.request_mut() {
+            chunk.bytes = bytes;
         }
-        Some(message)
+        Ok(message)
     }
 
     /// Reads the data of a chunk. Opens its snapshot if necessary.
@@ -131,43 +186,48 @@ impl OpenSnapshots {
         store: &dyn SnapshotStore,
         chunk: &OutgoingChunk,
     ) -> Result<Bytes, StorageError> {
-        let data = match self.0.entry(chunk.last) {
+        let data = match self.files.entry(chunk.last) {
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(closed) => closed.insert(store.open(chunk.last)?),
         };
         let mut bytes = vec![0; chunk.length];
         data.seek(SeekFrom::Start(chunk.offset))
             .and_then(|_| data.read_exact(&mut bytes))
-            .map_err(|why| StorageError::new(format!("a snapshot cannot be read: {why}")))?;
+            .map_err(|error| StorageError::of_read(&error))?;
         Ok(bytes.into())
     }
 }
 
-/// Reads entries for a follower, up to `bytes`, and the position before them. `None` if the storage
-/// no longer has them.
+/// Reads entries for a follower, up to `bytes`, and the position before them.
+///
+/// # Errors
+/// If the storage no longer has them, or cannot read them.
+pub fn try_read_entries(
+    reader: &dyn LogReader,
+    wanted: &EntriesToRead,
+    bytes: usize,
+) -> Result<(Position, Entries), StorageError> {
+    let prev = match wanted.prev {
+        Some(prev) => prev,
+        None => {
+            let index = wanted.first - 1;
+            let before = reader.entries(index, index, 0)?;
+            let term = before.first().map_or(Term::default(), |entry| entry.term);
+            Position { term, index }
+        }
+    };
+    let entries = match wanted.only_term {
+        true => Entries::default(),
+        false => reader.entries(wanted.first, wanted.last, bytes)?,
+    };
+    Ok((prev, entries))
+}
+
+/// As [`try_read_entries`], without the error.
 pub fn read_entries(
     reader: &dyn LogReader,
     wanted: &EntriesToRead,
     bytes: usize,
 ) -> Option<(Position, Entries)> {
-    let read = || {
-        let prev = match wanted.prev {
-            Some(prev) => prev,
-            None => {
-                let index = wanted.first - 1;
-                let before = reader.entries(index, index, 0)?;
-                let term = before.first().map_or(Term::default(), |entry| entry.term);
-                Position { term, index }
-            }
-        };
-        let entries = match wanted.only_term {
-            true => Entries::default(),
-            false => reader.entries(wanted.first, wanted.last, bytes)?,
-        };
-        Ok((prev, entries))
-    };
-    let log = |error: &StorageError| {
-        tracing::info!(target: LOG_TARGET, %error, "the log on disk is too short for a follower");
-    };
-    read().inspect_err(log).ok()
+    try_read_entries(reader, wanted, bytes).ok()
 }

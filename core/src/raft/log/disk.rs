@@ -6,7 +6,7 @@
 pub(in crate::raft) mod state;
 
 use self::state::DiskLog;
-use crate::raft::{Entries, EntriesToRead, NodeId, Position, Progress, Raft};
+use crate::raft::{Entries, EntriesToRead, NodeId, Position, Progress, ProgressState, Raft};
 
 /// The maximum size of the log in memory, in bytes.
 const MAX_MEMORY: usize = 32 << 20;
@@ -62,7 +62,9 @@ impl Raft {
         if !self.is_on_disk(next - 1) {
             return self.send_snapshot(to);
         }
-        if empty {
+        // A probe takes the place of a heartbeat, so it must leave while its entries are awaited.
+        let is_probe = |it: &Progress| matches!(it.sending, ProgressState::Probing { .. });
+        if empty || (self.reads_entries_for(to) && self.follower(to).is_some_and(is_probe)) {
             let known = self.known_position(next - 1);
             // A heartbeat does not wait for the disk. Every log matches at index 0. The message
             // with the term before the next entry follows, and shows whether one was lost.
@@ -71,7 +73,9 @@ impl Raft {
                 return;
             }
         }
-        self.read_entries_for(to, next, empty);
+        if !self.awaits_replacement(to) {
+            self.read_entries_for(to, next, empty);
+        }
     }
 
     /// The first entry that the storage must keep although the latest snapshot covers it.
@@ -115,10 +119,11 @@ impl Raft {
         }
     }
 
-    /// Whether entries are being read for this follower.
+    /// Whether entries are being read for this follower, or cannot be read until a snapshot
+    /// replaces them.
     pub(in crate::raft) fn reads_entries_for(&self, to: NodeId) -> bool {
         let disk = self.disk_log.as_ref();
-        disk.is_some_and(|disk| disk.reading.contains(&to))
+        disk.is_some_and(|disk| disk.reading.contains(&to)) || self.awaits_replacement(to)
     }
 
     /// The entries that are due to be read. [`Raft::entries_read`] reports each result.
@@ -135,7 +140,7 @@ impl Raft {
 
     /// Sends entries that were read from disk. `found` has the position before them. It is `None`
     /// if the storage no longer has them or cannot read them. The follower then gets the snapshot,
-    /// if that covers the first entry. Otherwise the read is repeated after the next heartbeat.
+    /// if that covers the first entry. Otherwise it waits for one that does.
     pub fn entries_read(&mut self, of: &EntriesToRead, found: Option<(Position, Entries)>) {
         let (to, first) = (of.to, of.first);
         if of.term != self.term() {

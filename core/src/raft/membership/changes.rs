@@ -24,7 +24,8 @@ pub enum ChangeRefused {
     /// a change by an earlier leader is pending.
     #[error("the leader has not yet committed an entry of its own term")]
     TooEarly,
-    /// The learner lacks too many entries. As a voter it might delay commits (dissertation, 4.2.1).
+    /// The learner lacks too many entries, or one that is older than an election timeout. As a
+    /// voter it might delay commits (dissertation, 4.2.1).
     #[error(
         "the learner lacks {entries} entries: wait until it has caught up, or force the promotion"
     )]
@@ -59,6 +60,21 @@ pub enum ChangeRefused {
     /// The leader refused the entry as it would refuse any proposal.
     #[error(transparent)]
     Proposal(#[from] ProposalRefused),
+    /// A majority of the remaining voters replies, but fewer confirm new entries in time.
+    #[error(
+        "{needed} of the {voters} remaining voters must write new entries, but {} did not in \
+         time: check the status and the disk there, or force the change",
+        names(.stalled)
+    )]
+    #[non_exhaustive]
+    NotWriting {
+        /// The number of voters that form a majority after the change.
+        needed: usize,
+        /// The number of voters after the change.
+        voters: usize,
+        /// Those that did not reply, or did not confirm the entries.
+        stalled: BTreeSet<NodeId>,
+    },
 }
 
 /// `node 1 and node 2`.
@@ -125,7 +141,8 @@ impl Raft {
         let leading = self.check_no_change()?;
         let members = self.members().with(change)?;
         if let Change::Promote(id) = *change {
-            if !self.has_caught_up(leading, id) {
+            let is_stalled = self.is_live(id, at.now) && !self.keeps_up(id, at.now);
+            if is_stalled || !self.has_caught_up(leading, id) {
                 let has = self.follower(id).map_or(0, |follower| follower.matched);
                 let entries = self.log.last().index - has;
                 return Err(ChangeRefused::CatchingUp { entries });
@@ -198,13 +215,13 @@ impl Raft {
     }
 
     /// Checks that the cluster can commit entries after `change`: that a majority of the remaining
-    /// voters has replied to a message that was sent at `asked` or later. An earlier reply proves
-    /// little, because the node may have failed since. Invalid changes pass:
-    /// [`change_members`](Raft::change_members) refuses them.
+    /// voters has replied to a message that was sent at `asked` or later, and has written the
+    /// entries up to then. An earlier reply proves little, because the node may have failed since.
+    /// Invalid changes pass: [`change_members`](Raft::change_members) refuses them.
     ///
     /// # Errors
     /// [`ChangeRefused::TooEarly`] while replies may still arrive, for the longest election timeout
-    /// after `asked`; then [`ChangeRefused::NoMajority`].
+    /// after `asked`; then [`ChangeRefused::NoMajority`] or [`ChangeRefused::NotWriting`].
     pub fn check_majority_after(
         &self,
         change: &Change,
@@ -224,11 +241,20 @@ impl Raft {
         };
         let silent: BTreeSet<NodeId> = members.voters().filter(|id| !replied(id)).collect();
         let (needed, voters) = (members.majority(), members.voters().count());
-        if voters - silent.len() >= needed {
+        let is_stalled = |id: &NodeId| !replied(id) || !self.has_confirmed_until(*id, asked);
+        let stalled: BTreeSet<NodeId> = members.voters().filter(is_stalled).collect();
+        if voters - stalled.len() >= needed {
             return Ok(());
         }
         if now < asked + self.settings.election_timeout_max {
             return Err(ChangeRefused::TooEarly);
+        }
+        if voters - silent.len() >= needed {
+            return Err(ChangeRefused::NotWriting {
+                needed,
+                voters,
+                stalled,
+            });
         }
         Err(ChangeRefused::NoMajority {
             needed,
@@ -279,7 +305,8 @@ impl Raft {
         let Some(leading) = self.role.leading() else {
             return BTreeMap::new();
         };
-        let is_ready = |id| self.is_live(id, leading.now) && self.has_caught_up(leading, id);
+        let writes = |id| self.is_live(id, leading.now) && self.keeps_up(id, leading.now);
+        let is_ready = |id| writes(id) && self.has_caught_up(leading, id);
         let learners = self.members().learners();
         learners.map(|id| (id, is_ready(id))).collect()
     }

@@ -11,8 +11,12 @@ impl Raft {
         self.snapshots.latest.as_ref()
     }
 
-    /// Whether the log has grown enough since the last snapshot to take another one.
+    /// Whether the log has grown enough since the last snapshot to take another one, or stored
+    /// data is damaged.
     pub fn wants_snapshot(&self) -> bool {
+        if self.wants_replacement() {
+            return self.knows_members();
+        }
         let (last, bytes) = (self.snapshots.last().index, self.bytes_since_snapshot());
         let sends = || self.role.leading().is_some_and(|it| it.sends_snapshots());
         let limit = match self.snapshots.stored_length {
@@ -115,6 +119,7 @@ impl Raft {
         };
         if is_installed {
             self.snapshots.set_stored_length(length);
+            self.drop_damaged();
         }
     }
 
@@ -164,6 +169,10 @@ impl Raft {
     }
 
     pub(super) fn take_snapshot(&mut self, snapshot: Snapshot) {
+        // A received snapshot replaces all that was stored before it.
+        let is_received = snapshot.last.index > self.applied;
+        self.damage
+            .take_if(|it| is_received && it.replaced_at <= snapshot.last.index);
         self.snapshots.latest = Some(snapshot);
         self.durability.snapshot_changed();
     }

@@ -14,7 +14,7 @@ pub(crate) const REPLACE: &str = "remove this node from the cluster and let it j
 /// An error with the failed operation, the cause and the remedy.
 pub(crate) fn failed(action: &str, file: &Path, cause: impl Display, remedy: &str) -> StorageError {
     let file = file.display();
-    StorageError::new(format!("can't {action} {file}: {cause} ({remedy})"))
+    StorageError::with_remedy(format!("can't {action} {file}: {cause}"), remedy)
 }
 
 /// The error for a file that cannot be written.
@@ -40,8 +40,16 @@ pub(crate) fn refused(file: &Path, why: impl Display) -> StorageError {
 
 /// The error for a file whose content is damaged or lost.
 pub(crate) fn damaged(file: &Path, what: impl Display) -> StorageError {
-    let why = format!("it is damaged: {what} (check the disk; {REPLACE})");
-    refused(file, why)
+    let problem = format!("{}: it is damaged: {what}", file.display());
+    StorageError::with_remedy(problem, &format!("check the disk; {REPLACE}"))
+}
+
+/// The error for a folder or a file that has disappeared while the storage uses it.
+pub(super) fn vanished(path: &Path) -> StorageError {
+    let path = path.display();
+    let problem = format!("{path} was deleted, moved or replaced while the node used it");
+    let remedy = format!("if it was only moved, start the node with it; otherwise {REPLACE}");
+    StorageError::with_remedy(problem, &remedy)
 }
 
 /// As [`unreadable`], but a file that ends too early is damaged: this `part` of it is missing.

@@ -55,6 +55,11 @@ pub trait Folder: Send + Sync + fmt::Debug {
 
     /// A number for an identity or a salt, which no other folder or file has.
     fn random(&self) -> io::Result<u64>;
+
+    /// False if its path is known to lead to no folder any more, or to another one.
+    fn is_in_place(&self) -> bool {
+        true
+    }
 }
 
 impl File for fs::File {
@@ -80,24 +85,48 @@ impl File for fs::File {
 
 /// A folder of the file system.
 #[derive(Debug)]
-pub(crate) struct RealFolder(PathBuf);
+pub(crate) struct RealFolder {
+    path: PathBuf,
+    /// The file by which the folder is recognized.
+    anchor: Option<(&'static str, FileId)>,
+}
+
+/// The device of a file, and its number there. Zero where the system does not report them.
+type FileId = (u64, u64);
+
+fn file_id(path: &Path) -> io::Result<FileId> {
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::MetadataExt;
+        fs::metadata(path).map(|known| (known.dev(), known.ino()))
+    }
+    #[cfg(not(unix))]
+    fs::metadata(path).map(|_| (0, 0))
+}
 
 impl RealFolder {
     /// Creates the folder and its parents, if they do not exist, with durable names.
     pub(crate) fn make(path: &Path) -> io::Result<RealFolder> {
         make(path)?;
         // A relative path must not change its meaning with the current folder of the process.
-        Ok(RealFolder(path::absolute(path)?))
+        let path = path::absolute(path)?;
+        Ok(RealFolder { path, anchor: None })
+    }
+
+    /// From now on the folder is [in place](Folder::is_in_place) as long as it has this very file.
+    /// The file must stay open, so that no other one gets its number.
+    pub(crate) fn recognize_by(&mut self, name: &'static str) {
+        self.anchor = file_id(&self.path(name)).ok().map(|id| (name, id));
     }
 }
 
 impl Folder for RealFolder {
     fn path(&self, name: &str) -> PathBuf {
-        self.0.join(name)
+        self.path.join(name)
     }
 
     fn names(&self) -> io::Result<Vec<String>> {
-        let names = fs::read_dir(&self.0)?;
+        let names = fs::read_dir(&self.path)?;
         names
             .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
             .collect()
@@ -114,7 +143,12 @@ impl Folder for RealFolder {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.path(from), self.path(to))
+        fs::rename(self.path(from), self.path(to))?;
+        if cfg!(windows) {
+            // Windows cannot sync a folder. NTFS commits the name together with the file.
+            self.open(to)?.sync()?;
+        }
+        Ok(())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -122,19 +156,40 @@ impl Folder for RealFolder {
     }
 
     fn sync(&self) -> io::Result<()> {
-        sync(&self.0)
+        sync(&self.path)
     }
 
     fn random(&self) -> io::Result<u64> {
         getrandom::u64().map_err(io::Error::other)
     }
+
+    fn is_in_place(&self) -> bool {
+        use ErrorKind::{NotADirectory, NotFound, StaleNetworkFileHandle};
+        let Some((name, known)) = self.anchor else {
+            return true;
+        };
+        match file_id(&self.path(name)).map_err(|error| error.kind()) {
+            Ok(found) => found == known,
+            Err(kind) => !matches!(kind, NotFound | NotADirectory | StaleNetworkFileHandle),
+        }
+    }
 }
 
-/// The options with which the storage opens each file.
+/// The options with which the storage opens each file. A new one is private to its owner.
 pub(crate) fn read_write() -> OpenOptions {
     let mut options = OpenOptions::new();
     options.read(true).write(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     options
+}
+
+/// Creates one folder, which is private to its owner.
+fn create_private(folder: &Path) -> io::Result<()> {
+    let builder = &mut fs::DirBuilder::new();
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(builder, 0o700);
+    builder.create(folder)
 }
 
 /// Creates the folder and those above it that do not exist yet, and makes their names durable.
@@ -148,7 +203,7 @@ fn make(folder: &Path) -> io::Result<()> {
         .take_while(|path| !path.as_os_str().is_empty() && !path.is_dir())
         .collect();
     for path in missing.into_iter().rev() {
-        match fs::create_dir(path) {
+        match create_private(path) {
             Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
             // Another process may have created it.
             Err(_) if !path.is_dir() => {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::error::{REPLACE, damaged, failed, unreadable, unwritable};
-use super::files::{Folder, RealFolder};
+use super::files::{Folder, RealFolder, read_write};
 use super::log::recovery::{self, Recovered};
 use super::log::segment::{self, Segment};
 use super::log::spare;
@@ -46,9 +46,10 @@ impl DiskStorage {
     ) -> Result<DiskStorage, StorageError> {
         let path = path.as_ref();
         let remedy = "choose a path where this user may create files";
-        let folder = RealFolder::make(path)
+        let mut folder = RealFolder::make(path)
             .map_err(|cause| failed("make the folder", path, cause, remedy))?;
         let locks = lock_folder(path)?;
+        folder.recognize_by(write_numbers::FILE);
         let (sizes, clock) = (Sizes::default(), Clock::monotonic());
         let mut storage = DiskStorage::open_in(Arc::new(folder), id.into(), sizes, clock)?;
         storage._locks = locks;
@@ -93,7 +94,9 @@ impl DiskStorage {
         segments.retain(|first| *first < segment.first);
         segments.push(segment.first);
         let old = take_unneeded(&mut segments, &index);
-        shared.enter("set the index", |state| state.index = index);
+        shared.enter("set the index", |state| {
+            (state.index, state.last_segment) = (index, segment.first);
+        });
         delete_leftovers(&shared, old, state.now.snapshot);
         Ok(DiskStorage {
             snapshots: Snapshots::new(&shared),
@@ -129,9 +132,8 @@ fn lock_file(folder: &Path, name: &str) -> Result<File, StorageError> {
     let path = folder.join(name);
     let remedy = "check that this user may write to the folder";
     let fail = |cause| failed("lock", &path, cause, remedy);
-    let file = File::options()
+    let file = read_write()
         .create(true)
-        .write(true)
         .truncate(false)
         .open(&path)
         .map_err(fail)?;

@@ -31,6 +31,10 @@ pub struct DiskState {
     /// The entries of a long record that was read in part, and their place. A follower gets them in
     /// several messages.
     pub(super) long_record: Option<(Place, Suffix)>,
+    /// The first write of the segment with the last durable record.
+    pub(super) last_segment: u64,
+    /// Whether a record could not be read since the last write began.
+    pub(super) has_damage: bool,
     pub(super) load: Load,
     pub(super) spare: Spare,
     pub(super) retired: Option<Retired>,

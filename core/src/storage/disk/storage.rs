@@ -42,6 +42,9 @@ const MAX_KEPT_BUFFER: usize = 1 << 20;
 /// A write appends one record to a log, and syncs it with one `fdatasync`. After an error every
 /// further write fails too. Opening the folder again reads what reached the disk.
 ///
+/// On Unix, only the owner may use the folders and files that the storage creates. Existing ones
+/// keep their permissions. Durability is tested on Linux.
+///
 /// **The folder is the node's memory.** A node that returns without its folder, or with an old
 /// copy, may vote twice in a term and forget what it acknowledged. Its cluster refuses it if it can
 /// [recognise](Storage::identity) it. Remove the node, and let it join with an empty folder.
@@ -122,16 +125,18 @@ impl DiskStorage {
         self.segment.encode(&mut self.buffer, number, change);
         let is_long = self.segment.end > self.limit();
         let is_full = is_long || !self.segment.has_room(&self.buffer);
-        let (prepared, is_requested) = self.shared.enter("begin a record", |state| {
+        let (prepared, is_requested, has_damage) = self.shared.enter("begin a record", |state| {
             let now = state.now();
             state.load.add(now, self.buffer.len());
             let prepared = if is_full { state.spare.take() } else { None };
-            (prepared, state.spare.requested().is_some())
+            let has_damage = mem::take(&mut state.has_damage);
+            (prepared, state.spare.requested().is_some(), has_damage)
         });
         // The next file comes soon, and an unprepared one makes writes slower.
         let waits = is_requested && self.segment.end <= self.shared.sizes.long;
         let offset;
-        if prepared.is_some() || (is_long && !waits) {
+        // The last segment is never deleted, so a damaged one must not stay the last.
+        if prepared.is_some() || (is_long && !waits) || has_damage {
             let mut next = Segment::begin(folder, prepared, &self.state)?;
             next.encode(&mut self.buffer, number, change);
             offset = next.put(&mut self.buffer)?;
@@ -155,6 +160,7 @@ impl DiskStorage {
         let is_half_full = self.segment.end >= length.min(self.limit()) / 2;
         self.shared.enter("publish a record", |state| {
             state.index.add(change, first, offset, sizes.stride);
+            state.last_segment = first;
             if is_half_full && length >= sizes.shortest_spare {
                 state.spare.request((2 * length).min(sizes.longest_spare));
             }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::Time;
 use crate::raft::{NodeId, Position, Term};
 
 /// Entries that must be read for a follower.
@@ -37,4 +38,30 @@ pub(in crate::raft) struct DiskLog {
     pub(in crate::raft) to_read: Vec<EntriesToRead>,
     /// The followers for which entries are being read.
     pub(in crate::raft) reading: BTreeSet<NodeId>,
+}
+
+/// Stored data that could not be read, and the snapshot that will replace it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
+pub(in crate::raft) struct Damage {
+    /// The entries up to this index are not read from disk any more.
+    pub(in crate::raft) entries: u64,
+    /// The snapshots up to this index are not read any more.
+    pub(in crate::raft) snapshot: u64,
+    /// The first entry that was written after the damage was found. With a snapshot that covers it,
+    /// the storage needs none of the damaged files.
+    pub(in crate::raft) replaced_at: u64,
+    /// When the leader stops waiting for the commit of that entry.
+    pub(in crate::raft) deadline: Time,
+    /// Whether that time has passed.
+    pub(in crate::raft) is_overdue: bool,
+}
+
+impl Damage {
+    /// The index that a snapshot must reach to give followers what they lack.
+    pub(in crate::raft) fn needed(&self) -> u64 {
+        match self.snapshot {
+            0 => self.entries,
+            snapshot => self.entries.max(snapshot + 1),
+        }
+    }
 }

@@ -34,7 +34,8 @@ impl LogReader for Reader {
             };
             let long = match long {
                 Some((known, log)) if known == place && found.add(&log, end) => Some(log),
-                _ => self.read(place, end, &mut found)?,
+                _ => (self.read(place, end, &mut found))
+                    .inspect_err(|_| self.record_damage(found.next))?,
             };
             if let Some(log) = long.filter(|log| found.left_some_of(log)) {
                 // Another record is freed without the lock.
@@ -52,6 +53,13 @@ impl LogReader for Reader {
 }
 
 impl Reader {
+    /// Records that this entry cannot be read, unless the storage has dropped it meanwhile.
+    fn record_damage(&self, index: u64) {
+        self.shared.enter("record damage", |state| {
+            state.has_damage |= state.index.find(index).is_some();
+        });
+    }
+
     /// Reads the next entry, and those that follow it before `end`, from this place. Returns the
     /// entries of the last record if that is long.
     fn read(

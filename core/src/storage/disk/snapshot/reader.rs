@@ -4,7 +4,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::PathBuf;
 
 use super::blocks::BlockFile;
-use crate::storage::disk::error::REPLACE;
+use crate::storage::disk::error::{damaged, unreadable};
 use crate::storage::disk::space::recycling::ReadGuard;
 
 /// Returns no byte before its checksum was verified.
@@ -41,12 +41,12 @@ impl Reader {
         self.number = None;
         let size = self.blocks.size as u64;
         let length = (self.length - number * size).min(size) as usize;
-        if !self.blocks.read(number, length, &mut self.block)? {
-            let path = self.path.display();
-            let text = format!(
-                "{path}: it is damaged: the checksum of piece {number} does not match (check the disk; {REPLACE})"
-            );
-            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        let read = self.blocks.read(number, length, &mut self.block);
+        let name_file = |why: io::Error| io::Error::new(why.kind(), unreadable(&self.path)(&why));
+        if !read.map_err(name_file)? {
+            let what = format!("the checksum of piece {number} does not match");
+            let error = damaged(&self.path, what);
+            return Err(io::Error::new(io::ErrorKind::InvalidData, error));
         }
         self.number = Some(number);
         Ok(())

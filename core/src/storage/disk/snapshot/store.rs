@@ -11,6 +11,7 @@ use super::writer::Writer;
 use crate::raft::{PartialSnapshot, Position, Snapshot, SnapshotHead};
 use crate::storage::disk::error::{damaged, misused, unreadable, unwritable};
 use crate::storage::disk::files::File;
+use crate::storage::disk::presence;
 use crate::storage::disk::shared::Shared;
 use crate::storage::disk::space::recycled_files::Kind;
 use crate::storage::disk::space::recycling::{self, ReadGuard};
@@ -55,8 +56,8 @@ impl Snapshots {
         let (head, mut reader) = self.reader(last)?;
         let mut data = Vec::new();
         data.reserve_exact(usize::try_from(head.length).unwrap_or(0));
-        let path = self.shared.folder.path(&name(last, COMPLETE));
-        reader.read_to_end(&mut data).map_err(unreadable(&path))?;
+        let read = reader.read_to_end(&mut data);
+        read.map_err(|error| StorageError::of_read(&error))?;
         Ok(data)
     }
 
@@ -237,6 +238,10 @@ impl SnapshotStore for Snapshots {
             .and_then(|file| self.publish(file, &partial, head.last))
             .inspect_err(|_| self.discard(&partial))
             .map_err(unwritable(&self.shared.folder.path(&partial)))
+    }
+
+    fn check_files(&self) -> Result<(), StorageError> {
+        presence::check(&self.shared)
     }
 
     fn partial(&self) -> Option<PartialSnapshot> {

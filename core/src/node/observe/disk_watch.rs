@@ -1,0 +1,235 @@
+//! Finds hung and slow disks. Each problem is news twice: when it begins, and when it has ended.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::disk_status::{DiskCondition, DiskStatus};
+use crate::raft::{NodeId, Raft};
+use crate::{StorageError, Time};
+
+/// A write is slow if it takes longer.
+const SLOW: Duration = Duration::from_millis(100);
+
+/// A disk is slow after this many slow writes in a row.
+const SLOW_IN_A_ROW: u32 = 3;
+
+/// A disk hangs if an access takes longer.
+const HUNG: Duration = Duration::from_secs(1);
+
+/// A disk has recovered after this long without a slow write.
+const CALM: Duration = Duration::from_secs(3);
+
+/// A follower is stalled if it replies for this long, and confirms nothing new.
+const STALLED: Duration = Duration::from_secs(3);
+
+/// What the log receives.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum DiskNews {
+    Hangs(Duration),
+    IsSlow(Duration),
+    Recovered,
+    /// The problem, as the storage describes it.
+    Damaged(String),
+    Replaced,
+    FollowerStalls(NodeId),
+    FollowerRecovered(NodeId),
+}
+
+/// An access to the disk that is in progress.
+#[derive(Clone, Copy)]
+struct Access {
+    began: Time,
+    /// The time that its size needs on a sound disk.
+    allowance: Duration,
+}
+
+impl Access {
+    fn new(began: Time, bytes: u64) -> Access {
+        // 10 MB per second.
+        let allowance = Duration::from_micros(bytes / 10);
+        Access { began, allowance }
+    }
+
+    fn hangs_at(self) -> Time {
+        self.began + self.allowance + HUNG
+    }
+}
+
+/// The progress of a follower.
+struct Follower {
+    /// The entries, and the bytes of a snapshot, that it has confirmed.
+    confirmed: (u64, u64),
+    /// Since when it has replied, and has lacked more than that.
+    since: Time,
+    is_stalled: bool,
+}
+
+/// Watches the disk of a node and, on a leader, the progress of the followers.
+#[derive(Default)]
+pub(crate) struct DiskWatch {
+    write: Option<Access>,
+    /// The access of the transfer thread, and how many it has left, this one included.
+    transfer: Option<(Access, usize)>,
+    condition: DiskCondition,
+    /// Whether the log knows that the disk has hung since it was last healthy.
+    has_hung: bool,
+    slow_in_a_row: u32,
+    /// When the latest slow access ended, and how long it took.
+    last_slow: (Time, Duration),
+    slow_writes: u64,
+    failed_reads: u64,
+    is_replacing: bool,
+    followers: BTreeMap<NodeId, Follower>,
+    news: Vec<DiskNews>,
+}
+
+impl DiskWatch {
+    pub(crate) fn write_begins(&mut self, now: Time, bytes: u64) {
+        self.write = Some(Access::new(now, bytes));
+    }
+
+    pub(crate) fn write_ends(&mut self, now: Time) {
+        let Some(Access { began, allowance }) = self.write.take() else {
+            return;
+        };
+        let took = now.since(began);
+        if took > SLOW + allowance {
+            self.slow_writes += 1;
+            self.slow_in_a_row = self.slow_in_a_row.saturating_add(1);
+            self.last_slow = (now, took);
+        } else {
+            self.slow_in_a_row = 0;
+        }
+        if self.slow_in_a_row >= SLOW_IN_A_ROW && self.condition == DiskCondition::Healthy {
+            self.condition = DiskCondition::Slow;
+            self.news.push(DiskNews::IsSlow(took));
+        }
+        self.update(now);
+    }
+
+    /// The transfer thread begins this many accesses, one after the other. The first ones read this
+    /// many bytes.
+    pub(crate) fn transfers_begin(&mut self, now: Time, many: usize, bytes: usize) {
+        self.transfer = (many > 0).then_some((Access::new(now, bytes as u64), many));
+    }
+
+    pub(crate) fn transfers_end(&mut self, now: Time, ended: usize) {
+        if let Some((access, many)) = self.transfer {
+            if access.hangs_at() <= now {
+                self.last_slow = (now, now.since(access.began));
+            }
+            self.transfers_begin(now, many.saturating_sub(ended), 0);
+            self.update(now);
+        }
+    }
+
+    /// From when on the present access of the transfer thread counts as hung.
+    pub(crate) fn transfer_hangs_at(&self) -> Option<Time> {
+        self.transfer.map(|(access, _)| access.hangs_at())
+    }
+
+    pub(crate) fn read_failed(&mut self) {
+        self.failed_reads += 1;
+    }
+
+    pub(crate) fn replacement_begins(&mut self, error: &StorageError) {
+        self.is_replacing = true;
+        self.news.push(DiskNews::Damaged(error.problem().into()));
+    }
+
+    /// The access in progress that hangs first.
+    fn oldest(&self) -> Option<Access> {
+        let transfer = self.transfer.map(|(access, _)| access);
+        let all = self.write.into_iter().chain(transfer);
+        all.min_by_key(|access| access.hangs_at())
+    }
+
+    /// When a slow disk is healthy again, unless a write is slow before that.
+    fn recovers_at(&self) -> Option<Time> {
+        // A disk whose writes were all slow must show a fast one.
+        let recovers = self.condition == DiskCondition::Slow && self.slow_in_a_row <= 1;
+        recovers.then(|| self.last_slow.0 + CALM)
+    }
+
+    /// When the condition changes if no access begins or ends.
+    pub(crate) fn due(&self) -> Option<Time> {
+        match self.oldest() {
+            Some(_) if self.condition == DiskCondition::Hung => None,
+            Some(access) => Some(access.hangs_at()),
+            None => self.recovers_at(),
+        }
+    }
+
+    fn update(&mut self, now: Time) {
+        if let Some(hung) = self.oldest().filter(|access| access.hangs_at() <= now) {
+            self.condition = DiskCondition::Hung;
+            if !std::mem::replace(&mut self.has_hung, true) {
+                self.news.push(DiskNews::Hangs(now.since(hung.began)));
+            }
+        } else if self.condition == DiskCondition::Hung {
+            self.condition = DiskCondition::Slow;
+        }
+        if self.write.is_none() && self.recovers_at().is_some_and(|at| at <= now) {
+            (self.condition, self.has_hung) = (DiskCondition::Healthy, false);
+            self.news.push(DiskNews::Recovered);
+        }
+    }
+
+    /// Finds the changes that only time causes. A leader calls it with each heartbeat.
+    pub(crate) fn check(&mut self, raft: &Raft, now: Time) {
+        self.update(now);
+        let followers = raft.followers(now);
+        self.followers.retain(|id, _| followers.contains_key(id));
+        let timeout = raft.settings().election_timeout_max;
+        for (id, progress) in followers {
+            let received = progress.snapshot.map_or(0, |it| it.received);
+            let confirmed = (progress.matched, received);
+            let seen = self.followers.entry(id).or_insert(Follower {
+                confirmed,
+                since: now,
+                is_stalled: false,
+            });
+            let replies = progress.last_contact.is_some_and(|ago| ago < timeout);
+            if confirmed != seen.confirmed || progress.lag == 0 || !replies {
+                (seen.confirmed, seen.since) = (confirmed, now);
+            }
+            if !seen.is_stalled && seen.since + STALLED <= now {
+                seen.is_stalled = true;
+                self.news.push(DiskNews::FollowerStalls(id));
+            } else if seen.is_stalled && seen.since == now && raft.keeps_up(id, now) {
+                seen.is_stalled = false;
+                self.news.push(DiskNews::FollowerRecovered(id));
+            }
+        }
+    }
+
+    /// The news of the section that ends now.
+    pub(crate) fn take_news(&mut self, raft: &Raft) -> Vec<DiskNews> {
+        if self.is_replacing && !raft.has_damage() {
+            self.is_replacing = false;
+            self.news.push(DiskNews::Replaced);
+        }
+        if !self.followers.is_empty() && raft.role().leading().is_none() {
+            self.followers.clear();
+        }
+        std::mem::take(&mut self.news)
+    }
+
+    pub(crate) fn status(&self, raft: &Raft, now: Time) -> DiskStatus {
+        let hung = self
+            .oldest()
+            .filter(|_| self.condition == DiskCondition::Hung);
+        let stalled = self.followers.iter().filter(|(_, it)| it.is_stalled);
+        DiskStatus {
+            condition: self.condition,
+            delay: hung.map_or(self.last_slow.1, |access| now.since(access.began)),
+            slow_writes: self.slow_writes,
+            failed_reads: self.failed_reads,
+            damaged: raft.has_damage(),
+            stalled_followers: stalled.map(|(id, _)| *id).collect(),
+        }
+    }
+}

@@ -1,0 +1,84 @@
+use super::DiskNews::{Hangs, IsSlow, Recovered};
+use super::*;
+
+fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+/// A disk, with the timer of the leader thread.
+#[derive(Default)]
+struct Disk {
+    watch: DiskWatch,
+    now: Time,
+}
+
+impl Disk {
+    fn pass(&mut self, millis: u64) {
+        let end = self.now + ms(millis);
+        while let Some(due) = self.watch.due().filter(|due| *due <= end) {
+            self.now = self.now.max(due);
+            self.watch.update(self.now);
+            assert!(self.watch.due().is_none_or(|next| next > self.now));
+        }
+        self.now = end;
+    }
+
+    /// Short writes that take these times, each followed by a pause. Returns the news.
+    fn writes(&mut self, times: &[u64], pause: u64) -> Vec<DiskNews> {
+        for millis in times {
+            self.watch.write_begins(self.now, 0);
+            self.pass(*millis);
+            self.watch.write_ends(self.now);
+            self.pass(pause);
+        }
+        std::mem::take(&mut self.watch.news)
+    }
+}
+
+#[test]
+fn single_slow_writes_are_only_counted() {
+    let mut disk = Disk::default();
+    assert_eq!(disk.writes(&[500, 500, 100, 500, 500, 1], 0), []);
+    assert_eq!(disk.watch.slow_writes, 4);
+}
+
+#[test]
+fn a_slow_disk_is_news_once_however_rare_its_writes_are() {
+    for pause in [0, 60_000] {
+        let mut disk = Disk::default();
+        assert_eq!(disk.writes(&[200; 20], pause), [IsSlow(ms(200))]);
+        assert_eq!(disk.watch.condition, DiskCondition::Slow);
+        assert_eq!(disk.writes(&[1; 5], 1000), [Recovered]);
+    }
+}
+
+#[test]
+fn a_disk_that_hangs_again_and_again_is_news_once() {
+    let mut disk = Disk::default();
+    assert_eq!(disk.writes(&[5000, 1, 5000, 5000, 1], 10), [Hangs(HUNG)]);
+    assert_eq!(disk.writes(&[1], 3000), [Recovered]);
+    // An idle disk needs no further write to recover from a single one.
+    assert_eq!(disk.writes(&[5000], 3000), [Hangs(HUNG), Recovered]);
+}
+
+#[test]
+fn a_long_write_may_take_longer() {
+    let mut disk = Disk::default();
+    disk.watch.write_begins(disk.now, 50_000_000);
+    disk.pass(5000);
+    disk.watch.write_ends(disk.now);
+    assert_eq!((disk.watch.slow_writes, disk.watch.news), (0, vec![]));
+}
+
+#[test]
+fn each_access_of_the_transfer_thread_has_its_own_time() {
+    let mut disk = Disk::default();
+    disk.watch.transfers_begin(disk.now, 3, 0);
+    for millis in [900, 900, 1500] {
+        assert_eq!(disk.watch.news, []);
+        disk.pass(millis);
+        disk.watch.transfers_end(disk.now, 1);
+    }
+    disk.pass(3000);
+    assert_eq!(disk.watch.news, [Hangs(HUNG), Recovered]);
+}

@@ -1,0 +1,102 @@
+//! The sections that report stored data which cannot be read. The node replaces it with a snapshot,
+//! or transfers its leadership and stops.
+
+use std::time::Duration;
+
+use super::NodeState;
+use crate::node::Stopped;
+use crate::raft::{Entries, EntriesToRead, Position, StepContext};
+use crate::{StorageError, Time};
+
+/// A disk that needs more replacements than this, each within [`DAMAGE_MEMORY`] of the one before,
+/// is not trusted any more.
+const MAX_REPLACEMENTS: u32 = 3;
+
+const DAMAGE_MEMORY: Duration = Duration::from_secs(3600);
+
+impl NodeState {
+    /// Reports the result of a read of entries for a follower.
+    pub fn finish_read(
+        &mut self,
+        now: Time,
+        wanted: &EntriesToRead,
+        found: Result<(Position, Entries), StorageError>,
+    ) {
+        self.now = now;
+        self.measures.disk.transfers_end(now, 1);
+        match found {
+            Ok(found) => self.raft.entries_read(wanted, Some(found)),
+            Err(_) if self.stopped.is_some() => {}
+            Err(error) => {
+                let (at, is_known) = (self.at(now), self.raft.has_damage());
+                if self.raft.entries_unreadable(at, wanted) {
+                    self.count_damage(now, is_known, error);
+                }
+            }
+        }
+    }
+
+    /// Reports that the reads of this many chunks have ended, with or without success.
+    pub fn finish_chunks(&mut self, now: Time, many: usize) {
+        self.now = now;
+        self.measures.disk.transfers_end(now, many);
+    }
+
+    /// Reports that a chunk of the snapshot that ends at `last` could not be read.
+    pub fn chunk_unreadable(&mut self, now: Time, last: Position, error: StorageError) {
+        let (at, is_known) = (self.at(now), self.raft.has_damage());
+        if self.stopped.is_none() && self.raft.snapshot_unreadable(at, last) {
+            self.count_damage(now, is_known, error);
+        }
+    }
+
+    fn count_damage(&mut self, now: Time, is_known: bool, error: StorageError) {
+        self.measures.disk.read_failed();
+        if is_known {
+            return;
+        }
+        let (many, latest) = self.replacements;
+        let recent = if now < latest + DAMAGE_MEMORY {
+            many
+        } else {
+            0
+        };
+        self.replacements = (recent + 1, now);
+        match recent < MAX_REPLACEMENTS {
+            true => self.measures.disk.replacement_begins(&error),
+            false => self.data_lost(now, error),
+        }
+    }
+
+    /// Stops the node because it has lost data. A leader first transfers its leadership, which takes
+    /// an election timeout at most.
+    pub fn data_lost(&mut self, now: Time, error: StorageError) {
+        if self.stopped.is_none() && self.lost_data.is_none() {
+            let at = self.at(now);
+            self.raft.transfer_to_any(at);
+            self.lost_data = Some(error.into_loss());
+        }
+    }
+
+    /// The upkeep of a leader whose followers wait for data that it cannot read. If its read hangs,
+    /// another node must lead. It tries that again only after a while, because a transfer delays
+    /// proposals.
+    pub(super) fn unblock_followers(&mut self, at: StepContext) {
+        self.raft.hasten_replacement(at);
+        let patience = self.raft.settings().patience();
+        if let Some(hangs) = self.measures.disk.transfer_hangs_at()
+            && hangs.max(self.hung_read_seen) + patience <= at.now
+        {
+            self.hung_read_seen = at.now;
+            self.raft.transfer_to_any(at);
+        }
+    }
+
+    /// Stops a node that has lost data, unless it still transfers its leadership.
+    pub(super) fn stop_without_data(&mut self) {
+        let raft = &self.raft;
+        if let Some(error) = self.lost_data.take_if(|_| raft.transferring_to().is_none()) {
+            self.stop(Stopped::Storage(error));
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Whether the members can write, as far as their leader can tell.
+//!
+//! A node with a hung disk still answers heartbeats, but it confirms no entries. Each entry has the
+//! time at which it was appended, so the first one that a member lacks shows how far it is behind.
+
+use crate::Time;
+use crate::raft::{LeaderState, NodeId, Payload, Raft, StepContext};
+
+impl Raft {
+    /// The index up to which the log of this leader is durable on a member, which may be itself.
+    pub(crate) fn confirmed_by(&self, id: NodeId) -> u64 {
+        match id == self.id() {
+            true => self.durability.log,
+            false => self.follower(id).map_or(0, |follower| follower.matched),
+        }
+    }
+
+    /// The log time of the first entry of this term that a member has not confirmed. Zero if that
+    /// entry has left the memory.
+    fn first_unconfirmed(&self, leading: &LeaderState, id: NodeId) -> Option<Time> {
+        let next = leading.noop_index.max(self.confirmed_by(id) + 1);
+        let time = || self.log.get(next).map_or(Time::ZERO, |entry| entry.time);
+        (next <= self.log.last().index).then(time)
+    }
+
+    /// Whether a member has confirmed all entries that this leader had appended at `time`.
+    pub(in crate::raft) fn has_confirmed_until(&self, id: NodeId, time: Time) -> bool {
+        self.role.leading().is_some_and(|leading| {
+            let first = self.first_unconfirmed(leading, id);
+            first.is_none_or(|first| first > leading.log_time_at(time))
+        })
+    }
+
+    /// Whether a member has confirmed all entries of this leader that are older than the longest
+    /// election timeout.
+    pub(crate) fn keeps_up(&self, id: NodeId, now: Time) -> bool {
+        self.role.leading().is_some_and(|leading| {
+            let first = self.first_unconfirmed(leading, id);
+            let timeout = self.settings.election_timeout_max;
+            first.is_none_or(|first| leading.log_time_at(now) < first + timeout)
+        })
+    }
+
+    /// Gives the members something to write before this voter loses its vote, unless an entry was
+    /// appended since that was requested at `asked`. An idle cluster does not show a hung disk.
+    pub(crate) fn probe_disks(&mut self, without: NodeId, asked: Time) {
+        let Some(leading) = self.role.leading().filter(|it| it.transfer.is_none()) else {
+            return;
+        };
+        let is_valid = self.members().votes(without) && self.members().voters().count() > 1;
+        if is_valid && self.log.last_time() < leading.log_time_at(asked) {
+            // With the time of the request, so that the guard waits for it.
+            let (now, random) = (asked, 0);
+            self.append_entry(StepContext { now, random }, Payload::Noop);
+            self.send_entries();
+        }
+    }
+}
+
+impl LeaderState {
+    /// The log time that an entry gets if it is appended at this time of the node.
+    fn log_time_at(&self, time: Time) -> Time {
+        let (log_time, begin) = self.log_clock;
+        log_time + time.since(begin)
+    }
+}

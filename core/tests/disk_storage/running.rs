@@ -1,0 +1,198 @@
+//! Folders that change under a running node.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use biglock::kv::{Command, KvStore};
+use biglock::{
+    Change, Clock, Config, DiskStorage, LocalNetwork, Node, NodeId, Outside, Stopped, Storage, Time,
+};
+
+use crate::harness::open;
+use crate::watchdog::start_node;
+use crate::{FILE, folder};
+
+/// How long the test waits for an event before it fails.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+const KEYS: usize = 12;
+
+fn value() -> String {
+    "V".repeat(10_000)
+}
+
+fn start(network: &LocalNetwork, mut config: Config, folder: &Path) -> (Node, KvStore) {
+    // No snapshot is due, but only half of this stays in memory.
+    config.snapshot_after_bytes = 200_000;
+    let (id, state) = (config.id.0, KvStore::new());
+    let node = start_node(
+        config,
+        open(folder, id),
+        network.transport(id),
+        state.clone(),
+    );
+    (node.unwrap(), state)
+}
+
+/// A cluster of one with more entries than it keeps in memory.
+fn filled(network: &LocalNetwork, folder: &Path) -> Node {
+    let (node, _) = start(network, Config::new(1, [1]), folder);
+    node.wait_for_leader(PATIENCE).unwrap();
+    for key in 0..KEYS {
+        let proposal = node.propose(Command::put(key.to_string(), value()));
+        proposal.unwrap().wait().unwrap();
+    }
+    node
+}
+
+/// Changes one bit of a value, in the first file whose name begins like this. Returns its path.
+fn flip(folder: &Path, prefix: &str) -> PathBuf {
+    let names = fs::read_dir(folder).unwrap();
+    let names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let path = folder.join(names.filter(|name| name.starts_with(prefix)).min().unwrap());
+    let mut bytes = fs::read(&path).unwrap();
+    let at = bytes.windows(100).position(|run| run == [b'V'; 100]);
+    bytes[at.unwrap()] ^= 1;
+    fs::write(&path, bytes).unwrap();
+    path
+}
+
+fn assert_has_all(state: &KvStore) {
+    for key in 0..KEYS {
+        assert!(state.get(&key.to_string()).is_some_and(|it| it == value()));
+    }
+}
+
+/// A new node gets all values, and the leader starts again without the damaged file.
+fn check_replacement(network: &LocalNetwork, leader: Node, folder: &Path, damaged: &Path) {
+    let second = crate::folder();
+    let (learner, state) = start(network, Config::joining(2), second.path());
+    let (id, address) = (NodeId(2), String::new());
+    leader
+        .change_members(&Change::AddLearner { id, address })
+        .unwrap();
+    let goal = leader.status().applied_index;
+    learner.wait_for_applied(goal, PATIENCE).unwrap();
+    assert_has_all(&state);
+    assert!(leader.metrics().disk_failed_reads > 0);
+    // It returns when the latest snapshot is durable.
+    leader.snapshot().unwrap();
+    assert!(!leader.status().disk.damaged);
+    leader.shutdown().unwrap();
+    assert!(!damaged.exists());
+
+    let (leader, state) = start(network, Config::new(1, [1]), folder);
+    leader.wait_for_applied(goal, PATIENCE).unwrap();
+    assert_has_all(&state);
+}
+
+#[test]
+fn a_damaged_log_is_replaced_by_a_snapshot() {
+    let (network, folder) = (LocalNetwork::new(), folder());
+    let leader = filled(&network, folder.path());
+    let damaged = flip(folder.path(), "log-");
+    check_replacement(&network, leader, folder.path(), &damaged);
+}
+
+#[test]
+fn a_damaged_snapshot_is_replaced_by_a_new_one() {
+    let (network, folder) = (LocalNetwork::new(), folder());
+    let leader = filled(&network, folder.path());
+    leader.snapshot().unwrap();
+    let damaged = flip(folder.path(), "snapshot-");
+    check_replacement(&network, leader, folder.path(), &damaged);
+}
+
+#[test]
+fn a_snapshot_that_cannot_be_restored_stops_the_node_with_file_and_remedy() {
+    let (network, folder) = (LocalNetwork::new(), folder());
+    let node = filled(&network, folder.path());
+    node.snapshot().unwrap();
+    node.shutdown().unwrap();
+    let damaged = flip(folder.path(), "snapshot-");
+    let (node, state) = start(&network, Config::new(1, [1]), folder.path());
+    let why = node.wait_until_stopped();
+    assert!(matches!(why, Stopped::Storage(_)), "{why}");
+    let path = damaged.to_str().unwrap();
+    for part in ["cannot read its data", path, "remove this node"] {
+        assert!(why.to_string().contains(part), "{why}");
+    }
+    assert_eq!(state.get("0"), None);
+}
+
+#[cfg(unix)]
+#[test]
+fn an_idle_node_stops_if_its_folder_is_deleted() {
+    let folder = folder();
+    let mut config = Config::joining(1);
+    config.clock = Clock::manual();
+    let (node, _) = start(&LocalNetwork::new(), config, folder.path());
+    fs::remove_dir_all(folder.path()).unwrap();
+    let monitor = node.internals().monitor();
+    monitor.tick(&mut Outside::claim("time"), Time::from_millis(1000));
+    let why = node.wait_until_stopped().to_string();
+    for part in [
+        folder.path().to_str().unwrap(),
+        "was deleted",
+        "remove this node",
+    ] {
+        assert!(why.contains(part), "{why}");
+    }
+}
+
+#[cfg(unix)]
+#[test]
+fn only_the_loss_of_what_a_start_needs_fails_the_check() {
+    let moves = |data: &Path| fs::rename(data, data.with_file_name("moved")).unwrap();
+    let replaces = |data: &Path| {
+        moves(data);
+        drop(open(data, 1));
+    };
+    let deletes = |name| move |data: &Path| fs::remove_file(data.join(name)).unwrap();
+    let check = |change: &dyn Fn(&Path)| {
+        let folder = folder();
+        let data = folder.path().join("data");
+        let mut storage = open(&data, 1);
+        let store = storage.snapshot_store().unwrap();
+        store.check_files().unwrap();
+        change(&data);
+        store.check_files()
+    };
+    check(&moves).unwrap_err();
+    check(&replaces).unwrap_err();
+    assert!(
+        check(&deletes(FILE))
+            .unwrap_err()
+            .to_string()
+            .contains(FILE)
+    );
+    check(&deletes("lock")).unwrap();
+}
+
+#[cfg(unix)]
+#[test]
+fn new_folders_and_files_are_private_and_existing_ones_stay() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+    let set_mode = |path: &Path, mode| fs::set_permissions(path, PermissionsExt::from_mode(mode));
+    let folder = folder();
+    set_mode(folder.path(), 0o755).unwrap();
+    let data = folder.path().join("new/data");
+    let node = filled(&LocalNetwork::new(), &data);
+    node.snapshot().unwrap();
+    node.shutdown().unwrap();
+    let folders = [&data, data.parent().unwrap(), folder.path()];
+    assert_eq!(folders.map(mode), [0o700, 0o700, 0o755]);
+    for entry in fs::read_dir(&data).unwrap() {
+        let path = entry.unwrap().path();
+        assert_eq!(mode(&path), 0o600, "{}", path.display());
+    }
+
+    let numbers = data.join(crate::harness::WRITES);
+    set_mode(&data, 0o750).unwrap();
+    set_mode(&numbers, 0o640).unwrap();
+    DiskStorage::open(&data, 1).unwrap();
+    assert_eq!((mode(&data), mode(&numbers)), (0o750, 0o640));
+}
