@@ -1,15 +1,19 @@
 //! The details of a status. They have a request of their own, because the report fills a datagram.
 
 use biglock::codec::TooLong;
-use biglock::{Metrics, NodeId, StatusDetails};
+use biglock::{DiskStatus, Metrics, NodeId, StatusDetails};
 use serde::{Deserialize, Serialize};
 
 use super::header::kind::{STATUS_DETAILS, STATUS_REPORT};
-use super::header::{Invalid, STATUS_DATAGRAM, decode, encode, split};
+use super::header::{HEADER, Invalid, STATUS_DATAGRAM, decode, encode, split};
 use super::report::encode_status_request;
 
 /// The last byte of the question.
 const FOR_DETAILS: u8 = 1;
+
+/// The first byte of the padding, if the [`DiskStatus`] may follow the details. Earlier releases
+/// ignore it.
+const WITH_DISK: u8 = 1;
 
 /// The part of a node's status that is not in its [`Report`](super::Report): the answer to
 /// [`query_details`](crate::query_details).
@@ -20,6 +24,10 @@ pub struct Details {
     pub status: StatusDetails,
     /// The counters of the node.
     pub metrics: Metrics,
+    /// The condition of its disk. `None` if the node is of a release before 0.3.0. The serialized
+    /// form does not have it.
+    #[serde(skip)]
+    pub disk: Option<DiskStatus>,
 }
 
 /// Encodes the question for details. It is as long as the longest answer.
@@ -29,12 +37,24 @@ pub fn encode_details_request(buffer: &mut [u8; STATUS_DATAGRAM], cluster: u64) 
     buffer
 }
 
+/// Encodes the question for details, and for the condition of the disk.
+pub(crate) fn encode_disk_request(buffer: &mut [u8; STATUS_DATAGRAM], cluster: u64) -> &[u8] {
+    encode_details_request(buffer, cluster);
+    buffer[HEADER] = WITH_DISK;
+    buffer
+}
+
+/// Whether this request for details also asks for the condition of the disk.
+pub(crate) fn asks_for_disk(request: &[u8]) -> bool {
+    request.get(HEADER) == Some(&WITH_DISK)
+}
+
 /// Whether this status request asks for details.
 pub fn asks_for_details(request: &[u8]) -> bool {
     request.len() == STATUS_DATAGRAM && request.last() == Some(&FOR_DETAILS)
 }
 
-/// Encodes the answer of this node.
+/// Encodes the answer of this node. The condition of the disk follows the rest, if there is one.
 ///
 /// # Errors
 /// If it is too long.
@@ -44,7 +64,10 @@ pub fn encode_details<'a>(
     from: NodeId,
     details: &Details,
 ) -> Result<&'a [u8], TooLong> {
-    encode(buffer, cluster, from, STATUS_DETAILS, details)
+    match &details.disk {
+        Some(disk) => encode(buffer, cluster, from, STATUS_DETAILS, &(details, disk)),
+        None => encode(buffer, cluster, from, STATUS_DETAILS, details),
+    }
 }
 
 /// Decodes the answer. `None` if the node is of an earlier release, and has sent its report.
@@ -53,10 +76,22 @@ pub fn encode_details<'a>(
 /// If this is not exactly one answer of this version and cluster.
 pub fn decode_details(bytes: &[u8], cluster: u64) -> Result<Option<Details>, Invalid> {
     match split(bytes, cluster)? {
-        (_, STATUS_DETAILS, payload) => decode(payload).map(Some),
+        (_, STATUS_DETAILS, payload) => match decode(payload) {
+            Err(Invalid::Trailing) => decode_with_disk(payload).map(Some),
+            details => details.map(Some),
+        },
         (_, STATUS_REPORT, _) => Ok(None),
         _ => Err(Invalid::Kind),
     }
+}
+
+fn decode_with_disk(payload: &[u8]) -> Result<Details, Invalid> {
+    let (details, disk): (Details, DiskStatus) = decode(payload).map_err(|_| Invalid::Trailing)?;
+    Ok(Details {
+        metrics: details.metrics.with_disk(&disk),
+        disk: Some(disk),
+        ..details
+    })
 }
 
 #[cfg(test)]
@@ -85,13 +120,31 @@ mod tests {
             "lost_leader": { "leader": 1, "term": 2, "why": { "HigherTerm": 3 }, "ago_us": 4 },
         });
         let status = serde_json::from_value(status).unwrap();
-        let metrics = Metrics::default();
-        let details = Details { status, metrics };
-        let mut buffer = [0; STATUS_DATAGRAM];
-        let bytes = encode_details(&mut buffer, 1, NodeId(1), &details).unwrap();
-        // With room for later additions, such as authentication.
-        assert!((800..1100).contains(&bytes.len()), "{}", bytes.len());
-        assert_eq!(decode_details(bytes, 1), Ok(Some(details)));
+        let mut disk = DiskStatus::default();
+        disk.stalled_followers = (1..=9).map(NodeId).collect();
+        for disk in [None, Some(disk)] {
+            let metrics = Metrics::default().with_disk(&disk.clone().unwrap_or_default());
+            let status = StatusDetails::clone(&status);
+            let details = Details {
+                status,
+                metrics,
+                disk,
+            };
+            let mut buffer = [0; STATUS_DATAGRAM];
+            let bytes = encode_details(&mut buffer, 1, NodeId(1), &details).unwrap();
+            // With room for later additions, such as authentication.
+            assert!((800..1100).contains(&bytes.len()), "{}", bytes.len());
+            assert_eq!(decode_details(bytes, 1), Ok(Some(details)));
+        }
+    }
+
+    /// A client of an earlier release would refuse the longer answer.
+    #[test]
+    fn only_the_new_question_asks_for_the_disk() {
+        let mut buffer = [0xff; STATUS_DATAGRAM];
+        let request = encode_disk_request(&mut buffer, 1);
+        assert!(asks_for_details(request) && asks_for_disk(request));
+        assert!(!asks_for_disk(encode_details_request(&mut buffer, 1)));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Context;
-use biglock::{Metrics, NodeId, RoleKind, Status, StatusDetails};
+use biglock::{DiskStatus, Metrics, NodeId, RoleKind, Status, StatusDetails};
 use biglock_udp::{
     Details, Keys, NodeAddress, QueryError, Report, query_details_with_keys, query_status_with_keys,
 };
@@ -86,6 +86,8 @@ struct Json<'a> {
     details: Option<&'a StatusDetails>,
     #[serde(skip_serializing_if = "Option::is_none")]
     metrics: Option<&'a Metrics>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    disk: Option<&'a DiskStatus>,
 }
 
 /// Queries the node. A host may have several addresses, and the node listens on one of them.
@@ -118,6 +120,7 @@ fn print(args: &Args) -> anyhow::Result<ExitCode> {
             report: &report,
             details: details.as_ref().map(|details| &details.status),
             metrics: details.as_ref().map(|details| &details.metrics),
+            disk: details.as_ref().and_then(|details| details.disk.as_ref()),
         })?
     } else if args.metrics {
         let details = details.with_context(|| {
@@ -217,6 +220,8 @@ fn page(report: &Report, details: Option<&Details>) -> String {
         ("term", term.0.to_string()),
         ("leader", leader),
     ];
+    let disk = details.and_then(|details| details.disk.as_ref());
+    rows.extend(disk.map(|disk| ("disk", details::disk(disk))));
     let details = details.map(|details| &details.status);
     rows.extend(details.and_then(details::lost_leader));
     rows.extend([

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use biglock::{
-    CommitLatency, FollowerProgress, LostLeader, NodeId, SnapshotProgress, StatusDetails,
+    CommitLatency, DiskCondition, DiskStatus, FollowerProgress, LostLeader, NodeId,
+    SnapshotProgress, StatusDetails,
 };
 
 /// The row about the leader that the node lost last.
@@ -17,6 +18,25 @@ pub fn lost_leader(details: &StatusDetails) -> Option<(&'static str, String)> {
         "lost",
         format!("{leader} as leader of {term}, {ago} ago: {why}"),
     ))
+}
+
+/// A line for each problem with a disk. Empty if there is none.
+pub fn disk(disk: &DiskStatus) -> String {
+    let delay = time(disk.delay);
+    let mut lines = match disk.condition {
+        DiskCondition::Healthy => Vec::new(),
+        DiskCondition::Hung => vec![format!("has hung for {delay}: check it")],
+        condition => vec![format!("{condition}, a write took {delay}: check it")],
+    };
+    if disk.damaged {
+        lines.push("has damaged data, which the next snapshot replaces: check it".into());
+    } else if disk.failed_reads > 0 {
+        lines.push("had damaged data, which a snapshot has replaced: check it".into());
+    }
+    for id in &disk.stalled_followers {
+        lines.push(format!("{id} confirms no new entries: check its disk"));
+    }
+    lines.join("\n")
 }
 
 /// The rows about log, snapshots and replication.
@@ -108,6 +128,22 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_problems_with_disks_have_a_line() {
+        let mut status = DiskStatus::default();
+        assert_eq!(disk(&status), "");
+        (status.condition, status.delay) = (DiskCondition::Slow, Duration::from_millis(210));
+        assert_eq!(disk(&status), "slow, a write took 210 ms: check it");
+        (status.condition, status.delay) = (DiskCondition::Hung, Duration::from_secs(12));
+        (status.failed_reads, status.stalled_followers) = (1, [NodeId(3)].into());
+        assert_eq!(
+            disk(&status),
+            "has hung for 12 s: check it\n\
+             had damaged data, which a snapshot has replaced: check it\n\
+             node 3 confirms no new entries: check its disk"
+        );
+    }
 
     #[test]
     fn each_part_has_a_row() {

@@ -13,7 +13,9 @@ pub fn page(report: &Report, details: &Details) -> anyhow::Result<String> {
         text: String::new(),
         node: report.status.id.0,
     };
-    for metric in details.metrics.all() {
+    // A node of an earlier release does not watch its disk.
+    let is_known = |name: &str| details.disk.is_some() || !name.starts_with("biglock_disk_");
+    for metric in details.metrics.all().filter(|it| is_known(it.name)) {
         page.add(metric.name, metric.help, metric.kind, [("", metric.value)]);
     }
     let followers = &details.status.followers;
