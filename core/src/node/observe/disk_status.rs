@@ -37,8 +37,8 @@ pub enum DiskCondition {
     /// It is neither slow nor hung.
     #[default]
     Healthy,
-    /// Three writes in a row took more than 100 ms each, or the disk hung. It is healthy again three
-    /// seconds after the last slow write, unless the last two writes were slow.
+    /// Three writes in a row took more than 100 ms each, or the disk hung. It is healthy again
+    /// three seconds after the last slow write, unless the last two writes were slow.
     Slow,
     /// The node has been waiting for the disk for more than a second.
     Hung,

@@ -68,8 +68,8 @@ impl NodeState {
         }
     }
 
-    /// Stops the node because it has lost data. A leader first transfers its leadership, which takes
-    /// an election timeout at most.
+    /// Stops the node because it has lost data. A leader first transfers its leadership, which
+    /// takes an election timeout at most.
     pub fn data_lost(&mut self, now: Time, error: StorageError) {
         if self.stopped.is_none() && self.lost_data.is_none() {
             let at = self.at(now);

@@ -10,8 +10,8 @@
 use crate::raft::{EntriesToRead, NodeId, Payload, Position, Raft, StepContext};
 
 impl Raft {
-    /// Handles a failed read of entries. Returns whether it shows damage. It does not if the storage
-    /// was allowed to drop them meanwhile.
+    /// Handles a failed read of entries. Returns whether it shows damage. It does not if the
+    /// storage was allowed to drop them meanwhile.
     pub(crate) fn entries_unreadable(&mut self, at: StepContext, of: &EntriesToRead) -> bool {
         let first = of.first - u64::from(of.prev.is_none());
         let is_damage = self.disk_log.as_ref().is_some_and(|it| it.first <= first);
