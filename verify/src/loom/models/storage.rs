@@ -98,4 +98,12 @@ pub const MODELS: &[Model] = &[
         body: races::snapshots,
         ..GATED
     },
+    Model {
+        name: "storage-presence",
+        property: "a segment that the storage itself replaces is not taken for a deleted one",
+        threads: 2,
+        goals: &["the files are there"],
+        body: races::presence,
+        ..GATED
+    },
 ];

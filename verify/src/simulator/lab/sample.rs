@@ -11,6 +11,7 @@ const SEEDS: &[(&str, u64)] = &[
     ("swarm::snapshots", swarm::SEEDS),
     ("swarm::replacements", swarm::SEEDS),
     ("swarm::two_clusters", 20),
+    ("swarm::a_faulty_minority", 20),
     ("liveness::", 2),
     ("holes::the_leaders_disk_stalls", 3),
     ("holes::snapshots_in_many_pieces", 3),

@@ -4,6 +4,7 @@
 
 mod faults;
 mod load;
+mod minority;
 mod recovery;
 mod setup;
 
@@ -34,6 +35,7 @@ enum Focus {
     Snapshots,
     Replacements,
     TwoClusters,
+    Disks,
 }
 
 /// Any settings and faults.
@@ -59,6 +61,20 @@ pub fn replacements(seed: u64) {
 /// The messages of a second cluster arrive, as if its nodes had wrong addresses.
 pub fn two_clusters(seed: u64) {
     run(seed, Focus::TwoClusters);
+}
+
+/// Disks are damaged, hang or lose their folder, and machines are off. At first that hits any
+/// number of nodes. Then it hits a minority, and the others must serve before anything is repaired.
+pub fn a_faulty_minority(seed: u64) {
+    let mut swarm = Swarm::new(seed, Focus::Disks);
+    swarm.add_clients();
+    swarm.cause_faults(15);
+    for _ in 0..2 {
+        swarm.recover();
+        swarm.serve_with_faulty_minority();
+    }
+    let leader = swarm.recover();
+    swarm.check_service(leader);
 }
 
 /// The swarm tests reach all goals with as many seeds as the default sample has, from this one on.

@@ -169,3 +169,18 @@ pub fn snapshots(world: &World) {
     });
     race(world, driver, if closes { &[Close] } else { &[Jobs] });
 }
+
+/// The files are checked while the storage begins a segment, retires the one before, or closes.
+pub fn presence(world: &World) {
+    let driver = used(world, Layout::Recycled);
+    let cases: [&[Step]; 2] = [&[Append(1, 900), Put(20), Jobs], &[Close]];
+    let steps = world.choose(cases);
+    let (store, there) = (driver.opened().store.clone(), world.clone());
+    world.thread("transfer", move |_| {
+        if let Err(error) = store.check_files() {
+            panic!("the storage reports a loss on a sound disk: {error}");
+        }
+        there.reached("the files are there");
+    });
+    race(world, driver, steps);
+}

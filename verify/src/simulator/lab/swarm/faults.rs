@@ -19,6 +19,7 @@ enum Fault {
     Weather,
     StallDisk,
     FailDisk,
+    Degrade,
     Snapshot,
     Transfer,
     ChangeMembers,
@@ -54,6 +55,7 @@ impl Swarm {
             Focus::Nothing | Focus::TwoClusters => &[Isolate][..],
             Focus::Leases => &[Weather, CutLink, Transfer],
             Focus::Snapshots => &[Isolate, Snapshot, Weather, RestartDuringSnapshot],
+            Focus::Disks => &[Degrade, Degrade, Isolate, Snapshot],
             Focus::Replacements => &[Replace, Replace, ChangeMembers, ChangeMembers, Snapshot],
         });
         kinds.extend(vec![Repair; 1 + kinds.len() / 4]);
@@ -107,6 +109,7 @@ impl Swarm {
                 self.sim.stall_disk(id, time);
             }
             Fault::FailDisk => self.sim.disk(id).change(|disk| disk.fails = true),
+            Fault::Degrade => self.degrade(id, TIMEOUT * 6),
             Fault::Snapshot => drop(self.call(id, Call::Snapshot)),
             Fault::Transfer => {
                 let leader = self.any_leader();

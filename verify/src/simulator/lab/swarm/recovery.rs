@@ -6,7 +6,7 @@ use std::time::Duration;
 use biglock::NodeId;
 use biglock::raft::{Change, Members, Payload, Raft};
 
-use super::{HEARTBEAT, Swarm, TIMEOUT};
+use super::{Focus, HEARTBEAT, Swarm, TIMEOUT};
 use crate::simulator::callers::Call;
 use crate::simulator::{Event, LinkFaults, Sim, linearizable};
 
@@ -87,6 +87,11 @@ impl Swarm {
         for id in self.ids() {
             self.sim.stall_disk(id, Duration::ZERO);
             self.sim.disk(id).change(|disk| disk.fails = false);
+            self.sim.disk(id).damage_up_to(0, 0);
+        }
+        if self.focus == Focus::Disks {
+            // A leader that has lost data may still hand over, and stops after that.
+            self.sim.run_for(TIMEOUT * 2);
         }
         // A preempted thread may still report a failed write.
         self.sim.run_for(HEARTBEAT * 2);
@@ -101,7 +106,7 @@ impl Swarm {
         }
     }
 
-    fn members(&self) -> Members {
+    pub(super) fn members(&self) -> Members {
         let leader = self.sim.leader().and_then(|id| self.sim.raft(id));
         leader
             .expect("without faults, the leader stays")

@@ -106,6 +106,7 @@ impl Swarm {
         // It may have stopped because of its disk.
         self.sim.shut_down(id);
         self.sim.disk(id).change(|disk| disk.fails = false);
+        self.sim.disk(id).damage_up_to(0, 0);
         let (settings, features) = (self.new_settings(id), self.new_features());
         let apply_time = (!self.one_in(5)).then(|| self.up_to(&[1, 1, 10, 50]));
         let machine = self.machine(id);
