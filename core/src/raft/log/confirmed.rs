@@ -8,7 +8,7 @@ use crate::raft::{LeaderState, NodeId, Payload, Raft, StepContext};
 
 impl Raft {
     /// The index up to which the log of this leader is durable on a member, which may be itself.
-    pub(crate) fn confirmed_by(&self, id: NodeId) -> u64 {
+    fn confirmed_by(&self, id: NodeId) -> u64 {
         match id == self.id() {
             true => self.durability.log,
             false => self.follower(id).map_or(0, |follower| follower.matched),
@@ -24,7 +24,7 @@ impl Raft {
     }
 
     /// Whether a member has confirmed all entries that this leader had appended at `time`.
-    pub(in crate::raft) fn has_confirmed_until(&self, id: NodeId, time: Time) -> bool {
+    pub(crate) fn has_confirmed_until(&self, id: NodeId, time: Time) -> bool {
         self.role.leading().is_some_and(|leading| {
             let first = self.first_unconfirmed(leading, id);
             first.is_none_or(|first| first > leading.log_time_at(time))
