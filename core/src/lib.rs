@@ -51,6 +51,8 @@ pub use node::{
     TransferError, Undecided, Votes, WaitError,
 };
 #[doc(inline)]
+pub use node::{DiskCondition, DiskStatus};
+#[doc(inline)]
 pub use raft::{
     Change, FollowerProgress, NodeId, Position, RoleKind, SessionReply, SessionRequest,
     SnapshotProgress, Term,

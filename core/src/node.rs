@@ -58,6 +58,7 @@ pub use error::{
 pub use handle::Node;
 pub use handle::proposal::{Proposal, SessionCall};
 pub use observe::commit_latency::CommitLatency;
+pub use observe::disk_status::{DiskCondition, DiskStatus};
 pub use observe::leader_loss::{LeaderLoss, LostLeader};
 pub use observe::metrics::{Metric, MetricKind, Metrics};
 pub use observe::no_leader::{NoLeader, Votes};
@@ -77,7 +78,7 @@ pub use {
     state::snapshots::Pieces,
     state::wait_condition::WaitCondition,
     state::wake_ups::{Digest, WaiterKind},
-    threads::transfer::{OpenSnapshots, read_entries},
+    threads::transfer::{OpenSnapshots, read_entries, try_read_entries},
     work::Work,
     work::applier::{Applier, ApplyResult, Job},
     work::responder::{Completion, Seen},

@@ -12,6 +12,8 @@ mod harness;
 mod identity;
 #[path = "disk_storage/log_reader.rs"]
 mod log_reader;
+#[path = "disk_storage/running.rs"]
+mod running;
 #[path = "common/watchdog.rs"]
 mod watchdog;
 

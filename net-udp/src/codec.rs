@@ -34,6 +34,9 @@
 //! node is older. A release that changes the details gives their request another number. With keys,
 //! [`Counters::unauthenticated`] and [`Counters::replayed`] follow the report (8 bytes each).
 //!
+//! If the first byte of the padding is 1, too, the [`DiskStatus`](biglock::DiskStatus) follows the
+//! details. Releases before 0.3.0 ignore that byte, and send the details alone.
+//!
 //! # Long messages
 //! A message that is longer than a datagram is sent as a *transfer* of fragments.
 //!

@@ -223,8 +223,13 @@ impl Server {
         link.counts.status_requests.add(1);
         let status = self.inbox.status(outside);
         let (encoded, what) = if codec::asks_for_details(request) {
+            let disk = codec::asks_for_disk(request).then_some(status.disk);
             let (status, metrics) = (status.details, self.inbox.node().metrics(outside));
-            let details = Details { status, metrics };
+            let details = Details {
+                status,
+                metrics,
+                disk,
+            };
             let encoded = codec::encode_details(buffer, link.cluster, link.id, &details);
             (encoded, "status details")
         } else {

@@ -284,6 +284,8 @@ impl Sim {
             Event::ProcessChecked(id, boot, check) => {
                 // Some answers are wrong.
                 let ended = self.machines[&check.node].life.is_none();
+                // A machine that cannot be reached reports nothing.
+                let ended = ended && context.network.reaches(check.node, id);
                 let ended = ended || (!context.laws.is_calm && context.random.u8(..8) == 0);
                 if let Some(machine) = alive(&mut self.machines, id, boot).filter(|_| ended) {
                     machine.process_ended(context, check);

@@ -16,6 +16,8 @@ pub struct SnapshotFiles(Arc<Mutex<Files>>);
 struct Files {
     complete: BTreeMap<Position, Bytes>,
     partial: Option<(PartialSnapshot, Vec<u8>)>,
+    /// The snapshots up to this index cannot be read.
+    damaged: u64,
 }
 
 impl SnapshotFiles {
@@ -27,6 +29,12 @@ impl SnapshotFiles {
     /// Adds a complete snapshot.
     pub fn add(&self, last: Position, data: Bytes) {
         self.files().complete.insert(last, data);
+    }
+
+    /// From now on exactly the snapshots up to this index cannot be read. With `u64::MAX`, the
+    /// check of the files fails, too.
+    pub fn damage_up_to(&self, index: u64) {
+        self.files().damaged = index;
     }
 
     fn files(&self) -> MutexGuard<'_, Files> {
@@ -48,6 +56,9 @@ impl SnapshotStore for SnapshotFiles {
     }
 
     fn open(&self, last: Position) -> Result<Box<dyn SnapshotData>, StorageError> {
+        if last.index <= self.files().damaged {
+            return Err(StorageError::new("the snapshot is damaged"));
+        }
         let data = self.data(last);
         let data = data.ok_or_else(|| StorageError::new("there is no such snapshot"))?;
         Ok(Box::new(Cursor::new(data)))
@@ -82,6 +93,13 @@ impl SnapshotStore for SnapshotFiles {
         );
         self.add(head.last, data.into());
         Ok(())
+    }
+
+    fn check_files(&self) -> Result<(), StorageError> {
+        match self.files().damaged == u64::MAX {
+            true => Err(StorageError::new("the files are lost")),
+            false => Ok(()),
+        }
     }
 
     fn partial(&self) -> Option<PartialSnapshot> {

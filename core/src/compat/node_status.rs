@@ -58,6 +58,7 @@ impl From<StatusRecord> for Status {
             transferring_to: from.transferring_to,
             details: StatusDetails::default(),
             mismatches: BTreeMap::new(),
+            disk: Default::default(),
             original: Original {
                 last: from.last_log,
                 commit: from.commit_index,

@@ -38,9 +38,9 @@ pub enum Stopped {
     /// It was shut down.
     #[error("the node was shut down")]
     Shutdown,
-    /// Its storage failed. The node has acknowledged nothing that is not durable. Repair the disk
-    /// and start the node again.
-    #[error("the node stopped because a write failed: {0}")]
+    /// Its storage failed. The node has acknowledged nothing that is not durable. The error
+    /// names the remedy: after a failed write, repair the disk and start the node again.
+    #[error("the node stopped because {reason}: {0}", reason = .0.reason())]
     Storage(StorageError),
     /// Its state machine could not read a snapshot. Start the node with the version of the state
     /// machine that took the snapshot.

@@ -8,6 +8,7 @@
 mod apply;
 mod apply_pause;
 mod disk;
+mod lost_data;
 mod pending;
 mod protocol;
 mod reports;
@@ -30,7 +31,7 @@ use super::observe::measures::Measures;
 use super::{Applier, Completion, FrozenSnapshot, Leadership, StateMachine, Stopped};
 use crate::lock::opaque_debug;
 use crate::raft::{Mismatch, NodeId, Position, ProcessCheck, Raft, StepContext};
-use crate::{Storage, Time};
+use crate::{Storage, StorageError, Time};
 
 /// Everything that a node's threads share behind the one lock.
 pub struct NodeState {
@@ -66,10 +67,18 @@ pub struct NodeState {
     reported: Reported,
     /// The number of callers that wait until a change of the members may begin.
     pub(super) awaited_changes: u32,
+    /// For those of them that take the vote of a node: the times of their requests.
+    awaited_removals: Vec<Time>,
     /// The events of the current section, if they are logged.
     events: EventLog,
     /// The question about the leader's process that is due.
     process_check: Option<ProcessCheck>,
+    /// Why the node stops as soon as it has transferred its leadership.
+    lost_data: Option<StorageError>,
+    /// How often damaged data was found lately, and when last.
+    replacements: (u32, Time),
+    /// When this node last tried to transfer its leadership because a read hangs.
+    hung_read_seen: Time,
     /// The time at which the current section took the lock.
     now: Time,
     random: fastrand::Rng,
@@ -137,8 +146,12 @@ impl NodeState {
                 ..Reported::default()
             },
             awaited_changes: 0,
+            awaited_removals: Vec::new(),
             events: EventLog::new(&raft),
             process_check: None,
+            lost_data: None,
+            replacements: (0, Time::ZERO),
+            hung_read_seen: Time::ZERO,
             now: Time::ZERO,
             random: fastrand::Rng::with_seed(seed),
             raft,

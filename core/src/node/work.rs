@@ -4,6 +4,7 @@
 pub(super) mod applier;
 pub(super) mod responder;
 pub(super) mod snapshot_data;
+mod stored_snapshot;
 
 use self::applier::{Applier, Job};
 use self::responder::Completion;

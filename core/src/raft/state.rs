@@ -8,7 +8,7 @@ use super::election::state::PreVote;
 use super::failure_detector::state::FailureDetector;
 use super::identity::state::Identities;
 use super::lease::state::Promise;
-use super::log::disk::state::DiskLog;
+use super::log::disk::state::{Damage, DiskLog};
 use super::membership::state::Membership;
 use super::snapshot::state::Snapshots;
 use super::transient::Transient;
@@ -84,6 +84,8 @@ pub struct Raft {
     /// Entries that left the log. They are freed without the lock.
     pub(super) discarded: Transient<Vec<Entries>>,
     pub(super) own_reads: OwnReads,
+    /// Stored data that could not be read, until a snapshot has replaced it.
+    pub(super) damage: Option<Damage>,
     // Leases, failure detection, identity and upgrades. The paper has none of them.
     pub(super) promise: Promise,
     pub(super) failure_detector: FailureDetector,
@@ -139,6 +141,7 @@ impl Raft {
             failure_detector: FailureDetector::default(),
             identities: Identities::loaded(stored.identity),
             upgrades: Upgrades::default(),
+            damage: None,
         };
         raft.track_entries(commit + 1);
         raft.reset_deadline(at);

@@ -3,7 +3,6 @@
 mod batch;
 mod harness;
 
-use biglock::Time;
 use biglock::kv::{Command, Reply};
 use biglock::node::{
     CommitLatency, LeaderLoss, Leadership, LostLeader, Mark, Metrics, NoLeader, Record, Status,
@@ -16,6 +15,7 @@ use biglock::raft::{
     Registry, RoleKind, SessionReply, SessionRequest, Sessions, Snapshot, SnapshotHead,
     SnapshotProgress, StateVersion, StorageId, Suffix, Term, VoteResult,
 };
+use biglock::{DiskCondition, DiskStatus, Time};
 
 use harness::{Checks, samples};
 
@@ -34,6 +34,8 @@ fn every_public_type_keeps_its_bytes() {
     checks.check::<Command>();
     checks.check::<CommitLatency>();
     checks.check::<Conflict>();
+    checks.check::<DiskCondition>();
+    checks.check::<DiskStatus>();
     checks.check::<Entries>();
     checks.check::<Entry>();
     checks.check::<ExpectedIdentity>();

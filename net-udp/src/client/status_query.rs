@@ -154,7 +154,7 @@ impl<'a> Query<'a> {
 
     pub(crate) fn details(&self) -> Result<Option<Details>, QueryError> {
         let buffer = &mut [0; STATUS_DATAGRAM];
-        let request = codec::encode_details_request(buffer, self.cluster);
+        let request = codec::encode_disk_request(buffer, self.cluster);
         self.run(request, codec::decode_details)
     }
 

@@ -37,7 +37,7 @@ pub(super) fn change_failed(
         ChangeRefused::CatchingUp { entries } => Outcome::Refused(Refused::CatchingUp { entries }),
         ChangeRefused::Silent => Outcome::Refused(Refused::Silent),
         ChangeRefused::Address { why } => Outcome::Refused(Refused::Address { why }),
-        ChangeRefused::NoMajority { .. } => risky(&why),
+        ChangeRefused::NoMajority { .. } | ChangeRefused::NotWriting { .. } => risky(&why),
         ChangeRefused::Proposal(ProposalRefused::NotLeader) => not_leader(leader()),
         ChangeRefused::Proposal(ProposalRefused::TooLarge { size, limit }) => {
             too_large(size, limit)

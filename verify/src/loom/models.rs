@@ -3,6 +3,7 @@
 mod campaign;
 mod cluster;
 mod deep;
+mod degraded;
 mod durability;
 mod futures;
 mod installing;
@@ -41,6 +42,7 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         pausing::MODELS,
         installing::MODELS,
         storing_snapshots::MODELS,
+        degraded::MODELS,
         storage::MODELS,
         reading::MODELS,
         transferring::MODELS,

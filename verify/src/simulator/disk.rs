@@ -53,6 +53,8 @@ struct Platters {
     habits: DiskFaults,
     writes: u64,
     has_failed: bool,
+    /// The entries up to this index cannot be read.
+    damaged: u64,
 }
 
 impl Disk {
@@ -100,7 +102,15 @@ impl Disk {
         }
     }
 
-    /// Whether any write has failed.
+    /// From now on exactly the entries and the snapshots up to these indexes cannot be read while
+    /// the node runs.
+    pub(super) fn damage_up_to(&self, entries: u64, snapshots: u64) {
+        self.platters().damaged = entries;
+        self.platters().has_failed |= entries > 0 || snapshots > 0;
+        self.files.iter().for_each(|it| it.damage_up_to(snapshots));
+    }
+
+    /// Whether any write has failed, or any data was damaged.
     pub(super) fn has_failed(&self) -> bool {
         self.platters().has_failed
     }
@@ -177,6 +187,9 @@ impl Platters {
 impl LogReader for Disk {
     fn entries(&self, first: u64, last: u64, bytes: usize) -> Result<Entries, StorageError> {
         let platters = self.platters();
+        if first <= platters.damaged {
+            return Err(StorageError::new("these entries are damaged"));
+        }
         if !platters.entries.contains_key(&first) {
             return Err(StorageError::new("these entries are no longer there"));
         }

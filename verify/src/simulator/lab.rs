@@ -10,6 +10,7 @@
 //! | [`rsm`] | a replicated state machine |
 //! | [`kv`] | a fault-tolerant key-value service |
 //! | [`disk_faults`], [`network_faults`], [`mixed_faults`] | faults that the course omits |
+//! | [`degraded`] | service while disks are damaged or hang |
 //! | [`lagging`] | slow state machines |
 //! | [`liveness`] | nodes that could keep others from leading |
 //! | [`members`] | changes of members, learners, transfers |
@@ -22,6 +23,7 @@
 //! runs all tests with these seeds. The example `soak` runs new seeds for a given time.
 
 pub mod cluster;
+pub mod degraded;
 pub mod disk_faults;
 mod failure;
 pub mod kv;
@@ -166,6 +168,16 @@ macro_rules! lab_suite {
                 everything_at_once 3,
                 a_seed_replays 1,
             }
+            degraded {
+                a_damaged_snapshot_is_replaced 1,
+                a_damaged_log_is_replaced 1,
+                a_commit_needs_the_follower_that_waits 2,
+                a_leader_that_cannot_replace_hands_over 1,
+                a_dying_disk_stops_its_node 1,
+                a_hung_read_moves_the_leadership 1,
+                hung_disks_are_reported 1,
+                guards_count_nodes_that_write 1,
+            }
             lagging {
                 a_follower_is_full 2,
                 all_are_slow 2,
@@ -203,6 +215,7 @@ macro_rules! lab_suite {
                 snapshots 4,
                 replacements 4,
                 two_clusters 2,
+                a_faulty_minority 3,
                 an_old_copy_is_expelled 1,
                 goals_are_reached 1,
             }

@@ -3,8 +3,10 @@
 
 use std::collections::VecDeque;
 
-use biglock::node::{Applier, ApplyResult, FrozenSnapshot, Job, Pieces, read_entries};
-use biglock::raft::{Body, EntriesToRead, IncomingChunk, OutgoingChunk, Raft, StepContext};
+use biglock::node::{
+    Applier, ApplyResult, FrozenSnapshot, Job, OpenSnapshots, Pieces, try_read_entries,
+};
+use biglock::raft::{EntriesToRead, IncomingChunk, OutgoingChunk, Raft, StepContext};
 use biglock::{SnapshotStore, StorageError, Stored};
 
 use super::goals::Reached;
@@ -63,10 +65,7 @@ impl Machine {
         job: Job,
     ) -> ApplyResult {
         match (job, self.disk.files()) {
-            (Job::RestoreStored(last), Some(files)) => match files.open(last) {
-                Ok(mut data) => applier.restore_stored(last, &mut data),
-                Err(error) => ApplyResult::Unreadable(error),
-            },
+            (Job::RestoreStored(last), Some(files)) => applier.restore_from_store(files, last),
             (job, _) => applier.run(&context.outside, job),
         }
     }
@@ -139,6 +138,7 @@ impl Machine {
 
     /// The transfer thread has read or written the next piece.
     pub(super) fn transferred(&mut self, context: &mut Context) {
+        let now = self.clock(context.now);
         let Some(life) = &mut self.life else {
             return;
         };
@@ -148,15 +148,21 @@ impl Machine {
         };
         match next {
             Transfer::Send(piece) => {
-                if let Some(message) = read_piece(files, piece) {
-                    self.send(context, message);
+                let last = piece.last;
+                life.shared.finish_chunks(now, 1);
+                match OpenSnapshots::default().fill_message(files, piece) {
+                    Ok(message) => self.send(context, message),
+                    Err(error) => self.report(context, Thread::Transfer, move |shared, now| {
+                        shared.chunk_unreadable(now, last, error);
+                        shared.take_work()
+                    }),
                 }
             }
             Transfer::Read(wanted) => {
-                let found = read_entries(&self.disk, &wanted, wanted.max_payload);
-                context.reaches(Reached::EntriesFromDisk, found.is_some());
-                self.report(context, Thread::Transfer, move |shared, _| {
-                    shared.raft.entries_read(&wanted, found);
+                let found = try_read_entries(&self.disk, &wanted, wanted.max_payload);
+                context.reaches(Reached::EntriesFromDisk, found.is_ok());
+                self.report(context, Thread::Transfer, move |shared, now| {
+                    shared.finish_read(now, &wanted, found);
                     shared.take_work()
                 });
             }
@@ -209,7 +215,8 @@ impl Machine {
             .file_time
             .clone()
             .unwrap_or_else(|| self.apply_time());
-        let ends = context.now + between(&mut context.random, &time);
+        let begins = context.now.max(self.disk.habits().stalled_until);
+        let ends = begins + between(&mut context.random, &time);
         context.at(ends, event);
     }
 
@@ -217,15 +224,4 @@ impl Machine {
     fn usable<'a>(&self, files: &'a SnapshotFiles) -> Result<&'a SnapshotFiles, StorageError> {
         self.disk.works().map(|()| files)
     }
-}
-
-/// Completes a message with the data of its piece.
-fn read_piece(files: &SnapshotFiles, piece: OutgoingChunk) -> Option<biglock::Message> {
-    let mut message = piece.message;
-    let data = files.data(piece.last)?;
-    let begin = usize::try_from(piece.offset).ok()?;
-    if let Body::InstallSnapshot { chunk, .. } = message.body.request_mut() {
-        chunk.bytes = data.slice(begin..begin + piece.length);
-    }
-    Some(message)
 }

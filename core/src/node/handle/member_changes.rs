@@ -21,7 +21,8 @@ impl Node {
     ///
     /// A change after which the cluster could stop is refused: a learner that does not reply is not
     /// promoted, and a voter is neither removed nor demoted unless a majority of the others
-    /// replies. [`force_change_members`](Node::force_change_members) makes such a change.
+    /// replies and writes. To find that out, an idle leader appends an empty entry first.
+    /// [`force_change_members`](Node::force_change_members) makes such a change.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -161,9 +162,11 @@ impl NodeThreads {
     fn await_begin(&self, outside: &mut Outside, until: WaitCondition) -> Result<(), Stopped> {
         self.monitor
             .enter(outside, "look whether a change may begin", |section| {
+                section.begin_awaiting_writes(until);
                 section.awaited_changes += 1;
                 let end = await_condition(section, "replies", until);
                 section.awaited_changes -= 1;
+                section.end_awaiting_writes(until);
                 end
             })
     }
@@ -199,7 +202,11 @@ impl NodeThreads {
             raft.check_majority_after(change, asked, at.now)?;
             raft.change_members(at, change)
         };
-        self.begin_change(outside, new_address(change), caller, append)
+        self.check_address(new_address(change))?;
+        self.run_section(outside, "change the members", |state, now| {
+            state.probe_disks(WaitCondition::begin_of(change, asked));
+            state.begin_change(now, caller, append)
+        })
     }
 
     /// Begins a change of the members, even if the cluster may stop because of it.
@@ -240,13 +247,15 @@ impl NodeThreads {
         caller: Responder<Decided>,
         append: impl FnOnce(&mut Raft, StepContext) -> Result<Position, ChangeRefused>,
     ) -> Result<(), ChangeRefused> {
-        if let Some((id, address)) = address {
-            let checked = self.transport.check_address(id, address);
-            checked.map_err(|why| ChangeRefused::Address { why })?;
-        }
+        self.check_address(address)?;
         self.run_section(outside, "change the members", |state, now| {
             state.begin_change(now, caller, append)
         })
+    }
+
+    fn check_address(&self, address: Option<(NodeId, &str)>) -> Result<(), ChangeRefused> {
+        let checked = address.map_or(Ok(()), |(id, it)| self.transport.check_address(id, it));
+        checked.map_err(|why| ChangeRefused::Address { why })
     }
 }
 

@@ -118,7 +118,7 @@ impl NodeState {
                 self.raft.compact(snapshot);
             }
             ApplyResult::Frozen(frozen) => self.taking = Taking::Frozen(frozen),
-            ApplyResult::Unreadable(error) => self.stop(Stopped::Storage(error)),
+            ApplyResult::Unreadable(error) => self.stop(Stopped::Storage(error.into_loss())),
             ApplyResult::Failed(error) => self.stop(Stopped::StateMachine(error)),
         }
         if wants_later_rules && self.stopped().is_none() {

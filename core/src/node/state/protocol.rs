@@ -34,6 +34,7 @@ impl NodeState {
         let all = [
             raft.process_check_due(),
             self.watches.due(),
+            self.measures.disk.due(),
             raft.heartbeat_due(),
             raft.retry_due(),
             self.pending.abandon_at(),
@@ -59,6 +60,8 @@ impl NodeState {
         if self.raft.retry_due().is_some_and(|due| due <= now) {
             self.raft.retry(at);
         }
+        self.unblock_followers(at);
+        self.measures.disk.check(&self.raft, now);
         self.pending.abandon(self.raft.commit(), now);
         self.pending
             .give_up_uncommitted_reads(self.raft.commit(), now);

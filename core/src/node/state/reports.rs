@@ -32,6 +32,7 @@ impl NodeState {
             transferring_to: raft.transferring_to(),
         });
         status.mismatches = raft.mismatches(now);
+        status.disk = self.measures.disk.status(raft, now);
         status.details = StatusDetails {
             followers: raft.followers(now),
             log_entries: raft.log().last().index - raft.log().before().index,
@@ -73,6 +74,7 @@ impl NodeState {
             waiting_callers: self.waiting_callers() as u64,
             ..self.measures.counts
         }
+        .with_disk(&self.measures.disk.status(raft, self.now))
     }
 
     /// How many callers wait for a reply, a read, a snapshot or, without a thread, for a change.

@@ -156,6 +156,7 @@ impl NodeState {
             let stopped = Err(why.clone());
             return self.pending.add_result(Completion::Seen(caller, stopped));
         }
+        self.probe_disks(condition);
         let by = now + self.raft.settings().patience();
         if condition.is_reached(&self.raft, now, by) {
             let seen = Ok(self.leadership());

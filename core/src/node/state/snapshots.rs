@@ -79,14 +79,19 @@ impl NodeState {
 
     /// Takes the chunks that are due, for the transfer thread.
     pub fn take_pieces(&mut self) -> Pieces {
-        let to_send = self.raft.take_pieces_to_send();
+        let mut to_send = self.raft.take_pieces_to_send();
+        to_send.retain(|chunk| !self.raft.is_damaged(chunk.last));
         self.measures.counts.messages_sent += to_send.len() as u64;
-        Pieces {
+        let pieces = Pieces {
             to_send,
             to_store: self.raft.take_pieces_to_store(),
             to_read: self.raft.take_entries_to_read(),
             sending: self.raft.snapshots_sent(),
-        }
+        };
+        let many = pieces.to_send.len() + pieces.to_store.len() + pieces.to_read.len();
+        let bytes = pieces.to_send.iter().map(|chunk| chunk.length).sum();
+        self.measures.disk.transfers_begin(self.now, many, bytes);
+        pieces
     }
 
     /// Records that a received chunk was written.
@@ -98,6 +103,7 @@ impl NodeState {
         written: Result<(), StorageError>,
     ) {
         self.now = now;
+        self.measures.disk.transfers_end(now, 1);
         match written {
             Ok(()) => self.raft.piece_stored(so_far, length),
             Err(error) => self.stop(Stopped::Storage(error)),

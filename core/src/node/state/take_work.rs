@@ -45,6 +45,7 @@ impl NodeState {
     }
 
     fn take_messages_into(&mut self, work: &mut Work) {
+        self.stop_without_data();
         self.collect_answers();
         if self.pending.has_results() {
             if !self.instant_calls && self.stopped.is_none() {
@@ -67,7 +68,9 @@ impl NodeState {
         let taking = self.takes_snapshot();
         let lost = self.measures.section_ends(&self.raft, self.now, taking);
         let events = self.events.take(&self.raft, &work.messages, None);
-        work.events = events.with_loss(lost);
+        work.events = events
+            .with_loss(lost)
+            .with_disk(self.measures.disk.take_news(&self.raft));
         work.members = self.take_members();
         work.removal = self.take_removal();
         if self.raft.may_have_mismatches() {

@@ -80,17 +80,26 @@ struct MembersDigest {
     /// Only while a change of the members waits: whether this leader lacks the first commit of its
     /// term, and the latest heartbeat that each follower has answered.
     change: Option<(bool, BTreeMap<NodeId, HeartbeatRound>)>,
+    /// For each removal that waits: the voters that have written the entries up to its request.
+    confirmed: Vec<Vec<NodeId>>,
 }
 
 impl MembersDigest {
     #[cold]
     fn of(state: &NodeState) -> Box<MembersDigest> {
         let raft = &state.raft;
+        let confirmed = |asked: &Time| {
+            let voters = raft.members().voters();
+            voters
+                .filter(|&id| raft.has_confirmed_until(id, *asked))
+                .collect()
+        };
         Box::new(MembersDigest {
             since: raft.members_since(),
             learners: raft.learners_led(),
             change: (state.awaited_changes > 0)
                 .then(|| (raft.lacks_first_commit(), raft.answered_beats())),
+            confirmed: state.awaited_removals.iter().map(confirmed).collect(),
         })
     }
 }

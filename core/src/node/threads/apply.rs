@@ -38,10 +38,7 @@ impl NodeThreads {
         job: Job,
     ) -> ApplyResult {
         match (job, &self.snapshots) {
-            (Job::RestoreStored(last), Some(store)) => match store.open(last) {
-                Ok(mut data) => applier.restore_stored(last, &mut data),
-                Err(error) => ApplyResult::Unreadable(error),
-            },
+            (Job::RestoreStored(last), Some(store)) => applier.restore_from_store(&**store, last),
             (job, _) => applier.run(outside, job),
         }
     }

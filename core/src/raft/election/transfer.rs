@@ -22,7 +22,8 @@ pub enum TransferRefused {
     /// The target has not replied for the longest election timeout.
     #[error("{0} does not reply: start it, check the network, or force the transfer")]
     Silent(NodeId),
-    /// The target lacks so many entries that it cannot receive them within an election timeout.
+    /// The target lacks so many entries that it cannot receive them within an election timeout,
+    /// or has not written one that is older than that.
     #[error("{to} lacks {entries} entries: wait until it has caught up, or force the transfer")]
     Behind {
         /// The target.
@@ -110,7 +111,7 @@ impl Raft {
         // A new leader does not know yet which entries the others have.
         let is_known = !matches!(target.sending, ProgressState::Probing { .. });
         let entries = self.log.last().index - target.matched;
-        if is_known && entries > MAX_TARGET_LAG {
+        if (is_known && entries > MAX_TARGET_LAG) || !self.keeps_up(to, now) {
             return Err(TransferRefused::Behind { to, entries });
         }
         Ok(())
