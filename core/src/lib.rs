@@ -55,6 +55,7 @@ pub use node::{
 };
 #[doc(inline)]
 pub use node::{Bookmark, BoxError, ResumeError, StateMachineError};
+pub use node::{DiskCondition, DiskStatus};
 #[doc(inline)]
 pub use raft::{
     Change, FollowerProgress, NodeId, Position, RoleKind, SessionReply, SessionRequest,

@@ -16,6 +16,8 @@ mod identity;
 mod log_reader;
 #[path = "disk_storage/snapshot_files.rs"]
 mod snapshot_files;
+#[path = "disk_storage/running.rs"]
+mod running;
 #[path = "common/watchdog.rs"]
 mod watchdog;
 

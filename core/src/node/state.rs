@@ -8,6 +8,7 @@
 mod apply;
 mod apply_pause;
 mod disk;
+mod lost_data;
 mod pending;
 mod protocol;
 mod reports;
@@ -30,7 +31,7 @@ use super::observe::measures::Measures;
 use super::{Applier, Completion, FrozenSnapshot, Leadership, StateMachine, Stopped};
 use crate::lock::opaque_debug;
 use crate::raft::{Ballot, Mismatch, NodeId, Position, ProcessCheck, Raft, StepContext};
-use crate::{Storage, Time};
+use crate::{Storage, StorageError, Time};
 
 /// Everything that a node's threads share behind the one lock.
 pub struct NodeState {
@@ -68,6 +69,8 @@ pub struct NodeState {
     reported: Reported,
     /// The number of callers that wait until a change of the members may begin.
     pub(super) awaited_changes: u32,
+    /// For those of them that take the vote of a node: the times of their requests.
+    awaited_removals: Vec<Time>,
     /// The events of the current section, if they are logged.
     events: EventLog,
     /// The ballot of an election that a receiving thread has started, until the election thread
@@ -75,6 +78,12 @@ pub struct NodeState {
     next_ballot: Option<Ballot>,
     /// The question about the leader's process that is due.
     process_check: Option<ProcessCheck>,
+    /// Why the node stops as soon as it has transferred its leadership.
+    lost_data: Option<StorageError>,
+    /// How often damaged data was found lately, and when last.
+    replacements: (u32, Time),
+    /// When this node last tried to transfer its leadership because a read hangs.
+    hung_read_seen: Time,
     /// The time at which the current section took the lock.
     now: Time,
     random: fastrand::Rng,
@@ -145,9 +154,13 @@ impl NodeState {
                 ..Reported::default()
             },
             awaited_changes: 0,
+            awaited_removals: Vec::new(),
             events: EventLog::new(&raft),
             next_ballot: None,
             process_check: None,
+            lost_data: None,
+            replacements: (0, Time::ZERO),
+            hung_read_seen: Time::ZERO,
             now: Time::ZERO,
             random: fastrand::Rng::with_seed(seed),
             raft,

@@ -4,6 +4,7 @@ mod campaign;
 mod cluster;
 mod confirming;
 mod deep;
+mod degraded;
 mod durability;
 mod futures;
 mod installing;
@@ -44,6 +45,7 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         pausing::MODELS,
         installing::MODELS,
         storing_snapshots::MODELS,
+        degraded::MODELS,
         storage::MODELS,
         reading::MODELS,
         confirming::MODELS,

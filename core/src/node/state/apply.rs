@@ -147,7 +147,7 @@ impl NodeState {
                 self.raft.compact(snapshot);
             }
             ApplyResult::Frozen(frozen) => self.taking = Taking::Frozen(frozen),
-            ApplyResult::Unreadable(error) => self.stop(Stopped::Storage(error)),
+            ApplyResult::Unreadable(error) => self.stop(Stopped::Storage(error.into_loss())),
             ApplyResult::Failed(error) => self.stop(match error.failed_step() {
                 Some(step) => Stopped::StateMachineFailed(step),
                 None => Stopped::StateMachine(error),

@@ -16,7 +16,7 @@ use crate::raft::{
     Entries, Entry, Members, Position, RegistryAt, Sessions, Snapshot, SnapshotHead, StateVersion,
     Term,
 };
-use crate::{Outside, StorageError, Time};
+use crate::{Outside, SnapshotStore, StorageError, Time};
 
 /// The replicated state. **The thread that takes it applies until it returns it**, so commands are
 /// applied in order. A node has a boxed state machine. A model that explores states uses one that
@@ -216,7 +216,16 @@ impl<M: StateMachine> Applier<M> {
         })))
     }
 
-    /// Replaces the state with that of a stored snapshot.
+    /// Replaces the state with the snapshot in `store` that ends at `last`.
+    pub fn restore_from_store(&mut self, store: &dyn SnapshotStore, last: Position) -> ApplyResult {
+        match store.open(last) {
+            Ok(mut data) => self.restore_stored(last, &mut data),
+            Err(error) => ApplyResult::Unreadable(error),
+        }
+    }
+
+    /// Replaces the state with that of a stored snapshot. If a read fails, the result is the error
+    /// of the storage, whatever the state machine has made of it.
     pub fn restore_stored(&mut self, last: Position, data: &mut dyn Read) -> ApplyResult {
         let mut data = WatchedFile::new(data);
         let sessions = read_sessions(&mut data).and_then(|sessions| {
@@ -224,8 +233,7 @@ impl<M: StateMachine> Applier<M> {
             Ok(sessions)
         });
         if let Some(why) = data.error {
-            let message = format!("the snapshot cannot be read, check the disk: {why}");
-            return ApplyResult::Unreadable(StorageError::new(message).caused_by(why));
+            return ApplyResult::Unreadable(StorageError::of_read(&why));
         }
         let restored = sessions.and_then(|sessions| self.end_restore(last, sessions));
         restored.unwrap_or_else(ApplyResult::Failed)

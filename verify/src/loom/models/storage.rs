@@ -107,4 +107,12 @@ pub const MODELS: &[Model] = &[
         body: beside::replaced,
         ..GATED
     },
+    Model {
+        name: "storage-presence",
+        property: "a segment that the storage itself replaces is not taken for a deleted one",
+        threads: 2,
+        goals: &["the files are there"],
+        body: races::presence,
+        ..GATED
+    },
 ];

@@ -12,6 +12,7 @@ const SEEDS: &[(&str, u64)] = &[
     ("swarm::replacements", swarm::SEEDS),
     ("swarm::states_on_disk", 20),
     ("swarm::two_clusters", 20),
+    ("swarm::a_faulty_minority", 20),
     ("liveness::", 2),
     ("holes::the_leaders_disk_stalls", 3),
     ("holes::snapshots_in_many_pieces", 3),
