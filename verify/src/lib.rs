@@ -1,8 +1,11 @@
-//! The checks behind `cargo verify`.
+//! The checks behind `cargo verify`, and the simulator.
+//!
+//! To test a state machine of your own, begin at [`simulator::ServiceTest`]. With
+//! `default-features = false`, this package has only the simulator and the specification.
 //!
 //! `cargo verify` builds this package with `--cfg biglock_loom`, in a separate target folder.
 //! Without that cfg there is no model checker. The explorer, the simulator, the specification, the
-//! known bugs and the report are always there, and ordinary tests cover them.
+//! known bugs and the report need no cfg, and ordinary tests cover them.
 //!
 //! | folder | content |
 //! |---|---|
@@ -22,29 +25,41 @@
 //! No two folders import each other: `core/tests/architecture` checks it.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(
+    not(feature = "checks"),
+    allow(dead_code, reason = "the simulator has parts that only the checks use")
+)]
 
+#[cfg(feature = "checks")]
 pub mod audit;
+#[cfg(feature = "checks")]
 pub mod bugs;
+#[cfg(feature = "checks")]
 pub mod cli;
+#[cfg(feature = "checks")]
 mod compat;
-#[cfg(biglock_loom)]
+#[cfg(all(feature = "checks", biglock_loom))]
 pub mod course;
 /// The lesson that needs no model checker: its examples are tests of the documentation.
-#[cfg(not(biglock_loom))]
+#[cfg(all(feature = "checks", not(biglock_loom)))]
 pub mod course {
     pub mod data_race;
 }
+#[cfg(feature = "checks")]
 pub mod explore;
+#[cfg(feature = "checks")]
 pub mod history;
-#[cfg(biglock_loom)]
+#[cfg(all(feature = "checks", biglock_loom))]
 pub mod loom;
 pub mod simulator;
 mod snapshot_files;
 pub mod spec;
-#[cfg(biglock_loom)]
+#[cfg(all(feature = "checks", biglock_loom))]
 pub mod user_checks;
 
+#[cfg(feature = "checks")]
 pub use biglock_verify_report::{html_report, report, workers};
 
+#[cfg(feature = "checks")]
 #[doc(hidden)]
 pub use compat::*;

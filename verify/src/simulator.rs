@@ -8,7 +8,7 @@
 //! After every event, the [specification](crate::spec) judges the step of the node and its
 //! messages. The simulator checks the rest: the invariants of the node hold, every node applies the
 //! entries in order and with the same results, and no thread sleeps that has something to do. A
-//! broken property is a panic.
+//! broken property is a panic. [`ServiceTest`] runs any other state machine in the same way.
 //!
 //! ```
 //! use std::time::Duration;
@@ -31,6 +31,7 @@ mod disk;
 mod event;
 mod features;
 mod goals;
+#[cfg(feature = "checks")]
 pub mod lab;
 mod laws;
 pub mod linearizable;
@@ -41,7 +42,9 @@ mod probes;
 mod recording;
 mod replicated;
 mod requests;
+mod service;
 mod snapshot_threads;
+mod workload;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -58,7 +61,10 @@ use fastrand::Rng;
 pub use client::{ClientId, Commands, Plan};
 pub use disk::{Disk, DiskFaults};
 pub use network::{LinkFaults, Network, Traffic};
+pub use service::{Failure, ServiceTest, Summary};
+pub use workload::ServiceClient;
 
+#[cfg(feature = "checks")]
 #[doc(hidden)]
 pub use crate::compat::simulator_names::*;
 

@@ -1,6 +1,6 @@
-//! Clients of the key-value store as state machines. Each finds the leader, sends its command,
-//! waits, and retries at another node. Sessions make each command run once (dissertation, chapter
-//! 6).
+//! Clients of the key-value store, or of another service, as state machines. Each finds the leader,
+//! sends its command, waits, and retries at another node. Sessions make each command run once
+//! (dissertation, chapter 6).
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,6 +14,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 
 use super::machine::Machine;
+use super::workload::{ServiceCall, ServiceHistory, Workload};
 use super::{Context, Event, Outcome, Ticket, between};
 use crate::simulator::linearizable::{History, OperationId};
 
@@ -92,6 +93,8 @@ pub(super) enum Answer {
 
 struct Client {
     plan: Plan,
+    /// Its commands, if it is no client of the key-value store.
+    workload: Option<Workload>,
     servers: Vec<NodeId>,
     /// The node that it asks.
     server: usize,
@@ -113,9 +116,16 @@ struct Client {
 #[derive(Clone, Debug)]
 enum Doing {
     /// Opens the session for this command.
-    Open(Command),
-    Call(OperationId, Command),
+    Open(Task),
+    Call(OperationId, Task),
     Read(OperationId, String),
+}
+
+/// A command for the key-value store, or for another service.
+#[derive(Clone, Debug)]
+enum Task {
+    Store(Command),
+    Service(Bytes),
 }
 
 /// All clients and their recorded operations.
@@ -123,6 +133,8 @@ enum Doing {
 pub(super) struct Clients {
     all: Vec<Client>,
     history: History,
+    /// The operations of the clients with a [`Workload`].
+    pub(super) service_history: ServiceHistory,
     /// How many times a client learned that its session had expired.
     expired: u64,
     /// The client that waits for the result of a node.
@@ -144,6 +156,7 @@ impl Clients {
             server: context.random.usize(..servers.len()),
             servers,
             plan,
+            workload: None,
             session: None,
             sequence: 1,
             taken: 0,
@@ -155,6 +168,11 @@ impl Clients {
         });
         self.think(context, id);
         id
+    }
+
+    /// Replaces the commands in the plan of a client.
+    pub(super) fn set_workload(&mut self, id: ClientId, workload: Workload) {
+        self.all[id.0].workload = Some(workload);
     }
 
     pub(super) fn len(&self) -> usize {
@@ -214,6 +232,11 @@ impl Clients {
         if client.stopped {
             return;
         }
+        if let Some(command) = client.workload.as_mut().map(Workload::next_command) {
+            client.question += 1;
+            self.call(context, id, Task::Service(command));
+            return self.ask(context, id);
+        }
         let number = client.taken;
         let Some(command) = (client.plan.commands)(&mut context.random, number) else {
             client.stopped = true;
@@ -227,23 +250,28 @@ impl Clients {
                 let operation = self.history.invoke(context.now, id.0 as u64, command);
                 self.all[id.0].doing = Some(Doing::Read(operation, key));
             }
-            _ => self.call(context, id, command),
+            _ => self.call(context, id, Task::Store(command)),
         }
         self.all[id.0].question += 1;
         self.ask(context, id);
     }
 
     /// Starts a command. Opens a session first if there is none.
-    fn call(&mut self, context: &Context, id: ClientId, command: Command) {
+    fn call(&mut self, context: &Context, id: ClientId, task: Task) {
         let client = &mut self.all[id.0];
-        client.doing = Some(if client.session.is_some() {
-            let operation = self
-                .history
-                .invoke(context.now, id.0 as u64, command.clone());
-            Doing::Call(operation, command)
-        } else {
-            Doing::Open(command)
-        });
+        let Some(session) = client.session else {
+            client.doing = Some(Doing::Open(task));
+            return;
+        };
+        let operation = match task.clone() {
+            Task::Store(command) => self.history.invoke(context.now, id.0 as u64, command),
+            Task::Service(command) => {
+                let id_in_log = (session, client.sequence);
+                let call = ServiceCall { id_in_log, command };
+                self.service_history.invoke(context.now, id.0 as u64, call)
+            }
+        };
+        client.doing = Some(Doing::Call(operation, task));
     }
 
     /// Sends the current request, possibly again.
@@ -256,11 +284,14 @@ impl Clients {
             Doing::Open(_) => Ask::Session(SessionRequest::Open {
                 patience: client.plan.session,
             }),
-            Doing::Call(_, command) => Ask::Session(SessionRequest::Call {
+            Doing::Call(_, task) => Ask::Session(SessionRequest::Call {
                 session: client.session.unwrap_or_default(),
                 sequence: client.sequence,
                 seen: client.sequence,
-                command: command.clone().into(),
+                command: match task.clone() {
+                    Task::Store(command) => command.into(),
+                    Task::Service(command) => command,
+                },
             }),
             Doing::Read(_, key) => Ask::Read(key.clone()),
         };
@@ -406,12 +437,25 @@ impl Clients {
                 self.call(context, id, command);
                 return self.ask(context, id);
             }
+            (
+                Doing::Call(operation, Task::Service(command)),
+                Answer::Session(SessionReply::Done(reply)),
+            ) => {
+                client.sequence += 1;
+                for &byte in command.iter().chain(&reply) {
+                    context.mix(byte.into());
+                }
+                if let Some(workload) = &mut client.workload {
+                    workload.completed(command, reply.clone());
+                }
+                self.service_history.complete(now, operation, reply);
+            }
             (Doing::Call(operation, _), Answer::Session(SessionReply::Done(reply))) => {
                 let reply = Reply::decode(&reply).expect("the store replies");
                 client.sequence += 1;
                 self.history.complete(now, operation, reply);
             }
-            (Doing::Call(operation, _), Answer::Session(SessionReply::Expired)) => {
+            (Doing::Call(operation, Task::Store(_)), Answer::Session(SessionReply::Expired)) => {
                 client.session = None;
                 self.expired += 1;
                 self.history.unknown(operation);

@@ -42,6 +42,11 @@ pub(super) struct Laws {
     pub(super) is_calm: bool,
     /// Whether copies of the nodes are [probed](super::probes).
     pub(super) probes: bool,
+    /// Whether the nodes run another state machine than the key-value store. Then equal states may
+    /// have different snapshots.
+    pub(super) has_service: bool,
+    /// For each restored snapshot, the last applied index before and after.
+    pub(super) restores: Vec<(u64, u64)>,
 }
 
 /// The progress of a node since it started.
@@ -87,8 +92,10 @@ impl Laws {
                 data: apart.unwrap_or_else(|| snapshot.data.clone()),
                 ..snapshot.clone()
             };
-            let checked = self.committed.check(raft.id(), &whole, KvStore::new());
-            checked.unwrap_or_else(|refused| panic!("{refused}"));
+            if !self.has_service {
+                let checked = self.committed.check(raft.id(), &whole, KvStore::new());
+                checked.unwrap_or_else(|refused| panic!("{refused}"));
+            }
             law!(
                 raft.snapshot_bytes() == whole.data.len() as u64,
                 "{} has a wrong length for its snapshot",
@@ -113,7 +120,7 @@ impl Laws {
 
     /// Checks a job of the apply thread: it must follow in index order, without a gap, and have
     /// only committed entries.
-    pub(super) fn applies(&self, id: NodeId, seen: &mut Seen, job: &Job) {
+    pub(super) fn applies(&mut self, id: NodeId, seen: &mut Seen, job: &Job) {
         match job {
             Job::Restore(snapshot) => {
                 law!(
@@ -122,6 +129,7 @@ impl Laws {
                     seen.applied,
                     snapshot.last
                 );
+                self.restores.push((seen.applied, snapshot.last.index));
                 seen.applied = snapshot.last.index;
             }
             Job::Apply { first, entries } => {
@@ -150,6 +158,7 @@ impl Laws {
                     "{id} goes back from {} to the stored snapshot of {last:?}",
                     seen.applied
                 );
+                self.restores.push((seen.applied, last.index));
                 seen.applied = last.index;
             }
             Job::Freeze(head) => law!(

@@ -44,6 +44,9 @@
 //! same verdict. Reaching the bound is a failure, because it is unknown whether the history is
 //! linearizable.
 //!
+//! For the [model of another service](super::ServiceTest::model), the same search runs on the whole
+//! history, without these reductions. It tries the order of the log first.
+//!
 //! # Why not a library
 //! As of 2026: `todc-utils` 0.1.1 (last release 2023) has the same search, but no bound, does not
 //! name the wrong operation, requires a reply for each invocation, and finds the end of an
@@ -52,6 +55,7 @@
 //! its own scenarios under loom and does not check a recorded history. `porcupine` is written in
 //! Go.
 
+pub(super) mod model;
 mod picture;
 mod search;
 #[cfg(test)]
@@ -75,25 +79,28 @@ pub const STATES: u64 = 1_000_000;
 pub struct OperationId(usize);
 
 /// The operations of the clients of a key-value store, with their results.
+pub type History = HistoryOf<Command, Reply>;
+
+/// The operations of clients with commands `C` and replies `R`.
 ///
 /// The order of the calls defines the order of events: an operation that completes before another
 /// one is invoked was over before that one began. So record an invocation before the request is
 /// sent, and a reply after it has arrived. Share the history between threads with a mutex. The
 /// times are only for the picture.
-#[derive(Clone, Debug, Default)]
-pub struct History {
-    records: Vec<Record>,
+#[derive(Clone, Debug)]
+pub struct HistoryOf<C, R> {
+    records: Vec<Record<C, R>>,
     /// The number of calls so far, which is the next moment.
     calls: usize,
 }
 
 /// One operation as its client saw it.
 #[derive(Clone, Debug)]
-struct Record {
+struct Record<C = Command, R = Reply> {
     client: u64,
-    command: Command,
+    command: C,
     invoked: Moment,
-    outcome: Outcome,
+    outcome: Outcome<R>,
 }
 
 /// A moment: the place in the history, and the time to print.
@@ -104,22 +111,29 @@ struct Moment {
 }
 
 #[derive(Clone, Debug)]
-enum Outcome {
+enum Outcome<R> {
     Running,
     Unknown,
     Lost,
-    Completed(Moment, Reply),
+    Completed(Moment, R),
 }
 
-impl History {
+impl<C, R> Default for HistoryOf<C, R> {
+    fn default() -> Self {
+        let records = Vec::new();
+        HistoryOf { records, calls: 0 }
+    }
+}
+
+impl<C: fmt::Debug, R: fmt::Debug> HistoryOf<C, R> {
     /// An empty history.
-    pub fn new() -> History {
-        History::default()
+    pub fn new() -> Self {
+        Self::default()
     }
 
     /// Records that a client is about to send a command. Until it completes, its outcome is
     /// unknown.
-    pub fn invoke(&mut self, at: Time, client: u64, command: Command) -> OperationId {
+    pub fn invoke(&mut self, at: Time, client: u64, command: C) -> OperationId {
         let invoked = self.moment(at);
         self.records.push(Record {
             client,
@@ -134,7 +148,7 @@ impl History {
     ///
     /// # Panics
     /// If the operation has already ended.
-    pub fn complete(&mut self, at: Time, id: OperationId, reply: Reply) {
+    pub fn complete(&mut self, at: Time, id: OperationId, reply: R) {
         let returned = self.moment(at);
         self.end(id, Outcome::Completed(returned, reply));
     }
@@ -173,7 +187,7 @@ impl History {
         Moment { order, time }
     }
 
-    fn end(&mut self, id: OperationId, outcome: Outcome) {
+    fn end(&mut self, id: OperationId, outcome: Outcome<R>) {
         let record = &mut self.records[id.0];
         assert!(
             matches!(record.outcome, Outcome::Running),
@@ -304,7 +318,7 @@ fn shrink<'a>(records: &[&'a Record], states: u64) -> (Vec<&'a Record>, &'a Reco
     (shown.collect(), culprit)
 }
 
-impl Record {
+impl<C, R> Record<C, R> {
     /// The place in the history where it returned. Unfinished operations come last.
     fn returned(&self) -> usize {
         match self.outcome {
@@ -312,7 +326,9 @@ impl Record {
             _ => usize::MAX,
         }
     }
+}
 
+impl Record {
     /// Whether its reply shows that it changed nothing.
     fn is_read(&self) -> bool {
         match &self.outcome {

@@ -11,6 +11,7 @@ mod turns;
 use std::collections::VecDeque;
 use std::io::Read;
 use std::ops::Range;
+use std::rc::Rc;
 use std::time::Duration;
 
 use biglock::kv::KvStore;
@@ -48,6 +49,8 @@ pub(super) struct Machine {
     pub(super) life: Option<Life>,
     /// How long the state machine takes for a job. `None` means no time.
     pub(super) apply_time: Option<Range<Duration>>,
+    /// Creates the state machine at each start, if that is not the key-value store.
+    pub(super) service: Option<Rc<dyn Fn() -> Box<dyn StateMachine>>>,
 }
 
 /// A running node.
@@ -128,6 +131,7 @@ impl Machine {
             boot: 0,
             life: None,
             apply_time: None,
+            service: None,
         }
     }
 
@@ -149,6 +153,7 @@ impl Machine {
             store: store.clone(),
             instant: self.apply_time.is_none(),
         });
+        let machine = self.service.as_ref().map_or(machine as _, |new| new());
         let disk = Box::new(self.disk.clone());
         let seed = context.random.u64(..);
         let mut shared = NodeState::new(raft, disk, machine, seed);

@@ -13,25 +13,36 @@ const BEFORE: usize = 8;
 /// The maximum length of a value, in characters, that is printed in full.
 const LONGEST: usize = 24;
 
-/// One row for the unexplained operation, for each one that overlaps with it, for the last ones
-/// before it, and for the last one that wrote the value that it read.
+/// The picture for a key. It also has the last operation that wrote the unexplained value.
 pub(super) fn draw(records: &[&Record], culprit: &Record) -> String {
+    let wrote = records.iter().rev().find(|record| {
+        record.invoked.order < culprit.returned()
+            && seen(culprit).is_some_and(|value| writes(record, value))
+    });
+    draw_rows(records, culprit, wrote.copied(), told)
+}
+
+/// One row for the unexplained operation, for each one that overlaps with it, for the last ones
+/// before it, and for `related`. `told` gives the text of a row.
+pub(super) fn draw_rows<C, R>(
+    records: &[&Record<C, R>],
+    culprit: &Record<C, R>,
+    related: Option<&Record<C, R>>,
+    told: impl Fn(&Record<C, R>) -> String,
+) -> String {
     let (from, to) = (culprit.invoked.order, culprit.returned());
-    let mut before: Vec<&Record> = records.to_vec();
+    let mut before = records.to_vec();
     before.retain(|record| record.returned() < from);
     before.sort_by_key(|record| record.returned());
     let open = records.iter().rev();
     let open = open.filter(|r| r.returned() == usize::MAX && r.invoked.order < to);
-    let overlapping = |record: &&&Record| {
+    let overlapping = |record: &&&Record<C, R>| {
         (from..usize::MAX).contains(&record.returned()) && record.invoked.order <= to
     };
-    let wrote = records.iter().rev().filter(|record| {
-        record.invoked.order < to && seen(culprit).is_some_and(|value| writes(record, value))
-    });
-    let mut rows: Vec<&Record> = before.iter().rev().take(BEFORE).copied().collect();
+    let mut rows: Vec<&Record<C, R>> = before.iter().rev().take(BEFORE).copied().collect();
     rows.extend(open.take(BEFORE));
     rows.extend(records.iter().filter(overlapping));
-    rows.extend(wrote.take(1));
+    rows.extend(related);
     rows.sort_by_key(|record| record.invoked.order);
     rows.dedup_by_key(|record| record.invoked.order);
 

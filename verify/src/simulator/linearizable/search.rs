@@ -42,15 +42,15 @@ enum Value {
 /// A partial order: the ordered operations and the resulting value. Two orders with the same state
 /// can continue in the same ways.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct State {
+pub(super) struct State<V> {
     /// All completed operations before this one, in the order of invocation, are ordered. This one
     /// is not.
-    first: usize,
+    pub(super) first: usize,
     /// Further ordered operations that completed, sorted.
-    ahead: Vec<usize>,
+    pub(super) ahead: Vec<usize>,
     /// Ordered operations with an unknown outcome, sorted.
     used: Vec<usize>,
-    value: Value,
+    pub(super) value: V,
 }
 
 pub(super) struct Search<'a> {
@@ -200,7 +200,7 @@ impl<'a> Search<'a> {
 
     /// Whether a replaced value must still be read in this state, while no remaining operation can
     /// restore it.
-    fn misses(&self, gone: &Value, state: &State) -> bool {
+    fn misses(&self, gone: &Value, state: &State<Value>) -> bool {
         let Value::Seen(gone) = gone else {
             return false;
         };
@@ -218,52 +218,17 @@ impl<'a> Search<'a> {
 
     /// Searches depth first, through at most `bound` states.
     pub(super) fn run(&self, bound: u64) -> Verdict {
-        let mut visited = BTreeSet::new();
-        let mut furthest = 0;
-        let mut stack = vec![State {
-            first: 0,
-            ahead: Vec::new(),
-            used: Vec::new(),
-            value: Value::Seen(None),
-        }];
-        while let Some(mut state) = stack.pop() {
-            let enabled = self.order_harmless(&mut state);
-            if state.first == self.completed.len() {
-                let states = visited.len() as u64;
-                return Verdict::Linearizable { states };
-            }
-            if visited.contains(&state) {
-                continue;
-            }
-            furthest = furthest.max(state.first);
-            if visited.len() as u64 == bound {
-                let furthest = self.completed[furthest].invoked;
-                return Verdict::Exhausted { furthest };
-            }
-            let mut next = self.next(&state, &enabled);
-            next.sort_by_key(|&(rank, _)| rank);
-            stack.extend(next.into_iter().rev().map(|(_, next)| next));
-            visited.insert(state);
-        }
-        Verdict::NoOrder
+        let invoked: Vec<usize> = self.completed.iter().map(|it| it.invoked).collect();
+        let enabled = |state: &mut State<Value>| self.order_harmless(state);
+        let next = |state: &State<Value>, enabled: &[usize]| self.next(state, enabled);
+        depth_first(&invoked, Value::Seen(None), bound, enabled, next)
     }
 
     /// Orders every read that matches and, where the value does not matter, every put of an unread
-    /// value. Returns the completed operations that may come next: those that were invoked before
-    /// the first of them had to return.
-    fn order_harmless(&self, state: &mut State) -> Vec<usize> {
+    /// value. Returns the completed operations that may come next.
+    fn order_harmless(&self, state: &mut State<Value>) -> Vec<usize> {
         loop {
-            let mut enabled = Vec::new();
-            let mut deadline = usize::MAX;
-            for (at, operation) in self.completed.iter().enumerate().skip(state.first) {
-                if operation.invoked > deadline {
-                    break;
-                }
-                if state.ahead.binary_search(&at).is_err() {
-                    deadline = deadline.min(operation.returned);
-                    enabled.push(at);
-                }
-            }
+            let enabled = state.enabled(&self.completed, |it| (it.invoked, it.returned));
             let harmless = |&&at: &&usize| match self.completed[at].sees {
                 Sees::Read(_) => self.completed(at, &state.value).is_some(),
                 _ => state.value == Value::Unseen && self.completed[at].invisible,
@@ -278,7 +243,7 @@ impl<'a> Search<'a> {
     /// Orders the possible puts of unread values directly before this blind write. At any other
     /// place, the value that they write and the one that they replace would be replaced before the
     /// next read, too.
-    fn hide(&self, before: &Command, enabled: &[usize], state: &mut State) {
+    fn hide(&self, before: &Command, enabled: &[usize], state: &mut State<Value>) {
         if matches!(before, Command::Put { .. } | Command::Delete { .. }) {
             for &at in enabled.iter().filter(|&&at| self.completed[at].invisible) {
                 if !state.has(at) {
@@ -289,7 +254,11 @@ impl<'a> Search<'a> {
     }
 
     /// The successors of a state with their rank. The smallest rank is tried first.
-    fn next(&self, state: &State, enabled: &[usize]) -> Vec<(impl Ord + Copy, State)> {
+    fn next(
+        &self,
+        state: &State<Value>,
+        enabled: &[usize],
+    ) -> Vec<(impl Ord + Copy + use<>, State<Value>)> {
         let returned = |&at: &usize| self.completed[at].returned;
         let deadline = enabled.iter().map(returned).min().unwrap_or(usize::MAX);
         let found = &state.value;
@@ -410,14 +379,76 @@ impl<'a> Search<'a> {
     }
 }
 
-impl State {
+/// Searches an order of the completed operations, which were `invoked` at these moments, through at
+/// most `bound` states. `enabled` returns the operations that may come next, and may first order
+/// some. `next` returns the successors of a state; the one with the smallest rank is tried first.
+pub(super) fn depth_first<V: Ord, Rank: Ord + Copy>(
+    invoked: &[usize],
+    initial: V,
+    bound: u64,
+    enabled: impl Fn(&mut State<V>) -> Vec<usize>,
+    mut next: impl FnMut(&State<V>, &[usize]) -> Vec<(Rank, State<V>)>,
+) -> Verdict {
+    let mut visited = BTreeSet::new();
+    let mut furthest = 0;
+    let mut stack = vec![State {
+        first: 0,
+        ahead: Vec::new(),
+        used: Vec::new(),
+        value: initial,
+    }];
+    while let Some(mut state) = stack.pop() {
+        let enabled = enabled(&mut state);
+        if state.first == invoked.len() {
+            let states = visited.len() as u64;
+            return Verdict::Linearizable { states };
+        }
+        if visited.contains(&state) {
+            continue;
+        }
+        furthest = furthest.max(state.first);
+        if visited.len() as u64 == bound {
+            let furthest = invoked[furthest];
+            return Verdict::Exhausted { furthest };
+        }
+        let mut next = next(&state, &enabled);
+        next.sort_by_key(|&(rank, _)| rank);
+        stack.extend(next.into_iter().rev().map(|(_, next)| next));
+        visited.insert(state);
+    }
+    Verdict::NoOrder
+}
+
+impl<V> State<V> {
+    /// The completed operations that may come next: those that were invoked before the first of
+    /// them had to return. `period` returns these two moments.
+    pub(super) fn enabled<O>(
+        &self,
+        completed: &[O],
+        period: impl Fn(&O) -> (usize, usize),
+    ) -> Vec<usize> {
+        let mut enabled = Vec::new();
+        let mut deadline = usize::MAX;
+        for (at, operation) in completed.iter().enumerate().skip(self.first) {
+            let (invoked, returned) = period(operation);
+            if invoked > deadline {
+                break;
+            }
+            if self.ahead.binary_search(&at).is_err() {
+                deadline = deadline.min(returned);
+                enabled.push(at);
+            }
+        }
+        enabled
+    }
+
     /// Whether a completed operation is ordered.
     fn has(&self, at: usize) -> bool {
         at < self.first || self.ahead.binary_search(&at).is_ok()
     }
 
     /// Orders a completed operation.
-    fn order(&mut self, at: usize) {
+    pub(super) fn order(&mut self, at: usize) {
         if let Err(place) = self.ahead.binary_search(&at) {
             self.ahead.insert(place, at);
         }

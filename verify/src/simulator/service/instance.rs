@@ -1,0 +1,220 @@
+//! An instance of a user's state machine outside the cluster, and the comparison of two states.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+
+use biglock::node::{Applier, ApplyResult, FrozenSnapshot, Job, Reply};
+use biglock::{Entry, Outside, Position, Snapshot, SnapshotHead, StateMachine, Time};
+use bytes::Bytes;
+
+type Invariant<M> = Box<dyn Fn(&M)>;
+type Comparison<M> = Box<dyn Fn(&M, &M) -> bool>;
+type Description = Box<dyn Fn(&[u8], &[u8]) -> String>;
+
+/// The code of the user.
+pub(super) struct Service<M> {
+    pub(super) new: Rc<dyn Fn() -> M>,
+    pub(super) invariants: Vec<Invariant<M>>,
+    pub(super) same_state: Option<Comparison<M>>,
+    /// The text for a command with its reply.
+    pub(super) describe: Description,
+}
+
+/// How the bytes of two snapshots are compared.
+#[derive(Clone, Copy)]
+pub(super) enum Order {
+    Matters,
+    /// For instances with different pasts. A hash map with a fixed hasher has an order that is
+    /// stable, but depends on its past.
+    IsIgnored,
+}
+
+/// How often each of two snapshots must reproduce itself. Two random encodings of one state pass
+/// with a probability below 4 to the power of minus this number.
+const ROUND_TRIPS: usize = 16;
+
+/// The maximum number of bytes of a command or reply that a failure shows.
+const SHOWN: usize = 48;
+
+impl<M: StateMachine> Service<M> {
+    pub(super) fn new(new: Rc<dyn Fn() -> M>) -> Service<M> {
+        let escaped = |bytes: &[u8]| match bytes.split_at(bytes.len().min(SHOWN)) {
+            (all, []) => format!("\"{}\"", all.escape_ascii()),
+            (start, _) => format!("\"{}..\" ({} bytes)", start.escape_ascii(), bytes.len()),
+        };
+        Service {
+            new,
+            invariants: Vec::new(),
+            same_state: None,
+            describe: Box::new(move |command, reply| {
+                format!("{} -> {}", escaped(command), escaped(reply))
+            }),
+        }
+    }
+
+    /// An instance with the empty state.
+    pub(super) fn instance(&self) -> Instance<M> {
+        Instance {
+            applier: Applier::new((self.new)()),
+            outside: Outside::claim("audit"),
+            applied: 0,
+            snapshot: None,
+        }
+    }
+
+    pub(super) fn check_invariants(&self, instance: &Instance<M>) -> Result<(), String> {
+        let machine = instance.applier.machine();
+        caught(|| self.invariants.iter().for_each(|check| check(machine))).map_err(|why| {
+            format!(
+                "the invariant fails after entry {}: {why}",
+                instance.applied
+            )
+        })
+    }
+
+    /// Fails if two instances that have applied the same entries certainly have different states.
+    ///
+    /// Different snapshots do not prove that: one state may have many encodings. They count only if
+    /// each is the only encoding of its state, so that a restored instance writes it again.
+    pub(super) fn compare(
+        &self,
+        [a, b]: [&mut Instance<M>; 2],
+        order: Order,
+    ) -> Result<(), String> {
+        let at = a.applied;
+        if let Some(are_same) = &self.same_state {
+            return match are_same(a.applier.machine(), b.applier.machine()) {
+                true => Ok(()),
+                false => Err(format!("`same_state` is false after entry {at}")),
+            };
+        }
+        let (a, b) = (a.snapshot(), b.snapshot());
+        let differ = |same: fn(&[u8], &[u8]) -> bool| {
+            let reproduces = |data: &Bytes| {
+                let mut restored = self.instance();
+                let again = caught(|| restored.restore(at, data).map(|()| restored.snapshot()));
+                matches!(again, Ok(Ok(again)) if same(&again, data))
+            };
+            !same(&a, &b) && (0..ROUND_TRIPS).all(|_| reproduces(&a) && reproduces(&b))
+        };
+        if differ(are_permutations) || (matches!(order, Order::Matters) && differ(|a, b| a == b)) {
+            return Err(format!(
+                "the snapshots after entry {at} differ (if both are right, set `same_state`)"
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn are_permutations(a: &[u8], b: &[u8]) -> bool {
+    let mut surplus = [0_isize; 256];
+    a.iter().for_each(|&byte| surplus[usize::from(byte)] += 1);
+    b.iter().for_each(|&byte| surplus[usize::from(byte)] -= 1);
+    surplus == [0; 256]
+}
+
+/// A state machine with its sessions, which runs the jobs of a node's apply thread.
+pub(super) struct Instance<M> {
+    applier: Applier<M>,
+    outside: Outside,
+    /// The index of the last applied entry.
+    pub(super) applied: usize,
+    /// The snapshot of the present state, if one was taken.
+    snapshot: Option<Bytes>,
+}
+
+impl<M: StateMachine> Instance<M> {
+    /// Applies the next entries as one batch, and returns their replies.
+    pub(super) fn apply(&mut self, entries: &[Entry]) -> Vec<Reply> {
+        if entries.is_empty() {
+            return Vec::new();
+        }
+        let first = self.applied as u64 + 1;
+        (self.applied, self.snapshot) = (self.applied + entries.len(), None);
+        let entries = entries.to_vec().into();
+        match self
+            .applier
+            .run(&self.outside, Job::Apply { first, entries })
+        {
+            ApplyResult::Applied { replies, .. } => replies.into_iter().map(|it| it.1).collect(),
+            other => panic!("{}", cause(other)),
+        }
+    }
+
+    pub(super) fn snapshot(&mut self) -> Bytes {
+        if let Some(data) = &self.snapshot {
+            return data.clone();
+        }
+        let job = Job::Snapshot {
+            last: position(self.applied),
+            time: Time::ZERO,
+            members: Default::default(),
+        };
+        match self.applier.run(&self.outside, job) {
+            ApplyResult::Taken(snapshot) => self.snapshot.insert(snapshot.data).clone(),
+            other => panic!("{}", cause(other)),
+        }
+    }
+
+    pub(super) fn freeze(&mut self) -> Box<FrozenSnapshot> {
+        let head = SnapshotHead {
+            last: position(self.applied),
+            time: Time::ZERO,
+            members: Default::default(),
+            length: 0,
+        };
+        match self.applier.run(&self.outside, Job::Freeze(head)) {
+            ApplyResult::Frozen(frozen) => frozen,
+            other => panic!("{}", cause(other)),
+        }
+    }
+
+    /// Restores the snapshot that ends at this index, with `restore`.
+    pub(super) fn restore(&mut self, index: usize, data: &Bytes) -> Result<(), String> {
+        let snapshot = Snapshot {
+            last: position(index),
+            time: Time::ZERO,
+            members: Default::default(),
+            data: data.clone(),
+        };
+        let result = self.applier.run(&self.outside, Job::Restore(snapshot));
+        self.restored(index, result)
+    }
+
+    /// The same with `restore_from`.
+    pub(super) fn restore_from(&mut self, index: usize, mut data: &[u8]) -> Result<(), String> {
+        let result = self.applier.restore_stored(position(index), &mut data);
+        self.restored(index, result)
+    }
+
+    fn restored(&mut self, index: usize, result: ApplyResult) -> Result<(), String> {
+        (self.applied, self.snapshot) = (index, None);
+        match result {
+            ApplyResult::Restored(_) => Ok(()),
+            other => Err(cause(other)),
+        }
+    }
+}
+
+fn position(index: usize) -> Position {
+    Position {
+        index: index as u64,
+        ..Position::default()
+    }
+}
+
+fn cause(failed: ApplyResult) -> String {
+    match failed {
+        ApplyResult::Failed(error) => error.to_string(),
+        other => format!("{other:?}"),
+    }
+}
+
+/// The result of `body`, or the message of its panic.
+pub(super) fn caught<T>(body: impl FnOnce() -> T) -> Result<T, String> {
+    catch_unwind(AssertUnwindSafe(body)).map_err(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+        text.unwrap_or("it panicked").into()
+    })
+}

@@ -1,0 +1,151 @@
+//! Each usual mistake is found and named, a correct service passes, and a seed repeats its run.
+
+mod locks;
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use self::locks::{ACQUIRE, EVICT, Locks, RELEASE, SECONDS, Variant, workload};
+use super::*;
+
+fn test_of(variant: Variant) -> ServiceTest<Locks> {
+    ServiceTest::new(move || Locks::new(variant), workload).duration(Duration::from_secs(2))
+}
+
+/// A lock is granted exactly if it is free.
+fn with_model(test: ServiceTest<Locks>) -> ServiceTest<Locks> {
+    test.model(BTreeSet::new(), |held, command, reply| {
+        match command[0] {
+            ACQUIRE => return held.insert(command[1]) != reply.is_empty(),
+            RELEASE => drop(held.remove(&command[1])),
+            _ => drop(held.pop_first()),
+        }
+        reply.is_empty()
+    })
+}
+
+/// Runs one seed. Only the clock of the test advances before the last check.
+fn run(test: &ServiceTest<Locks>, seed: u64) -> Result<Summary, Failure> {
+    let summaries = test.run_seeds(seed..=seed, |_| SECONDS.set(SECONDS.get() + 1));
+    summaries.map(|mut all| all.remove(0))
+}
+
+#[track_caller]
+fn assert_names(test: &ServiceTest<Locks>, mistake: &str) -> Failure {
+    let failure = run(test, 1).expect_err("the service has a mistake");
+    let first = failure.message.lines().next().unwrap();
+    assert!(first.contains(mistake), "{failure}");
+    failure
+}
+
+#[test]
+fn hash_order_in_apply_is_named() {
+    assert_names(&test_of(Variant::EvictsInHashOrder), "depend on hash order");
+}
+
+#[test]
+fn the_clock_in_apply_is_named() {
+    assert_names(&test_of(Variant::RepliesWithTheClock), "on the clock");
+    // No reply shows the time, and it does not change during the run.
+    let seconds = test_of(Variant::StoresTheSecond);
+    assert_names(&seconds, "`apply` depends on the clock");
+}
+
+#[test]
+fn a_field_that_the_snapshot_omits_is_named() {
+    assert_names(&test_of(Variant::OmitsTheToken), "snapshot omits a field");
+}
+
+#[test]
+fn a_field_in_no_reply_and_no_snapshot_needs_a_comparison() {
+    let test = test_of(Variant::OmitsTheEvictions);
+    run(&test, 1).unwrap();
+    let test = test.same_state(|a, b| a.state() == b.state());
+    assert_names(&test, "snapshot omits a field");
+}
+
+#[test]
+fn old_state_after_a_restore_is_named() {
+    assert_names(
+        &test_of(Variant::KeepsOldLocks),
+        "`restore` keeps old state",
+    );
+}
+
+#[test]
+fn other_mistakes_with_snapshots_are_named() {
+    let shares = test_of(Variant::SharesTheFrozenState);
+    assert_names(&shares, "`freeze` changes with later commands");
+    assert_names(&test_of(Variant::DrainsForASnapshot), "changes the state");
+    let failure = assert_names(&test_of(Variant::RefusesSnapshots), "cannot read");
+    assert!(failure.message.contains("unknown format"), "{failure}");
+}
+
+#[test]
+fn a_panic_in_apply_or_in_the_workload_is_a_failure() {
+    assert_names(&test_of(Variant::Panics), ": too many");
+    let long = ServiceTest::new(|| Locks::new(Variant::Correct), |_| vec![EVICT; 2 << 20]);
+    assert_names(&long, "a command of 2097152 bytes");
+}
+
+#[test]
+fn a_reply_that_the_model_rejects_is_drawn() {
+    let test = with_model(test_of(Variant::GrantsTwice));
+    let test = test.describe(|command, reply| format!("{} gets {reply:?}", command.escape_ascii()));
+    let failure = assert_names(&test, "not linearizable");
+    let marked = |line: &str| line.contains(" +") && line.ends_with("]  <-");
+    assert!(failure.message.lines().any(marked), "{failure}");
+}
+
+#[test]
+fn a_failure_has_the_seed_the_last_events_and_the_last_commands() {
+    let test = test_of(Variant::Correct);
+    let test = test.invariant(|locks| assert!(locks.state().held.len() < 5, "five are held"));
+    let failure = run(&test, 7).unwrap_err();
+    let text = failure.to_string();
+    let mut rest = text.as_str();
+    for part in [
+        "seed 7",
+        "server 1",
+        "commits up to",
+        "FAILED: the invariant fails after entry",
+        "five are held",
+        "The last commands",
+        "BIGLOCK_SEED=7 cargo test",
+    ] {
+        let at = rest.find(part);
+        rest = &rest[at.unwrap_or_else(|| panic!("no {part:?} in its place:\n{text}"))..];
+    }
+    assert_eq!(run(&test, 7), Err(failure));
+}
+
+#[test]
+fn a_correct_service_passes_although_its_snapshots_differ() {
+    for (variant, nodes) in [(Variant::Correct, 1), (Variant::CorrectWithSalt, 5)] {
+        run(&with_model(test_of(variant)).nodes(nodes), nodes).unwrap();
+    }
+}
+
+#[test]
+fn a_seed_gives_one_history_in_every_process() {
+    const IS_CHILD: &str = "BIGLOCK_PRINTS_SUMMARY";
+    let test = with_model(test_of(Variant::Correct)).duration(Duration::from_secs(8));
+    let summary = run(&test, 3).unwrap();
+    if std::env::var_os(IS_CHILD).is_some() {
+        return println!("{summary:?}");
+    }
+    let faults = [summary.partitions, summary.crashes, summary.restores];
+    assert!(!faults.contains(&0), "{summary:?}");
+    assert!(summary.member_changes > 0 && summary.commands > 100);
+
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["a_seed_gives_one_history_in_every_process", "--nocapture"])
+        .env(IS_CHILD, "1")
+        .output();
+    let printed = String::from_utf8(output.unwrap().stdout).unwrap();
+    assert!(printed.contains(&format!("{summary:?}")), "{printed}");
+
+    let short = |seed| run(&test_of(Variant::Correct), seed).unwrap().fingerprint;
+    assert_eq!(short(1), short(1));
+    assert_ne!(short(1), short(2));
+}

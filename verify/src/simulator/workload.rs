@@ -1,0 +1,69 @@
+//! The commands of the clients of a [`ServiceTest`](super::ServiceTest).
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use fastrand::Rng;
+
+use super::linearizable::HistoryOf;
+
+/// A client of a [`ServiceTest`](super::ServiceTest) that needs its next command.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ServiceClient {
+    /// Its number, from 0.
+    pub id: usize,
+    /// Its random numbers, which follow from the seed. Use no others.
+    pub random: Rng,
+    /// Its earlier commands with their replies, the latest last.
+    pub history: Vec<(Bytes, Bytes)>,
+}
+
+/// Chooses the next command of a client.
+pub(super) type NextCommand = Rc<dyn Fn(&mut ServiceClient) -> Bytes>;
+
+/// The commands of one client.
+pub(super) struct Workload {
+    client: ServiceClient,
+    next: NextCommand,
+}
+
+impl Workload {
+    pub(super) fn new(id: usize, random: Rng, next: NextCommand) -> Workload {
+        let history = Vec::new();
+        let client = ServiceClient {
+            id,
+            random,
+            history,
+        };
+        Workload { client, next }
+    }
+
+    pub(super) fn next_command(&mut self) -> Bytes {
+        let command = (self.next)(&mut self.client);
+        assert!(
+            command.len() <= LONGEST_COMMAND,
+            "the workload has a command of {} bytes: keep it within {LONGEST_COMMAND}",
+            command.len()
+        );
+        command
+    }
+
+    pub(super) fn completed(&mut self, command: Bytes, reply: Bytes) {
+        self.client.history.push((command, reply));
+    }
+}
+
+/// The maximum length of a command, in bytes.
+pub(super) const LONGEST_COMMAND: usize = 1 << 20;
+
+/// A command that a client has sent.
+#[derive(Debug)]
+pub(super) struct ServiceCall {
+    /// Its session, and its number in that session.
+    pub(super) id_in_log: (u64, u64),
+    pub(super) command: Bytes,
+}
+
+/// The commands of all clients with their replies.
+pub(super) type ServiceHistory = HistoryOf<ServiceCall, Bytes>;
