@@ -4,7 +4,7 @@
 //! Clients call from their own threads. The replicated [`Vault`] decides. A [`Monitor`] guards what
 //! this process knows of it, so reading the balance needs no message, and a client can sleep until
 //! there is enough money. `tests/interleave.rs` has the checks. [`broken`] has versions with
-//! typical mistakes, which the checks find.
+//! typical mistakes, which the checks find. `tests/simulated.rs` runs the vault in a cluster.
 
 pub mod broken;
 mod vault;

@@ -96,7 +96,8 @@ impl Command {
         }
     }
 
-    fn decode(bytes: &[u8]) -> Option<Command> {
+    /// Decodes a command of the log.
+    pub fn decode(bytes: &[u8]) -> Option<Command> {
         match read(bytes)? {
             [0, amount] => Some(Command::Deposit(amount)),
             [1, amount] => Some(Command::Withdraw(amount)),

@@ -69,6 +69,8 @@ fn blame<T>(mistake: Mistake, step: impl FnOnce() -> Result<T, String>) -> Resul
     caught(step).and_then(|it| it).map_err(|why| (mistake, why))
 }
 
+/// How often two instances are compared while they apply the log.
+const COMPARISONS: usize = 32;
 /// The number of experiments with snapshots at random entries.
 const SNAPSHOTS: usize = 8;
 /// For how many entries they continue after the snapshot.
@@ -138,7 +140,7 @@ impl<'a, M: StateMachine> Audit<'a, M> {
         caught(|| self.follow(sim))?;
         let mut cuts: Vec<_> = (0..SNAPSHOTS).map(|_| self.random_cut()).collect();
         let checked = ran.and_then(|()| self.check_nodes(sim)).and_then(|()| {
-            self.check_replay(Mistake::NotDeterministic).map_err(text)?;
+            self.check_determinism().map_err(text)?;
             let mut each = cuts.iter();
             each.try_for_each(|&cut| self.check_snapshot(cut, WINDOW).map_err(text))
         });
@@ -146,7 +148,7 @@ impl<'a, M: StateMachine> Audit<'a, M> {
             return Ok(());
         };
         for _ in 0..DIAGNOSIS {
-            self.check_replay(Mistake::NotDeterministic).map_err(text)?;
+            self.check_determinism().map_err(text)?;
         }
         let restores = sim.context.laws.restores.iter().rev().take(DIAGNOSIS);
         cuts.extend(restores.map(|&(old, last)| (old as usize, last as usize)));
@@ -188,6 +190,24 @@ impl<'a, M: StateMachine> Audit<'a, M> {
             }
         }
         Ok(())
+    }
+
+    /// Later commands may overwrite a difference that no reply shows. So two more instances are
+    /// compared on the way, with each other only: their snapshots might change their states.
+    fn check_determinism(&mut self) -> Result<(), Finding> {
+        self.check_replay(Mistake::NotDeterministic)?;
+        let stride = self.log.len() / COMPARISONS + 1;
+        let compared = caught(|| {
+            let (mut a, mut b) = (self.service.instance(), self.service.instance());
+            self.log.chunks(stride).try_for_each(|entries| {
+                a.apply(entries);
+                b.apply(entries);
+                let same = self.service.compare([&mut a, &mut b], Order::Matters);
+                same.map_err(|why| why + &self.last_commands(a.applied))
+            })
+        });
+        // The experiments with snapshots name the cause of a panic.
+        blame(Mistake::NotDeterministic, || compared.unwrap_or(Ok(())))
     }
 
     /// A new instance applies the log exactly as the reference did.

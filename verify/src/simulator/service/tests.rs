@@ -41,6 +41,7 @@ fn assert_names(test: &ServiceTest<Locks>, mistake: &str) -> Failure {
 #[test]
 fn hash_order_in_apply_is_named() {
     assert_names(&test_of(Variant::EvictsInHashOrder), "depend on hash order");
+    assert_names(&test_of(Variant::NotesInHashOrder), "depend on hash order");
 }
 
 #[test]

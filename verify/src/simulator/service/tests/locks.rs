@@ -29,6 +29,8 @@ pub(super) enum Variant {
     /// Its snapshots also have random bytes.
     CorrectWithSalt,
     EvictsInHashOrder,
+    /// No reply shows it, and the end of the run hides it.
+    NotesInHashOrder,
     RepliesWithTheClock,
     StoresTheSecond,
     OmitsTheToken,
@@ -106,6 +108,9 @@ impl StateMachine for Locks {
         if self.variant == Variant::RepliesWithTheClock {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
             reply.extend(now.as_micros().to_be_bytes());
+        } else if self.variant == Variant::NotesInHashOrder {
+            let first = state.held.keys().next().filter(|_| at.index < 40);
+            state.evictions = first.copied().unwrap_or(0);
         } else if self.variant == Variant::StoresTheSecond {
             state.evictions = SECONDS.get();
         }
