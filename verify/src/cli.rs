@@ -1,6 +1,7 @@
 //! The command line: `cargo verify` and its subcommands.
 
-#[cfg(biglock_loom)]
+#[cfg(any(biglock_loom, test))]
+#[cfg_attr(not(biglock_loom), allow(dead_code, reason = "only for its tests"))]
 mod arguments;
 #[cfg(biglock_loom)]
 mod audit;
@@ -24,6 +25,9 @@ mod retired;
 mod search;
 #[cfg(biglock_loom)]
 mod worker;
+#[cfg(any(biglock_loom, test))]
+#[cfg_attr(not(biglock_loom), allow(dead_code, reason = "only for its tests"))]
+mod worker_arguments;
 
 #[cfg(biglock_loom)]
 pub use command::main;

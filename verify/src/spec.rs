@@ -18,6 +18,7 @@ mod log;
 mod messages;
 mod reference;
 mod replication;
+#[cfg(feature = "checks")]
 pub mod trace;
 mod watched;
 

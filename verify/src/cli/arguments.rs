@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 
 use super::options::{Options, at_once};
-use super::{labs, worker};
+use super::worker_arguments::{self, range};
 use crate::explore::laws::GOALS;
 
 /// Checks the source of Biglock that ships: every interleaving of each model's threads, and every
@@ -39,7 +39,7 @@ pub struct Arguments {
     #[command(flatten)]
     former: Former,
     #[command(flatten)]
-    pub(super) worker: worker::Arguments,
+    pub(super) worker: worker_arguments::Arguments,
 }
 
 /// The goals of the explorations, for the help. Those of the models are too many.
@@ -151,7 +151,7 @@ enum Command {
         /// Run only the tests whose name contains this.
         name: Option<String>,
         /// The seeds: a range such as 1-25, or one number.
-        #[arg(long, value_name = "FROM-TO", value_parser = labs::range, default_value = "1-25")]
+        #[arg(long, value_name = "FROM-TO", value_parser = range, default_value = "1-25")]
         seeds: RangeInclusive<u64>,
     },
     /// Check the traces of a real cluster, written by `biglock node --trace`.
@@ -186,7 +186,7 @@ struct Former {
     differential: Option<u64>,
     #[arg(long, hide = true, value_name = "S")]
     seed: Option<u64>,
-    #[arg(long, hide = true, value_name = "FROM-TO", value_parser = labs::range)]
+    #[arg(long, hide = true, value_name = "FROM-TO", value_parser = range)]
     seeds: Option<RangeInclusive<u64>>,
 }
 
@@ -240,6 +240,13 @@ pub enum Task {
     },
     /// Check the checkers and list the rules.
     Audit,
+}
+
+impl Selection {
+    /// Whether it includes the default set.
+    pub(super) fn has_all_topics(self) -> bool {
+        matches!(self, Selection::Default | Selection::All | Selection::Deep)
+    }
 }
 
 impl Arguments {

@@ -17,18 +17,6 @@ use crate::workers::batch::Planned;
 use crate::workers::{Run, WorkerMessage, send};
 use biglock::Clock;
 
-/// Parses `1-25` or `7`.
-pub fn range(text: &str) -> Result<RangeInclusive<u64>, String> {
-    let (from, to) = text.split_once('-').unwrap_or((text, text));
-    match (from.parse(), to.parse()) {
-        (Ok(from), Ok(to)) if from <= to => Ok(from..=to),
-        (Ok(_), Ok(_)) => {
-            Err("the first seed must not be greater than the last, for example 1-25".into())
-        }
-        _ => Err("expected a range of seeds, for example 1-25".into()),
-    }
-}
-
 /// The simulations of the default run: one process of `program` for each test.
 pub(super) fn default_sample(program: &Path) -> impl Iterator<Item = Planned> {
     lab::default_sample().into_iter().map(|(test, seeds)| {
@@ -137,18 +125,4 @@ pub fn run(options: &Options, seeds: RangeInclusive<u64>) -> Result<bool, String
         ),
     });
     Ok(row.passed())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn seeds_are_a_range_or_one_alone() {
-        assert_eq!(range("1-25"), Ok(1..=25));
-        assert_eq!(range("7"), Ok(7..=7));
-        for wrong in ["", "-", "1-", "-3", "a", "9-8"] {
-            range(wrong).unwrap_err();
-        }
-    }
 }

@@ -23,11 +23,6 @@ use crate::workers::search_runner::print_pictures;
 const LARGER: &str = include_str!("../../data/larger.txt");
 
 impl Selection {
-    /// Whether it includes the default set.
-    pub(super) fn has_all_topics(self) -> bool {
-        matches!(self, Selection::Default | Selection::All | Selection::Deep)
-    }
-
     /// Whether it has the search of this name.
     fn has(self, name: &str) -> bool {
         let is_deep = rules::is_deep(name);

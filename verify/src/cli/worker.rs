@@ -1,7 +1,6 @@
 //! The child process that runs one search and reports its progress.
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::process::ExitCode;
 
 use crate::audit::{self, CHECKS, Check};
@@ -14,28 +13,8 @@ use crate::workers::{WorkerMessage, send};
 
 use super::jobs::{STACKS, Stacks};
 use super::labs;
+use super::worker_arguments::Arguments;
 use crate::loom::stack_reuse;
-
-/// Arguments that only this program passes to itself.
-#[derive(Debug, clap::Args)]
-#[group(skip)]
-pub struct Arguments {
-    /// Run programs for the comparison of this name.
-    #[arg(long = "worker", hide = true, value_name = "CHECK")]
-    programs: Option<String>,
-    /// Run the search of this name.
-    #[arg(long = "child", hide = true, value_name = "MODEL")]
-    search: Option<String>,
-    /// Draw the first execution that reaches this goal.
-    #[arg(long, hide = true, value_name = "GOAL", requires = "search")]
-    reaching: Option<String>,
-    /// Run the simulated test of that name, with these seeds.
-    #[arg(long, hide = true, value_parser = labs::range, requires = "search")]
-    child_seeds: Option<RangeInclusive<u64>>,
-    /// How many threads the search may use.
-    #[arg(long, hide = true, value_name = "N", default_value_t = 1)]
-    threads: usize,
-}
 
 /// Runs the search that the arguments name. Returns `None` if this process is not a child.
 pub fn run(arguments: &Arguments, fresh_stacks: bool) -> Option<ExitCode> {
