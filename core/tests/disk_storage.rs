@@ -14,10 +14,10 @@ mod harness;
 mod identity;
 #[path = "disk_storage/log_reader.rs"]
 mod log_reader;
-#[path = "disk_storage/snapshot_files.rs"]
-mod snapshot_files;
 #[path = "disk_storage/running.rs"]
 mod running;
+#[path = "disk_storage/snapshot_files.rs"]
+mod snapshot_files;
 #[path = "common/watchdog.rs"]
 mod watchdog;
 

@@ -11,6 +11,7 @@ mod turns;
 use std::collections::VecDeque;
 use std::io::Read;
 use std::ops::Range;
+use std::rc::Rc;
 use std::time::Duration;
 
 use biglock::kv::KvStore;
@@ -49,6 +50,8 @@ pub(super) struct Machine {
     pub(super) life: Option<Life>,
     /// How long the state machine takes for a job. `None` means no time.
     pub(super) apply_time: Option<Range<Duration>>,
+    /// Creates the state machine at each start, if that is not the key-value store.
+    pub(super) service: Option<Rc<dyn Fn() -> Box<dyn StateMachine>>>,
 }
 
 /// A running node.
@@ -129,6 +132,7 @@ impl Machine {
             boot: 0,
             life: None,
             apply_time: None,
+            service: None,
         }
     }
 
@@ -151,7 +155,7 @@ impl Machine {
             instant: self.apply_time.is_none(),
         });
         let mut disk = Box::new(self.disk.clone());
-        let mut machine: Box<dyn StateMachine> = machine;
+        let mut machine = self.service.as_ref().map_or(machine as _, |new| new());
         if let Some(state) = &disk.state {
             state.undo(context.random.usize(..=UNSYNCED));
             let log = self.disk.clone();
