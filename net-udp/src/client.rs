@@ -1,5 +1,6 @@
 //! A client of a cluster over UDP. It tolerates lost and duplicated datagrams, and changes of the
-//! leader. `calls` has its methods and its session, and `retry` finds a node that answers.
+//! leader. `calls` has its methods and its session, `retry` sends a request, and `search`
+//! finds a node that answers it.
 
 mod calls;
 mod config;
@@ -8,6 +9,8 @@ mod fragments;
 mod kv;
 mod pool;
 mod retry;
+mod round_trip;
+mod search;
 pub(crate) mod socket;
 pub(crate) mod status_query;
 

@@ -19,6 +19,7 @@ use crate::compat::log_targets::TRANSPORT as LOG;
 use crate::fragment::{LOOPBACK_DATAGRAM, Source};
 use crate::locked_state::TransportState;
 use crate::locked_state::long_messages::{Packets, is_bulk};
+use crate::peers::Sending;
 use crate::socket::{Datagrams, with_buffer};
 use counters::LiveCounters;
 use system::System;
@@ -104,14 +105,20 @@ impl Link {
     ) {
         let mine = || messages.iter().filter(|message| message.to == to);
         let route = self.enter(outside, "find a node", |state| {
+            let now = state.now();
+            let sending = state.sending_to(now, to);
             let (address, stranger) = (state.addresses.find(to)?, state.addresses.stranger(to));
-            let is_old = state.old_nodes.contains(state.now(), to);
-            Some((address, stranger, is_old, state.long.is_busy(to)))
+            let is_old = state.old_nodes.contains(now, to);
+            Some((sending, address, stranger, is_old, state.long.is_busy(to)))
         });
-        let Some((address, stranger, is_old, mut is_busy)) = route else {
+        let Some((sending, address, stranger, is_old, mut is_busy)) = route else {
             mine().for_each(|message| self.not_sent(message, &"no known address of the receiver"));
             return;
         };
+        if !self.may_send(outside, to, sending) {
+            mine().for_each(|message| self.not_sent(message, &"the receiver does not answer"));
+            return;
+        }
         // A longer datagram may not arrive, and only the fragments of a message are confirmed.
         let longest = match is_old {
             true => self.max_datagram,
@@ -147,6 +154,18 @@ impl Link {
             });
         }
         self.flush(outside, &mut frame, address);
+    }
+
+    /// Keeps half of the send buffer for the nodes that answer.
+    fn may_send(&self, outside: &mut Outside, to: NodeId, sending: Sending) -> bool {
+        if sending == Sending::IfThereIsRoom && self.socket.is_congested() {
+            self.enter(outside, "throttle a silent node", |state| {
+                let now = state.now();
+                state.contacts.throttle(now, to);
+            });
+            return false;
+        }
+        sending != Sending::Throttled
     }
 
     /// Sends the messages of the frame, and clears it.

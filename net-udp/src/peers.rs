@@ -2,6 +2,8 @@
 
 mod address;
 mod addresses;
+mod contact;
 
 pub use address::{InvalidAddress, NodeAddress};
 pub(crate) use addresses::Addresses;
+pub(crate) use contact::{Contacts, Sending};

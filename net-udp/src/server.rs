@@ -4,7 +4,10 @@
 //! the reply. If a request arrives again while it is being processed, it is the *pending duplicate*
 //! of lecture 2, and is dropped, because the first copy will be answered. A copy that arrives later
 //! is proposed again, and the client's session shows that the command has already run.
+//!
+//! A request that needs another leader is refused at once, and [`held`] until there is one.
 
+mod held;
 mod outcomes;
 mod reply;
 #[cfg(test)]
@@ -19,10 +22,12 @@ use biglock::{Inbox, NoLeader, NodeId, Outside, ProposeError, SessionRequest, Ti
 use bytes::Bytes;
 
 use crate::codec::{
-    self, AnyAsk, ClientRequest, Details, Outcome, Refused, Report, STATUS_DATAGRAM,
+    self, AnyAsk, ClientRequest, Details, Outcome, Refused, Report, STATUS_DATAGRAM, leader_query,
+    probe_port,
 };
 use crate::compat::log_targets::RECEIVER;
 use crate::link::Link;
+use held::HeldRequests;
 use outcomes::{change_failed, not_leader, propose_failed, read_failed, transfer_failed};
 use reply::OpenRequest;
 
@@ -42,6 +47,9 @@ pub(crate) struct Server {
     reader: Option<Reader>,
     /// Session requests that are to be proposed together.
     batch: Vec<(SessionRequest, OpenRequest)>,
+    held: HeldRequests,
+    /// Whether a client has missed a reply since the latest check of the leader.
+    is_leader_missed: bool,
 }
 
 impl Server {
@@ -51,6 +59,8 @@ impl Server {
             inbox,
             reader,
             batch: Vec::new(),
+            held: HeldRequests::default(),
+            is_leader_missed: false,
         }
     }
 
@@ -65,9 +75,15 @@ impl Server {
     ) {
         self.link.counts.client_requests.add(1);
         let id = (client, xid);
-        let (is_full, is_new) = self.link.enter(outside, "begin a request", |state| {
+        let subject = leader_query::subject(xid, &ask);
+        let (is_full, is_new, has_subject) = self.link.enter(outside, "begin a request", |state| {
             let pending = &mut state.requests.pending;
-            (pending.len() >= MAX_PENDING, pending.insert(id))
+            let has_subject = subject.is_some_and(|xid| pending.contains(&(client, xid)));
+            (
+                pending.len() >= MAX_PENDING,
+                pending.insert(id),
+                has_subject,
+            )
         });
         if !is_new {
             return;
@@ -78,7 +94,12 @@ impl Server {
             from,
             long_reply,
         };
+        // A client without long replies is of release 0.1.0, and expects one answer.
+        if long_reply && !matches!(ask, AnyAsk::Read(_) | AnyAsk::Members | AnyAsk::Snapshot) {
+            self.held.add(self.link.now(), id, from);
+        }
         let started = match ask {
+            _ if subject.is_some() => return self.answer_query(outside, &open, has_subject),
             _ if is_full => Err(Outcome::Busy),
             AnyAsk::Session(request) => return self.batch.push((request, open)),
             AnyAsk::Read(question) => match self.reader.clone() {
@@ -111,7 +132,8 @@ impl Server {
 
     /// Proposes the batch, in one critical section unless a request is refused.
     pub(crate) fn propose(&mut self, outside: &mut Outside) {
-        let mut rest = self.batch.as_slice();
+        let mut batch = std::mem::take(&mut self.batch);
+        let mut rest = batch.as_slice();
         while !rest.is_empty() {
             let proposals = rest.iter().map(|(request, open)| {
                 let payload = Payload::Session(request.clone().into());
@@ -132,7 +154,43 @@ impl Server {
             }
             rest = &rest[accepted + refused.len()..];
         }
-        self.batch.clear();
+        batch.clear();
+        self.batch = batch;
+    }
+
+    /// Names the leader to a client that misses a reply, unless this node is about to reply.
+    fn answer_query(&mut self, outside: &mut Outside, open: &OpenRequest, has_subject: bool) {
+        let leader = self.leader(outside);
+        self.is_leader_missed |= leader != Some(self.link.id);
+        let outcome = match has_subject && leader.is_some() {
+            true => Outcome::Busy,
+            false => not_leader(leader),
+        };
+        self.reply_now(outside, open, outcome);
+        self.held.refuse(open.id, leader);
+    }
+
+    /// Checks a leader that clients miss, and answers the held requests if there is a new one. The
+    /// receiver calls this after each turn: a node learns of a leader by a message, and a new
+    /// leader receives replies at once.
+    pub(crate) fn watch_leader(&mut self, outside: &mut Outside) {
+        if std::mem::take(&mut self.is_leader_missed) {
+            self.inbox.node().check_leader(outside);
+        }
+        if self.held.is_empty() {
+            return;
+        }
+        let (leader, link) = (self.leader(outside), &self.link);
+        let notices = self.held.take_notices(link.now(), link.id, leader);
+        if !notices.is_empty() {
+            reply::send_notices(link, outside, notices, leader);
+        }
+    }
+
+    /// `None` also if the node has stopped.
+    fn leader(&self, outside: &mut Outside) -> Option<NodeId> {
+        let now = self.inbox.node().await_leadership(outside, None, |_| true);
+        now.ok()?.leader
     }
 
     /// Replies with the result of `answer`, once this node has applied everything that is committed
@@ -206,7 +264,12 @@ impl Server {
 
     /// Replies to a request that started nothing. If the node knows no leader because it was
     /// removed, the client learns that.
-    fn reply_now(&self, outside: &mut Outside, open: &OpenRequest, mut outcome: Outcome) {
+    fn reply_now(&mut self, outside: &mut Outside, open: &OpenRequest, mut outcome: Outcome) {
+        match outcome {
+            Outcome::NotLeader { leader } => self.held.refuse(open.id, leader.map(|(id, _)| id)),
+            Outcome::Busy => self.held.refuse(open.id, Some(self.link.id)),
+            _ => {}
+        }
         // A client without long replies is of release 0.1.0, and cannot decode the other answer.
         if outcome == not_leader(None)
             && open.long_reply
@@ -222,7 +285,12 @@ impl Server {
         let (link, buffer) = (&*self.link, &mut [0; STATUS_DATAGRAM]);
         link.counts.status_requests.add(1);
         let status = self.inbox.status(outside);
-        let (encoded, what) = if codec::asks_for_details(request) {
+        // A status request follows each connection to this port.
+        let port = link.socket.probe_port();
+        let (encoded, what) = if probe_port::is_request(request) {
+            let encoded = probe_port::encode_answer(buffer, link.cluster, link.id, port);
+            (encoded, "probe port")
+        } else if codec::asks_for_details(request) {
             let (status, metrics) = (status.details, self.inbox.node().metrics(outside));
             let details = Details { status, metrics };
             let encoded = codec::encode_details(buffer, link.cluster, link.id, &details);

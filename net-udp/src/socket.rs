@@ -7,6 +7,13 @@
 )]
 mod reply_address;
 
+#[cfg_attr(
+    not(any(target_os = "linux", target_os = "android")),
+    path = "socket/no_delivery.rs"
+)]
+mod delivery;
+pub(crate) mod probe_port;
+
 use std::cell::Cell;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
@@ -14,6 +21,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
 use biglock::lock::spin_wait;
 use socket2::{Domain, Protocol, SockRef, Type};
 
+use probe_port::ProbePort;
 use reply_address::ReplyAddresses;
 
 /// The length of a datagram, its source, and the own address to which it was sent if the socket
@@ -33,6 +41,17 @@ pub trait Datagrams: Send + Sync {
 
     /// The size of the receive buffer of the system, in bytes.
     fn receive_buffer(&self) -> usize;
+
+    /// Whether half of the send buffer of the system is in use.
+    fn is_congested(&self) -> bool {
+        false
+    }
+
+    /// The TCP port that is open for as long as this socket, if there is one. Closes the
+    /// connections that were made to it.
+    fn probe_port(&self) -> Option<u16> {
+        None
+    }
 }
 
 pub(crate) struct Socket {
@@ -40,6 +59,7 @@ pub(crate) struct Socket {
     is_ipv6: bool,
     /// Only for a socket that listens on several addresses.
     replies: Option<ReplyAddresses>,
+    pub(crate) probe_port: Option<ProbePort>,
 }
 
 impl Socket {
@@ -58,6 +78,7 @@ impl Socket {
             udp: socket.into(),
             is_ipv6: address.is_ipv6(),
             replies: None,
+            probe_port: None,
         })
     }
 
@@ -69,6 +90,17 @@ impl Socket {
             self.replies = ReplyAddresses::of(&self.udp);
         }
         self
+    }
+
+    /// Lets the system report the datagrams that found no process, if it can. The next call of the
+    /// socket fails after such a report.
+    pub(crate) fn report_closed_ports(&self) {
+        delivery::report_errors(&self.udp, self.is_ipv6);
+    }
+
+    /// Takes the next of these reports.
+    pub(crate) fn next_closed_port(&self) -> Option<SocketAddr> {
+        delivery::next_closed_port(&self.udp).map(without_mapping)
     }
 
     /// Whether this socket can send to this address.
@@ -141,6 +173,14 @@ impl Datagrams for Socket {
     fn receive_buffer(&self) -> usize {
         let size = SockRef::from(&self.udp).recv_buffer_size();
         size.unwrap_or(64 << 10)
+    }
+
+    fn is_congested(&self) -> bool {
+        delivery::is_congested(&self.udp)
+    }
+
+    fn probe_port(&self) -> Option<u16> {
+        self.probe_port.as_ref().map(ProbePort::clear)
     }
 }
 

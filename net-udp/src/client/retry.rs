@@ -1,5 +1,4 @@
-//! Sends one request and waits for its answer: chooses the node, repeats the request, and decides
-//! which answers are final.
+//! Sends one request and waits for its answer. [`Search`] decides where and when to send it.
 //!
 //! # An answer refers to one copy
 //! A request is sent to several nodes, to some of them more than once, and the network may
@@ -20,46 +19,29 @@ use bytes::Bytes;
 use fastrand::Rng;
 
 use super::config::ClientConfig;
-use super::error::{ClientError, LastResponse};
+use super::error::ClientError;
 use super::fragments::{Arrived, LongRequests};
+use super::round_trip::RoundTrip;
+pub(super) use super::search::Target;
+use super::search::{Search, Sought, Step, is_final};
 use super::socket::ClientSocket;
 use crate::authentication::Keys;
 use crate::codec::{
-    self, AnyAsk, ClientRequest, MAX_DATAGRAM, MAX_LONG, Outcome, Refused, SAFE_DATAGRAM,
+    self, AnyAsk, ClientReply, ClientRequest, MAX_DATAGRAM, MAX_LONG, Outcome, SAFE_DATAGRAM,
+    leader_query,
 };
 use crate::compat::command_limit;
 use crate::random;
-use crate::socket::{Datagrams, any_address};
-
-/// How long to wait for an answer before another node is tried. Doubles each time,
-const FIRST_WAIT: Duration = Duration::from_millis(100);
-/// up to this limit.
-const LONGEST_WAIT: Duration = Duration::from_secs(1);
+use crate::socket::any_address;
 
 /// The shortest timeout of the socket.
 const SHORTEST_WAIT: Duration = Duration::from_millis(1);
-
-/// The pause after a node was busy or knew no leader. Doubles each time, with a random factor,
-const FIRST_PAUSE: Duration = Duration::from_millis(5);
-/// up to this limit.
-const LONGEST_PAUSE: Duration = Duration::from_millis(160);
 
 /// A node may need this time for each byte of a command, in nanoseconds: 8 MB per second.
 const TIME_PER_BYTE: u64 = 125;
 
 /// The maximum number of nodes whose addresses are stored.
 const MAX_SERVERS: usize = 64;
-
-/// The node that must process a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Target {
-    /// The leader, which may change.
-    Leader,
-    /// Any node.
-    Any,
-    /// This node.
-    Only(NodeId),
-}
 
 /// A socket, and the known nodes.
 pub(super) struct Requester {
@@ -80,6 +62,8 @@ pub(super) struct Requester {
     confirmed: BTreeSet<NodeId>,
     /// The node that the next request is sent to: the one that answered last.
     current: NodeId,
+    /// The times of reads, and of the other requests, which wait for disks.
+    round_trips: [RoundTrip; 2],
     request: Vec<u8>,
     /// The request, if it is longer than a datagram.
     long_request: Option<Bytes>,
@@ -89,9 +73,6 @@ pub(super) struct Requester {
 
 /// A request without a final answer.
 struct PendingRequest {
-    target: Target,
-    /// The deadline.
-    until: Time,
     /// The length of the datagram, or 0 if the request does not fit into one.
     length: usize,
     /// The length of the command or question, and the highest that a node of release 0.1.0 accepts.
@@ -99,14 +80,6 @@ struct PendingRequest {
     old_limit: usize,
     /// How often the request was sent.
     sent: u32,
-    /// How many times a node named another leader since the last pause.
-    hops: u32,
-    wait: Duration,
-    pause: Duration,
-    last_response: LastResponse,
-    /// The latest node that did not respond, and the time until which nodes that name it as the
-    /// leader are ignored.
-    silent: Option<(NodeId, Time)>,
 }
 
 impl Requester {
@@ -116,6 +89,7 @@ impl Requester {
         let any = any_address(config.servers.values().all(SocketAddr::is_ipv4));
         let number = || random::number().map_err(ClientError::Socket);
         let socket = ClientSocket::bind(any, config.keys.as_ref()).map_err(ClientError::Socket)?;
+        socket.report_closed_ports();
         Ok(Requester {
             keys_read: Time::ZERO,
             client: number()?,
@@ -125,6 +99,7 @@ impl Requester {
             other_addresses: BTreeMap::new(),
             confirmed: BTreeSet::new(),
             current,
+            round_trips: [RoundTrip::new(), RoundTrip::new()],
             request: vec![0; socket.room(config.max_datagram)],
             long_request: None,
             long: LongRequests::new(config.cluster, config.max_datagram, &socket, number()?),
@@ -153,9 +128,18 @@ impl Requester {
             self.current = id;
         }
         let writes = !matches!(ask, AnyAsk::Read(_) | AnyAsk::Members);
-        let mut pending = self.prepare(ask, target, until)?;
+        let mut pending = self.prepare(ask)?;
+        let work = Duration::from_nanos(pending.size as u64 * TIME_PER_BYTE);
+        let sought = Sought {
+            target,
+            timeout: self.round_trips[usize::from(writes)].timeout(),
+            long: self.long_request.is_some().then_some(work),
+            stretch: 1.0 + self.random.f64() / 2.0,
+        };
+        let (begun, nodes) = (self.now(), self.servers.keys().copied().collect());
+        let mut search = Search::new(begun, sought, nodes, self.current);
         while self.now() < until {
-            match self.try_once(&mut pending) {
+            match self.turn(&mut search, &mut pending, until) {
                 // The limit is the same for all copies at this node. Other nodes may have a higher
                 // one, and so may this node before a restart.
                 Some(Outcome::TooLarge { size, limit }) => {
@@ -165,13 +149,22 @@ impl Requester {
                         may_have_run: pending.sent > 1,
                     });
                 }
-                Some(outcome) => return Ok(outcome),
+                Some(outcome) => {
+                    let time = self.now().since(begun);
+                    let round_trip = &mut self.round_trips[usize::from(writes)];
+                    match pending.sent {
+                        _ if !search.is_typical() => {}
+                        1 => round_trip.measure(time),
+                        _ => round_trip.back_off(),
+                    }
+                    return Ok(outcome);
+                }
                 None => {}
             }
         }
         Err(ClientError::TimedOut {
             timeout: self.config.timeout,
-            heard: pending.last_response,
+            heard: search.last_response(),
             may_have_run: writes && pending.sent > 0,
         })
     }
@@ -189,18 +182,13 @@ impl Requester {
 
     /// Sends a request once, without waiting for an answer.
     pub(super) fn send_once(&mut self, ask: AnyAsk) {
-        if let Ok(pending) = self.prepare(ask, Target::Any, Time::ZERO) {
+        if let Ok(pending) = self.prepare(ask) {
             self.send(pending.length);
         }
     }
 
     /// Encodes the request with the next number.
-    fn prepare(
-        &mut self,
-        ask: AnyAsk,
-        target: Target,
-        until: Time,
-    ) -> Result<PendingRequest, ClientError> {
+    fn prepare(&mut self, ask: AnyAsk) -> Result<PendingRequest, ClientError> {
         let size = match &ask {
             AnyAsk::Session(request) => request.command_len(),
             AnyAsk::Read(question) => question.len(),
@@ -232,17 +220,10 @@ impl Requester {
             codec::accept_long_reply(&mut self.request[..length]);
         }
         Ok(PendingRequest {
-            target,
-            until,
             length,
             size,
             old_limit,
             sent: 0,
-            hops: 0,
-            wait: FIRST_WAIT,
-            pause: FIRST_PAUSE,
-            last_response: LastResponse::Nothing,
-            silent: None,
         })
     }
 
@@ -259,71 +240,112 @@ impl Requester {
         }
     }
 
-    /// Sends the request to one node. If there is no final answer, chooses the node for the next
-    /// attempt.
-    fn try_once(&mut self, pending: &mut PendingRequest) -> Option<Outcome> {
-        self.send(pending.length);
-        let asked = self.current;
-        pending.sent += 1;
-        let by = pending.until.min(self.now() + pending.wait);
-        let Some(outcome) = self.receive(Some(asked), by, pending) else {
-            if self.long_request.is_some() && self.long.is_old() {
-                if pending.length > 0 {
-                    // The node receives only whole messages.
-                    self.long_request = None;
-                    return None;
-                }
-                return Some(Outcome::TooLarge {
-                    size: pending.size as u64,
-                    limit: pending.old_limit as u64,
-                });
-            }
-            // The datagram may be lost, so this node is tried again, after the others.
-            self.change_address(asked);
-            pending.wait = LONGEST_WAIT.min(pending.wait * 2);
-            pending.silent = Some((asked, self.now() + FIRST_WAIT));
-            self.next_node(pending.target);
-            return None;
-        };
-        let Some(response) = not_final(asked, &outcome) else {
-            return Some(outcome);
-        };
-        match outcome {
-            Outcome::NotLeader {
-                leader: Some((leader, address)),
-            } if pending.target == Target::Leader => {
-                self.learn_address(leader, address);
-                let is_silent = |(id, until)| id == leader && self.now() < until;
-                let there = leader != asked && !pending.silent.is_some_and(is_silent);
-                // Two nodes that name each other as the leader would cause a loop, so pause after a
-                // few hops.
-                if there && self.knows(leader) && pending.hops < 2 {
-                    pending.hops += 1;
-                    self.current = leader;
-                    return None;
-                }
-                let from = asked;
-                pending.last_response = LastResponse::SilentLeader { from, leader };
-            }
-            Outcome::Busy => pending.last_response = response,
-            _ => {
-                pending.last_response = response;
-                self.next_node(pending.target);
-            }
+    /// Asks a node which node leads, and whether it has the latest request.
+    fn send_query(&mut self, id: NodeId) {
+        let (query, buffer) = (leader_query::query(self.client, self.xid), &mut [0; 64]);
+        let encoded = codec::encode_client_request(buffer, self.config.cluster, &query);
+        if let (Ok(length), Some(&to)) = (encoded.map(<[u8]>::len), self.servers.get(&id)) {
+            codec::accept_long_reply(buffer);
+            let _ = self.socket.send(&buffer[..length], to);
         }
-        self.pause(pending)
     }
 
-    /// Selects the next node.
-    fn next_node(&mut self, target: Target) {
-        if matches!(target, Target::Only(_)) {
-            return;
+    /// Takes the steps of the search, and handles one event: a closed port, a datagram or a
+    /// timeout. Returns a final answer.
+    fn turn(
+        &mut self,
+        search: &mut Search,
+        pending: &mut PendingRequest,
+        until: Time,
+    ) -> Option<Outcome> {
+        for step in search.take_steps() {
+            match step {
+                Step::Request(id) => {
+                    self.current = id;
+                    self.send(pending.length);
+                    pending.sent += 1;
+                }
+                Step::Query(id) => self.send_query(id),
+                Step::TryOtherAddress(id) => self.change_address(id),
+            }
         }
-        let next = self.servers.keys().find(|&&id| id > self.current);
-        let first = self.servers.keys().next();
-        if let Some(&id) = next.or(first) {
-            self.current = id;
+        let now = self.now();
+        if let Some(address) = self.socket.next_closed_port() {
+            search.on_closed(now, self.node_at(address)?);
+            return None;
         }
+        if search.due() <= now {
+            search.on_timeout(now);
+            return None;
+        }
+        let fragments = self.long.send(now, &mut self.socket).unwrap_or(Time::NEVER);
+        let wait = search.due().min(until).min(fragments).since(now);
+        let (length, address) = self
+            .socket
+            .receive(&mut self.reply, wait.max(SHORTEST_WAIT))?;
+        let datagram = self.socket.open(&mut self.reply, length, address).ok()??;
+        let now = self.socket.clock.now();
+        match self.long.receive(now, &mut self.socket, datagram, address) {
+            Arrived::Reply(from, reply) => {
+                self.confirm(address);
+                return self.take_reply(search, from, reply);
+            }
+            Arrived::Part => {
+                self.confirm(address);
+                search.on_progress(now);
+            }
+            Arrived::Nothing => {}
+        }
+        // The node has answered the greeting as release 0.1.0 does. No reply will follow.
+        let is_current = self.servers.get(&search.current()) == Some(&address);
+        if is_current && self.long_request.is_some() && self.long.is_old() {
+            if pending.length == 0 {
+                let (size, limit) = (pending.size as u64, pending.old_limit as u64);
+                return Some(Outcome::TooLarge { size, limit });
+            }
+            self.long_request = None;
+            search.send_whole(now);
+        }
+        None
+    }
+
+    /// Returns the outcome if it is a final answer to the latest request.
+    fn take_reply(
+        &mut self,
+        search: &mut Search,
+        from: NodeId,
+        reply: ClientReply,
+    ) -> Option<Outcome> {
+        let to_query = reply.xid == leader_query::query_number(self.xid);
+        if reply.client != self.client || !to_query && reply.xid != self.xid {
+            return None;
+        }
+        let outcome = match to_query {
+            true => leader_query::answer(from, reply.outcome),
+            false => reply.outcome,
+        };
+        if is_final(&outcome) {
+            if !to_query && self.knows(from) {
+                self.current = from;
+            }
+            return (!to_query).then_some(outcome);
+        }
+        if let Outcome::NotLeader {
+            leader: Some((leader, address)),
+        } = outcome
+        {
+            self.learn_address(leader, address);
+            if self.knows(leader) {
+                search.add_node(leader);
+            }
+        }
+        search.on_answer(self.now(), from, &outcome, to_query);
+        None
+    }
+
+    fn node_at(&self, address: SocketAddr) -> Option<NodeId> {
+        let here = self.servers.iter().find(|(_, at)| **at == address);
+        here.map(|(id, _)| *id)
     }
 
     /// Whether the address of this node is known.
@@ -357,98 +379,10 @@ impl Requester {
 
     /// Notes that a node answers at this address.
     fn confirm(&mut self, address: SocketAddr) {
-        let here = self.servers.iter().find(|(_, at)| **at == address);
-        if let Some((&id, _)) = here
+        if let Some(id) = self.node_at(address)
             && self.confirmed.insert(id)
         {
             self.other_addresses.remove(&id);
         }
-    }
-
-    /// Pauses before the next attempt. A late answer may still arrive in the meantime.
-    fn pause(&mut self, pending: &mut PendingRequest) -> Option<Outcome> {
-        let part = 0.5 + self.random.f64() / 2.0;
-        let until = self.now() + pending.pause.mul_f64(part);
-        pending.hops = 0;
-        pending.pause = LONGEST_PAUSE.min(pending.pause * 2);
-        self.receive(None, pending.until.min(until), pending)
-    }
-
-    /// Waits for an answer to the latest request: a final one from any node, or any from `asked`.
-    /// While a long message makes progress, this waits longer.
-    fn receive(
-        &mut self,
-        asked: Option<NodeId>,
-        mut until: Time,
-        pending: &mut PendingRequest,
-    ) -> Option<Outcome> {
-        loop {
-            let now = self.now();
-            let left = until.since(now);
-            if left.is_zero() {
-                return None;
-            }
-            let due = self.long.send(now, &mut self.socket);
-            let left = due.map_or(left, |due| due.since(now).max(SHORTEST_WAIT).min(left));
-            self.socket.plain.udp.set_read_timeout(Some(left)).ok()?;
-            let Ok((length, address, _)) = self.socket.plain.receive(&mut self.reply, false) else {
-                // This is a timeout, or an ICMP error for an earlier datagram, which does not
-                // concern the current one.
-                continue;
-            };
-            let opened = self.socket.open(&mut self.reply, length, address);
-            let Ok(Some(datagram)) = opened else {
-                continue;
-            };
-            let now = self.socket.clock.now();
-            let (from, reply) = match self.long.receive(now, &mut self.socket, datagram, address) {
-                Arrived::Reply(from, reply) => (from, reply),
-                Arrived::Part => {
-                    self.confirm(address);
-                    let work = Duration::from_nanos(pending.size as u64 * TIME_PER_BYTE);
-                    until = pending.until.min(until.max(now + pending.wait + work));
-                    continue;
-                }
-                // The node has answered the greeting as release 0.1.0 does. No reply will follow.
-                Arrived::Nothing
-                    if asked.is_some()
-                        && self.long_request.is_some()
-                        && self.servers.get(&self.current) == Some(&address)
-                        && self.long.is_old() =>
-                {
-                    return None;
-                }
-                Arrived::Nothing => continue,
-            };
-            self.confirm(address);
-            if (reply.client, reply.xid) != (self.client, self.xid) {
-                continue;
-            }
-            let late = not_final(from, &reply.outcome).filter(|_| asked != Some(from));
-            let Some(response) = late else {
-                if self.knows(from) {
-                    self.current = from;
-                }
-                return Some(reply.outcome);
-            };
-            // A node may need longer than the client waits for it, for example to find out that
-            // there is no leader. Its late answer is the reason if no other arrives, unless it
-            // names a leader, which may still answer.
-            let names_leader = matches!(reply.outcome, Outcome::NotLeader { leader: Some(_) });
-            if pending.last_response == LastResponse::Nothing && !names_leader {
-                pending.last_response = response;
-            }
-        }
-    }
-}
-
-/// What an answer shows about the cluster. `None` if the answer is final.
-fn not_final(from: NodeId, outcome: &Outcome) -> Option<LastResponse> {
-    match outcome {
-        Outcome::NotLeader { .. } => Some(LastResponse::NoLeader(from)),
-        Outcome::Busy => Some(LastResponse::Busy(from)),
-        Outcome::Undecided => Some(LastResponse::Undecided(from)),
-        Outcome::Refused(Refused::Removed) => Some(LastResponse::Removed(from)),
-        _ => None,
     }
 }

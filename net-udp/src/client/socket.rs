@@ -1,13 +1,15 @@
 //! The socket of a client or of a status query. One thread uses it, so it needs no lock.
 
+use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use biglock::Clock;
 
 use crate::authentication::{self, Keys, Refused, Tickets};
 use crate::random;
-use crate::socket::{Datagrams, Socket};
+use crate::socket::{Datagrams, Socket, is_timeout};
 
 /// A socket that authenticates datagrams if there are keys.
 pub(crate) struct ClientSocket {
@@ -16,6 +18,8 @@ pub(crate) struct ClientSocket {
     keys: Option<Keys>,
     tickets: Tickets,
     is_connected: bool,
+    /// Whether a call has failed, so that the system may have reports of closed ports.
+    has_failed: Cell<bool>,
 }
 
 impl ClientSocket {
@@ -26,6 +30,7 @@ impl ClientSocket {
             keys: keys.cloned(),
             tickets: Tickets::new(keys.map_or(Ok(0), |_| random::number())?),
             is_connected: false,
+            has_failed: Cell::new(false),
         })
     }
 
@@ -34,6 +39,29 @@ impl ClientSocket {
     pub(super) fn connect(&mut self, to: SocketAddr) -> io::Result<()> {
         self.is_connected = true;
         self.plain.udp.connect(to)
+    }
+
+    /// From now on, a datagram to a closed port ends the wait of
+    /// [`receive`](ClientSocket::receive), if the system can report that.
+    pub(super) fn report_closed_ports(&self) {
+        self.plain.report_closed_ports();
+    }
+
+    /// An address at which an earlier datagram found no process. Each is returned once.
+    pub(super) fn next_closed_port(&self) -> Option<SocketAddr> {
+        let closed = self.has_failed.get().then(|| self.plain.next_closed_port());
+        self.has_failed.set(closed.flatten().is_some());
+        closed.flatten()
+    }
+
+    /// Waits for a datagram. Returns its length and its source.
+    pub(super) fn receive(&self, buffer: &mut [u8], wait: Duration) -> Option<(usize, SocketAddr)> {
+        self.plain.udp.set_read_timeout(Some(wait)).ok()?;
+        let received = self.plain.receive(buffer, false);
+        if received.as_ref().is_err_and(|error| !is_timeout(error)) {
+            self.has_failed.set(true);
+        }
+        received.ok().map(|(length, from, _)| (length, from))
     }
 
     /// How many bytes of a datagram of this length can be used.
@@ -54,7 +82,11 @@ impl ClientSocket {
         match self.is_connected {
             // Some systems refuse an address on a connected socket.
             true => self.plain.udp.send(bytes).map(drop),
-            false => self.plain.send(bytes, to, None),
+            // The error may concern an earlier datagram. This one was not sent then.
+            false => self.plain.send(bytes, to, None).or_else(|_| {
+                self.has_failed.set(true);
+                self.plain.send(bytes, to, None)
+            }),
         }
     }
 

@@ -158,6 +158,13 @@ impl<'a> Query<'a> {
         self.run(request, codec::decode_details)
     }
 
+    /// The TCP port on which the node can be probed, if it has one.
+    pub(crate) fn probe_port(&self) -> Result<Option<u16>, QueryError> {
+        let buffer = &mut [0; STATUS_DATAGRAM];
+        let request = codec::probe_port::encode_request(buffer, self.cluster);
+        self.run(request, codec::probe_port::decode_answer)
+    }
+
     fn run<T>(&self, request: &[u8], decode: Decode<T>) -> Result<T, QueryError> {
         let (addr, cluster, timeout) = (self.addr, self.cluster, self.timeout);
         let answer = self.ask(request).map_err(|source| match source.kind() {

@@ -8,8 +8,10 @@ use std::time::Duration;
 use crate::authentication::Keys;
 use crate::client::status_query::{Query, QueryError};
 use crate::peers::NodeAddress;
+use crate::socket::probe_port;
 
-/// The time to wait for the answer to a probe. It limits the time to stop the transport.
+/// The time to wait for the answer to a probe. A few of them limit the time to stop the
+/// transport.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The calls that models replace. Each may block. The defaults are those of the operating system.
@@ -40,6 +42,22 @@ pub trait System: Send + Sync {
         let query = Query::new(to, cluster, PROBE_TIMEOUT, keys);
         let details = query.once_from(from).details()?;
         Ok(details.map(|details| details.metrics.elections_won))
+    }
+
+    /// Asks the process at `to` once for the TCP port on which it can be probed.
+    fn probe_port(
+        &self,
+        (from, to): (SocketAddr, SocketAddr),
+        cluster: u64,
+        keys: Option<&Keys>,
+    ) -> Result<Option<u16>, QueryError> {
+        let query = Query::new(to, cluster, PROBE_TIMEOUT, keys);
+        query.once_from(from).probe_port()
+    }
+
+    /// Connects to this TCP port, and closes the connection.
+    fn connect(&self, (from, to): (SocketAddr, SocketAddr)) -> io::Result<()> {
+        probe_port::connect(from, to, PROBE_TIMEOUT)
     }
 }
 

@@ -1,11 +1,15 @@
 //! When each host name is resolved again, and when the key file is read again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use biglock::Time;
 
 use crate::last_error::LastError;
 use crate::peers::NodeAddress;
+
+/// The shortest time from the end of a lookup to the next one.
+pub(crate) const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 
 /// What is looked up again and again, because it may change.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -19,6 +23,8 @@ pub(crate) enum Subject {
 pub(crate) struct Schedule {
     /// When the next one begins: never while one runs.
     pub(crate) due: Time,
+    /// The earliest time for the next one.
+    pub(crate) not_before: Time,
     pub(crate) last_error: LastError,
 }
 
@@ -34,6 +40,15 @@ impl Lookups {
         });
         for name in names {
             self.0.entry(Subject::Host(name)).or_default();
+        }
+    }
+
+    /// Resolves this name again as soon as possible, unless a lookup of it runs.
+    pub(super) fn hurry(&mut self, name: &NodeAddress) {
+        if let Some(schedule) = self.0.get_mut(&Subject::Host(name.clone()))
+            && schedule.due != Time::NEVER
+        {
+            schedule.due = schedule.due.min(schedule.not_before);
         }
     }
 

@@ -199,6 +199,16 @@ impl Addresses {
         [named, configured, former].into_iter().flatten()
     }
 
+    /// Whether the node is configured or a member, and has an address there.
+    pub(crate) fn is_listed(&self, id: NodeId) -> bool {
+        self.addresses(id).next().is_some()
+    }
+
+    /// The host names of a node.
+    pub(crate) fn host_names_of(&self, id: NodeId) -> impl Iterator<Item = &NodeAddress> {
+        self.addresses(id).filter(|at| at.ip().is_none())
+    }
+
     fn has_several(&self, id: NodeId) -> bool {
         self.addresses(id).nth(1).is_some()
     }

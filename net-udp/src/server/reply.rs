@@ -7,7 +7,8 @@ use biglock::node::Responder;
 use biglock::{NodeId, Outside};
 use bytes::Bytes;
 
-use crate::codec::{self, ClientReply, MAX_LONG, MemberInfo, Outcome};
+use super::held::Notice;
+use crate::codec::{self, ClientReply, MAX_LONG, MemberInfo, Outcome, leader_query};
 use crate::compat::log_targets::SERVER;
 use crate::link::Link;
 use crate::locked_state::TransportState;
@@ -81,29 +82,67 @@ impl OpenRequest {
         match outcome {
             Outcome::NotLeader {
                 leader: Some((id, address)),
-            } => *address = self.address(state, *id),
+            } => *address = address_for(&self.link, state, self.from, *id),
             Outcome::Members { members, .. } => {
                 for (id, member) in state.addresses.members().iter() {
                     let (voter, address) = (member.voter, state.addresses.listed(id));
-                    let address = address.or_else(|| self.address(state, id));
+                    let address = address.or_else(|| address_for(&self.link, state, self.from, id));
                     members.insert(id, MemberInfo { voter, address });
                 }
             }
             _ => {}
         }
     }
+}
 
-    /// The address of a node for this client. A node that listens on several addresses is where the
-    /// client has reached it.
-    fn address(&self, state: &TransportState, id: NodeId) -> Option<SocketAddr> {
-        let local = self.link.local;
-        match id == self.link.id {
-            true if local.ip().is_unspecified() => {
-                let own = state.reply_addresses.get(&self.from)?;
-                Some((own.to_canonical(), local.port()).into())
-            }
-            true => Some(local),
-            false => state.addresses.current(id),
+/// Tells the clients of held requests which node leads now.
+pub(super) fn send_notices(
+    link: &Link,
+    outside: &mut Outside,
+    notices: Vec<Notice>,
+    leader: Option<NodeId>,
+) {
+    let replies = link.enter(outside, "answer held requests", |state| {
+        let reply = |Notice { id, to, is_refused }| {
+            let xid = match is_refused {
+                true => id.1,
+                // This copy may still take effect, so it must not be reported as refused.
+                false if state.requests.pending.contains(&id) => leader_query::query_number(id.1),
+                false => return None,
+            };
+            let leader = leader.map(|id| (id, address_for(link, state, to, id)));
+            let (client, outcome) = (id.0, Outcome::NotLeader { leader });
+            let reply = ClientReply {
+                client,
+                xid,
+                outcome,
+            };
+            Some((to, reply))
+        };
+        Vec::from_iter(notices.into_iter().filter_map(reply))
+    });
+    for (to, reply) in replies {
+        let buffer = &mut [0; 128];
+        let encoded = codec::encode_client_reply(buffer, link.cluster, link.id, &reply);
+        // If it is lost, the client asks again.
+        let _ = link.send_encoded(outside, encoded, to);
+    }
+}
+
+/// The address of a node for this client. A node that listens on several addresses is where the
+/// client has reached it.
+fn address_for(
+    link: &Link,
+    state: &TransportState,
+    client: SocketAddr,
+    id: NodeId,
+) -> Option<SocketAddr> {
+    match id == link.id {
+        true if link.local.ip().is_unspecified() => {
+            let own = state.reply_addresses.get(&client)?;
+            Some((own.to_canonical(), link.local.port()).into())
         }
+        true => Some(link.local),
+        false => state.addresses.current(id),
     }
 }

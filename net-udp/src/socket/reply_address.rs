@@ -88,7 +88,7 @@ impl ReplyAddresses {
     }
 }
 
-fn address(from: &SockaddrStorage) -> Option<SocketAddr> {
+pub(super) fn address(from: &SockaddrStorage) -> Option<SocketAddr> {
     let v4 = from.as_sockaddr_in().map(|v4| SocketAddr::from(*v4));
     v4.or_else(|| from.as_sockaddr_in6().map(|v6| SocketAddr::from(*v6)))
 }

@@ -20,6 +20,7 @@ use crate::locked_state::TransportState;
 use crate::locked_state::long_messages::LongMessages;
 use crate::locked_state::lookups::Subject;
 use crate::peers::{Addresses, NodeAddress};
+use crate::socket::probe_port::ProbePort;
 use crate::socket::{Datagrams, Socket};
 
 /// The configuration of a [`UdpTransport`](crate::UdpTransport). Create it with [`UdpConfig::new`],
@@ -40,8 +41,8 @@ pub struct UdpConfig {
     /// [`with_peers`](crate::UdpTransport::with_peers) can set them later.
     pub peers: BTreeMap<NodeId, SocketAddr>,
     /// Other nodes whose address is a host name. They are like `peers`, and no node should be in
-    /// both. The names are resolved again every 10 s, so a node may move to another IP address.
-    /// Default: empty.
+    /// both. The names are resolved again every 10 s, and at once if a node falls silent, so a node
+    /// may move to another IP address. Default: empty.
     pub hosts: BTreeMap<NodeId, NodeAddress>,
     /// The longest datagram to send, in bytes. Default: 1,200, which no network fragments. The
     /// maximum is 65,507. A longer message is sent in fragments. Raise it if the network carries
@@ -58,6 +59,10 @@ pub struct UdpConfig {
     /// Whether the node asks the machine of its leader if the process still runs when a heartbeat
     /// is missing. If not, it notices a crash after the election timeout. Default: true.
     pub check_processes: bool,
+    /// The TCP port by which other machines check this process if theirs gets no ICMP message about
+    /// the UDP port. It carries no data. It is not opened on loopback, or without
+    /// `check_processes`. Default: 0, so the system chooses it; set it to pass a firewall.
+    pub probe_port: u16,
     /// The size of the receive buffer of the system, in bytes (`SO_RCVBUF`). Datagrams that do not
     /// fit are lost. Default: 4 MiB, or the maximum that the system allows.
     pub receive_buffer: Option<usize>,
@@ -88,6 +93,7 @@ impl UdpConfig {
             max_datagram: SAFE_DATAGRAM,
             keys: None,
             check_processes: true,
+            probe_port: 0,
             receive_buffer: None,
             send_buffer: None,
         }
@@ -109,7 +115,17 @@ impl UdpConfig {
             "cannot listen on {listen}: check that no other process uses this address, \
              and that it belongs to this machine"
         )))?;
-        let socket = socket.with_reply_addresses();
+        let mut socket = socket.with_reply_addresses();
+        if self.check_processes && !listen.ip().is_loopback() {
+            let port = self.probe_port;
+            socket.probe_port = match ProbePort::open(listen, port) {
+                // Only a port that the user has configured must be available.
+                Err(_) if port == 0 => None,
+                opened => Some(opened.map_err(failed(format!(
+                    "cannot listen on the TCP port {port}: choose another probe port, or 0 for any"
+                )))?),
+            };
+        }
         if self.keys.is_none() && !listen.ip().is_loopback() {
             tracing::warn!(
                 %listen,

@@ -151,6 +151,7 @@ impl UdpTransport {
         let checks = ProcessChecks {
             link: link(),
             inbox: inbox.clone(),
+            known: Default::default(),
         };
         let receiver = Receiver::new(link(), inbox, self.reader.clone(), random);
         Ok((receiver, sender, checks))

@@ -16,10 +16,10 @@ use crate::compat::log_targets::HOST_NAMES as LOG;
 use crate::link::Link;
 use crate::link::system::System;
 use crate::locked_state::TransportState;
-use crate::locked_state::lookups::Subject;
+use crate::locked_state::lookups::{SHORTEST_PAUSE, Subject};
 use crate::peers::NodeAddress;
 
-/// The time between two lookups of a subject.
+/// The time between two lookups of a subject, unless a node is silent.
 const INTERVAL: Duration = Keys::INTERVAL;
 
 /// One lookup.
@@ -87,7 +87,7 @@ impl Lookup {
             let Some(schedule) = state.lookups.0.get_mut(&self.subject) else {
                 return false;
             };
-            schedule.due = now + INTERVAL;
+            (schedule.due, schedule.not_before) = (now + INTERVAL, now + SHORTEST_PAUSE);
             let is_new_failure = schedule.last_error.is_new(&found);
             match (&self.subject, &found) {
                 (Subject::Host(name), &Ok(Some(address))) => {

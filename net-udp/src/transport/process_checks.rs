@@ -8,13 +8,20 @@
 //! restarted the node before the question arrives. The answer shows that: the new process has never
 //! won an election. If there is no answer, the machine may be down or a firewall in between. Then
 //! nothing is known.
+//!
+//! Linux sends one ICMP message a second to another machine, after the first six, and clients on
+//! that machine use them up. It does not limit the refusals of TCP. So while the leader runs, this
+//! node asks for its [TCP port](crate::socket::probe_port) and tries it. If that works, later
+//! checks in the same term begin there.
 
+use std::cell::Cell;
 use std::fmt;
+use std::io::ErrorKind::ConnectionRefused;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use biglock::lock::WaitState;
-use biglock::{Inbox, Outside};
+use biglock::{Inbox, Outside, Term};
 
 use crate::authentication::Keys;
 use crate::client::QueryError;
@@ -23,10 +30,19 @@ use crate::link::system::System;
 use crate::locked_state::WaiterKind;
 use crate::socket::any_address;
 
+/// The TCP port of a leader. Another process has another one, so it is valid for one term.
+#[derive(Clone, Copy)]
+pub(super) struct KnownPort {
+    leader: (SocketAddr, Term),
+    /// `None` if the leader has none, or if it cannot be reached.
+    port: Option<SocketAddr>,
+}
+
 /// The thread "process checks".
 pub struct ProcessChecks {
     pub(super) link: Arc<Link>,
     pub(super) inbox: Inbox,
+    pub(super) known: Cell<Option<KnownPort>>,
 }
 
 impl ProcessChecks {
@@ -46,8 +62,8 @@ impl ProcessChecks {
         let Some((address, check)) = asked else {
             return false;
         };
-        let (system, keys) = (&*link.system, link.keys.as_ref());
-        match has_ended(system, link.local, address, link.cluster, keys) {
+        let leader = (address, self.inbox.status(outside).term);
+        match self.check(leader) {
             Ok(true) => self.inbox.process_ended(outside, check),
             Ok(false) => {}
             Err(error) => {
@@ -56,26 +72,59 @@ impl ProcessChecks {
         }
         true
     }
+
+    /// Whether the leader of this term has ended.
+    fn check(&self, leader: (SocketAddr, Term)) -> Result<bool, QueryError> {
+        let (link, address) = (&*self.link, leader.0);
+        let (system, keys) = (&*link.system, link.keys.as_ref());
+        let from = source(link.local, address);
+        let known = self.known.get().filter(|known| known.leader == leader);
+        if let Some(port) = known.and_then(|known| known.port)
+            && let Err(error) = system.connect((from, port))
+            && error.kind() == ConnectionRefused
+        {
+            return Ok(true);
+        }
+        // This question also makes the leader close the connection.
+        let Some(has_ended) = has_ended(system, link.local, address, link.cluster, keys)? else {
+            return Ok(false);
+        };
+        if !has_ended && known.is_none() && !address.ip().is_loopback() {
+            let port = system.probe_port((from, address), link.cluster, keys)?;
+            let port = port.map(|port| with_port(address, port));
+            let port = port.filter(|&port| system.connect((from, port)).is_ok());
+            self.known.set(Some(KnownPort { leader, port }));
+        }
+        Ok(has_ended)
+    }
+}
+
+/// The address of the node, so that the same rules of firewalls apply, with any port.
+fn source(local: SocketAddr, to: SocketAddr) -> SocketAddr {
+    match local.is_ipv4() == to.is_ipv4() {
+        true => with_port(local, 0),
+        false => any_address(to.is_ipv4()),
+    }
+}
+
+fn with_port(mut address: SocketAddr, port: u16) -> SocketAddr {
+    address.set_port(port);
+    address
 }
 
 /// Whether the leader at this address has ended: no process listens there, or one that never led.
+/// `None` if there is no answer.
 fn has_ended(
     system: &dyn System,
     local: SocketAddr,
     address: SocketAddr,
     cluster: u64,
     keys: Option<&Keys>,
-) -> Result<bool, QueryError> {
-    // The address of the node, so that the same rules of firewalls apply, with any port.
-    let mut from = match local.is_ipv4() == address.is_ipv4() {
-        true => local,
-        false => any_address(address.is_ipv4()),
-    };
-    from.set_port(0);
-    match system.probe((from, address), cluster, keys) {
-        Ok(elections_won) => Ok(elections_won == Some(0)),
-        Err(QueryError::Refused { .. }) => Ok(true),
-        Err(QueryError::TimedOut { .. }) => Ok(false),
+) -> Result<Option<bool>, QueryError> {
+    match system.probe((source(local, address), address), cluster, keys) {
+        Ok(elections_won) => Ok(Some(elections_won == Some(0))),
+        Err(QueryError::Refused { .. }) => Ok(Some(true)),
+        Err(QueryError::TimedOut { .. }) => Ok(None),
         Err(error) => Err(error),
     }
 }
@@ -118,7 +167,8 @@ mod tests {
             for local in locals.map(|local| local.parse().expect("an address")) {
                 for keys in [None, Some(&keys)] {
                     let refused = has_ended(&OperatingSystem, local, address, CLUSTER, keys);
-                    assert!(refused.expect("it can ask"), "{address} from {local}");
+                    let refused = refused.expect("it can ask");
+                    assert_eq!(refused, Some(true), "{address} from {local}");
                 }
             }
         }
@@ -130,11 +180,43 @@ mod tests {
         let process = UdpSocket::bind("127.0.0.1:0").expect("a socket");
         let address = process.local_addr().expect("it has an address");
         let refused = has_ended(&OperatingSystem, address, address, CLUSTER, None);
-        assert!(!refused.expect("it can ask"));
+        assert_eq!(refused.expect("it can ask"), None);
         let mut datagram = [0; STATUS_DATAGRAM + 1];
         let length = process.recv(&mut datagram).expect("the question arrived");
         let request = decode_request(&datagram[..length], CLUSTER);
         assert_eq!(request, Ok(Request::Status));
+    }
+
+    /// The TCP port answers like the UDP port, also after more probes than its backlog holds.
+    #[test]
+    fn the_probe_port_is_open_for_as_long_as_the_transport() {
+        let keys = Keys::new(["46f1c5a3d2b07e98c4416a0be5d92f73"]).expect("a long key");
+        let mut udp = UdpConfig::new(NodeId(1), CLUSTER, (Ipv4Addr::UNSPECIFIED, 0).into());
+        udp.keys = Some(keys.clone());
+        let transport = UdpTransport::bind(udp.clone()).expect("a socket");
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, transport.local_addr().port()));
+        let mut config = Config::new(1, [1, 2]);
+        config.clock = Clock::manual();
+        let node = Node::start(config, MemoryStorage::new(), transport, ()).expect("it starts");
+        let (system, from) = (OperatingSystem, source(address, address));
+        // On a busy machine an answer may be late.
+        let ask = |_| {
+            system
+                .probe_port((from, address), CLUSTER, Some(&keys))
+                .ok()
+        };
+        let port = (0..100).find_map(ask).flatten().expect("it has a port");
+        let connect = || system.connect((from, with_port(address, port)));
+        for _ in 0..150 {
+            connect().expect("the port is open");
+            let probe = |_| system.probe((from, address), CLUSTER, Some(&keys)).is_ok();
+            assert!((0..100).any(probe));
+        }
+        udp.probe_port = port;
+        let error = UdpTransport::bind(udp).expect_err("the port is in use");
+        assert!(error.to_string().contains("another probe port"), "{error}");
+        drop(node);
+        assert_eq!(connect().map_err(|why| why.kind()), Err(ConnectionRefused));
     }
 
     /// A restarted leader is such a process. One that has only stepped down is not.
@@ -152,6 +234,7 @@ mod tests {
             let ask = || {
                 has_ended(&OperatingSystem, address, address, CLUSTER, keys.as_ref())
                     .expect("it can ask")
+                    == Some(true)
             };
             // On a busy machine an answer may be late.
             assert!((0..100).any(|_| ask()), "it has never led");

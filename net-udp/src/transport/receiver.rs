@@ -106,6 +106,7 @@ impl Receiver {
             }
             Err(error) => self.pause(outside, &error),
         };
+        self.server.watch_leader(outside);
         self.buffer = buffer;
         result.is_ok()
     }
@@ -364,7 +365,8 @@ impl Receiver {
             // Only after a valid message.
             if position == 0 {
                 self.link.enter(outside, "record a source", |state| {
-                    state.addresses.received_from(sender, from);
+                    let now = state.now();
+                    state.received_from(now, sender, from);
                 });
             }
             tracing::trace!(node = me.0, from = sender.0, %message, "received");

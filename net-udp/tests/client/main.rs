@@ -6,6 +6,7 @@ mod cluster;
 #[path = "../common/mod.rs"]
 mod common;
 mod duplicated_requests;
+mod failover;
 mod long_requests;
 mod lossy_network;
 mod lost_replies;

@@ -98,7 +98,7 @@ impl Client {
         );
     }
 
-    fn request(&mut self, xid: u64, ask: &AnyAsk) {
+    pub(super) fn request(&mut self, xid: u64, ask: &AnyAsk) {
         let (request, buffer) = (
             ClientRequest {
                 client: CLIENT,
@@ -208,6 +208,14 @@ impl Client {
         let (_, reply) = replies.next()?;
         assert_eq!((reply.xid, replies.count()), (xid, 0), "one reply is sent");
         Some(reply.outcome)
+    }
+
+    /// Transmits what is in flight, and returns the numbers and the outcomes of all replies.
+    pub(super) fn take_replies(&mut self) -> Vec<(u64, Outcome)> {
+        while self.net.step() {}
+        let sent = self.net.elsewhere.drain(..);
+        let replies = sent.flat_map(|it| codec::decode_client_reply(&it.bytes, CLUSTER));
+        replies.map(|(_, it)| (it.xid, it.outcome)).collect()
     }
 
     /// Sends a request, and repeats it once for each fault.

@@ -79,6 +79,9 @@ pub(super) struct Record {
     pub(super) applied: Vec<Bytes>,
     pub(super) probed: Vec<SocketAddr>,
     pub(super) port: Port,
+    /// The TCP port that the probed process names, and what a connection finds there.
+    pub(super) probe_port: Option<u16>,
+    pub(super) tcp: Port,
     /// The addresses of every host name, and the key file. The calls fail without them.
     pub(super) host: Option<Vec<SocketAddr>>,
     pub(super) key_file: Option<String>,
@@ -87,6 +90,8 @@ pub(super) struct Record {
     pub(super) fails: bool,
     /// Whether the system refuses to send.
     pub(super) refuses: bool,
+    /// Whether half of the send buffer is in use.
+    pub(super) is_congested: bool,
     /// Whether the messages of the node go to the transport.
     pub(super) replies: bool,
     pub(super) has_stopped: bool,
@@ -271,6 +276,10 @@ impl Datagrams for Fake {
     fn receive_buffer(&self) -> usize {
         self.config.receive_buffer.unwrap_or(RECEIVE_BUFFER)
     }
+
+    fn is_congested(&self) -> bool {
+        self.call("polls the socket").is_congested
+    }
 }
 
 impl System for Fake {
@@ -322,6 +331,27 @@ impl System for Fake {
             }),
             Port::Unreachable => Err(QueryError::Socket { addr, source }),
             Port::Open(elections_won) => Ok(elections_won),
+        }
+    }
+
+    fn probe_port(
+        &self,
+        _: (SocketAddr, SocketAddr),
+        _: u64,
+        _: Option<&Keys>,
+    ) -> Result<Option<u16>, QueryError> {
+        Ok(self.call("asks for a port").probe_port)
+    }
+
+    fn connect(&self, (_, to): (SocketAddr, SocketAddr)) -> io::Result<()> {
+        let record = self.call("connects");
+        let named = record.probe_port;
+        assert_eq!(Some(to.port()), named, "only a named port is probed");
+        match record.tcp {
+            Port::Closed => Err(io::ErrorKind::ConnectionRefused.into()),
+            Port::Silent => Err(io::ErrorKind::TimedOut.into()),
+            Port::Unreachable => Err(io::ErrorKind::HostUnreachable.into()),
+            Port::Open(_) => Ok(()),
         }
     }
 }

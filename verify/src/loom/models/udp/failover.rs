@@ -1,0 +1,225 @@
+//! What a transport does for a short outage: it holds requests, checks the leader over TCP, and
+//! treats silent nodes apart.
+
+use std::time::Duration;
+
+use biglock::raft::{Change, StepContext};
+use biglock::{NodeId, Outside, Stopped, Time, Transport};
+use biglock_udp::codec::{AnyAsk, Outcome};
+
+use super::clients::{Client, command};
+use super::network::{Network, Peer, bytes};
+use super::process::{Port, Process, address, config};
+use super::{CHECKED, HOST, PLAIN, Shared};
+use crate::loom::harness::{GATED, Model};
+use crate::loom::world::{World, heartbeat};
+
+pub(in crate::loom) const MODELS: &[Model] = &[
+    Model {
+        name: "udp-held-race",
+        property: "a client learns of a leader that appears while its request is refused",
+        threads: 2,
+        goals: &["the refusal names it", "a notice names it"],
+        body: race,
+        ..GATED
+    },
+    Model {
+        name: "udp-held-requests",
+        property: "a client that waits at a leader learns once that it no longer leads",
+        body: held,
+        ..PLAIN
+    },
+    Model {
+        name: "udp-probe-port",
+        property: "a refusal over TCP counts only for a port that worked in the same term",
+        body: probe_port,
+        ..PLAIN
+    },
+    Model {
+        name: "udp-silent-node",
+        property: "a silent node is looked up again, and cannot fill the buffer of the socket",
+        body: silent_node,
+        ..PLAIN
+    },
+];
+
+const TWO: NodeId = NodeId(2);
+
+/// The bit that marks the number of a query.
+const QUERY: u64 = 1 << 63;
+
+fn query() -> AnyAsk {
+    AnyAsk::Transfer(NodeId(0))
+}
+
+fn names(leader: Option<u64>) -> Outcome {
+    let leader = leader.map(|id| (NodeId(id), Some(address(id))));
+    Outcome::NotLeader { leader }
+}
+
+/// The replies to the client, after one more turn of the receiver.
+fn replies(client: &mut Client) -> Vec<(u64, Outcome)> {
+    client.net.peers[0].receive();
+    client.net.pass(Duration::ZERO);
+    client.take_replies()
+}
+
+fn race(world: &World) {
+    let mut client = Client::new(Network::pair(world, false));
+    let (xid, ask) = world.choose([(1, command(1, 1, &bytes(1, 10))), (QUERY | 1, query())]);
+    client.request(xid, &ask);
+    let process = client.net.process(1);
+    let request = client.net.in_flight.drain(..);
+    process.record().arrived.extend(request);
+    process.gate();
+    let receiver = Shared::new(client.net.peers[0].receiver.take());
+    receiver.thread(world, "receiver", |receiver, outside| {
+        assert!(receiver.turn(outside))
+    });
+    // It stands for the election thread, which also changes the leader at any time.
+    world.thread("leader", move |outside| {
+        process.node.receive(outside, heartbeat(2, 1, 1));
+    });
+    let there = world.clone();
+    world.finally(move || {
+        client.net.peers[0].receiver = receiver.take();
+        let (all, expected) = (replies(&mut client), [names(None), names(Some(2))]);
+        let expected = expected.map(|outcome| (xid, outcome));
+        assert!(
+            all == expected || all == expected[1..],
+            "a client learns once which node leads: {all:?}"
+        );
+        there.reached(match all.len() {
+            1 => "the refusal names it",
+            _ => "a notice names it",
+        });
+    });
+}
+
+/// Node 1 leads, and commits nothing, because node 2 never replies.
+fn held(world: &World) {
+    let (mut client, session) = Client::of_leader(world, config(1, false));
+    let (node, outside) = (client.net.process(1).node, &mut Outside::caller());
+    let (id, address) = (TWO, address(2).to_string());
+    client.call(AnyAsk::Change(Change::AddLearner { id, address }));
+    assert_eq!(
+        client.ask(9, &AnyAsk::ForceChange(Change::Promote(TWO))),
+        None
+    );
+    world.explore();
+    let case = world.choose(["pending", "queried", "refused", "expired", "old", "done"]);
+    let stops = world.choose([false, true]);
+    let (busy, call) = (Some(Outcome::Busy), command(session, 1, &bytes(1, 10)));
+    client.accepts_long = case != "old";
+    let xid = match case {
+        "pending" | "queried" => {
+            assert_eq!(client.ask(10, &call), None);
+            if case == "queried" {
+                assert_eq!(client.ask(QUERY | 11, &query()), Some(names(Some(1))));
+                assert_eq!(client.ask(QUERY | 10, &query()), busy, "it has the request");
+            }
+            // At a stop, the request itself is answered.
+            (case == "queried" || !stops).then_some(QUERY | 10)
+        }
+        "done" => {
+            let leads = Some(Outcome::Leads(NodeId(1)));
+            assert_eq!(client.ask(10, &AnyAsk::Transfer(NodeId(1))), leads);
+            None
+        }
+        _ => {
+            assert_eq!(client.ask(10, &AnyAsk::ForceTransfer(TWO)), busy);
+            assert_eq!(client.ask(11, &call), busy, "a command during a transfer");
+            (case == "refused").then_some(11)
+        }
+    };
+    if case == "expired" {
+        client.net.pass(Duration::from_secs(2));
+    }
+    match stops {
+        true => drop(node.stop(outside, Stopped::Shutdown)),
+        false => node.receive(outside, heartbeat(2, 1, 2)),
+    }
+    let mut notices = replies(&mut client);
+    notices.retain(|(_, outcome)| *outcome != Outcome::Undecided);
+    let notice = xid.map(|xid| (xid, names((!stops).then_some(2))));
+    assert_eq!(notices, Vec::from_iter(notice), "the notices if {case}");
+    assert_eq!(replies(&mut client), [], "a notice is sent once");
+    world.reached(CHECKED);
+}
+
+/// The leader answers the first check. Before the second one, its machine stops sending ICMP.
+fn probe_port(world: &World) {
+    let process = Process::new(world, config(1, false), 2, 1);
+    let checks = Peer::new(process.clone()).checks.expect("no thread has it");
+    world.explore();
+    let ports = [Port::Closed, Port::Silent, Port::Open(None)];
+    let (has_port, term) = (world.choose([false, true]), world.choose([1, 2]));
+    let (before, after) = (world.choose(ports), world.choose(ports));
+    process.record().probe_port = has_port.then_some(9000);
+    let outside = &mut Outside::claim("leader");
+    let rounds = [
+        (1, Port::Open(Some(1)), before),
+        (term, Port::Silent, after),
+    ];
+    for ((term, udp, tcp), millis) in rounds.into_iter().zip([60, 120]) {
+        let now = Time::from_millis(millis);
+        process.node.receive(outside, heartbeat(2, 1, term));
+        let monitor = process.node.monitor();
+        monitor.tick(outside, now);
+        let check = monitor.enter(outside, "send heartbeats", |section| {
+            section.raft.check_process(StepContext { now, random: 0 })
+        });
+        process.record().port = udp;
+        process.record().tcp = tcp;
+        let check = check.expect("a heartbeat is missing");
+        process.udp.check_process(outside, check);
+        assert!(checks.turn(outside));
+    }
+    let has_ended = has_port && before == Port::Open(None) && term == 1 && after == Port::Closed;
+    assert_eq!(
+        process.node.metrics(outside).leader_ends_reported,
+        u64::from(has_ended),
+        "a refusal counts exactly if the port has worked: {before:?}, {after:?}, term {term}"
+    );
+    world.reached(CHECKED);
+}
+
+/// Node 1 sends to node 2 once a millisecond.
+fn silent_node(world: &World) {
+    let mut first = config(1, false);
+    first.hosts.insert(TWO, HOST.parse().expect("a host name"));
+    let mut net = Network::new(world, &[first, config(2, false)]);
+    let process = net.process(1);
+    process.record().host = Some(vec![address(2)]);
+    net.pass(Duration::ZERO);
+    world.explore();
+    let (is_congested, answers) = (world.choose([false, true]), world.choose([false, true]));
+    process.record().is_congested = is_congested;
+    process.record().host = Some(vec![address(9)]);
+    let mut send = |count: u64, answers: bool| {
+        let mut sent = Vec::new();
+        for number in 0..count {
+            if answers && number % 20 == 0 {
+                net.send(&[heartbeat(2, 1, 1)]);
+                net.step();
+            }
+            net.send(&[heartbeat(1, 2, 0)]);
+            net.pass(Duration::from_millis(1));
+            sent.extend(net.in_flight.drain(..).map(|datagram| datagram.to));
+        }
+        sent
+    };
+    let sent = send(140, answers);
+    assert_eq!(
+        sent.len(),
+        if is_congested && !answers { 33 } else { 140 },
+        "only a silent node is throttled, and only if the buffer fills"
+    );
+    assert_eq!(
+        sent.last(),
+        Some(&address(if answers { 2 } else { 9 })),
+        "only a silent node is looked up again"
+    );
+    assert_eq!(send(10, true).len(), 10, "a message ends the throttling");
+    world.reached(CHECKED);
+}
