@@ -3,7 +3,7 @@
 //! A change is visible in memory before it is durable. Therefore each message records the write
 //! that it relies on, and is not sent before that write is durable. A vote or an entry of this node
 //! counts only when it is durable. A finished write identifies the end of the log by index **and
-//! term**.
+//! term**. Only vote requests may leave before their write.
 
 pub(super) mod state;
 
@@ -190,6 +190,13 @@ impl Raft {
             outbox.retain(|out| out.message.to != to || discriminant(&out.message.body) != kind);
         }
         outbox.push_back(Outgoing { relies_on, message });
+    }
+
+    /// Lets the queued messages leave without their write.
+    pub(super) fn release_messages(&mut self) {
+        for out in &mut self.durability.outbox {
+            out.relies_on = self.durability.durable;
+        }
     }
 
     /// Whether a write has taken so long that another node should lead. Heartbeats do not need the
