@@ -19,9 +19,10 @@ use std::fmt;
 use std::io::ErrorKind::ConnectionRefused;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use biglock::lock::WaitState;
-use biglock::{Inbox, Outside, Term};
+use biglock::{Inbox, Outside, Term, Time};
 
 use crate::authentication::Keys;
 use crate::client::QueryError;
@@ -30,12 +31,18 @@ use crate::link::system::System;
 use crate::locked_state::WaiterKind;
 use crate::socket::any_address;
 
+/// How often a node tries the TCP port of a leader, and the time between two attempts.
+const ATTEMPTS: u32 = 5;
+const PAUSE: Duration = Duration::from_secs(1);
+
 /// The TCP port of a leader. Another process has another one, so it is valid for one term.
 #[derive(Clone, Copy)]
 pub(super) struct KnownPort {
     leader: (SocketAddr, Term),
-    /// `None` if the leader has none, or if it cannot be reached.
+    /// `None` until a connection has succeeded.
     port: Option<SocketAddr>,
+    attempts: u32,
+    next_attempt: Option<Time>,
 }
 
 /// The thread "process checks".
@@ -49,18 +56,25 @@ impl ProcessChecks {
     /// Waits for a question, and answers it. Returns false when the transport stops.
     pub fn turn(&self, outside: &mut Outside) -> bool {
         let link = &*self.link;
+        let attempt = self.known.get().and_then(|known| known.next_attempt);
         let asked = link.enter(outside, "take a process to check", |state| {
             let what = "a process to check";
-            state.wait_checked(WaiterKind::ProcessChecks, what, |state, _| {
-                match state.stopping || state.process_check.is_some() {
+            state.wait_checked(WaiterKind::ProcessChecks, what, move |state, now| {
+                let is_due = attempt.is_some_and(|attempt| attempt <= now);
+                match state.stopping || state.process_check.is_some() || is_due {
                     true => WaitState::Ready(()),
-                    false => WaitState::NotBefore(None),
+                    false => WaitState::NotBefore(attempt),
                 }
             });
-            state.process_check.take().filter(|_| !state.stopping)
+            let asked = state.process_check.take();
+            (!state.stopping).then_some(asked)
         });
-        let Some((address, check)) = asked else {
+        let Some(asked) = asked else {
             return false;
+        };
+        let Some((address, check)) = asked else {
+            self.try_port();
+            return true;
         };
         let leader = (address, self.inbox.status(outside).term);
         match self.check(leader) {
@@ -77,25 +91,47 @@ impl ProcessChecks {
     fn check(&self, leader: (SocketAddr, Term)) -> Result<bool, QueryError> {
         let (link, address) = (&*self.link, leader.0);
         let (system, keys) = (&*link.system, link.keys.as_ref());
-        let from = source(link.local, address);
         let known = self.known.get().filter(|known| known.leader == leader);
         if let Some(port) = known.and_then(|known| known.port)
-            && let Err(error) = system.connect((from, port))
+            && let Err(error) = system.connect((source(link.local, address), port))
             && error.kind() == ConnectionRefused
         {
             return Ok(true);
         }
         // This question also makes the leader close the connection.
-        let Some(has_ended) = has_ended(system, link.local, address, link.cluster, keys)? else {
-            return Ok(false);
-        };
-        if !has_ended && known.is_none() && !address.ip().is_loopback() {
-            let port = system.probe_port((from, address), link.cluster, keys)?;
-            let port = port.map(|port| with_port(address, port));
-            let port = port.filter(|&port| system.connect((from, port)).is_ok());
-            self.known.set(Some(KnownPort { leader, port }));
+        let has_ended = has_ended(system, link.local, address, link.cluster, keys)?;
+        if has_ended == Some(true) {
+            self.known.set(None);
+        } else if known.is_none() && !address.ip().is_loopback() {
+            self.known.set(Some(KnownPort {
+                leader,
+                port: None,
+                attempts: 0,
+                next_attempt: Some(link.now() + PAUSE),
+            }));
+            if has_ended.is_some() {
+                self.try_port();
+            }
         }
-        Ok(has_ended)
+        Ok(has_ended == Some(true))
+    }
+
+    /// Asks the latest leader for its TCP port, and connects to it.
+    fn try_port(&self) {
+        let Some(mut known) = self.known.get() else {
+            return;
+        };
+        let (link, address) = (&*self.link, known.leader.0);
+        let (from, keys) = (source(link.local, address), link.keys.as_ref());
+        let named = link.system.probe_port((from, address), link.cluster, keys);
+        if let Ok(Some(port)) = named {
+            let port = with_port(address, port);
+            known.port = link.system.connect((from, port)).ok().map(|()| port);
+        }
+        known.attempts += 1;
+        let is_open = known.port.is_none() && !matches!(named, Ok(None));
+        known.next_attempt = (is_open && known.attempts < ATTEMPTS).then(|| link.now() + PAUSE);
+        self.known.set(Some(known));
     }
 }
 

@@ -30,6 +30,12 @@ pub(in crate::loom) const MODELS: &[Model] = &[
         ..PLAIN
     },
     Model {
+        name: "udp-queries",
+        property: "queries of clients make a follower check its leader once, and change nothing",
+        body: queries,
+        ..PLAIN
+    },
+    Model {
         name: "udp-probe-port",
         property: "a refusal over TCP counts only for a port that worked in the same term",
         body: probe_port,
@@ -100,6 +106,7 @@ fn race(world: &World) {
 fn held(world: &World) {
     let (mut client, session) = Client::of_leader(world, config(1, false));
     let (node, outside) = (client.net.process(1).node, &mut Outside::caller());
+    client.accepts_long = false;
     let (id, address) = (TWO, address(2).to_string());
     client.call(AnyAsk::Change(Change::AddLearner { id, address }));
     assert_eq!(
@@ -147,7 +154,19 @@ fn held(world: &World) {
     world.reached(CHECKED);
 }
 
-/// The leader answers the first check. Before the second one, its machine stops sending ICMP.
+fn queries(world: &World) {
+    let mut client = Client::new(Network::pair(world, false));
+    let (process, outside) = (client.net.process(1), &mut Outside::caller());
+    process.node.receive(outside, heartbeat(2, 1, 1));
+    process.node.monitor().tick(outside, Time::from_millis(60));
+    for xid in 1..=3 {
+        assert_eq!(client.ask(QUERY | xid, &query()), Some(names(Some(2))));
+    }
+    assert_eq!(process.record().checks, 1, "queries cause one check");
+    world.reached(CHECKED);
+}
+
+/// The leader runs at the first check. At the second one, its machine sends no ICMP.
 fn probe_port(world: &World) {
     let process = Process::new(world, config(1, false), 2, 1);
     let checks = Peer::new(process.clone()).checks.expect("no thread has it");
@@ -157,10 +176,13 @@ fn probe_port(world: &World) {
     let (before, after) = (world.choose(ports), world.choose(ports));
     process.record().probe_port = has_port.then_some(9000);
     let outside = &mut Outside::claim("leader");
-    let rounds = [
-        (1, Port::Open(Some(1)), before),
-        (term, Port::Silent, after),
-    ];
+    let is_lost = world.choose([false, true]);
+    let first = if is_lost {
+        Port::Silent
+    } else {
+        Port::Open(Some(1))
+    };
+    let rounds = [(1, first, before), (term, Port::Silent, after)];
     for ((term, udp, tcp), millis) in rounds.into_iter().zip([60, 120]) {
         let now = Time::from_millis(millis);
         process.node.receive(outside, heartbeat(2, 1, term));
@@ -174,6 +196,11 @@ fn probe_port(world: &World) {
         let check = check.expect("a heartbeat is missing");
         process.udp.check_process(outside, check);
         assert!(checks.turn(outside));
+        if is_lost && millis == 60 {
+            // The thread tries the port again without a question.
+            process.tick(Duration::from_secs(1));
+            assert!(checks.turn(outside));
+        }
     }
     let has_ended = has_port && before == Port::Open(None) && term == 1 && after == Port::Closed;
     assert_eq!(

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use biglock::lock::{Guarded, Observer, Step, sync};
 use biglock::node::{NodeState, NodeThreads};
-use biglock::raft::LongMessages;
+use biglock::raft::{LongMessages, ProcessCheck};
 use biglock::{
     Applied, Clock, Config, Inbox, MemoryStorage, Message, Node, NodeId, Outside, RestoreError,
     StateMachine, Time, Transport, TransportError,
@@ -77,6 +77,8 @@ pub(super) struct Record {
     pub(super) sent: Vec<Datagram>,
     pub(super) delivered: Vec<Message>,
     pub(super) applied: Vec<Bytes>,
+    /// How often the node has asked about a process, and the addresses that were probed.
+    pub(super) checks: usize,
     pub(super) probed: Vec<SocketAddr>,
     pub(super) port: Port,
     /// The TCP port that the probed process names, and what a connection finds there.
@@ -423,6 +425,10 @@ impl Transport for Wire {
 
     fn checks_processes(&self) -> bool {
         self.1.checks_processes()
+    }
+
+    fn check_process(&self, _: &Outside, _: ProcessCheck) {
+        self.0.record().checks += 1;
     }
 
     fn stop(&self, _: &Outside) {}
