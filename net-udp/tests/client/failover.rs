@@ -38,7 +38,7 @@ fn receive(socket: &UdpSocket) -> Outcome {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_client_notices_a_closed_port() {
-    // The last node has an IPv6 address in the second case, which makes that of the client one, too.
+    // If the last node has an IPv6 address, the client has an IPv6 socket.
     for last in ["127.0.0.1:0", "[::1]:0"].map(UdpSocket::bind) {
         let Ok(last) = last else { continue };
         let (arrived, arrivals) = mpsc::channel();
