@@ -17,6 +17,7 @@ pub(crate) mod probe_port;
 use std::cell::Cell;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
+use std::time::Duration;
 
 use biglock::lock::spin_wait;
 use socket2::{Domain, Protocol, SockRef, Type};
@@ -96,6 +97,18 @@ impl Socket {
     /// socket fails after such a report.
     pub(crate) fn report_closed_ports(&self) {
         delivery::report_errors(&self.udp, self.is_ipv6);
+    }
+
+    /// Waits for a datagram. Fails with a timeout after this time, and otherwise at such a report.
+    pub(crate) fn receive_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<Received> {
+        match delivery::wait_for_event(&self.udp, wait) {
+            Some(true) => self.receive_now(buffer).ok_or(io::ErrorKind::Other.into()),
+            Some(false) => Err(io::ErrorKind::TimedOut.into()),
+            None => {
+                self.udp.set_read_timeout(Some(wait))?;
+                self.receive(buffer, false)
+            }
+        }
     }
 
     /// Takes the next of these reports.

@@ -56,8 +56,7 @@ impl ClientSocket {
 
     /// Waits for a datagram. Returns its length and its source.
     pub(super) fn receive(&self, buffer: &mut [u8], wait: Duration) -> Option<(usize, SocketAddr)> {
-        self.plain.udp.set_read_timeout(Some(wait)).ok()?;
-        let received = self.plain.receive(buffer, false);
+        let received = self.plain.receive_within(buffer, wait);
         if received.as_ref().is_err_and(|error| !is_timeout(error)) {
             self.has_failed.set(true);
         }

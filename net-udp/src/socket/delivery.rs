@@ -3,6 +3,7 @@
 use std::io::IoSliceMut;
 use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::{AsFd, AsRawFd};
+use std::time::Duration;
 
 use nix::cmsg_space;
 use nix::libc::{ECONNREFUSED, sock_extended_err, sockaddr_in6};
@@ -38,6 +39,14 @@ pub(super) fn next_closed_port(socket: &UdpSocket) -> Option<SocketAddr> {
             return Some(to);
         }
     }
+}
+
+/// Whether a datagram or an error arrives within this time. The timeout of a socket would be
+/// rounded up to ticks of the kernel, which last up to 10 ms.
+pub(super) fn wait_for_event(socket: &UdpSocket, wait: Duration) -> Option<bool> {
+    let mut sockets = [PollFd::new(socket.as_fd(), PollFlags::POLLIN)];
+    let wait = PollTimeout::try_from(wait).unwrap_or(PollTimeout::MAX);
+    Some(poll(&mut sockets, wait) != Ok(0))
 }
 
 /// Whether half of the send buffer is in use. Linux reports a socket as writable only below that.
