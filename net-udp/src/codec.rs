@@ -20,6 +20,7 @@
 //! | 4 | client reply | a [`ClientReply`] |
 //! | 5 to 8 | transfer | a part of a longer message, see [long messages](#long-messages) |
 //! | 16 | status details | the [`Details`] |
+//! | 17 | probe port | an `Option<u16>`: the [TCP port](crate::UdpConfig::probe_port) of the node |
 //!
 //! Each message consists of its length (2 bytes), the sender's term (8 bytes) and the
 //! [`Body`](biglock::raft::Body).
@@ -29,10 +30,20 @@
 //! [`VERSION`] must be incremented. Nodes with different versions cannot communicate.
 //!
 //! # Status
-//! The last byte of a status request is 0 for the [`Report`], and 1 for the [`Details`]. Release
-//! 0.1.0 ignores that byte and answers with its report, so the sender need not wait to learn that a
-//! node is older. A release that changes the details gives their request another number. With keys,
-//! [`Counters::unauthenticated`] and [`Counters::replayed`] follow the report (8 bytes each).
+//! The last byte of a status request is 0 for the [`Report`], 1 for the [`Details`], and 2 for the
+//! probe port. Release 0.1.0 ignores that byte and answers with its report, so the sender need not
+//! wait to learn that a node is older. A release that changes the details gives their request
+//! another number. With keys, [`Counters::unauthenticated`] and [`Counters::replayed`] follow the
+//! report (8 bytes each).
+//!
+//! # Changes of the leader
+//! A client that misses the reply to request N sends a *query*: a transfer of the leadership to
+//! node 0, with the number N + 2^63. The answer is [`Outcome::Busy`] if the node is processing that
+//! request, and otherwise [`Outcome::NotLeader`] with the leader, which may be the node itself.
+//!
+//! If a query or a refused request has the mark of [`accept_long_reply`], and the leader changes
+//! within two seconds, the node answers it once more with `NotLeader`. A node that no longer leads
+//! also sends that for each request without a reply, with the number of its query.
 //!
 //! # Long messages
 //! A message that is longer than a datagram is sent as a *transfer* of fragments.
@@ -106,6 +117,8 @@ mod counters;
 mod details;
 mod fragments;
 mod header;
+pub(crate) mod leader_query;
+pub(crate) mod probe_port;
 mod raft_messages;
 mod report;
 mod request;

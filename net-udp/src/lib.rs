@@ -73,6 +73,9 @@
 //! network. Corruption is detected only by the checksums of UDP and of the link.
 //!
 //! # Clients
+//! A [`Client`] times its repetitions by the measured round trip. If it misses the leader, it waits
+//! at the other nodes, which tell it the next one as soon as they know it.
+//!
 //! A [`Client`] has one request at a time, and repeats it until there is an answer. A node drops a
 //! repetition while it still processes the request. Afterwards, the client's session shows that the
 //! command has already run. An answer refers to one copy of a request and not to the other copies,

@@ -14,14 +14,14 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use biglock::Time;
 use biglock::lock::Guarded;
 use biglock::lock::sync::{CHECKED, JoinHandle};
 use biglock::raft::ProcessCheck;
+use biglock::{NodeId, Time};
 
 use crate::authentication::Tickets;
 use crate::compat::old_nodes::OldNodes;
-use crate::peers::Addresses;
+use crate::peers::{Addresses, Contacts, Sending};
 use long_messages::LongMessages;
 use lookups::Lookups;
 use requests::{RequestId, Requests};
@@ -38,6 +38,7 @@ pub struct TransportState {
     /// The section that panicked.
     pub(crate) broken: Option<&'static str>,
     pub(crate) addresses: Addresses,
+    pub(crate) contacts: Contacts,
     /// The own address that each sender has used, if the socket listens on several.
     pub(crate) reply_addresses: BTreeMap<SocketAddr, IpAddr>,
     /// Tickets and numbers of authenticated datagrams.
@@ -70,6 +71,7 @@ impl TransportState {
             stopping: false,
             broken: None,
             addresses,
+            contacts: Contacts::default(),
             reply_addresses: BTreeMap::new(),
             tickets,
             long,
@@ -86,6 +88,35 @@ impl TransportState {
         let resolved = &mut self.addresses.resolved;
         resolved.retain(|name, _| names.contains(name));
         self.lookups.set_hosts(names);
+        self.contacts.retain(|id| self.addresses.is_listed(id));
+    }
+
+    /// Records that there are messages for a node, and returns whether to send them.
+    pub(crate) fn sending_to(&mut self, now: Time, id: NodeId) -> Sending {
+        if !self.addresses.is_listed(id) {
+            return Sending::Allowed;
+        }
+        let sending = self.contacts.sending_to(now, id);
+        self.resolve_if_silent(now, id);
+        sending
+    }
+
+    /// Records a message of a node.
+    pub(crate) fn received_from(&mut self, now: Time, id: NodeId, from: SocketAddr) {
+        self.addresses.received_from(id, from);
+        if self.addresses.is_listed(id) {
+            let is_expected = self.addresses.current(id) == Some(from);
+            self.contacts.received_from(now, id, from, is_expected);
+            self.resolve_if_silent(now, id);
+        }
+    }
+
+    /// A node that is silent at its address may have another one.
+    fn resolve_if_silent(&mut self, now: Time, id: NodeId) {
+        if self.contacts.take_lookup(now, id) {
+            let names = self.addresses.host_names_of(id);
+            names.for_each(|name| self.lookups.hurry(name));
+        }
     }
 
     pub(crate) fn set_reply_address(&mut self, sender: SocketAddr, own: IpAddr) {

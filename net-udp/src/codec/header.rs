@@ -37,6 +37,7 @@ pub(super) mod kind {
     pub(crate) const FRAGMENT: u8 = 7;
     pub(crate) const ACK: u8 = 8;
     pub(crate) const STATUS_DETAILS: u8 = 16;
+    pub(crate) const PROBE_PORT: u8 = 17;
 }
 
 /// The sender id of a client or of a status request.

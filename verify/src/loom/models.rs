@@ -53,6 +53,7 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         udp::MODELS,
         udp::clients::MODELS,
         udp::exchanges::MODELS,
+        udp::failover::MODELS,
         udp::paths::MODELS,
         udp::lengths::MODELS,
         udp::reassembly::MODELS,

@@ -42,6 +42,7 @@ pub struct Settings {
     pub own_entry: Option<NodeAddress>,
     /// The longest datagram to send, in bytes.
     pub max_datagram: Option<usize>,
+    pub probe_port: Option<u16>,
     /// The shared keys of the cluster.
     pub keys: Option<Keys>,
     /// The file that contains them.
@@ -189,6 +190,7 @@ impl NodeOptions {
             hosts,
             own_entry,
             max_datagram: self.max_datagram,
+            probe_port: self.probe_port,
             keys: self.key_file.as_ref().map(Keys::read).transpose()?,
             key_file: self.key_file,
             storage,

@@ -75,6 +75,10 @@ pub struct NodeOptions {
     /// fragments [default: 1200, which no network fragments]
     #[arg(long, value_name = "BYTES")]
     pub max_datagram: Option<usize>,
+    /// The TCP port by which other machines find out at once that this process has ended. It
+    /// carries no data. Set it to pass a firewall [default: any free port]
+    #[arg(long, value_name = "PORT")]
+    pub probe_port: Option<u16>,
     /// A file with the shared keys of the cluster, one per line, e.g. made by `openssl rand -hex
     /// 32`. The node then accepts only datagrams that were signed with one of them. The first key
     /// signs. The file is read again every 10 s
@@ -108,6 +112,7 @@ impl NodeOptions {
             peers: self.peers.or(other.peers),
             join: self.join || other.join,
             max_datagram: self.max_datagram.or(other.max_datagram),
+            probe_port: self.probe_port.or(other.probe_port),
             key_file: self.key_file.or(other.key_file),
             data,
             memory,
