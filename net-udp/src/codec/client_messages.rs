@@ -54,6 +54,20 @@ pub enum AnyAsk {
         /// Its new address.
         address: String,
     },
+    /// Returns a chunk of a backup. For any node. The request with offset 0 begins the backup, and
+    /// the node is [busy](Outcome::Busy) until it has the snapshot. Each further chunk follows the
+    /// one before. Nodes of releases without backups do not answer.
+    ///
+    /// The answer is an [`Outcome::Value`] with an encoded enum: variant 0 has the length of the
+    /// backup (8 bytes) and the chunk, and variant 1 a text with the reason why the backup ended.
+    Backup {
+        /// A random number that identifies the backup.
+        number: u64,
+        /// The offset of the chunk, in bytes.
+        offset: u64,
+        /// The maximum length of the chunk, in bytes. Zero ends the backup.
+        length: u32,
+    },
 }
 
 /// The reply of a node to a client.

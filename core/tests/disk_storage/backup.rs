@@ -1,0 +1,152 @@
+//! Backups: what they contain, and which ones are refused.
+
+use std::fs;
+use std::io::Read;
+use std::time::Duration;
+
+use biglock::backup::{self, BackupError};
+use biglock::kv::{Command, KvStore};
+use biglock::{Config, LocalNetwork, MemoryStorage, Node, NodeId, Outside, Storage, Stored};
+
+use super::folder;
+use super::harness::{load, open};
+use super::watchdog::start_node;
+
+/// The length of the head and of a block, each with its checksum.
+const HEAD: usize = 51;
+const BLOCK: usize = (64 << 10) + 4;
+
+/// Starts the only member of a cluster.
+fn start(id: u64, storage: impl Storage + 'static) -> (Node, KvStore) {
+    let mut config = Config::new(id, [id]);
+    config.election_timeout_min = Duration::from_millis(10);
+    config.election_timeout_max = Duration::from_millis(20);
+    config.heartbeat_interval = Duration::from_millis(5);
+    let (store, transport) = (KvStore::new(), LocalNetwork::new().transport(id));
+    let node = start_node(config, storage, transport, store.clone()).unwrap();
+    node.wait_for_leader(Duration::from_secs(60)).unwrap();
+    (node, store)
+}
+
+fn put(node: &Node, key: &str, value: Vec<u8>) {
+    let proposal = node.propose(Command::put(key, value)).unwrap();
+    proposal.wait().unwrap();
+}
+
+/// A backup of three blocks.
+fn backup_of(byte: u8) -> Vec<u8> {
+    let (node, _) = start(1, MemoryStorage::new());
+    put(&node, "key", vec![byte; 150_000]);
+    let mut bytes = Vec::new();
+    node.backup().unwrap().read_to_end(&mut bytes).unwrap();
+    bytes
+}
+
+#[test]
+fn a_backup_has_the_state_of_its_beginning_while_later_snapshots_replace_its_file() {
+    let folder = folder();
+    let (node, _) = start(1, open(&folder.path().join("old"), 1));
+    put(&node, "key", vec![1; 200_000]);
+    let taken = node.backup().unwrap();
+    for byte in 2..5 {
+        put(&node, "key", vec![byte; 200_000]);
+        node.snapshot().unwrap();
+    }
+    let (file, info) = (folder.path().join("backup"), taken.info());
+    assert_eq!(backup::save(taken, &file).unwrap(), info);
+    let bytes = fs::read(&file).unwrap();
+    assert_eq!(bytes.len() as u64, info.length);
+    #[cfg(unix)]
+    {
+        use std::os::unix::fs::PermissionsExt;
+        assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o77, 0);
+    }
+    let again = backup::save(node.backup().unwrap(), &file).unwrap_err();
+    assert!(again.to_string().contains("exists already"), "{again}");
+
+    let on_disk = open(&folder.path().join("new"), 7);
+    let storages: [Box<dyn Storage>; 2] = [Box::new(on_disk), Box::new(MemoryStorage::new())];
+    for mut storage in storages {
+        assert_eq!(backup::restore(&*bytes, &mut storage, 7).unwrap(), info);
+        let second = backup::restore(&*bytes, &mut storage, 7);
+        assert!(matches!(second, Err(BackupError::NotEmpty)), "{second:?}");
+        let (restored, store) = start(7, storage);
+        put(&restored, "other", vec![]);
+        assert!(store.get("key").unwrap() == vec![1; 200_000]);
+        assert_eq!(restored.status().members, [NodeId(7)].into());
+    }
+}
+
+#[test]
+fn each_restored_cluster_has_an_identity_of_its_own() {
+    let bytes = backup_of(1);
+    let [first, second] = [folder(), folder()].map(|folder| {
+        backup::restore(&*bytes, &mut open(folder.path(), 1), 1).unwrap();
+        let identity = open(folder.path(), 1).identity(&Outside::claim("test"));
+        identity.unwrap().unwrap().registry.unwrap().1.cluster
+    });
+    assert_ne!(first, second);
+}
+
+#[test]
+fn a_truncated_or_damaged_backup_is_refused_and_leaves_nothing() {
+    let (sound, other) = (backup_of(1), backup_of(2));
+    let (second, third, end) = (HEAD + BLOCK, HEAD + 2 * BLOCK, sound.len());
+    let flipped = |at: usize| {
+        let mut bytes = sound.clone();
+        bytes[at] ^= 4;
+        bytes
+    };
+    for at in (0..HEAD + 8).chain([second - 1, second, end - 1]) {
+        assert!(backup::verify(&*flipped(at)).is_err(), "byte {at}");
+        assert!(backup::verify(&sound[..at]).is_err(), "{at} bytes");
+    }
+    let swapped = [
+        &sound[..HEAD],
+        &sound[second..third],
+        &sound[HEAD..second],
+        &sound[third..],
+    ];
+    let folder = folder();
+    for (bytes, why) in [
+        (Vec::new(), "truncated in its head"),
+        (sound[..third].to_vec(), "truncated, it has 131131 of"),
+        (flipped(0), "does not begin like a backup"),
+        (flipped(14), "of format 5"),
+        (flipped(20), "damaged in its head"),
+        (flipped(HEAD), "damaged between bytes 51 and 65591"),
+        (flipped(end - 5), "damaged between"),
+        (swapped.concat(), "damaged between"),
+        (
+            [&sound[..third], &other[third..]].concat(),
+            "damaged between",
+        ),
+        ([&sound[..], &[0]].concat(), "has more than"),
+    ] {
+        let mut storage = open(&folder.path().join("node"), 1);
+        for error in [
+            backup::save(&*bytes, folder.path().join("copy")).unwrap_err(),
+            backup::restore(&*bytes, &mut storage, 1).unwrap_err(),
+        ] {
+            let is_invalid = matches!(error, BackupError::Invalid(_));
+            assert!(is_invalid && error.to_string().contains(why), "{error}");
+        }
+        assert_eq!(load(&mut storage), Stored::default());
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+    }
+}
+
+#[test]
+fn a_backup_of_the_first_format_stays_readable() {
+    let head = [1, 2, 3, 5].map(u64::to_be_bytes).concat();
+    let bytes = [
+        &b"biglock-backup\x01"[..],
+        &head,
+        b"\xc9\xb9\x76\x80",
+        b"state",
+        b"\x8c\x96\x34\xb1",
+    ]
+    .concat();
+    let info = backup::verify(&*bytes).unwrap();
+    assert_eq!((info.last.term.0, info.last.index, info.length), (1, 2, 60));
+}

@@ -1,0 +1,179 @@
+//! Sends a backup to a client, chunk by chunk.
+//!
+//! The thread "backup" takes the snapshot and reads it, so that the receiver never waits for the
+//! disk. It exists as long as the backup. Its open file stays readable when the node takes later
+//! snapshots.
+
+use std::io::Read;
+use std::sync::Arc;
+use std::time::Duration;
+
+use biglock::backup::Backup;
+use biglock::lock::{WaitState, sync};
+use biglock::{Inbox, Outside};
+use bytes::Bytes;
+
+use super::reply::OpenRequest;
+use crate::codec::Outcome;
+use crate::codec::backup::{BackupReply, MAX_CHUNK};
+use crate::link::Link;
+use crate::locked_state::WaiterKind;
+use crate::locked_state::backup::{ChunkRequest, Immediate, OpenBackup};
+
+/// A backup ends if its client sends no request for this time.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// The latest thread. The receiver joins it when it ends itself, or starts the next one.
+#[derive(Default)]
+pub(super) struct BackupThread(Option<sync::JoinHandle>);
+
+impl BackupThread {
+    /// Handles a request for the chunk with this offset and length, without blocking.
+    pub(super) fn handle(
+        &mut self,
+        outside: &mut Outside,
+        inbox: &Inbox,
+        open: OpenRequest,
+        number: u64,
+        (offset, length): (u64, u32),
+    ) {
+        let link = open.link.clone();
+        let request = ChunkRequest {
+            offset,
+            length,
+            answer: Box::new(move |outside, outcome| open.reply(outside, outcome)),
+        };
+        let returned = link.enter(outside, "queue a backup request", |state| {
+            OpenBackup::admit(&mut state.backup, number, request)
+        });
+        match returned {
+            None => {}
+            Some((Immediate::Busy, answer)) => answer(outside, Outcome::Busy),
+            Some((Immediate::Ended, answer)) => answer(outside, unknown()),
+            Some((Immediate::Start, answer)) => {
+                let outcome = self.start(outside, &link, inbox.clone());
+                answer(outside, outcome);
+            }
+        }
+    }
+
+    fn start(&mut self, outside: &mut Outside, link: &Arc<Link>, inbox: Inbox) -> Outcome {
+        // The former thread has closed its backup, so it ends at once.
+        self.0.take().map(sync::JoinHandle::join);
+        let its_link = link.clone();
+        // With a lasting permission, the monitors would list the thread after its end.
+        let run = move || {
+            let lasting = Outside::claim("backup");
+            serve(&mut lasting.again(), &its_link, &inbox);
+        };
+        match sync::spawn("backup", run) {
+            Ok(thread) => {
+                self.0 = Some(thread);
+                Outcome::Busy
+            }
+            Err(error) => {
+                close(outside, link);
+                ended(format!("it cannot start a thread: {error}"))
+            }
+        }
+    }
+}
+
+impl Drop for BackupThread {
+    fn drop(&mut self) {
+        self.0.take().map(sync::JoinHandle::join);
+    }
+}
+
+/// The thread "backup".
+fn serve(outside: &mut Outside, link: &Link, inbox: &Inbox) {
+    let backup = inbox.node().backup(outside);
+    let mut chunks = backup.map(Chunks::of).map_err(|why| why.to_string());
+    while let Some(request) = next_request(outside, link) {
+        let chunks = chunks.as_mut().map_err(|why| why.clone());
+        match chunks.and_then(|chunks| chunks.read(request.offset, request.length)) {
+            Ok(outcome) => (request.answer)(outside, outcome),
+            Err(why) => {
+                tracing::warn!(node = link.id.0, why, "cannot send a backup");
+                (request.answer)(outside, ended(why));
+                break;
+            }
+        }
+    }
+    // Closing a deleted file takes time, and the receiver must not wait for that in a join.
+    drop(chunks);
+    close(outside, link);
+}
+
+/// Waits for a request. Returns `None` if the backup is no longer needed.
+fn next_request(outside: &mut Outside, link: &Link) -> Option<ChunkRequest> {
+    link.enter(outside, "take a backup request", |state| {
+        state.backup.as_mut()?.is_ready = true;
+        let until = state.now() + PATIENCE;
+        let what = "a request for a backup";
+        state.wait_checked(WaiterKind::Backup, what, move |state, now| {
+            let is_due = state.backup.as_ref().is_some_and(OpenBackup::is_due);
+            match is_due || state.stopping || until <= now {
+                true => WaitState::Ready(()),
+                false => WaitState::NotBefore(Some(until)),
+            }
+        });
+        state.backup.as_mut()?.request.take()
+    })
+}
+
+/// Lets the next backup begin.
+fn close(outside: &mut Outside, link: &Link) {
+    let closed = link.enter(outside, "close a backup", |state| state.backup.take());
+    if let Some(late) = closed.and_then(|closed| closed.request) {
+        (late.answer)(outside, unknown());
+    }
+}
+
+fn outcome(reply: &BackupReply) -> Outcome {
+    Outcome::Value(biglock::codec::encode(reply).into())
+}
+
+fn ended(why: String) -> Outcome {
+    outcome(&BackupReply::Ended(why))
+}
+
+fn unknown() -> Outcome {
+    ended(format!(
+        "it has restarted, or no request arrived for {PATIENCE:?}: begin again"
+    ))
+}
+
+/// Reads a backup in order, and keeps the latest chunk for a repeated request.
+struct Chunks {
+    backup: Backup,
+    offset: u64,
+    latest: Bytes,
+}
+
+impl Chunks {
+    fn of(backup: Backup) -> Chunks {
+        Chunks {
+            backup,
+            offset: 0,
+            latest: Bytes::new(),
+        }
+    }
+
+    fn read(&mut self, offset: u64, length: u32) -> Result<Outcome, String> {
+        if offset == self.offset + self.latest.len() as u64 {
+            let length = length.min(MAX_CHUNK);
+            let mut bytes = Vec::with_capacity(length as usize);
+            let read = (&mut self.backup)
+                .take(length.into())
+                .read_to_end(&mut bytes);
+            read.map_err(|why| format!("its snapshot cannot be read: {why}"))?;
+            (self.offset, self.latest) = (offset, bytes.into());
+        } else if offset != self.offset {
+            // A late copy of an earlier request. Its client no longer waits for it.
+            return Ok(Outcome::Busy);
+        }
+        let (total, bytes) = (self.backup.info().length, self.latest.clone());
+        Ok(outcome(&BackupReply::Chunk { total, bytes }))
+    }
+}

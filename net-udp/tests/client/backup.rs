@@ -1,0 +1,89 @@
+//! Backups over the network.
+
+use std::io::Read;
+use std::net::UdpSocket;
+use std::thread;
+use std::time::Duration;
+
+use biglock::{MemoryStorage, NodeId, backup};
+use biglock_udp::codec::{self, AnyAsk, ClientReply, MemberInfo, Outcome};
+use biglock_udp::{Client, ClientConfig, ClientError};
+
+use crate::cluster::{CLUSTER, Cluster};
+use crate::common::{TIMEOUT, loopback};
+
+#[test]
+fn clients_get_their_backups_one_after_the_other() {
+    let cluster = Cluster::start(1);
+    let mut client = cluster.client();
+    client.put("key", vec![1; 200_000]).unwrap();
+    let mut first = client.client().backup(TIMEOUT).unwrap();
+    first.read_exact(&mut [0; 5000]).unwrap();
+
+    let mut config = cluster.config();
+    config.timeout = Duration::from_millis(300);
+    let mut impatient = Client::connect(config).unwrap();
+    let busy = impatient.backup(Duration::ZERO).unwrap_err();
+    assert!(matches!(busy, ClientError::TimedOut { .. }), "{busy}");
+    drop(first);
+
+    client.put("other", vec![2; 100_000]).unwrap();
+    let second = client.client().backup(TIMEOUT).unwrap();
+    let length = second.length();
+    let info = backup::restore(second, &mut MemoryStorage::new(), 1).unwrap();
+    assert!(info.length == length && length > 300_000, "{info:?}");
+}
+
+#[test]
+fn a_node_stops_during_a_backup_and_its_client_fails() {
+    let mut cluster = Cluster::start(1);
+    cluster.client().put("key", vec![1; 50_000]).unwrap();
+    let mut config = cluster.config();
+    config.timeout = Duration::from_secs(1);
+    let mut client = Client::connect(config).unwrap();
+    let remote = client.backup(TIMEOUT).unwrap();
+    cluster.stop(1);
+    let error = backup::verify(remote).unwrap_err().to_string();
+    assert!(error.contains("no answer within"), "{error}");
+}
+
+#[test]
+fn a_node_without_backups_is_recognised() {
+    let socket = UdpSocket::bind(loopback()).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let (id, address) = (NodeId(1), socket.local_addr().unwrap());
+    // It lists the members, and drops all else, until it receives an empty datagram.
+    let old_node = move || {
+        let mut buffer = [0; 1200];
+        while let Ok((length @ 1.., from)) = socket.recv_from(&mut buffer) {
+            let request = codec::decode_client_request(&buffer[..length], CLUSTER);
+            let Some(request) = request
+                .ok()
+                .flatten()
+                .filter(|it| it.ask == AnyAsk::Members)
+            else {
+                continue;
+            };
+            let (voter, address, leader) = (true, Some(address), Some(id));
+            let members = [(id, MemberInfo { voter, address })].into();
+            let reply = ClientReply {
+                client: request.client,
+                xid: request.xid,
+                outcome: Outcome::Members { members, leader },
+            };
+            let reply = codec::encode_client_reply(&mut buffer, CLUSTER, id, &reply);
+            socket.send_to(reply.unwrap(), from).unwrap();
+        }
+    };
+    let old_node = thread::Builder::new().spawn(old_node).unwrap();
+    let mut config = ClientConfig::new(CLUSTER, [(id, address)]);
+    config.timeout = Duration::from_secs(3);
+    let error = Client::connect(config)
+        .unwrap()
+        .backup(TIMEOUT)
+        .unwrap_err();
+    assert!(matches!(error, ClientError::Unsupported(_)), "{error}");
+    let ends = UdpSocket::bind(loopback()).unwrap();
+    ends.send_to(&[], address).unwrap();
+    old_node.join().unwrap();
+}
