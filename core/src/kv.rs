@@ -34,6 +34,7 @@
 //! Keys are strings, because people type them and errors print them. Values are bytes.
 
 mod command;
+mod page;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -45,6 +46,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 pub use command::{Command, NotAReply, Reply};
+pub use page::KeyPage;
 
 use self::snapshot::{Frozen, Map};
 use crate::{Applied, FrozenState, RestoreError, StateMachine, codec};
@@ -68,6 +70,23 @@ impl KvStore {
     /// [`Node::read_barrier`](crate::Node::read_barrier) first.
     pub fn get(&self, key: &str) -> Option<Bytes> {
         self.state().get(key).cloned()
+    }
+
+    /// A page of the keys on this node that begin with `prefix`, in the order of their bytes. It
+    /// has the keys behind `after`: at most `limit` of them and about a megabyte, but at least one
+    /// if there is one. It may be outdated, as the result of [`get`](KvStore::get).
+    ///
+    /// ```
+    /// # let store = biglock::kv::KvStore::new();
+    /// let mut page = store.keys("fruit/", None, 1000);
+    /// loop {
+    ///     page.keys.iter().for_each(|key| println!("{key}"));
+    ///     let Some(last) = page.next_after() else { break };
+    ///     page = store.keys("fruit/", Some(last), 1000);
+    /// }
+    /// ```
+    pub fn keys(&self, prefix: &str, after: Option<&str>, limit: usize) -> KeyPage {
+        KeyPage::of(&self.state(), prefix, after, limit)
     }
 
     /// The number of keys on this node.

@@ -135,10 +135,18 @@ impl Reply {
     /// # Errors
     /// If the reply is not from a [`KvStore`](super::KvStore).
     pub fn decode(reply: &[u8]) -> Result<Reply, NotAReply> {
-        codec::decode_within::<_, MAX_LENGTH>(reply).map_err(NotAReply)
+        // Appends make a value of any length. It is accepted if it has the length that it claims.
+        let claimed = reply.get(5..).and_then(<[u8]>::split_first_chunk);
+        let is_whole =
+            |(length, value): (&[u8; 8], &[u8])| u64::from_be_bytes(*length) == value.len() as u64;
+        let decoded = match claimed.is_some_and(is_whole) {
+            true => codec::decode(reply),
+            false => codec::decode_within::<_, MAX_LENGTH>(reply),
+        };
+        decoded.map_err(NotAReply)
     }
 }
 
-/// The largest accepted command or reply, in bytes. Without a limit, one wrong length could
+/// The largest length that a command or reply may claim. Without a limit, one wrong length could
 /// allocate all memory.
 const MAX_LENGTH: usize = 64 << 20;

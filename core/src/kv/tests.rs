@@ -322,3 +322,51 @@ fn the_error_names_the_remedy() {
     let error = store.restore(&newer).unwrap_err();
     assert!(error.to_string().contains("run the version that wrote it"));
 }
+
+#[test]
+fn pages_contain_each_key_with_the_prefix_once_and_in_order() {
+    let store = KvStore::new();
+    let mut all: Vec<String> = (0..400).map(|number| (number * 7).to_string()).collect();
+    all.push(String::new());
+    for key in &all {
+        apply(&store, Command::put(key, ""));
+    }
+    all.sort();
+    for prefix in ["", "1", "14", "1400", "15x", "x"] {
+        for (after, limit) in [(None, 0), (None, 7), (Some("0"), 500), (Some("1450"), 1)] {
+            let mut page = store.keys(prefix, after, limit);
+            let mut listed = page.keys.clone();
+            while let Some(last) = page.next_after() {
+                assert_eq!(page.keys.len(), limit.max(1));
+                page = store.keys(prefix, Some(last), limit);
+                assert!(!page.keys.is_empty());
+                listed.extend(page.keys.clone());
+            }
+            let mut expected = all.clone();
+            expected.retain(|key| key.starts_with(prefix) && Some(key.as_str()) > after);
+            assert_eq!(listed, expected, "{prefix:?} after {after:?}");
+        }
+    }
+}
+
+#[test]
+fn a_page_of_long_keys_has_fewer_of_them() {
+    let store = KvStore::new();
+    for (letter, length) in [
+        ("a", 2 << 20),
+        ("b", 400_000),
+        ("c", 400_000),
+        ("d", 400_000),
+    ] {
+        apply(&store, Command::put(letter.repeat(length), ""));
+    }
+    let pages = [None, Some("b"), Some("d")].map(|after| store.keys("", after, 10));
+    let pages = pages.map(|page| (page.keys.len(), page.has_more));
+    assert_eq!(pages, [(1, true), (2, true), (1, false)]);
+}
+
+#[test]
+fn a_reply_may_be_longer_than_any_command() {
+    let value = Reply::Value(Some(vec![0; 65 << 20].into()));
+    assert!(Reply::decode(&codec::encode(&value)) == Ok(value));
+}

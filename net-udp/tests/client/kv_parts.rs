@@ -1,0 +1,80 @@
+//! Lists of keys, and values that are longer than an answer.
+
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
+use biglock::kv::{Command, KvStore, Reply};
+use biglock::{Applied, Config, MemoryStorage, Node, NodeId, StateMachine, Time};
+use biglock_udp::codec::MAX_LONG;
+use biglock_udp::{ClientConfig, ClientError, KvClient, Swapped, kv_reader};
+use bytes::Bytes;
+
+use crate::cluster::{CLUSTER, bind};
+use crate::common::{TIMEOUT, loopback};
+use crate::watchdog::start_node;
+
+/// A cluster of one node with this reader, and its client.
+fn start(
+    store: &KvStore,
+    reader: impl Fn(&[u8]) -> Bytes + Send + Sync + 'static,
+) -> (Node, KvClient) {
+    let transport = bind(1, loopback()).with_reader(reader);
+    let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), transport.local_addr())]);
+    config.timeout = TIMEOUT;
+    let node = start_node(
+        Config::new(1, [1]),
+        MemoryStorage::new(),
+        transport,
+        store.clone(),
+    );
+    (node.unwrap(), KvClient::connect(config).unwrap())
+}
+
+/// Changes the store without the log.
+fn apply(store: &KvStore, command: Command) {
+    let at = Applied::at(1, Time::ZERO);
+    store.clone().apply(at, &Bytes::from(command));
+}
+
+fn long_value(store: &KvStore, byte: u8) {
+    apply(store, Command::put("long", vec![byte; MAX_LONG]));
+    apply(store, Command::append("long", "end"));
+}
+
+#[test]
+fn a_long_value_is_read_as_it_was_at_one_moment() {
+    let store = KvStore::new();
+    long_value(&store, 1);
+    let (shared, reader, reads) = (store.clone(), kv_reader(store.clone()), AtomicU32::new(0));
+    // The reads of an attempt: the digest, and 17 parts.
+    let (_node, mut client) = start(&store, move |question| {
+        match reads.fetch_add(1, Relaxed) {
+            3 => long_value(&shared, 2),
+            25 => apply(&shared, Command::append("long", " and more")),
+            _ => {}
+        }
+        reader(question)
+    });
+    let value = client.get("long").unwrap().unwrap();
+    assert!(value.len() >= MAX_LONG + 3 && store.get("long").unwrap().starts_with(&value));
+    let swapped = client.compare_and_swap("long", None, "new").unwrap();
+    assert!(swapped == Swapped::Found(store.get("long")));
+}
+
+#[test]
+fn the_reader_of_an_earlier_release_is_recognised() {
+    let store = KvStore::new();
+    long_value(&store, 1);
+    let shared = store.clone();
+    let (_node, mut client) = start(&store, move |key| {
+        let value = std::str::from_utf8(key)
+            .ok()
+            .and_then(|key| shared.get(key));
+        biglock::codec::encode(&Reply::Value(value)).into()
+    });
+    for error in [
+        client.keys("", None, 1).unwrap_err(),
+        client.get("long").map(drop).unwrap_err(),
+    ] {
+        assert!(matches!(error, ClientError::Unsupported(_)), "{error}");
+    }
+}
