@@ -1,0 +1,112 @@
+//! What is kept of a damaged folder.
+
+use std::fs;
+use std::path::Path;
+
+use biglock::disk_parts::salvage;
+use biglock::{Batch, NodeId, Payload};
+
+use super::harness::{entry, load, open, snapshot, state};
+use super::{FILE, fill, folder};
+
+const SNAPSHOT: &str = "snapshot-000000000002-1.biglock";
+
+/// Changes a bit of this text in a file.
+fn damage(file: &Path, text: &str) {
+    let mut bytes = fs::read(file).unwrap();
+    let at = bytes
+        .windows(text.len())
+        .position(|it| it == text.as_bytes());
+    bytes[at.unwrap()] ^= 1;
+    fs::write(file, bytes).unwrap();
+}
+
+fn log(term: u64, first: u64, commands: &[&str]) -> Batch {
+    let entries: Vec<_> = commands.iter().map(|text| entry(term, text)).collect();
+    Batch::new(state(term, None)).with_log(first, entries)
+}
+
+fn compact(term: u64, index: u64) -> Batch {
+    Batch::new(state(term, None)).with_snapshot(snapshot(term, index, "the state"))
+}
+
+/// Damages these texts. Returns the damaged parts, the last known entry, the end of the snapshot,
+/// and the commands after it.
+fn salvaged(batches: &[Batch], damaged: &[(&str, &str)]) -> (String, u64, u64, String) {
+    let folder = folder();
+    fill(folder.path(), batches);
+    assert!(salvage(folder.path(), NodeId(1)).unwrap().is_none());
+    for (file, text) in damaged {
+        damage(&folder.path().join(file), text);
+    }
+    let report = salvage(folder.path(), NodeId(1)).unwrap().unwrap();
+    let stored = load(&mut open(folder.path(), 1));
+    assert_eq!(stored.log.last().index, report.kept);
+    let commands = stored.log.iter().map(|(_, entry)| match &entry.payload {
+        Payload::Command(command) => String::from_utf8_lossy(command),
+        other => panic!("{other:?}"),
+    });
+    let (parts, commands) = (report.damage.join("; "), Vec::from_iter(commands).join(" "));
+    let before = stored.log.before().index;
+    (parts.replace(FILE, "log"), report.known, before, commands)
+}
+
+#[test]
+fn the_entries_before_a_damaged_record_are_kept() {
+    let batches = [
+        log(1, 1, &["one", "two"]),
+        log(1, 3, &["three"]),
+        log(1, 4, &["four"]),
+    ];
+    let kept = salvaged(&batches, &[(FILE, "three")]);
+    assert_eq!(kept, ("log: write 2".into(), 4, 0, "one two".into()));
+    let kept = salvaged(&batches, &[(FILE, "four")]);
+    let end = "the end of the log: write 3";
+    assert_eq!(kept, (end.into(), 3, 0, "one two three".into()));
+    let kept = salvaged(&batches, &[(FILE, "biglock-log")]);
+    let all = "one two three four";
+    assert_eq!(kept, ("log: its beginning".into(), 4, 0, all.into()));
+}
+
+#[test]
+fn later_entries_do_not_continue_those_that_a_damaged_record_replaced() {
+    let batches = [
+        log(1, 1, &["one", "stale"]),
+        log(2, 2, &["two"]),
+        log(2, 3, &["three"]),
+    ];
+    let kept = salvaged(&batches, &[(FILE, "two")]);
+    assert_eq!(kept, ("log: write 2".into(), 3, 0, "one stale".into()));
+}
+
+#[test]
+fn a_snapshot_and_the_log_replace_each_other() {
+    let batches = [
+        log(1, 1, &["one", "two"]),
+        compact(1, 2),
+        log(1, 3, &["three"]),
+    ];
+    let kept = salvaged(&batches, &[(FILE, "one")]);
+    assert_eq!(kept, ("log: write 1".into(), 3, 2, "three".into()));
+    let kept = salvaged(&batches, &[(SNAPSHOT, "the state")]);
+    assert_eq!(kept, (SNAPSHOT.into(), 3, 0, "one two three".into()));
+}
+
+#[test]
+fn entries_that_conflict_with_the_snapshot_are_dropped() {
+    let stale = log(1, 1, &["one", "stale", "also stale"]);
+    let batches = [stale, log(2, 2, &["two"]), compact(2, 2)];
+    let (_, _, before, commands) = salvaged(&batches, &[(FILE, "two")]);
+    assert_eq!((before, commands.as_str()), (2, ""));
+}
+
+#[test]
+fn a_folder_of_another_node_or_without_a_beginning_is_refused() {
+    let folder = folder();
+    fill(folder.path(), &[log(1, 1, &["one"]), log(1, 2, &["two"])]);
+    damage(&folder.path().join(FILE), "one");
+    for (id, why) in [(2, "belongs to node 1"), (1, "use a backup")] {
+        let error = salvage(folder.path(), NodeId(id)).unwrap_err().to_string();
+        assert!(error.contains(why), "{error}");
+    }
+}
