@@ -1,6 +1,7 @@
 //! Tests of the program `biglock` as a user runs it: real processes, signals and files, on loopback
 //! and in temporary folders.
 
+mod backup;
 mod client;
 mod cluster;
 mod demo;
@@ -12,6 +13,7 @@ mod node;
 mod process;
 mod recover;
 mod scripts;
+mod service;
 mod settings;
 mod stop;
 mod trace;

@@ -100,3 +100,58 @@ fn a_folder_without_data_is_refused() {
     recover(1, &old, &new).failed_with(&["is empty"]);
     assert!(!new.exists());
 }
+
+/// Changes a bit of this text in the file that begins with this name.
+fn damage(folder: &Path, file: &str, text: &str) {
+    let find = |(name, bytes): (OsString, Vec<u8>)| {
+        let at = bytes
+            .windows(text.len())
+            .position(|it| it == text.as_bytes())?;
+        name.to_str()?
+            .starts_with(file)
+            .then_some((name, bytes, at))
+    };
+    let (name, mut bytes, at) = contents(folder)
+        .into_iter()
+        .find_map(find)
+        .expect("the text");
+    bytes[at] ^= 1;
+    fs::write(folder.join(name), bytes).expect("a file");
+}
+
+#[test]
+fn a_damaged_folder_is_refused_unless_a_part_of_it_is_requested() {
+    let mut cluster = Cluster::start(1);
+    cluster.expect(&["put", "first", "apple"], "");
+    cluster.run(&["snapshot"]).succeeded();
+    for (key, value) in [("second", "pear"), ("third", "plum"), ("fourth", "quince")] {
+        cluster.expect(&["put", key, value], "");
+    }
+    cluster.nodes.clear();
+    let [old, new] = ["old", "1"].map(|name| cluster.folder.path().join(name));
+    fs::rename(&new, &old).expect("a folder");
+    // As the root of a file system.
+    fs::create_dir_all(new.join("lost+found")).expect("a folder");
+    fs::write(new.join("log-notes.txt"), "mine").expect("a file");
+    let refused = |file: &str| {
+        let path = old.join(file).display().to_string();
+        recover(1, &old, &new).failed_with(&[&path, "it is damaged", "--salvage"]);
+        assert_eq!(fs::read_dir(&new).expect("a folder").count(), 2);
+    };
+    damage(&old, "snapshot-", "apple");
+    refused("snapshot-");
+    damage(&old, "snapshot-", "`pple");
+    damage(&old, "log-", "plum");
+    refused("log-");
+
+    let before = contents(&old);
+    let mut command = biglock(&["recover", "--id=1", "--salvage", "--data"]);
+    let salvaged = Program::start(command.arg(&old).arg("--into").arg(&new)).ended();
+    salvaged.succeeded();
+    for words in ["damaged         log-", "lost            entries"] {
+        assert!(salvaged.stdout.contains(words), "{salvaged:?}");
+    }
+    assert!(before == contents(&old), "the old folder has changed");
+    cluster.nodes.push(cluster.node(1, 1, &[]));
+    cluster.expect(&["list"], "first\nsecond\n");
+}

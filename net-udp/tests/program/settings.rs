@@ -47,6 +47,11 @@ fn an_error_in_the_file_names_the_file_the_key_and_a_remedy() {
             &["`node`: write the keys without a [table]"],
         ),
         ("heartbeat-ms = 100", &["heartbeat", "100ms"]),
+        ("lease-ms = 140", &["a lease of 140ms is too long"]),
+        (
+            "lease-ms = 100\ncheck-quorum = false",
+            &["a lease needs check_quorum"],
+        ),
         ("election-timeout-min-ms = 400", &["400ms", "300ms"]),
         (
             "peers = [\"2:127.0.0.1:7002\"]",

@@ -1,7 +1,9 @@
 //! The subcommands that talk to a running cluster.
 
+mod backup;
 mod cluster;
 mod keys;
+mod list;
 mod members;
 mod no_leader;
 mod output;
@@ -20,9 +22,11 @@ pub enum Command {
     Append(keys::Append),
     Delete(keys::Delete),
     Cas(keys::Cas),
+    List(list::List),
     Members(members::Members),
     Transfer(transfer::Transfer),
     Snapshot(snapshot::Snapshot),
+    Backup(backup::Backup),
 }
 
 /// Runs a subcommand.
@@ -38,9 +42,11 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Append(args) => (args.cluster.exit_codes, keys::append(args)),
         Command::Delete(args) => (args.cluster.exit_codes, keys::delete(args)),
         Command::Cas(args) => (args.cluster.exit_codes, keys::cas(args)),
+        Command::List(args) => (args.cluster.exit_codes, list::list(args)),
         Command::Members(args) => (args.cluster.exit_codes, members::members(&args)),
         Command::Transfer(args) => (args.cluster.exit_codes, transfer::transfer(&args)),
         Command::Snapshot(args) => (args.cluster.exit_codes, snapshot::snapshot(&args)),
+        Command::Backup(args) => (args.cluster.exit_codes, backup::backup(&args)),
     };
     codes.apply(explained(result))?;
     Ok(ExitCode::SUCCESS)
@@ -54,9 +60,11 @@ impl Command {
             Command::Append(args) => &args.cluster,
             Command::Delete(args) => &args.cluster,
             Command::Cas(args) => &args.cluster,
+            Command::List(args) => &args.cluster,
             Command::Members(args) => &args.cluster,
             Command::Transfer(args) => &args.cluster,
             Command::Snapshot(args) => &args.cluster,
+            Command::Backup(args) => &args.cluster,
         }
     }
 }

@@ -25,6 +25,16 @@ pub struct ElectionOptions {
     /// Whether a leader steps down if it has no contact with a majority [default: true]
     #[arg(long, value_name = "BOOL")]
     pub check_quorum: Option<bool>,
+    /// Whether the followers of a failed leader start elections in a fixed order; false gives the
+    /// random timeouts of the Raft paper [default: true]
+    #[arg(long, value_name = "BOOL")]
+    pub ordered_succession: Option<bool>,
+    /// How long after a confirmed heartbeat the leader answers reads without asking the others, in
+    /// milliseconds; at most nine tenths of the shortest election timeout. Set it on every node.
+    /// Reads may be stale if clocks run at different speeds, or a virtual machine is paused
+    /// [default: 0, no lease]
+    #[arg(long, value_name = "MS")]
+    pub lease_ms: Option<u64>,
 }
 
 impl ElectionOptions {
@@ -40,6 +50,8 @@ impl ElectionOptions {
             heartbeat_ms: self.heartbeat_ms.or(other.heartbeat_ms),
             pre_vote: self.pre_vote.or(other.pre_vote),
             check_quorum: self.check_quorum.or(other.check_quorum),
+            ordered_succession: self.ordered_succession.or(other.ordered_succession),
+            lease_ms: self.lease_ms.or(other.lease_ms),
         }
     }
 
@@ -61,6 +73,10 @@ impl ElectionOptions {
         millis(self.heartbeat_ms, &mut config.heartbeat_interval);
         config.pre_vote = self.pre_vote.unwrap_or(config.pre_vote);
         config.check_quorum = self.check_quorum.unwrap_or(config.check_quorum);
+        config.ordered_succession = self.ordered_succession.unwrap_or(config.ordered_succession);
+        if let Some(ms) = self.lease_ms {
+            config.lease = (ms > 0).then(|| Duration::from_millis(ms));
+        }
     }
 
     /// The same options as command-line flags.
@@ -73,9 +89,36 @@ impl ElectionOptions {
             number("heartbeat-ms", self.heartbeat_ms),
             switch("pre-vote", self.pre_vote),
             switch("check-quorum", self.check_quorum),
+            switch("ordered-succession", self.ordered_succession),
+            number("lease-ms", self.lease_ms),
         ]
         .into_iter()
         .flatten()
         .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_and_the_succession_reach_the_configuration() {
+        let applied = |options: ElectionOptions| {
+            let mut config = Config::new(1, [1]);
+            options.apply(&mut config);
+            (config.lease, config.ordered_succession)
+        };
+        let (mut file, mut flags) = (ElectionOptions::default(), ElectionOptions::default());
+        assert_eq!(applied(flags.or(file)), (None, true));
+        (file.lease_ms, file.ordered_succession) = (Some(100), Some(false));
+        let lease = Some(Duration::from_millis(100));
+        assert_eq!(applied(flags.or(file)), (lease, false));
+        assert_eq!(
+            file.flags(),
+            ["--ordered-succession=false", "--lease-ms=100"]
+        );
+        (flags.lease_ms, flags.ordered_succession) = (Some(0), Some(true));
+        assert_eq!(applied(flags.or(file)), (None, true));
     }
 }

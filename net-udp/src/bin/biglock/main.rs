@@ -7,15 +7,18 @@ mod demo;
 mod election_options;
 mod error_text;
 mod exit_codes;
+mod new_folder;
 mod node;
 mod node_event;
+mod progress;
 mod recover;
+mod restore;
 mod signals;
 mod status;
 mod this_machine;
 mod value_parsers;
 
-use std::io::{self, Write};
+use std::io;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
@@ -39,6 +42,7 @@ enum Command {
     #[command(flatten)]
     Client(client::Command),
     Status(status::Args),
+    Restore(restore::Args),
     Recover(recover::Args),
     Demo(demo::Args),
 }
@@ -48,17 +52,22 @@ fn main() -> ExitCode {
         Command::Node(args) => node::run(args),
         Command::Client(command) => client::run(command),
         Command::Status(args) => status::run(&args),
+        Command::Restore(args) => restore::run(&args),
         Command::Recover(args) => recover::run(&args),
         Command::Demo(args) => demo::run(&args),
     };
-    result.unwrap_or_else(|error| {
-        let is_closed = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
-        if error.downcast_ref().is_some_and(is_closed) {
-            // The reader of the output has closed the pipe, for example `head`.
-            return ExitCode::FAILURE;
+    let is_closed = |error: &io::Error| error.kind() == io::ErrorKind::BrokenPipe;
+    let (code, last_line) = match result {
+        Ok(code) => (code, String::new()),
+        // The reader of the output has closed the pipe, for example `head`.
+        Err(error) if error.downcast_ref().is_some_and(is_closed) => {
+            (ExitCode::FAILURE, String::new())
         }
-        // Unlike `eprintln!`, this does not panic if standard error is closed.
-        let _ = writeln!(io::stderr(), "biglock: {}", error_text::with_causes(&error));
-        exit_codes::of(&error)
-    })
+        Err(error) => {
+            let text = error_text::with_causes(&error);
+            (exit_codes::of(&error), format!("biglock: {text}\n"))
+        }
+    };
+    node::print_last(&last_line);
+    code
 }

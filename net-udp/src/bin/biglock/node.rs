@@ -2,11 +2,13 @@
 
 mod event_writer;
 mod inspect;
+mod line_queue;
 mod plausibility;
 mod reporting_storage;
 mod settings;
 mod stderr;
 mod trace_writer;
+mod warning_limit;
 mod warning_printer;
 
 use std::fs;
@@ -21,7 +23,7 @@ use biglock::kv::KvStore;
 use biglock::{Clock, Node, Outside, StartError, Stopped, WaitError};
 use biglock_udp::{UdpConfig, UdpTransport, kv_reader};
 use crossbeam_channel::Sender;
-use tracing_subscriber::filter::EnvFilter;
+use tracing_subscriber::filter::{EnvFilter, FilterExt};
 use tracing_subscriber::prelude::*;
 
 use crate::node_event::NodeEvent;
@@ -32,8 +34,10 @@ use inspect::Inspector;
 use reporting_storage::ReportingStorage;
 pub use settings::Args;
 use settings::{Settings, StorageKind};
-use stderr::print_stderr;
+pub use stderr::print_last;
+use stderr::{Stderr, print_stderr};
 use trace_writer::TraceWriter;
+use warning_limit::WarningLimit;
 
 /// What wakes the main thread.
 enum Wake {
@@ -46,6 +50,7 @@ enum Wake {
 
 /// Runs a node until a signal stops it, or until it stops by itself.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
+    stderr::start()?;
     let settings = Settings::new(args)?;
     let (wake, woken) = crossbeam_channel::unbounded();
     listen(wake.clone())?;
@@ -55,10 +60,11 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     if settings.exit_with_stdin {
         watch_stdin(wake.clone())?;
     }
-    let events = settings.events.then(EventWriter::start).transpose()?;
+    let id = settings.config.id;
+    let events = settings.events.then(|| EventWriter::start(id));
+    let events = events.transpose()?;
     start_log(events.as_ref())?;
 
-    let id = settings.config.id;
     let mut udp = UdpConfig::new(id, settings.cluster, settings.listen);
     udp.peers = settings.peers.clone();
     udp.hosts = settings.hosts.clone();
@@ -88,7 +94,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     })?);
     let listen = transport.local_addr();
     match &events {
-        Some(events) => events.send(NodeEvent::Started { node: id.0, listen }),
+        Some(events) => events.send(&NodeEvent::Started { node: id.0, listen }),
         None => {
             print_stderr(format_args!("{}", status::greeting(&node.status(), listen)));
             if is_new {
@@ -145,7 +151,7 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let why = own_end.or(before);
     if let Some(events) = events {
         let why = why.as_ref().unwrap_or(&Stopped::Shutdown).to_string();
-        events.finish(NodeEvent::Stopped { node: id.0, why });
+        events.finish(&NodeEvent::Stopped { node: id.0, why });
     }
     match why {
         None | Some(Stopped::Shutdown) => Ok(ExitCode::SUCCESS),
@@ -219,9 +225,9 @@ fn start_log(events: Option<&EventWriter>) -> anyhow::Result<()> {
             })?;
             let stderr = io::stderr().is_terminal();
             let lines = tracing_subscriber::fmt::layer()
-                .with_writer(io::stderr)
+                .with_writer(|| Stderr)
                 .with_ansi(stderr);
-            Some(lines.with_filter(filter))
+            Some(lines.with_filter(filter.and(WarningLimit::new())))
         }
     };
     let warnings = log.is_none().then(warning_printer::layer);

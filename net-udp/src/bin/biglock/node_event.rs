@@ -45,6 +45,13 @@ pub enum NodeEvent {
         /// The leader of that term, if the node knows it.
         leader: Option<u64>,
     },
+    /// Events are missing here, because standard output was not read.
+    Dropped {
+        /// The node that reports the event.
+        node: u64,
+        /// The number of missing events.
+        events: u64,
+    },
     /// The node has shut down. This is its last event.
     Stopped {
         /// The node that reports the event.

@@ -4,23 +4,26 @@ mod folder_copy;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, anyhow, ensure};
+use biglock::disk_parts::{self, Salvaged};
 use biglock::raft::{ClusterId, Registry, StorageId, Stored};
 use biglock::{
     Batch, DiskStorage, Entry, HardState, Member, Members, NodeId, Outside, Payload, Storage, Term,
 };
 
-use crate::value_parsers;
-use folder_copy::FolderCopy;
+use crate::new_folder::NewFolder;
+use crate::{error_text, value_parsers};
+use folder_copy::Source;
 
 /// Make a new cluster of one node from the data folder of a stopped one. For a cluster whose
 /// majority is lost for good.
 ///
 /// Copies the folder to a new one, in which the node is the only member. The old folder is not
-/// changed. Start the node with the new folder, and add new nodes with empty folders.
+/// changed. All that is copied is checked. Start the node with the new folder, and add new nodes
+/// with empty folders.
 ///
 /// All entries of the log are kept, because any of them may have been acknowledged to a client.
 /// Writes that only the lost nodes had are missing. If several folders survived, recover each of
@@ -34,9 +37,13 @@ pub struct Args {
     /// The data folder that survived
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// The new data folder; it must be empty or missing
+    /// The new data folder; it must not contain the data of a node
     #[arg(long, value_name = "DIR")]
     into: PathBuf,
+    /// If the folder is damaged, keep what precedes the damage, and print what is lost. Writes that
+    /// were acknowledged may be among it, so first try the other folders
+    #[arg(long)]
+    salvage: bool,
 }
 
 /// What a folder contained.
@@ -45,20 +52,28 @@ struct Found {
     last: biglock::Position,
     /// The part of the log that a snapshot covers, which was committed for certain.
     snapshot: u64,
+    /// The description of a last write that is not whole.
+    dropped: Option<String>,
+    salvaged: Option<Salvaged>,
 }
 
 /// Runs `biglock recover`.
 pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let id = NodeId(args.id);
-    let copy = FolderCopy::new(&args.data, &args.into)?;
-    let found = make_single(&args.into, id)
+    let source = Source::open(&args.data)?;
+    let copy = NewFolder::begin(&args.into)?;
+    source.copy(&copy, args.salvage)?;
+    let found = make_single(copy.path(), id, args.salvage)
+        .map_err(|why| explain(why, copy.path(), args))
         .with_context(|| format!("cannot recover {}", args.data.display()))?;
-    copy.keep();
+    copy.complete()?;
 
     let Found {
         members,
         last,
         snapshot,
+        dropped,
+        salvaged,
     } = found;
     let into = args.into.display();
     let mut out = io::stdout().lock();
@@ -68,6 +83,12 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
         last.index, last.term
     )?;
     writeln!(out, "members         {members} before, only {} now", id.0)?;
+    if let Some(dropped) = dropped {
+        writeln!(out, "dropped         {dropped}")?;
+    }
+    if let Some(salvaged) = salvaged {
+        print_losses(&mut out, &salvaged)?;
+    }
     writeln!(
         out,
         "may be missing  writes after entry {}, which other nodes acknowledged without this one",
@@ -91,13 +112,57 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Makes the node the only member, by an entry at the end of its log.
-fn make_single(folder: &std::path::Path, id: NodeId) -> anyhow::Result<Found> {
+fn print_losses(out: &mut impl Write, salvaged: &Salvaged) -> io::Result<()> {
+    for part in &salvaged.damage {
+        writeln!(out, "damaged         {part}")?;
+    }
+    let (kept, known) = (salvaged.kept, salvaged.known);
+    let lost = match known - kept {
+        0 => format!("any entry after {kept} that only the damaged parts had"),
+        1 => format!("entry {known}, and any later one that only the damaged parts had"),
+        _ => format!(
+            "entries {} to {known}, and any later one that only the damaged parts had",
+            kept + 1
+        ),
+    };
+    writeln!(out, "lost            {lost}")
+}
+
+/// An error about the contents names the copy, which is deleted, and the remedy for a node whose
+/// cluster runs. Replaces both.
+fn explain(error: anyhow::Error, copy: &Path, args: &Args) -> anyhow::Error {
+    let text = error_text::with_causes(&error);
+    // The disk of the copy has failed.
+    if text.starts_with("storage: can't") {
+        return error;
+    }
+    let text = text.replacen(&*copy.to_string_lossy(), &args.data.to_string_lossy(), 1);
+    let Some((file, rest)) = text.split_once(": it is damaged: ") else {
+        return anyhow!(text);
+    };
+    let what = rest.split_once(" (").map_or(rest, |(what, _)| what);
+    let salvage = match args.salvage {
+        true => "",
+        false => "; or add --salvage to keep what precedes the damage",
+    };
+    anyhow!("{file}: it is damaged: {what} (use another folder or a backup{salvage})")
+}
+
+/// Checks the folder, and makes the node the only member, by an entry at the end of its log.
+fn make_single(folder: &Path, id: NodeId, salvage: bool) -> anyhow::Result<Found> {
     let outside = Outside::claim("main");
+    let salvaged = match salvage {
+        true => disk_parts::salvage(folder, id)?,
+        false => None,
+    };
+    // This checks the whole log.
     let mut storage = DiskStorage::open(folder, id)?;
     // With a store, snapshots of any size stay on the disk.
-    let _snapshots = storage.snapshot_store();
+    let store = storage.snapshot_store();
     let stored = storage.load(&outside)?;
+    if let Some((store, snapshot)) = store.zip(stored.snapshot.as_ref()) {
+        io::copy(&mut store.open(snapshot.last)?, &mut io::sink())?;
+    }
     let last = stored.log.last();
     let members = stored.members().or(stored.founders.as_ref()).cloned();
     let members = members.unwrap_or_default();
@@ -106,7 +171,7 @@ fn make_single(folder: &std::path::Path, id: NodeId) -> anyhow::Result<Found> {
         "it contains no entry: start a new cluster instead"
     );
     ensure!(
-        !members.ids().eq([id]),
+        !members.ids().eq([id]) || salvaged.is_some(),
         "{id} is the only member already: start it with this folder"
     );
     let snapshot = stored.snapshot.as_ref().map_or(0, |held| held.last.index);
@@ -117,7 +182,15 @@ fn make_single(folder: &std::path::Path, id: NodeId) -> anyhow::Result<Found> {
         members,
         last,
         snapshot,
+        dropped: storage.dropped().map(without_file),
+        salvaged,
     })
+}
+
+/// The sentence about a dropped write begins with the path of the copy.
+fn without_file(sentence: &str) -> String {
+    let rest = sentence.split_once(".biglock: ").map(|(_, rest)| rest);
+    rest.unwrap_or(sentence).into()
 }
 
 /// The write after which the node is the only member of a cluster with a new identity. Its entries

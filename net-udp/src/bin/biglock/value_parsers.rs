@@ -1,8 +1,9 @@
-//! Parsers for command-line values: node numbers, addresses, `ID=ADDR` pairs and timeouts.
+//! Parsers for command-line values: node numbers, addresses, `ID=ADDR` pairs, timeouts and paths.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::str::FromStr;
 
 use biglock::NodeId;
@@ -131,4 +132,38 @@ pub fn by_number(
     }
     let by_number = peers.iter().map(|peer| (peer.id, peer.addr.clone()));
     Ok(by_number.collect())
+}
+
+/// Checks a path that does not exist yet.
+///
+/// # Errors
+/// If it begins with `~` or `$`, which only a shell replaces. The node would create a folder with
+/// this name in the current one.
+pub fn check_path(key: &str, path: &Path) -> anyhow::Result<()> {
+    let first = path.components().next();
+    let first = first.map(|part| part.as_os_str().to_string_lossy().into_owned());
+    let first = first.filter(|part| part.starts_with(['~', '$']));
+    if let Some(first) = first.filter(|part| !Path::new(part).exists()) {
+        let path = path.display();
+        return Err(anyhow::anyhow!(
+            "`{key}` is {path}, but only a shell replaces {first}: write the whole path"
+        ));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_for_a_shell_is_refused() {
+        for path in ["~/node-1", "~", "$HOME/node-1", "${DATA}"] {
+            let error = check_path("data", Path::new(path)).unwrap_err().to_string();
+            assert!(error.contains("write the whole path"), "{error}");
+        }
+        for path in ["node-1", "./~", "/data/$1", "a~"] {
+            check_path("data", Path::new(path)).unwrap();
+        }
+    }
 }

@@ -92,8 +92,8 @@ fn explain<T>(
             }
         ),
         ClientError::AnswerTooLarge { size } => anyhow!(
-            "the value is longer than the node can send ({size} bytes, at most 16 MiB): \
-             upgrade every node, or read it in parts"
+            "the value is longer than the node can send ({size} bytes): upgrade every node, \
+             or try again if it was being replaced"
         ),
         other => other.into(),
     });

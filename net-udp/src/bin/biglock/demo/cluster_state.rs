@@ -148,8 +148,9 @@ impl ClusterState {
                 node.state = ProcessState::Ended;
                 node.leader = None;
             }
-            // An outdated leadership change, the final event, or plain text.
+            // An outdated leadership change, the final event, a gap, or plain text.
             EventKind::Reported(NodeEvent::Leadership { .. } | NodeEvent::Stopped { .. })
+            | EventKind::Reported(NodeEvent::Dropped { .. })
             | EventKind::Stderr(_)
             | EventKind::Invalid(_) => {}
         }

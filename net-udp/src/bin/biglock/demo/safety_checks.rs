@@ -127,7 +127,9 @@ impl SafetyChecks {
                 );
                 leader.map_or(Ok(()), |leader| self.lead(me, term, leader))
             }
-            NodeEvent::Started { .. } | NodeEvent::Stopped { .. } => Ok(()),
+            NodeEvent::Started { .. } | NodeEvent::Dropped { .. } | NodeEvent::Stopped { .. } => {
+                Ok(())
+            }
         }
     }
 

@@ -237,6 +237,7 @@ fn describe(node: u64, line: &NodeEvent, before: Option<&NodeState>) -> Option<(
         },
         // The event for the loaded storage has already been shown.
         NodeEvent::Started { .. } => return None,
+        NodeEvent::Dropped { events, .. } => (format!("dropped {events} events"), quiet),
         NodeEvent::Stopped { ref why, .. } => (format!("ends: {why}"), quiet),
     })
 }

@@ -1,48 +1,39 @@
 //! `--events`: writes log events of the library and storage events to standard output.
 
-use std::io::{self, Write};
-use std::thread::{self, JoinHandle};
+use std::io;
 
 use anyhow::Context;
-use crossbeam_channel::{Receiver, Sender};
+use biglock::NodeId;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context as LayerContext, Layer};
 use tracing_subscriber::registry::LookupSpan;
 
+use super::line_queue::LineQueue;
 use crate::node_event::NodeEvent;
 
 /// The log target of the library. `LeadershipLayer` selects the leadership changes by their fields.
 const TARGET: &str = "biglock";
 
-/// The thread that writes the events, and a channel to it. The channel is unbounded, so that a slow
-/// reader of standard output does not block the node.
-pub struct EventWriter {
-    sender: Sender<NodeEvent>,
-    writer: JoinHandle<()>,
-}
+/// The queue of the events. A slow reader of standard output does not block the node: it gets
+/// [`NodeEvent::Dropped`] in place of the events that did not fit.
+#[derive(Clone)]
+pub struct EventWriter(LineQueue);
 
 impl EventWriter {
-    /// Starts the thread.
-    pub fn start() -> anyhow::Result<EventWriter> {
-        let (sender, queue) = crossbeam_channel::unbounded();
-        let writer = thread::Builder::new()
-            .name("events".into())
-            .spawn(move || write(&queue))
-            .context("cannot start a thread for events")?;
-        Ok(EventWriter { sender, writer })
+    /// Starts the thread that writes the events of this node.
+    pub fn start(NodeId(node): NodeId) -> anyhow::Result<EventWriter> {
+        let report = move |events| line(&NodeEvent::Dropped { node, events });
+        let queue = LineQueue::start("events", io::stdout(), report);
+        Ok(EventWriter(
+            queue.context("cannot start a thread for events")?,
+        ))
     }
 
     /// Queues an event for writing.
-    pub fn send(&self, event: NodeEvent) {
-        // The writer ends only after the last event.
-        let _ = self.sender.send(event);
-    }
-
-    /// A sender to the thread.
-    pub fn sender(&self) -> Sender<NodeEvent> {
-        self.sender.clone()
+    pub fn send(&self, event: &NodeEvent) {
+        self.0.push(line(event));
     }
 
     /// A tracing layer that forwards leadership changes.
@@ -51,31 +42,21 @@ impl EventWriter {
         S: Subscriber + for<'a> LookupSpan<'a>,
     {
         let library = Targets::new().with_target(TARGET, Level::INFO);
-        LeadershipLayer(self.sender()).with_filter(library)
+        LeadershipLayer(self.clone()).with_filter(library)
     }
 
-    /// Writes the last event after all others, and returns when that is done.
-    pub fn finish(self, last: NodeEvent) {
-        self.send(last);
-        // If the writer panicked, the panic hook has already printed the reason.
-        let _ = self.writer.join();
+    /// Writes the last event after all others, unless standard output is not read.
+    pub fn finish(self, last: &NodeEvent) {
+        self.0.finish(line(last));
     }
 }
 
-fn write(queue: &Receiver<NodeEvent>) {
-    let mut stdout = io::stdout().lock();
-    for event in queue {
-        let text = serde_json::to_string(&event).expect("an event has only numbers and strings");
-        // If standard output is closed, the node continues without events.
-        let _ = writeln!(stdout, "{text}").and_then(|()| stdout.flush());
-        if matches!(event, NodeEvent::Stopped { .. }) {
-            break;
-        }
-    }
+fn line(event: &NodeEvent) -> String {
+    serde_json::to_string(event).expect("an event has only numbers and strings") + "\n"
 }
 
 /// Converts leadership changes of the library to events.
-struct LeadershipLayer(Sender<NodeEvent>);
+struct LeadershipLayer(EventWriter);
 
 impl<S: Subscriber> Layer<S> for LeadershipLayer {
     fn on_event(&self, event: &Event<'_>, _: LayerContext<'_, S>) {
@@ -88,7 +69,7 @@ impl<S: Subscriber> Layer<S> for LeadershipLayer {
             leader,
         } = change
         {
-            let _ = self.0.send(NodeEvent::Leadership {
+            self.0.send(&NodeEvent::Leadership {
                 node,
                 change,
                 term,

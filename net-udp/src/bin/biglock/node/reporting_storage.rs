@@ -7,17 +7,17 @@ use biglock::{
     Batch, DiskStorage, HardState, LogReader, MemoryStorage, NodeId, Outside, SnapshotStore,
     Storage, StorageError, Stored,
 };
-use crossbeam_channel::Sender;
 
 use super::event_writer::EventWriter;
 use super::settings::StorageKind;
+use crate::new_folder;
 use crate::node_event::NodeEvent;
 
 /// A storage that reports its writes.
 pub struct ReportingStorage {
     id: NodeId,
     inner: Box<dyn Storage>,
-    events: Option<Sender<NodeEvent>>,
+    events: Option<EventWriter>,
     /// The term and vote of the latest event.
     reported: Option<HardState>,
     /// Whether the data folder was empty.
@@ -34,6 +34,7 @@ impl ReportingStorage {
         let (inner, is_new): (Box<dyn Storage>, bool) = match storage {
             StorageKind::Memory => (Box::new(MemoryStorage::new()), false),
             StorageKind::Folder(folder) => {
+                new_folder::refuse_unfinished(folder)?;
                 let store = DiskStorage::open(folder, id)?;
                 let is_new = store.is_new();
                 (Box::new(store), is_new)
@@ -42,7 +43,7 @@ impl ReportingStorage {
         Ok(ReportingStorage {
             id,
             inner,
-            events: events.map(EventWriter::sender),
+            events: events.cloned(),
             reported: None,
             is_new,
         })
@@ -50,7 +51,7 @@ impl ReportingStorage {
 
     fn report(&self, event: impl FnOnce(u64) -> NodeEvent) {
         if let Some(events) = &self.events {
-            let _ = events.send(event(self.id.0));
+            events.send(&event(self.id.0));
         }
     }
 }

@@ -6,14 +6,14 @@ mod toml_file;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use biglock::{Config, NodeId};
 use biglock_udp::{Keys, NodeAddress};
 
 use crate::election_options::ElectionOptions;
-use crate::value_parsers::{self, Peer, Peers};
+use crate::value_parsers::{self, Peer, Peers, check_path};
 pub use options::{Args, NodeOptions};
 
 /// Where a node stores its term, vote, log and snapshots.
@@ -198,39 +198,5 @@ impl NodeOptions {
             scratch: None,
             deadlock_detection: false,
         })
-    }
-}
-
-/// Checks a path that does not exist yet.
-///
-/// # Errors
-/// If it begins with `~` or `$`, which only a shell replaces. The node would create a folder with
-/// this name in the current one.
-fn check_path(key: &str, path: &Path) -> anyhow::Result<()> {
-    let first = path.components().next();
-    let first = first.map(|part| part.as_os_str().to_string_lossy().into_owned());
-    let first = first.filter(|part| part.starts_with(['~', '$']));
-    if let Some(first) = first.filter(|part| !Path::new(part).exists()) {
-        let path = path.display();
-        return Err(anyhow!(
-            "`{key}` is {path}, but only a shell replaces {first}: write the whole path"
-        ));
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_path_for_a_shell_is_refused() {
-        for path in ["~/node-1", "~", "$HOME/node-1", "${DATA}"] {
-            let error = check_path("data", Path::new(path)).unwrap_err().to_string();
-            assert!(error.contains("write the whole path"), "{error}");
-        }
-        for path in ["node-1", "./~", "/data/$1", "a~"] {
-            check_path("data", Path::new(path)).unwrap();
-        }
     }
 }

@@ -1,8 +1,65 @@
-//! The messages of a node for its operator.
+//! The messages of a node for its operator. Printing them never blocks.
 
+use std::backtrace::{Backtrace, BacktraceStatus};
+use std::fmt::Arguments;
 use std::io::{self, Write};
+use std::sync::OnceLock;
+use std::{panic, thread};
 
-/// Prints one line to standard error. Unlike `eprintln!`, it does not panic if that is closed.
-pub fn print_stderr(text: std::fmt::Arguments<'_>) {
-    let _ = writeln!(io::stderr(), "{text}");
+use anyhow::Context;
+
+use super::line_queue::LineQueue;
+
+static QUEUE: OnceLock<LineQueue> = OnceLock::new();
+
+/// From now on, a thread writes all messages, also those of panics.
+pub fn start() -> anyhow::Result<()> {
+    let report = |count| format!("{count} lines were dropped, because this output was not read\n");
+    let queue = LineQueue::start("stderr", io::stderr(), report);
+    let queue = queue.context("cannot start a thread for standard error")?;
+    QUEUE.get_or_init(|| queue);
+    panic::set_hook(Box::new(|panic| {
+        let (thread, backtrace) = (thread::current(), Backtrace::capture());
+        let mut text = format!(
+            "thread '{}' {panic}\n",
+            thread.name().unwrap_or("<unnamed>")
+        );
+        if backtrace.status() == BacktraceStatus::Captured {
+            text += &backtrace.to_string();
+        }
+        // The process may end right after this.
+        print_last(&text);
+    }));
+    Ok(())
+}
+
+/// Prints one line to standard error.
+pub fn print_stderr(text: Arguments<'_>) {
+    let _ = Stderr.write(format!("{text}\n").as_bytes());
+}
+
+/// Prints the last text of the process, and waits briefly for all that is queued. Unlike
+/// `eprint!`, it does not panic if standard error is closed.
+pub fn print_last(text: &str) {
+    match QUEUE.get() {
+        Some(queue) => queue.finish(text),
+        None => drop(io::stderr().write_all(text.as_bytes())),
+    }
+}
+
+/// Standard error for the log, which writes each line at once.
+pub struct Stderr;
+
+impl Write for Stderr {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        match QUEUE.get() {
+            Some(queue) => queue.push(line),
+            None => io::stderr().write_all(line)?,
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }

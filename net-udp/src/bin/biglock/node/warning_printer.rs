@@ -4,11 +4,12 @@ use std::fmt::Debug;
 
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
-use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::filter::{FilterExt, LevelFilter, Targets};
 use tracing_subscriber::layer::{Context, Layer};
 use tracing_subscriber::registry::LookupSpan;
 
 use super::stderr::print_stderr;
+use super::warning_limit::WarningLimit;
 
 /// The warnings about the data folders of two nodes that do not fit. The status has the remedy.
 const IDENTITY: &str = "biglock::identity";
@@ -24,7 +25,7 @@ where
         .with_target("biglock::node::storage", LevelFilter::OFF)
         // This program checks its settings itself.
         .with_target("biglock_udp::transport::config", LevelFilter::OFF);
-    WarningPrinter.with_filter(printed)
+    WarningPrinter.with_filter(printed.and(WarningLimit::new()))
 }
 
 struct WarningPrinter;

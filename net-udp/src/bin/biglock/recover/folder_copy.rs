@@ -1,96 +1,123 @@
-//! A durable copy of a data folder, which disappears again if it is not completed.
+//! Copies the files of a data folder that no node uses.
 
-use std::fs::{self, File, TryLockError};
-use std::io;
+use std::fs::{File, TryLockError};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 
+use crate::new_folder::{self, NewFolder};
+
 /// The identity of a data folder. The copy gets one of its own.
 const IDENTITY: &str = "identity.biglock";
+/// A running node locks this file, and one of those with data.
+const LOCK: &str = "lock";
 
-/// The copy. Dropping it deletes it, unless it was [kept](FolderCopy::keep).
-pub struct FolderCopy {
+/// The unit in which a disk fails to read, in bytes.
+const SECTOR: u64 = 4096;
+
+/// The files of a folder. They stay locked, so that no node starts until everything is copied.
+pub struct Source {
     folder: PathBuf,
-    is_kept: bool,
+    files: Vec<(PathBuf, File)>,
+    _lock: Option<File>,
 }
 
-impl FolderCopy {
-    /// Copies all files but the identity. `to` must be empty or missing.
+impl Source {
+    /// Opens the files with data. The folder is never changed.
     ///
     /// # Errors
-    /// If a node uses the folder, or a file cannot be copied. The folder `from` is never changed.
-    pub fn new(from: &Path, to: &Path) -> anyhow::Result<FolderCopy> {
-        let names = files(from).with_context(|| format!("cannot read {}", from.display()))?;
+    /// If the folder has none, or a node uses it.
+    pub fn open(folder: &Path) -> anyhow::Result<Source> {
+        let cannot = |path: &Path| format!("cannot read {}", path.display());
+        let mut names = new_folder::names(folder).with_context(|| cannot(folder))?;
+        new_folder::refuse_unfinished(folder)?;
+        let has_lock = names.iter().any(|name| name == LOCK);
+        names.retain(|name| name != IDENTITY && new_folder::has_data(folder, name));
         ensure!(
             !names.is_empty(),
             "{} is empty: name the data folder of a node",
-            from.display()
+            folder.display()
         );
-        let cannot = || format!("cannot write to {}", to.display());
-        fs::create_dir_all(to).with_context(cannot)?;
-        ensure!(
-            fs::read_dir(to).with_context(cannot)?.next().is_none(),
-            "{} is not empty: choose a new folder",
-            to.display()
-        );
-        // From here on, the contents of `to` are those of this copy.
-        let copy = FolderCopy {
-            folder: to.into(),
-            is_kept: false,
-        };
-        // A node locks some of its files. All stay locked here until everything is copied, so that
-        // none starts meanwhile.
-        let mut locked = Vec::new();
-        for name in &names {
-            let path = from.join(name);
-            let file = File::open(&path);
-            let file = file.with_context(|| format!("cannot read {}", path.display()))?;
+        let open = |name: &Path| {
+            let path = folder.join(name);
+            let file = File::open(&path).with_context(|| cannot(&path))?;
             match file.try_lock_shared() {
-                Ok(()) => locked.push((name, file)),
+                Ok(()) => Ok(file),
                 Err(TryLockError::WouldBlock) => {
-                    bail!("{} is in use: stop its node first", from.display())
+                    bail!("{} is in use: stop its node first", folder.display())
                 }
                 Err(TryLockError::Error(why)) => {
-                    return Err(why).with_context(|| format!("cannot lock {}", path.display()));
+                    Err(why).with_context(|| format!("cannot lock {}", path.display()))
                 }
             }
-        }
-        for (name, file) in &mut locked {
-            let path = to.join(name);
-            let copied = File::create_new(&path).and_then(|mut new| {
-                io::copy(file, &mut new)?;
+        };
+        let files = names.into_iter().map(PathBuf::from);
+        let files = files.map(|name| open(&name).map(|file| (name, file)));
+        Ok(Source {
+            folder: folder.into(),
+            _lock: has_lock.then(|| open(LOCK.as_ref())).transpose()?,
+            files: files.collect::<anyhow::Result<_>>()?,
+        })
+    }
+
+    /// Copies the files durably. With `salvage`, what the disk cannot read is replaced by zeros,
+    /// and so counts as damaged.
+    pub fn copy(mut self, to: &NewFolder, salvage: bool) -> anyhow::Result<()> {
+        for (name, file) in &mut self.files {
+            let copied = to.create(name).and_then(|mut new| {
+                match salvage {
+                    true => copy_readable(file, &mut new)?,
+                    false => drop(io::copy(file, &mut new)?),
+                }
                 new.sync_all()
             });
-            copied.with_context(|| format!("cannot write {}", path.display()))?;
+            let (from, to) = (self.folder.join(&name), to.path().display());
+            copied.with_context(|| format!("cannot copy {} to {to}", from.display()))?;
         }
-        let synced = File::open(to).and_then(|folder| folder.sync_all());
-        synced.with_context(cannot)?;
-        Ok(copy)
-    }
-
-    /// Keeps the copy.
-    pub fn keep(mut self) {
-        self.is_kept = true;
+        Ok(())
     }
 }
 
-impl Drop for FolderCopy {
-    fn drop(&mut self) {
-        if !self.is_kept {
-            let _ = fs::remove_dir_all(&self.folder);
+fn copy_readable(from: &mut (impl Read + Seek), to: &mut impl Write) -> io::Result<()> {
+    let length = from.seek(SeekFrom::End(0))?;
+    for offset in (0..length).step_by(SECTOR as usize) {
+        let sector = &mut [0; SECTOR as usize][..SECTOR.min(length - offset) as usize];
+        from.seek(SeekFrom::Start(offset))?;
+        if from.read_exact(sector).is_err() {
+            sector.fill(0);
         }
+        to.write_all(sector)?;
     }
+    Ok(())
 }
 
-/// The names of the files to copy.
-fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut names = Vec::new();
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        if entry.file_type()?.is_file() && entry.file_name() != IDENTITY {
-            names.push(entry.file_name().into());
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A file whose second sector cannot be read.
+    struct BadSector(io::Cursor<Vec<u8>>);
+
+    impl Read for BadSector {
+        fn read(&mut self, output: &mut [u8]) -> io::Result<usize> {
+            match self.0.position() / SECTOR {
+                1 => Err(io::Error::other("a bad sector")),
+                _ => self.0.read(output),
+            }
         }
     }
-    Ok(names)
+
+    impl Seek for BadSector {
+        fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+            self.0.seek(to)
+        }
+    }
+
+    #[test]
+    fn a_bad_sector_is_copied_as_zeros() {
+        let (mut file, mut copy) = (BadSector(io::Cursor::new(vec![7; 9000])), Vec::new());
+        copy_readable(&mut file, &mut copy).unwrap();
+        assert!(copy == [vec![7; 4096], vec![0; 4096], vec![7; 808]].concat());
+    }
 }

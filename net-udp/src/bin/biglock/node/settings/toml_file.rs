@@ -79,6 +79,8 @@ fn options(mut keys: Keys<'_>) -> anyhow::Result<(NodeOptions, ElectionOptions)>
         heartbeat_ms: keys.take("heartbeat-ms", "heartbeat-ms = 30")?,
         pre_vote: keys.take("pre-vote", "pre-vote = true")?,
         check_quorum: keys.take("check-quorum", "check-quorum = true")?,
+        ordered_succession: keys.take("ordered-succession", "ordered-succession = true")?,
+        lease_ms: keys.take("lease-ms", "lease-ms = 100")?,
     };
     keys.end()?;
     Ok((options, elections))

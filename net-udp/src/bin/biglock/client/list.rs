@@ -1,0 +1,57 @@
+//! `biglock list`.
+
+use std::io::{self, BufWriter, Write};
+use std::num::NonZeroUsize;
+use std::process::ExitCode;
+
+use anyhow::Context;
+use serde_json::json;
+
+use super::cluster::Cluster;
+use super::members::note;
+
+/// The number of keys in one request.
+const PAGE: usize = 1000;
+
+/// Print the keys that begin with a prefix, one per line, in the order of their bytes.
+#[derive(Debug, clap::Args)]
+pub struct List {
+    /// The beginning of the keys [default: all keys]
+    prefix: Option<String>,
+    /// Print only the keys after this one, e.g. after the last one of the previous page
+    #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
+    after: Option<String>,
+    /// Print at most this many keys
+    #[arg(long, value_name = "N")]
+    limit: Option<NonZeroUsize>,
+    #[command(flatten)]
+    pub(super) cluster: Cluster,
+}
+
+/// Runs `biglock list`.
+pub fn list(args: List) -> anyhow::Result<ExitCode> {
+    let mut client = args.cluster.connect()?;
+    let (prefix, mut after) = (args.prefix.unwrap_or_default(), args.after);
+    let mut left = args.limit.map_or(usize::MAX, NonZeroUsize::get);
+    let mut out = BufWriter::new(io::stdout().lock());
+    loop {
+        let page = client.keys(&prefix, after.as_deref(), left.min(PAGE));
+        let page = page.context("cannot list the keys")?;
+        for key in &page.keys {
+            match args.cluster.json {
+                true => writeln!(out, "{}", json!({ "key": key }))?,
+                false => writeln!(out, "{key}")?,
+            }
+        }
+        out.flush()?;
+        left = left.saturating_sub(page.keys.len());
+        match page.next_after() {
+            Some(last) if left > 0 => after = Some(last.into()),
+            Some(last) => {
+                note(format_args!("more keys follow: add --after {last:?}"));
+                return Ok(ExitCode::SUCCESS);
+            }
+            None => return Ok(ExitCode::SUCCESS),
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! The data folder that `recover` or `restore` fills. No node starts on it before it is complete,
+//! and after a failure it is as it was before.
+
+use std::ffi::OsString;
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{self, Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+
+use crate::value_parsers;
+
+/// Exists until the folder is complete, and so after a crash.
+const UNFINISHED: &str = "biglock.unfinished";
+
+/// Dropping it deletes what was added, unless it was [completed](NewFolder::complete).
+pub struct NewFolder {
+    path: PathBuf,
+    /// The folders that were created for it, from the inside out.
+    created: Vec<PathBuf>,
+    /// The names that it had before. `None` as long as this value may delete no file.
+    found: Option<Vec<OsString>>,
+}
+
+impl NewFolder {
+    /// Creates the folder if necessary. It may contain other things than the data of a node, as the
+    /// root of a file system contains `lost+found`.
+    pub fn begin(path: &Path) -> anyhow::Result<NewFolder> {
+        value_parsers::check_path("into", path)?;
+        let cannot = || format!("cannot write to {}", path.display());
+        let whole = path::absolute(path).with_context(cannot)?;
+        let missing = (whole.ancestors()).take_while(|path| path.symlink_metadata().is_err());
+        let mut folder = NewFolder {
+            created: missing.map(Into::into).collect(),
+            path: whole,
+            found: None,
+        };
+        let mut private = DirBuilder::new();
+        private.recursive(true).mode(0o700);
+        private.create(&folder.path).with_context(cannot)?;
+        refuse_unfinished(path)?;
+        let found = names(path).with_context(cannot)?;
+        if let Some(name) = found.iter().find(|name| has_data(path, name)) {
+            bail!(
+                "{} is not empty, it has the file {} of a node: choose a new folder",
+                path.display(),
+                name.display()
+            );
+        }
+        folder.create(UNFINISHED.as_ref()).with_context(cannot)?;
+        folder.found = Some(found);
+        let above = folder.created.iter().filter_map(|created| created.parent());
+        (above.chain([folder.path()]).try_for_each(sync)).with_context(cannot)?;
+        Ok(folder)
+    }
+
+    /// The absolute path.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Creates a file that only its owner can read.
+    pub fn create(&self, name: &Path) -> io::Result<File> {
+        let mut options = File::options();
+        // Of two processes that begin the same folder, one fails.
+        options.create_new(name == Path::new(UNFINISHED));
+        options.write(true).create(true).truncate(true).mode(0o600);
+        options.open(self.path.join(name))
+    }
+
+    /// Keeps the folder, and lets a node use it.
+    pub fn complete(mut self) -> anyhow::Result<()> {
+        sync(&self.path)
+            .and_then(|()| fs::remove_file(self.path.join(UNFINISHED)))
+            .and_then(|()| sync(&self.path))
+            .with_context(|| format!("cannot write to {}", self.path.display()))?;
+        (self.found, self.created) = (None, Vec::new());
+        Ok(())
+    }
+}
+
+impl Drop for NewFolder {
+    fn drop(&mut self) {
+        if let Some(found) = &self.found {
+            let mut added = names(&self.path).unwrap_or_default();
+            added.retain(|name| !found.contains(name) && is_of_storage(name));
+            added.push(UNFINISHED.into());
+            // After an error, the last file shows that others are left.
+            let _ = (added.iter()).try_for_each(|name| fs::remove_file(self.path.join(name)));
+        }
+        for created in &self.created {
+            let _ = fs::remove_dir(created);
+        }
+    }
+}
+
+/// Refuses a folder that is being filled, or whose process was killed meanwhile.
+pub fn refuse_unfinished(folder: &Path) -> anyhow::Result<()> {
+    ensure!(
+        !folder.join(UNFINISHED).exists(),
+        "{} is incomplete, because `biglock restore` or `biglock recover` has not finished it: \
+         if that no longer runs, delete the files of the folder and repeat it",
+        folder.display()
+    );
+    Ok(())
+}
+
+/// The names in a folder.
+pub fn names(folder: &Path) -> io::Result<Vec<OsString>> {
+    let entries = fs::read_dir(folder)?;
+    entries.map(|entry| Ok(entry?.file_name())).collect()
+}
+
+/// Whether this file has something that a node has acknowledged.
+pub fn has_data(folder: &Path, name: &OsString) -> bool {
+    let text = name.to_string_lossy();
+    let is_lasting = text.ends_with(".biglock") || text.starts_with("biglock.");
+    let metadata = folder.join(name).metadata();
+    is_of_storage(name) && is_lasting && metadata.is_ok_and(|it| it.is_file() && it.len() > 0)
+}
+
+/// Whether a storage gives this name to a file.
+fn is_of_storage(name: &OsString) -> bool {
+    let name = name.to_string_lossy();
+    let (stem, ending) = name.rsplit_once('.').unwrap_or((&name, ""));
+    match stem.split('-').next() {
+        Some("log" | "snapshot" | "identity") => {
+            ["biglock", "new", "next", "old"].contains(&ending)
+        }
+        _ => ["lock", "biglock.writes", "biglock.redb"].contains(&&*name),
+    }
+}
+
+fn sync(folder: &Path) -> io::Result<()> {
+    File::open(folder)?.sync_all()
+}

@@ -1,0 +1,125 @@
+//! Limits the rate of repeated warnings.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use biglock::{Clock, Time};
+use tracing::level_filters::LevelFilter;
+use tracing::{Event, Level, Metadata};
+use tracing_subscriber::layer::{Context, Filter};
+
+use super::stderr::print_stderr;
+
+/// Each place in the source may print this many warnings
+const BURST: u64 = 10;
+/// within this time.
+const PERIOD: Duration = Duration::from_secs(60);
+
+/// A filter that passes all events but the warnings above the limit.
+pub struct WarningLimit {
+    clock: Clock,
+    /// By the name of the event, which is its file and line.
+    periods: Mutex<BTreeMap<&'static str, Period>>,
+}
+
+#[derive(Default)]
+struct Period {
+    begin: Time,
+    warnings: u64,
+}
+
+impl Period {
+    /// Counts a warning. If it may be printed, returns how many were left out before it.
+    fn admit(&mut self, now: Time) -> Option<u64> {
+        let mut left_out = 0;
+        if self.warnings == 0 || now.since(self.begin) >= PERIOD {
+            left_out = self.warnings.saturating_sub(BURST);
+            (self.begin, self.warnings) = (now, 0);
+        }
+        self.warnings += 1;
+        (self.warnings <= BURST).then_some(left_out)
+    }
+}
+
+impl WarningLimit {
+    pub fn new() -> WarningLimit {
+        WarningLimit {
+            clock: Clock::monotonic(),
+            periods: Mutex::default(),
+        }
+    }
+}
+
+impl<S> Filter<S> for WarningLimit {
+    fn enabled(&self, _: &Metadata<'_>, _: &Context<'_, S>) -> bool {
+        true
+    }
+
+    fn callsite_enabled(&self, _: &'static Metadata<'static>) -> tracing::subscriber::Interest {
+        tracing::subscriber::Interest::always()
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(LevelFilter::TRACE)
+    }
+
+    fn event_enabled(&self, event: &Event<'_>, _: &Context<'_, S>) -> bool {
+        if *event.metadata().level() != Level::WARN {
+            return true;
+        }
+        let mut periods = self.periods.lock().unwrap_or_else(PoisonError::into_inner);
+        let period = periods.entry(event.metadata().name()).or_default();
+        let left_out = period.admit(self.clock.now());
+        if let Some(count @ 1..) = left_out {
+            print_stderr(format_args!("{count} warnings like the next were left out"));
+        }
+        left_out.is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing_subscriber::filter::FilterExt;
+    use tracing_subscriber::prelude::*;
+
+    use super::*;
+
+    struct Levels(crossbeam_channel::Sender<Level>);
+
+    impl<S: tracing::Subscriber> tracing_subscriber::Layer<S> for Levels {
+        fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+            self.0.send(*event.metadata().level()).unwrap();
+        }
+    }
+
+    #[test]
+    fn each_warning_has_its_own_limit_and_other_events_have_none() {
+        let (sender, levels) = crossbeam_channel::unbounded();
+        let mut limit = WarningLimit::new();
+        limit.clock = Clock::manual();
+        let layer = Levels(sender).with_filter(LevelFilter::INFO.and(limit));
+        let _guard = tracing_subscriber::registry().with(layer).set_default();
+        for number in 0..3 * BURST {
+            tracing::warn!(number, "one");
+            tracing::warn!("another");
+            tracing::info!("no warning");
+        }
+        let levels: Vec<Level> = levels.try_iter().collect();
+        let count = |level| levels.iter().filter(|it| **it == level).count() as u64;
+        assert_eq!(
+            [Level::WARN, Level::INFO].map(count),
+            [2 * BURST, 3 * BURST]
+        );
+    }
+
+    #[test]
+    fn warnings_above_the_limit_are_counted_until_the_next_period() {
+        let mut period = Period::default();
+        let mut admit = |seconds: u64| period.admit(Time::from_millis(seconds * 1000));
+        let first: Vec<u64> = (50..75).filter_map(&mut admit).collect();
+        assert_eq!(first, [0; BURST as usize]);
+        let later = [109, 110, 111, 500].map(admit);
+        assert_eq!(later, [None, Some(16), Some(0), Some(0)]);
+    }
+}
