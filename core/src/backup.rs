@@ -33,6 +33,7 @@ mod error;
 mod file;
 mod format;
 mod new_cluster;
+mod take;
 
 pub use error::BackupError;
 pub use file::save;

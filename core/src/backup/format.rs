@@ -74,7 +74,7 @@ pub struct Backup {
 }
 
 impl Backup {
-    pub(crate) fn new(
+    pub(super) fn new(
         last: Position,
         time: Time,
         length: u64,

@@ -28,7 +28,8 @@ pub struct Backup {
     /// The file to create; it must not exist
     file: PathBuf,
     /// Give up if a node needs longer to take the snapshot, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 3_600_000, value_parser = value_parsers::millis)]
+    #[arg(long, value_name = "MS", default_value_t = 3_600_000)]
+    #[arg(value_parser = value_parsers::millis)]
     snapshot_timeout_ms: u64,
     #[command(flatten)]
     pub(super) cluster: Cluster,

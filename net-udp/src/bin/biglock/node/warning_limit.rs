@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use biglock::{Clock, Time};
 use tracing::level_filters::LevelFilter;
-use tracing::{Event, Level, Metadata};
+use tracing::subscriber::Interest;
+use tracing::{Level, Metadata};
 use tracing_subscriber::layer::{Context, Filter};
 
 use super::stderr::print_stderr;
@@ -51,30 +52,34 @@ impl WarningLimit {
     }
 }
 
+fn is_warning(metadata: &Metadata<'_>) -> bool {
+    metadata.is_event() && *metadata.level() == Level::WARN
+}
+
+// It does not use `event_enabled`: if that refuses an event, the registry drops the next one, too.
 impl<S> Filter<S> for WarningLimit {
-    fn enabled(&self, _: &Metadata<'_>, _: &Context<'_, S>) -> bool {
-        true
-    }
-
-    fn callsite_enabled(&self, _: &'static Metadata<'static>) -> tracing::subscriber::Interest {
-        tracing::subscriber::Interest::always()
-    }
-
-    fn max_level_hint(&self) -> Option<LevelFilter> {
-        Some(LevelFilter::TRACE)
-    }
-
-    fn event_enabled(&self, event: &Event<'_>, _: &Context<'_, S>) -> bool {
-        if *event.metadata().level() != Level::WARN {
+    fn enabled(&self, metadata: &Metadata<'_>, _: &Context<'_, S>) -> bool {
+        if !is_warning(metadata) {
             return true;
         }
         let mut periods = self.periods.lock().unwrap_or_else(PoisonError::into_inner);
-        let period = periods.entry(event.metadata().name()).or_default();
+        let period = periods.entry(metadata.name()).or_default();
         let left_out = period.admit(self.clock.now());
         if let Some(count @ 1..) = left_out {
             print_stderr(format_args!("{count} warnings like the next were left out"));
         }
         left_out.is_some()
+    }
+
+    fn callsite_enabled(&self, metadata: &'static Metadata<'static>) -> Interest {
+        match is_warning(metadata) {
+            true => Interest::sometimes(),
+            false => Interest::always(),
+        }
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(LevelFilter::TRACE)
     }
 }
 
@@ -88,7 +93,7 @@ mod tests {
     struct Levels(crossbeam_channel::Sender<Level>);
 
     impl<S: tracing::Subscriber> tracing_subscriber::Layer<S> for Levels {
-        fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
             self.0.send(*event.metadata().level()).unwrap();
         }
     }

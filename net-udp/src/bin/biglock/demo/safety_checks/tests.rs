@@ -42,6 +42,7 @@ fn last(lines: &[(u32, NodeEvent)]) -> Result<(), SafetyViolation> {
         | NodeEvent::Started { node, .. }
         | NodeEvent::Durable { node, .. }
         | NodeEvent::Leadership { node, .. }
+        | NodeEvent::Dropped { node, .. }
         | NodeEvent::Stopped { node, .. }) = *line;
         checks.check(incarnation(node, *number), line)
     };

@@ -1,11 +1,11 @@
-//! Backups: a read barrier, a snapshot, and a reader for its data.
+//! Takes a backup: a read barrier, a snapshot, and a reader for its data.
 
 use std::io::{Cursor, SeekFrom};
 
-use super::Node;
-use crate::backup::{Backup, BackupError};
+use super::error::BackupError;
+use super::format::Backup;
 use crate::node::{NodeThreads, ReadError, Responder, Stopped};
-use crate::{Outside, Snapshot, SnapshotData, StorageError};
+use crate::{Node, Outside, Snapshot, SnapshotData, StorageError};
 
 impl Node {
     /// Takes a [backup](crate::backup) that contains every command which was committed before the
@@ -15,7 +15,7 @@ impl Node {
     /// # Errors
     /// As [`read_barrier`](Node::read_barrier), or if the snapshot cannot be opened.
     pub fn backup(&self) -> Result<Backup, BackupError> {
-        self.shared.backup(&mut Outside::caller())
+        self.internals().backup(&mut Outside::caller())
     }
 }
 
@@ -50,7 +50,7 @@ impl NodeThreads {
 
     /// A node that does not know the members of its cluster yet has no snapshot.
     fn latest_snapshot(&self, outside: &mut Outside) -> Result<Snapshot, ReadError> {
-        let monitor = &self.monitor;
+        let monitor = self.monitor();
         let latest = monitor.enter(outside, "look at the snapshot", |state| {
             state.raft.snapshot().cloned()
         });
