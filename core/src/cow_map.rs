@@ -3,6 +3,7 @@
 //! The persistent maps of imbl and rpds are slower at what a store does all the time: replacing a
 //! value, and [releasing](CowMap::release_each) a clone while a snapshot is written.
 
+mod range;
 #[cfg(test)]
 pub(crate) mod tests;
 

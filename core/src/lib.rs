@@ -27,6 +27,7 @@
 #[cfg(all(test, feature = "redb"))]
 extern crate self as biglock;
 
+pub mod backup;
 pub mod codec;
 mod compat;
 mod cow_map;

@@ -66,6 +66,7 @@ pub use state_machine::{Applied, FrozenState, RestoreError, StateMachine};
 pub use threads::NodeThreads;
 pub use work::applier::Reply;
 pub use work::responder::{Decided, Responder, Served, SnapshotTaken};
+pub(crate) use work::snapshot_data::{encode_sessions, read_sessions};
 
 // For the checker.
 #[doc(hidden)]

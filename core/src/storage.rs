@@ -15,10 +15,12 @@ pub use traits::{LogReader, SnapshotData, SnapshotStore, Storage};
 pub use crate::compat::storage::RedbStorage;
 pub use crate::raft::{Batch, Stored, Suffix};
 
-/// What the models need to run a [`DiskStorage`] over a fake file system. It may change.
+/// What the models need to run a [`DiskStorage`] over a fake file system, and what `biglock
+/// recover` needs. It may change.
 #[doc(hidden)]
 pub mod disk_parts {
     pub use super::disk::files::{File, Folder};
+    pub use super::disk::salvage::{Salvaged, salvage};
     pub use super::disk::shared::DiskState;
     pub use super::disk::sizes::Sizes;
 }

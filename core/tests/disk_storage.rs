@@ -1,5 +1,7 @@
 //! `DiskStorage`: what it keeps, and what it refuses to open.
 
+#[path = "disk_storage/backup.rs"]
+mod backup;
 #[path = "disk_storage/cluster.rs"]
 mod cluster;
 #[path = "disk_storage/contents.rs"]
@@ -12,6 +14,8 @@ mod harness;
 mod identity;
 #[path = "disk_storage/log_reader.rs"]
 mod log_reader;
+#[path = "disk_storage/salvage.rs"]
+mod salvage;
 #[path = "common/watchdog.rs"]
 mod watchdog;
 

@@ -1,16 +1,19 @@
 //! A client of a cluster over UDP. It tolerates lost and duplicated datagrams, and changes of the
 //! leader. `calls` has its methods and its session, and `retry` finds a node that answers.
 
+mod backup;
 mod calls;
 mod config;
 mod error;
 mod fragments;
 mod kv;
+mod kv_parts;
 mod pool;
 mod retry;
 pub(crate) mod socket;
 pub(crate) mod status_query;
 
+pub use backup::RemoteBackup;
 pub use calls::Client;
 pub use config::ClientConfig;
 pub use error::{ClientError, LastResponse};

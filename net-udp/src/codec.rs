@@ -100,12 +100,14 @@
 //! request is not padded, and its answer may be longer. But an attacker who can send one can also
 //! send messages that make it the leader.
 
+pub(crate) mod backup;
 mod client_messages;
 mod content;
 mod counters;
 mod details;
 mod fragments;
 mod header;
+pub(crate) mod kv_questions;
 mod raft_messages;
 mod report;
 mod request;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | connect the nodes | [`UdpTransport`], [`UdpConfig`] |
 //! | send commands and reads | [`Client`], [`KvClient`]; [`ClientPool`] in async code |
+//! | take a backup | [`Client::backup`] |
 //! | inspect a node | [`query_status`], [`query_details`] |
 //! | authenticate datagrams | [`Keys`] |
 //! | read the wire format | [`codec`] |
@@ -40,8 +41,8 @@
 //! # Threads
 //! A transport has one socket and three threads, which receive, send long messages and
 //! [check the leader's process](UdpConfig::check_processes). A lookup of a host name or of the key
-//! file has a thread while it runs. They share their state under one lock, with the same
-//! [rules](biglock::locking) as those of a node.
+//! file has a thread while it runs, and so has a backup. They share their state under one lock,
+//! with the same [rules](biglock::locking) as those of a node.
 //!
 //! # Guarantees and limits
 //! UDP may lose, delay, duplicate and reorder datagrams. Raft tolerates that, so a message that
@@ -103,8 +104,8 @@ pub use client::status_query::{
     QueryError, query_details, query_details_with_keys, query_status, query_status_with_keys,
 };
 pub use client::{
-    Client, ClientConfig, ClientError, ClientPool, KvClient, LastResponse, PoolCall, Swapped,
-    kv_reader,
+    Client, ClientConfig, ClientError, ClientPool, KvClient, LastResponse, PoolCall, RemoteBackup,
+    Swapped, kv_reader,
 };
 pub use codec::{Counters, Details, Report};
 pub use peers::{InvalidAddress, NodeAddress};

@@ -5,6 +5,7 @@
 //! held together with that of the node, or during a system call, a hash or a log message. `link`,
 //! `server` and `transport` run outside it, and enter it with `Link::enter`.
 
+pub(crate) mod backup;
 pub(crate) mod long_messages;
 pub(crate) mod lookups;
 pub(crate) mod requests;
@@ -22,6 +23,7 @@ use biglock::raft::ProcessCheck;
 use crate::authentication::Tickets;
 use crate::compat::old_nodes::OldNodes;
 use crate::peers::Addresses;
+use backup::OpenBackup;
 use long_messages::LongMessages;
 use lookups::Lookups;
 use requests::{RequestId, Requests};
@@ -48,6 +50,7 @@ pub struct TransportState {
     /// The latest question about a process, which replaces earlier ones, and its address.
     pub(crate) process_check: Option<(SocketAddr, ProcessCheck)>,
     pub(crate) requests: Requests,
+    pub(crate) backup: Option<OpenBackup>,
 }
 
 /// The threads that wait.
@@ -60,6 +63,8 @@ pub enum WaiterKind {
     Sender,
     /// It waits for a question.
     ProcessChecks,
+    /// It waits for a request for the next chunk.
+    Backup,
 }
 
 impl TransportState {
@@ -77,6 +82,7 @@ impl TransportState {
             lookups: Lookups::default(),
             process_check: None,
             requests: Requests::default(),
+            backup: None,
         }
     }
 
@@ -117,6 +123,7 @@ impl Guarded for TransportState {
         WaiterKind::Receiver,
         WaiterKind::Sender,
         WaiterKind::ProcessChecks,
+        WaiterKind::Backup,
     ];
 
     fn digest(&self) -> bool {
@@ -128,6 +135,7 @@ impl Guarded for TransportState {
             WaiterKind::Receiver => None,
             WaiterKind::Sender => Some(self.long.alarm().min(self.lookups.due())),
             WaiterKind::ProcessChecks => self.process_check.map(|_| Time::ZERO),
+            WaiterKind::Backup => self.backup.as_ref()?.is_due().then_some(Time::ZERO),
         }
     }
 

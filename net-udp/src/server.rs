@@ -5,6 +5,7 @@
 //! of lecture 2, and is dropped, because the first copy will be answered. A copy that arrives later
 //! is proposed again, and the client's session shows that the command has already run.
 
+mod backup;
 mod outcomes;
 mod reply;
 #[cfg(test)]
@@ -23,6 +24,7 @@ use crate::codec::{
 };
 use crate::compat::log_targets::RECEIVER;
 use crate::link::Link;
+use backup::BackupThread;
 use outcomes::{change_failed, not_leader, propose_failed, read_failed, transfer_failed};
 use reply::OpenRequest;
 
@@ -42,6 +44,7 @@ pub(crate) struct Server {
     reader: Option<Reader>,
     /// Session requests that are to be proposed together.
     batch: Vec<(SessionRequest, OpenRequest)>,
+    backup: BackupThread,
 }
 
 impl Server {
@@ -51,6 +54,7 @@ impl Server {
             inbox,
             reader,
             batch: Vec::new(),
+            backup: BackupThread::default(),
         }
     }
 
@@ -103,6 +107,11 @@ impl Server {
                 let started = self.inbox.node().snapshot(outside, open.responder(taken));
                 started.map_err(|_| not_leader(None))
             }
+            AnyAsk::Backup {
+                number,
+                offset,
+                length,
+            } => return (self.backup).handle(outside, &self.inbox, open, number, (offset, length)),
         };
         if let Err(outcome) = started {
             self.reply_now(outside, &open, outcome);

@@ -32,7 +32,7 @@ pub struct NodeThreads {
     /// transport is called; no thread needs it for anything else.
     members_reported: Mutex<u64>,
     /// The store for snapshots, if the storage has one.
-    pub(super) snapshots: Option<Arc<dyn SnapshotStore>>,
+    pub(crate) snapshots: Option<Arc<dyn SnapshotStore>>,
     /// The reader for entries that are no longer in memory, if the storage has one.
     pub(super) log_reader: Option<Arc<dyn LogReader>>,
 }

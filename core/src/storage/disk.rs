@@ -38,6 +38,7 @@ pub(crate) mod files;
 mod identity;
 pub(crate) mod log;
 mod opening;
+pub(crate) mod salvage;
 pub(crate) mod shared;
 pub(crate) mod sizes;
 pub(crate) mod snapshot;

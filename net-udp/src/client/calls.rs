@@ -44,7 +44,7 @@ type MemberList = BTreeMap<NodeId, MemberInfo>;
 /// # }
 /// ```
 pub struct Client {
-    requester: Requester,
+    pub(super) requester: Requester,
     session: Option<Session>,
 }
 

@@ -88,6 +88,17 @@ pub enum ClientError {
         "unexpected answer from a node: check that the client is made for its state machine ({0})"
     )]
     Nonsense(String),
+    /// The node that answered runs a release without this feature. Nothing was changed.
+    #[error("a node runs an earlier release, which does not know {0}: upgrade every node")]
+    Unsupported(&'static str),
+    /// The node could not take or continue a backup.
+    #[error("{node} cannot send the backup: {why}")]
+    Backup {
+        /// The node.
+        node: NodeId,
+        /// The reason.
+        why: String,
+    },
 }
 
 impl ClientError {

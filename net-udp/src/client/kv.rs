@@ -1,18 +1,23 @@
 //! A client for the key-value store of Biglock.
 
 use biglock::codec;
-use biglock::kv::{Command, KvStore, Reply};
+use biglock::kv::{Command, KeyPage, KvStore, Reply};
 use bytes::Bytes;
 
 use super::calls::Client;
 use super::config::ClientConfig;
 use super::error::ClientError;
-use crate::codec::MAX_CONTENT;
+use super::kv_parts;
+use crate::codec::{MAX_CONTENT, MAX_LONG, kv_questions};
 
 /// A reader for clients of a key-value store: the question is a key, and the answer is a
-/// [`Reply::Value`]. Pass it to [`UdpTransport::with_reader`](crate::UdpTransport::with_reader).
+/// [`Reply::Value`]. It also answers the questions of [`KvClient`] for lists of keys and for parts
+/// of values. Pass it to [`UdpTransport::with_reader`](crate::UdpTransport::with_reader).
 pub fn kv_reader(store: KvStore) -> impl Fn(&[u8]) -> Bytes + Send + Sync + 'static {
     move |key| {
+        if let Some(answer) = kv_questions::answer(&store, key) {
+            return answer;
+        }
         let value = std::str::from_utf8(key).ok();
         let value = value.and_then(|key| store.get(key));
         codec::encode(&Reply::Value(value)).into()
@@ -44,15 +49,34 @@ impl KvClient {
     }
 
     /// Returns the value of a key, or `None` if the key does not exist. The read is linearizable.
+    /// A value that appends have made longer than 16 MiB is read in parts.
     ///
     /// # Errors
     /// See [`Client::read`].
     pub fn get(&mut self, key: impl Into<String>) -> Result<Option<Bytes>, ClientError> {
-        let answer = self.client.read(key.into().into_bytes())?;
+        let key = key.into();
+        let answer = match self.client.read(key.clone()) {
+            Err(why) if is_too_long(&why) => return kv_parts::long_value(&mut self.client, &key),
+            answer => answer?,
+        };
         match decode(&answer)? {
             Reply::Value(value) => Ok(value),
             other => Err(nonsense(&other)),
         }
+    }
+
+    /// Returns a page of the keys that begin with `prefix`, as [`KvStore::keys`] does. Each page is
+    /// a linearizable read of its own, so a key that exists all the time is listed exactly once.
+    ///
+    /// # Errors
+    /// See [`Client::read`]. Also if the node runs a release without lists of keys.
+    pub fn keys(
+        &mut self,
+        prefix: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<KeyPage, ClientError> {
+        kv_parts::keys(&mut self.client, prefix, after, limit)
     }
 
     /// Sets the value of a key.
@@ -98,10 +122,19 @@ impl KvClient {
         expected: Option<Bytes>,
         new: impl Into<Bytes>,
     ) -> Result<Swapped, ClientError> {
-        match self.reply(Command::compare_and_swap(key, expected, new))? {
-            Reply::Done => Ok(Swapped::Done),
-            Reply::Mismatch(value) => Ok(Swapped::Found(value)),
-            other => Err(nonsense(&other)),
+        let swap = Command::compare_and_swap(key, expected.clone(), new);
+        loop {
+            let found = match self.reply(swap.clone()) {
+                Ok(Reply::Done) => return Ok(Swapped::Done),
+                Ok(Reply::Mismatch(value)) => return Ok(Swapped::Found(value)),
+                Ok(other) => return Err(nonsense(&other)),
+                // Only a mismatch has a long reply, so nothing was changed.
+                Err(why) if is_too_long(&why) => self.get(swap.key())?,
+                Err(why) => return Err(why),
+            };
+            if found != expected {
+                return Ok(Swapped::Found(found));
+            }
         }
     }
 
@@ -147,6 +180,11 @@ fn length(command: &Command) -> usize {
         Command::Delete { .. } | Command::Get { .. } => 0,
     };
     command.key().len() + values
+}
+
+/// Whether an answer is longer than any node can send.
+fn is_too_long(error: &ClientError) -> bool {
+    matches!(error, ClientError::AnswerTooLarge { size } if *size > MAX_LONG as u64)
 }
 
 /// Decodes a reply.

@@ -2,10 +2,12 @@
 //! are lost.
 
 mod authentication;
+mod backup;
 mod cluster;
 #[path = "../common/mod.rs"]
 mod common;
 mod duplicated_requests;
+mod kv_parts;
 mod long_requests;
 mod lossy_network;
 mod lost_replies;

@@ -51,6 +51,7 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         lock::MODELS,
         local_network::MODELS,
         udp::MODELS,
+        udp::backups::MODELS,
         udp::clients::MODELS,
         udp::exchanges::MODELS,
         udp::paths::MODELS,

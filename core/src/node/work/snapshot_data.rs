@@ -45,7 +45,7 @@ impl fmt::Debug for FrozenSnapshot {
 }
 
 /// The encoded sessions, with their head.
-pub(super) fn encode_sessions(sessions: &Sessions) -> Vec<u8> {
+pub(crate) fn encode_sessions(sessions: &Sessions) -> Vec<u8> {
     let table = match sessions.version() >= StateVersion::REGISTRY {
         true => codec::encode(&(sessions, sessions.registry())),
         false => codec::encode(sessions),
@@ -56,7 +56,7 @@ pub(super) fn encode_sessions(sessions: &Sessions) -> Vec<u8> {
 }
 
 /// Reads the sessions from a stream, which continues with the user's state.
-pub(super) fn read_sessions(data: &mut dyn Read) -> Result<Sessions, RestoreError> {
+pub(crate) fn read_sessions(data: &mut dyn Read) -> Result<Sessions, RestoreError> {
     let unreadable = RestoreError::unreadable;
     let mut head = [0; HEAD];
     data.read_exact(&mut head).map_err(unreadable)?;

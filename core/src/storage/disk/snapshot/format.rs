@@ -23,17 +23,17 @@ const MAGIC: &[u8; 16] = b"biglock-snapshot";
 const PRELUDE: usize = MAGIC.len() + 1 + 4 + 4;
 
 /// The end of the name of a complete snapshot.
-pub(super) const COMPLETE: &str = ".biglock";
+pub(crate) const COMPLETE: &str = ".biglock";
 /// The end of the name of a snapshot that this node is taking.
 pub(super) const UNFINISHED: &str = ".new";
 /// The name of a snapshot that this node receives. It stays when the node restarts.
 const PARTIAL: &str = "received-";
 
-pub(super) fn name(last: Position, end: &str) -> String {
+pub(crate) fn name(last: Position, end: &str) -> String {
     format!("snapshot-{:012}-{}{end}", last.index, last.term.0)
 }
 
-pub(super) fn position(name: &str, end: &str) -> Option<Position> {
+pub(crate) fn position(name: &str, end: &str) -> Option<Position> {
     let numbers = name.strip_prefix("snapshot-")?.strip_suffix(end)?;
     let (index, term) = numbers.split_once('-')?;
     let position = Position {
