@@ -28,6 +28,7 @@
 #[cfg(all(test, feature = "redb"))]
 extern crate self as biglock;
 
+pub mod backup;
 pub mod codec;
 mod compat;
 pub mod contract;

@@ -70,6 +70,7 @@ pub use state_machine::{Applied, Bookmark, FrozenState, RestoreError, StateMachi
 pub use threads::NodeThreads;
 pub use work::replicated::Reply;
 pub use work::responder::{Decided, Responder, Served, SnapshotTaken};
+pub(crate) use work::snapshot_data::{encode_sessions, read_sessions};
 
 // For the checker.
 #[doc(hidden)]

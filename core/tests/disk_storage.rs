@@ -1,5 +1,7 @@
 //! `DiskStorage`: what it keeps, and what it refuses to open.
 
+#[path = "disk_storage/backup.rs"]
+mod backup;
 #[path = "disk_storage/cluster.rs"]
 mod cluster;
 #[path = "disk_storage/contents.rs"]
@@ -16,6 +18,8 @@ mod identity;
 mod log_reader;
 #[path = "disk_storage/running.rs"]
 mod running;
+#[path = "disk_storage/salvage.rs"]
+mod salvage;
 #[path = "disk_storage/snapshot_files.rs"]
 mod snapshot_files;
 #[path = "common/watchdog.rs"]

@@ -2,11 +2,13 @@
 //! leader. `calls` has its methods and its session, `retry` sends a request, and `search`
 //! finds a node that answers it.
 
+mod backup;
 mod calls;
 mod config;
 mod error;
 mod fragments;
 mod kv;
+mod kv_parts;
 mod pool;
 mod retry;
 mod round_trip;
@@ -14,6 +16,7 @@ mod search;
 pub(crate) mod socket;
 pub(crate) mod status_query;
 
+pub use backup::RemoteBackup;
 pub use calls::Client;
 pub use config::ClientConfig;
 pub use error::{ClientError, LastResponse};

@@ -109,7 +109,13 @@ impl Link {
             let sending = state.sending_to(now, to);
             let (address, stranger) = (state.addresses.find(to)?, state.addresses.stranger(to));
             let is_old = state.old_nodes.contains(now, to);
-            Some((sending, address, stranger, is_old, state.long.backlog(to, mine())))
+            Some((
+                sending,
+                address,
+                stranger,
+                is_old,
+                state.long.backlog(to, mine()),
+            ))
         });
         let Some((sending, address, stranger, is_old, mut backlog)) = route else {
             mine().for_each(|message| self.not_sent(message, &"no known address of the receiver"));

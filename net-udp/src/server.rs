@@ -7,6 +7,7 @@
 //!
 //! A request that needs another leader is refused at once, and [`held`] until there is one.
 
+mod backup;
 mod held;
 mod outcomes;
 mod reply;
@@ -27,6 +28,7 @@ use crate::codec::{
 };
 use crate::compat::log_targets::RECEIVER;
 use crate::link::Link;
+use backup::BackupThread;
 use held::HeldRequests;
 use outcomes::{change_failed, not_leader, propose_failed, read_failed, transfer_failed};
 use reply::OpenRequest;
@@ -50,6 +52,7 @@ pub(crate) struct Server {
     held: HeldRequests,
     /// Whether a client has missed a reply since the latest check of the leader.
     is_leader_missed: bool,
+    backup: BackupThread,
 }
 
 impl Server {
@@ -61,6 +64,7 @@ impl Server {
             batch: Vec::new(),
             held: HeldRequests::default(),
             is_leader_missed: false,
+            backup: BackupThread::default(),
         }
     }
 
@@ -95,7 +99,11 @@ impl Server {
             long_reply,
         };
         // A client without long replies is of release 0.1.0, and expects one answer.
-        if long_reply && !matches!(ask, AnyAsk::Read(_) | AnyAsk::Members | AnyAsk::Snapshot) {
+        let is_local = matches!(
+            ask,
+            AnyAsk::Read(_) | AnyAsk::Members | AnyAsk::Snapshot | AnyAsk::Backup { .. }
+        );
+        if long_reply && !is_local {
             self.held.add(self.link.now(), id, from);
         }
         let started = match ask {
@@ -124,6 +132,11 @@ impl Server {
                 let started = self.inbox.node().snapshot(outside, open.responder(taken));
                 started.map_err(|_| not_leader(None))
             }
+            AnyAsk::Backup {
+                number,
+                offset,
+                length,
+            } => return (self.backup).handle(outside, &self.inbox, open, number, (offset, length)),
         };
         if let Err(outcome) = started {
             self.reply_now(outside, &open, outcome);

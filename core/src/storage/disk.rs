@@ -44,6 +44,7 @@ mod identity;
 pub(crate) mod log;
 mod opening;
 mod presence;
+pub(crate) mod salvage;
 pub(crate) mod shared;
 pub(crate) mod sizes;
 pub(crate) mod snapshot;
