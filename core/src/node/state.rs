@@ -123,6 +123,8 @@ struct Reported {
     members_changes: u64,
     /// Whether this node was removed from its cluster.
     removed: bool,
+    /// Whether the members have included this node since its start.
+    was_member: bool,
     /// Whether failed elections have lengthened the timeouts.
     lengthened: bool,
     mismatches: BTreeSet<(NodeId, Mismatch)>,

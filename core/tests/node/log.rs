@@ -2,12 +2,14 @@
 
 use std::sync::{Arc, Mutex};
 
-use biglock::{Clock, Config, LocalNetwork, MemoryStorage, Node, Outside, Time};
+use biglock::{
+    Clock, Config, LocalNetwork, MemoryStorage, Message, Node, NodeId, Outside, Term, Time,
+};
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt;
 use tracing_subscriber::prelude::*;
 
-use crate::harness::{Once, append, bench_of, granted, heartbeat, request_vote};
+use crate::harness::{Once, append, bench_of, empty_snapshot, granted, heartbeat, request_vote};
 
 /// Prints the log of the nodes if `RUST_LOG` is set, for example to `biglock=debug`. libtest shows
 /// it for tests that fail, and for all with `--nocapture`.
@@ -154,4 +156,20 @@ fn elections_that_keep_failing_cause_one_warning_that_names_the_setting() {
         lines.iter().filter(warns).count()
     });
     assert_eq!(Vec::from_iter(warnings), [0, 0, 1, 0, 0, 0]);
+}
+
+/// The snapshot is from before the node was added, so its members do not include the node.
+#[test]
+fn a_node_that_joins_is_not_warned_that_it_was_removed() {
+    let (storage, transport) = (MemoryStorage::new(), LocalNetwork::new().transport(4));
+    let node = Node::assemble(Config::joining(4), storage, transport, (), None).expect("it starts");
+    let message = Message {
+        from: NodeId(1),
+        to: NodeId(4),
+        term: Term(1),
+        body: empty_snapshot(5, 1),
+    };
+    let lines = Lines::of(|| node.receive(&mut Outside::claim("receiver"), message));
+    let has = |text| lines.iter().any(|line| line.contains(text));
+    assert!(has("receives a snapshot") && !has("removed"), "{lines:?}");
 }

@@ -110,7 +110,11 @@ impl EventLog {
     ) -> Events {
         if !wanted() {
             self.finder = None;
-            return Events::default();
+            let term = raft.term();
+            return Events {
+                term,
+                ..Events::default()
+            };
         }
         let finder = self.finder.get_or_insert_with(|| EventFinder::new(raft));
         let mut all = Vec::new();

@@ -128,7 +128,11 @@ impl NodeState {
     }
 
     fn take_removal(&mut self) -> Option<bool> {
-        let removed = self.raft.is_removed();
+        let raft = &self.raft;
+        self.reported.was_member |= raft.members().contains(raft.id());
+        // A node that joins passes through the states of its cluster from before its addition.
+        let joins = !self.reported.was_member && !self.reported.removed && raft.leader().is_some();
+        let removed = raft.is_removed() && !joins;
         let logged = std::mem::replace(&mut self.reported.removed, removed);
         (logged != removed).then_some(removed)
     }
