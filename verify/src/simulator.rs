@@ -428,7 +428,21 @@ impl Sim {
             true if self.disk(id).habits().stalled_until <= until => {}
             true => self.act(format!("the disk of server {} works again", id.0)),
         }
+        let former_end = self.disk(id).habits().stalled_until;
         self.disk(id).change(|disk| disk.stalled_until = until);
+        if until < former_end {
+            // The accesses that wait for the former end of the stall end sooner.
+            let mut all = std::mem::take(&mut self.context.planned).into_vec();
+            for Reverse(planned) in all.iter_mut().filter(|it| it.0.at >= former_end) {
+                if let Event::Written(of, _) | Event::Saved(of, _) | Event::Transferred(of, _) =
+                    planned.event
+                    && of == id
+                {
+                    planned.at = until + planned.at.since(former_end);
+                }
+            }
+            self.context.planned = all.into();
+        }
     }
 
     // ---- network
