@@ -39,7 +39,8 @@
 //! A complete program with its own state machine: `examples/kv_udp.rs`.
 //!
 //! # Threads
-//! A transport has one socket and three threads, which receive, send long messages and
+//! Unless it listens on loopback, a transport also opens a [TCP port](UdpConfig::probe_port) that
+//! carries no data. It has one UDP socket and three threads, which receive, send long messages and
 //! [check the leader's process](UdpConfig::check_processes). A lookup of a host name or of the key
 //! file has a thread while it runs, and so has a backup. They share their state under one lock,
 //! with the same [rules](biglock::locking) as those of a node.

@@ -307,7 +307,9 @@ impl FrozenState for FailedSnapshot {
 pub struct Applied {
     /// Its index in the log.
     pub index: u64,
-    /// Its log time. It is the same on every node, and never decreases (dissertation, 6.3).
+    /// Its log time. It is the same on every node, and never decreases (dissertation, 6.3). It is
+    /// no date: it starts near zero and advances with the leader's clock. A new leader continues
+    /// from the last entry, so the time between that entry and its election is not counted.
     pub time: Time,
 }
 
