@@ -1,11 +1,14 @@
 //! Takes a backup: a read barrier, a snapshot, and a reader for its data.
 
-use std::io::{Cursor, SeekFrom};
+use std::io::{self, Cursor, Read, SeekFrom};
 
 use super::error::BackupError;
 use super::format::Backup;
 use crate::node::{NodeThreads, ReadError, Responder, Stopped};
-use crate::{Node, Outside, Snapshot, SnapshotData, StorageError};
+use crate::{Node, Outside, Position, Snapshot, SnapshotData, StorageError};
+
+/// After so many bytes of a snapshot, the check of its file ends if the node has stopped.
+const MAX_UNCHECKED_BYTES: u64 = 4 << 20;
 
 impl Node {
     /// Takes a [backup](crate::backup) that contains every command which was committed before the
@@ -13,7 +16,8 @@ impl Node {
     /// meanwhile, and returns when that can be read.
     ///
     /// # Errors
-    /// As [`read_barrier`](Node::read_barrier), or if the snapshot cannot be opened.
+    /// As [`read_barrier`](Node::read_barrier), or if the snapshot is damaged. The node replaces it
+    /// then: a leader at once, and a follower when it has applied the next entry.
     pub fn backup(&self) -> Result<Backup, BackupError> {
         self.internals().backup(&mut Outside::caller())
     }
@@ -34,36 +38,80 @@ impl NodeThreads {
         let taken = taken.wait(outside).unwrap_or(Err(Stopped::Shutdown));
         taken.map_err(ReadError::from)?;
 
-        let mut snapshot = self.latest_snapshot(outside)?;
+        let mut snapshot = self.latest_snapshot(outside, None)?;
         loop {
-            let failure = match self.open_backup(&snapshot) {
+            let failure = match self.open_backup(outside, &snapshot) {
                 Ok(backup) => return Ok(backup),
-                Err(failure) => failure,
+                Err(BackupError::Storage(failure)) => failure,
+                Err(other) => return Err(other),
             };
             // A later snapshot may have replaced the file.
-            let tried = std::mem::replace(&mut snapshot, self.latest_snapshot(outside)?);
-            if tried.last == snapshot.last {
-                return Err(failure.into());
+            let tried = snapshot.last;
+            snapshot = self.latest_snapshot(outside, Some((tried, &failure)))?;
+            if tried == snapshot.last {
+                let remedy =
+                    "the node replaces this snapshot: repeat the backup, and check the disk";
+                return Err(StorageError::with_remedy(failure.problem().into(), remedy).into());
             }
         }
     }
 
-    /// A node that does not know the members of its cluster yet has no snapshot.
-    fn latest_snapshot(&self, outside: &mut Outside) -> Result<Snapshot, ReadError> {
+    /// A node that does not know the members of its cluster yet has no snapshot. If the latest one
+    /// is `unreadable`, the node begins to replace it.
+    fn latest_snapshot(
+        &self,
+        outside: &mut Outside,
+        unreadable: Option<(Position, &StorageError)>,
+    ) -> Result<Snapshot, ReadError> {
         let monitor = self.monitor();
-        let latest = monitor.enter(outside, "look at the snapshot", |state| {
-            state.raft.snapshot().cloned()
+        let (latest, work) = monitor.enter(outside, "look at the snapshot", |state| {
+            let latest = state.raft.snapshot().cloned();
+            let position = latest.as_ref().map(|snapshot| snapshot.last);
+            let damage = unreadable.filter(|(last, _)| Some(*last) == position);
+            let work = damage.map(|(last, error)| {
+                let now = state.now();
+                state.chunk_unreadable(now, last, error.clone());
+                state.take_work()
+            });
+            (state.stopped().cloned().map_or(Ok(latest), Err), work)
         });
-        latest.ok_or(ReadError::NoLeader)
+        if let Some(work) = work {
+            self.run_effects(outside, work);
+        }
+        latest?.ok_or(ReadError::NoLeader)
     }
 
-    fn open_backup(&self, snapshot: &Snapshot) -> Result<Backup, StorageError> {
+    fn open_backup(
+        &self,
+        outside: &mut Outside,
+        snapshot: &Snapshot,
+    ) -> Result<Backup, BackupError> {
         let mut data: Box<dyn SnapshotData> = match &self.snapshots {
-            Some(store) => store.open(snapshot.last)?,
+            Some(store) => self.check_file(outside, store.open(snapshot.last)?)?,
             None => Box::new(Cursor::new(snapshot.data.clone())),
         };
-        let unreadable = |why| StorageError::new(format!("a snapshot cannot be read: {why}"));
-        let length = data.seek(SeekFrom::End(0)).map_err(unreadable)?;
+        let length = data.seek(SeekFrom::End(0)).map_err(failed_read)?;
         Ok(Backup::new(snapshot.last, snapshot.time, length, data))
     }
+
+    /// Reads the whole file. So the node finds damage before the backup begins, while a client can
+    /// still turn to another node.
+    fn check_file(
+        &self,
+        outside: &mut Outside,
+        mut data: Box<dyn SnapshotData>,
+    ) -> Result<Box<dyn SnapshotData>, BackupError> {
+        loop {
+            let part = &mut data.by_ref().take(MAX_UNCHECKED_BYTES);
+            if io::copy(part, &mut io::sink()).map_err(failed_read)? < MAX_UNCHECKED_BYTES {
+                return Ok(data);
+            }
+            // This fails if the node has stopped.
+            self.latest_snapshot(outside, None)?;
+        }
+    }
+}
+
+fn failed_read(why: io::Error) -> StorageError {
+    StorageError::of_read(&why)
 }

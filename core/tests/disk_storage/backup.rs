@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::Read;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use biglock::backup::{self, BackupError};
@@ -74,6 +75,36 @@ fn a_backup_has_the_state_of_its_beginning_while_later_snapshots_replace_its_fil
         put(&restored, "other", vec![]);
         assert!(store.get("key").unwrap() == vec![1; 200_000]);
         assert_eq!(restored.status().members, [NodeId(7)].into());
+    }
+}
+
+#[test]
+fn an_idle_node_replaces_the_damaged_snapshot_that_a_backup_finds() {
+    // In the head of the file, and in its last block.
+    for place in [|_| 20, |length| length - 10] as [fn(usize) -> usize; 2] {
+        let folder = folder();
+        let (node, _) = start(1, open(folder.path(), 1));
+        put(&node, "key", vec![1; 200_000]);
+        // The other two entries begin the term, and give the cluster its identity.
+        node.wait_for_applied(3, Duration::from_secs(60)).unwrap();
+        let damaged = node.snapshot().unwrap();
+        let files = fs::read_dir(folder.path()).unwrap();
+        let mut files = files.map(|entry| entry.unwrap().path());
+        let is_snapshot = |path: &PathBuf| path.to_str().unwrap().contains("snapshot-");
+        let file = files.find(is_snapshot).unwrap();
+        let mut bytes = fs::read(&file).unwrap();
+        let at = place(bytes.len());
+        bytes[at] ^= 4;
+        fs::write(&file, bytes).unwrap();
+
+        let error = node.backup().unwrap_err().to_string();
+        let names_file = error.contains(file.to_str().unwrap());
+        assert!(names_file && error.contains("repeat the backup"), "{error}");
+        let next = damaged.index + 1;
+        node.wait_for_applied(next, Duration::from_secs(60))
+            .unwrap();
+        let info = backup::verify(node.backup().unwrap()).unwrap();
+        assert_eq!(info.last.index, next);
     }
 }
 
