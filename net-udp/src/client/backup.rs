@@ -5,12 +5,13 @@ use std::fmt;
 use std::io::{self, Read};
 use std::time::Duration;
 
-use biglock::{NodeId, Time};
+use biglock::{DiskCondition, NodeId, Time};
 use bytes::{Buf, Bytes};
 
 use super::calls::Client;
 use super::error::{ClientError, LastResponse};
 use super::retry::{Requester, Target};
+use super::status_query::query_details_with_keys;
 use crate::codec::backup::{BackupReply, MAX_CHUNK};
 use crate::codec::{AnyAsk, MAX_CONTENT, Outcome};
 use crate::random;
@@ -33,6 +34,7 @@ impl Client {
     ///
     /// A large snapshot takes longer than the [timeout](crate::ClientConfig::timeout), and a node
     /// sends one backup at a time. So the client waits up to `patience` for a node that is busy.
+    /// It asks the next node if the disk of that one has hung for the length of the timeout.
     ///
     /// ```no_run
     /// # use std::time::Duration;
@@ -111,6 +113,9 @@ impl RemoteBackup<'_> {
                 }) => {
                     (until, heard) = (limit.min(self.requester.now() + timeout), busy);
                     ignored.remove(&node);
+                    if nodes.len() > 1 && self.has_hung_disk(attempt) {
+                        nodes.rotate_left(1);
+                    }
                 }
                 Err(ClientError::TimedOut { .. }) => {
                     let count: &mut u32 = ignored.entry(node).or_default();
@@ -144,6 +149,15 @@ impl RemoteBackup<'_> {
         let (target, until) = (Target::Only(self.node), self.requester.now() + wait);
         let members = self.requester.request(AnyAsk::Members, target, until);
         members.is_ok()
+    }
+
+    /// Whether the node has waited for its disk for a whole timeout. It stays busy meanwhile.
+    fn has_hung_disk(&self, wait: Duration) -> bool {
+        let config = &self.requester.config;
+        let query = |at| query_details_with_keys(at, config.cluster, wait, config.keys.as_ref());
+        let address = self.requester.address(self.node);
+        let disk = address.and_then(|at| query(at).ok()??.disk);
+        disk.is_some_and(|it| it.condition == DiskCondition::Hung && it.delay >= config.timeout)
     }
 
     fn ask(&self, length: u32) -> AnyAsk {

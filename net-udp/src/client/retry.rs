@@ -354,6 +354,11 @@ impl Requester {
         self.servers.contains_key(&id)
     }
 
+    /// The address to which requests for this node are sent.
+    pub(super) fn address(&self, id: NodeId) -> Option<SocketAddr> {
+        self.servers.get(&id).copied()
+    }
+
     /// Stores the address of a node. A configured address is tried first.
     pub(super) fn learn_address(&mut self, id: NodeId, address: Option<SocketAddr>) {
         if let Some(address) = address

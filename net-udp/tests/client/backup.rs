@@ -2,15 +2,20 @@
 
 use std::io::Read;
 use std::net::UdpSocket;
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use biglock::{MemoryStorage, NodeId, backup};
+use biglock::kv::KvStore;
+use biglock::{
+    Batch, Config, MemoryStorage, NodeId, Outside, Storage, StorageError, Stored, backup,
+};
 use biglock_udp::codec::{self, AnyAsk, ClientReply, MemberInfo, Outcome};
-use biglock_udp::{Client, ClientConfig, ClientError};
+use biglock_udp::{Client, ClientConfig, ClientError, UdpTransport};
 
-use crate::cluster::{CLUSTER, Cluster};
-use crate::common::{TIMEOUT, loopback};
+use crate::cluster::{CLUSTER, Cluster, Server, bind};
+use crate::common::{TIMEOUT, addresses, loopback};
+use crate::watchdog::start_node;
 
 #[test]
 fn clients_get_their_backups_one_after_the_other() {
@@ -45,6 +50,61 @@ fn a_node_stops_during_a_backup_and_its_client_fails() {
     cluster.stop(1);
     let error = backup::verify(remote).unwrap_err().to_string();
     assert!(error.contains("no answer within"), "{error}");
+}
+
+/// A storage whose writes wait for a lock.
+struct Gated(MemoryStorage, Arc<Mutex<()>>);
+
+impl Storage for Gated {
+    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+        self.0.load(outside)
+    }
+
+    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
+        drop(self.1.lock());
+        self.0.write(outside, batch)
+    }
+}
+
+#[test]
+fn a_follower_with_a_hung_disk_is_passed_over() {
+    let bound = Vec::from_iter((1..=3).map(|id| bind(id, loopback())));
+    let (addresses, gate) = (addresses(&bound), Arc::<Mutex<()>>::default());
+    let start = |(id, transport): (u64, UdpTransport)| {
+        let transport = transport.with_peers(addresses.clone());
+        let (mut config, store) = (Config::new(id, 1..=3), KvStore::new());
+        if id > 1 {
+            return (id, Server::start(config, transport));
+        }
+        // So node 1 is a follower, and the first that a client asks.
+        (config.election_timeout_min, config.election_timeout_max) = (TIMEOUT, TIMEOUT * 2);
+        let storage = Gated(MemoryStorage::new(), gate.clone());
+        let node = start_node(config, storage, transport.clone(), store.clone()).unwrap();
+        let server = Server {
+            node,
+            transport,
+            store,
+        };
+        (id, server)
+    };
+    let nodes = (1..).zip(bound).map(start).collect();
+    let cluster = Cluster {
+        nodes,
+        addresses,
+        keys: None,
+    };
+    let mut writer = cluster.client_of([2, 3]);
+    writer.put("key", "before").unwrap();
+    cluster.nodes[&1].node.wait_for_applied(1, TIMEOUT).unwrap();
+    let _closed = gate.lock().unwrap();
+    writer.put("key", "after").unwrap();
+
+    let mut config = cluster.config();
+    config.timeout = Duration::from_secs(2);
+    let mut client = Client::connect(config).unwrap();
+    let remote = client.backup(TIMEOUT).unwrap();
+    assert_ne!(remote.node(), NodeId(1));
+    backup::verify(remote).unwrap();
 }
 
 #[test]
