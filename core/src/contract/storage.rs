@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::samples::{self, KINDS};
 use super::snapshots;
-use super::violation::{Checked, Violation, failed, same};
+use super::violation::{Checked, Violation, failed, same, without_panic};
 use crate::raft::{
     Batch, HardState, Identity, NodeId, PartialSnapshot, Payload, Position, Snapshot, SnapshotHead,
     StorageId, Stored, Term,
@@ -63,10 +63,10 @@ pub fn check_storage<S: Storage + 'static>(
         data: Bytes::new(),
         outside: Outside::caller(),
     };
-    check.start()?;
+    without_panic(|| check.start())?;
     for (name, step) in STEPS {
-        step(&mut check).map_err(|why| why.after(name))?;
-        let restarted = check.restart();
+        without_panic(|| step(&mut check)).map_err(|why| why.after(name))?;
+        let restarted = without_panic(|| check.restart());
         restarted.map_err(|why| why.after(&format!("{name}, and a restart")))?;
     }
     Ok(())

@@ -1,6 +1,7 @@
 //! The result of a failed check.
 
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use thiserror::Error;
 
@@ -54,6 +55,16 @@ pub(super) fn same<T: PartialEq + fmt::Debug>(
 /// Turns the error of a call that must succeed into a violation of this rule.
 pub(super) fn failed<E: fmt::Display>(rule: &'static str) -> impl Fn(E) -> Violation {
     move |error| Violation::new(rule, format!("the call failed: {error}"))
+}
+
+/// Turns a panic into a violation. [`Stored`](crate::Stored) panics at entries that are no log.
+pub(super) fn without_panic(part: impl FnOnce() -> Checked) -> Checked {
+    catch_unwind(AssertUnwindSafe(part)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or(panic.downcast_ref::<&str>().copied());
+        let observed = format!("a call panicked: {}", text.unwrap_or("no message"));
+        Err(Violation::new("no call panics", observed))
+    })
 }
 
 /// The beginning of a value, which may contain megabytes.

@@ -92,16 +92,8 @@ impl Storage for Faulty {
         if self.0 == Fault::KeepsCoveredEntries {
             stored.log = Default::default();
         }
-        let mut term = stored.log.last().term;
         let rest = tables.entries.range(stored.log.first()..);
-        // An entry that should have been removed has an earlier term, at which `Log` would panic.
-        Ok(stored.with_entries(rest.map(|(_, entry)| {
-            term = term.max(entry.term);
-            Entry {
-                term,
-                ..entry.clone()
-            }
-        })))
+        Ok(stored.with_entries(rest.map(|(_, entry)| entry.clone())))
     }
 
     fn write(&mut self, _: &Outside, mut batch: Batch) -> Result<(), StorageError> {
