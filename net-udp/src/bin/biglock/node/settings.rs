@@ -42,7 +42,9 @@ pub struct Settings {
     pub own_entry: Option<NodeAddress>,
     /// The longest datagram to send, in bytes.
     pub max_datagram: Option<usize>,
+    /// The TCP port for probes, and whether there are any.
     pub probe_port: Option<u16>,
+    pub check_processes: Option<bool>,
     /// The shared keys of the cluster.
     pub keys: Option<Keys>,
     /// The file that contains them.
@@ -191,6 +193,7 @@ impl NodeOptions {
             own_entry,
             max_datagram: self.max_datagram,
             probe_port: self.probe_port,
+            check_processes: self.check_processes,
             keys: self.key_file.as_ref().map(Keys::read).transpose()?,
             key_file: self.key_file,
             storage,

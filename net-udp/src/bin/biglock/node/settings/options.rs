@@ -79,6 +79,10 @@ pub struct NodeOptions {
     /// carries no data. Set it to pass a firewall [default: any free port]
     #[arg(long, value_name = "PORT")]
     pub probe_port: Option<u16>,
+    /// Whether the node checks if its leader's process has ended, and opens that TCP port. Without
+    /// it, a crash of the leader costs an election timeout [default: true]
+    #[arg(long, value_name = "BOOL")]
+    pub check_processes: Option<bool>,
     /// A file with the shared keys of the cluster, one per line, e.g. made by `openssl rand -hex
     /// 32`. The node then accepts only datagrams that were signed with one of them. The first key
     /// signs. The file is read again every 10 s
@@ -113,6 +117,7 @@ impl NodeOptions {
             join: self.join || other.join,
             max_datagram: self.max_datagram.or(other.max_datagram),
             probe_port: self.probe_port.or(other.probe_port),
+            check_processes: self.check_processes.or(other.check_processes),
             key_file: self.key_file.or(other.key_file),
             data,
             memory,

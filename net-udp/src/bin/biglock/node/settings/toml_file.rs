@@ -67,6 +67,7 @@ fn options(mut keys: Keys<'_>) -> anyhow::Result<(NodeOptions, ElectionOptions)>
         join: keys.take("join", "join = true")?.unwrap_or(false),
         max_datagram: keys.take("max-datagram", "max-datagram = 1200")?,
         probe_port: keys.take("probe-port", "probe-port = 7001")?,
+        check_processes: keys.take("check-processes", "check-processes = false")?,
         key_file: keys.take_path("key-file", "key-file = \"/etc/biglock/keys\"")?,
         data: keys.take_path("data", "data = \"./node-1\"")?,
         memory: keys.take("memory", "memory = true")?.unwrap_or(false),
