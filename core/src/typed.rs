@@ -57,6 +57,6 @@ mod encoding;
 mod proposal;
 mod state;
 
-pub use encoding::{Command, TypedError, apply, decode_reply, encode};
+pub use encoding::{Command, TypedError, apply, decode_command, decode_reply, encode};
 pub use proposal::TypedProposal;
 pub use state::{State, Typed};

@@ -76,6 +76,7 @@ pub fn encode<C: Command>(command: &C) -> Result<Bytes, TypedError> {
 /// }
 ///
 /// let (at, command) = (Applied::at(1, Time::ZERO), typed::encode(&Double(21))?);
+/// assert_eq!(typed::decode_command::<Double>(&command)?.0, 21);
 /// let reply = typed::apply(at, &command, |Double(number)| 2 * u64::from(number));
 /// assert_eq!(typed::decode_reply::<Double>(&reply)?, 42);
 /// # Ok::<(), typed::TypedError>(())
@@ -96,6 +97,14 @@ pub fn apply<C: Command>(at: Applied, command: &[u8], run: impl FnOnce(C) -> C::
             Bytes::from_static(&[SKIPPED])
         }
     }
+}
+
+/// The command in these bytes, for a model or a log line.
+///
+/// # Errors
+/// [`TypedError::Undecodable`].
+pub fn decode_command<C: Command>(command: &[u8]) -> Result<C, TypedError> {
+    decode(command).map_err(|_| TypedError::Undecodable)
 }
 
 /// The reply to a command of type `C`, from the bytes that a session or a client returns.
