@@ -66,14 +66,17 @@ impl Raft {
     }
 
     /// The transport has found out that a process has ended. Returns whether this node takes its
-    /// leader for ended because of it. Ignores answers about another leader, or from before its
-    /// latest message.
+    /// leader for ended because of it. Ignores answers about another leader. An answer from before
+    /// its latest message only tests the answers.
     pub fn process_ended(&mut self, at: StepContext, check: ProcessCheck) -> bool {
-        let since = self.promise.last_contact;
         if self.process_check_due().is_none()
             || (self.leader(), self.term()) != (Some(check.node), check.term)
-            || since != Some(check.last_contact)
         {
+            return false;
+        }
+        // Under load, a message arrives between nearly every question and its answer.
+        self.failure_detector.record_report(at.now);
+        if self.promise.last_contact != Some(check.last_contact) {
             return false;
         }
         let heartbeat = self.settings.heartbeat;

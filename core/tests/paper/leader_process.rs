@@ -385,3 +385,25 @@ fn suspicions_do_not_make_wrong_answers_count() {
         }
     }
 }
+
+/// The same under load: an entry arrives between the first question and its answer.
+#[test]
+fn an_outdated_answer_still_shows_that_the_answers_are_wrong() {
+    let mut cluster = asking(3, |_| {});
+    cluster.elect(1);
+    let first = [2, 3].map(|id| (id, ask(&mut cluster, id)));
+    cluster.propose(1, b"x");
+    cluster.deliver_all();
+    for (id, check) in first {
+        assert!(!cluster.process_ended(id, check));
+    }
+    (0..3).for_each(|_| beat(&mut cluster));
+    for id in [2, 3] {
+        if let Some(check) = suspect(&mut cluster, id) {
+            cluster.process_ended(id, check);
+        }
+    }
+    cluster.run(DELAY, cluster.now + HEARTBEAT, &[]);
+    assert_eq!((cluster.leaders(), cluster.term(1)), (vec![1], 1));
+    assert_eq!(cluster.raft(2).process_check_due(), None);
+}

@@ -64,10 +64,14 @@ impl FailureDetector {
         }
     }
 
-    /// Records the answer that the process has ended, and returns whether it counts. It does not
+    /// Records an answer that the process has ended, so that a later message can disprove it.
+    pub(super) fn record_report(&mut self, now: Time) {
+        self.reported = Some(now);
+    }
+
+    /// Records such an answer about the present silence, and returns whether it counts. It does not
     /// while nothing else is amiss: if the next heartbeat arrives, the answer was wrong.
     pub(super) fn record_end(&mut self, now: Time, interval: Duration) -> bool {
-        self.reported = Some(now);
         self.has_ended = self.is_suspected || now >= self.missing_at(interval);
         self.has_ended
     }
