@@ -137,7 +137,8 @@ impl Requester {
             stretch: 1.0 + self.random.f64() / 2.0,
         };
         let (begun, nodes) = (self.now(), self.servers.keys().copied().collect());
-        let mut search = Search::new(begun, sought, nodes, self.current);
+        let first = self.current;
+        let mut search = Search::new(begun, sought, nodes, first);
         while self.now() < until {
             match self.turn(&mut search, &mut pending, until) {
                 // The limit is the same for all copies at this node. Other nodes may have a higher
@@ -161,6 +162,10 @@ impl Requester {
                 }
                 None => {}
             }
+        }
+        if target == Target::Any && self.current == first {
+            // The timeout may be shorter than the time after which a search leaves a node.
+            self.current = search.after(first);
         }
         Err(ClientError::TimedOut {
             timeout: self.config.timeout,

@@ -236,9 +236,11 @@ impl Search {
             self.steps.push(Step::TryOtherAddress(current));
         }
         let ignores_queries = fate == Fate::Unknown && self.queried == Some(current) && !is_long;
+        // A node whose state machine or disk hangs still answers, but it serves no read.
+        let stalls = fate == Fate::Busy || now >= self.patience + LONGEST;
         let next = match (self.sought.target, self.named) {
             (Target::Only(id), _) | (Target::Leader, Some(id)) => id,
-            (Target::Any, _) if ignores_queries => self.after(current),
+            (Target::Any, _) if ignores_queries || stalls => self.after(current),
             _ if is_waiting || fate == Fate::Busy => current,
             // While no leader is known, queries are enough.
             (Target::Leader, None) if is_long && fate == Fate::Refused => {
@@ -322,7 +324,7 @@ impl Search {
     }
 
     /// The next node in turn.
-    fn after(&self, id: NodeId) -> NodeId {
+    pub(super) fn after(&self, id: NodeId) -> NodeId {
         let later = self.nodes.iter().filter(|&&other| other > id);
         later.chain(&self.nodes).next().copied().unwrap_or(id)
     }

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use biglock::raft::{Body, HeartbeatRound};
 use biglock::{Clock, Config, Message, NodeId, Position, SessionRequest, Term};
-use biglock_udp::codec::{self, AnyAsk, ClientRequest, Outcome, SAFE_DATAGRAM};
+use biglock_udp::codec::{self, AnyAsk, ClientReply, ClientRequest, Outcome, SAFE_DATAGRAM};
 use biglock_udp::{ClientConfig, KvClient};
 
 use crate::cluster::{CLUSTER, Cluster, Server, bind};
 use crate::common::{TIMEOUT, loopback, socket};
-use crate::lost_replies::{Fake, request};
+use crate::lost_replies::{Fake, request, send};
 
 /// The number of a query about the request 1.
 const QUERY: u64 = 1 << 63 | 1;
@@ -59,6 +59,33 @@ fn a_client_notices_a_closed_port() {
         let request = (0..30).find_map(attempt).flatten();
         assert!(matches!(request.unwrap().ask, AnyAsk::Read(_)));
     }
+}
+
+/// The state machine of node 1 hangs. Each call ends before the client would leave that node.
+#[test]
+fn the_next_read_avoids_a_node_that_kept_the_last_one() {
+    let node = |id| {
+        Fake::new(move |socket, datagram, from| {
+            let ClientRequest { client, xid, ask } = request(datagram).unwrap();
+            let outcome = match ask {
+                AnyAsk::Read(_) if id == 1 => return,
+                AnyAsk::Read(question) => Outcome::Value(question),
+                _ => Outcome::Busy,
+            };
+            let reply = ClientReply {
+                client,
+                xid,
+                outcome,
+            };
+            send(socket, id, &reply, from);
+        })
+    };
+    let nodes = [node(1), node(2)];
+    let mut config = ClientConfig::new(CLUSTER, (1..).map(NodeId).zip(nodes.iter().map(|n| n.at)));
+    config.timeout = Duration::from_millis(90);
+    let mut client = biglock_udp::Client::connect(config).unwrap();
+    // On a busy machine, a call to node 2 may time out, too.
+    assert!((0..30).any(|_| client.read("a").is_ok()));
 }
 
 #[test]

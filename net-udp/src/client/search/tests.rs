@@ -178,6 +178,17 @@ fn a_read_leaves_a_node_that_ignores_a_query_or_has_ended() {
     }
 }
 
+/// Its state machine hangs, or waits for a hung disk. So the node keeps reads, or has no more room.
+#[test]
+fn a_read_leaves_a_node_that_answers_but_does_not_serve_it() {
+    for leader in [Leader::Slow, Leader::HandsOver] {
+        let mut case = Case::new(leader, 60_000);
+        case.sought.target = Target::Any;
+        let served = case.run().0;
+        assert!(served < Time::ZERO + 2 * LONGEST, "{leader:?}: {served:?}");
+    }
+}
+
 #[test]
 fn nodes_of_earlier_releases_are_asked_again() {
     for leader in [Leader::Silent, Leader::Killed, Leader::HandsOver] {
