@@ -1,6 +1,6 @@
 //! The log of a node: which lines it has, and how to see them in a failing test.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use biglock::{
     Clock, Config, LocalNetwork, MemoryStorage, Message, Node, NodeId, Outside, Term, Time,
@@ -24,8 +24,19 @@ pub fn print_log() {
 }
 
 /// The lines that a subscriber received from this thread, and an action for the first line.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Lines(Arc<Mutex<Vec<String>>>, Arc<Mutex<Option<Once>>>);
+
+impl Default for Lines {
+    fn default() -> Lines {
+        // With only one subscriber, `tracing` asks the current thread whether a line is wanted, and
+        // remembers the answer of another test for all threads. So a second one always exists.
+        static SECOND: OnceLock<tracing::Dispatch> = OnceLock::new();
+        let empty = || Lines(Arc::default(), Arc::default());
+        SECOND.get_or_init(|| tracing::Dispatch::new(empty()));
+        empty()
+    }
+}
 
 impl Lines {
     /// The first line runs this action.
