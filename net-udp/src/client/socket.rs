@@ -1,6 +1,5 @@
 //! The socket of a client or of a status query. One thread uses it, so it needs no lock.
 
-use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -17,9 +16,28 @@ pub(crate) struct ClientSocket {
     pub(super) clock: Clock,
     keys: Option<Keys>,
     tickets: Tickets,
+    state: SocketState,
+}
+
+#[derive(Default)]
+struct SocketState {
     is_connected: bool,
     /// Whether a call has failed, so that the system may have reports of closed ports.
-    has_failed: Cell<bool>,
+    has_failed: bool,
+}
+
+impl SocketState {
+    fn send(&mut self, socket: &Socket, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
+        match self.is_connected {
+            // Some systems refuse an address on a connected socket.
+            true => socket.udp.send(bytes).map(drop),
+            // The error may concern an earlier datagram. This one was not sent then.
+            false => socket.send(bytes, to, None).or_else(|_| {
+                self.has_failed = true;
+                socket.send(bytes, to, None)
+            }),
+        }
+    }
 }
 
 impl ClientSocket {
@@ -29,15 +47,14 @@ impl ClientSocket {
             clock: Clock::monotonic(),
             keys: keys.cloned(),
             tickets: Tickets::new(keys.map_or(Ok(0), |_| random::number())?),
-            is_connected: false,
-            has_failed: Cell::new(false),
+            state: SocketState::default(),
         })
     }
 
     /// From now on, the system accepts only datagrams from this address, and reports an error if no
     /// process listens there.
     pub(super) fn connect(&mut self, to: SocketAddr) -> io::Result<()> {
-        self.is_connected = true;
+        self.state.is_connected = true;
         self.plain.udp.connect(to)
     }
 
@@ -48,18 +65,20 @@ impl ClientSocket {
     }
 
     /// An address at which an earlier datagram found no process. Each is returned once.
-    pub(super) fn next_closed_port(&self) -> Option<SocketAddr> {
-        let closed = self.has_failed.get().then(|| self.plain.next_closed_port());
-        self.has_failed.set(closed.flatten().is_some());
+    pub(super) fn next_closed_port(&mut self) -> Option<SocketAddr> {
+        let closed = self.state.has_failed.then(|| self.plain.next_closed_port());
+        self.state.has_failed = closed.flatten().is_some();
         closed.flatten()
     }
 
     /// Waits for a datagram. Returns its length and its source.
-    pub(super) fn receive(&self, buffer: &mut [u8], wait: Duration) -> Option<(usize, SocketAddr)> {
+    pub(super) fn receive(
+        &mut self,
+        buffer: &mut [u8],
+        wait: Duration,
+    ) -> Option<(usize, SocketAddr)> {
         let received = self.plain.receive_within(buffer, wait);
-        if received.as_ref().is_err_and(|error| !is_timeout(error)) {
-            self.has_failed.set(true);
-        }
+        self.state.has_failed |= received.as_ref().is_err_and(|error| !is_timeout(error));
         received.ok().map(|(length, from, _)| (length, from))
     }
 
@@ -71,22 +90,12 @@ impl ClientSocket {
     /// Sends a datagram. With keys, it may have to wait for a ticket of its receiver.
     pub(crate) fn send(&mut self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
         let Some(keys) = &self.keys else {
-            return self.send_plain(datagram, to);
+            return self.state.send(&self.plain, datagram, to);
         };
         let header = self.tickets.outgoing(self.clock.now(), to, datagram);
-        authentication::seal(keys, header, datagram, |sealed| self.send_plain(sealed, to))
-    }
-
-    fn send_plain(&self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
-        match self.is_connected {
-            // Some systems refuse an address on a connected socket.
-            true => self.plain.udp.send(bytes).map(drop),
-            // The error may concern an earlier datagram. This one was not sent then.
-            false => self.plain.send(bytes, to, None).or_else(|_| {
-                self.has_failed.set(true);
-                self.plain.send(bytes, to, None)
-            }),
-        }
+        authentication::seal(keys, header, datagram, |sealed| {
+            self.state.send(&self.plain, sealed, to)
+        })
     }
 
     /// The content of a received datagram of this length. `None` if it only concerned tickets.
@@ -102,7 +111,7 @@ impl ClientSocket {
         let (header, content) = authentication::check(keys, &buffer[..length])?;
         let now = self.clock.now();
         let taken = self.tickets.incoming(now, from, header, content);
-        taken.send_answer(keys, |sealed| self.send_plain(sealed, from));
+        taken.send_answer(keys, |sealed| self.state.send(&self.plain, sealed, from));
         for (datagram, to) in &taken.waiting {
             let _ = self.send(datagram, *to);
         }

@@ -133,16 +133,18 @@ fn a_command_that_does_not_fit_is_refused_with_the_limit() {
     let error = client.get("k".repeat(17 << 20)).unwrap_err();
     assert_eq!(size_and_limit(&error), (17 << 20, 16 << 20));
 
-    // A value that has grown too long can still be written, but not be returned.
+    // A value that has grown too long for one answer is read in parts.
     client.append("a", vec![7; 900]).unwrap();
-    let error = client.get("a").unwrap_err();
+    let value = client.get("a").unwrap();
+    assert_eq!(value.as_ref().map(|it| it.len()), Some(MOST + 899));
+    let error = client.client().read("a").unwrap_err();
     let ClientError::AnswerTooLarge { size } = error else {
         panic!("{error}");
     };
     assert!(size > 16 << 20, "{error}");
     assert!(error.to_string().contains("a part of it"), "{error}");
-    let swapped = client.compare_and_swap("a", None, "b").unwrap_err();
-    assert!(swapped.may_have_run(), "{swapped}");
+    let swapped = client.compare_and_swap("a", None, "b").unwrap();
+    assert!(swapped == biglock_udp::Swapped::Found(value));
 }
 
 /// A program that sets `max_datagram` expects that a command fits into one datagram, as in release

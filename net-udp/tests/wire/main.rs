@@ -73,7 +73,9 @@ fn status_details() -> Vec<u8> {
         "lost_leader": { "leader": 14, "term": 15, "why": { "HigherTerm": 16 }, "ago_us": 17 },
     });
     let mut metrics = serde_json::to_value(biglock::Metrics::default()).unwrap();
-    let names: Vec<_> = biglock::Metrics::default().all().collect();
+    // The metrics of the disk follow from its status, which is sent apart.
+    let names = biglock::Metrics::default().all();
+    let names = Vec::from_iter(names.filter(|it| !it.name.starts_with("biglock_disk_")));
     let by_name = metrics.as_object_mut().unwrap();
     assert_eq!(by_name.len(), names.len());
     for (number, (_, value)) in (20..).zip(by_name) {
