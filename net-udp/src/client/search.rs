@@ -153,7 +153,7 @@ impl Search {
     pub(super) fn on_progress(&mut self, now: Time) {
         self.sought.long.get_or_insert_default();
         self.patience = self.patience.max(self.patience_from(now));
-        self.due = now + self.wait(now, self.sought.timeout);
+        self.due = now + self.interval(now, self.sought.timeout);
     }
 
     /// No process listens at the address of this node.
@@ -244,7 +244,7 @@ impl Search {
             _ if is_waiting || fate == Fate::Busy => current,
             // While no leader is known, queries are enough.
             (Target::Leader, None) if is_long && fate == Fate::Refused => {
-                self.due = now + self.wait(now, SHORTEST);
+                self.due = now + self.interval(now, SHORTEST);
                 self.hops = 0;
                 return self.query(self.after(self.queried.unwrap_or(current)));
             }
@@ -253,7 +253,7 @@ impl Search {
         self.hops = 0;
         if next == current && is_waiting {
             self.fate = Fate::Unknown;
-            self.due = now + self.wait(now, self.sought.timeout);
+            self.due = now + self.interval(now, self.sought.timeout);
             if !is_long {
                 // A node drops this copy if it has the first one.
                 self.steps.push(Step::Request(current));
@@ -301,7 +301,7 @@ impl Search {
         (self.current, self.fate) = (id, Fate::Unknown);
         self.tried.insert(id);
         self.patience = self.patience_from(now);
-        self.due = now + self.wait(now, self.sought.timeout);
+        self.due = now + self.interval(now, self.sought.timeout);
         self.steps.push(Step::Request(id));
     }
 
@@ -331,12 +331,12 @@ impl Search {
 
     /// No reply is on its way, so the usual time for one does not apply.
     fn retry_soon(&mut self, now: Time) {
-        self.due = self.due.min(now + self.wait(now, SHORTEST));
+        self.due = self.due.min(now + self.interval(now, SHORTEST));
     }
 
     /// The time until the next timeout. It is as long as the search has taken so far, so the number
     /// of datagrams grows with the logarithm of an outage.
-    fn wait(&self, now: Time, at_least: Duration) -> Duration {
+    fn interval(&self, now: Time, at_least: Duration) -> Duration {
         let taken = now.since(self.begun);
         let wait = taken.min(SLOW.max(taken / 4)).clamp(at_least, LONGEST);
         wait.mul_f64(self.sought.stretch)
@@ -344,7 +344,7 @@ impl Search {
 
     /// For a long message, it includes two timeouts, so that the node can answer a query.
     fn patience_from(&self, now: Time) -> Time {
-        let timeouts = self.wait(now, self.sought.timeout) * 2;
+        let timeouts = self.interval(now, self.sought.timeout) * 2;
         let long = self.sought.long.map(|work| timeouts + work);
         now + UNMEASURED.max(long.unwrap_or_default())
     }

@@ -57,9 +57,15 @@ impl BackupThread {
         }
     }
 
+    fn join_latest(&mut self) {
+        if let Some(thread) = self.0.take() {
+            thread.join();
+        }
+    }
+
     fn start(&mut self, outside: &mut Outside, link: &Arc<Link>, inbox: Inbox) -> Outcome {
         // The former thread has closed its backup, so it ends at once.
-        self.0.take().map(sync::JoinHandle::join);
+        self.join_latest();
         let its_link = link.clone();
         // With a lasting permission, the monitors would list the thread after its end.
         let run = move || {
@@ -81,7 +87,7 @@ impl BackupThread {
 
 impl Drop for BackupThread {
     fn drop(&mut self) {
-        self.0.take().map(sync::JoinHandle::join);
+        self.join_latest();
     }
 }
 
