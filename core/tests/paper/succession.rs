@@ -3,7 +3,7 @@
 use biglock::raft::{Body, RoleKind};
 use biglock::{Message, NodeId};
 
-use crate::common::{Cluster, MAX, MIN};
+use crate::common::{Cluster, HEARTBEAT, MAX, MIN};
 
 /// Server `leader` leads, and all others have its first entry.
 fn ordered(n: u64, leader: u64) -> Cluster {
@@ -33,6 +33,21 @@ fn the_turns_begin_after_the_leader_at_the_shortest_timeout_and_divide_the_range
             cluster.now + MIN + (MAX - MIN) / 4 * turn
         );
     }
+}
+
+#[test]
+fn after_a_long_pause_of_the_leader_the_turns_begin_later_for_a_while() {
+    let mut cluster = ordered(3, 1);
+    let timeouts_after = |cluster: &mut Cluster, pause| {
+        cluster.pass(pause);
+        cluster.heartbeat(1);
+        cluster.deliver_all();
+        [2, 3].map(|id| cluster.deadline(id).since(cluster.now).as_millis())
+    };
+    assert_eq!(timeouts_after(&mut cluster, 2 * HEARTBEAT), [100, 150]);
+    assert_eq!(timeouts_after(&mut cluster, 3 * HEARTBEAT), [160, 180]);
+    let later = (0..1100).filter(|_| timeouts_after(&mut cluster, HEARTBEAT) != [100, 150]);
+    assert_eq!(later.count(), 999);
 }
 
 #[test]

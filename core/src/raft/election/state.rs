@@ -70,6 +70,10 @@ impl Tally {
 pub(in crate::raft) struct Succession {
     /// Whether the followers take turns. If not, the other fields keep their defaults.
     pub(super) is_ordered: bool,
+    /// The term and the time of the latest message from a leader.
+    pub(super) contact: Option<(Term, Time)>,
+    /// Until when the turns begin later, because a leader has paused.
+    pub(super) expects_pauses_until: Time,
     /// When the running pre-vote began, if it is this node's turn.
     pub(super) turn_began: Option<Time>,
     /// Whether this node took part in an election whose winner has not committed an entry yet.

@@ -5,6 +5,8 @@
 //! leader's. The first turn begins at the shortest timeout, and the others divide the range.
 //!
 //! - A successor whose log is behind passes its turn to the voter that refused it, with TimeoutNow.
+//! - If a leader was recently silent for long and then returned, the turns begin later. So a busy
+//!   machine causes no more needless elections than with random timeouts.
 //! - Each follower has one turn. If that fails, the timeouts are random.
 //! - Elections that fail repeatedly lengthen the timeouts, until a leader commits an entry. So they
 //!   end although the disks or the network are slower than the settings assume.
@@ -19,6 +21,9 @@ use crate::raft::{Body, NodeId, Raft, Refusal, StepContext, Verdict, VoteResult}
 /// One failed election may be a split vote. Each further one doubles the timeouts, up to this
 /// number of times.
 const MAX_DOUBLINGS: u8 = 3;
+
+/// After a long pause of a leader, the turns begin later for this many shortest timeouts.
+const PAUSE_MEMORY: u32 = 200;
 
 /// A successor first repeats its request after this part of the heartbeat interval.
 const FIRST_REPETITION: u32 = 16;
@@ -35,10 +40,30 @@ impl Raft {
         self.forget_failed_elections();
         self.reset_deadline(at);
         if self.succession.is_ordered {
-            let min = self.settings.election_timeout_min;
-            let successors = self.successors(leader).count().max(1) as u32;
-            let turn = (self.settings.election_timeout_max - min) / successors;
-            self.deadline = at.now + self.lengthened(min + turn * self.turn_after(leader));
+            self.record_pause(at.now);
+            let (min, max) = (
+                self.settings.election_timeout_min,
+                self.settings.election_timeout_max,
+            );
+            // Later than the first of two random timeouts on average, and not in the turn of a
+            // follower that has seen no pause.
+            let first = match at.now < self.succession.expects_pauses_until {
+                true => min + (max - min) / 5 * 3,
+                false => min,
+            };
+            let turn = (max - first) / self.successors(leader).count().max(1) as u32;
+            self.deadline = at.now + self.lengthened(first + turn * self.turn_after(leader));
+        }
+    }
+
+    /// Records the time since the leader's previous message. It is long if the heartbeat was late by
+    /// a third of the time that remains until the shortest timeout.
+    fn record_pause(&mut self, now: Time) {
+        let (min, heartbeat) = (self.settings.election_timeout_min, self.settings.heartbeat);
+        let (term, long) = (self.term(), heartbeat + min.saturating_sub(heartbeat) / 3);
+        let previous = self.succession.contact.replace((term, now));
+        if previous.is_some_and(|(of, at)| of == term && now.since(at) > long) {
+            self.succession.expects_pauses_until = now + min.saturating_mul(PAUSE_MEMORY);
         }
     }
 
@@ -121,11 +146,13 @@ impl Raft {
     }
 
     /// When a campaign next repeats its requests. In a turn, the voters' contact with the leader
-    /// ends at nearly the same time as this node's, so the pauses begin short and double.
+    /// ends at nearly the same time as this node's, so the pauses begin short and double. But a
+    /// leader that has paused before gets a heartbeat interval to return.
     pub(super) fn next_repetition(&self, now: Time) -> Time {
         let heartbeat = self.settings.heartbeat;
         let shortest = (heartbeat / FIRST_REPETITION).max(Duration::from_nanos(1));
-        let began = self.succession.turn_began;
+        let is_steady = now >= self.succession.expects_pauses_until;
+        let began = self.succession.turn_began.filter(|_| is_steady);
         now + began.map_or(heartbeat, |at| now.since(at).max(shortest).min(heartbeat))
     }
 }
