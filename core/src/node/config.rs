@@ -44,6 +44,7 @@ pub struct Config {
     pub election_timeout_max: Duration,
     /// Whether the followers of a silent leader campaign in the order of their ids: the first one
     /// with an up-to-date log at the shortest election timeout, the others later in the range.
+    /// After a late heartbeat, all of them wait longer for a while.
     /// Further timeouts are random, and grow up to eightfold while elections keep failing. If
     /// false, all timeouts are random and within the range, as in the paper. Default: true.
     pub ordered_succession: bool,

@@ -56,8 +56,8 @@ impl Raft {
         }
     }
 
-    /// Records the time since the leader's previous message. It is long if the heartbeat was late by
-    /// a third of the time that remains until the shortest timeout.
+    /// Records the time since the leader's previous message. It is long if the heartbeat was late
+    /// by a third of the time that remains until the shortest timeout.
     fn record_pause(&mut self, now: Time) {
         let (min, heartbeat) = (self.settings.election_timeout_min, self.settings.heartbeat);
         let (term, long) = (self.term(), heartbeat + min.saturating_sub(heartbeat) / 3);
