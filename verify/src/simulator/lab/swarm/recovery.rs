@@ -57,10 +57,13 @@ impl Swarm {
         });
         // Without pre-vote, a removed node disturbs the others until it is stopped.
         let members = self.members();
+        let mut pause = TIMEOUT;
         for id in self.ids().into_iter().filter(|&id| !members.contains(id)) {
             self.sim.shut_down(id);
+            // It may lag. A member remembers for this long which folders it has named.
+            pause = TIMEOUT * 3;
         }
-        for pause in [TIMEOUT, Duration::ZERO] {
+        for pause in [pause, Duration::ZERO] {
             self.expect(
                 TIMEOUT * 30,
                 "the members do not catch up, or calls do not end",
