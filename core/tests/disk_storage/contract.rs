@@ -259,11 +259,7 @@ fn each_wrong_storage_fails_for_its_reason() {
         (LimitsCommands, "accepts every batch", "too long"),
         (ForgetsTimes, "unchanged", "of all kinds"),
         (ForgetsSessions, "unchanged", "of all kinds"),
-        (
-            OverwritesWithoutTruncating,
-            "replaces all entries",
-            "replacing 5",
-        ),
+        (OverwritesWithoutTruncating, "no call panics", "replacing 5"),
         (IgnoresEmptySuffixes, "replaces all entries", "removing 3"),
         (ForgetsSnapshots, "the snapshot of", "within the log"),
         (
