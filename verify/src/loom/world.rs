@@ -7,6 +7,7 @@
 
 mod fakes;
 mod ledger;
+mod samples;
 mod started;
 mod user_code;
 
@@ -28,6 +29,7 @@ use bytes::Bytes;
 pub use self::fakes::Machine;
 use self::fakes::{Commands, ModelDisk, ModelMachine, ModelWire, Watch};
 use self::ledger::Ledger;
+pub use self::samples::{at, command, heartbeat, message, noop, request};
 pub(crate) use self::started::{Due, Failure, HEARTBEAT, Host, THREADS};
 use self::user_code::JudgedMachine;
 use crate::history::Event;
@@ -671,59 +673,5 @@ impl World {
 
     fn ledger(&self) -> MutexGuard<'_, Ledger> {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// A message of a node that is not in the model.
-pub fn message(from: u64, to: u64, term: u64, body: Body) -> Message {
-    Message {
-        from: NodeId(from),
-        to: NodeId(to),
-        term: Term(term),
-        body,
-    }
-}
-
-/// A heartbeat of a leader with an empty log.
-pub fn heartbeat(from: u64, to: u64, term: u64) -> Message {
-    let body = Body::AppendEntries {
-        prev: Position::default(),
-        entries: Default::default(),
-        commit: 0,
-        beat: HeartbeatRound::default(),
-    };
-    message(from, to, term, body)
-}
-
-/// A vote request of a candidate with an empty log.
-pub fn request(from: u64, to: u64, term: u64) -> Message {
-    let last = Position::default();
-    let handed_over = false;
-    message(from, to, term, Body::RequestVote { last, handed_over })
-}
-
-/// An entry with a command.
-pub fn command(term: u64, command: &'static str) -> Entry {
-    Entry {
-        term: Term(term),
-        time: Time::ZERO,
-        payload: Payload::Command(Bytes::from_static(command.as_bytes())),
-    }
-}
-
-/// The no-op that a leader appends at the start of its term.
-pub fn noop(term: u64) -> Entry {
-    Entry {
-        term: Term(term),
-        time: Time::ZERO,
-        payload: Payload::Noop,
-    }
-}
-
-/// The entry of this term at this index.
-pub fn at(term: u64, index: u64) -> Position {
-    Position {
-        term: Term(term),
-        index,
     }
 }

@@ -3,16 +3,16 @@
 
 use biglock::node::NoLeader;
 use biglock::raft::{Body, RoleKind, VoteResult};
-use biglock::{Entry, Outside, Payload, Stopped, Term, Time};
+use biglock::{Outside, Stopped, Time};
 
 use super::votes::{candidate, disturb, pass_time_and_stop, see_through};
 use crate::loom::harness::{GATED, Model};
-use crate::loom::world::{DEADLINE, NEXT_DEADLINE, NodeSpec, World, heartbeat, message};
+use crate::loom::world::{DEADLINE, NEXT_DEADLINE, NodeSpec, World, heartbeat, message, noop};
 
 pub const MODELS: &[Model] = &[
     Model {
         name: "campaign-one-sync",
-        property: "votes may arrive while the candidate writes its own, and it leads only when that is durable",
+        property: "the vote requests leave before the write of the own vote, and votes that arrive meanwhile count",
         threads: 2,
         goals: &["a leader", "a majority has voted before the write"],
         crashes: true,
@@ -38,12 +38,7 @@ pub const MODELS: &[Model] = &[
 ];
 
 fn one_sync(world: &World) {
-    let noop = Entry {
-        term: Term(1),
-        time: Time::ZERO,
-        payload: Payload::Noop,
-    };
-    let node = world.node(NodeSpec::new(1, 3).ordered().stored(1, vec![noop]));
+    let node = world.node(NodeSpec::new(1, 3).ordered().stored(1, vec![noop(1)]));
     node.monitor().tick(&mut Outside::claim("time"), DEADLINE);
     let (voters, there) = (node.clone(), world.clone());
     world.thread("receiver", move |outside| {

@@ -1,0 +1,59 @@
+//! Messages, entries and positions for models, from plain numbers.
+
+use biglock::raft::{Body, HeartbeatRound};
+use biglock::{Entry, Message, NodeId, Payload, Position, Term, Time};
+use bytes::Bytes;
+
+/// A message of a node that is not in the model.
+pub fn message(from: u64, to: u64, term: u64, body: Body) -> Message {
+    Message {
+        from: NodeId(from),
+        to: NodeId(to),
+        term: Term(term),
+        body,
+    }
+}
+
+/// A heartbeat of a leader with an empty log.
+pub fn heartbeat(from: u64, to: u64, term: u64) -> Message {
+    let body = Body::AppendEntries {
+        prev: Position::default(),
+        entries: Default::default(),
+        commit: 0,
+        beat: HeartbeatRound::default(),
+    };
+    message(from, to, term, body)
+}
+
+/// A vote request of a candidate with an empty log.
+pub fn request(from: u64, to: u64, term: u64) -> Message {
+    let last = Position::default();
+    let handed_over = false;
+    message(from, to, term, Body::RequestVote { last, handed_over })
+}
+
+/// An entry with a command.
+pub fn command(term: u64, command: &'static str) -> Entry {
+    Entry {
+        term: Term(term),
+        time: Time::ZERO,
+        payload: Payload::Command(Bytes::from_static(command.as_bytes())),
+    }
+}
+
+/// The no-op that a leader appends at the start of its term.
+pub fn noop(term: u64) -> Entry {
+    Entry {
+        term: Term(term),
+        time: Time::ZERO,
+        payload: Payload::Noop,
+    }
+}
+
+/// The entry of this term at this index.
+pub fn at(term: u64, index: u64) -> Position {
+    Position {
+        term: Term(term),
+        index,
+    }
+}
