@@ -56,8 +56,8 @@ Init ==
   /\ restarts = 0
 
 \* 5.2: "To begin an election, a follower increments its current term and transitions to candidate state. It then votes for itself."
-\* Not in the paper: its requests leave before its write if no crash and no leader can shorten its log. After a crash it may stand in the
-\* same term again, and count the votes that it asked for before.
+\* Not in the paper: its requests leave before its write if no crash and no leader can shorten its
+\* log. After a crash it may stand in the same term again, and count the earlier votes.
 Timeout(n) ==
   /\ role[n] # "leader" /\ term[n] < MaxTerm
   /\ term' = [term EXCEPT ![n] = @ + 1]

@@ -6,7 +6,7 @@
 //!
 //! - A successor whose log is behind passes its turn to the voter that refused it, with TimeoutNow.
 //! - If a leader was recently silent for long and then returned, the turns begin later. So a busy
-//!   machine causes no more needless elections than with random timeouts.
+//!   machine causes about as many needless elections as with random timeouts.
 //! - Each follower has one turn. If that fails, the timeouts are random.
 //! - Elections that fail repeatedly lengthen the timeouts, until a leader commits an entry. So they
 //!   end although the disks or the network are slower than the settings assume.
