@@ -46,6 +46,12 @@ struct Sleeper<S: Guarded> {
 }
 
 impl<S: Guarded> Sleeper<S> {
+    /// Whether it would sleep past the alarm of its audience.
+    fn oversleeps(&self, state: &S) -> bool {
+        let alarm = state.alarm(self.audience);
+        alarm.is_some_and(|alarm| alarm < self.until)
+    }
+
     /// Whether its predicate is true, or becomes true before its timer wakes it.
     fn misses_its_event(&self, state: &S, now: Time) -> bool {
         let Some(predicate) = self.predicate.as_ref().filter(|_| now < self.until) else {
@@ -329,9 +335,13 @@ impl<S: Guarded> Section<'_, S> {
         }
         let now = self.guard.state.digest();
         let changed = now != self.before;
+        // Usually no thread oversleeps, and one pass over them shows that.
+        let Held { state, asleep } = &*self.guard;
+        let any_oversleeps = asleep.iter().any(|sleeper| sleeper.oversleeps(state));
         let mut broadcast = false;
         for &audience in S::AUDIENCES {
-            if changed && S::concerns(audience, &self.before, &now) || self.oversleeps(audience) {
+            let is_concerned = changed && S::concerns(audience, &self.before, &now);
+            if is_concerned || any_oversleeps && self.oversleeps(audience) {
                 self.wake(audience);
                 broadcast = true;
             }
@@ -371,9 +381,8 @@ impl<S: Guarded> Section<'_, S> {
     /// Whether a thread of this audience would sleep past the audience's alarm.
     fn oversleeps(&self, audience: S::Audience) -> bool {
         let Held { state, asleep } = &*self.guard;
-        let sleepers = asleep.iter().filter(|sleeper| sleeper.audience == audience);
-        let latest = sleepers.map(|sleeper| sleeper.until).max();
-        latest.is_some_and(|until| state.alarm(audience).is_some_and(|alarm| alarm < until))
+        let mut sleepers = asleep.iter().filter(|sleeper| sleeper.audience == audience);
+        sleepers.any(|sleeper| sleeper.oversleeps(state))
     }
 
     /// Broadcasts to this audience.
