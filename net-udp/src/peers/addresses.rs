@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
+use std::slice;
 
 use biglock::NodeId;
 use biglock::raft::Members;
@@ -33,6 +34,9 @@ pub(crate) struct Addresses {
     /// The addresses that members had in the log before they moved. Until a node is started at its
     /// new address, it listens on this one.
     former: BTreeMap<NodeId, NodeAddress>,
+    /// The addresses of each node without repetitions: in the log, in the configuration, and before
+    /// it moved. It follows from the fields above, and each datagram needs it.
+    merged: BTreeMap<NodeId, Vec<NodeAddress>>,
     /// The address in use, for each node that has several.
     in_use: BTreeMap<NodeId, InUse>,
     /// Source addresses, ordered by the latest message. If there are too many, the oldest is
@@ -70,17 +74,20 @@ impl Addresses {
             .into_iter()
             .map(|(id, at)| (id, at.into()))
             .chain(hosts);
-        Addresses {
+        let mut addresses = Addresses {
             me,
             resolved: BTreeMap::new(),
             configured: all.filter(|(id, _)| *id != me).collect(),
             members: Members::default(),
             named: BTreeMap::new(),
             former: BTreeMap::new(),
+            merged: BTreeMap::new(),
             in_use: BTreeMap::new(),
             sources: VecDeque::new(),
             strangers: BTreeMap::new(),
-        }
+        };
+        addresses.merge();
+        addresses
     }
 
     pub(crate) fn check_limits(&self) -> Result<(), &'static str> {
@@ -162,6 +169,22 @@ impl Addresses {
         let named = named.collect();
         self.note_moves(members, &named);
         (self.members, self.named) = (members.clone(), named);
+        self.merge();
+    }
+
+    fn merge(&mut self) {
+        self.merged.clear();
+        for (id, address) in self
+            .named
+            .iter()
+            .chain(&self.configured)
+            .chain(&self.former)
+        {
+            let all = self.merged.entry(*id).or_default();
+            if !all.contains(address) {
+                all.push(address.clone());
+            }
+        }
     }
 
     /// Records the source address of a message.
@@ -189,19 +212,13 @@ impl Addresses {
         self.sources.push_back((id, from));
     }
 
-    /// The addresses of a node without repetitions: in the log, in the configuration, and before it
-    /// moved.
-    fn addresses(&self, id: NodeId) -> impl Iterator<Item = &NodeAddress> {
-        let all = [&self.named, &self.configured, &self.former];
-        let [named, configured, former] = all.map(|nodes| nodes.get(&id));
-        let configured = configured.filter(|_| configured != named);
-        let former = former.filter(|_| former != named && former != configured);
-        [named, configured, former].into_iter().flatten()
+    fn addresses(&self, id: NodeId) -> slice::Iter<'_, NodeAddress> {
+        self.merged.get(&id).map_or(&[][..], Vec::as_slice).iter()
     }
 
     /// Whether the node is configured or a member, and has an address there.
     pub(crate) fn is_listed(&self, id: NodeId) -> bool {
-        self.addresses(id).next().is_some()
+        self.merged.contains_key(&id)
     }
 
     /// The host names of a node.
@@ -210,7 +227,7 @@ impl Addresses {
     }
 
     fn has_several(&self, id: NodeId) -> bool {
-        self.addresses(id).nth(1).is_some()
+        self.addresses(id).len() > 1
     }
 
     /// Notes that this node sends to `id`. Changes the address if there was no answer for long.
@@ -265,8 +282,7 @@ impl Addresses {
     }
 
     pub(crate) fn host_names(&self) -> BTreeSet<NodeAddress> {
-        let all = [&self.configured, &self.named, &self.former];
-        let all = all.into_iter().flat_map(BTreeMap::values);
+        let all = self.merged.values().flatten();
         all.filter(|at| at.ip().is_none()).cloned().collect()
     }
 }
