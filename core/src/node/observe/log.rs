@@ -30,23 +30,17 @@ pub struct Events {
 }
 
 impl Events {
-    /// Adds the loss of the leader, which is logged even if the log does not want other events.
-    pub(crate) fn with_loss(self, lost: Option<LostLeader>) -> Events {
-        let lost = lost.map(Box::new);
-        Events { lost, ..self }
-    }
-
-    /// Adds the warning that elections need longer than this timeout.
-    pub(crate) fn with_slow_elections(self, slow_elections: Option<Duration>) -> Events {
-        Events {
-            slow_elections,
-            ..self
-        }
-    }
-
-    /// Adds news of the disk, which are logged even if the log does not want other events.
-    pub(crate) fn with_disk(self, disk: Vec<DiskNews>) -> Events {
-        Events { disk, ..self }
+    /// Adds what is logged even if the log does not want other events: the loss of the leader, the
+    /// timeout that is too short for elections, and news of the disk.
+    pub(crate) fn add(
+        &mut self,
+        lost: Option<LostLeader>,
+        slow_elections: Option<Duration>,
+        disk: Vec<DiskNews>,
+    ) {
+        self.lost = lost.map(Box::new);
+        self.slow_elections = slow_elections;
+        self.disk = disk;
     }
 
     /// Logs what a section of this node changed. Call it before the messages of the section leave.
@@ -101,34 +95,26 @@ impl EventLog {
         }
     }
 
-    /// The events of the section that ends now, in which the node decided to send these messages.
-    pub(crate) fn take(
+    /// Adds the events of the section that ends now, in which the node decided to send these
+    /// messages.
+    pub(crate) fn take_into(
         &mut self,
+        events: &mut Events,
         raft: &Raft,
         messages: &[Message],
         stopped: Option<&Stopped>,
-    ) -> Events {
+    ) {
+        events.term = raft.term();
         if !wanted() {
             self.finder = None;
-            let term = raft.term();
-            return Events {
-                term,
-                ..Events::default()
-            };
+            return;
         }
         let finder = self.finder.get_or_insert_with(|| EventFinder::new(raft));
-        let mut all = Vec::new();
+        let all = &mut events.all;
         finder.compare(raft, |event| all.push(event));
         all.extend(messages.iter().filter_map(|message| finder.answer(message)));
         let is_new = stopped.is_some() && !std::mem::replace(&mut self.stopped, true);
-        Events {
-            term: raft.term(),
-            all,
-            lost: None,
-            slow_elections: None,
-            disk: Vec::new(),
-            stopped: stopped.filter(|_| is_new).cloned().map(Box::new),
-        }
+        events.stopped = stopped.filter(|_| is_new).cloned().map(Box::new);
     }
 }
 

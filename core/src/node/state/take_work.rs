@@ -55,9 +55,10 @@ impl NodeState {
             }
             work.told = self.pending.take_results();
         }
-        if self.stopped.is_some() {
-            work.events = self.events.take(&self.raft, &[], self.stopped.as_ref());
-            return;
+        if let stopped @ Some(_) = self.stopped.as_ref() {
+            return self
+                .events
+                .take_into(&mut work.events, &self.raft, &[], stopped);
         }
         let leadership = self.leadership();
         if leadership != self.reported.leadership {
@@ -69,11 +70,10 @@ impl NodeState {
         self.measures.counts.messages_sent += work.messages.len() as u64;
         let taking = self.takes_snapshot();
         let lost = self.measures.section_ends(&self.raft, self.now, taking);
-        let events = self.events.take(&self.raft, &work.messages, None);
-        work.events = events
-            .with_loss(lost)
-            .with_slow_elections(self.take_slow_elections())
-            .with_disk(self.measures.disk.take_news(&self.raft));
+        self.events
+            .take_into(&mut work.events, &self.raft, &work.messages, None);
+        let disk = self.measures.disk.take_news(&self.raft);
+        work.events.add(lost, self.take_slow_elections(), disk);
         work.members = self.take_members();
         work.removal = self.take_removal();
         if self.raft.may_have_mismatches() {
@@ -129,7 +129,7 @@ impl NodeState {
 
     fn take_removal(&mut self) -> Option<bool> {
         let raft = &self.raft;
-        self.reported.was_member |= raft.members().contains(raft.id());
+        self.reported.was_member = self.reported.was_member || raft.members().contains(raft.id());
         // A node that joins passes through the states of its cluster from before its addition.
         let joins = !self.reported.was_member && !self.reported.removed && raft.leader().is_some();
         let removed = raft.is_removed() && !joins;
