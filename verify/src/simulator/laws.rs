@@ -248,6 +248,7 @@ pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
         body => (false, matches!(body, Body::RequestVote { .. })),
     };
     let is_pre_vote = matches!(message.body.request(), Body::PreVoteReply { .. });
+    let next_term = Term(node.raft.term().0 + 1);
     node.receive(now, message);
     let (raft, after) = (&node.raft, node.raft.election_deadline());
     let voted = asks && raft.hard_state().voted_for == Some(from);
@@ -256,8 +257,9 @@ pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
             .zip(after)
             .is_none_or(|(before, after)| before == after)
             || (term == raft.term() && (leads || voted))
-            // A won pre-vote starts the election.
-            || (is_pre_vote && raft.hard_state().voted_for == Some(id) && raft.term() > term),
+            // A won pre-vote starts the election. The deciding reply may have waited for this one,
+            // which shows the release of its sender and has any term.
+            || (is_pre_vote && raft.hard_state().voted_for == Some(id) && raft.term() == next_term),
         "{name} of {from} moves the election deadline of {id}: only a leader or a vote may (5.2)"
     );
 }
