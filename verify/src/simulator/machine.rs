@@ -522,7 +522,7 @@ impl Life {
         self.shared.stopped().is_none()
             && match &self.ballot {
                 None => raft.election_deadline().is_some_and(|at| at <= now),
-                Some(ballot) => raft.verdict(ballot, now).is_some(),
+                Some(ballot) => self.shared.verdict(ballot, now).is_some(),
             }
     }
 

@@ -1,7 +1,7 @@
 //! The sections that drive the protocol: messages, elections and heartbeats.
 
 use super::NodeState;
-use crate::raft::{Ballot, ProcessCheck};
+use crate::raft::{Ballot, ProcessCheck, Term, Verdict};
 use crate::{Message, Time};
 
 impl NodeState {
@@ -22,6 +22,18 @@ impl NodeState {
         let at = self.at(now);
         self.next_ballot = None;
         self.raft.campaign(at)
+    }
+
+    /// What to do about the campaign of this ballot, or about the election with which a receiver
+    /// has continued it. `None` while it waits for votes.
+    pub fn verdict(&self, ballot: &Ballot, now: Time) -> Option<Verdict> {
+        self.verdict_of(ballot.campaign(), now)
+    }
+
+    /// The same for a predicate, which cannot hold the ballot.
+    pub(crate) fn verdict_of(&self, campaign: (Term, Option<u64>), now: Time) -> Option<Verdict> {
+        let campaign = self.next_ballot.as_ref().map_or(campaign, Ballot::campaign);
+        self.raft.verdict_of(campaign, now)
     }
 
     /// Continues an election. Rule 5: the lock was free since the last section, so nothing is
@@ -45,7 +57,7 @@ impl NodeState {
             self.pending.abandon_at(),
             self.pending.uncommitted_reads_end(raft.commit()),
         ];
-        all.into_iter().flatten().min()
+        all.iter().flatten().min().copied()
     }
 
     /// When the first heartbeats would be due if this node won its next election at once. An idle

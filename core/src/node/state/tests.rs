@@ -4,8 +4,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::*;
 use crate::lock::{Guarded, Monitor};
-use crate::node::{Digest, Job, ReadError, Responder};
-use crate::raft::{Body, Change, HeartbeatRound, Payload, Term};
+use crate::node::{Digest, Job, ReadError, Responder, WaiterKind::Election};
+use crate::raft::{Body, Change, HeartbeatRound, Payload, RoleKind, Term, Verdict, VoteResult};
 use crate::{Config, Entry, MemoryStorage, Message, Outside, Stored};
 
 /// A state that stays broken is detected once. Later sections read the reason, and must not panic
@@ -317,4 +317,28 @@ fn an_overdue_election_sets_no_timer_for_heartbeats() {
     let state = one_of_three();
     let first = state.earliest_heartbeat(Time::ZERO).unwrap();
     assert_eq!(state.earliest_heartbeat(first), None);
+}
+
+/// The wake-up would come before the vote requests leave, and delay them.
+#[test]
+fn a_won_pre_vote_does_not_wake_the_election_thread() {
+    let mut state = one_of_three();
+    let now = state.raft.election_deadline().unwrap();
+    let ballot = state.campaign(now);
+    let (term, attempt) = ballot.campaign();
+    let (attempt, answer) = (attempt.unwrap(), VoteResult::Granted);
+    let before = state.digest();
+    let wakes = |state: &NodeState| NodeState::concerns(Election, &before, &state.digest());
+
+    let granted = from_leader(Body::PreVoteReply { attempt, answer });
+    state.receive(now, Message { term, ..granted });
+    let (storage, write) = state.take_write().unwrap();
+    state.finish_write(now, storage, write.id, Ok(()));
+    assert!(!wakes(&state));
+    assert_eq!(state.raft.role().kind(), RoleKind::Candidate);
+    assert_eq!(state.verdict(&ballot, now), None);
+
+    state.receive(now, from_leader(Body::VoteReply { answer }));
+    assert!(wakes(&state));
+    assert_eq!(state.verdict(&ballot, now), Some(Verdict::Won));
 }

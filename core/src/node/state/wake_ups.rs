@@ -9,7 +9,7 @@ use super::NodeState;
 use crate::Time;
 use crate::lock::{Guarded, sync};
 use crate::node::{Leadership, Stopped};
-use crate::raft::{Before, HeartbeatRound, NodeId, Term, Verdict};
+use crate::raft::{Before, HeartbeatRound, NodeId, Role, Verdict};
 
 /// The kinds of waiting threads. Each waits for one kind of change.
 ///
@@ -56,8 +56,8 @@ pub struct Digest {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ElectionDigest {
-    /// The running election, if there is one.
-    campaign: Option<(Term, Option<u64>)>,
+    /// Whether a campaign runs. The step from a won pre-vote to its election is no change.
+    is_running: bool,
     /// Its result, once it is decided. Single votes are not part of the digest.
     standing: Option<Verdict>,
 }
@@ -121,7 +121,7 @@ impl Guarded for NodeState {
         Digest {
             before: self.raft.before(),
             election: ElectionDigest {
-                campaign: self.raft.campaign_running(),
+                is_running: self.raft.campaign_running().is_some(),
                 standing: self.raft.standing(),
             },
             to_write: self.has_write(),
@@ -155,8 +155,8 @@ impl Guarded for NodeState {
 
     fn is_due_soon(&self, audience: WaiterKind) -> bool {
         match audience {
-            // The votes follow the requests within a round trip.
-            WaiterKind::Election => self.raft.campaign_running().is_some(),
+            // The votes follow the requests within a round trip. A pre-vote is too early.
+            WaiterKind::Election => matches!(self.raft.role(), Role::Candidate { .. }),
             // A caller often proposes its next command as soon as it has a reply. With an instant
             // storage, that command is committed some microseconds later.
             WaiterKind::Apply => self.instant_disk && self.raft.role().leading().is_some(),

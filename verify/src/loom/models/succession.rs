@@ -1,11 +1,13 @@
 //! The shortcuts of a failover: vote requests beside the write, an election that the receiver
 //! starts, and a check of the leader on request.
 
-use biglock::node::NoLeader;
+use std::sync::Arc;
+
+use biglock::node::{NoLeader, NodeThreads};
 use biglock::raft::{Body, RoleKind, VoteResult};
 use biglock::{Outside, Stopped, Time};
 
-use super::votes::{candidate, disturb, pass_time_and_stop, see_through};
+use super::votes::{candidate, disturb, pass_time_and_stop, receive, see_through};
 use crate::loom::harness::{GATED, Model};
 use crate::loom::world::{DEADLINE, NEXT_DEADLINE, NodeSpec, World, heartbeat, message, noop};
 
@@ -17,6 +19,14 @@ pub const MODELS: &[Model] = &[
         goals: &["a leader", "a majority has voted before the write"],
         crashes: true,
         body: one_sync,
+        ..GATED
+    },
+    Model {
+        name: "campaign-own-vote",
+        property: "the votes of all other nodes do not elect a candidate while another thread writes its own vote",
+        threads: 3,
+        goals: &["a leader", "a majority has voted before the write"],
+        body: own_vote,
         ..GATED
     },
     Model {
@@ -40,21 +50,39 @@ pub const MODELS: &[Model] = &[
 fn one_sync(world: &World) {
     let node = world.node(NodeSpec::new(1, 3).ordered().stored(1, vec![noop(1)]));
     node.monitor().tick(&mut Outside::claim("time"), DEADLINE);
-    let (voters, there) = (node.clone(), world.clone());
-    world.thread("receiver", move |outside| {
-        if voters.status(outside).role != RoleKind::Candidate {
-            return drop(voters.stop(outside, Stopped::Shutdown));
-        }
-        let votes = [2, 3].map(|voter| there.vote(voter, 2, 1));
-        voters.receive_all(outside, votes.into());
-        let writes = voters.status(outside).no_leader == Some(NoLeader::VoteNotDurable);
-        if writes && there.vote_of(1, 2).is_some() {
-            there.reached("a majority has voted before the write");
-        }
-    });
+    receive_both_votes(world, &node, "receiver");
     world.thread("election", move |outside| {
         if let Ok(Some(ballot)) = node.election_turn(outside, None) {
             see_through(&node, outside, ballot);
+        }
+    });
+}
+
+/// The receiver of a won pre-vote writes the vote, so the election thread can count meanwhile.
+fn own_vote(world: &World) {
+    let spec = NodeSpec::new(1, 3).pre_vote().ordered();
+    let (node, ballot) = candidate(world, spec.stored(1, vec![noop(1)]));
+    let (attempt, answer) = (world.attempt_of(1), VoteResult::Granted);
+    let yes = message(2, 1, 1, Body::PreVoteReply { attempt, answer });
+    receive(world, &node, "receiver", [yes]);
+    receive_both_votes(world, &node, "other receiver");
+    world.thread("election", move |outside| {
+        see_through(&node, outside, ballot);
+    });
+}
+
+/// A thread that receives the votes of term 2. It stops the node if that is no candidate yet.
+fn receive_both_votes(world: &World, node: &Arc<NodeThreads>, name: &'static str) {
+    let (node, there) = (node.clone(), world.clone());
+    world.thread(name, move |outside| {
+        if node.status(outside).role != RoleKind::Candidate {
+            return drop(node.stop(outside, Stopped::Shutdown));
+        }
+        let votes = [2, 3].map(|voter| there.vote(voter, 2, 1));
+        node.receive_all(outside, votes.into());
+        let writes = node.status(outside).no_leader == Some(NoLeader::VoteNotDurable);
+        if writes && there.vote_of(1, 2).is_some() {
+            there.reached("a majority has voted before the write");
         }
     });
 }
