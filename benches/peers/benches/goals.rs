@@ -35,7 +35,8 @@ fn elections(scratch: &Path) {
     );
     println!("{:33}raft-rs   Biglock   ratio   goal", "");
     for (store, pre_vote, name, goal) in [
-        (Store::Durable, true, "durable", 0.7),
+        (Store::Durable, true, "one shared disk", 0.7),
+        (Store::Simulated, true, "simulated own disks", 0.7),
         (Store::Memory, true, "in memory", 1.0),
         (Store::Memory, false, "in memory, no pre-vote", 1.0),
     ] {

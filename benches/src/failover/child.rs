@@ -10,8 +10,8 @@ use std::time::Duration;
 use biglock::kv::KvStore;
 use biglock::raft::Identity;
 use biglock::{
-    Batch, DiskStorage, HardState, Leadership, LogReader, MemoryStorage, Node, NodeId, Outside,
-    SnapshotStore, Storage, StorageError, Stored,
+    Batch, DiskStorage, HardState, Leadership, LogReader, Node, NodeId, Outside, SnapshotStore,
+    Storage, StorageError, Stored,
 };
 use biglock_udp::{UdpConfig, UdpTransport};
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ use signal_hook::iterator::Signals;
 
 use super::history::Event;
 use super::scenario::Scenario;
-use crate::support::nodes::Store;
+use crate::support::nodes::{Store, store};
 use crate::support::processes::{self, report, spawn};
 use crate::support::stopwatch::{keep_silent, now};
 
@@ -68,10 +68,10 @@ fn start(description: Description) -> Node {
     let transport = UdpTransport::bind(udp).expect("a socket");
     let storage = ReportingStorage {
         inner: match scenario.store {
-            Store::Memory => Box::new(MemoryStorage::new()),
             Store::Durable => {
                 Box::new(DiskStorage::open(description.folder, config.id).expect("a folder"))
             }
+            other => store(other, &description.folder, 0),
         },
         sync: scenario.sync,
         reported: HardState::default(),

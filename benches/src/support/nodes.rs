@@ -16,6 +16,8 @@ use biglock::{
 use biglock_udp::{Keys, UdpConfig, UdpTransport};
 use serde::{Deserialize, Serialize};
 
+use super::stopwatch::keep_silent;
+
 /// Any key costs the same.
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 
@@ -53,6 +55,9 @@ pub enum Store {
     Memory,
     /// [`DiskStorage`], on the disk that holds the target folder.
     Durable,
+    /// [`MemoryStorage`] whose writes take a millisecond. They do not delay each other, as if each
+    /// node had its own disk.
+    Simulated,
 }
 
 impl fmt::Display for Store {
@@ -60,6 +65,7 @@ impl fmt::Display for Store {
         f.write_str(match self {
             Store::Memory => "memory",
             Store::Durable => "durable",
+            Store::Simulated => "simulated",
         })
     }
 }
@@ -128,6 +134,20 @@ pub fn store(store: Store, folder: &Path, node: usize) -> Box<dyn Storage> {
             let storage = DiskStorage::open(node_folder(folder, node), id);
             Box::new(WithoutIdentity(storage.expect("a storage")))
         }
+        Store::Simulated => Box::new(SimulatedDisk(MemoryStorage::new())),
+    }
+}
+
+struct SimulatedDisk(MemoryStorage);
+
+impl Storage for SimulatedDisk {
+    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+        self.0.load(outside)
+    }
+
+    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
+        keep_silent(Duration::from_millis(1));
+        self.0.write(outside, batch)
     }
 }
 

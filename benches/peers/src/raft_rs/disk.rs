@@ -1,4 +1,4 @@
-//! The durable writes of raft-rs in elections. They go to Biglock's `DiskStorage`, so that a write
+//! The durable writes of raft-rs in elections. They go to a storage of Biglock, so that a write
 //! costs both libraries the same.
 
 use std::path::Path;
@@ -13,8 +13,8 @@ pub(super) struct Disk {
 
 impl Disk {
     /// Creates the storage of a node under `folder`.
-    pub(super) fn create(folder: &Path, node: usize) -> Disk {
-        let mut storage = store(Store::Durable, folder, node);
+    pub(super) fn create(kind: Store, folder: &Path, node: usize) -> Disk {
+        let mut storage = store(kind, folder, node);
         storage.load(&Outside::caller()).expect("an empty storage");
         Disk { storage }
     }

@@ -85,7 +85,8 @@ impl Elections {
                 // Without a clock, a voter would refuse its vote as long as it knows a leader.
                 config.check_quorum = false;
             });
-            node.disk = (setup.store == Store::Durable).then(|| Disk::create(folder.path(), index));
+            let disk = || Disk::create(setup.store, folder.path(), index);
+            node.disk = (setup.store != Store::Memory).then(disk);
             let mut member = Member {
                 index,
                 node,

@@ -80,7 +80,7 @@ impl Row {
                 format!("{nodes} nodes")
             }
             Kind::Election { pre_vote: false } => format!("{nodes} nodes, without pre-vote"),
-            Kind::Commit(Store::Durable) => format!("{nodes} nodes, durable"),
+            Kind::Commit(store) => format!("{nodes} nodes, {store}"),
         }
     }
 
