@@ -25,6 +25,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use self::pending::PendingRequests;
+use self::protocol::Campaign;
 use self::watches::Watches;
 use super::observe::log::EventLog;
 use super::observe::measures::Measures;
@@ -74,8 +75,8 @@ pub struct NodeState {
     /// The events of the current section, if they are logged.
     events: EventLog,
     /// The ballot of an election that a receiving thread has started, until the election thread
-    /// takes it.
-    next_ballot: Option<Ballot>,
+    /// takes it, and the pre-vote that led to it.
+    next_ballot: Option<(Ballot, Campaign)>,
     /// The question about the leader's process that is due.
     process_check: Option<ProcessCheck>,
     /// Why the node stops as soon as it has transferred its leadership.

@@ -4,6 +4,9 @@ use super::NodeState;
 use crate::raft::{Ballot, ProcessCheck, Term, Verdict};
 use crate::{Message, Time};
 
+/// Identifies a campaign: its term, and the attempt if it is a pre-vote.
+pub(super) type Campaign = (Term, Option<u64>);
+
 impl NodeState {
     /// Handles a message. If it wins a pre-vote, the election begins without another thread.
     pub fn receive(&mut self, now: Time, message: Message) {
@@ -11,8 +14,10 @@ impl NodeState {
             let at = self.at(now);
             self.measures.receives(&self.raft, &message);
             self.raft.receive(at, message);
-            if let Some(ballot) = self.raft.follow_pre_vote(at) {
-                self.next_ballot = Some(ballot);
+            if let Some(pre_vote) = self.raft.campaign_running()
+                && let Some(ballot) = self.raft.follow_pre_vote(at)
+            {
+                self.next_ballot = Some((ballot, pre_vote));
             }
         }
     }
@@ -31,16 +36,29 @@ impl NodeState {
     }
 
     /// The same for a predicate, which cannot hold the ballot.
-    pub(crate) fn verdict_of(&self, campaign: (Term, Option<u64>), now: Time) -> Option<Verdict> {
-        let campaign = self.next_ballot.as_ref().map_or(campaign, Ballot::campaign);
+    pub(crate) fn verdict_of(&self, campaign: Campaign, now: Time) -> Option<Verdict> {
+        let campaign = match &self.next_ballot {
+            Some((ballot, pre_vote)) if *pre_vote == campaign => ballot.campaign(),
+            _ => campaign,
+        };
         self.raft.verdict_of(campaign, now)
+    }
+
+    /// The running campaign. An election that a receiver has started counts as its pre-vote, whose
+    /// ballot the election thread still holds.
+    pub(super) fn awaited_campaign(&self) -> Option<Campaign> {
+        let running = self.raft.campaign_running()?;
+        match &self.next_ballot {
+            Some((ballot, pre_vote)) if ballot.campaign() == running => Some(*pre_vote),
+            _ => Some(running),
+        }
     }
 
     /// Continues an election. Rule 5: the lock was free since the last section, so nothing is
     /// assumed. Spending the ballot checks everything again.
     pub fn count_votes(&mut self, now: Time, ballot: Ballot) -> Option<Ballot> {
         let at = self.at(now);
-        let ballot = self.next_ballot.take().unwrap_or(ballot);
+        let ballot = self.next_ballot.take().map_or(ballot, |(next, _)| next);
         self.raft.count_votes(at, ballot)
     }
 

@@ -342,3 +342,13 @@ fn a_won_pre_vote_does_not_wake_the_election_thread() {
     assert!(wakes(&state));
     assert_eq!(state.verdict(&ballot, now), Some(Verdict::Won));
 }
+
+#[test]
+fn a_campaign_of_another_thread_wakes_the_election_thread() {
+    let mut state = one_of_three();
+    let now = state.raft.election_deadline().unwrap();
+    let (first, before) = (state.campaign(now), state.digest());
+    let _second = state.campaign(now);
+    assert_eq!(state.verdict(&first, now), Some(Verdict::Superseded));
+    assert!(NodeState::concerns(Election, &before, &state.digest()));
+}

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::NodeState;
+use super::protocol::Campaign;
 use crate::Time;
 use crate::lock::{Guarded, sync};
 use crate::node::{Leadership, Stopped};
@@ -56,8 +57,8 @@ pub struct Digest {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ElectionDigest {
-    /// Whether a campaign runs. The step from a won pre-vote to its election is no change.
-    is_running: bool,
+    /// The running campaign. The step from a won pre-vote to its election is no change.
+    campaign: Option<Campaign>,
     /// Its result, once it is decided. Single votes are not part of the digest.
     standing: Option<Verdict>,
 }
@@ -121,7 +122,7 @@ impl Guarded for NodeState {
         Digest {
             before: self.raft.before(),
             election: ElectionDigest {
-                is_running: self.raft.campaign_running().is_some(),
+                campaign: self.awaited_campaign(),
                 standing: self.raft.standing(),
             },
             to_write: self.has_write(),
