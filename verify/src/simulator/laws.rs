@@ -247,7 +247,13 @@ pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
         }
         body => (false, matches!(body, Body::RequestVote { .. })),
     };
-    let is_pre_vote = matches!(message.body.request(), Body::PreVoteReply { .. });
+    // A reply of another attempt may show the release of its sender, and free a reply that waited.
+    let may_win = match (node.raft.campaign_running(), message.body.request()) {
+        (Some((own, Some(running))), Body::PreVoteReply { attempt, .. }) => {
+            term == own || *attempt != running
+        }
+        _ => false,
+    };
     let next_term = Term(node.raft.term().0 + 1);
     node.receive(now, message);
     let (raft, after) = (&node.raft, node.raft.election_deadline());
@@ -257,9 +263,8 @@ pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
             .zip(after)
             .is_none_or(|(before, after)| before == after)
             || (term == raft.term() && (leads || voted))
-            // A won pre-vote starts the election. The deciding reply may have waited for this one,
-            // which shows the release of its sender and has any term.
-            || (is_pre_vote && raft.hard_state().voted_for == Some(id) && raft.term() == next_term),
+            // A won pre-vote starts the election.
+            || (may_win && raft.hard_state().voted_for == Some(id) && raft.term() == next_term),
         "{name} of {from} moves the election deadline of {id}: only a leader or a vote may (5.2)"
     );
 }
