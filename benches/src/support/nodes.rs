@@ -56,7 +56,7 @@ pub enum Store {
     /// [`DiskStorage`], on the disk that holds the target folder.
     Durable,
     /// [`MemoryStorage`] whose writes take a millisecond. They do not delay each other, as if each
-    /// node had its own disk.
+    /// node had its own disk. No floor includes these writes.
     Simulated,
 }
 
