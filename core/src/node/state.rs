@@ -25,14 +25,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use self::pending::PendingRequests;
-use self::protocol::Campaign;
 use self::watches::Watches;
 use super::observe::log::EventLog;
 use super::observe::measures::Measures;
 use super::{Applier, Completion, FrozenSnapshot, Leadership, StateMachine, Stopped};
 use crate::lock::opaque_debug;
-use crate::raft::{Ballot, Mismatch, NodeId, Position, ProcessCheck, Raft, StepContext};
+use crate::raft::{Ballot, Mismatch, NodeId, Position, ProcessCheck, Raft, StepContext, Term};
 use crate::{Storage, StorageError, Time};
+
+/// Identifies a campaign: its term, and the attempt if it is a pre-vote.
+type Campaign = (Term, Option<u64>);
 
 /// Everything that a node's threads share behind the one lock.
 pub struct NodeState {

@@ -1,11 +1,8 @@
 //! The sections that drive the protocol: messages, elections and heartbeats.
 
-use super::NodeState;
-use crate::raft::{Ballot, ProcessCheck, Term, Verdict};
+use super::{Campaign, NodeState};
+use crate::raft::{Ballot, ProcessCheck, Verdict};
 use crate::{Message, Time};
-
-/// Identifies a campaign: its term, and the attempt if it is a pre-vote.
-pub(super) type Campaign = (Term, Option<u64>);
 
 impl NodeState {
     /// Handles a message. If it wins a pre-vote, the election begins without another thread.

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use super::*;
 use crate::lock::{Guarded, Monitor};
 use crate::node::{Digest, Job, ReadError, Responder, WaiterKind::Election};
-use crate::raft::{Body, Change, HeartbeatRound, Payload, RoleKind, Term, Verdict, VoteResult};
+use crate::raft::{Body, Change, HeartbeatRound, Payload, RoleKind, Verdict, VoteResult};
 use crate::{Config, Entry, MemoryStorage, Message, Outside, Stored};
 
 /// A state that stays broken is detected once. Later sections read the reason, and must not panic

@@ -5,8 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::NodeState;
-use super::protocol::Campaign;
+use super::{Campaign, NodeState};
 use crate::Time;
 use crate::lock::{Guarded, sync};
 use crate::node::{Leadership, Stopped};
