@@ -77,7 +77,7 @@ fn observable(shared: &NodeState, who: WaiterKind, ballot: Option<&Ballot>) -> S
     let stopped = shared.stopped().is_some();
     match who {
         WaiterKind::Election => {
-            let verdict = ballot.map(|ballot| raft.verdict(ballot, Time::ZERO));
+            let verdict = ballot.map(|ballot| shared.verdict(ballot, Time::ZERO));
             format!("{verdict:?} {stopped}")
         }
         // Only the time decides whether the leader thread has work.
