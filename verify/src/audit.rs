@@ -203,6 +203,8 @@ pub const GOALS: &[&str] = &[
     "several mutexes",
     "several condvars",
     "a broadcast without the lock",
+    "a search that is repeated on loom's Condvar",
+    "several mutexes and a wait without repeats",
     "a join",
     "a gate",
 ];

@@ -3,6 +3,7 @@
 mod checker;
 pub mod harness;
 pub mod in_process;
+pub(crate) mod lock_order;
 pub mod models;
 pub(crate) mod probe;
 pub mod stack_reuse;

@@ -4,7 +4,8 @@
 //! are loom's, and the checker schedules every lock, wait, broadcast and thread of Biglock in every
 //! possible order. The facade offers a mutex, a condition variable that waits and broadcasts, and
 //! threads that are spawned and joined. This is the part of loom that was validated. There is no
-//! `try_lock`, no `notify_one` and no park.
+//! `try_lock`, no `notify_one` and no park. The checked build has a second way to wait, with which
+//! loom repeats fewer executions: see `sync/parking.rs`.
 //!
 //! The facade has one atomic: the counter of broadcasts on which `Condvar::wait_soon` spins. The
 //! checked build replaces it with a mutex, because loom misses some orders of atomic operations. So
@@ -33,6 +34,10 @@ pub(crate) use {
 pub use {
     condvar::Condvar,
     imp::{Mutex, MutexGuard, Operation, Probe, locks_taken, set_probe, set_spinning},
+    parking::{
+        LockProbe, begin_execution, explore, has_unguarded_broadcast, is_exploring, set_lock_probe,
+        set_parking, stop_exploring,
+    },
 };
 
 #[cfg(all(feature = "deadlock-detection", not(biglock_loom)))]
@@ -212,5 +217,7 @@ mod shipped {
     }
 }
 
+#[cfg(biglock_loom)]
+mod parking;
 #[cfg(biglock_loom)]
 mod scheduled;

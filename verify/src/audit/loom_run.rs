@@ -8,7 +8,8 @@
 //! they end.
 //!
 //! Programs that could be models are also searched behind the **gate** of the harness, which is a
-//! shortcut and must not lose a final state.
+//! shortcut and must not lose a final state. Programs with a condition variable are searched with
+//! both waits of the facade.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,12 +17,13 @@ use std::io::{BufRead, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex as Plain, MutexGuard as PlainGuard, PoisonError};
 
-use biglock::lock::sync::{Condvar, Mutex, MutexGuard, spawn};
+use biglock::lock::sync::{Condvar, Mutex, MutexGuard, explore, spawn, stop_exploring};
 
 use super::brute_force::{self, Explored};
 use super::program::{Op, Outcome, Program};
 use super::{Check, Gate, Verdict};
 use crate::loom::harness::exhaust;
+use crate::loom::harness::waits::{self, Wait};
 use crate::loom::in_process::panic_message;
 
 /// How often the undertaker yields before it concludes that no thread can run. Four threads have at
@@ -44,6 +46,8 @@ struct Searched {
     expected: Arc<Explored>,
     /// Whether a deadlock is expected.
     to_the_deadlock: bool,
+    /// Whether the harness has repeated a search on loom's `Condvar`.
+    fell_back: Arc<AtomicBool>,
     executions: Arc<AtomicU64>,
     outcomes: Arc<Plain<BTreeSet<Outcome>>>,
     ghost: Arc<Plain<Ghost>>,
@@ -102,6 +106,7 @@ fn judge(program: Arc<Program>, check: &Check) -> Verdict {
         program,
         expected,
         to_the_deadlock: false,
+        fell_back: Arc::default(),
         executions: Arc::default(),
         outcomes: Arc::default(),
         ghost: Arc::default(),
@@ -111,13 +116,15 @@ fn judge(program: Arc<Program>, check: &Check) -> Verdict {
     if searched.program.fits_the_gate() {
         ways.push(Way::Gated(check.gate));
     }
-    for way in ways {
-        let before = searched.executions.load(Ordering::Relaxed);
-        locked(&searched.outcomes).clear();
-        let completed = search(&searched, check.bound, way, can_stick);
-        let executions = searched.executions.load(Ordering::Relaxed) - before;
+    let mut waits = vec![Wait::WithoutRepeats];
+    if !searched.program.condvars.is_empty() {
+        waits.push(Wait::LoomsCondvar);
+    }
+    let both = |wait| ways.iter().map(move |&way| (way, wait));
+    for (way, wait) in waits.into_iter().flat_map(both) {
+        let is_complete = search(&searched, check.bound, (way, wait), can_stick);
         verdict = searched.verdict();
-        verdict.difference = match completed == Some(executions) {
+        verdict.difference = match is_complete {
             true => differ(&locked(&searched.outcomes), &searched.expected.outcomes),
             false => Some("loom did not complete its search".into()),
         };
@@ -127,7 +134,8 @@ fn judge(program: Arc<Program>, check: &Check) -> Verdict {
     }
     if can_stick && verdict.difference.is_none() {
         searched.to_the_deadlock = true;
-        search(&searched, check.bound, Way::Free, false);
+        let how = (Way::Free, Wait::WithoutRepeats);
+        search(&searched, check.bound, how, false);
         // The search ends with a panic or not at all.
         verdict = searched.verdict();
         verdict.difference =
@@ -217,6 +225,10 @@ impl Searched {
         if stuck < self.expected.outcomes.len() && program.threads.iter().flatten().any(waits) {
             has.insert("a wait that ends");
         }
+        let fell_back = self.fell_back.load(Ordering::Relaxed);
+        if fell_back {
+            has.insert("a search that is repeated on loom's Condvar");
+        }
         if program.fits_the_gate() {
             has.insert("a gate");
         }
@@ -249,6 +261,9 @@ impl Searched {
         }
         if used.0.len() > 1 {
             has.insert("several mutexes");
+            if !fell_back && has.contains("a wait that ends") {
+                has.insert("several mutexes and a wait without repeats");
+            }
         }
         if used.1.len() > 1 {
             has.insert("several condvars");
@@ -266,12 +281,32 @@ enum Way {
     Gated(Gate),
 }
 
-/// Searches one program. Returns the number of executions that loom reports as completed.
-fn search(searched: &Searched, bound: Option<usize>, way: Way, undertaken: bool) -> Option<u64> {
+/// Searches one program, with the harness's choice of the wait. Returns whether loom reports a
+/// complete search, with the number of executions that ran.
+fn search(
+    searched: &Searched,
+    bound: Option<usize>,
+    (way, wait): (Way, Wait),
+    undertaken: bool,
+) -> bool {
+    let once = || {
+        let before = searched.executions.load(Ordering::Relaxed);
+        locked(&searched.outcomes).clear();
+        let completed = complete(searched, bound, way, undertaken);
+        completed == Some(searched.executions.load(Ordering::Relaxed) - before)
+    };
+    waits::soundly(wait, once, || {
+        searched.fell_back.store(true, Ordering::Relaxed);
+    })
+}
+
+/// Runs one search. Returns the number of executions that loom reports as completed.
+fn complete(searched: &Searched, bound: Option<usize>, way: Way, undertaken: bool) -> Option<u64> {
     let searched = searched.clone();
     *locked(&NOW) = Some(searched.clone());
     exhaust(bound, move || {
         searched.executions.fetch_add(1, Ordering::Relaxed);
+        waits::begin_execution();
         let run = Arc::new(Run::new(&searched));
         match (way, undertaken) {
             (Way::Free, false) => run.begin(0),
@@ -429,7 +464,7 @@ impl Run {
     /// The gate, as in `harness::execute`: the main thread, which only spawns in such a program,
     /// holds all locks while the others reach them.
     fn come_to(self: &Arc<Run>, gate: Gate) {
-        loom::stop_exploring();
+        stop_exploring();
         let held: Vec<_> = match gate {
             Gate::Held => self.mutexes.iter().map(|mutex| mutex.lock()).collect(),
             Gate::Open => Vec::new(),
@@ -444,7 +479,7 @@ impl Run {
         self.born.fetch_sub(1, Ordering::Relaxed);
         loom::thread::yield_now();
         drop(held);
-        loom::explore();
+        explore();
     }
 
     /// The main thread of a program that can deadlock: records and ends the threads that wait for
@@ -467,14 +502,16 @@ impl Run {
         assert!(self.alive().is_some(), "who was buried stays so");
         let end = locked(&self.ghost).outcome();
         locked(&self.outcomes).insert(end);
-        loom::stop_exploring();
+        stop_exploring();
         self.buried.store(true, Ordering::Relaxed);
         let held =
             HELD.with_borrow_mut(|held| held.iter_mut().map(Option::take).collect::<Vec<_>>());
         drop(held);
-        self.condvars
-            .iter()
-            .for_each(|condvar| condvar.notify_all());
+        // With the mutex, so that the search does not fall back to loom's `Condvar`.
+        for (condvar, &mutex) in self.condvars.iter().zip(&self.program.condvars) {
+            let _guard = self.mutexes[usize::from(mutex)].lock();
+            condvar.notify_all();
+        }
     }
 }
 

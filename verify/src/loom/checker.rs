@@ -1,12 +1,41 @@
 //! The few functions of loom that the harness calls.
 
-pub use loom::{
-    explore, stop_exploring,
-    sync::{Mutex, MutexGuard},
-    thread::yield_now,
-};
+use std::sync::LockResult;
+use std::sync::atomic::{AtomicU64, Ordering};
 
+pub use biglock::lock::sync::{explore, stop_exploring};
 use loom::thread;
+pub use loom::{sync::MutexGuard, thread::yield_now};
+
+use crate::loom::lock_order;
+
+/// A mutex with which a fake makes its accesses visible to loom. It is part of the order of locks,
+/// but not of the coverage or of the gate's check.
+#[derive(Debug)]
+pub struct Mutex<T>(loom::sync::Mutex<T>, u64);
+
+impl<T> Mutex<T> {
+    /// An unlocked mutex.
+    pub fn new(value: T) -> Mutex<T> {
+        // The facade numbers its mutexes upwards from zero.
+        static NEXT: AtomicU64 = AtomicU64::new(u64::MAX);
+        let number = NEXT.fetch_sub(1, Ordering::Relaxed);
+        Mutex(loom::sync::Mutex::new(value), number)
+    }
+
+    /// Waits for the lock and takes it.
+    pub fn lock(&self) -> LockResult<MutexGuard<'_, T>> {
+        let guard = self.0.lock();
+        lock_order::taken(self.1, thread::current().id());
+        guard
+    }
+}
+
+impl<T: Default> Default for Mutex<T> {
+    fn default() -> Mutex<T> {
+        Mutex::new(T::default())
+    }
+}
 
 /// Words, not bytes. Large enough for a failing assertion.
 const STACK: usize = 0x8000;

@@ -13,12 +13,16 @@
 //! - **Completion.** Loom returns from an interrupted search as if it had passed. The harness
 //!   therefore requires loom's event "Completed in N iterations", and N must equal the number of
 //!   executions that it counted itself.
+//! - **Each order once.** Threads use the facade's wait without repeats. If a model broadcasts
+//!   without the mutex, the harness discards that search and repeats it on loom's `Condvar`.
 //! - **No bound.** The harness sets every field of loom's builder that limits a search, so no
 //!   environment variable can.
 
 mod exhaust;
 mod operations;
+pub(crate) mod waits;
 
+pub(crate) use exhaust::Combinations;
 pub use exhaust::{Found, check, check_until, exhaust};
 
 use std::collections::BTreeMap;

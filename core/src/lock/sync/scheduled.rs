@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use loom::{sync as checked, thread};
 
+use super::parking::{Holding, MutexId, Parked};
 use crate::lock::{Activity, Step, ThreadActivity};
 
 /// In words. Loom's default is 32 kB, which an assertion that formats a message overflows.
@@ -104,47 +105,54 @@ pub(super) fn spin_wait<T>(mut event: impl FnMut() -> Option<T>) -> Option<T> {
 
 /// The counter on which a thread spins. It is a mutex, because loom misses some orders of atomic
 /// operations. A stale load of the shipped counter equals an earlier load of this one.
-pub(super) struct AtomicU32(Option<checked::Mutex<u32>>);
+pub(super) struct AtomicU32(Option<Mutex<u32>>);
 
 impl Default for AtomicU32 {
     fn default() -> AtomicU32 {
-        AtomicU32(spins().then(checked::Mutex::default))
+        AtomicU32(spins().then(|| Mutex::new(0)))
     }
 }
 
 impl AtomicU32 {
     pub(super) fn load(&self, _: Ordering) -> u32 {
         let counter = self.0.as_ref().expect("spinning is set first");
-        *counter.lock().expect(POISONED)
+        *counter.acquire().0
     }
 
     pub(super) fn fetch_add(&self, more: u32, _: Ordering) {
         if let Some(counter) = &self.0 {
-            *counter.lock().expect(POISONED) += more;
+            *counter.acquire().0 += more;
         }
     }
 }
 
 /// A mutex that the checker schedules.
-pub struct Mutex<T>(checked::Mutex<T>);
+pub struct Mutex<T>(checked::Mutex<T>, MutexId);
+
+/// Loom's guard, and the record of its holder.
+type Held<'a, T> = (checked::MutexGuard<'a, T>, Holding);
 
 /// Loom's guard moves through a wait, parking_lot's is borrowed. The `Option` gives both the same
 /// interface.
-pub struct MutexGuard<'a, T>(Option<checked::MutexGuard<'a, T>>, &'a Mutex<T>);
+pub struct MutexGuard<'a, T>(Option<Held<'a, T>>, &'a Mutex<T>);
 
 impl<T> Mutex<T> {
     /// An unlocked mutex.
     pub fn new(value: T) -> Mutex<T> {
-        Mutex(checked::Mutex::new(value))
+        Mutex(checked::Mutex::new(value), MutexId::new())
     }
 
     /// Waits for the lock and takes it.
     #[track_caller]
     pub fn lock(&self) -> MutexGuard<'_, T> {
         report(Location::caller(), Operation::Lock);
-        let held = self.0.lock();
+        let held = self.acquire();
         TAKEN.set(TAKEN.get() + 1);
-        MutexGuard(Some(held.expect(POISONED)), self)
+        MutexGuard(Some(held), self)
+    }
+
+    fn acquire(&self) -> Held<'_, T> {
+        (self.0.lock().expect(POISONED), self.1.hold())
     }
 
     /// The answer only delays a request for the lock, and the checker explores every delay.
@@ -161,7 +169,7 @@ impl<'a, T> MutexGuard<'a, T> {
     pub(super) fn unlocked<R>(guard: &mut Self, body: impl FnOnce() -> R) -> R {
         guard.0 = None;
         let result = body();
-        guard.0 = Some(guard.1.0.lock().expect(POISONED));
+        guard.0 = Some(guard.1.acquire());
         result
     }
 }
@@ -169,26 +177,44 @@ impl<'a, T> MutexGuard<'a, T> {
 impl<T> Deref for MutexGuard<'_, T> {
     type Target = T;
     fn deref(&self) -> &T {
-        self.0.as_ref().expect("held except inside a wait")
+        &self.0.as_ref().expect("held except inside a wait").0
     }
 }
 
 impl<T> DerefMut for MutexGuard<'_, T> {
     fn deref_mut(&mut self) -> &mut T {
-        self.0.as_mut().expect("held except inside a wait")
+        &mut self.0.as_mut().expect("held except inside a wait").0
     }
 }
 
 /// A condition variable that the checker schedules.
-#[derive(Default)]
-pub(super) struct Sleepers(checked::Condvar);
+pub(super) struct Sleepers(Kind);
+
+enum Kind {
+    Looms(checked::Condvar),
+    Parked(Parked),
+}
+
+impl Default for Sleepers {
+    fn default() -> Sleepers {
+        let looms = || Kind::Looms(checked::Condvar::new());
+        Sleepers(Parked::if_selected().map_or_else(looms, Kind::Parked))
+    }
+}
 
 impl Sleepers {
     #[track_caller]
     pub(super) fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
         report(Location::caller(), Operation::Wait);
         let held = guard.0.take().expect("held when a wait begins");
-        guard.0 = Some(self.0.wait(held).expect(POISONED));
+        let mutex = guard.1;
+        guard.0 = Some(match &self.0 {
+            Kind::Looms(condvar) => {
+                drop(held.1);
+                (condvar.wait(held.0).expect(POISONED), mutex.1.hold())
+            }
+            Kind::Parked(parked) => parked.wait(mutex.1, held, || mutex.acquire()),
+        });
         report(Location::caller(), Operation::Resume);
     }
 
@@ -198,7 +224,10 @@ impl Sleepers {
 
     /// Wakes all threads that wait.
     pub(super) fn notify_all(&self) {
-        self.0.notify_all();
+        match &self.0 {
+            Kind::Looms(condvar) => condvar.notify_all(),
+            Kind::Parked(parked) => parked.notify_all(),
+        }
     }
 }
 

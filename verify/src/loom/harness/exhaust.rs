@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use tracing::field::{Field, Visit};
 use tracing::subscriber::Interest;
 
+use super::waits::{self, Wait};
 use super::{Model, Search, Until, execute, locked};
 use crate::loom::checker;
 
@@ -64,41 +65,86 @@ fn search(
     search: Search,
     progress: impl Fn(u64) + Send + Sync + 'static,
 ) -> Found {
-    let search = Arc::new(search);
-    let progress = Arc::new(progress);
-    let mut exhausted = true;
-    loop {
-        let before = search.executions.load(Ordering::Relaxed);
-        let completed = complete(model, preemption_bound, &search, &progress);
-        let ran = search.executions.load(Ordering::Relaxed) - before;
-        exhausted &= completed == Some(ran);
-        if !locked(&search.choices).advance() {
-            break;
-        }
+    let combinations = Combinations {
+        model,
+        preemption_bound,
+        search: Arc::new(search),
+        progress: Arc::new(progress),
+    };
+    let mut exhausted = combinations.search(Wait::Usual);
+    while combinations.advance() {
+        exhausted &= combinations.search(Wait::Usual);
     }
     Found {
-        executions: search.executions.load(Ordering::Relaxed),
+        executions: combinations.executions(),
         exhausted,
-        goals: model.told(&locked(&search.goals)),
+        goals: model.told(&locked(&combinations.search.goals)),
     }
 }
 
-/// Runs one search. Returns the number of iterations that loom reports as completed, if it does.
-fn complete(
+/// The searches of a model, one for each combination of choices.
+pub(crate) struct Combinations {
     model: &'static Model,
     preemption_bound: Option<usize>,
-    search: &Arc<Search>,
-    progress: &Arc<impl Fn(u64) + Send + Sync + 'static>,
-) -> Option<u64> {
-    let (search, progress) = (search.clone(), progress.clone());
-    exhaust(preemption_bound, move || {
-        let execution = search.executions.fetch_add(1, Ordering::Relaxed) + 1;
-        if execution.is_multiple_of(2048) {
-            progress(execution);
+    search: Arc<Search>,
+    progress: Arc<dyn Fn(u64) + Send + Sync>,
+}
+
+impl Combinations {
+    /// Begins at the first combination, without a bound.
+    pub(crate) fn of(
+        model: &'static Model,
+        progress: impl Fn(u64) + Send + Sync + 'static,
+    ) -> Combinations {
+        Combinations {
+            model,
+            preemption_bound: None,
+            search: Arc::default(),
+            progress: Arc::new(progress),
         }
-        let search = search.clone();
-        checker::on_large_stack(move || execute(model, &search));
-    })
+    }
+
+    /// Searches the current combination. Returns whether loom reports a complete search, with the
+    /// number of executions that ran.
+    pub(crate) fn search(&self, wait: Wait) -> bool {
+        let (before, goals) = (self.executions(), locked(&self.search.goals).clone());
+        let discard = || {
+            self.search.executions.store(before, Ordering::Relaxed);
+            *locked(&self.search.goals) = goals;
+        };
+        let completed = waits::soundly(wait, || self.complete(), discard);
+        completed == Some(self.executions() - before)
+    }
+
+    /// Moves to the next combination. False after the last one.
+    pub(crate) fn advance(&self) -> bool {
+        locked(&self.search.choices).advance()
+    }
+
+    /// The chosen option of each choice, after a search of the current combination.
+    pub(crate) fn choices(&self) -> Vec<usize> {
+        let choices = locked(&self.search.choices);
+        choices.digits.iter().map(|(digit, _)| *digit).collect()
+    }
+
+    /// The number of executions of all searches so far.
+    pub(crate) fn executions(&self) -> u64 {
+        self.search.executions.load(Ordering::Relaxed)
+    }
+
+    /// Runs one search. Returns the number of iterations that loom reports as completed, if it does.
+    fn complete(&self) -> Option<u64> {
+        let (model, search, progress) = (self.model, self.search.clone(), self.progress.clone());
+        exhaust(self.preemption_bound, move || {
+            let execution = search.executions.fetch_add(1, Ordering::Relaxed) + 1;
+            if execution.is_multiple_of(2048) {
+                progress(execution);
+            }
+            waits::begin_execution();
+            let search = search.clone();
+            checker::on_large_stack(move || execute(model, &search));
+        })
+    }
 }
 
 /// Runs `body` in every interleaving, or in those with at most so many preemptions. Returns the

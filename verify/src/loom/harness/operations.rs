@@ -8,7 +8,7 @@ use biglock::NodeId;
 use biglock::lock::Step;
 use biglock::lock::sync::{self, Operation};
 
-use super::{Run, locked};
+use super::{Run, locked, waits};
 use crate::history::Event;
 use crate::loom::probe::{self, Place};
 use crate::report::diagram::FIRST_MONITOR;
@@ -44,6 +44,7 @@ fn on_operation(place: Place, operation: Operation) {
             run.inner_step((address, state), thread, section, step);
         }
         Operation::Join => probe::assert_unlocked("joins another one"),
+        Operation::Resume => waits::resumed(),
         _ => {}
     }
     let explores = run.gate_is_open() && !run.has_ended.load(Ordering::Relaxed);

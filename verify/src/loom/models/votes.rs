@@ -1,4 +1,7 @@
 //! Counting votes: the candidate waits on the condition variable while other threads count.
+//!
+//! These models wait on loom's own `Condvar`, so the count of votes does not rely on the facade's
+//! wait without repeats.
 
 use std::sync::Arc;
 
@@ -6,6 +9,7 @@ use biglock::node::NodeThreads;
 use biglock::raft::{Ballot, Body, Refusal, VoteResult};
 use biglock::{Message, NodeId, Outside, Stopped, Time};
 
+use crate::loom::harness::waits::use_looms_condvar;
 use crate::loom::harness::{GATED, Model};
 use crate::loom::world::{DEADLINE, NEXT_DEADLINE, NodeSpec, World, message};
 
@@ -142,6 +146,7 @@ fn refusal(voter: u64, why: Refusal, term: u64) -> Message {
 }
 
 fn votes_3(world: &World) {
+    use_looms_condvar();
     let (node, ballot) = candidate(world, NodeSpec::new(1, 3));
     let kinds = [2, 3].map(|_| world.choose(["granted", "refused", "lost", "higher term"]));
     for (voter, kind) in [2, 3].into_iter().zip(kinds) {
@@ -177,6 +182,7 @@ fn votes_3(world: &World) {
 }
 
 fn votes_5(world: &World) {
+    use_looms_condvar();
     let (node, ballot) = candidate(world, NodeSpec::new(1, 5));
     let grants = [2, 3, 4, 5].map(|_| world.choose([true, false]));
     let answers = [2, 3, 4, 5].into_iter().zip(grants);
@@ -200,6 +206,7 @@ fn votes_5(world: &World) {
 }
 
 fn repeated(world: &World) {
+    use_looms_condvar();
     let (node, ballot) = candidate(world, NodeSpec::new(1, 5));
     let vote = world.vote(2, 1, 1);
     receive(world, &node, "receiver", [vote.clone(), vote.clone()]);
@@ -212,6 +219,7 @@ fn repeated(world: &World) {
 }
 
 fn stale(world: &World) {
+    use_looms_condvar();
     let (node, ballot) = candidate(world, NodeSpec::new(1, 5));
     // Two votes of term 1. Together they are a majority if both arrive in time. They do not count
     // in term 2.
@@ -235,6 +243,7 @@ fn stale(world: &World) {
 }
 
 fn pre_vote(world: &World) {
+    use_looms_condvar();
     let (node, ballot) = candidate(world, NodeSpec::new(1, 3).pre_vote());
     let ours = world.attempt_of(1);
     let attempt = world.choose([ours, ours.wrapping_add(1)]);

@@ -1,0 +1,125 @@
+//! Which threads take locks while loom explores, and in which order.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use biglock::lock::sync;
+use loom::thread::{self, ThreadId};
+
+/// One acquisition: the number of its thread, and how many that thread has made before.
+type Acquisition = (u8, u32);
+
+/// The order of locks of one execution: for each acquisition, the previous one of the same mutex.
+/// Two executions have the same order exactly if each mutex goes through the same sections in both.
+/// How sections of different mutexes interleave makes no difference.
+#[derive(Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Order([Vec<Option<Acquisition>>; loom::MAX_THREADS]);
+
+/// The orders of a search, each with the threads of one execution in the sequence of their locks.
+pub(crate) type Orders = BTreeMap<Order, String>;
+
+#[derive(Default)]
+struct Record {
+    /// The threads of the current execution that have taken a lock.
+    threads: Vec<ThreadId>,
+    /// The largest number of them in any execution.
+    most_threads: usize,
+    recording: Option<Recording>,
+}
+
+#[derive(Default)]
+struct Recording {
+    orders: Orders,
+    /// The rest belongs to the current execution. `None` before the first one.
+    order: Option<Order>,
+    /// The number and the name of each of [`Record::threads`].
+    names: Vec<(u8, String)>,
+    /// Positions in `names`.
+    sequence: Vec<usize>,
+    last: BTreeMap<u64, Acquisition>,
+}
+
+// All threads of an execution are coroutines on one thread of the system.
+thread_local! {
+    static RECORD: RefCell<Record> = RefCell::default();
+}
+
+/// Ends the record of the previous execution and begins a new one.
+pub(super) fn begin_execution() {
+    sync::set_lock_probe(Some(taken));
+    RECORD.with_borrow_mut(|record| {
+        record.threads.clear();
+        if let Some(recording) = &mut record.recording {
+            recording.end_execution();
+            recording.order = Some(Order::default());
+        }
+    });
+}
+
+/// Records that the current thread, which is `thread`, has taken this mutex.
+pub(super) fn taken(mutex: u64, thread: ThreadId) {
+    if !sync::is_exploring() {
+        return;
+    }
+    RECORD.with_borrow_mut(|record| {
+        let known = record.threads.iter().position(|other| *other == thread);
+        let position = known.unwrap_or_else(|| {
+            record.threads.push(thread);
+            record.most_threads = record.most_threads.max(record.threads.len());
+            record.threads.len() - 1
+        });
+        if let Some(recording) = &mut record.recording {
+            recording.taken(mutex, position);
+        }
+    });
+}
+
+/// The largest number of threads that took a lock in one execution, since the last call.
+pub(crate) fn take_most_threads() -> usize {
+    RECORD.with_borrow_mut(|record| std::mem::take(&mut record.most_threads))
+}
+
+/// Runs a search, and returns the orders of its executions.
+pub(crate) fn record<R>(search: impl FnOnce() -> R) -> (R, Orders) {
+    RECORD.with_borrow_mut(|record| record.recording = Some(Recording::default()));
+    let result = search();
+    let recording = RECORD.with_borrow_mut(|record| record.recording.take());
+    let mut recording = recording.expect("searches are not nested");
+    recording.end_execution();
+    (result, recording.orders)
+}
+
+impl Recording {
+    fn taken(&mut self, mutex: u64, position: usize) {
+        if position == self.names.len() {
+            self.names.push(current_thread());
+        }
+        let number = self.names[position].0;
+        let order = self.order.as_mut().expect("an execution has begun");
+        let own = &mut order.0[usize::from(number)];
+        own.push(self.last.insert(mutex, (number, own.len() as u32)));
+        self.sequence.push(position);
+    }
+
+    fn end_execution(&mut self) {
+        if let Some(order) = self.order.take() {
+            self.orders.entry(order).or_insert_with(|| {
+                let names = self.sequence.iter().map(|&at| self.names[at].1.as_str());
+                names.collect::<Vec<_>>().join(", ")
+            });
+        }
+        self.names.clear();
+        self.sequence.clear();
+        self.last.clear();
+    }
+}
+
+/// The number and the name of the current thread. A `ThreadId` differs in each execution. Only its
+/// text shows the number, which counts the threads in the order of their start.
+fn current_thread() -> (u8, String) {
+    let thread = thread::current();
+    let id = format!("{:?}", thread.id());
+    let number = id.trim_matches(|c: char| !c.is_ascii_digit()).parse();
+    let name = thread.name().unwrap_or("main").into();
+    (number.expect("loom prints the number of a thread"), name)
+}
