@@ -6,9 +6,10 @@ use std::fs;
 use std::iter;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::sync::Arc;
 use std::time::Instant;
 
-use crate::bugs::catalogue::{Bug, Check};
+use crate::bugs::catalogue::{Bug, Check, Source};
 use crate::report::{BugRow, ModelRow, PASSES, Searched};
 use crate::simulator::lab;
 use crate::workers::{Run, WorkerMessage};
@@ -25,7 +26,8 @@ const CHECKED: &str = "build.rustflags=['--cfg','biglock_loom']";
 pub struct SourceCopy {
     tree: PathBuf,
     target: PathBuf,
-    root: PathBuf,
+    /// The copy without a bug. Later changes of the original do not affect a run.
+    source: Arc<Source>,
     blank: Blank,
     /// Whether the checked build is optimised. That pays only for searches that run to their end.
     optimised: bool,
@@ -42,29 +44,21 @@ impl SourceCopy {
     /// If the copy cannot be written.
     pub fn new(root: &Path, slot: usize, blank: Blank) -> std::io::Result<SourceCopy> {
         let folder = root.join("target/bugs").join(slot.to_string());
-        let copy = SourceCopy {
-            tree: folder.join("tree"),
-            target: folder.join("target"),
-            root: root.into(),
-            blank,
-            optimised: false,
-        };
-        copy.restore()?;
-        Ok(copy)
-    }
-
-    /// Makes the copy equal to the original. Equal files stay untouched, so cargo does not rebuild
-    /// them.
-    fn restore(&self) -> std::io::Result<()> {
+        let tree = folder.join("tree");
         for part in PARTS {
-            copy(&self.root.join(part), &self.tree.join(part))?;
+            copy(&root.join(part), &tree.join(part))?;
         }
         // The benches are a member of the workspace, so cargo needs their folder.
-        let manifest = self.root.join("benches/Cargo.toml");
-        if manifest.exists() {
-            copy(&self.root.join("benches"), &self.tree.join("benches"))?;
+        if root.join("benches/Cargo.toml").exists() {
+            copy(&root.join("benches"), &tree.join("benches"))?;
         }
-        Ok(())
+        Ok(SourceCopy {
+            source: Arc::new(Source::read(&tree).map_err(std::io::Error::other)?),
+            tree,
+            target: folder.join("target"),
+            blank,
+            optimised: false,
+        })
     }
 
     /// Plants `bug`, builds, and runs the cheapest check that must find it.
@@ -105,12 +99,15 @@ impl SourceCopy {
         row
     }
 
-    /// Makes the copy equal to the original with the bug in it.
+    /// Makes the copy equal to the original with the bug in it. Equal files stay untouched, so cargo
+    /// does not rebuild them.
     fn plant(&self, bug: &Bug) -> Result<(), String> {
-        self.restore()
-            .map_err(|e| format!("cannot copy the source: {e}"))?;
-        for (path, planted) in bug.plant(&self.tree)? {
-            fs::write(&path, planted).map_err(|e| format!("{}: {e}", path.display()))?;
+        let planted = bug.plant_in(&self.source)?;
+        for (path, original) in self.source.files() {
+            let changed = planted.iter().find(|(changed, _)| changed == path);
+            let text = changed.map_or(original, |(_, text)| text);
+            let path = self.tree.join(path);
+            update(&path, text.as_bytes()).map_err(|e| format!("{}: {e}", path.display()))?;
         }
         Ok(())
     }
@@ -375,18 +372,20 @@ fn first_line(text: &str) -> &str {
     lines.next().unwrap_or_default().trim()
 }
 
+/// Writes a file, unless it already has this content.
+fn update(path: &Path, content: &[u8]) -> std::io::Result<()> {
+    if fs::read(path).is_ok_and(|old| old == content) {
+        return Ok(());
+    }
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    fs::write(path, content)
+}
+
 /// Makes `to` equal to `from`: writes what differs and removes what is superfluous. Equal files
 /// keep their time stamps.
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     if !from.is_dir() {
-        let new = fs::read(from)?;
-        if fs::read(to).ok().as_ref() != Some(&new) {
-            if let Some(folder) = to.parent() {
-                fs::create_dir_all(folder)?;
-            }
-            fs::write(to, new)?;
-        }
-        return Ok(());
+        return update(to, &fs::read(from)?);
     }
     fs::create_dir_all(to)?;
     for entry in fs::read_dir(to)? {

@@ -73,7 +73,7 @@ struct Output {
     /// Run at most N checks at a time. Default: the number of cores.
     #[arg(long, global = true, value_name = "N", value_parser = at_once)]
     jobs: Option<usize>,
-    /// Save the counts of this run as the expected ones; with `bugs`, save the diagrams.
+    /// Save the counts of this run as the expected ones; with `bugs`, the course's diagrams.
     #[arg(long, global = true, hide_short_help = true)]
     bless: bool,
 }
@@ -142,8 +142,12 @@ enum Command {
         /// Also run the other checks that the page of each bug names.
         #[arg(long)]
         also: bool,
+        /// Plant only the bugs that a change since this commit concerns: a change of their page, of
+        /// the file to which their diff applies, or of their check. Uncommitted files count.
+        #[arg(long, value_name = "REV")]
+        changed: Option<String>,
         /// Plant nothing: write the pictures in the pages again, from their saved data.
-        #[arg(long, conflicts_with = "also")]
+        #[arg(long, conflicts_with_all = ["also", "changed"])]
         redraw: bool,
     },
     /// Run the course's lab suite in the simulator.
@@ -210,6 +214,15 @@ pub enum Selection {
     Checkers,
 }
 
+/// Options of a run of known bugs.
+#[derive(Debug, PartialEq, Eq)]
+pub struct BugFlags {
+    /// Whether to run the other checks that their pages name, too.
+    pub(super) also: bool,
+    /// Selects the bugs that a change since this commit concerns.
+    pub(super) changed: Option<String>,
+}
+
 /// What to do.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Task {
@@ -222,8 +235,8 @@ pub enum Task {
     },
     /// Plant known bugs.
     Bugs {
-        /// Whether to run the other checks that their pages name, too.
-        also: bool,
+        /// The options that apply besides the common ones.
+        also: BugFlags,
     },
     /// Write the pictures in the pages of known bugs again.
     Redraw,
@@ -308,7 +321,7 @@ impl Arguments {
                 let task = match (seeds, differential) {
                     (Some(seeds), _) => Task::Labs(seeds),
                     (_, Some(programs)) => Task::Compare { programs, seed },
-                    _ if bugs => Task::Bugs { also },
+                    _ if bugs => Task::bugs(also, None),
                     _ if !trace.is_empty() => Task::Trace(trace),
                     _ => Task::Search {
                         selection: match (deep, self.all) {
@@ -341,11 +354,14 @@ impl Arguments {
                 (name, Task::Search { selection, by_rule })
             }
             Some(Command::Bugs {
-                name,
-                redraw: true,
-                also: _,
+                name, redraw: true, ..
             }) => (name, Task::Redraw),
-            Some(Command::Bugs { name, also, .. }) => (name, Task::Bugs { also }),
+            Some(Command::Bugs {
+                name,
+                also,
+                changed,
+                ..
+            }) => (name, Task::bugs(also, changed)),
             Some(Command::Labs { name, seeds }) => (name, Task::Labs(seeds)),
             Some(Command::Trace { files }) => (None, Task::Trace(files)),
             Some(Command::Audit {
@@ -373,6 +389,11 @@ impl Arguments {
 }
 
 impl Task {
+    fn bugs(also: bool, changed: Option<String>) -> Task {
+        let also = BugFlags { also, changed };
+        Task::Bugs { also }
+    }
+
     /// Rejects options that this task would ignore.
     fn check(&self, options: &Options) -> Result<(), String> {
         let Options {
@@ -415,8 +436,8 @@ impl Task {
             }
             Task::Search { .. } => return Ok(()),
             Task::Audit => ("the check of the checkers", &["--draw"]),
-            Task::Bugs { also: false } => ("the search for known bugs", &["--draw"]),
-            Task::Bugs { also: true } => ("--also", &["--draw", "--bless"]),
+            Task::Bugs { also: flags } if flags.also => ("--also", &["--draw", "--bless"]),
+            Task::Bugs { .. } => ("the search for known bugs", &["--draw"]),
             Task::Redraw => (
                 "--redraw",
                 &[
@@ -525,6 +546,13 @@ mod tests {
     }
 
     #[test]
+    fn changed_bugs_combine_with_a_name_and_a_list() {
+        let (bugs, options) = task("bugs vote --changed HEAD~2 --list").unwrap();
+        assert_eq!(bugs, Task::bugs(false, Some("HEAD~2".into())));
+        assert!(options.list && options.filter.as_deref() == Some("vote"));
+    }
+
+    #[test]
     fn a_goal_to_draw_may_be_missing_and_then_the_goals_are_listed() {
         let goal = |line| task(line).unwrap().1.draw;
         assert_eq!(goal("votes --draw leader").as_deref(), Some("leader"));
@@ -544,9 +572,9 @@ mod tests {
             task("verify schedules --runs 9 --json x"),
             Task::Labs(1..=9)
         );
-        assert_eq!(task("verify --bugs --measure"), Task::Bugs { also: true });
+        assert_eq!(task("verify --bugs --measure"), Task::bugs(true, None));
         let blessed = task("verify --bugs --measure --bless");
-        assert_eq!(blessed, Task::Bugs { also: false });
+        assert_eq!(blessed, Task::bugs(false, None));
     }
 
     #[test]
@@ -570,6 +598,9 @@ mod tests {
             "bugs --also --redraw",
             "bugs --redraw --show",
             "bugs --draw",
+            "bugs --changed",
+            "bugs --changed HEAD --redraw",
+            "labs --changed HEAD",
             "labs --draw x",
             "votes --draw --json x",
             "votes --draw --list",

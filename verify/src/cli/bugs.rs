@@ -1,12 +1,13 @@
 //! Plants known bugs and prints the results.
 
-use crate::bugs::catalogue::{self, Bug, Check, Picture};
+use crate::bugs::catalogue::{self, Bug, Changes, Check, Picture};
 use crate::bugs::plant::{SourceCopy, priority};
 use crate::explore::{Order, orders};
 use crate::html_report::Scope;
 use crate::report::{BugRow, ModelRow, bug_table, layout, many, that_were_found};
 use crate::workers::spread;
 
+use super::arguments::BugFlags;
 use super::context::{print_list, print_report, root, scope, typed};
 use super::jobs::Job;
 use super::options::Options;
@@ -66,8 +67,26 @@ pub(super) fn redraw(options: &Options) -> Result<bool, String> {
     Ok(true)
 }
 
-pub(super) fn run(options: &Options, also: bool) -> Result<bool, String> {
-    let (bugs, others) = select(options)?;
+pub(super) fn run(options: &Options, flags: BugFlags) -> Result<bool, String> {
+    let BugFlags { also, changed } = flags;
+    let (mut bugs, mut others) = select(options)?;
+    let is_named = options.filter.is_some() && bugs.len() == 1;
+    if let Some(revision) = &changed {
+        let (changes, selected) = (Changes::since(root(), revision)?, bugs.len());
+        bugs.retain(|bug| changes.concern(bug, also));
+        others += selected - bugs.len();
+        let count = match bugs.len() {
+            0 => "none".into(),
+            count => count.to_string(),
+        };
+        let selected = many(selected as u64, "known bug");
+        let note = format!("The changes since {revision} concern {count} of {selected}.");
+        // A list has only its items on standard output.
+        match options.list {
+            true => eprintln!("{}", layout::wrap(&note)),
+            false => layout::print(&note),
+        }
+    }
     if options.list {
         list(&bugs);
         return Ok(true);
@@ -81,16 +100,25 @@ pub(super) fn run(options: &Options, also: bool) -> Result<bool, String> {
     let names: Vec<&str> = bugs.iter().map(|bug| bug.id.as_str()).collect();
     let job = |slot: usize, at: usize, progress: &dyn Fn(u64)| {
         let (copy, bug) = (&copies[slot], &bugs[at]);
-        let rows = match (also, options.bless) {
+        let stores = options.bless && bug.is_of_course(root());
+        let shows = options.show || report.is_some() && bug.picture.is_none();
+        let mut rows = match (also, stores || shows) {
             (true, _) => copy.run_all(bug, progress),
             (false, true) => copy.run_with_picture(bug, progress),
             (false, false) => vec![copy.run_cheapest(bug, progress)],
         };
-        let blessed = match options.bless {
-            true => bless(bug, &rows),
-            false => Ok(()),
+        let picture = picture(bug, &rows);
+        // A check that ran only for its diagram has no row, unless it missed the bug.
+        if !also && rows.iter().all(BugRow::passed) {
+            rows.truncate(1);
+        }
+        let blessed = match &picture {
+            Some(picture) if stores => bug.bless(picture),
+            _ if options.bless && !stores => bug.remove_picture(),
+            _ => Ok(()),
         };
-        (rows, blessed)
+        let blessed = blessed.map_err(|e| format!("{}: {e}", bug.page.display()));
+        (rows, blessed.map(|()| picture))
     };
     let finished = |(rows, _): &(Vec<BugRow>, _)| {
         let line = |row: &BugRow| {
@@ -108,21 +136,61 @@ pub(super) fn run(options: &Options, also: bool) -> Result<bool, String> {
     let first = |at: usize| priority(&bugs[at], &bugs);
     let planted = spread(&names, at_once, "executions", first, job, finished);
     let (mut of, mut rows) = (Vec::new(), Vec::new());
-    for (bug, (its, blessed)) in bugs.iter().zip(planted) {
-        blessed?;
+    for (bug, (its, picture)) in bugs.iter().zip(planted) {
+        let picture = picture?;
+        if options.show || is_named && !also {
+            for row in its.iter().filter(|row| row.passed()) {
+                print_picture(bug, row);
+            }
+            let by_other = picture.as_ref().filter(|it| !also && it.by != bug.check);
+            if let Some(Picture {
+                by,
+                drawing: Some(drawing),
+                ..
+            }) = by_other
+            {
+                layout::print(&format!(
+                    "\n{}, drawn by {by}, which also finds it:\n",
+                    bug.id
+                ));
+                layout::print_unwrapped(&drawing.screen_text());
+            }
+        }
+        let picture = bug.picture.clone().or(picture);
+        let bug = Bug {
+            picture,
+            ..bug.clone()
+        };
         of.extend(its.iter().map(|_| bug.clone()));
         rows.extend(its);
     }
-    for (bug, row) in of
-        .iter()
-        .zip(&rows)
-        .filter(|(_, row)| options.show && row.passed())
-    {
-        print_picture(bug, row);
+    if !rows.is_empty() {
+        print_results(&rows);
     }
-    println!("{}", bug_table(&rows));
+    if options.bless && !bugs.iter().all(|bug| bug.is_of_course(root())) {
+        layout::print("Only the pages of the course store a picture; --show prints the others.");
+    }
     let passed = rows.iter().all(BugRow::passed);
-    let (find, blind): (Vec<BugRow>, Vec<BugRow>) = rows.iter().cloned().partition(|row| row.finds);
+    options.write_json(&rows)?;
+    if let Some(report) = &report {
+        let scope = Scope {
+            others,
+            ..scope(options)
+        };
+        let all = of.iter().cloned().zip(rows.iter().cloned());
+        let (of, find): (Vec<Bug>, Vec<BugRow>) = all.filter(|(_, row)| row.finds).unzip();
+        report.bugs(&of, &find, &scope)?;
+        print_report(report, []);
+    }
+    for (bug, row) in of.iter().zip(&rows).filter(|(_, row)| !row.passed()) {
+        print_failure(bug, row, also);
+    }
+    Ok(passed)
+}
+
+fn print_results(rows: &[BugRow]) {
+    println!("{}", bug_table(rows));
+    let (find, blind): (Vec<&BugRow>, Vec<&BugRow>) = rows.iter().partition(|row| row.finds);
     let found = find.iter().filter(|row| row.found).count();
     println!("{found} of {}.", that_were_found(find.len()));
     if !blind.is_empty() {
@@ -132,24 +200,6 @@ pub(super) fn run(options: &Options, also: bool) -> Result<bool, String> {
             many(blind.len() as u64, "other check")
         );
     }
-    options.write_json(&rows)?;
-    if let Some(report) = &report {
-        let scope = Scope {
-            others,
-            ..scope(options)
-        };
-        let mut of = of.clone();
-        of.retain({
-            let mut rows = rows.iter();
-            move |_| rows.next().is_some_and(|row| row.finds)
-        });
-        report.bugs(&of, &find, &scope)?;
-        print_report(report, []);
-    }
-    for (bug, row) in of.iter().zip(&rows).filter(|(_, row)| !row.passed()) {
-        print_failure(bug, row, also);
-    }
-    Ok(passed)
 }
 
 fn print_picture(bug: &Bug, row: &BugRow) {
@@ -188,26 +238,20 @@ fn list(bugs: &[Bug]) {
     print_list(bugs.iter().map(line));
 }
 
-/// Saves the diagram of the cheapest check that draws one in the page of the bug.
-fn bless(bug: &Bug, rows: &[BugRow]) -> Result<(), String> {
-    let wrong = |e| format!("{}: {e}", bug.page.display());
+/// The diagram of the cheapest check that drew one, or else the output of the cheapest check.
+/// `None` if the check that the page names first did not find the bug.
+fn picture(bug: &Bug, rows: &[BugRow]) -> Option<Picture> {
     let shown = bug.checks().filter_map(|by| {
         let row = rows.iter().find(|row| row.check == by.to_string())?;
         Some((by, row)).filter(|(_, row)| row.found)
     });
     let shown: Vec<(&Check, &BugRow)> = shown.collect();
-    // Save nothing if the check that the page names first did not find the bug.
-    if let Some(&first) = shown.first().filter(|(by, _)| **by == bug.check) {
-        let drawn = shown.iter().find(|(_, row)| row.drawing.is_some());
-        let (by, row) = *drawn.unwrap_or(&first);
-        if let Some(text) = &row.diagram {
-            let picture = Picture {
-                by: by.clone(),
-                text: text.clone(),
-                drawing: row.drawing.clone(),
-            };
-            bug.bless(&picture).map_err(wrong)?;
-        }
-    }
-    Ok(())
+    let first = shown.first().filter(|(by, _)| **by == bug.check)?;
+    let drawn = shown.iter().find(|(_, row)| row.drawing.is_some());
+    let (by, row) = *drawn.unwrap_or(first);
+    Some(Picture {
+        by: by.clone(),
+        text: row.diagram.clone()?,
+        drawing: row.drawing.clone(),
+    })
 }

@@ -1,103 +1,162 @@
-//! Applies the diff of a known bug at the only place where it fits. The line numbers of the diff
-//! are only for readers.
+//! Applies the diff of a known bug wherever its removed lines are. Each edit has a place of its
+//! own. The paths and line numbers of the diff are only for readers.
 
-use diffy::{Hunk, Line, Patch};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
-/// The file with the change applied.
+use super::code::{self, has_word};
+use super::edit::{self, Edit};
+use super::source::{Place, Source};
+
+#[cfg(test)]
+mod tests;
+
+/// A line of context still counts if this many new lines separate it from the edit.
+const SLACK: usize = 4;
+
+/// An error names at most this many places.
+const MAX_NAMED: usize = 8;
+
+/// Each file that the diff changes, with its new content.
 ///
 /// # Errors
-/// If a hunk fits nowhere or in several places.
-pub fn apply(source: &str, patch: &Patch<'_, str>) -> Result<String, String> {
-    let lines: Vec<&str> = source.split_inclusive('\n').collect();
+/// If an edit fits nowhere or in several places, or if the diff changes nothing.
+pub(super) fn apply(diff: &str, source: &Source) -> Result<Vec<(PathBuf, String)>, String> {
+    let edits = edit::parse(diff)?;
+    if edits.iter().all(changes_nothing) {
+        return Err("the ```diff block changes no code".into());
+    }
+    let mut files = BTreeMap::<&Path, Vec<_>>::new();
+    for edit in &edits {
+        let place = place(edit, source)?;
+        let in_file = files.entry(&place.file.path).or_default();
+        in_file.push((place, edit));
+    }
+    let files = files.into_iter();
+    files
+        .map(|(path, edits)| Ok((path.into(), edited(edits)?)))
+        .collect()
+}
+
+fn changes_nothing(edit: &Edit) -> bool {
+    code::of_lines(edit.added.lines()).concat() == edit.removed
+}
+
+/// The text of a file after its edits.
+fn edited(mut edits: Vec<(Place<'_>, &Edit)>) -> Result<String, String> {
+    edits.sort_by_key(|(place, _)| (place.in_text().start, place.in_text().end));
+    let lines: Vec<&str> = edits[0].0.file.text.split_inclusive('\n').collect();
     let (mut out, mut done) = (String::new(), 0);
-    for hunk in patch.hunks() {
-        let at = place(&lines, hunk)?;
-        if at < done {
+    for (place, edit) in &edits {
+        let mut replaced = place.in_text();
+        if replaced.start < done {
             return Err(format!(
-                "the hunks are not in the order of the file: one belongs to line {}",
-                at + 1
+                "no longer applies: {} overlaps another edit at {}. Write the diff again for the \
+                 present source",
+                edit.name,
+                place.name()
             ));
         }
-        out.extend(lines[done..at].iter().copied());
-        out.extend(hunk.lines().iter().filter_map(|line| match line {
-            Line::Context(line) | Line::Insert(line) => Some(*line),
-            Line::Delete(_) => None,
-        }));
-        done = at + before(hunk).len();
+        // Documentation without its item does not compile.
+        let is_documentation = |line: &str| line.trim_start().starts_with("///");
+        while !edit.adds_code
+            && replaced.start > done
+            && is_documentation(lines[replaced.start - 1])
+        {
+            replaced.start -= 1;
+        }
+        out.extend(lines[done..replaced.start].iter().copied());
+        if !out.is_empty() && !out.ends_with('\n') {
+            out.push('\n');
+        }
+        out.push_str(&edit.added);
+        done = replaced.end;
     }
     out.extend(lines[done..].iter().copied());
     Ok(out)
 }
 
-/// The lines that a hunk expects in the file.
-fn before<'a>(hunk: &Hunk<'a, str>) -> Vec<&'a str> {
-    let lines = hunk.lines().iter().filter_map(|line| match line {
-        Line::Context(line) | Line::Delete(line) => Some(*line),
-        Line::Insert(_) => None,
-    });
-    lines.collect()
-}
-
-/// The index of the only line at which a hunk fits.
-fn place(lines: &[&str], hunk: &Hunk<'_, str>) -> Result<usize, String> {
-    let (expected, named) = (before(hunk), hunk.old_range().start());
-    let fits = |at: &usize| lines[*at..].starts_with(&expected);
-    let places: Vec<usize> = (0..lines.len()).filter(fits).collect();
-    match places[..] {
-        [at] => Ok(at),
+/// The only place of an edit.
+fn place<'a>(edit: &Edit, source: &'a Source) -> Result<Place<'a>, String> {
+    let mut places = match edit.removed.is_empty() {
+        true => gaps(edit, source),
+        false => source.find(&edit.removed),
+    };
+    // A context of mere brackets decides only if all of it fits.
+    let all = edit.above.len() + edit.below.len();
+    let best = places.iter().map(|place| fit(edit, place)).max();
+    if let Some(best) = best.filter(|best| best.near > 0 || best.adjacent == all) {
+        places.retain(|place| fit(edit, place) == best);
+    }
+    match &places[..] {
+        [place] => Ok(place.clone()),
         [] => Err(format!(
-            "the hunk of line {named} fits nowhere: its lines have changed"
+            "no longer applies: {} fits nowhere, because {} changed. Make the mistake in the \
+             present source, and copy the output of `git diff` into the page",
+            edit.name,
+            match edit.removed.is_empty() {
+                true => "the lines around it have",
+                false => "the removed lines have",
+            }
         )),
         _ => {
-            let places: Vec<String> = places.iter().map(|at| (at + 1).to_string()).collect();
+            let mut names: Vec<String> = places.iter().take(MAX_NAMED).map(Place::name).collect();
+            if places.len() > MAX_NAMED {
+                names.push(format!("and {} more", places.len() - MAX_NAMED));
+            }
             Err(format!(
-                "the hunk of line {named} fits at the lines {}: give it more context",
-                places.join(", ")
+                "is ambiguous: {} fits at {}. Give the hunk lines of context that only the right \
+                 place has, for example with `git diff -U8`",
+                edit.name,
+                names.join(", ")
             ))
         }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The possible places of an insertion: next to the context on one side, and near at least half of
+/// the whole context.
+fn gaps<'a>(edit: &Edit, source: &'a Source) -> Vec<Place<'a>> {
+    let (above, below) = (&edit.above, &edit.below);
+    let from = above.iter().rposition(|line| has_word(line)).unwrap_or(0);
+    let to = below.iter().position(|line| has_word(line));
+    let to = to.map_or(below.len(), |to| to + 1);
+    let ends = source.find(&above[from..].concat()).into_iter();
+    let starts = source.find(&below[..to].concat()).into_iter();
+    let mut gaps: Vec<_> = ends
+        .map(Place::end)
+        .chain(starts.map(Place::start))
+        .collect();
+    let words = above.iter().chain(below).filter(|l| has_word(l)).count();
+    gaps.retain(|gap| 2 * fit(edit, gap).near >= words);
+    gaps.sort_by_key(|gap| (&gap.file.path, gap.in_text().start));
+    gaps.dedup_by_key(|gap| (&gap.file.path, gap.in_text().start));
+    gaps
+}
 
-    /// A file of numbers in which one line occurs twice.
-    fn source() -> String {
-        let lines = (1..=200).map(|n| match n {
-            50 | 150 => "twin\n".into(),
-            _ => format!("{n}\n"),
-        });
-        lines.collect()
-    }
+/// How well the context of an edit fits a place. The first field matters most.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Fit {
+    /// The number of lines with words that are near the place, on the right side.
+    near: usize,
+    /// The number of lines that follow each other from the place on, as in the hunk.
+    adjacent: usize,
+}
 
-    fn change(at: usize, old: &str) -> String {
-        format!("--- a/f\n+++ b/f\n@@ -{at},1 +{at},1 @@\n-{old}\n+new\n")
-    }
-
-    fn with(source: &str, at: usize, old: &str) -> Result<String, String> {
-        apply(source, &Patch::from_str(&change(at, old)).unwrap())
-    }
-
-    #[test]
-    fn a_hunk_applies_wherever_it_fits_in_exactly_one_place() {
-        for named in [1, 7, 120, 190] {
-            let changed = with(&source(), named, "120").unwrap();
-            assert_eq!(changed, source().replace("\n120\n", "\nnew\n"));
-        }
-    }
-
-    #[test]
-    fn a_hunk_that_fits_twice_or_nowhere_is_refused() {
-        assert!(
-            with(&source(), 50, "twin")
-                .unwrap_err()
-                .contains("lines 50, 150")
-        );
-        assert!(
-            with(&source(), 7, "gone")
-                .unwrap_err()
-                .contains("fits nowhere")
-        );
+fn fit(edit: &Edit, place: &Place<'_>) -> Fit {
+    let near = |lines: &[String], code: &str| {
+        let lines = lines.iter();
+        lines.filter(|l| has_word(l) && code.contains(*l)).count()
+    };
+    let (above, below) = place.around(edit.above.len() + SLACK, edit.below.len() + SLACK);
+    let upwards = edit.above.iter().rev().scan(above, |code, line| {
+        code.strip_suffix(line).map(|rest| *code = rest)
+    });
+    let downwards = edit.below.iter().scan(below, |code, line| {
+        code.strip_prefix(line).map(|rest| *code = rest)
+    });
+    Fit {
+        near: near(&edit.above, above) + near(&edit.below, below),
+        adjacent: upwards.count() + downwards.count(),
     }
 }

@@ -37,9 +37,14 @@ impl Picture {
     }
 }
 
+/// The part of a page above its diagram.
+pub(super) fn without_picture(page: &str) -> &str {
+    page.split(HEADING).next().unwrap_or(page).trim_end()
+}
+
 /// The page with this diagram in place of the old one.
 pub(super) fn with_picture(page: &str, new: &Picture, cheapest: &Check) -> String {
-    let above = page.split(HEADING).next().unwrap_or(page).trim_end();
+    let above = without_picture(page);
     let by = match new.by == *cheapest {
         true => String::new(),
         false => format!(

@@ -11,36 +11,48 @@ fn root() -> PathBuf {
 fn every_page_can_be_read_and_every_change_applies() {
     let bugs = read(&root()).unwrap();
     assert!(bugs.len() >= 20, "the catalogue has {} pages", bugs.len());
-    for bug in bugs {
-        let planted = bug.plant(&root()).unwrap();
-        assert!(!planted.is_empty());
-    }
+    let source = Source::read(&root()).unwrap();
+    let errors = bugs.iter().filter_map(|bug| bug.plant_in(&source).err());
+    let errors: Vec<String> = errors.collect();
+    assert!(errors.is_empty(), "{}", errors.join("\n\n"));
 }
 
-/// A diff does not depend on the lines above it, so the source can change freely.
 #[test]
-fn every_change_applies_below_fifty_more_lines() {
-    let with_more = |path: &Path| {
-        let source = fs::read_to_string(path)?;
-        Ok("// One more line.\n".repeat(50) + &source)
+fn every_change_is_the_same_with_other_paths_comments_and_indentation() {
+    let source = Source::read(&root()).unwrap();
+    let moved = |path: &Path| Path::new("moved").join(path);
+    let rewritten = |text: &str| -> String {
+        let lines = text.lines().map(str::trim);
+        let lines = lines.filter(|line| !line.starts_with("//"));
+        lines.map(|line| format!("// New.\n\t{line}\n")).collect()
     };
+    let files = source.files();
+    let other = Source::of(files.map(|(path, text)| (moved(path), rewritten(text))));
+    let code = |text: &str| code::of_lines(text.lines()).concat();
     for bug in read(&root()).unwrap() {
-        let as_it_is = bug.plant(&root()).unwrap();
-        let below = bug.plant_in(&root(), with_more).unwrap();
-        for ((path, planted), (_, below)) in as_it_is.iter().zip(&below) {
-            assert!(below.ends_with(planted), "{}: {}", bug.id, path.display());
-        }
+        // The test above reports these.
+        let Ok(here) = bug.plant_in(&source) else {
+            continue;
+        };
+        let there = bug.plant_in(&other).unwrap();
+        let here = here.iter().map(|(path, text)| (moved(path), code(text)));
+        let there = there.iter().map(|(path, text)| (path.clone(), code(text)));
+        assert!(here.eq(there), "{}", bug.id);
     }
 }
 
 /// A page whose diagram differs from its data was not saved as a whole.
 #[test]
-fn every_page_has_a_picture_and_what_is_drawn_is_kept_beside_it() {
+fn only_the_pages_of_the_course_have_a_picture_and_its_data() {
     let bugs = read(&root()).unwrap();
     let mut kept = Vec::new();
     for bug in &bugs {
         let again = format!("`cargo verify bugs {} --exact --redraw`", bug.id);
-        let picture = bug.picture.as_ref().expect("a picture");
+        let bless = format!("run `cargo verify bugs {} --exact --bless`", bug.id);
+        assert_eq!(bug.picture.is_some(), bug.is_of_course(&root()), "{bless}");
+        let Some(picture) = &bug.picture else {
+            continue;
+        };
         let mut drawn = bug.checks().filter(|check| check.is_drawn());
         let by = drawn.next().unwrap_or(&bug.check);
         assert_eq!(picture.by, *by, "{}: {again}", bug.id);
@@ -114,6 +126,11 @@ fn a_blessed_drawing_is_kept_beside_the_page_and_one_that_is_no_more_goes() {
         assert_eq!(read().drawing_file().exists(), new.drawing.is_some());
         new.drawing = None;
     }
+    new.drawing = Some(Diagram::new(Vec::new(), Story::Threads(Vec::new()), "s"));
+    read().bless(&new).unwrap();
+    read().remove_picture().unwrap();
+    assert_eq!(fs::read_to_string(&page).unwrap(), text);
+    assert!(!read().drawing_file().exists());
 }
 
 #[test]

@@ -27,7 +27,7 @@ pub(super) fn all(rows: &[ModelRow], scope: &Scope) -> Markup {
                  and a check must find it. "
                 b { "The results below were saved earlier and are not from this run. " }
                 code { "cargo verify bugs" } " plants all bugs and fails if a check misses one. "
-                (drawn) " bugs have a diagram: the first execution that failed. The others, which a test or the compiler finds, have the output of that."
+                (drawn) " bugs of the course have a stored diagram: the first execution that failed. For the others, the page names the command that shows it."
             }
             @for bug in &scope.bugs { (article(bug, rows)) }
         }
@@ -103,10 +103,11 @@ fn found(check: &Check, says: &str, rows: &[ModelRow]) -> Markup {
     }
 }
 
-/// The saved diagram of the bug.
+/// The saved diagram of the bug, or the command that draws it.
 pub(super) fn happens(id: &str, bug: &Bug) -> Markup {
     let Some(picture) = &bug.picture else {
-        return html! {};
+        let command = format!("cargo verify bugs {} --exact --show", bug.id);
+        return html! { p { code { (command) } " plants the bug and shows how the check fails." } };
     };
     html! {
         @if picture.by != bug.check {

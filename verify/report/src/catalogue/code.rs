@@ -1,0 +1,73 @@
+//! Reduces lines of Rust to their code, so that comments and layout play no part in a comparison.
+
+/// The code of each line: without comments, and without white space and commas outside of strings.
+/// Commas go because rustfmt adds one when it wraps a list.
+///
+/// A hunk can start anywhere, so a string ends with its line here. A block comment continues in the
+/// next line only if it has its first line to itself.
+pub(super) fn of_lines<'a>(lines: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+    let mut in_comment = false;
+    let of_line = |line: &str| {
+        let mut line = line.trim();
+        if in_comment || line.starts_with("/*") {
+            let rest = line.split_once("*/");
+            in_comment = rest.is_none();
+            line = rest.map_or("", |(_, rest)| rest);
+        }
+        of_line(line)
+    };
+    lines.into_iter().map(of_line).collect()
+}
+
+fn of_line(line: &str) -> String {
+    let (mut code, mut rest) = (Vec::with_capacity(line.len()), line.as_bytes());
+    let mut in_string = false;
+    loop {
+        let (length, is_code) = match (in_string, rest) {
+            (_, []) | (false, [b'/', b'/', ..]) => break,
+            (true, [b'\\', _, ..]) => (2, true),
+            (false, [b'\'', b'\\', _, b'\'', ..]) => (4, true),
+            (false, [b'\'', _, b'\'', ..]) => (3, true),
+            (false, [b'/', b'*', ..]) => match rest.windows(2).position(|two| two == b"*/") {
+                Some(end) => (end + 2, false),
+                None => break,
+            },
+            (_, [b'"', ..]) => {
+                in_string = !in_string;
+                (1, true)
+            }
+            (false, [b' ' | b'\t' | b',', ..]) => (1, false),
+            _ => (1, true),
+        };
+        if is_code {
+            code.extend_from_slice(&rest[..length]);
+        }
+        rest = &rest[length..];
+    }
+    String::from_utf8_lossy(&code).into_owned()
+}
+
+/// Whether the code has a name or a number. A line such as `});` identifies no place.
+pub(super) fn has_word(code: &str) -> bool {
+    code.contains(char::is_alphanumeric)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comments_and_layout_go_and_literals_stay() {
+        for (line, code) in [
+            ("\tlet a = f(b, c); // why\r\n", "leta=f(bc);"),
+            ("    /// Documentation.", ""),
+            ("a /* why */ + b", "a+b"),
+            (r#"f("a, \" // é") // why"#, r#"f("a, \" // é")"#),
+            (r#"['"', ' ', '\''] // why"#, r#"['"'' ''\'']"#),
+            ("&'a str // it's", "&'astr"),
+        ] {
+            assert_eq!(of_lines([line]), [code]);
+        }
+        assert_eq!(of_lines(["/* a", "b", "*/ c", "d"]), ["", "", "c", "d"]);
+    }
+}

@@ -1,0 +1,175 @@
+//! The source tree, with an index that finds lines by their code.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use super::code;
+
+/// The folders with the packages that a bug can change.
+const FOLDERS: [&str; 3] = ["core", "net-udp", "verify"];
+
+/// The Rust files and manifests of a tree, as they were when it was read.
+#[derive(Debug)]
+pub struct Source {
+    files: Vec<File>,
+    /// Each line of code outside of tests and examples: its file, and its index in `File::lines`.
+    index: BTreeMap<String, Vec<(usize, usize)>>,
+}
+
+#[derive(Debug)]
+pub(super) struct File {
+    /// Relative to the root of the tree.
+    pub(super) path: PathBuf,
+    pub(super) text: String,
+    /// The code of all lines, joined.
+    code: String,
+    /// For each line that has code: its index in `text`, and where it starts in `code`.
+    lines: Vec<(usize, usize)>,
+}
+
+/// Consecutive lines of code in one file. Without lines, it is the gap between two.
+#[derive(Clone, Debug)]
+pub(super) struct Place<'a> {
+    pub(super) file: &'a File,
+    /// Indexes in `File::lines`.
+    lines: Range<usize>,
+}
+
+impl Source {
+    /// Reads the tree at `root`.
+    ///
+    /// # Errors
+    /// If a file cannot be read.
+    pub fn read(root: &Path) -> Result<Source, String> {
+        let mut files = Vec::new();
+        for folder in FOLDERS.map(Path::new) {
+            if root.join(folder).is_dir() {
+                read_folder(root, folder, &mut files)?;
+            }
+        }
+        files.sort();
+        Ok(Source::of(files))
+    }
+
+    pub(super) fn of(texts: impl IntoIterator<Item = (PathBuf, String)>) -> Source {
+        let (mut files, mut index) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for (path, text) in texts {
+            let (mut code, mut lines) = (String::new(), Vec::new());
+            let searched = if is_test(&path) { "" } else { &text[..] };
+            for (number, line) in code::of_lines(searched.lines()).into_iter().enumerate() {
+                if !line.is_empty() {
+                    let at = (files.len(), lines.len());
+                    lines.push((number, code.len()));
+                    code.push_str(&line);
+                    index.entry(line).or_default().push(at);
+                }
+            }
+            files.push(File {
+                path,
+                text,
+                code,
+                lines,
+            });
+        }
+        Source { files, index }
+    }
+
+    /// Each file: its path, relative to the root, and its content.
+    pub fn files(&self) -> impl Iterator<Item = (&Path, &str)> {
+        let files = self.files.iter();
+        files.map(|file| (file.path.as_path(), file.text.as_str()))
+    }
+
+    /// All places where whole lines have exactly this code, however it is wrapped.
+    pub(super) fn find(&self, code: &str) -> Vec<Place<'_>> {
+        let starts = (1..=code.len()).filter_map(|end| self.index.get(code.get(..end)?));
+        let place = |&(file, first): &(usize, usize)| {
+            let file = &self.files[file];
+            let start = file.offset(first);
+            if !file.code[start..].starts_with(code) {
+                return None;
+            }
+            let end = start + code.len();
+            let after = file.lines.partition_point(|&(_, start)| start < end);
+            let lines = first..after;
+            (file.offset(after) == end).then_some(Place { file, lines })
+        };
+        starts.flatten().filter_map(place).collect()
+    }
+}
+
+/// Whether the file is a test or an example. These often repeat lines of the code that they use.
+pub(super) fn is_test(path: &Path) -> bool {
+    let mut parts = path.iter();
+    parts.any(|part| part == "tests" || part == "tests.rs" || part == "examples")
+}
+
+fn read_folder(root: &Path, folder: &Path, all: &mut Vec<(PathBuf, String)>) -> Result<(), String> {
+    let wrong = |path: &Path, e: io::Error| format!("{}: {e}", root.join(path).display());
+    for entry in fs::read_dir(root.join(folder)).map_err(|e| wrong(folder, e))? {
+        let entry = entry.map_err(|e| wrong(folder, e))?;
+        let (name, path) = (entry.file_name(), folder.join(entry.file_name()));
+        if name == "target" || name.as_encoded_bytes().starts_with(b".") {
+            continue;
+        }
+        if entry.path().is_dir() {
+            read_folder(root, &path, all)?;
+        } else if name == "Cargo.toml" || path.extension().is_some_and(|ext| ext == "rs") {
+            let text = fs::read_to_string(entry.path()).map_err(|e| wrong(&path, e))?;
+            all.push((path, text));
+        }
+    }
+    Ok(())
+}
+
+impl File {
+    /// Where this line of code starts in `code`.
+    fn offset(&self, line: usize) -> usize {
+        let line = self.lines.get(line);
+        line.map_or(self.code.len(), |&(_, start)| start)
+    }
+}
+
+impl<'a> Place<'a> {
+    /// The gap above the first line.
+    pub(super) fn start(mut self) -> Place<'a> {
+        self.lines.end = self.lines.start;
+        self
+    }
+
+    /// The gap below the last line.
+    pub(super) fn end(mut self) -> Place<'a> {
+        self.lines.start = self.lines.end;
+        self
+    }
+
+    /// The code of this many lines above, and of this many below.
+    pub(super) fn around(&self, above: usize, below: usize) -> (&'a str, &'a str) {
+        let (file, Range { start, end }) = (self.file, self.lines.clone());
+        let code = |from, to| &file.code[file.offset(from)..file.offset(to)];
+        let (first, last) = (start.saturating_sub(above), end.saturating_add(below));
+        (code(first, start), code(end, last))
+    }
+
+    /// The indexes of its lines in the text of the file. A gap is directly below a line of code,
+    /// because the comments that follow belong to the next one.
+    pub(super) fn in_text(&self) -> Range<usize> {
+        let number = |line: usize| self.file.lines[line].0;
+        let Some(last) = self.lines.end.checked_sub(1) else {
+            return number(0)..number(0);
+        };
+        let end = number(last) + 1;
+        match self.lines.is_empty() {
+            true => end..end,
+            false => number(self.lines.start)..end,
+        }
+    }
+
+    /// The file and the line, as an editor accepts them.
+    pub(super) fn name(&self) -> String {
+        format!("{}:{}", self.file.path.display(), self.in_text().start + 1)
+    }
+}
