@@ -8,8 +8,9 @@
 //! they end.
 //!
 //! Programs that could be models are also searched behind the **gate** of the harness, which is a
-//! shortcut and must not lose a final state. Programs with a condition variable are searched with
-//! both waits of the facade.
+//! shortcut and must not lose a final state. Threads wait as in a model: without repeats, or on
+//! loom's `Condvar` after a broadcast without the mutex. The large comparison also searches each
+//! program with a condition variable on loom's `Condvar` alone.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,7 @@ use biglock::lock::sync::{Condvar, Mutex, MutexGuard, explore, spawn, stop_explo
 
 use super::brute_force::{self, Explored};
 use super::program::{Op, Outcome, Program};
-use super::{Check, Gate, Verdict};
+use super::{CHECKS, Check, Gate, Verdict};
 use crate::loom::harness::exhaust;
 use crate::loom::harness::waits::{self, Wait};
 use crate::loom::in_process::panic_message;
@@ -117,7 +118,7 @@ fn judge(program: Arc<Program>, check: &Check) -> Verdict {
         ways.push(Way::Gated(check.gate));
     }
     let mut waits = vec![Wait::WithoutRepeats];
-    if !searched.program.condvars.is_empty() {
+    if check.name == CHECKS[0].name && !searched.program.condvars.is_empty() {
         waits.push(Wait::LoomsCondvar);
     }
     let both = |wait| ways.iter().map(move |&way| (way, wait));

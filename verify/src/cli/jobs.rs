@@ -2,6 +2,7 @@
 
 use biglock_verify_report::goal_pictures::Drawn;
 
+use crate::audit::waits::{COMPARISONS, Comparison};
 use crate::audit::{CHECKS, Check};
 use crate::course::{self, Lesson};
 use crate::explore::orders;
@@ -19,6 +20,7 @@ pub enum Job {
     Lesson(&'static Lesson),
     Check(&'static Check),
     Stacks(&'static Stacks),
+    Waits(&'static Comparison),
 }
 
 impl Job {
@@ -28,7 +30,9 @@ impl Job {
         let lessons = course::all().map(Job::Lesson);
         let checks = CHECKS.iter().map(Job::Check);
         let stacks = STACKS.iter().map(Job::Stacks);
-        models.chain(lessons).chain(checks).chain(stacks)
+        let waits = COMPARISONS.iter().map(Job::Waits);
+        let checkers = checks.chain(waits).chain(stacks);
+        models.chain(lessons).chain(checkers)
     }
 
     pub fn name(&self) -> &'static str {
@@ -37,6 +41,7 @@ impl Job {
             Job::Lesson(lesson) => lesson.model.name,
             Job::Check(check) => check.name,
             Job::Stacks(stacks) => stacks.name,
+            Job::Waits(waits) => waits.name,
         }
     }
 
@@ -46,6 +51,7 @@ impl Job {
             Job::Lesson(lesson) => lesson.model.property,
             Job::Check(check) => check.property,
             Job::Stacks(stacks) => stacks.property,
+            Job::Waits(waits) => waits.property,
         }
     }
 
@@ -54,7 +60,7 @@ impl Job {
         match self {
             Job::Model(model) => Some(model.drawn()),
             Job::Lesson(lesson) => Some(lesson.model.drawn()),
-            Job::Check(_) | Job::Stacks(_) => None,
+            Job::Check(_) | Job::Stacks(_) | Job::Waits(_) => None,
         }
     }
 
@@ -65,6 +71,7 @@ impl Job {
             Job::Lesson(lesson) => lesson.finds,
             Job::Check(check) => check.finds,
             Job::Stacks(stacks) => stacks.finds,
+            Job::Waits(waits) => waits.finds,
         }
     }
 
@@ -78,6 +85,12 @@ impl Job {
                 let sizes = many(stacks.models.len() as u64, "model") + ", twice";
                 ModelRow::new(stacks.name, "checker", stacks.property, sizes)
             }
+            Job::Waits(waits) => ModelRow::new(
+                waits.name,
+                "checker",
+                waits.property,
+                "2 to 5 threads".into(),
+            ),
         }
     }
 }

@@ -8,7 +8,7 @@ use super::context::{print_list, print_report, root, scope, typed};
 use super::jobs::{Job, all_names, deep_names};
 use super::options::Options;
 use super::{counts, course_summary, labs};
-use crate::audit;
+use crate::audit::{self, waits::COMPARISONS};
 use crate::bugs::catalogue::{self, Bug};
 use crate::explore::{Order, orders};
 use crate::html_report::{Report, Scope};
@@ -39,7 +39,17 @@ impl Selection {
 
 /// Whether the search of this name takes too long for the default set.
 fn is_larger(name: &str) -> bool {
-    LARGER.lines().any(|larger| larger == name)
+    larger().any(|larger| larger == name)
+}
+
+fn larger() -> impl Iterator<Item = &'static str> {
+    let waits = COMPARISONS.iter().filter(|waits| waits.is_large());
+    LARGER.lines().chain(waits.map(|waits| waits.name))
+}
+
+/// Whether a plain `cargo verify` runs the search of this name.
+pub(super) fn is_default(name: &str) -> bool {
+    Selection::Default.has(name)
 }
 
 /// Runs the selected models and explorations, and prints tables and sums.
@@ -171,7 +181,7 @@ impl Call<'_> {
             Some(text) => layout::print_unwrapped(text),
             None if self.selection == Selection::Default => layout::print(&format!(
                 "Passed. `--full` lists each check; `--all` adds {}.",
-                many(LARGER.lines().count() as u64, "larger one")
+                many(larger().count() as u64, "larger one")
             )),
             None => layout::print("Passed."),
         }
@@ -235,6 +245,7 @@ impl Call<'_> {
         }
         let mut verdict = summary::verdict(rows, !by_topic);
         verdict.extend(audit::agree(&rows.iter().collect::<Vec<_>>()).filter(|_| !by_topic));
+        verdict.extend(audit::waits::agree(rows));
         layout::print(&format!("\n{}", verdict.join("\n")));
     }
 

@@ -2,17 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
+use std::sync::{Arc, Mutex, PoisonError};
 
+use crate::audit::waits::{self, COMPARISONS, Comparison, Subject, Sums};
 use crate::audit::{self, CHECKS, Check};
 use crate::course;
 use crate::explore::{self, Order, orders};
-use crate::loom::harness::{self, Found, Goals};
-use crate::loom::in_process::{self, broke};
+use crate::loom::harness::{self, Found, Goals, Model};
+use crate::loom::in_process::{self, broke, panic_message};
 use crate::loom::models;
 use crate::workers::{WorkerMessage, send};
 
 use super::jobs::{STACKS, Stacks};
 use super::labs;
+use super::search::is_default;
 use super::worker_arguments::Arguments;
 use crate::loom::stack_reuse;
 
@@ -50,6 +53,10 @@ fn search(name: &str, how: &Arguments) -> ExitCode {
     }
     if let Some(stacks) = STACKS.iter().find(|stacks| stacks.name == name) {
         compare_stacks(stacks);
+        return ExitCode::SUCCESS;
+    }
+    if let Some(comparison) = COMPARISONS.iter().find(|waits| waits.name == name) {
+        compare_waits(comparison);
         return ExitCode::SUCCESS;
     }
     let lessons = course::all().map(|lesson| &lesson.model);
@@ -124,6 +131,46 @@ fn check_the_checker(check: &'static Check) {
             }
         }
     }
+}
+
+/// The models of a comparison. A program that is broken on purpose has no complete search.
+fn models_of(subject: Subject) -> Vec<&'static Model> {
+    let good = course::all().filter(|lesson| lesson.finds.is_none());
+    let all = models::all().chain(good.map(|lesson| &lesson.model));
+    match subject {
+        Subject::Part(position) => {
+            let default = all.filter(|model| is_default(model.name));
+            default.skip(position).step_by(waits::PARTS).collect()
+        }
+        Subject::Named(name) => all.filter(|model| model.name == name).collect(),
+        Subject::Unguarded => vec![&waits::UNGUARDED],
+    }
+}
+
+/// Runs models with two waits. Both must reach the same orders of locks.
+fn compare_waits(comparison: &Comparison) {
+    let current = Arc::new(Mutex::new(""));
+    let there = current.clone();
+    // Installed once, as in `in_process`.
+    std::panic::set_hook(Box::new(move |info| {
+        let name = *there.lock().unwrap_or_else(PoisonError::into_inner);
+        let message = format!("{name} fails: {}", panic_message(info.payload()));
+        broke(0, BTreeMap::new(), Vec::new(), message);
+    }));
+    let progress = |executions| send(&WorkerMessage::Progress(executions));
+    let mut sums = Sums::default();
+    for model in models_of(comparison.subject) {
+        *current.lock().unwrap_or_else(PoisonError::into_inner) = model.name;
+        if let Err(difference) = comparison.run(model, &mut sums, progress) {
+            broke(sums.executions, sums.goals(), Vec::new(), difference);
+        }
+    }
+    send(&WorkerMessage::Found {
+        executions: sums.executions,
+        depth: None,
+        exhausted: true,
+        goals: sums.goals(),
+    });
 }
 
 /// Runs models on new stacks and on reused ones. Both runs must find the same.
