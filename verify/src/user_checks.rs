@@ -20,6 +20,7 @@
 //! waits for ever. Also not explored are threads that the program spawns itself, more than four
 //! threads, real time, disks, networks, and nodes other than the leader.
 
+mod counts;
 mod scenario;
 
 use std::collections::BTreeSet;
@@ -31,6 +32,7 @@ use std::sync::OnceLock;
 use biglock_verify_report::goal_pictures::{self, Drawn};
 use clap::Parser;
 
+use self::counts::Counts;
 pub use self::scenario::{Scenario, Setup};
 use crate::cli::options::Options;
 use crate::html_report::Scope;
@@ -38,7 +40,7 @@ use crate::loom::harness::{GATED, Model};
 use crate::loom::in_process;
 use crate::report::check_writable::try_to_write;
 use crate::report::failures::{self, Outcome};
-use crate::report::{Golden, ModelRow, layout, many, model_table, that_hold};
+use crate::report::{ModelRow, layout, many, model_table, summary};
 use crate::workers::Run;
 use crate::workers::batch::{Batch, Planned};
 use crate::workers::search_runner::print_pictures;
@@ -113,7 +115,8 @@ struct Args {
 
 /// Runs the checks that the arguments select. Prints a table, and then the first failed execution
 /// of each. The file `golden` has the expected number of executions of each check, so a
-/// check that shrinks by accident fails.
+/// check that shrinks by accident fails. A different count that another release of Biglock has
+/// stored is only a note.
 ///
 /// The exit status is 0 if every check was exhausted, reached its goals and holds (or failed as
 /// expected), 1 if not, and 2 if the call was wrong.
@@ -210,7 +213,10 @@ fn run(checks: &'static [Check], golden: &Path, options: &Options) -> Result<boo
     let all_ran = options.filter.is_none() && rows.len() == checks.len();
     let compared = compare(&mut rows, golden, options.bless, all_ran);
     print(&rows, options.show);
-    let Compared { gone, new } = compared?;
+    let Compared { gone, new, note } = compared?;
+    if let Some(note) = note {
+        layout::print(&note);
+    }
     for name in &new {
         println!(
             "{name} is new: no count stored; keep it with the options `{name} --exact --bless`."
@@ -254,6 +260,8 @@ struct Compared {
     gone: Vec<String>,
     /// Those that passed and have no count.
     new: Vec<String>,
+    /// About counts of another release that differ.
+    note: Option<String>,
 }
 
 /// Compares the counts with the expected ones, or saves them.
@@ -263,9 +271,9 @@ fn compare(
     bless: bool,
     all_ran: bool,
 ) -> Result<Compared, String> {
-    let mut kept = Golden::parse(&fs::read_to_string(golden).unwrap_or_default());
+    let mut kept = Counts::parse(&fs::read_to_string(golden).unwrap_or_default());
     if bless {
-        kept.bless(rows, |_| !all_ran);
+        kept.bless(rows, all_ran);
         fs::write(golden, kept.print()).map_err(|e| format!("{}: {e}", golden.display()))?;
     }
     let new = kept.new_names(rows);
@@ -274,8 +282,8 @@ fn compare(
         true => kept.missing(rows),
         false => Vec::new(),
     };
-    let gone = gone.into_iter().map(String::from).collect();
-    Ok(Compared { gone, new })
+    let note = kept.note(rows);
+    Ok(Compared { gone, new, note })
 }
 
 fn print(rows: &[ModelRow], show: bool) {
@@ -283,14 +291,8 @@ fn print(rows: &[ModelRow], show: bool) {
     print_pictures(&passed, show);
     println!("{}", model_table(rows));
     let (broken, whole): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.found.is_some());
-    if !whole.is_empty() {
-        let holds = whole.iter().filter(|row| row.passed()).count();
-        let executions = whole.iter().map(|row| row.searched.count()).sum();
-        println!(
-            "{holds} of {} in every interleaving: {}, no bound.",
-            that_hold(whole.len(), "check"),
-            many(executions, "execution")
-        );
+    for line in summary::of_threads(&whole, "check", ", no bound") {
+        layout::print(&line);
     }
     if !broken.is_empty() {
         let failures = many(broken.len() as u64, "expected failure");

@@ -9,7 +9,7 @@ use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 
 use crate::history::{Event, of_threads};
 use crate::loom::harness::{self, Found, Model, Until};
-use crate::loom::probe;
+use crate::loom::{lock_order, probe};
 use crate::report::diagram;
 use crate::report::places::Places;
 use crate::workers::process::{send_places, stall_limit, stall_message};
@@ -83,6 +83,7 @@ fn places() -> Places {
 fn found(found: Found) {
     let mut reached = Places::default();
     reached.reached = places().reached;
+    reached.threads = Some(lock_order::take_most_threads());
     send_places(&reached);
     send(&WorkerMessage::Found {
         executions: found.executions,

@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use biglock::lock::sync::{Condvar, Mutex};
 use biglock::lock::{Guarded, Monitor, promise};
 use biglock::{Applied, Outside, RestoreError, StateMachine};
 use biglock_verify::user_checks::{Check, Scenario, Setup, main as check};
@@ -73,6 +74,13 @@ const STUCK: &[Check] = &[
 ];
 
 const JUDGED: &[Check] = &[
+    Check::new(
+        "unguarded-broadcast",
+        "a broadcast without the mutex can come between a check and a wait",
+        2,
+        unguarded_broadcast,
+    )
+    .finds("deadlock"),
     Check::new(
         "node-only",
         "only threads of the node: nothing ends it, and nothing is checked",
@@ -433,5 +441,27 @@ fn snapshot(scenario: &Scenario, setup: Setup, machine: impl StateMachine + 'sta
         let last = node.snapshot().expect("it runs");
         assert!(last.index == 1, "the first entry of the term was applied");
         there.reached("a snapshot");
+    });
+}
+
+/// The wait without repeats alone would miss this lost wake-up: to loom, the sleeper's look at the
+/// flag and its wait would be one step.
+fn unguarded_broadcast(scenario: &Scenario) {
+    let sum = scenario.monitor(Sum(0), |sum| sum.0.to_string());
+    let shared = Arc::new((Mutex::new(()), Condvar::new(), Mutex::new(false)));
+    let (other, there) = (sum.clone(), shared.clone());
+    scenario.thread("ann", move |outside| {
+        sum.enter(outside, "add", |sum| sum.0 += 1);
+        let (mutex, condvar, flag) = &*shared;
+        let mut guard = mutex.lock();
+        while !*flag.lock() {
+            condvar.wait(&mut guard, None);
+        }
+    });
+    scenario.thread("bob", move |outside| {
+        other.enter(outside, "add", |sum| sum.0 += 1);
+        let (_, condvar, flag) = &*there;
+        *flag.lock() = true;
+        condvar.notify_all();
     });
 }

@@ -4,14 +4,18 @@ use std::process::Command;
 
 use libtest_mimic::Trial;
 
+const HEADING: &str = "# counted by biglock-verify ";
+
 pub fn trials() -> impl Iterator<Item = Trial> {
-    let all: [(&str, fn()); 6] = [
+    let all: [(&str, fn()); 8] = [
         ("subcommands fit 80 columns", subcommands),
         ("the course lists a program once", course),
         ("coverage names the models of a site", coverage),
         ("a deadlock comes last, with its places", deadlock),
         ("a thread that blocks unseen fails", hang),
         ("a changed count fails a user's check", changed_count),
+        ("a count of another release is a note", former_count),
+        ("one thread is counted apart", one_thread),
     ];
     all.into_iter().map(|(name, test)| {
         Trial::test(format!("output: {name}"), move || {
@@ -116,9 +120,31 @@ fn hang() {
 
 fn changed_count() {
     let golden = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&golden, "sound 999\n").unwrap();
+    let release = env!("CARGO_PKG_VERSION");
+    std::fs::write(&golden, format!("{HEADING}{release}\nsound 999\n")).unwrap();
     let mut check = user_check("sound", "sound");
     check.env("GOLDEN", golden.path());
     assert_in_order(&run(&mut check, 1), &["999 expected"]);
     run(check.arg("--bless"), 0);
+}
+
+fn former_count() {
+    for heading in [String::new(), format!("{HEADING}0.0.1\n")] {
+        let golden = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&golden, format!("{heading}other 5\nsound 999\n")).unwrap();
+        let mut check = user_check("sound", "sound");
+        check.env("GOLDEN", golden.path());
+        assert_in_order(&run(&mut check, 0), &["1 of 1", "Note: another release"]);
+        assert!(!run(check.arg("--bless"), 0).contains("Note"));
+        // The count that did not run keeps its release.
+        let release = env!("CARGO_PKG_VERSION");
+        let expected = format!("{heading}other 5\n{HEADING}{release}\nsound 2\n");
+        assert_eq!(std::fs::read_to_string(&golden).unwrap(), expected);
+    }
+}
+
+fn one_thread() {
+    let out = verify("course-crawler");
+    let parts = ["in every interleaving", "1 of 1 one-thread good program"];
+    assert_in_order(&out, &parts);
 }

@@ -6,7 +6,7 @@ use super::elements::{linked, page, plain, shown};
 use super::scope::{Scope, not_run};
 use super::{coverage, known_bugs};
 use crate::output::words::{many, that_hold, thousands};
-use crate::table::{ModelRow, Searched};
+use crate::table::{ModelRow, Searched, summary};
 
 /// The page of a run of models.
 pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
@@ -18,6 +18,8 @@ pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
     let (checkers, whole): (Vec<&ModelRow>, Vec<&ModelRow>) =
         whole.partition(|row| row.level == "checker");
     let (models, explored): (Vec<_>, Vec<_>) = whole.into_iter().partition(is_model);
+    let (one, several): (Vec<&ModelRow>, Vec<&ModelRow>) =
+        models.iter().partition(|row| row.has_one_thread());
     let found: Vec<&ModelRow> = rows.iter().filter(|row| row.found.is_some()).collect();
     let failed: Vec<&ModelRow> = rows.iter().filter(|row| !row.passed()).collect();
     let body = html! {
@@ -33,14 +35,23 @@ pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
             h2 { "Failures" }
             @for row in failed { (failure(row)) }
         }
-        @if !models.is_empty() {
+        @if !several.is_empty() {
             h2 { "Interleavings of threads" }
             p {
-                (what_runs(&models)) " Exhausted means that the checker itself reported a complete search without any bound, \
+                (what_runs(&several)) " Exhausted means that the checker itself reported a complete search without any bound, \
                  and that every goal was reached. The numbers of executions are stored in "
                 code { (scope.golden) } "."
             }
-            (model_table(&models))
+            (model_table(&several))
+        }
+        @if !one.is_empty() {
+            h2 { "Models with one thread" }
+            p {
+                "Only one thread takes locks in each of these models, so it has no interleavings. It runs every case that it \
+                 lists, such as an input or a crash at each file operation. Exhausted means that all cases ran and that every \
+                 goal was reached."
+            }
+            (model_table(&one))
         }
         @if !explored.is_empty() {
             h2 { "Orders of messages" }
@@ -120,9 +131,7 @@ fn lead(rows: &[ModelRow], models: &[&ModelRow], explored: &[&ModelRow], scope: 
             @if whole && !explored.is_empty() {
                 "The explorations of messages were exhausted within their stated bounds. "
             }
-            @if !models.is_empty() {
-                (holds(models)) " of " (that_hold(models.len(), "model")) " in every interleaving: " (many(total(models), "execution")) ". "
-            }
+            @for sentence in summary::of_threads(models, "model", "") { (sentence) " " }
             @if !explored.is_empty() {
                 (holds(explored)) " of " (that_hold(explored.len(), "exploration")) " within the stated bounds: " (many(total(explored), "state")) "."
             }

@@ -41,6 +41,9 @@ pub struct Places {
     pub sections: Vec<(String, String, Place)>,
     /// The threads that slept or joined another one when the execution failed.
     pub blocked: Vec<(String, Place)>,
+    /// After a complete search: the largest number of threads that took a lock in one execution,
+    /// without its set-up and its final check.
+    pub threads: Option<usize>,
 }
 
 impl Places {

@@ -153,6 +153,11 @@ impl ModelRow {
         !self.is_sample() && self.level != "coverage"
     }
 
+    /// Whether it is a model with one thread, which has inputs or faults but no interleavings.
+    pub(crate) fn has_one_thread(&self) -> bool {
+        self.sizes == "1 thread"
+    }
+
     /// For one simulated test: the seed after those that passed.
     pub(crate) fn next_seed(&self) -> u64 {
         self.bounds.get("from").unwrap_or(&1) + self.searched.count()

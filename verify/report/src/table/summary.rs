@@ -9,7 +9,7 @@ const OTHER: &str = "other models";
 
 /// The topics in the order of the table, with the levels of their checks or, for models of threads,
 /// the first words of their names.
-const TOPICS: [(&str, &[&str]); 14] = [
+const TOPICS: [(&str, &[&str]); 15] = [
     (
         "lock and waiting callers",
         &["lock", "promises", "futures", "watching"],
@@ -36,6 +36,7 @@ const TOPICS: [(&str, &[&str]); 14] = [
     ("sessions and limits", &["sessions", "values"]),
     ("storage", &["storage", "degraded", "state"]),
     ("transport", &["udp", "local"]),
+    ("pairs of operations", &["pairs"]),
     (OTHER, &[]),
     ("message orders", &["messages"]),
     ("simulator", &["simulation"]),
@@ -85,43 +86,45 @@ pub fn topic_table(rows: &[ModelRow]) -> String {
     .join("\n")
 }
 
-/// One sentence for the models and one for the explorations. With `all_kinds`, also for the others.
-pub fn verdict(rows: &[ModelRow], all_kinds: bool) -> Vec<String> {
-    let kinds = [
-        (
-            "threads",
-            "model",
-            "in every interleaving",
-            "execution",
-            ", no bound",
-        ),
-        (
-            "messages",
-            "exploration",
-            "within the stated bounds",
-            "state",
-            "",
-        ),
-        (
-            "course",
-            "good program",
-            "in every interleaving",
-            "execution",
-            "",
-        ),
-        ("simulation", "simulated test", "in a sample", "run", ""),
+/// How many of these rows hold, as a sentence. `None` without rows.
+fn sentence(rows: &[&ModelRow], what: &str, how: &str, unit: &str, end: &str) -> Option<String> {
+    let passed = rows.iter().filter(|row| row.passed()).count();
+    let (all, size) = (that_hold(rows.len(), what), many(total(rows), unit));
+    (!rows.is_empty()).then(|| format!("{passed} of {all} {how}: {size}{end}."))
+}
+
+/// One sentence for the rows with several threads, which ends with `end`, and one for those with
+/// one thread. `what` names a row.
+pub fn of_threads(rows: &[&ModelRow], what: &str, end: &str) -> Vec<String> {
+    let (one, several): (Vec<&ModelRow>, Vec<&ModelRow>) =
+        rows.iter().partition(|row| row.has_one_thread());
+    let single = format!("one-thread {what}");
+    let sentences = [
+        sentence(&several, what, "in every interleaving", "execution", end),
+        sentence(&one, &single, "in every listed case", "execution", ""),
     ];
-    let mut lines = Vec::new();
-    for (level, what, how, unit, end) in &kinds[..if all_kinds { kinds.len() } else { 2 }] {
-        let rows = rows
-            .iter()
-            .filter(|row| row.level == *level && row.found.is_none());
-        let rows: Vec<&ModelRow> = rows.collect();
-        if !rows.is_empty() {
-            let passed = rows.iter().filter(|row| row.passed()).count();
-            let (all, size) = (that_hold(rows.len(), what), many(total(&rows), unit));
-            lines.push(format!("{passed} of {all} {how}: {size}{end}."));
-        }
+    sentences.into_iter().flatten().collect()
+}
+
+/// The sentences for the models and for the explorations. With `all_kinds`, also for the others.
+pub fn verdict(rows: &[ModelRow], all_kinds: bool) -> Vec<String> {
+    let of = |level: &str| -> Vec<&ModelRow> {
+        let is_counted = |row: &&ModelRow| row.level == level && row.found.is_none();
+        rows.iter().filter(is_counted).collect()
+    };
+    let mut lines = of_threads(&of("threads"), "model", ", no bound");
+    let how = "within the stated bounds";
+    lines.extend(sentence(&of("messages"), "exploration", how, "state", ""));
+    if all_kinds {
+        lines.extend(of_threads(&of("course"), "good program", ""));
+        let samples = of("simulation");
+        lines.extend(sentence(
+            &samples,
+            "simulated test",
+            "in a sample",
+            "run",
+            "",
+        ));
     }
     let found = rows.iter().filter(|row| row.found.is_some()).count();
     if all_kinds && found > 0 {
@@ -182,6 +185,18 @@ mod tests {
         rows[1].fail("lost");
         assert!(topic_table(&rows).contains("1 FAILED"));
         assert!(verdict(&rows, false)[0].starts_with("1 of 2 models hold"));
+    }
+
+    #[test]
+    fn models_with_one_thread_are_counted_apart() {
+        let mut rows = ["udp-a", "udp-b", "udp-c"].map(|name| row(name, "threads"));
+        rows[0].sizes = many(1, "thread");
+        let expected = [
+            "2 of 2 models hold in every interleaving: 100,000 executions, no bound.",
+            "1 of 1 one-thread model holds in every listed case: 50,000 executions.",
+        ];
+        assert_eq!(verdict(&rows, false), expected);
+        assert_eq!(verdict(&rows[..1], false), expected[1..]);
     }
 
     #[test]

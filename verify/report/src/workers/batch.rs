@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::process::{NO_PROGRESS, stall_limit};
 use super::search_runner::{finished_line, row_of};
 use super::{Ended, Run, WorkerMessage, spread};
+use crate::output::words::many;
 use crate::table::failures::Outcome;
 use crate::table::{Failure, ModelRow, Searched};
 
@@ -48,6 +49,10 @@ impl Planned {
             true => sampled(blank, ended, done.get()),
             false => row_of(blank, Ok(ended)),
         };
+        if let Some(threads) = places.threads {
+            // What ran replaces what the model declares.
+            row.sizes = many(threads.max(1) as u64, "thread");
+        }
         if let Some(part) = self.finds {
             row.expect(part);
         }

@@ -1,0 +1,93 @@
+//! A user's stored numbers of executions, by the release that counted them.
+//!
+//! Another release can search the same check in more or fewer executions. So only a count of this
+//! release can fail a check. In the file, a heading names the release of the counts below it.
+//! Releases up to 0.3.0 wrote no heading.
+
+use std::collections::BTreeMap;
+
+use crate::report::{Golden, ModelRow, many};
+
+const HEADING: &str = "# counted by biglock-verify ";
+const RELEASE: &str = env!("CARGO_PKG_VERSION");
+
+/// The content of a file of counts.
+pub(super) struct Counts {
+    own: Golden,
+    /// By release, which is empty for the counts before the first heading.
+    others: BTreeMap<String, Golden>,
+}
+
+impl Counts {
+    pub(super) fn parse(text: &str) -> Counts {
+        let mut sections: BTreeMap<&str, String> = BTreeMap::new();
+        let mut release = "";
+        for line in text.lines() {
+            match line.strip_prefix(HEADING) {
+                Some(named) => release = named.trim(),
+                None => sections.entry(release).or_default().extend([line, "\n"]),
+            }
+        }
+        let own = Golden::parse(&sections.remove(RELEASE).unwrap_or_default());
+        let parse = |(release, text): (&str, String)| (release.into(), Golden::parse(&text));
+        let others = sections.into_iter().map(parse).collect();
+        Counts { own, others }
+    }
+
+    pub(super) fn print(&self) -> String {
+        let section = |(release, counts): (&str, &Golden)| match (release, counts.print()) {
+            (_, counts) if release.is_empty() || counts.is_empty() => counts,
+            (_, counts) => format!("{HEADING}{release}\n{counts}"),
+        };
+        let others = self.others.iter().map(|(name, counts)| (&name[..], counts));
+        others.chain([(RELEASE, &self.own)]).map(section).collect()
+    }
+
+    /// Takes the counts of the rows that passed. The other counts keep their release, or are removed
+    /// if all checks ran.
+    pub(super) fn bless(&mut self, rows: &[ModelRow], all_ran: bool) {
+        self.own.bless(rows, |_| !all_ran);
+        for counts in self.others.values_mut() {
+            counts.bless(&[], |name| !all_ran && self.own.count(name).is_none());
+        }
+    }
+
+    /// Fails each row whose count differs from the one that this release has stored.
+    pub(super) fn compare(&self, rows: &mut [ModelRow]) {
+        self.own.compare(rows);
+    }
+
+    /// The names of the rows that passed and have no count of any release.
+    pub(super) fn new_names(&self, rows: &[ModelRow]) -> Vec<String> {
+        let mut names = self.own.new_names(rows);
+        names.retain(|name| self.of_another_release(name).is_none());
+        names
+    }
+
+    /// The names with a count but without a row. `rows` must have all checks.
+    pub(super) fn missing(&self, rows: &[ModelRow]) -> Vec<String> {
+        let all = self.others.values().chain([&self.own]);
+        let names = all.flat_map(|counts| counts.missing(rows));
+        names.map(String::from).collect()
+    }
+
+    /// A note if rows that passed differ from the counts of another release.
+    pub(super) fn note(&self, rows: &[ModelRow]) -> Option<String> {
+        let differs = |row: &&ModelRow| {
+            let stored = self.of_another_release(&row.name);
+            row.passed() && stored.is_some_and(|count| count != row.searched.count())
+        };
+        let changed = rows.iter().filter(differs).count() as u64;
+        (changed > 0).then(|| {
+            format!(
+                "Note: another release stored different counts for {}; `--bless` stores the present ones.",
+                many(changed, "check")
+            )
+        })
+    }
+
+    fn of_another_release(&self, name: &str) -> Option<u64> {
+        let count = self.others.values().find_map(|counts| counts.count(name));
+        count.filter(|_| self.own.count(name).is_none())
+    }
+}
