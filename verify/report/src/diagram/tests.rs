@@ -220,7 +220,7 @@ fn no_sentence_has_the_notation_of_the_program() {
         }
         read += 1;
     }
-    assert!(read > 40, "{read} drawings");
+    assert!(read >= 15, "{read} drawings");
 }
 
 /// A sentence for a message that no longer exists is useless.

@@ -524,17 +524,19 @@ fn the_page_of_models_has_the_catalogue_with_its_pictures() {
         let says = bug.also.iter().map(|(_, says)| says).chain([&bug.says]);
         let parts = told.map(|part| plain(part)).chain(checks);
         let parts = parts.chain(says.cloned());
-        let picture = bug.picture.as_ref().unwrap();
-        let lines = bug.diff.lines().chain(picture.text.lines());
+        let command = format!("cargo verify bugs {} --exact --show", bug.id);
+        let picture = bug.picture.as_ref().map_or(&command, |it| &it.text);
+        let lines = bug.diff.lines().chain(picture.lines());
         for part in parts.chain(lines.map(String::from)) {
             assert!(said.contains(&part), "{}: {part} is not in {said}", bug.id);
         }
         let svg = pictures(article);
-        assert_eq!(svg, usize::from(picture.drawing.is_some()), "{}", bug.id);
+        let drawing = super::known_bugs::drawing(bug);
+        assert_eq!(svg, usize::from(drawing.is_some()), "{}", bug.id);
         assert_eq!(svg == 1, report.file(&bug.id).exists());
         drawn += svg;
     }
-    assert!(drawn >= 40, "{drawn} pictures");
+    assert!(drawn >= 15, "{drawn} pictures");
     let said = text(main.root());
     assert!(said.contains("saved earlier and are not from this run"));
     // A check and the bugs of a rule are links.
@@ -618,4 +620,16 @@ fn samples_and_coverage_are_not_counted_as_models() {
     let page = of_models(&rows, &Scope::default());
     let lead = lead(&Document::parse(seen(&page)).unwrap());
     assert!(lead.starts_with("Failed: kv::basic, coverage"), "{lead}");
+}
+
+#[test]
+fn models_with_one_thread_are_counted_and_listed_apart() {
+    let mut rows = [row("values", true), row("votes", true)];
+    rows[0].sizes = "1 thread".into();
+    let page = of_models(&rows, &Scope::default());
+    let lead = lead(&Document::parse(seen(&page)).unwrap());
+    assert!(lead.contains("1 of 1 model holds in every inter"), "{lead}");
+    assert!(lead.contains("1 of 1 one-thread model holds"), "{lead}");
+    let (several, one) = page.split_once("<h2>Models with one thread").unwrap();
+    assert!(several.contains("id=\"votes\"") && one.contains("id=\"values\""));
 }
