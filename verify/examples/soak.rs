@@ -1,5 +1,5 @@
 //! Runs the lab suite with new seeds on all cores for a given time. Stops at the first failure and
-//! prints how to repeat it.
+//! prints how to repeat it. A long run also fails if two features or faults never occurred together.
 //!
 //! ```text
 //! cargo run --release -p biglock-verify --example soak -- --minutes 60
@@ -12,7 +12,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use biglock_verify::simulator::lab::seeds::run_seeds;
+use biglock_verify::simulator::lab::seeds::{Until, run_until};
 use biglock_verify::simulator::lab::{ALL, Test};
 use clap::Parser;
 
@@ -74,7 +74,14 @@ fn main() -> ExitCode {
             let passed = || {
                 ended.fetch_add(1, Ordering::Relaxed);
             };
-            let ran = run_seeds(tests, from..=last, cores, goes_on, passed);
+            let ran = run_until(
+                tests,
+                from..=last,
+                cores,
+                Until::FirstFailure,
+                goes_on,
+                passed,
+            );
             drop(done);
             ran
         });
@@ -89,7 +96,10 @@ fn main() -> ExitCode {
         soak.join().expect("a failed test does not panic here")
     });
     let runs = ended.into_inner();
-    if ran.is_err() {
+    if let Some(pairs) = ran.pairs() {
+        println!("{pairs}");
+    }
+    if !ran.passed() {
         println!("FAILED after {runs} runs");
         return ExitCode::FAILURE;
     }

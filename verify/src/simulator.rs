@@ -24,10 +24,12 @@
 
 mod actions;
 mod altered;
+mod backup;
 mod callers;
 mod client;
 mod clock;
 mod disk;
+mod dispatch;
 mod event;
 mod features;
 mod goals;
@@ -37,6 +39,7 @@ mod laws;
 pub mod linearizable;
 mod machine;
 mod network;
+mod pairs;
 mod picture;
 mod probes;
 mod recording;
@@ -44,6 +47,7 @@ mod replicated;
 mod requests;
 mod service;
 mod snapshot_threads;
+mod stranger;
 mod workload;
 
 use std::cmp::Reverse;
@@ -72,6 +76,7 @@ use client::Clients;
 use event::{Event, Planned};
 use laws::Laws;
 use machine::Machine;
+use pairs::Ingredient;
 use recording::Recording;
 
 /// Identifies a call whose result is reported later.
@@ -117,6 +122,9 @@ struct Context {
     fingerprint: u64,
     /// The situations that occurred.
     reached: goals::Goals,
+    /// The features and faults that occurred, if the test counts their pairs.
+    occurrences: Option<pairs::Occurrences>,
+    wrong_checks: dispatch::WrongChecks,
     /// All sent messages, if they may arrive again, or in another cluster.
     sent: Option<Vec<(Time, Message)>>,
 }
@@ -173,6 +181,8 @@ impl Sim {
                 at_once: 0,
                 fingerprint: 0,
                 reached: goals::Goals::default(),
+                occurrences: None,
+                wrong_checks: dispatch::WrongChecks::default(),
                 sent: None,
             },
             machines: BTreeMap::new(),
@@ -252,108 +262,11 @@ impl Sim {
         assert!(self.context.at_once < 1_000_000, "time stands still");
         self.context.now = at;
         self.context.mix(at.as_nanos());
+        self.context.recording.cause = event.cause().map(|(id, cause)| (at, id, cause));
         self.happen(event);
         self.hear();
+        self.context.recording.cause = None;
         true
-    }
-
-    fn happen(&mut self, event: Event) {
-        let context = &mut self.context;
-        match event {
-            Event::Deliver(message) => {
-                if !context.network.reaches(message.from, message.to) {
-                    return;
-                }
-                if context.trace {
-                    eprintln!(
-                        "{:?} {} hears {}: {message}",
-                        context.now, message.to, message.from
-                    );
-                }
-                let probed = probes::is_due(context, &message).then(|| message.clone());
-                if let Some(machine) = self.machines.get_mut(&message.to) {
-                    if machine.life.is_some() {
-                        context.recording.received(context.now, &message);
-                    }
-                    machine.receive(context, message);
-                }
-                if let Some(message) = probed {
-                    self.probe(message);
-                }
-            }
-            Event::Foreign(message) => self.receive_foreign(message),
-            Event::Resumed(id, boot, number) => {
-                if let Some(machine) = alive(&mut self.machines, id, boot) {
-                    machine.resumed(context, number);
-                }
-            }
-            Event::ProcessChecked(id, boot, check) => {
-                // Some answers are wrong.
-                let ended = self.machines[&check.node].life.is_none();
-                // A machine that cannot be reached reports nothing.
-                let ended = ended && context.network.reaches(check.node, id);
-                let ended = ended || (!context.laws.is_calm && context.random.u8(..8) == 0);
-                if let Some(machine) = alive(&mut self.machines, id, boot).filter(|_| ended) {
-                    machine.process_ended(context, check);
-                }
-            }
-            Event::Wake(id, boot) => {
-                if let Some(machine) = alive(&mut self.machines, id, boot) {
-                    machine.wake(context);
-                }
-            }
-            Event::Written(id, boot) => {
-                if let Some(machine) = alive(&mut self.machines, id, boot) {
-                    machine.written(context);
-                }
-            }
-            Event::Applied(id, boot) => {
-                if let Some(machine) = alive(&mut self.machines, id, boot) {
-                    machine.applied(context);
-                }
-            }
-            Event::Saved(id, boot) => {
-                if let Some(machine) = alive(&mut self.machines, id, boot) {
-                    machine.saved(context);
-                }
-            }
-            Event::Transferred(id, boot) => {
-                if let Some(machine) = alive(&mut self.machines, id, boot) {
-                    machine.transferred(context);
-                }
-            }
-            Event::Request(id, request) => {
-                if let Some(machine) = self.machines.get_mut(&id) {
-                    self.clients.serve(context, machine, request);
-                }
-            }
-            Event::Answer(client, question, from, answer) => {
-                self.clients.hear(context, client, question, from, answer);
-            }
-            Event::Client(client, alarm) => self.clients.wake(context, client, alarm),
-        }
-    }
-
-    /// Delivers results: to clients over the network, to other callers here.
-    fn hear(&mut self) {
-        loop {
-            let told = self.context.take_told();
-            if told.is_empty() {
-                return;
-            }
-            for (ticket, outcome) in told {
-                if let Outcome::Forgotten = outcome {
-                    // A refused call has no ticket.
-                    let waits = self.asked.contains(&ticket) || self.clients.awaits(ticket);
-                    assert!(!waits, "a node forgot a waiting caller");
-                    continue;
-                }
-                self.asked.remove(&ticket);
-                if let Some(outcome) = self.clients.told(&mut self.context, ticket, outcome) {
-                    self.outcomes.insert(ticket, outcome);
-                }
-            }
-        }
     }
 
     // ---- machines
@@ -366,15 +279,20 @@ impl Sim {
 
     /// Starts a machine with the content of its disk.
     pub fn start(&mut self, id: NodeId) {
-        self.act(format!("server {} starts", id.0));
+        // The first starts are the set-up of a test, which its picture omits.
+        if self.now() > Time::ZERO {
+            self.act(format!("server {} starts", id.0));
+        }
         let drift = self.context.random.i64(-self.drift..=self.drift);
-        let machine = self.machines.get_mut(&id).expect("a machine of this name");
-        machine.start(&mut self.context, drift);
-        self.hear();
+        self.enter(id, "starts", |machine, context| {
+            machine.start(context, drift)
+        })
+        .expect("a machine of this name");
     }
 
     /// A machine loses power. Data that was not synced is lost, and no caller gets a result.
     pub fn crash(&mut self, id: NodeId) {
+        self.context.note(Ingredient::Crash, self.is_up(id));
         self.act_down(id, "crashes");
         let context = &mut self.context;
         if let Some(machine) = self.machines.get_mut(&id) {
@@ -389,11 +307,9 @@ impl Sim {
 
     /// Shuts a node down. Its callers get a result, and the machine is down afterwards.
     pub fn shut_down(&mut self, id: NodeId) {
+        self.context.note(Ingredient::ShutDown, self.is_up(id));
         self.act_down(id, "is shut down");
-        if let Some(machine) = self.machines.get_mut(&id) {
-            machine.shut_down(&mut self.context);
-        }
-        self.hear();
+        self.enter(id, "is shut down", Machine::shut_down);
     }
 
     /// Whether the node runs.
@@ -430,8 +346,8 @@ impl Sim {
         }
         let former_end = self.disk(id).habits().stalled_until;
         self.disk(id).change(|disk| disk.stalled_until = until);
-        if until < former_end {
-            // The accesses that wait for the former end of the stall end sooner.
+        if self.context.now < former_end {
+            // The accesses that wait for the former end of the stall wait for the new one.
             let mut all = std::mem::take(&mut self.context.planned).into_vec();
             for Reverse(planned) in all.iter_mut().filter(|it| it.0.at >= former_end) {
                 if let Event::Written(of, _) | Event::Saved(of, _) | Event::Transferred(of, _) =
@@ -604,8 +520,24 @@ impl Context {
             sent.push((self.now, message.clone()));
         }
         let arrivals = self.network.carry(&mut self.random, self.now, &message);
+        if arrivals.is_empty() && self.occurrences.is_some() {
+            self.note(self.cause_of_loss(&message), true);
+        }
         for at in arrivals {
             self.at(at, Event::Deliver(message.clone()));
+        }
+    }
+
+    /// The fault because of which the network has lost this message.
+    fn cause_of_loss(&self, &Message { from, to, .. }: &Message) -> Ingredient {
+        let reaches = |from, to| self.network.reaches(from, to);
+        let mut others = self.recording.servers.keys();
+        if reaches(from, to) {
+            Ingredient::LostMessage
+        } else if others.any(|&via| reaches(from, via) && reaches(via, to)) {
+            Ingredient::PartialPartition
+        } else {
+            Ingredient::Partition
         }
     }
 
@@ -665,10 +597,6 @@ pub fn lab_settings(id: NodeId, members: Members) -> Settings {
         heartbeat: Duration::from_millis(50),
         ..Settings::new(id, members)
     }
-}
-
-fn alive(machines: &mut BTreeMap<NodeId, Machine>, id: NodeId, boot: u64) -> Option<&mut Machine> {
-    machines.get_mut(&id).filter(|machine| machine.boot == boot)
 }
 
 fn between(random: &mut Rng, range: &Range<Duration>) -> Duration {

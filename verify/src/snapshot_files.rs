@@ -12,7 +12,7 @@ use bytes::Bytes;
 #[derive(Clone, Debug, Default)]
 pub struct SnapshotFiles(Arc<Mutex<Files>>);
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Files {
     complete: BTreeMap<Position, Bytes>,
     partial: Option<(PartialSnapshot, Vec<u8>)>,
@@ -37,6 +37,36 @@ impl SnapshotFiles {
         self.files().damaged = index;
     }
 
+    /// Whether the snapshot that ends here cannot be read because of damage.
+    pub(crate) fn is_damaged(&self, last: Position) -> bool {
+        last.index <= self.files().damaged
+    }
+
+    /// A copy that later changes do not reach.
+    pub(crate) fn copy(&self) -> SnapshotFiles {
+        SnapshotFiles(Arc::new(Mutex::new(self.files().clone())))
+    }
+
+    /// Deletes the snapshots before this one, as a storage does when its log names this one. An
+    /// open file stays readable.
+    pub(crate) fn delete_before(&self, last: Position) {
+        self.files().complete.retain(|it, _| it.index >= last.index);
+    }
+
+    /// Deletes what a storage deletes at a start: all but the snapshot that its log names, and a
+    /// part of a later one. Of that part, only the first `synced` bytes are left.
+    pub(crate) fn reopen(&self, last: Position, synced: impl FnOnce(usize) -> usize) {
+        let mut files = self.files();
+        files.complete.retain(|it, _| *it == last);
+        if let Some((so_far, data)) = &mut files.partial {
+            data.truncate(synced(data.len()));
+            so_far.received = data.len() as u64;
+        }
+        let is_useless =
+            |it: &PartialSnapshot| it.received == 0 || it.head.last.index <= last.index;
+        files.partial.take_if(|(so_far, _)| is_useless(so_far));
+    }
+
     fn files(&self) -> MutexGuard<'_, Files> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -56,7 +86,7 @@ impl SnapshotStore for SnapshotFiles {
     }
 
     fn open(&self, last: Position) -> Result<Box<dyn SnapshotData>, StorageError> {
-        if last.index <= self.files().damaged {
+        if self.is_damaged(last) {
             return Err(StorageError::new("the snapshot is damaged"));
         }
         let data = self.data(last);
@@ -67,12 +97,13 @@ impl SnapshotStore for SnapshotFiles {
     fn receive(&self, so_far: &PartialSnapshot, piece: &[u8]) -> Result<(), StorageError> {
         let mut files = self.files();
         let before = files.partial.take().filter(|_| so_far.received > 0);
-        let mut data = before.map_or(Vec::new(), |(_, data)| data);
-        assert_eq!(
-            data.len() as u64,
-            so_far.received,
+        assert!(
+            before
+                .as_ref()
+                .map_or(so_far.received == 0, |(known, _)| known == so_far),
             "a piece does not follow those before it"
         );
+        let mut data = before.map_or(Vec::new(), |(_, data)| data);
         data.extend_from_slice(piece);
         let received = data.len() as u64;
         let so_far = PartialSnapshot {
@@ -87,8 +118,8 @@ impl SnapshotStore for SnapshotFiles {
         let (of, data) = (self.files().partial.take())
             .ok_or_else(|| StorageError::new("there is no partial snapshot"))?;
         assert_eq!(
-            (of.head.last, data.len() as u64),
-            (head.last, head.length),
+            (&of.head, data.len() as u64),
+            (head, head.length),
             "an incomplete snapshot is completed"
         );
         self.add(head.last, data.into());

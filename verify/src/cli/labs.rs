@@ -11,7 +11,7 @@ use super::counts::SEED_COST;
 use crate::cli::options::Options;
 use crate::loom::in_process::broke;
 use crate::report::{ModelRow, Searched, layout, many};
-use crate::simulator::lab::seeds::run_seeds;
+use crate::simulator::lab::seeds::{MAX_FAILURES, Ran, Until, run_seeds, run_until};
 use crate::simulator::lab::{self, ALL, Test};
 use crate::workers::batch::Planned;
 use crate::workers::{Run, WorkerMessage, send};
@@ -62,7 +62,7 @@ pub(super) fn run_child(name: &str, seeds: RangeInclusive<u64>) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-/// Runs every selected test with each seed, and stops at the first failure.
+/// Runs every selected test with each seed, and lists those that fail.
 pub fn run(options: &Options, seeds: RangeInclusive<u64>) -> Result<bool, String> {
     let tests: Vec<&Test> = ALL.iter().filter(|test| options.want(test.name)).collect();
     if tests.is_empty() {
@@ -82,7 +82,8 @@ pub fn run(options: &Options, seeds: RangeInclusive<u64>) -> Result<bool, String
     let ended = || {
         passed.fetch_add(1, Ordering::Relaxed);
     };
-    let ran = run_seeds(&tests, seeds.clone(), options.at_once(), || true, ended);
+    let (at_once, until) = (options.at_once(), Until::AllHaveFailed);
+    let ran = run_until(&tests, seeds.clone(), at_once, until, || true, ended);
     let (from, to) = (seeds.start(), seeds.end());
     let (name, property) = match &options.filter {
         None => (
@@ -107,22 +108,45 @@ pub fn run(options: &Options, seeds: RangeInclusive<u64>) -> Result<bool, String
             many(tests.len() as u64, "test"),
         )
     };
-    if let Err(failed) = &ran {
-        row.fail(failed.to_string());
+    if !ran.passed() {
+        let failures = ran.failures.iter().map(ToString::to_string);
+        let gaps = ran.pairs().filter(|_| ran.coverage.has_gap());
+        row.fail(failures.chain(gaps).collect::<Vec<_>>().join("\n"));
     }
     options.write_json(&[&row])?;
+    if let Some(pairs) = ran.pairs() {
+        layout::print(&pairs);
+    }
     let runs = many(row.searched.count(), "run");
-    layout::print(&match &ran {
-        Err(failed) => {
-            let (name, seed) = (failed.name, failed.seed);
+    layout::print(&match ran.failures.first() {
+        Some(first) => {
+            let (name, seed) = (first.name, first.seed);
             let repeat =
                 layout::command(&format!("cargo verify labs {name} --exact --seeds {seed}"));
-            format!("{failed}\nFAILED after {runs} that passed. To repeat it:\n{repeat}")
+            let (list, failed) = (list_failures(&tests, &ran), ran.failures.len());
+            format!("{list}FAILED: {runs} passed, {failed} did not. To repeat the first:\n{repeat}")
         }
-        Ok(()) => format!(
+        None if !ran.passed() => format!("FAILED: {runs} passed, and pairs are missing."),
+        None => format!(
             "{}, seeds {from} to {to}: {runs} passed in {:.1} s.\nThis is a sample, not a proof.",
             row.sizes, row.seconds
         ),
     });
     Ok(row.passed())
+}
+
+/// A line for each test that has failed, with its seeds.
+fn list_failures(tests: &[&Test], ran: &Ran) -> String {
+    let line = |test: &&Test| {
+        let seeds: Vec<String> = ran.seeds_of(test).iter().map(u64::to_string).collect();
+        let (word, rest) = match seeds.len() {
+            0 => return None,
+            1 => ("seed", ""),
+            2..MAX_FAILURES => ("seeds", ""),
+            _ => ("seeds", "; it got no further seed"),
+        };
+        let (name, seeds) = (test.name, seeds.join(", "));
+        Some(format!("{name} failed with {word} {seeds}{rest}\n"))
+    };
+    tests.iter().filter_map(line).collect()
 }

@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use biglock::node::{Decided, NodeState, Responder, Seen, Served, SnapshotTaken, WaitCondition};
 use biglock::raft::{Change, Payload, Raft};
-use biglock::{NodeId, Position, ProposeError, ReadError, Time, Undecided};
+use biglock::{ConfirmError, NodeId, Position, ProposeError, ReadError, Term, Time, Undecided};
 
+use super::backup::BackupStep;
 use super::goals::Reached;
 use super::machine::{Machine, Thread};
+use super::pairs::Ingredient;
 use super::{Context, Disk};
 
 /// A call to a node.
@@ -17,7 +19,11 @@ pub(super) enum Call {
     Propose(Payload),
     Change(Change),
     Read,
+    Confirm,
     Snapshot,
+    Backup,
+    /// The second step of a backup that must have this entry.
+    SnapshotForBackup(u64),
     Watch(WaitCondition),
 }
 
@@ -27,9 +33,32 @@ enum Awaits {
     Entry(Position),
     /// A state with this entry, the last one that any node had committed.
     Read(u64),
+    /// The same for a confirmation, and whether a later term had a leader before the call.
+    Confirmation(u64, bool),
+    /// The same for a backup.
+    ReadForBackup(u64),
+    /// The snapshot for a backup that must have this entry.
+    SnapshotForBackup(u64),
     /// A snapshot with this entry.
     Snapshot(u64),
     Goal(WaitCondition),
+}
+
+impl Awaits {
+    /// Whether the node gives the call up in time. A snapshot waits for the disk, and the caller of
+    /// a wait for a leader or an entry chooses the timeout.
+    fn has_deadline(self) -> bool {
+        match self {
+            Awaits::Snapshot(_) | Awaits::SnapshotForBackup(_) => false,
+            Awaits::Goal(goal) => matches!(
+                goal,
+                WaitCondition::Learner(_)
+                    | WaitCondition::MemberChange { .. }
+                    | WaitCondition::Transfer { .. }
+            ),
+            _ => true,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -49,6 +78,10 @@ pub(super) struct Callers {
     results: Receiver<(u64, Returned)>,
     /// The commit index, and when it was first seen.
     commit: (u64, Time),
+    /// The same for the applied index.
+    applied: (u64, Time),
+    /// When the recent confirmations failed. The protocol keeps their reads until they time out.
+    unconfirmed: Vec<Time>,
     /// When the latest message of each node arrived.
     pub(super) heard: BTreeMap<NodeId, Time>,
 }
@@ -62,6 +95,8 @@ impl Default for Callers {
             sender,
             results,
             commit: (0, Time::ZERO),
+            applied: (0, Time::ZERO),
+            unconfirmed: Vec::new(),
             heard: BTreeMap::new(),
         }
     }
@@ -75,20 +110,27 @@ fn longest_wait(raft: &Raft) -> Duration {
 impl Machine {
     /// Makes a call. Returns whether the node accepted it.
     pub(super) fn begin(&mut self, context: &mut Context, call: Call) -> bool {
+        let now = self.clock(context.now);
         let Some(life) = &mut self.life else {
             return false;
         };
         life.callers.calls += 1;
         let (number, sender) = (life.callers.calls, life.callers.sender.clone());
+        let longest = longest_wait(&life.shared.raft);
+        life.callers.unconfirmed.retain(|&at| now < at + longest);
         let mut caller = Caller {
+            unconfirmed: life.callers.unconfirmed.len(),
             number,
             sender,
             committed: context.laws.last_committed(),
+            latest_led: context.laws.latest_led,
             reached: None,
         };
+        let changes = matches!(call, Call::Change(_));
         let (awaits, now, work) = self.section(context, |node, now| {
             (caller.call(node, now, call), now, node.take_work())
         });
+        context.note(Ingredient::MemberChange, changes && awaits.is_some());
         if let Some(goal) = caller.reached {
             context.reaches(goal, true);
         }
@@ -102,10 +144,14 @@ impl Machine {
 }
 
 struct Caller {
+    /// The number of reads that may be left of failed confirmations.
+    unconfirmed: usize,
     number: u64,
     sender: Sender<(u64, Returned)>,
     /// The highest commit index of all nodes.
     committed: u64,
+    /// The latest term that had a leader.
+    latest_led: Term,
     reached: Option<Reached>,
 }
 
@@ -131,7 +177,13 @@ impl Caller {
                 self.reached = promotes.then_some(Reached::Promotion);
                 accepted
             }
-            Call::Read => return self.read(node, now),
+            Call::Read => return self.read(node, now).map(Awaits::Read),
+            Call::Confirm => return self.confirm(node, now),
+            Call::Backup => return self.read(node, now).map(Awaits::ReadForBackup),
+            Call::SnapshotForBackup(committed) => {
+                node.want_snapshot(self.tell(Returned::Snapshot)).ok()?;
+                return Some(Awaits::SnapshotForBackup(committed));
+            }
             Call::Snapshot => {
                 let applied = Some(node.raft.applied()).filter(|_| node.raft.knows_members());
                 node.want_snapshot(self.tell(Returned::Snapshot)).ok()?;
@@ -185,13 +237,36 @@ impl Caller {
         result.is_ok()
     }
 
-    fn read(&mut self, node: &mut NodeState, now: Time) -> Option<Awaits> {
+    fn may_be_busy(&self, node: &NodeState) -> bool {
+        node.waiting_callers() + self.unconfirmed >= node.raft.settings().max_reads
+    }
+
+    fn confirm(&self, node: &mut NodeState, now: Time) -> Option<Awaits> {
+        let result = node.confirm_leadership(now, self.tell(Returned::Served));
+        let leads = node.raft.role().leading().is_some();
+        let is_true = match &result {
+            Ok(term) => leads && *term == node.raft.term(),
+            Err(ConfirmError::NotLeader { leader }) => !leads && *leader == node.raft.leader(),
+            Err(ConfirmError::Busy) => self.may_be_busy(node),
+            Err(_) => node.stopped().is_some(),
+        };
+        assert!(
+            is_true,
+            "{} wrongly answers {result:?} to a confirmation",
+            node.raft.id()
+        );
+        let is_deposed = result.ok()? < self.latest_led;
+        Some(Awaits::Confirmation(self.committed, is_deposed))
+    }
+
+    /// Begins a read. Returns the entry that its state must have.
+    fn read(&mut self, node: &mut NodeState, now: Time) -> Option<u64> {
         let result = node.read(now, self.tell(Returned::Served));
         let is_true = match &result {
-            Ok(()) => return Some(Awaits::Read(self.committed)),
+            Ok(()) => return Some(self.committed),
             Err(ReadError::Busy) => {
                 self.reached = Some(Reached::TooManyReads);
-                node.waiting_callers() >= node.raft.settings().max_reads
+                self.may_be_busy(node)
             }
             Err(ReadError::Removed) => node.raft.is_removed(),
             Err(_) => node.stopped().is_some(),
@@ -217,15 +292,23 @@ impl Callers {
             .any(|(awaits, _)| !matches!(awaits, Awaits::Goal(_)))
     }
 
-    /// Checks the results that have arrived.
+    /// Whether a call waits that must end although the disk of its node hangs.
+    pub(super) fn have_deadline(&self) -> bool {
+        self.waiting
+            .values()
+            .any(|(awaits, _)| awaits.has_deadline())
+    }
+
+    /// Checks the results that have arrived. Returns the next steps of backups.
     pub(super) fn check_results(
         &mut self,
         context: &mut Context,
         node: &NodeState,
         disk: &Disk,
         now: Time,
-    ) {
+    ) -> Vec<BackupStep> {
         let (raft, id) = (&node.raft, node.raft.id());
+        let mut steps = Vec::new();
         for (number, result) in self.results.try_iter() {
             let Some((awaits, since)) = self.waiting.remove(&number) else {
                 panic!("{id} refused a call, and gives it the result {result:?}");
@@ -243,7 +326,25 @@ impl Callers {
                 (_, Returned::Decided(Err(Undecided::Unknown))) => {
                     (may_fail, Some(Reached::ProposalUnknown))
                 }
-                (Awaits::Read(index), Returned::Served(Ok(()))) => (index <= raft.applied(), None),
+                (Awaits::Read(index), Returned::Served(Ok(()))) => {
+                    (index <= raft.applied(), Some(Reached::Read))
+                }
+                (Awaits::Confirmation(index, is_deposed), Returned::Served(Ok(()))) => (
+                    index <= raft.applied() && !is_deposed,
+                    Some(Reached::Confirmation),
+                ),
+                (Awaits::Confirmation(..), Returned::Served(Err(ReadError::NoLeader))) => {
+                    self.unconfirmed.push(now);
+                    (may_fail, None)
+                }
+                (Awaits::ReadForBackup(index), Returned::Served(Ok(()))) => {
+                    steps.push(BackupStep::TakeSnapshot(index));
+                    (index <= raft.applied(), None)
+                }
+                (Awaits::SnapshotForBackup(index), Returned::Snapshot(Ok(_))) => {
+                    steps.push(BackupStep::FindSnapshot(index));
+                    (true, None)
+                }
                 (_, Returned::Served(Err(ReadError::NoLeader))) => {
                     (may_fail && is_late, Some(Reached::ReadGivenUp))
                 }
@@ -278,6 +379,23 @@ impl Callers {
                 context.reaches(goal, true);
             }
         }
+        steps
+    }
+
+    /// Checks that no call has waited long since the state machine last advanced, whatever the
+    /// threads of the node are doing.
+    pub(super) fn check_deadlines(&mut self, raft: &Raft, now: Time) {
+        if self.applied.0 != raft.applied() {
+            self.applied = (raft.applied(), now);
+        }
+        for &(awaits, since) in self.waiting.values().filter(|it| it.0.has_deadline()) {
+            assert!(
+                now < since.max(self.applied.1) + longest_wait(raft),
+                "a call to {} does not end: it has waited {:?} for {awaits:?}",
+                raft.id(),
+                now.since(since)
+            );
+        }
     }
 
     /// Checks that each caller has a reason to wait, although all threads of the node wait, too.
@@ -290,12 +408,12 @@ impl Callers {
         for &(awaits, since) in self.waiting.values() {
             let may_wait = match awaits {
                 Awaits::Entry(at) => at.index > raft.commit() && in_time(since.max(self.commit.1)),
-                Awaits::Snapshot(_) => false,
+                Awaits::Snapshot(_) | Awaits::SnapshotForBackup(_) => false,
                 Awaits::Goal(WaitCondition::Leader) => raft.leader().is_none(),
                 Awaits::Goal(WaitCondition::Change(seen)) => node.leadership() == seen,
                 Awaits::Goal(WaitCondition::Applied(index)) => index > raft.commit(),
                 Awaits::Goal(WaitCondition::Stop) => true,
-                Awaits::Read(_) | Awaits::Goal(_) => in_time(since),
+                _ => in_time(since),
             };
             assert!(
                 may_wait && node.stopped().is_none(),

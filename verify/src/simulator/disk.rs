@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use biglock::raft::{Identity, StorageId};
 use biglock::{Batch, Entries, Entry, LogReader, Outside, Storage, StorageError, Stored, Time};
+use fastrand::Rng;
 
 use crate::snapshot_files::SnapshotFiles;
 use crate::state_disk::StateDisk;
@@ -55,7 +56,10 @@ struct Platters {
     entries: BTreeMap<u64, Entry>,
     habits: DiskFaults,
     writes: u64,
+    /// Whether a write has failed or data was damaged since the last repair.
     has_failed: bool,
+    /// Whether a write of the log has failed since the last start. No further one is accepted.
+    is_closed: bool,
     /// The entries up to this index cannot be read.
     damaged: u64,
 }
@@ -92,7 +96,7 @@ impl Disk {
         let platters = Arc::new(Mutex::new(self.platters().clone()));
         Disk {
             platters,
-            files: self.files.clone(),
+            files: self.files.as_ref().map(SnapshotFiles::copy),
             state: None,
         }
     }
@@ -115,7 +119,24 @@ impl Disk {
         self.files.iter().for_each(|it| it.damage_up_to(snapshots));
     }
 
-    /// Whether any write has failed, or any data was damaged.
+    /// Ends failures and damage, while the node is down.
+    pub(super) fn repair(&self) {
+        self.damage_up_to(0, 0);
+        let mut platters = self.platters();
+        (platters.habits.fails, platters.has_failed) = (false, false);
+    }
+
+    /// Deletes the files that a storage deletes when it is opened. A partial snapshot may have lost
+    /// its end, which was not synced.
+    pub(super) fn reopen(&self, random: &mut Rng) {
+        self.platters().is_closed = false;
+        if let Some(files) = &self.files {
+            let last = self.look(|stored| stored.log.before());
+            files.reopen(last, |length| length.min(random.usize(..=2 * length)));
+        }
+    }
+
+    /// Whether a write has failed or data was damaged since the last repair.
     pub(super) fn has_failed(&self) -> bool {
         self.platters().has_failed
     }
@@ -161,8 +182,16 @@ impl Disk {
     /// A batch becomes durable, always as a whole.
     pub(super) fn land(&self, batch: Batch) {
         let mut platters = self.platters();
-        if self.files.is_some() {
+        platters.check_fit(&batch);
+        if let Some(files) = &self.files {
             platters.keep_entries(&batch);
+            if let Some(last) = batch.snapshot.as_ref().map(|it| it.last) {
+                assert!(
+                    batch.snapshot_length.is_none() || files.data(last).is_some(),
+                    "a write names the snapshot of {last:?}, which has no file"
+                );
+                files.delete_before(last);
+            }
         }
         platters.stored.apply(batch);
         platters.writes += 1;
@@ -170,6 +199,24 @@ impl Disk {
 }
 
 impl Platters {
+    /// Checks a batch as [`DiskStorage`](biglock::DiskStorage) does.
+    fn check_fit(&self, batch: &Batch) {
+        let (before, mut last) = (self.stored.log.before().index, self.stored.log.last().index);
+        if let Some(index) = batch.snapshot.as_ref().map(|it| it.last.index) {
+            assert!(
+                index >= before.max(1),
+                "a write replaces the snapshot up to entry {before} by one up to entry {index}"
+            );
+            last = last.max(index);
+        }
+        if let Some(first) = batch.log.as_ref().map(|it| it.first) {
+            assert!(
+                (1..=last + 1).contains(&first),
+                "a write has entry {first}, which cannot follow entry {last}"
+            );
+        }
+    }
+
     /// Keeps the entries that a reader may need.
     fn keep_entries(&mut self, batch: &Batch) {
         if let Some(snapshot) = &batch.snapshot {
@@ -215,7 +262,11 @@ impl Storage for Disk {
     }
 
     fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {
-        self.works()?;
+        if self.platters().is_closed {
+            return Err(StorageError::new("an earlier write has failed"));
+        }
+        self.works()
+            .inspect_err(|_| self.platters().is_closed = true)?;
         self.land(batch);
         Ok(())
     }

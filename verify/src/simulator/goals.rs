@@ -4,6 +4,7 @@ use biglock::node::NodeState;
 use biglock::raft::{GaveUp, Role};
 
 use super::Context;
+use super::pairs::Ingredient;
 
 macro_rules! goals {
     ($($name:ident,)*) => {
@@ -20,7 +21,12 @@ macro_rules! goals {
 goals! {
     ApplyPause,
     BacklogFull,
+    Backup,
+    Bookmarks,
+    CommitDuringFault,
+    Confirmation,
     EntriesFromDisk,
+    FailedCommand,
     ForeignReply,
     ForeignRequest,
     HandOver,
@@ -35,6 +41,7 @@ goals! {
     Promotion,
     ProposalLost,
     ProposalUnknown,
+    Read,
     ReadGivenUp,
     Replacement,
     SnapshotInPieces,
@@ -65,7 +72,25 @@ impl Goals {
 impl Context {
     /// Records a situation if it `occurs`.
     pub(super) fn reaches(&mut self, goal: Reached, occurs: bool) {
-        self.reached.0 |= u64::from(occurs) << goal as u32;
+        if !occurs {
+            return;
+        }
+        self.reached.0 |= 1 << goal as u32;
+        let ingredient = match goal {
+            Reached::ApplyPause => Ingredient::ApplyPause,
+            Reached::Backup => Ingredient::Backup,
+            Reached::Confirmation => Ingredient::Confirmation,
+            Reached::EntriesFromDisk => Ingredient::EntriesFromDisk,
+            Reached::ForeignReply | Reached::ForeignRequest => Ingredient::ForeignMessage,
+            Reached::HandOver => Ingredient::Transfer,
+            Reached::Lease => Ingredient::Lease,
+            Reached::LongCommand => Ingredient::LongCommand,
+            Reached::Preemption => Ingredient::Preemption,
+            Reached::Read => Ingredient::Read,
+            Reached::Replacement => Ingredient::Replacement,
+            _ => return,
+        };
+        self.note(ingredient, true);
     }
 
     /// Records the situations that the state of a node shows.

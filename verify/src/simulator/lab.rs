@@ -26,6 +26,7 @@
 //! runs all tests with these seeds. The example `soak` runs new seeds for a given time.
 
 pub mod cluster;
+mod coverage;
 pub mod degraded;
 pub mod disk_faults;
 mod failure;
@@ -236,11 +237,11 @@ macro_rules! lab_suite {
                 no_token_by_lease 1,
             }
             swarm {
-                any_faults 4,
-                leases 4,
-                snapshots 4,
-                replacements 4,
-                states_on_disk 4,
+                any_faults 3,
+                leases 3,
+                snapshots 3,
+                replacements 3,
+                states_on_disk 3,
                 two_clusters 2,
                 a_faulty_minority 3,
                 an_old_copy_is_expelled 1,
@@ -289,7 +290,7 @@ pub fn run(test: &Test) {
     log::print_log();
     for seed in seeds {
         if let Err(failure) = attempt(test, seed) {
-            failure.tell();
+            failure.tell(&how_to_repeat(test.name, seed));
             resume_unwind(failure.panic);
         }
     }

@@ -5,16 +5,18 @@
 //! Each check covers only what has changed, so that a run stays fast. A broken rule causes a panic
 //! that names it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use biglock::kv::KvStore;
 use biglock::node::{Job, Leadership, NodeState, Reply, WaiterKind};
-use biglock::raft::{Body, Mismatch, Raft, Settings, Snapshot, WriteId};
+use biglock::raft::{Body, Mismatch, Payload, Raft, Settings, Snapshot, WriteId};
 use biglock::{Entry, Message, NodeId, Position, Stored, Term, Time};
 
+use super::Context;
 use super::disk::Disk;
+use super::pairs::Ingredient;
 use super::replicated::{Configurations, SessionModel};
-use crate::spec::Reference;
+use crate::spec::{Reference, Refused};
 
 macro_rules! law {
     ($holds:expr, $($sentence:tt)+) => {
@@ -36,6 +38,8 @@ pub(super) struct Laws {
     pub(super) sessions: Option<SessionModel>,
     /// The proposals that were reported as lost.
     lost: BTreeSet<Position>,
+    /// The latest term that had a leader.
+    pub(super) latest_led: Term,
     /// Whether a node has a wrong folder or a wrong address.
     pub(super) has_strangers: bool,
     /// Whether all faults have ended, so that every call must succeed.
@@ -54,6 +58,8 @@ pub(super) struct Laws {
 pub(super) struct Seen {
     commit: u64,
     pub(super) applied: u64,
+    /// For a state on disk: the first entry whose commit the node learned in each term.
+    learned: VecDeque<(u64, Term)>,
     /// The end of its latest snapshot.
     snapshot: Option<Position>,
     /// The latest change, the latest durable one, and whether the snapshot was restored.
@@ -63,7 +69,13 @@ pub(super) struct Seen {
 impl Laws {
     /// Records the entries that a section committed, and checks a new snapshot.
     pub(super) fn after_section(&mut self, seen: &mut Seen, raft: &Raft, disk: &Disk) {
+        if raft.role().leading().is_some() {
+            self.latest_led = self.latest_led.max(raft.term());
+        }
         if raft.commit() != seen.commit {
+            if disk.state.is_some() && seen.learned.back().is_none_or(|it| it.1 < raft.term()) {
+                seen.learned.push_back((seen.commit + 1, raft.term()));
+            }
             let known = self.committed.last();
             self.committed.learn(raft, seen.commit);
             seen.commit = raft.commit();
@@ -93,7 +105,7 @@ impl Laws {
                 ..snapshot.clone()
             };
             if !self.has_service {
-                let checked = self.committed.check(raft.id(), &whole, KvStore::new());
+                let checked = self.check_snapshot(raft.id(), &whole);
                 checked.unwrap_or_else(|refused| panic!("{refused}"));
             }
             law!(
@@ -118,9 +130,14 @@ impl Laws {
         }
     }
 
+    /// Compares a snapshot of the key-value store with the committed entries.
+    pub(super) fn check_snapshot(&mut self, id: NodeId, of: &Snapshot) -> Result<(), Refused> {
+        self.committed.check(id, of, KvStore::new())
+    }
+
     /// Checks a job of the apply thread: it must follow in index order, without a gap, and have
     /// only committed entries.
-    pub(super) fn applies(&mut self, id: NodeId, seen: &mut Seen, job: &Job) {
+    fn applies(&mut self, id: NodeId, seen: &mut Seen, job: &Job) {
         match job {
             Job::Restore(snapshot) => {
                 law!(
@@ -227,6 +244,36 @@ impl Laws {
     /// The last index that is committed.
     pub(super) fn last_committed(&self) -> u64 {
         self.committed.last()
+    }
+}
+
+impl Context {
+    /// Checks a job that the state machine of a node begins.
+    pub(super) fn begins_job(&mut self, id: NodeId, seen: &mut Seen, disk: &Disk, job: &Job) {
+        self.laws.applies(id, seen, job);
+        let is_session = |entry: &Entry| matches!(entry.payload, Payload::Session(_));
+        match job {
+            Job::Apply { entries, .. } => {
+                self.note(Ingredient::Session, entries.iter().any(is_session));
+            }
+            Job::Snapshot { .. } | Job::Freeze(_) => self.note(Ingredient::Snapshot, true),
+            Job::Restore(_) | Job::RestoreStored(_) => {}
+        }
+        self.note(Ingredient::StateOnDisk, disk.state.is_some());
+        while seen.learned.get(1).is_some_and(|it| it.0 <= seen.applied) {
+            seen.learned.pop_front();
+        }
+        // A restart takes the state for committed. With an earlier term, the node would then accept
+        // a leader that may lack these entries (figure 8).
+        if let Some(&(_, term)) = seen.learned.front() {
+            let stored = disk.look(|stored| stored.hard_state.term);
+            law!(
+                term <= stored,
+                "the state on the disk of {id} gets entry {}, which it knows as committed since \
+                 {term}, and that disk has only {stored}",
+                seen.applied
+            );
+        }
     }
 }
 

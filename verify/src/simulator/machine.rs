@@ -5,6 +5,7 @@
 //! They call the same methods in the same order. Work without the lock takes virtual time, and
 //! waiting threads wake up as the monitor would wake them.
 
+mod bookmarks;
 mod preemption;
 mod turns;
 
@@ -33,7 +34,9 @@ use super::disk::Disk;
 use super::features::Features;
 use super::goals::Reached;
 use super::laws::{Awaited, Seen};
+use super::pairs::Ingredient;
 use super::snapshot_threads::FileWork;
+use super::stranger::Stranger;
 use super::{Context, Event, between};
 use crate::spec::{Cluster, Watched, is_on_disk};
 use crate::state_disk::UNSYNCED;
@@ -48,6 +51,8 @@ pub(super) struct Machine {
     /// How often it was started. Events of an earlier start are ignored.
     pub(super) boot: u64,
     pub(super) life: Option<Life>,
+    /// The node that runs here with the folder of another cluster, while the own one is down.
+    pub(super) stranger: Option<Stranger>,
     /// How long the state machine takes for a job. `None` means no time.
     pub(super) apply_time: Option<Range<Duration>>,
     /// Creates the state machine at each start, if that is not the key-value store.
@@ -116,7 +121,10 @@ pub(super) struct Woken {
 }
 
 /// The maximum delay until a thread that can run does so.
-const LAG: Range<Duration> = Duration::ZERO..Duration::from_millis(2);
+pub(super) const LAG: Range<Duration> = Duration::ZERO..Duration::from_millis(2);
+
+/// A disk is slow if each write takes this long.
+pub(super) const SLOW: Duration = Duration::from_millis(50);
 
 /// The maximum number of messages that wait for the receiver thread, like the buffer of a socket.
 const INBOX: usize = 1024;
@@ -131,6 +139,7 @@ impl Machine {
             clock: Drifting::new(Time::ZERO, Duration::ZERO, 0),
             boot: 0,
             life: None,
+            stranger: None,
             apply_time: None,
             service: None,
         }
@@ -140,6 +149,8 @@ impl Machine {
     pub(super) fn start(&mut self, context: &mut Context, drift: i64) {
         assert!(self.life.is_none(), "{} runs already", self.id);
         self.boot += 1;
+        self.stranger = None;
+        self.disk.reopen(&mut context.random);
         let offset = Duration::from_millis(context.random.u64(..1_000_000));
         self.clock = Drifting::new(context.now, offset, drift);
         let stored = self.disk.clone().load(&context.outside);
@@ -158,6 +169,7 @@ impl Machine {
         let mut machine = self.service.as_ref().map_or(machine as _, |new| new());
         if let Some(state) = &disk.state {
             state.undo(context.random.usize(..=UNSYNCED));
+            self.check_bookmarks(context);
             let log = self.disk.clone();
             machine = state.open(machine, move |index| {
                 let end = log.look(|stored| stored.log.last().index);
@@ -354,6 +366,7 @@ impl Machine {
             job,
         } = writing;
         let result = storage.write(&context.outside, write.batch);
+        context.note(Ingredient::FailedWrite, result.is_err());
         self.report(context, thread, move |shared, now| {
             shared.finish_write(now, storage, write.id, result);
             let mut work = shared.take_work();
@@ -381,6 +394,10 @@ impl Machine {
         let done = self.run_job(context, &mut applier, job);
         if let ApplyResult::Applied { first, replies } = &done {
             context.laws.applied(self.id, *first, replies);
+            // Each check costs a copy of the state.
+            if context.number.is_multiple_of(32) {
+                self.check_bookmarks(context);
+            }
         }
         self.report(context, thread, move |shared, now| {
             shared.finish_job(now, applier, done);
@@ -410,6 +427,12 @@ impl Machine {
         let woken = |who| NodeState::concerns(who, &before, &after);
         awaited.check_wake_ups(&life.shared, woken);
         context.note_state(&life.shared);
+        if context.occurrences.is_some() && (life.is_writing() || life.files.is_busy()) {
+            let habits = self.disk.habits();
+            context.note(Ingredient::HungDisk, context.now < habits.stalled_until);
+            let is_slow = life.is_writing() && habits.latency.start >= SLOW;
+            context.note(Ingredient::SlowDisks, is_slow);
+        }
         life.woken.election |= woken(WaiterKind::Election);
         life.woken.leader |= woken(WaiterKind::Leader);
         life.woken.disk |= woken(WaiterKind::Disk);
@@ -452,8 +475,11 @@ impl Machine {
         if !work.told.is_empty() {
             Completion::tell_all(work.told, &context.outside);
             let now = self.clock.at(context.now);
-            life.callers
-                .check_results(context, &life.shared, &self.disk, now);
+            let callers = &mut life.callers;
+            for step in callers.check_results(context, &life.shared, &self.disk, now) {
+                let at = context.now + between(&mut context.random, &LAG);
+                context.at(at, Event::BackupContinues(self.id, self.boot, step));
+            }
         }
         match (work.write, work.job) {
             (None, None) => {}
@@ -473,7 +499,7 @@ impl Machine {
                 life.writing = Some(writing);
             }
             (None, Some((applier, job))) => {
-                context.laws.applies(self.id, &mut life.seen, &job);
+                context.begins_job(self.id, &mut life.seen, &self.disk, &job);
                 self.finish_job(context, thread, applier, job);
             }
         }

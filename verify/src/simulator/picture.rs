@@ -36,6 +36,9 @@ pub fn draw(recording: &Recording, failed: &str) -> String {
             Err(action) => columns.across(&time, action),
         };
     }
+    if let Some((at, NodeId(id), cause)) = &recording.cause {
+        text += &columns.across(&seconds(*at), &format!("cause: server {id} {cause}"));
+    }
     text += &columns.across("", "at the end");
     text += &columns.each(|id| state(recording.servers.get(&id).and_then(|server| server.state)));
     let failed: Vec<&str> = failed.lines().map(str::trim).collect();

@@ -116,12 +116,15 @@ impl Sim {
         let Some(machine) = machine.filter(|machine| machine.disk.look(knows)) else {
             return;
         };
+        self.context.laws.has_strangers = true;
         // A leader may note the folder in it, until the member corrects that.
         let introduces = matches!(message.body, Body::Introduction(_));
         let replies = is_reply(message.body.request());
+        let runs = machine.life.is_some();
         self.context
-            .reaches(Reached::ForeignReply, replies && !introduces);
-        self.context.reaches(Reached::ForeignRequest, !replies);
+            .reaches(Reached::ForeignReply, runs && replies && !introduces);
+        self.context
+            .reaches(Reached::ForeignRequest, runs && !replies);
         let state = |raft: &Raft| {
             let role = (!introduces).then(|| raft.role().clone());
             (

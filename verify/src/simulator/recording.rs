@@ -23,8 +23,30 @@ pub struct Recording {
     pub(super) servers: BTreeMap<NodeId, Server>,
     /// The actions of the test.
     pub(super) actions: VecDeque<Entry<String>>,
+    /// The event that a server is handling, and its time.
+    pub(super) cause: Option<(Time, NodeId, Cause)>,
     /// The number of events so far.
     number: u64,
+}
+
+/// What a server is handling.
+pub(super) enum Cause {
+    Message(Message),
+    ForeignMessage(Message),
+    /// Another event, in words that follow the name of the server.
+    Other(&'static str),
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Cause::Message(it) => write!(f, "receives from {}: {it}", it.from.0),
+            Cause::ForeignMessage(it) => {
+                write!(f, "receives from {} of another cluster: {it}", it.from.0)
+            }
+            Cause::Other(what) => f.write_str(what),
+        }
+    }
 }
 
 /// The events of a server.
@@ -276,6 +298,7 @@ impl Drop for Recording {
                     *left = Some(Recording {
                         servers: std::mem::take(&mut self.servers),
                         actions: std::mem::take(&mut self.actions),
+                        cause: self.cause.take(),
                         number: self.number,
                     });
                 }

@@ -1,10 +1,11 @@
 //! The calls that tests and clients make to a simulated cluster.
 
 use biglock::node::{NodeState, Served};
-use biglock::raft::{Change, ChangeRefused, Payload, TransferRefused};
+use biglock::raft::{Change, ChangeRefused, Payload, Raft, TransferRefused};
 use biglock::{ConfirmError, NodeId, ProposeError, ReadError, Term, Time};
 use bytes::Bytes;
 
+use super::pairs::Ingredient;
 use super::{ClientId, Outcome, Plan, Sim, Ticket};
 use crate::simulator::linearizable::History;
 
@@ -26,6 +27,8 @@ impl Sim {
 
     /// A client tells this node that it misses the leader.
     pub fn check_leader(&mut self, id: NodeId) {
+        let asks = self.raft(id).and_then(Raft::process_check_due).is_some();
+        self.context.note(Ingredient::Query, asks);
         self.call(id, |shared, now| shared.check_leader(now));
     }
 
@@ -107,10 +110,9 @@ impl Sim {
         id: NodeId,
         body: impl FnOnce(&mut NodeState, Time) -> T,
     ) -> Option<T> {
-        let machine = self.machines.get_mut(&id)?;
-        let result = machine.call(&mut self.context, body);
-        self.hear();
-        result
+        self.enter(id, "gets a call", |machine, context| {
+            machine.call(context, body)
+        })?
     }
 
     fn settled<E>(

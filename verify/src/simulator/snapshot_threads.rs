@@ -1,16 +1,17 @@
 //! The threads of a simulated node for snapshots in files and entries on disk: see
 //! `core/src/node/threads/`.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use biglock::node::{
     Applier, ApplyResult, FrozenSnapshot, Job, OpenSnapshots, Pieces, try_read_entries,
 };
 use biglock::raft::{EntriesToRead, IncomingChunk, OutgoingChunk, Raft, StepContext};
-use biglock::{SnapshotStore, StorageError, Stored};
+use biglock::{Position, SnapshotStore, StorageError, Stored};
 
 use super::goals::Reached;
 use super::machine::{Machine, Thread};
+use super::pairs::Ingredient;
 use super::{Context, Event, between};
 use crate::snapshot_files::SnapshotFiles;
 
@@ -21,6 +22,8 @@ pub(super) struct FileWork {
     saving: Option<Box<FrozenSnapshot>>,
     /// What the transfer thread does, in this order. The first one takes time.
     transfers: VecDeque<Transfer>,
+    /// The snapshots that the transfer thread has opened. It can read them after their deletion.
+    open: BTreeMap<Position, OpenSnapshots>,
 }
 
 impl FileWork {
@@ -129,12 +132,13 @@ impl Machine {
             to_send,
             to_store,
             to_read,
-            ..
+            sending,
         } = pieces;
         let all = to_send.into_iter().map(Transfer::Send);
         let all = all.chain(to_read.into_iter().map(Transfer::Read));
         let all = all.chain(to_store.into_iter().map(Transfer::Store));
         let life = self.life.as_mut().expect("a node that runs");
+        life.files.open.retain(|last, _| sending.contains(last));
         life.files.transfers = all.collect();
         match life.files.transfers.is_empty() {
             true => life.woken.transfer = true,
@@ -157,7 +161,14 @@ impl Machine {
             Transfer::Send(piece) => {
                 let last = piece.last;
                 life.shared.finish_chunks(now, 1);
-                match OpenSnapshots::default().fill_message(files, piece) {
+                let is_damaged = files.is_damaged(last);
+                context.note(Ingredient::DamagedData, is_damaged);
+                if is_damaged {
+                    // Damage hits open files, too.
+                    life.files.open.remove(&last);
+                }
+                let open = life.files.open.entry(last).or_default();
+                match open.fill_message(files, piece) {
                     Ok(message) => self.send(context, message),
                     Err(error) => self.report(context, Thread::Transfer, move |shared, now| {
                         shared.chunk_unreadable(now, last, error);
@@ -168,6 +179,8 @@ impl Machine {
             Transfer::Read(wanted) => {
                 let found = try_read_entries(&self.disk, &wanted, wanted.max_payload);
                 context.reaches(Reached::EntriesFromDisk, found.is_ok());
+                let is_damaged = found.is_err() && self.disk.has_failed();
+                context.note(Ingredient::DamagedData, is_damaged);
                 self.report(context, Thread::Transfer, move |shared, now| {
                     shared.finish_read(now, &wanted, found);
                     shared.take_work()

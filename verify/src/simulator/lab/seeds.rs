@@ -7,11 +7,12 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
-use super::Test;
-use super::failure::attempt;
+use super::coverage::Coverage;
+use super::failure::{attempt, silence_panics};
 use super::log::print_log;
+use super::{Test, how_to_repeat};
 
-/// The first failed run.
+/// A failed run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failed {
     /// The test.
@@ -46,45 +47,109 @@ pub fn run_seeds(
     goes_on: impl Fn() -> bool + Sync,
     ended: impl Fn() + Sync,
 ) -> Result<(), Failed> {
+    let ran = run_until(tests, seeds, at_once, Until::FirstFailure, goes_on, ended);
+    ran.failures.into_iter().next().map_or(Ok(()), Err)
+}
+
+/// When [`run_until`] ends before its last seed.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Until {
+    /// When a test fails.
+    FirstFailure,
+    /// When each test has failed with many seeds. The other tests continue meanwhile.
+    AllHaveFailed,
+}
+
+/// A test that has failed with this many seeds gets no further one.
+pub(crate) const MAX_FAILURES: usize = 20;
+
+/// The result of [`run_until`].
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct Ran {
+    /// The failed runs, in the order in which they ended.
+    pub(crate) failures: Vec<Failed>,
+    pub(crate) coverage: Coverage,
+}
+
+impl Ran {
+    /// Whether each run has passed, and a long run has covered each pair of features and faults.
+    pub fn passed(&self) -> bool {
+        self.failures.is_empty() && !self.coverage.has_gap()
+    }
+
+    /// A report on the pairs of features and faults, if a swarm test has passed.
+    pub fn pairs(&self) -> Option<String> {
+        (!self.coverage.is_empty()).then(|| self.coverage.to_string())
+    }
+
+    /// The seeds with which this test has failed, in ascending order.
+    pub(crate) fn seeds_of(&self, test: &Test) -> Vec<u64> {
+        let failures = self.failures.iter().filter(|it| it.name == test.name);
+        let mut seeds: Vec<u64> = failures.map(|it| it.seed).collect();
+        seeds.sort_unstable();
+        seeds
+    }
+}
+
+/// As [`run_seeds`], with a choice of the end. The first failure of each test prints its picture,
+/// and each further one a line.
+#[doc(hidden)]
+pub fn run_until(
+    tests: &[&Test],
+    seeds: RangeInclusive<u64>,
+    at_once: usize,
+    until: Until,
+    goes_on: impl Fn() -> bool + Sync,
+    ended: impl Fn() + Sync,
+) -> Ran {
     print_log();
-    let (next, has_failed) = (AtomicU64::new(0), AtomicBool::new(false));
-    let first = Mutex::new(None);
+    let (next, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
+    let ran = Mutex::new(Ran::default());
+    let lock = || ran.lock().expect("no thread panics here");
+    let is_given_up = |ran: &Ran, test: &Test| ran.seeds_of(test).len() >= MAX_FAILURES;
     let many = tests.len() as u64;
     let work = || {
-        while !has_failed.load(Ordering::Relaxed) && goes_on() {
+        silence_panics();
+        while !is_over.load(Ordering::Relaxed) && goes_on() {
             let number = next.fetch_add(1, Ordering::Relaxed);
             let seed = seeds.start().checked_add(number / many);
             let Some(seed) = seed.filter(|seed| seeds.contains(seed)) else {
-                return;
+                break;
             };
             let test = tests[usize::try_from(number % many).unwrap_or(0)];
-            match attempt(test, seed) {
-                Ok(()) => ended(),
-                Err(failure) if !has_failed.swap(true, Ordering::Relaxed) => {
-                    failure.tell();
-                    let failed = Failed {
-                        name: test.name,
-                        seed,
-                        message: failure.message,
-                    };
-                    first
-                        .lock()
-                        .expect("no thread panics here")
-                        .get_or_insert(failed);
-                }
-                Err(_) => {}
+            if is_given_up(&lock(), test) {
+                continue;
             }
+            let Err(failure) = attempt(test, seed) else {
+                ended();
+                continue;
+            };
+            let (name, mut ran) = (test.name, lock());
+            match until {
+                Until::FirstFailure if !ran.failures.is_empty() => break,
+                Until::FirstFailure => failure.tell(&how_to_repeat(name, seed)),
+                Until::AllHaveFailed if ran.seeds_of(test).is_empty() => failure.tell(""),
+                Until::AllHaveFailed => eprint!("{}", failure.line()),
+            }
+            let message = failure.message;
+            ran.failures.push(Failed {
+                name,
+                seed,
+                message,
+            });
+            let ends = until == Until::FirstFailure || tests.iter().all(|it| is_given_up(&ran, it));
+            is_over.store(ends, Ordering::Relaxed);
         }
+        lock().coverage.add(&Coverage::take());
     };
     thread::scope(|scope| {
         for _ in 0..at_once.max(1) {
             scope.spawn(work);
         }
     });
-    match first.into_inner().expect("no thread panics here") {
-        Some(failed) => Err(failed),
-        None => Ok(()),
-    }
+    ran.into_inner().expect("no thread panics here")
 }
 
 #[cfg(test)]
@@ -135,6 +200,26 @@ mod tests {
         let failed = run_seeds(&[&NOT_SEVEN], 1..=100, 1, || true, count).unwrap_err();
         assert_eq!(failed.to_string(), "not_seven failed with seed 7: it is 7");
         assert_eq!(last.into_inner(), 6);
+    }
+
+    #[test]
+    fn a_run_can_continue_and_gives_up_only_the_test_that_keeps_failing() {
+        let always = Test {
+            name: "always",
+            run: |_| panic!("on purpose"),
+            seeds: 1,
+        };
+        let passed = AtomicU64::new(0);
+        let count = || {
+            passed.fetch_add(1, Ordering::Relaxed);
+        };
+        let (tests, until) = ([&always, &NOT_SEVEN], Until::AllHaveFailed);
+        let ran = run_until(&tests, 1..=100, 1, until, || true, count);
+        assert_eq!(ran.seeds_of(&always).len(), MAX_FAILURES);
+        assert_eq!(ran.seeds_of(&NOT_SEVEN), [7]);
+        assert_eq!((ran.passed(), passed.into_inner()), (false, 99));
+        let endless = run_until(&[&always], 1..=u64::MAX, 1, until, || true, || ());
+        assert_eq!(endless.failures.len(), MAX_FAILURES);
     }
 
     #[test]

@@ -1,23 +1,33 @@
-//! Swarm tests: each seed chooses the settings and features of the nodes, with small limits, and a
-//! subset of the faults. The general properties of the simulator judge every step. When the faults
+//! Swarm tests: each seed draws the settings and features of the nodes, with small limits, and a
+//! subset of the faults, each independently of the others. The general properties of the simulator
+//! judge every step. Some faults last until a working majority has shown progress. When the faults
 //! end, the cluster must recover and serve every kind of call.
 
+mod disks;
 mod faults;
+mod foreign;
+mod lasting;
 mod load;
+mod majority;
 mod minority;
+mod operator;
 mod recovery;
 mod setup;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use biglock::NodeId;
 use biglock::raft::{Raft, StorageId};
+use biglock::{Message, NodeId, Time};
 
+use self::faults::Fault;
 use self::setup::Shared;
+use super::coverage::Coverage;
+use crate::simulator::Sim;
 use crate::simulator::goals::Goals;
 use crate::simulator::machine::Machine;
-use crate::simulator::{Event, Sim};
 
 /// The number of seeds of most swarm tests in the [default sample](super::default_sample).
 pub(super) const SEEDS: u64 = 90;
@@ -27,8 +37,8 @@ const HEARTBEAT: Duration = Duration::from_millis(20);
 /// The longest election timeout of all nodes.
 const TIMEOUT: Duration = Duration::from_millis(240);
 
-/// What a run has more of.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// What a run has more of. Each feature and fault can occur with each focus.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Focus {
     Nothing,
     Leases,
@@ -74,27 +84,34 @@ pub fn two_clusters(seed: u64) {
 pub fn a_faulty_minority(seed: u64) {
     let mut swarm = Swarm::new(seed, Focus::Disks);
     swarm.add_clients();
-    swarm.cause_faults(15);
-    for _ in 0..2 {
-        swarm.recover();
-        swarm.serve_with_faulty_minority();
-    }
-    let leader = swarm.recover();
-    swarm.check_service(leader);
+    swarm.cause_faults(10);
+    swarm.endure_faults();
+    swarm.recover();
+    swarm.serve_with_faulty_minority();
+    swarm.finish();
 }
 
-/// The swarm tests reach all goals with as many seeds as the default sample has, from this one on.
+/// The swarm tests reach all goals with as many seeds as the default sample has, up to this one.
 pub fn goals_are_reached(seed: u64) {
-    let mut reached = run(seed, Focus::TwoClusters);
-    for seed in (0..SEEDS).map(|more| seed.wrapping_add(more)) {
-        for focus in [Focus::Snapshots, Focus::Replacements, Focus::Leases] {
-            reached.add(run(seed, focus));
+    use Focus::*;
+    let mut reached = Goals::default();
+    for seed in (0..SEEDS).map(|less| seed.wrapping_sub(less)) {
+        for focus in [Snapshots, Replacements, Leases, StatesOnDisk, TwoClusters] {
+            let known = recent_goals().get(&(seed, focus)).copied();
+            reached.add(known.unwrap_or_else(|| run(seed, focus)));
             if reached.missing().is_empty() {
                 return;
             }
         }
     }
     panic!("no run reaches the goals {:?}", reached.missing());
+}
+
+/// The goals of the runs of this process whose seeds are near the latest one. A seed repeats its
+/// run, so [`goals_are_reached`] need not run these again.
+fn recent_goals() -> MutexGuard<'static, BTreeMap<(u64, Focus), Goals>> {
+    static GOALS: Mutex<BTreeMap<(u64, Focus), Goals>> = Mutex::new(BTreeMap::new());
+    GOALS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A follower restarts with an old copy of its folder. The leader marks the folder as lost.
@@ -125,13 +142,17 @@ fn run(seed: u64, focus: Focus) -> Goals {
         swarm.sim.run_for(TIMEOUT * 2);
     }
     if focus == Focus::TwoClusters {
-        swarm.misdirect();
+        swarm.misdirect(usize::MAX);
     }
     swarm.add_clients();
-    swarm.cause_faults(40);
-    let leader = swarm.recover();
-    swarm.check_service(leader);
-    swarm.sim.context.reached
+    swarm.cause_faults(15);
+    swarm.endure_faults();
+    swarm.cause_faults(10);
+    let reached = swarm.finish();
+    let mut recent = recent_goals();
+    recent.retain(|(other, _), _| other.wrapping_sub(seed).wrapping_add(SEEDS) <= 2 * SEEDS);
+    recent.insert((seed, focus), reached);
+    reached
 }
 
 /// A cluster under test.
@@ -139,22 +160,27 @@ struct Swarm {
     sim: Sim,
     focus: Focus,
     shared: Shared,
+    /// The kinds of faults that this run has drawn. Frequent ones are there several times.
+    kinds: Vec<Fault>,
+    /// Whether only lasting faults occur at present.
+    faults_last: bool,
     /// The number of the session that the callers probably opened last.
     session: u64,
+    /// The nodes whose disks have hung or were slow since they started.
+    slowed: BTreeSet<NodeId>,
+    /// The messages of another cluster, each with the time at which it was sent.
+    foreign: Vec<(Time, Message)>,
 }
 
 impl Swarm {
-    /// Runs another cluster, with or without identities. Some of its messages will arrive here.
-    fn misdirect(&mut self) {
-        let mut other = Swarm::new(self.sim.random().u64(..), Focus::Snapshots);
-        other.cause_faults(20);
-        let start = self.sim.now();
-        for (sent, message) in other.sim.context.sent.take().unwrap_or_default() {
-            if self.one_in(3) {
-                let at = start + sent.since(biglock::Time::ZERO);
-                self.sim.context.at(at, Event::Foreign(message));
-            }
-        }
+    /// Ends the faults, and checks the recovered cluster. Returns the goals that the run reached.
+    fn finish(mut self) -> Goals {
+        let leader = self.recover();
+        // The checks crash and shut down nodes, and no check follows on that.
+        let occurrences = self.sim.context.occurrences.take();
+        self.check_service(leader);
+        Coverage::record(occurrences.unwrap_or_default().pairs);
+        self.sim.context.reached
     }
 
     fn one_in(&mut self, many: u32) -> bool {
@@ -176,6 +202,12 @@ impl Swarm {
 
     fn any_node(&mut self) -> NodeId {
         self.choose(&self.ids())
+    }
+
+    /// The leader or any node, with equal chances.
+    fn victim(&mut self) -> NodeId {
+        let (leader, any) = (self.any_leader(), self.any_node());
+        self.choose(&[leader, any])
     }
 
     /// A leader of any term, or else any node.

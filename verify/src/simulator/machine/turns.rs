@@ -136,7 +136,7 @@ impl Machine {
         let time = self.apply_time();
         let life = self.life.as_mut().expect("a node that runs");
         if let Some((_, job)) = &job {
-            context.laws.applies(self.id, &mut life.seen, job);
+            context.begins_job(self.id, &mut life.seen, &self.disk, job);
             let ends = context.now + between(&mut context.random, &time);
             context.at(ends, Event::Applied(self.id, self.boot));
         } else {

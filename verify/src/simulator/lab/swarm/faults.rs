@@ -3,13 +3,15 @@
 use biglock::raft::{Change, Members, Raft};
 use biglock::{Message, NodeId};
 
+use super::disks::FOR_EVER;
 use super::{Focus, HEARTBEAT, Swarm, TIMEOUT};
 use crate::simulator::callers::Call;
 use crate::simulator::goals::Reached;
+use crate::simulator::pairs::Ingredient;
 use crate::simulator::{Event, LinkFaults, Sim, between};
 
 #[derive(Clone, Copy)]
-enum Fault {
+pub(super) enum Fault {
     Crash,
     Restart,
     RestartDuringSnapshot,
@@ -27,12 +29,25 @@ enum Fault {
     Outage,
     Replay,
     Diverge,
+    PartialPartition,
+    HangDisk,
+    SlowDisks,
+    WrongChecks,
+    Backup,
+    Misdirect,
+    ForeignFolder,
     Repair,
 }
 
+impl Fault {
+    pub(super) fn needs_another_cluster(self) -> bool {
+        matches!(self, Fault::Misdirect | Fault::ForeignFolder)
+    }
+}
+
 impl Swarm {
-    /// Chooses some kinds of faults, and causes this many of them under load.
-    pub(super) fn cause_faults(&mut self, many: usize) {
+    /// Draws the kinds of faults of this run.
+    pub(super) fn draw_faults(&mut self) {
         use Fault::*;
         let mut kinds = vec![
             Crash,
@@ -43,14 +58,23 @@ impl Swarm {
             Weather,
             StallDisk,
             FailDisk,
+            Degrade,
             Snapshot,
             Transfer,
             ChangeMembers,
+            Replace,
             Outage,
             Replay,
             Diverge,
+            PartialPartition,
+            HangDisk,
+            SlowDisks,
+            WrongChecks,
+            Backup,
+            Misdirect,
+            ForeignFolder,
         ];
-        kinds.retain(|_| self.one_in(2));
+        kinds.retain(|_| self.one_in(3));
         kinds.extend(match self.focus {
             Focus::Nothing | Focus::TwoClusters => &[Isolate][..],
             Focus::Leases => &[Weather, CutLink, Transfer],
@@ -59,7 +83,13 @@ impl Swarm {
             Focus::Disks => &[Degrade, Degrade, Isolate, Snapshot],
             Focus::Replacements => &[Replace, Replace, ChangeMembers, ChangeMembers, Snapshot],
         });
-        kinds.extend(vec![Repair; 1 + kinds.len() / 4]);
+        kinds.extend(vec![Repair; 1 + kinds.len() / 3]);
+        self.kinds = kinds;
+    }
+
+    /// Causes this many faults under load.
+    pub(super) fn cause_faults(&mut self, many: usize) {
+        let kinds = self.kinds.clone();
         for _ in 0..many {
             let (fault, leader, any) = (self.choose(&kinds), self.any_leader(), self.any_node());
             let id = self.choose(&[leader, any, any]);
@@ -69,10 +99,11 @@ impl Swarm {
             let times = self.up_to(&[5, 100, 300]);
             let time = between(self.sim.random(), &times);
             self.work_for(time);
+            self.check_reports();
         }
     }
 
-    fn cause(&mut self, fault: Fault, id: NodeId) {
+    pub(super) fn cause(&mut self, fault: Fault, id: NodeId) {
         match fault {
             Fault::Crash => self.sim.crash(id),
             Fault::Restart => {
@@ -108,7 +139,7 @@ impl Swarm {
             Fault::Weather => self.change_weather(id),
             Fault::StallDisk => {
                 let time = self.choose(&[HEARTBEAT * 2, TIMEOUT, TIMEOUT * 4]);
-                self.sim.stall_disk(id, time);
+                self.stall(id, time);
             }
             Fault::FailDisk => self.sim.disk(id).change(|disk| disk.fails = true),
             Fault::Degrade => self.degrade(id, TIMEOUT * 6),
@@ -129,8 +160,17 @@ impl Swarm {
             Fault::Outage => {}
             Fault::Replay => self.replay(id),
             Fault::Diverge => self.diverge(),
+            Fault::PartialPartition => self.cut_some_links(id),
+            Fault::HangDisk => self.stall(id, FOR_EVER),
+            Fault::SlowDisks => self.slow_down_disks(),
+            Fault::WrongChecks => self.falsify_checks(),
+            Fault::Backup => drop(self.call(id, Call::Backup)),
+            Fault::Misdirect => self.misdirect(200),
+            Fault::ForeignFolder => self.bring_foreign_folder(id),
             Fault::Repair => {
                 self.sim.heal();
+                self.speed_up_disks(TIMEOUT * 6);
+                self.sim.context.wrong_checks.always_at.clear();
                 self.ids().into_iter().for_each(|id| self.start(id));
             }
         }
@@ -139,6 +179,31 @@ impl Swarm {
     pub(super) fn isolate(&mut self, id: NodeId) {
         let others: Vec<NodeId> = self.sim.ids().filter(|&other| other != id).collect();
         self.sim.partition(&[&others]);
+    }
+
+    /// Cuts some links of a node in both directions. It often keeps a bare majority.
+    fn cut_some_links(&mut self, id: NodeId) {
+        let members = self.sim.raft(id).map(Raft::members);
+        let voters = members.into_iter().flat_map(Members::voters);
+        let mut others: Vec<NodeId> = voters.filter(|&other| other != id).collect();
+        self.sim.random().shuffle(&mut others);
+        let (spare, any) = (others.len() / 2, self.sim.random().usize(..=others.len()));
+        for &other in &others[..self.choose(&[spare, spare, any])] {
+            self.sim.network().cut(id, other);
+            self.sim.network().cut(other, id);
+        }
+    }
+
+    /// From now on the process checks of one node, or of all, report that each leader has ended.
+    pub(super) fn falsify_checks(&mut self) {
+        let (one, all) = (vec![self.any_node()], self.ids());
+        let wrong = self.choose(&[one, all]);
+        if self.shared.process_checks {
+            let numbers: Vec<u64> = wrong.iter().map(|id| id.0).collect();
+            self.sim
+                .act(format!("the process checks of {numbers:?} become wrong"));
+            self.sim.context.wrong_checks.always_at.extend(wrong);
+        }
     }
 
     /// Old messages arrive again, while calls wait, and possibly in a later run of their receiver.
@@ -158,6 +223,8 @@ impl Swarm {
                 kinds.push(kind);
                 let delays = self.up_to(&[1, 30]);
                 let at = self.sim.now() + between(self.sim.random(), &delays);
+                let arrives = self.sim.is_up(id) && self.sim.network().reaches(message.from, id);
+                self.sim.context.note(Ingredient::Replay, arrives);
                 self.sim.context.at(at, Event::Deliver(message));
             }
         }
@@ -242,6 +309,10 @@ impl Swarm {
 
     /// Removes a member, and adds it again with an empty folder. Another one may miss that.
     fn replace(&mut self, id: NodeId) {
+        // Without identities, only a new number makes a replacement safe.
+        if !self.shared.identities {
+            return;
+        }
         let lags = self.any_node();
         let is_missed = lags != id && !self.sim.leads(lags);
         if is_missed {

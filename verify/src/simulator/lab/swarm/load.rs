@@ -8,9 +8,10 @@ use biglock::raft::{Change, Payload, Raft, StepContext};
 use biglock::{NodeId, SessionRequest};
 
 use super::{HEARTBEAT, Swarm, TIMEOUT};
-use crate::simulator::between;
 use crate::simulator::callers::Call;
 use crate::simulator::lab::kv::anything;
+use crate::simulator::machine::Machine;
+use crate::simulator::{Context, between};
 
 impl Swarm {
     pub(super) fn add_clients(&mut self) {
@@ -23,14 +24,19 @@ impl Swarm {
 
     /// Makes a call whose result is checked. Returns whether the node accepted it.
     pub(super) fn call(&mut self, id: NodeId, call: Call) -> bool {
-        let machine = self
-            .sim
-            .machines
-            .get_mut(&id)
-            .expect("a machine of this name");
-        let accepted = machine.begin(&mut self.sim.context, call);
-        self.sim.hear();
-        accepted
+        let begin = |machine: &mut Machine, context: &mut Context| machine.begin(context, call);
+        self.sim.enter(id, "gets a call", begin) == Some(true)
+    }
+
+    /// Checks that no call has waited too long.
+    pub(super) fn check_deadlines(&mut self) {
+        let now = self.sim.now();
+        for machine in self.sim.machines.values_mut() {
+            let now = machine.clock(now);
+            if let Some(life) = &mut machine.life {
+                life.callers.check_deadlines(&life.shared.raft, now);
+            }
+        }
     }
 
     /// Runs a section that only the threads of a node can reach otherwise.
@@ -52,7 +58,7 @@ impl Swarm {
         while self.sim.now() < end {
             let (leader, any) = (self.any_leader(), self.any_node());
             let id = self.choose(&[leader, leader, any]);
-            match self.sim.random().u8(..10) {
+            match self.sim.random().u8(..11) {
                 0..4 => {
                     for _ in 0..self.choose(&[1, 1, 1, 5]) {
                         let payload = self.payload(id);
@@ -61,11 +67,13 @@ impl Swarm {
                 }
                 4 | 5 => drop(self.call(leader, Call::Read)),
                 6 | 7 => drop(self.call(any, Call::Read)),
+                8 => drop(self.call(id, Call::Confirm)),
                 _ => self.watch(id),
             }
             let pauses = self.up_to(&[2, 30, 60]);
             let pause = between(self.sim.random(), &pauses);
             self.sim.run_for(pause);
+            self.check_deadlines();
         }
     }
 

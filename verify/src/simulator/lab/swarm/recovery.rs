@@ -4,9 +4,10 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use biglock::NodeId;
+use biglock::node::WaitCondition;
 use biglock::raft::{Change, Members, Payload, Raft};
 
-use super::{Focus, HEARTBEAT, Swarm, TIMEOUT};
+use super::{HEARTBEAT, Swarm, TIMEOUT};
 use crate::simulator::callers::Call;
 use crate::simulator::{Event, LinkFaults, Sim, linearizable};
 
@@ -87,12 +88,17 @@ impl Swarm {
         self.sim.stop_clients();
         let planned = &mut self.sim.context.planned;
         planned.retain(|Reverse(it)| !matches!(it.event, Event::Deliver(_) | Event::Foreign(_)));
+        self.speed_up_disks(Duration::ZERO);
+        self.sim.context.wrong_checks.always_at.clear();
         for id in self.ids() {
-            self.sim.stall_disk(id, Duration::ZERO);
             self.sim.disk(id).change(|disk| disk.fails = false);
             self.sim.disk(id).damage_up_to(0, 0);
         }
-        if self.focus == Focus::Disks {
+        if self
+            .sim
+            .ids()
+            .any(|id| self.sim.is_up(id) && self.sim.disk(id).has_failed())
+        {
             // A leader that has lost data may still hand over, and stops after that.
             self.sim.run_for(TIMEOUT * 2);
         }
@@ -145,6 +151,7 @@ impl Swarm {
             panic!("{violation}");
         }
         let (term, members) = (self.sim.term(leader), self.members());
+        self.check_reports();
         self.check_idle_cluster(&members);
         self.commit_everywhere(leader);
         for id in members.ids() {
@@ -152,7 +159,11 @@ impl Swarm {
             // Each snapshot is compared with the state that follows from the log.
             self.succeed(id, "a snapshot", Call::Snapshot);
         }
+        self.succeed(leader, "a confirmation", Call::Confirm);
         for id in members.learners() {
+            // As `Node::change_members` does.
+            self.call(leader, Call::Watch(WaitCondition::Learner(id)));
+            self.await_calls();
             self.succeed(leader, "a promotion", Call::Change(Change::Promote(id)));
         }
         let other = members.ids().find(|&id| id != leader);
@@ -202,6 +213,12 @@ impl Swarm {
             assert!(
                 log <= 2 * limit,
                 "{id} takes no snapshot of its log of {log} bytes"
+            );
+            let life = self.sim.machines[&id].life.as_ref();
+            assert!(
+                life.map(|life| life.shared.metrics())
+                    .is_some_and(|seen| seen.disk_hung + seen.disk_stalled_followers == 0),
+                "without faults, {id} reports a hung disk or a stalled follower"
             );
             assert!(
                 !raft.is_removed(),

@@ -1,6 +1,7 @@
 //! The random settings, features and disks of a swarm test.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use biglock::NodeId;
@@ -19,7 +20,17 @@ pub(super) struct Shared {
     pub(super) pre_vote: bool,
     pub(super) process_checks: bool,
     pub(super) long_messages: bool,
-    check_quorum: bool,
+    pub(super) check_quorum: bool,
+    /// Whether all replies have an address. Otherwise some nodes run an earlier release.
+    pub(super) addresses_replies: bool,
+    /// Whether some process checks of each node are wrong.
+    pub(super) sporadic_checks: bool,
+    /// Whether most nodes have their state on disk.
+    states_on_disk: bool,
+    /// Whether all nodes have succession in order. Otherwise half of them have.
+    ordered_succession: bool,
+    /// The longest election timeout, if all nodes have the same.
+    timeout: Option<Duration>,
     max_payload: usize,
 }
 
@@ -33,14 +44,18 @@ impl Swarm {
         let laws = &mut sim.context.laws;
         laws.probes = true;
         laws.sessions = Some(Default::default());
-        laws.has_strangers = focus == Focus::TwoClusters;
+        sim.context.occurrences = Some(Default::default());
         let mut swarm = Swarm {
             sim,
             focus,
             shared: Shared::default(),
+            kinds: Vec::new(),
+            faults_last: false,
             session: 0,
+            slowed: BTreeSet::new(),
+            foreign: Vec::new(),
         };
-        let leases = focus == Focus::Leases || swarm.one_in(8);
+        let leases = focus == Focus::Leases || swarm.one_in(4);
         swarm.shared = Shared {
             identities: matches!(focus, Focus::Replacements | Focus::TwoClusters)
                 || !swarm.one_in(4),
@@ -49,12 +64,19 @@ impl Swarm {
             process_checks: !swarm.one_in(3),
             long_messages: swarm.one_in(2),
             check_quorum: leases || !swarm.one_in(4),
+            addresses_replies: focus == Focus::TwoClusters || !swarm.one_in(3),
+            sporadic_checks: swarm.one_in(2),
+            states_on_disk: focus == Focus::StatesOnDisk || swarm.one_in(3),
+            ordered_succession: !swarm.one_in(3),
+            timeout: swarm.choose(&[None, None, Some(TIMEOUT / 2), Some(TIMEOUT * 2 / 3)]),
             max_payload: swarm.choose(&[256, 256, 1024]),
         };
+        swarm.sim.context.wrong_checks.are_sporadic = swarm.shared.sporadic_checks;
+        swarm.draw_faults();
         let size = match focus {
             Focus::Nothing => swarm.choose(&[1, 2, 3, 3, 4, 5]),
             Focus::Replacements => swarm.choose(&[3, 4]),
-            _ => swarm.choose(&[3, 3, 3, 3, 5]),
+            _ => swarm.choose(&[3, 3, 3, 4, 5]),
         };
         let founders = Members::voting((1..=size).map(NodeId));
         for id in (1..=size + 1).map(NodeId) {
@@ -76,7 +98,7 @@ impl Swarm {
         if !self.one_in(4) {
             disk = disk.with_files();
         }
-        if self.focus == Focus::StatesOnDisk && !self.one_in(4) {
+        if self.shared.states_on_disk && !self.one_in(4) {
             disk.state = Some(Default::default());
         }
         match self.shared.identities {
@@ -108,8 +130,10 @@ impl Swarm {
         }
         // It may have stopped because of its disk.
         self.sim.shut_down(id);
-        self.sim.disk(id).change(|disk| disk.fails = false);
-        self.sim.disk(id).damage_up_to(0, 0);
+        self.sim.disk(id).repair();
+        if !self.is_slow(id) && self.sim.disk(id).habits().stalled_until <= self.sim.now() {
+            self.slowed.remove(&id);
+        }
         let (settings, features) = (self.new_settings(id), self.new_features());
         let apply_time = (!self.one_in(5)).then(|| self.up_to(&[1, 1, 10, 50]));
         let machine = self.machine(id);
@@ -120,6 +144,7 @@ impl Swarm {
     fn new_settings(&mut self, id: NodeId) -> Settings {
         let before = self.machine(id).settings.clone();
         let longest = self.choose(&[TIMEOUT / 2, TIMEOUT * 2 / 3, TIMEOUT]);
+        let longest = self.shared.timeout.unwrap_or(longest);
         // A node that restarts without its lease forgets its promise.
         let has_lease = before.lease.is_some() || (self.shared.leases && self.one_in(2));
         Settings {
@@ -145,15 +170,15 @@ impl Swarm {
     fn new_features(&mut self) -> Features {
         let long = LongMessages::new(2 * self.shared.max_payload, 3 * self.shared.max_payload);
         Features {
-            ordered_succession: !self.one_in(4),
+            ordered_succession: self.shared.ordered_succession || self.one_in(2),
             process_checks: self.shared.process_checks,
             long_messages: self.shared.long_messages.then_some(long),
             receives_together: self.one_in(2),
-            addresses_replies: self.focus == Focus::TwoClusters || !self.one_in(8),
+            addresses_replies: self.shared.addresses_replies || !self.one_in(3),
             log_memory: self.choose(&[None, Some(100), Some(500), Some(2000)]),
             apply_pause: Some(Duration::from_millis(self.choose(&[2, 10]))),
             file_time: Some(self.up_to(&[1, 8, 40])),
-            preemption: (!self.one_in(4)).then(|| self.up_to(&[1, 5, 25])),
+            preemption: (!self.one_in(4) && !self.faults_last).then(|| self.up_to(&[1, 5, 25])),
         }
     }
 }

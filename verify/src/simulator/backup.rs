@@ -1,0 +1,88 @@
+//! The caller of a backup, with the sections of [`NodeThreads::backup`]: a read, a snapshot, and
+//! the file of the latest snapshot. Other events happen between them.
+//!
+//! [`NodeThreads::backup`]: biglock::node::NodeThreads::backup
+
+use std::io::Read;
+
+use biglock::raft::Snapshot;
+use biglock::{SnapshotStore, StorageError};
+
+use super::callers::Call;
+use super::goals::Reached;
+use super::machine::{LAG, Machine};
+use super::pairs::Ingredient;
+use super::{Context, Event, between};
+
+/// The next step of a backup. Each has the last index that was committed before the call.
+pub(super) enum BackupStep {
+    /// The read has ended.
+    TakeSnapshot(u64),
+    /// The snapshot is durable.
+    FindSnapshot(u64),
+    /// This snapshot was the latest one.
+    Open(u64, Box<Snapshot>),
+}
+
+impl Machine {
+    pub(super) fn continue_backup(&mut self, context: &mut Context, step: BackupStep) {
+        let life = self.life.as_ref();
+        let Some(life) = life.filter(|life| life.shared.stopped().is_none()) else {
+            return;
+        };
+        let latest = life.shared.raft.snapshot().cloned();
+        let committed = match step {
+            BackupStep::TakeSnapshot(committed) => {
+                self.begin(context, Call::SnapshotForBackup(committed));
+                return;
+            }
+            BackupStep::FindSnapshot(committed) => committed,
+            BackupStep::Open(committed, mut snapshot) => match self.read_data(&mut snapshot) {
+                Ok(()) => return self.check_backup(context, committed, &snapshot),
+                // A later snapshot has replaced the file.
+                Err(_) if latest.as_ref().map(|it| it.last) != Some(snapshot.last) => committed,
+                Err(error) => {
+                    assert!(
+                        self.disk.has_failed(),
+                        "a backup of {} fails without a fault: {error}",
+                        self.id
+                    );
+                    context.note(Ingredient::DamagedData, true);
+                    self.call(context, |node, now| {
+                        node.chunk_unreadable(now, snapshot.last, error);
+                    });
+                    return;
+                }
+            },
+        };
+        // A node that does not know the members of its cluster has no snapshot.
+        if let Some(latest) = latest {
+            let at = context.now + between(&mut context.random, &LAG);
+            let step = BackupStep::Open(committed, Box::new(latest));
+            context.at(at, Event::BackupContinues(self.id, self.boot, step));
+        }
+    }
+
+    /// Reads the data of a snapshot, if it is in a file.
+    fn read_data(&self, snapshot: &mut Snapshot) -> Result<(), StorageError> {
+        if let Some(files) = self.disk.files() {
+            let mut data = Vec::new();
+            let read = files.open(snapshot.last)?.read_to_end(&mut data);
+            read.expect("the file is in memory");
+            snapshot.data = data.into();
+        }
+        Ok(())
+    }
+
+    fn check_backup(&self, context: &mut Context, committed: u64, content: &Snapshot) {
+        let (id, last) = (self.id, content.last.index);
+        assert!(
+            committed <= last,
+            "a backup of {id} ends at entry {last}, and {committed} was committed before the call"
+        );
+        if let Err(refused) = context.laws.check_snapshot(id, content) {
+            panic!("a backup is wrong: {refused}");
+        }
+        context.reaches(Reached::Backup, true);
+    }
+}

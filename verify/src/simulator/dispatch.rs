@@ -1,0 +1,163 @@
+//! Passes each event to the machine or the client that it concerns, and delivers the results.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use biglock::NodeId;
+use biglock::raft::Body;
+
+use super::machine::Machine;
+use super::pairs::Ingredient;
+use super::recording::Cause;
+use super::{Context, Event, Outcome, Sim, probes};
+
+/// The process checks that report the end of a process which runs.
+pub(super) struct WrongChecks {
+    /// Whether some checks of each node are wrong until the faults end.
+    pub(super) are_sporadic: bool,
+    /// The nodes whose checks are all wrong, as behind a new rule of a firewall.
+    pub(super) always_at: BTreeSet<NodeId>,
+}
+
+impl Default for WrongChecks {
+    fn default() -> WrongChecks {
+        WrongChecks {
+            are_sporadic: true,
+            always_at: BTreeSet::new(),
+        }
+    }
+}
+
+impl Sim {
+    pub(super) fn happen(&mut self, event: Event) {
+        let context = &mut self.context;
+        match event {
+            Event::Deliver(message) => {
+                if !context.network.reaches(message.from, message.to) {
+                    return;
+                }
+                if context.trace {
+                    eprintln!(
+                        "{:?} {} hears {}: {message}",
+                        context.now, message.to, message.from
+                    );
+                }
+                let probed = probes::is_due(context, &message).then(|| message.clone());
+                if let Some(machine) = self.machines.get_mut(&message.to) {
+                    if let Some(stranger) = &mut machine.stranger {
+                        return stranger.receive(context, message);
+                    }
+                    if machine.life.is_some() {
+                        context.recording.received(context.now, &message);
+                        let is_chunk =
+                            matches!(message.body.request(), Body::InstallSnapshot { .. });
+                        context.note(Ingredient::SnapshotTransfer, is_chunk);
+                    }
+                    machine.receive(context, message);
+                }
+                if let Some(message) = probed {
+                    self.probe(message);
+                }
+            }
+            Event::Foreign(message) => self.receive_foreign(message),
+            Event::Resumed(id, boot, number) => {
+                if let Some(machine) = alive(&mut self.machines, id, boot) {
+                    machine.resumed(context, number);
+                }
+            }
+            Event::ProcessChecked(id, boot, check) => {
+                let runs = self.machines[&check.node].life.is_some();
+                // A machine that cannot be reached reports nothing.
+                let ended = !runs && context.network.reaches(check.node, id);
+                let may_err = context.wrong_checks.are_sporadic && !context.laws.is_calm;
+                let ended = ended
+                    || context.wrong_checks.always_at.contains(&id)
+                    || (may_err && context.random.u8(..8) == 0);
+                if let Some(machine) = alive(&mut self.machines, id, boot).filter(|_| ended) {
+                    context.note(Ingredient::WrongProcessCheck, runs);
+                    machine.process_ended(context, check);
+                }
+            }
+            Event::Wake(id, boot) => {
+                if let Some(machine) = alive(&mut self.machines, id, boot) {
+                    machine.wake(context);
+                }
+            }
+            Event::Written(id, boot) => {
+                if let Some(machine) = alive(&mut self.machines, id, boot) {
+                    machine.written(context);
+                }
+            }
+            Event::Applied(id, boot) => {
+                if let Some(machine) = alive(&mut self.machines, id, boot) {
+                    machine.applied(context);
+                }
+            }
+            Event::Saved(id, boot) => {
+                if let Some(machine) = alive(&mut self.machines, id, boot) {
+                    machine.saved(context);
+                }
+            }
+            Event::Transferred(id, boot) => {
+                if let Some(machine) = alive(&mut self.machines, id, boot) {
+                    machine.transferred(context);
+                }
+            }
+            Event::BackupContinues(id, boot, step) => {
+                if let Some(machine) = alive(&mut self.machines, id, boot) {
+                    machine.continue_backup(context, step);
+                }
+            }
+            Event::Request(id, request) => {
+                if let Some(machine) = self.machines.get_mut(&id) {
+                    self.clients.serve(context, machine, request);
+                }
+            }
+            Event::Answer(client, question, from, answer) => {
+                self.clients.hear(context, client, question, from, answer);
+            }
+            Event::Client(client, alarm) => self.clients.wake(context, client, alarm),
+        }
+    }
+
+    /// Delivers results: to clients over the network, to other callers here.
+    pub(super) fn hear(&mut self) {
+        loop {
+            let told = self.context.take_told();
+            if told.is_empty() {
+                return;
+            }
+            for (ticket, outcome) in told {
+                if let Outcome::Forgotten = outcome {
+                    // A refused call has no ticket.
+                    let waits = self.asked.contains(&ticket) || self.clients.awaits(ticket);
+                    assert!(!waits, "a node forgot a waiting caller");
+                    continue;
+                }
+                self.asked.remove(&ticket);
+                if let Some(outcome) = self.clients.told(&mut self.context, ticket, outcome) {
+                    self.outcomes.insert(ticket, outcome);
+                }
+            }
+        }
+    }
+
+    /// Runs a step that the test begins at a machine, and delivers its results. The picture of a
+    /// failure in it names `what` as the cause.
+    pub(super) fn enter<T>(
+        &mut self,
+        id: NodeId,
+        what: &'static str,
+        step: impl FnOnce(&mut Machine, &mut Context) -> T,
+    ) -> Option<T> {
+        let machine = self.machines.get_mut(&id)?;
+        self.context.recording.cause = Some((self.context.now, id, Cause::Other(what)));
+        let result = step(machine, &mut self.context);
+        self.hear();
+        self.context.recording.cause = None;
+        Some(result)
+    }
+}
+
+fn alive(machines: &mut BTreeMap<NodeId, Machine>, id: NodeId, boot: u64) -> Option<&mut Machine> {
+    machines.get_mut(&id).filter(|machine| machine.boot == boot)
+}

@@ -1,0 +1,117 @@
+//! What must not depose a leader that has a working majority: the queries of clients, and the
+//! commands of an operator that are refused or fail.
+
+use biglock::NodeId;
+use biglock::node::WaitCondition;
+use biglock::raft::{Change, Raft};
+
+use super::faults::Fault;
+use super::{HEARTBEAT, Swarm, TIMEOUT};
+use crate::simulator::between;
+use crate::simulator::callers::Call;
+use crate::simulator::goals::Reached;
+
+impl Swarm {
+    /// If the cluster has a steady leader, checks that it stays after some disturbances.
+    pub(super) fn disturb_steady_leader(&mut self) {
+        let Some(leader) = self.steady_leader() else {
+            return;
+        };
+        let term = self.sim.term(leader);
+        // Messages and threads that the earlier faults have delayed may still have an effect.
+        self.sim.run_for(HEARTBEAT * 3);
+        for _ in 0..2 {
+            if self.steady_leader() != Some(leader) || self.sim.term(leader) != term {
+                return;
+            }
+            let other = self.any_node();
+            let disturbance = match self.sim.random().u8(..3) {
+                0 => self.query(),
+                1 => self.try_transfer(leader, other),
+                _ => self.try_change(leader, other),
+            };
+            let Some(what) = disturbance else {
+                return;
+            };
+            assert!(
+                self.sim.leads(leader) && self.sim.term(leader) == term,
+                "{leader} has a working majority, and {what} costs it its term"
+            );
+        }
+    }
+
+    /// Clients miss the leader, and ask some nodes. Their process checks may have become wrong.
+    fn query(&mut self) -> Option<String> {
+        if self.sim.context.network.cut.is_empty() && self.one_in(2) {
+            self.cause(Fault::WrongChecks, self.ids()[0]);
+        }
+        for _ in 0..3 {
+            let id = self.any_node();
+            self.sim.act(format!("a client asks server {}", id.0));
+            self.sim.check_leader(id);
+            let pause = between(self.sim.random(), &(HEARTBEAT / 4..HEARTBEAT));
+            self.sim.run_for(pause);
+        }
+        Some("the query of a client".into())
+    }
+
+    /// Asks for a transfer. `None` if it has succeeded, or if Raft cannot keep the leader.
+    fn try_transfer(&mut self, leader: NodeId, to: NodeId) -> Option<String> {
+        // A target that gets the request to campaign enters a new term, also if it cannot win.
+        let may_lose = self.sim.is_up(to) && !self.reaches_majority(to);
+        let number = leader.0;
+        (self.sim).act(format!(
+            "leader {number} is asked for a transfer to {}",
+            to.0
+        ));
+        if self.transfer(leader, to) {
+            self.await_calls();
+            self.sim.run_for(HEARTBEAT * 3);
+            if may_lose || self.sim.leads(to) {
+                return None;
+            }
+        }
+        self.sim.context.reaches(Reached::FailedCommand, true);
+        Some(format!("a transfer to {to} that is refused or fails"))
+    }
+
+    /// Asks for a change with the steps of [`Node::change_members`](biglock::Node::change_members).
+    /// `None` if it is committed.
+    fn try_change(&mut self, leader: NodeId, id: NodeId) -> Option<String> {
+        let members = self.sim.raft(leader)?.members().clone();
+        let (change, address) = (
+            self.choose(&[Change::Remove(id), Change::Demote(id)]),
+            "".into(),
+        );
+        let change = match members.learners().next() {
+            _ if members.votes(id) => change,
+            Some(learner) => Change::Promote(learner),
+            None => Change::AddLearner { id, address },
+        };
+        (self.sim).act(format!("leader {} is asked for {change:?}", leader.0));
+        if let Change::Promote(id) = change {
+            self.call(leader, Call::Watch(WaitCondition::Learner(id)));
+            self.await_calls();
+        }
+        let (without, asked) = (members.votes(id).then_some(id), self.sim.clock(leader));
+        self.call(
+            leader,
+            Call::Watch(WaitCondition::MemberChange { without, asked }),
+        );
+        self.await_calls();
+        let (raft, now) = (self.sim.raft(leader)?, self.sim.clock(leader));
+        let is_permitted = raft.check_majority_after(&change, asked, now).is_ok();
+        if is_permitted && self.call(leader, Call::Change(change.clone())) {
+            let index = self.sim.raft(leader).map(Raft::members_since)?;
+            if self
+                .sim
+                .run_until(TIMEOUT * 8, |sim| sim.last_committed() >= index)
+            {
+                return None;
+            }
+        }
+        self.sim.run_for(HEARTBEAT * 3);
+        self.sim.context.reaches(Reached::FailedCommand, true);
+        Some(format!("a request for {change:?} that is refused or fails"))
+    }
+}

@@ -1,0 +1,127 @@
+//! The features and faults that occurred together: in one cluster, and within [`WINDOW`].
+//!
+//! The simulator notes each of them where it has an effect. A fault that a test has drawn and that
+//! has hit nothing does not count.
+
+use std::time::Duration;
+
+use biglock::Time;
+
+use super::Context;
+
+/// The longest virtual time between two occurrences that count as a pair.
+const WINDOW: Duration = Duration::from_secs(1);
+
+macro_rules! ingredients {
+    ($($name:ident $words:literal,)*) => {
+        /// A feature or a fault.
+        #[derive(Clone, Copy, Debug)]
+        pub(super) enum Ingredient {
+            $($name,)*
+        }
+
+        const NAMES: &[&str] = &[$($words,)*];
+    };
+}
+
+ingredients! {
+    ApplyPause "a pause of the apply thread",
+    Backup "a backup",
+    Confirmation "a confirmed leadership",
+    EntriesFromDisk "entries from the disk",
+    Lease "a lease",
+    LongCommand "a long command",
+    MemberChange "a change of the members",
+    Query "a client's query",
+    Read "a read",
+    Replacement "a replaced member",
+    Session "a session",
+    Snapshot "a snapshot",
+    SnapshotTransfer "a received snapshot",
+    StateOnDisk "a state on disk",
+    Transfer "a transfer of the leadership",
+    Crash "a crash",
+    DamagedData "damaged data",
+    FailedWrite "a failed write",
+    ForeignFolder "a folder of another cluster",
+    ForeignMessage "a message of another cluster",
+    HungDisk "a hung disk",
+    LostMessage "a lost message",
+    PartialPartition "a partial partition",
+    Partition "a partition",
+    Preemption "a preempted thread",
+    Replay "a replayed message",
+    ShutDown "a shutdown",
+    SlowDisks "equally slow disks",
+    WrongProcessCheck "a wrong process check",
+}
+
+const COUNT: usize = NAMES.len();
+
+/// A set of pairs. Each ingredient has a bit for each other one.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Pairs([u64; COUNT]);
+
+impl Pairs {
+    /// The number of different pairs.
+    pub(super) const ALL: usize = COUNT * (COUNT - 1) / 2;
+
+    pub(super) fn add(&mut self, other: &Pairs) {
+        for (own, other) in self.0.iter_mut().zip(other.0) {
+            *own |= other;
+        }
+    }
+
+    /// The names of the pairs that are not in the set.
+    pub(super) fn missing(&self) -> Vec<(&'static str, &'static str)> {
+        let all = (0..COUNT).flat_map(|a| (a + 1..COUNT).map(move |b| (a, b)));
+        all.filter(|&(a, b)| (self.0[a] >> b | self.0[b] >> a) & 1 == 0)
+            .map(|(a, b)| (NAMES[a], NAMES[b]))
+            .collect()
+    }
+}
+
+/// What has occurred in one cluster.
+#[derive(Default)]
+pub(super) struct Occurrences {
+    latest: [Option<Time>; COUNT],
+    pub(super) pairs: Pairs,
+}
+
+impl Occurrences {
+    fn note(&mut self, what: Ingredient, now: Time) {
+        if self.latest[what as usize].replace(now) == Some(now) {
+            return;
+        }
+        let earliest = now.as_nanos().saturating_sub(WINDOW.as_nanos() as u64);
+        for (other, latest) in self.latest.iter().enumerate() {
+            let is_recent = latest.is_some_and(|at| at.as_nanos() >= earliest);
+            self.pairs.0[what as usize] |= u64::from(is_recent) << other;
+        }
+    }
+}
+
+impl Context {
+    /// Records a feature or a fault if it `occurs` now, and if the test counts pairs.
+    pub(super) fn note(&mut self, what: Ingredient, occurs: bool) {
+        if occurs && let Some(occurrences) = &mut self.occurrences {
+            occurrences.note(what, self.now);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_occurrences_within_the_window_are_a_pair() {
+        let mut seen = Occurrences::default();
+        seen.note(Ingredient::Crash, Time::ZERO);
+        seen.note(Ingredient::Backup, Time::ZERO + WINDOW);
+        seen.note(Ingredient::Lease, Time::ZERO + WINDOW * 3 / 2);
+        let missing = seen.pairs.missing();
+        assert_eq!(missing.len(), Pairs::ALL - 2);
+        assert!(missing.contains(&("a lease", "a crash")));
+    }
+}

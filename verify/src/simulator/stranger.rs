@@ -1,0 +1,50 @@
+//! A node that runs with the data folder of another cluster. It must accept nothing of this one.
+//!
+//! Its log is no part of this cluster's history, so the specification does not follow it.
+
+use biglock::raft::{Body, Raft, Settings, StepContext};
+use biglock::{Message, Stored, Time};
+
+use super::network::is_reply;
+use super::pairs::Ingredient;
+use super::{Context, Event};
+
+/// The rules of such a node. It only answers messages, and its writes take no time.
+pub(super) struct Stranger(Raft);
+
+fn input(now: Time) -> StepContext {
+    StepContext { now, random: 0 }
+}
+
+impl Stranger {
+    /// Starts a node with a folder that has a registry.
+    pub(super) fn start(now: Time, settings: Settings, folder: Stored) -> Stranger {
+        Stranger(Raft::new(input(now), settings, folder))
+    }
+
+    /// Handles a message, and sends the answers.
+    pub(super) fn receive(&mut self, context: &mut Context, message: Message) {
+        // These answer requests of the node that ran here before. `Sim::receive_foreign` checks the
+        // replies of another cluster.
+        if is_reply(message.body.request()) && !matches!(message.body, Body::Introduction(_)) {
+            return;
+        }
+        let raft = &mut self.0;
+        context.note(Ingredient::ForeignFolder, true);
+        context.laws.has_strangers = true;
+        let state = |raft: &Raft| (raft.latest_write(), raft.commit(), raft.leader());
+        let (before, name) = (state(raft), message.body.name());
+        raft.receive(input(context.now), message);
+        assert!(
+            before == state(raft),
+            "{} has the folder of another cluster, and accepts {name} of this one",
+            raft.id()
+        );
+        for answer in raft.take_messages() {
+            let arrivals = (context.network).carry(&mut context.random, context.now, &answer);
+            for at in arrivals {
+                context.at(at, Event::Deliver(answer.clone()));
+            }
+        }
+    }
+}
