@@ -89,9 +89,17 @@ impl Led {
         self.cluster.sim.crash(self.leader);
         let sim = &mut self.cluster.sim;
         let committed = sim.last_committed();
-        let commits = sim.run_until(20 * BUDGET, |sim| sim.last_committed() > committed);
+        // A rival may still write a later term when the first entry is committed.
+        let all_commit = |sim: &Sim| {
+            let term = sim.leader().map(|leader| sim.term(leader));
+            let mut running = sim.ids().filter_map(|id| sim.raft(id));
+            running.all(|it| {
+                let of_entry = sim.committed(it.commit()).map(|entry| entry.term);
+                it.commit() > committed && (of_entry, Some(it.term())) == (term, term)
+            })
+        };
+        let commits = sim.run_until(20 * BUDGET, all_commit);
         assert!(commits, "elections end, however slow they are");
-        sim.run_for(2 * BUDGET);
         let terms = sim.terms_led();
         sim.run_for(5 * BUDGET);
         assert!(

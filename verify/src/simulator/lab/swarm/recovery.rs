@@ -178,6 +178,11 @@ impl Swarm {
             "a leader with a healthy majority is deposed"
         );
         if let Some(to) = other {
+            // The reply of the target may still be on its way.
+            self.expect(HEARTBEAT, "a follower does not confirm the log", |sim| {
+                let followers = sim.raft(leader).map(|it| it.followers(sim.clock(leader)));
+                followers.is_some_and(|all| all.get(&to).is_some_and(|it| it.lag == 0))
+            });
             assert!(
                 self.transfer(leader, to),
                 "without faults, {leader} refuses a transfer"
