@@ -99,8 +99,8 @@ impl SourceCopy {
         row
     }
 
-    /// Makes the copy equal to the original with the bug in it. Equal files stay untouched, so cargo
-    /// does not rebuild them.
+    /// Makes the copy equal to the original with the bug in it. Equal files stay untouched, so
+    /// cargo does not rebuild them.
     fn plant(&self, bug: &Bug) -> Result<(), String> {
         let planted = bug.plant_in(&self.source)?;
         for (path, original) in self.source.files() {

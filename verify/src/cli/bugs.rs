@@ -175,6 +175,8 @@ pub(super) fn run(options: &Options, flags: BugFlags) -> Result<bool, String> {
     if let Some(report) = &report {
         let scope = Scope {
             others,
+            // The page would give the name as the only reason why a bug did not run.
+            filter: options.filter.clone().filter(|_| changed.is_none()),
             ..scope(options)
         };
         let all = of.iter().cloned().zip(rows.iter().cloned());

@@ -21,7 +21,7 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Asks git for the committed, uncommitted and new files since `revision` in the tree at `root`.
+    /// Asks git for the committed, uncommitted and new files under `root` since `revision`.
     ///
     /// # Errors
     /// If git, the repository or the commit is missing: the reason and the remedy.

@@ -9,8 +9,8 @@ fn diff(hunks: &[&str]) -> String {
     format!("diff --git a/former.rs b/former.rs\n--- a/former.rs\n+++ b/former.rs\n{hunks}")
 }
 
-/// Applies the hunks to the files `0.rs`, `1.rs` and so on. Returns `path: content` for each changed
-/// one.
+/// Applies the hunks to the files `0.rs`, `1.rs` and so on. Returns `path: content` for each
+/// changed one.
 fn planted(hunks: &[&str], files: &[&str]) -> Result<Vec<String>, String> {
     let file =
         |(nth, text): (usize, &&str)| (format!("{nth}.rs").into(), text.replace('|', "\n") + "\n");
