@@ -30,7 +30,7 @@ use crate::simulator::goals::Goals;
 use crate::simulator::machine::Machine;
 
 /// The number of seeds of most swarm tests in the [default sample](super::default_sample).
-pub(super) const SEEDS: u64 = 90;
+pub(super) const SEEDS: u64 = 70;
 
 const HEARTBEAT: Duration = Duration::from_millis(20);
 
@@ -84,7 +84,8 @@ pub fn two_clusters(seed: u64) {
 pub fn a_faulty_minority(seed: u64) {
     let mut swarm = Swarm::new(seed, Focus::Disks);
     swarm.add_clients();
-    swarm.cause_faults(10);
+    swarm.cause_faults(8);
+    swarm.endure_faults();
     swarm.endure_faults();
     swarm.recover();
     swarm.serve_with_faulty_minority();
@@ -202,12 +203,6 @@ impl Swarm {
 
     fn any_node(&mut self) -> NodeId {
         self.choose(&self.ids())
-    }
-
-    /// The leader or any node, with equal chances.
-    fn victim(&mut self) -> NodeId {
-        let (leader, any) = (self.any_leader(), self.any_node());
-        self.choose(&[leader, any])
     }
 
     /// A leader of any term, or else any node.

@@ -39,9 +39,15 @@ impl Swarm {
         }
         for (fault, one_in) in LASTING {
             if self.one_in(one_in) {
-                let (victim, any) = (self.victim(), self.any_node());
-                let is_link = matches!(fault, Fault::PartialPartition);
-                self.cause(fault, if is_link { victim } else { any });
+                // A fault matters most where the leader still relies on a node.
+                let mut victims = self.quorum_of_leader();
+                victims.push(self.any_node());
+                let (leader, any) = (self.any_leader(), self.choose(&victims));
+                let id = match fault {
+                    Fault::PartialPartition => self.choose(&[leader, leader, any]),
+                    _ => any,
+                };
+                self.cause(fault, id);
             }
         }
         self.sim.act("these faults last".into());

@@ -14,8 +14,9 @@ use crate::simulator::machine::Machine;
 use crate::simulator::{Context, between};
 
 impl Swarm {
+    /// Without clients, the cluster is idle between the calls of the test.
     pub(super) fn add_clients(&mut self) {
-        for _ in 0..2 {
+        for _ in 0..self.choose(&[0, 2, 2]) {
             let mut plan = anything().thinking(self.up_to(&[40, 200]));
             plan.session = self.choose(&[TIMEOUT, TIMEOUT * 100]);
             self.sim.add_client(plan);

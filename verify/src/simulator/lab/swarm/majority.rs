@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use biglock::NodeId;
 use biglock::raft::Raft;
+use biglock::{NodeId, Term};
 
 use super::Swarm;
 use super::disks::FOR_EVER;
@@ -35,6 +35,15 @@ impl Swarm {
     fn has_majority(&self, of: &Raft, count: impl Fn(&Raft) -> bool) -> bool {
         let ids = self.neighbours(of).filter(|it| count(it)).map(Raft::id);
         of.members().are_majority(&ids.collect::<BTreeSet<_>>())
+    }
+
+    /// The working voters on which the leader can still rely, itself included.
+    pub(super) fn quorum_of_leader(&self) -> Vec<NodeId> {
+        let Some(leader) = self.sim.leader().and_then(|id| self.sim.raft(id)) else {
+            return Vec::new();
+        };
+        let ids = self.neighbours(leader).map(Raft::id);
+        ids.filter(|&id| leader.members().votes(id)).collect()
     }
 
     /// Whether this node could get the votes of a majority, if its log is up to date.
@@ -79,7 +88,7 @@ impl Swarm {
 
     /// The leader that must stay for as long as the faults do not change: it works, a working
     /// majority follows it, and no election or change is under way.
-    pub(super) fn steady_leader(&self) -> Option<NodeId> {
+    pub(super) fn steady_leadership(&self) -> Option<(NodeId, Term)> {
         let leader = self.working(self.sim.leader()?)?;
         let follows = |it: &Raft| {
             (it.term(), it.leader()) == (leader.term(), Some(leader.id()))
@@ -108,6 +117,6 @@ impl Swarm {
             && !self.has_outsider()
             // Only the reply of the leader corrects a wrong process check.
             && (context.wrong_checks.always_at.is_empty() || context.network.cut.is_empty());
-        is_steady.then(|| leader.id())
+        is_steady.then(|| (leader.id(), leader.term()))
     }
 }

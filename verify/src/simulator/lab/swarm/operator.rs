@@ -14,24 +14,33 @@ use crate::simulator::goals::Reached;
 impl Swarm {
     /// If the cluster has a steady leader, checks that it stays after some disturbances.
     pub(super) fn disturb_steady_leader(&mut self) {
-        let Some(leader) = self.steady_leader() else {
-            return;
-        };
-        let term = self.sim.term(leader);
-        // Messages and threads that the earlier faults have delayed may still have an effect.
-        self.sim.run_for(HEARTBEAT * 3);
-        for _ in 0..2 {
-            if self.steady_leader() != Some(leader) || self.sim.term(leader) != term {
+        let mut settled = None;
+        for _ in 0..3 {
+            let Some(leadership) = self.steady_leadership() else {
+                return;
+            };
+            if settled.replace(leadership) != Some(leadership) {
+                // Messages and threads that earlier events have delayed may still have an effect.
+                self.sim.run_for(HEARTBEAT * 3);
+                continue;
+            }
+            let ((leader, term), other) = (leadership, self.any_node());
+            // The leader cannot know of a fault that has just begun.
+            if other != leader && self.one_in(4) {
+                let fault = self.choose(&[Fault::HangDisk, Fault::HangDisk, Fault::Crash]);
+                self.cause(fault, other);
+            }
+            if self.steady_leadership() != Some(leadership) {
                 return;
             }
-            let other = self.any_node();
             let disturbance = match self.sim.random().u8(..3) {
-                0 => self.query(),
+                0 => Some(self.query()),
                 1 => self.try_transfer(leader, other),
                 _ => self.try_change(leader, other),
             };
             let Some(what) = disturbance else {
-                return;
+                settled = None;
+                continue;
             };
             assert!(
                 self.sim.leads(leader) && self.sim.term(leader) == term,
@@ -41,7 +50,7 @@ impl Swarm {
     }
 
     /// Clients miss the leader, and ask some nodes. Their process checks may have become wrong.
-    fn query(&mut self) -> Option<String> {
+    fn query(&mut self) -> String {
         if self.sim.context.network.cut.is_empty() && self.one_in(2) {
             self.cause(Fault::WrongChecks, self.ids()[0]);
         }
@@ -52,7 +61,7 @@ impl Swarm {
             let pause = between(self.sim.random(), &(HEARTBEAT / 4..HEARTBEAT));
             self.sim.run_for(pause);
         }
-        Some("the query of a client".into())
+        "the query of a client".into()
     }
 
     /// Asks for a transfer. `None` if it has succeeded, or if Raft cannot keep the leader.

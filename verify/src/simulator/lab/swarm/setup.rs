@@ -60,10 +60,10 @@ impl Swarm {
             identities: matches!(focus, Focus::Replacements | Focus::TwoClusters)
                 || !swarm.one_in(4),
             leases,
-            pre_vote: !swarm.one_in(4),
+            pre_vote: !swarm.one_in(6),
             process_checks: !swarm.one_in(3),
             long_messages: swarm.one_in(2),
-            check_quorum: leases || !swarm.one_in(4),
+            check_quorum: leases || !swarm.one_in(5),
             addresses_replies: focus == Focus::TwoClusters || !swarm.one_in(3),
             sporadic_checks: swarm.one_in(2),
             states_on_disk: focus == Focus::StatesOnDisk || swarm.one_in(3),
@@ -76,6 +76,7 @@ impl Swarm {
         let size = match focus {
             Focus::Nothing => swarm.choose(&[1, 2, 3, 3, 4, 5]),
             Focus::Replacements => swarm.choose(&[3, 4]),
+            Focus::Disks => swarm.choose(&[3, 4, 5, 5]),
             _ => swarm.choose(&[3, 3, 3, 4, 5]),
         };
         let founders = Members::voting((1..=size).map(NodeId));
