@@ -327,6 +327,7 @@ impl Worker {
     fn start(&self) -> std::io::Result<(Child, ChildStdin, BufReader<ChildStdout>)> {
         let mut command = Command::new(&self.program);
         command.args([WORKER, self.check.name]);
+        command.args(std::env::args_os().find(|argument| argument == "--fresh-stacks"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         // The worker's panic hook reports loom's panic.
         command.stderr(Stdio::null());

@@ -28,7 +28,9 @@ pub fn run(arguments: &Arguments, fresh_stacks: bool) -> Option<ExitCode> {
         stack_reuse::switch(!fresh_stacks);
         return Some(search(name, arguments));
     }
-    arguments.programs.as_deref().map(run_programs)
+    let name = arguments.programs.as_deref()?;
+    stack_reuse::switch(!fresh_stacks);
+    Some(run_programs(name))
 }
 
 /// Runs the programs of one comparison, as they arrive on standard input.
