@@ -22,6 +22,7 @@ pub fn run(list: &str) -> ExitCode {
         "missed" => MISSED,
         "stuck" => STUCK,
         "sound" => SOUND,
+        "alone" => ALONE,
         "judged" => JUDGED,
         _ => panic!("there is no list {list}"),
     };
@@ -51,6 +52,12 @@ const THREADLESS: &[Check] = &[Check::new(
 )];
 const SOUND: &[Check] = &[Check::new("sound", "it holds", 2, |scenario| {
     two(scenario, true)
+})];
+const ALONE: &[Check] = &[Check::new("alone", "it holds", 1, |scenario| {
+    let sum = scenario.monitor(Sum(0), |sum| sum.0.to_string());
+    scenario.thread("ann", move |outside| {
+        sum.enter(outside, "add", |sum| sum.0 += 1);
+    });
 })];
 const MISSED: &[Check] = &[Check::new("missed", "nothing breaks", 2, |scenario| {
     two(scenario, true)

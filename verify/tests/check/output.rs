@@ -144,7 +144,9 @@ fn former_count() {
 }
 
 fn one_thread() {
-    let out = verify("course-crawler");
-    let parts = ["in every interleaving", "1 of 1 one-thread good program"];
-    assert_in_order(&out, &parts);
+    let golden = tempfile::NamedTempFile::new().unwrap();
+    let mut check = user_check("alone", "alone");
+    let out = run(check.env("GOLDEN", golden.path()).arg("--bless"), 0);
+    assert_in_order(&out, &["(1 thread)", "1 of 1 one-thread check holds"]);
+    assert!(!out.contains("every interleaving"), "{out}");
 }
