@@ -182,6 +182,8 @@ pub struct Run {
 struct Odometer {
     /// For each choice, in order: the chosen option and the number of options.
     digits: Vec<(usize, usize)>,
+    /// The number of combinations before the current one.
+    passed: u64,
 }
 
 impl Odometer {
@@ -202,6 +204,7 @@ impl Odometer {
         while let Some((digit, of)) = self.digits.pop() {
             if digit + 1 < of {
                 self.digits.push((digit + 1, of));
+                self.passed += 1;
                 return true;
             }
         }
@@ -328,6 +331,16 @@ impl Run {
     pub fn choose(&self, options: usize) -> usize {
         let which = self.choices_made.fetch_add(1, Ordering::Relaxed);
         locked(&self.search.choices).choose(which, options)
+    }
+
+    /// The number of the current combination of choices. The first one has the number 0.
+    pub(crate) fn combination(&self) -> u64 {
+        locked(&self.search.choices).passed
+    }
+
+    /// The rest of this execution is its final check, and does not count for the coverage.
+    pub(crate) fn end_race(&self) {
+        self.has_ended.store(true, Ordering::Relaxed);
     }
 
     /// Registers a node, so that messages reach it and the gate holds its lock.

@@ -36,10 +36,12 @@ struct Record {
 // All threads of an execution are coroutines on one thread of the system.
 thread_local! {
     static RECORD: RefCell<Record> = RefCell::default();
+    static ON_SLEEP: RefCell<Option<Box<dyn Fn()>>> = RefCell::default();
 }
 
 /// Forgets the previous execution.
 pub(super) fn begin_execution() {
+    ON_SLEEP.set(None);
     RECORD.with_borrow_mut(|record| {
         record.sections.clear();
         record.holders.clear();
@@ -47,9 +49,17 @@ pub(super) fn begin_execution() {
     });
 }
 
+/// For the rest of this execution, a thread calls `then` before it sleeps or joins another one.
+pub(crate) fn on_sleep(then: impl Fn() + 'static) {
+    ON_SLEEP.set(Some(Box::new(then)));
+}
+
 /// Records an operation of the current thread. It counts as reached if the checker `explores`: the
 /// set-up and the final check of a model run in one order only.
 pub(super) fn record(place: Place, operation: Operation, explores: bool) {
+    if matches!(operation, Operation::Wait | Operation::Join) {
+        ON_SLEEP.with_borrow(|then| then.iter().for_each(|then| then()));
+    }
     RECORD.with_borrow_mut(|record| match operation {
         Operation::Section {
             thread,
