@@ -5,6 +5,7 @@
 //! scanner, and fails too.
 
 mod calls;
+mod methods;
 mod sites;
 #[cfg(test)]
 mod tests;
@@ -53,6 +54,22 @@ fn read_folder(root: &Path, folder: &str, files: &mut Vec<(String, String)>) -> 
         }
     }
     Ok(())
+}
+
+/// The public methods of the type of the core with this name, in the checkout at `root`.
+///
+/// # Errors
+/// If a file cannot be read, or is not Rust.
+#[doc(hidden)]
+pub fn public_methods(root: &Path, name: &str) -> Result<BTreeSet<String>, String> {
+    let (mut files, mut found) = (Vec::new(), BTreeSet::new());
+    read_folder(root, SHIPPED[0], &mut files)
+        .map_err(|e| format!("cannot read {}: {e}", root.join(SHIPPED[0]).display()))?;
+    for (path, text) in files.iter().filter(|(_, text)| text.contains(name)) {
+        let tokens = text.parse().map_err(|e| format!("{path}: {e}"))?;
+        found.extend(methods::of_type(name, tokens));
+    }
+    Ok(found)
 }
 
 /// The sites of the shipped source, and the models that reach each.

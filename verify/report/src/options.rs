@@ -10,6 +10,16 @@ use crate::output::layout;
 use crate::suggestions::nothing_is_called;
 use crate::workers;
 
+/// Models that no longer exist, each with those that replace it.
+const REPLACED: [(&str, &[&str]); 6] = [
+    ("started-commands", &["pairs-leader"]),
+    ("started-reads", &["pairs-leader", "pairs-lagging"]),
+    ("started-watches", &["pairs-leader", "pairs-candidate"]),
+    ("started-hand-over", &["pairs-leader"]),
+    ("started-member-changes", &["pairs-follower-down"]),
+    ("started-catch-up", &["pairs-sending", "pairs-installing"]),
+];
+
 /// Which checks run, and how the results are reported.
 #[derive(Debug, clap::Args)]
 pub struct Options {
@@ -43,13 +53,15 @@ pub struct Options {
 }
 
 impl Options {
-    /// Whether the check of this name is selected.
+    /// Whether the check of this name is selected, also by the name of a model that it replaces.
     pub fn want(&self, name: &str) -> bool {
-        match &self.filter {
+        let matches = |name: &str| match &self.filter {
             Some(whole) if self.exact => name == whole,
             Some(part) => name.contains(part.as_str()),
             None => true,
-        }
+        };
+        let mut former = REPLACED.iter().filter(|(_, now)| now.contains(&name));
+        matches(name) || former.any(|(former, _)| matches(former))
     }
 
     /// Whether this bug is selected. Upper and lower case match each other.
@@ -173,6 +185,14 @@ mod tests {
         assert!(part.want("votes-3") && part.want("votes") && !part.want("reading"));
         let whole = parse(&["votes", "--exact"]).unwrap();
         assert!(whole.want("votes") && !whole.want("votes-3"));
+    }
+
+    #[test]
+    fn the_name_of_a_removed_model_selects_its_replacement() {
+        for arguments in [&["started-catch-up", "--exact"][..], &["catch-up"]] {
+            let options = parse(arguments).unwrap();
+            assert!(options.want("pairs-installing") && !options.want("pairs-leader"));
+        }
     }
 
     #[test]

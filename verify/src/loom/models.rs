@@ -30,6 +30,7 @@ mod watching;
 mod wider;
 
 use crate::loom::harness::Model;
+use crate::loom::pairs;
 
 /// All models, in the order of the table.
 pub fn all() -> impl Iterator<Item = &'static Model> {
@@ -66,7 +67,6 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         udp::requests::MODELS,
         udp::tickets::MODELS,
         udp::texts::MODELS,
-        started::calls::MODELS,
         started::threads::MODELS,
         started::ends::MODELS,
         started::restarts::MODELS,
@@ -81,6 +81,8 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
     ]
     .into_iter()
     .flatten()
+    .chain(pairs::all())
+    .chain(udp::pairs::MODELS)
     .chain(wider::all())
     .chain(deep::MODELS)
 }

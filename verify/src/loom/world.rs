@@ -5,10 +5,13 @@
 //! is behind locks of std, which loom does not see. No thread ever waits for these locks, because
 //! loom runs one thread at a time. So the bookkeeping adds no interleavings and hides none.
 
+mod cluster;
+mod copies;
 mod fakes;
 mod ledger;
 mod samples;
 mod started;
+mod task;
 mod user_code;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,11 +29,13 @@ use biglock::{
 };
 use bytes::Bytes;
 
+pub(crate) use self::cluster::{Cluster, Loops, Member};
 pub use self::fakes::Machine;
 use self::fakes::{Commands, ModelDisk, ModelMachine, ModelWire, Watch};
 use self::ledger::Ledger;
 pub use self::samples::{at, command, heartbeat, message, noop, request};
-pub(crate) use self::started::{Due, Failure, HEARTBEAT, Host, THREADS};
+pub(crate) use self::started::{Failure, HEARTBEAT, Host, Moment, THREADS};
+pub(crate) use self::task::Task;
 use self::user_code::JudgedMachine;
 use crate::history::Event;
 use crate::loom::checker;

@@ -40,7 +40,8 @@ struct Bell {
 
 impl Wake for Bell {
     fn wake(self: Arc<Self>) {
-        *self.rings.lock() = true;
+        let mut rings = self.rings.lock();
+        *rings = true;
         self.rang.notify_all();
     }
 }

@@ -3,11 +3,8 @@
 //! Such a node has six threads and a receiver, and loom runs four. So one thread of a model takes
 //! the turns of all threads in a fixed order, and the thread under test runs beside it.
 
-pub(super) mod calls;
-mod cluster;
 pub(super) mod ends;
 pub(super) mod restarts;
 pub(super) mod state_on_disk;
-mod task;
 pub(super) mod threads;
 pub(super) mod waits;

@@ -7,6 +7,7 @@ pub(super) mod exchanges;
 pub(super) mod failover;
 pub(super) mod lengths;
 mod network;
+pub(super) mod pairs;
 pub(super) mod paths;
 mod process;
 pub(super) mod reassembly;
@@ -107,6 +108,12 @@ const LOOKUP: Duration = Duration::from_secs(10);
 /// A value that one thread uses, and then the final check.
 struct Shared<T>(Arc<Mutex<Option<T>>>);
 
+impl<T> Clone for Shared<T> {
+    fn clone(&self) -> Shared<T> {
+        Shared(self.0.clone())
+    }
+}
+
 impl<T: Send + 'static> Shared<T> {
     fn new(value: Option<T>) -> Shared<T> {
         Shared(Arc::new(Mutex::new(value)))
@@ -123,6 +130,13 @@ impl<T: Send + 'static> Shared<T> {
             let mut value = shared.lock().expect("no other thread uses it");
             body(value.as_mut().expect("it is taken in the end"), outside);
         });
+    }
+
+    /// Uses the value in a thread that may sleep meanwhile. [`Shared::take`] finds nothing then.
+    fn with(&self, body: impl FnOnce(&mut T)) {
+        let mut value = self.take().expect("no other thread uses it");
+        body(&mut value);
+        *self.0.lock().expect("no thread panics") = Some(value);
     }
 
     fn take(&self) -> Option<T> {

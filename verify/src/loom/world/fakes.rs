@@ -120,6 +120,9 @@ impl Storage for ModelDisk {
             let checked = ledger.committed.check(node, &whole, Commands::default());
             checked.unwrap_or_else(|refused| panic!("{refused}"));
         }
+        if batch.snapshot.is_some() {
+            ledger.kept.insert(node, batch.keep_from);
+        }
         let disk = ledger.disks.entry(node).or_default();
         let (old, new) = (disk.hard_state, batch.hard_state);
         assert!(
@@ -240,7 +243,7 @@ pub(super) struct ModelMachine {
 }
 
 /// The state of that machine: the applied commands, each with its index.
-#[derive(Default)]
+#[derive(Default, PartialEq, Eq)]
 pub(super) struct Commands(Vec<(u64, Bytes)>);
 
 impl Commands {

@@ -5,7 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use biglock::node::{Decided, NodeState, Reply, Undecided};
-use biglock::raft::{AppendResult, Body, Chunk, HeartbeatRound, Raft, RoleKind, VoteResult};
+use biglock::raft::{
+    AppendResult, Body, Chunk, HeartbeatRound, ProcessCheck, Raft, RoleKind, VoteResult,
+};
 use biglock::{Message, NodeId, Payload, Stored, Term};
 use bytes::Bytes;
 
@@ -15,15 +17,24 @@ use crate::spec::{Cluster, Reference, Watched, is_on_disk};
 use crate::state_disk::StateDisk;
 
 /// What happened, across all nodes.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Ledger {
     /// The votes that were sent.
     pub(super) votes: BTreeMap<(Term, NodeId), NodeId>,
     pub(super) roles: BTreeMap<NodeId, RoleKind>,
+    /// The latest term that has had a leader.
+    pub(super) led: Term,
     /// The content of each disk.
     pub(super) disks: BTreeMap<NodeId, Stored>,
+    /// The first entry that each disk keeps although its snapshot covers it.
+    pub(super) kept: BTreeMap<NodeId, Option<u64>>,
     /// The states that are on disk.
     pub(super) states: BTreeMap<NodeId, StateDisk>,
+    /// Whether started nodes serve reads with a lease.
+    pub(super) leases: bool,
+    /// Whether their transports check processes, and the questions without an answer.
+    pub(super) checks_processes: bool,
+    pub(super) questions: Vec<(NodeId, ProcessCheck)>,
     /// Crashed machines, which send and write nothing.
     pub(super) crashed: BTreeSet<NodeId>,
     /// Nodes whose disk has failed.
@@ -115,6 +126,9 @@ impl Ledger {
         self.refine(node, raft, shared.stopped().is_some());
         self.commit(node, raft);
         let kind = raft.role().kind();
+        if kind == RoleKind::Leader {
+            self.led = self.led.max(raft.term());
+        }
         let role = self.roles.insert(node, kind);
         match (role == Some(RoleKind::Leader), kind == RoleKind::Leader) {
             (false, true) => run.reached_by_threads("a leader"),

@@ -3,20 +3,23 @@
 
 use std::any::Any;
 use std::io::{self, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use biglock::lock::{Observer, Step};
-use biglock::node::{NodeState, NodeThreads};
-use biglock::raft::{Entries, Identity, PartialSnapshot, SnapshotHead, StorageId};
+use biglock::lock::{Monitor, Observer, Step};
+use biglock::node::{Applier, ApplyResult, Job, NodeState, NodeThreads, Resumption};
+use biglock::raft::{
+    Entries, Identity, PartialSnapshot, ProcessCheck, Raft, SnapshotHead, StorageId,
+};
 use biglock::{
-    Applied, Batch, Clock, Config, Inbox, LogReader, Members, Message, Node, NodeId, Outside,
-    Payload, Position, RestoreError, SnapshotData, SnapshotStore, StateMachine, Storage,
-    StorageError, Stored, Time, Transport, TransportError,
+    Applied, Batch, Clock, Config, Entry, Inbox, LogReader, Members, Message, Node, NodeId,
+    Outside, Payload, Position, RestoreError, Snapshot, SnapshotData, SnapshotStore, StateMachine,
+    Storage, StorageError, Stored, Time, Transport, TransportError,
 };
 use bytes::Bytes;
+use loom::thread::{self, Thread, ThreadId};
 
-use super::fakes::{ModelDisk, ModelMachine, ModelWire, Watch};
+use super::fakes::{Commands, ModelDisk, ModelMachine, ModelWire, Watch};
 use super::{MAX_PAYLOAD, TIMEOUT, Wire, World};
 use crate::history::View;
 use crate::loom::{checker, probe};
@@ -50,6 +53,7 @@ pub(crate) struct Host {
     id: NodeId,
     world: World,
     files: SnapshotFiles,
+    clock: Clock,
     record: Arc<Mutex<Record>>,
     /// Shows the checker that the order of two reports of the members matters.
     reports: Arc<checker::Mutex<()>>,
@@ -63,6 +67,24 @@ struct Record {
     planned: Option<(Failure, u32)>,
     has_failed: bool,
     members: Option<Members>,
+    /// Whether the next write of the log hangs, and the thread in it.
+    hangs: bool,
+    hung: Option<Thread>,
+    /// The threads that want to know the moment of their next section.
+    marks: Vec<(ThreadId, Arc<OnceLock<Moment>>)>,
+}
+
+/// What was true when a thread took the lock of a node.
+#[derive(Clone, Copy)]
+pub(crate) struct Moment {
+    /// The highest commit index that any node had had.
+    pub(crate) committed: u64,
+    /// The latest term that had had a leader.
+    pub(crate) led: u64,
+    /// The node.
+    pub(crate) view: View,
+    /// Its time.
+    pub(crate) now: Time,
 }
 
 /// From when on each thread of a node has work.
@@ -107,18 +129,23 @@ impl Host {
             registry: None,
         });
         world.ledger().disks.insert(NodeId(id), disk);
-        let files = SnapshotFiles::default();
+        Host::with_files(world, id, SnapshotFiles::default())
+    }
+
+    /// The host of a node whose disk the world has already.
+    pub(super) fn with_files(world: &World, id: u64, files: SnapshotFiles) -> Host {
         world.ledger().files.insert(NodeId(id), (files.clone(), 0));
         Host {
             id: NodeId(id),
             world: world.clone(),
             files,
+            clock: Clock::manual(),
             record: Arc::default(),
             reports: Arc::default(),
         }
     }
 
-    /// The host after a restart of its machine, with the same disk. Its node must have stopped.
+    /// The host after a restart of its machine, with the same disk and clock. Its node must have stopped.
     pub(crate) fn restarted(&self) -> Host {
         let mut ledger = self.world.ledger();
         ledger.roles.remove(&self.id);
@@ -141,24 +168,15 @@ impl Host {
         boots.get(&self.id).copied().unwrap_or(0)
     }
 
-    /// Assembles its node. Nodes 1 to `members` found the cluster, and a later one joins it. Node 1
-    /// has the shortest election timeout. All messages are [held](World::held).
+    /// The shortest and longest election timeout of its node. Node 1 has the shortest.
+    pub(crate) fn election_timeout(&self) -> Duration {
+        TIMEOUT + Duration::from_millis(50 * (self.id.0 - 1))
+    }
+
+    /// Assembles its node. Nodes 1 to `members` found the cluster, and a later one joins it. All
+    /// messages are [held](World::held).
     pub(crate) fn assemble(&self, members: u64) -> Arc<NodeThreads> {
-        let machine = ModelMachine {
-            node: self.id,
-            boot: self.boot(),
-            // A started node must use the apply thread nevertheless.
-            instant: true,
-            world: self.world.clone(),
-            done: Default::default(),
-        };
-        let state = self.world.ledger().states.get(&self.id).cloned();
-        if let Some(state) = state {
-            let host = self.clone();
-            let machine = state.open(machine, move |index| Ok(host.end_batch(index)?));
-            return self.assemble_with(members, machine);
-        }
-        self.assemble_with(members, Hosted(self.clone(), machine))
+        self.assemble_on(members, self.disk(true), self.state_machine())
     }
 
     /// The same with this state machine.
@@ -167,47 +185,143 @@ impl Host {
         members: u64,
         state: impl StateMachine + 'static,
     ) -> Arc<NodeThreads> {
-        let (node, boot, world) = (self.id, self.boot(), &self.world);
+        self.assemble_on(members, self.disk(false), Box::new(state))
+    }
+
+    fn assemble_on(
+        &self,
+        members: u64,
+        disk: Hosted<ModelDisk>,
+        state: Box<dyn StateMachine>,
+    ) -> Arc<NodeThreads> {
+        let (node, timeout) = (self.id, self.election_timeout());
         let mut config = match node.0 <= members {
             true => Config::new(node.0, 1..=members),
             false => Config::joining(node.0),
         };
-        let timeout = TIMEOUT + Duration::from_millis(50 * (node.0 - 1));
         (config.election_timeout_min, config.election_timeout_max) = (timeout, timeout);
         config.heartbeat_interval = HEARTBEAT;
+        config.lease = self.world.ledger().leases.then_some(2 * HEARTBEAT);
         config.trailing_entries = 0;
-        (config.clock, config.seed) = (Clock::manual(), Some(node.0));
-        let machine = world.run.machine(node);
+        (config.clock, config.seed) = (self.clock.clone(), Some(node.0));
+        let threads = Node::assemble(config, disk, self.wire(), state, Some(self.watch()));
+        let threads = threads.expect("the node starts");
+        self.world.run.register(node, threads.clone());
+        threads
+    }
+
+    /// A node that continues with `raft`, which has no work. Its state machine gets the applied
+    /// `entries` as one batch. A node lends its state machine only for a job, so the node has
+    /// `with_job` as its protocol meanwhile.
+    pub(super) fn continue_with(
+        &self,
+        raft: &Raft,
+        entries: Entries,
+        with_job: Raft,
+    ) -> Arc<NodeThreads> {
+        let (outside, mut raft) = (Outside::claim("apply"), raft.clone());
+        let (mut machine, mut disk) = (self.state_machine(), self.disk(true));
+        let resumption = Resumption::find(&outside, &mut machine, &mut raft, &mut disk);
+        let mut state = NodeState::new(raft, Box::new(disk), machine, self.id.0);
+        if let Some(resumption) = resumption.expect("an empty state fits every log") {
+            state.resume(resumption);
+        }
+        state.run_user_code_apart(true);
+        let raft = std::mem::replace(&mut state.raft, with_job);
+        let (mut applier, _) = state.take_job().expect("a snapshot must be restored");
+        applier.run(&outside, Job::Apply { first: 1, entries });
+        state.finish_job(Time::ZERO, applier, ApplyResult::Restored(0));
+        state.raft = raft;
+
+        let monitor = Monitor::with_clock(state, self.clock.clone()).observed_by(self.watch());
+        let threads = NodeThreads::new(monitor, self.id, Arc::new(self.wire()))
+            .with_snapshot_store(Arc::new(self.clone()))
+            .with_log_reader(Arc::new(self.clone()));
+        let threads = Arc::new(threads);
+        self.world.run.register(self.id, threads.clone());
+        threads
+    }
+
+    fn state_machine(&self) -> Box<dyn StateMachine> {
+        let machine = ModelMachine {
+            node: self.id,
+            boot: self.boot(),
+            // A started node must use the apply thread nevertheless.
+            instant: true,
+            world: self.world.clone(),
+            done: Default::default(),
+        };
+        let (host, state) = (
+            self.clone(),
+            self.world.ledger().states.get(&self.id).cloned(),
+        );
+        match state {
+            Some(state) => state.open(machine, move |index| Ok(host.end_batch(index)?)),
+            None => Box::new(Hosted(host, machine)),
+        }
+    }
+
+    fn disk(&self, has_model_state: bool) -> Hosted<ModelDisk> {
         let disk = ModelDisk {
-            node,
-            boot,
+            node: self.id,
+            boot: self.boot(),
             failing: false,
             instant: false,
             files: Some(self.files.clone()),
-            has_model_state: (&state as &dyn Any).is::<Hosted<ModelMachine>>(),
-            world: world.clone(),
-            machine: machine.clone(),
+            has_model_state,
+            world: self.world.clone(),
+            machine: self.world.run.machine(self.id),
         };
+        Hosted(self.clone(), disk)
+    }
+
+    fn wire(&self) -> Hosted<ModelWire> {
         let wire = ModelWire {
-            node,
-            boot,
-            world: world.clone(),
+            node: self.id,
+            boot: self.boot(),
+            world: self.world.clone(),
             kind: Wire::Nowhere,
-            machine,
+            machine: self.world.run.machine(self.id),
         };
-        let watch = Arc::new(Hosted(
-            self.clone(),
-            Watch {
-                node,
-                boot,
-                world: world.clone(),
-            },
-        ));
-        let (disk, wire) = (Hosted(self.clone(), disk), Hosted(self.clone(), wire));
-        let threads =
-            Node::assemble(config, disk, wire, state, Some(watch)).expect("the node starts");
-        world.run.register(node, threads.clone());
-        threads
+        Hosted(self.clone(), wire)
+    }
+
+    fn watch(&self) -> Arc<dyn Observer<NodeState>> {
+        let watch = Watch {
+            node: self.id,
+            boot: self.boot(),
+            world: self.world.clone(),
+        };
+        Arc::new(Hosted(self.clone(), watch))
+    }
+
+    /// Receives the moment at which the current thread takes the lock of the node next.
+    pub(crate) fn next_section(&self) -> Arc<OnceLock<Moment>> {
+        let moment = Arc::new(OnceLock::new());
+        let mark = (thread::current().id(), moment.clone());
+        self.record().marks.push(mark);
+        moment
+    }
+
+    /// Lets the next write of the log hang.
+    pub(crate) fn hang(&self) {
+        self.record().hangs = true;
+    }
+
+    /// Whether a write hangs.
+    pub(crate) fn is_hung(&self) -> bool {
+        self.record().hung.is_some()
+    }
+
+    /// Lets a hung write continue.
+    pub(crate) fn end_hang(&self) {
+        let hung = self.record().hung.take();
+        hung.iter().for_each(Thread::unpark);
+    }
+
+    /// Cancels a planned failure.
+    pub(crate) fn fail_no_more(&self) {
+        self.record().planned = None;
     }
 
     /// The node as its latest critical section left it.
@@ -284,9 +398,51 @@ impl Host {
 }
 
 impl World {
-    /// Lets node `id` keep its state on disk, from its next start on.
+    /// Lets node `id` keep its state on disk, from its next start on. Returns that disk, which
+    /// a [copy](super::Cluster::prepared) of the cluster replaces.
     pub(crate) fn state_on_disk(&self, id: u64) -> StateDisk {
         self.ledger().states.entry(NodeId(id)).or_default().clone()
+    }
+
+    /// Lets the nodes serve reads with a lease, from their next start on.
+    pub(crate) fn use_leases(&self) {
+        self.ledger().leases = true;
+    }
+
+    /// Lets the nodes check the process of their leader, from their next start on.
+    pub(crate) fn use_process_checks(&self) {
+        self.ledger().checks_processes = true;
+    }
+
+    /// Drops the messages in one direction, or delivers them again. Returns the former setting.
+    pub(crate) fn set_cut(&self, from: u64, to: u64, is_cut: bool) -> bool {
+        let (link, cut) = ((NodeId(from), NodeId(to)), &mut self.ledger().cut);
+        match is_cut {
+            true => !cut.insert(link),
+            false => cut.remove(&link),
+        }
+    }
+
+    /// The committed entries from `first` on, with their indexes.
+    pub(crate) fn committed_from(&self, first: u64) -> Vec<(u64, Entry)> {
+        let ledger = self.ledger();
+        let entries = ledger.committed.entries(first..=u64::MAX);
+        entries.map(|(index, it)| (index, it.clone())).collect()
+    }
+
+    /// Checks that the state machine in a snapshot has the committed commands up to its end.
+    pub(crate) fn check_commands(&self, snapshot: &Snapshot) {
+        let mut applier = Applier::new(Commands::default());
+        applier.run(&Outside::caller(), Job::Restore(snapshot.clone()));
+        let mut correct = Applier::new(Commands::default());
+        let entries = self.committed_from(1).into_iter();
+        let entries = entries.take(snapshot.last.index as usize);
+        let entries = Vec::from_iter(entries.map(|(_, entry)| entry)).into();
+        correct.run(&Outside::caller(), Job::Apply { first: 1, entries });
+        assert!(
+            applier.machine() == correct.machine(),
+            "a snapshot has another state than that after the entries up to its end"
+        );
     }
 
     /// The highest commit index that any node has had.
@@ -294,15 +450,20 @@ impl World {
         self.ledger().known_committed()
     }
 
-    /// The members of the last committed entry that changes them.
-    pub(crate) fn committed_members(&self) -> Option<Members> {
+    /// The members of the last committed entry that changes them, or else the founders.
+    pub(crate) fn committed_members(&self) -> Members {
         let ledger = self.ledger();
         let entries = ledger.committed.entries(1..=u64::MAX);
         let changes = entries.filter_map(|(_, entry)| match &entry.payload {
-            Payload::Members(members) => Some(Members::clone(members)),
+            Payload::Members(members) => Some(members),
             _ => None,
         });
-        changes.last()
+        let founders = ledger.disks[&NodeId(1)].founders.as_ref();
+        changes
+            .last()
+            .or(founders)
+            .expect("node 1 is a founder")
+            .clone()
     }
 }
 
@@ -321,7 +482,18 @@ impl Observer<NodeState> for Hosted<Watch> {
         );
         if let Some(state) = state {
             let mut record = self.0.record();
-            (record.view, record.due) = (Some(View::of(state)), Due::of(state));
+            let view = View::of(state);
+            (record.view, record.due) = (Some(view), Due::of(state));
+            let is_own = |(id, _): &mut (ThreadId, _)| *id == thread::current().id();
+            for (_, mark) in record.marks.extract_if(.., is_own) {
+                let ledger = self.0.world.ledger();
+                mark.get_or_init(|| Moment {
+                    committed: ledger.known_committed(),
+                    led: ledger.led.0,
+                    view,
+                    now: self.0.clock.now(),
+                });
+            }
         }
     }
 
@@ -343,15 +515,19 @@ impl Storage for Hosted<ModelDisk> {
     }
 
     fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
-        let (thread, stored) = (
+        let (name, stored) = (
             outside.thread(),
             self.0.world.ledger().disks[&self.0.id].hard_state,
         );
         let is_urgent = batch.hard_state != stored || batch.founders.is_some();
         assert!(
-            thread == "disk" || is_urgent && thread != "leader",
-            "thread {thread} waits for a write that belongs to the disk thread"
+            name == "disk" || is_urgent && name != "leader",
+            "thread {name} waits for a write that belongs to the disk thread"
         );
+        if std::mem::take(&mut self.0.record().hangs) {
+            self.0.record().hung = Some(thread::current());
+            thread::park();
+        }
         self.0.write("writes to the disk")?;
         self.1.write(outside, batch)
     }
@@ -373,10 +549,14 @@ impl LogReader for Host {
             first <= last && last <= commit,
             "entries {first} to {last} are read, of {commit} committed"
         );
-        let log = self.world.disk(self.id.0).log;
-        let entries: Option<Vec<_>> = (first..=last)
-            .map(|index| log.get(index).cloned())
-            .collect();
+        let ledger = self.world.ledger();
+        let (log, kept) = (&ledger.disks[&self.id].log, ledger.kept.get(&self.id));
+        let kept = kept.copied().flatten().unwrap_or(u64::MAX)..log.first();
+        let entry = |index| match kept.contains(&index) {
+            true => ledger.committed.entry(index),
+            false => log.get(index),
+        };
+        let entries: Option<Vec<_>> = (first..=last).map(|at| entry(at).cloned()).collect();
         entries
             .map(Entries::from)
             .ok_or_else(|| StorageError::new("a snapshot has replaced the entries"))
@@ -431,6 +611,18 @@ impl Transport for Hosted<ModelWire> {
             if !ledger.cut.contains(&(message.from, message.to)) {
                 ledger.held.push(message.clone());
             }
+        }
+    }
+
+    fn checks_processes(&self) -> bool {
+        self.0.world.ledger().checks_processes
+    }
+
+    fn check_process(&self, _: &Outside, check: ProcessCheck) {
+        probe::assert_unlocked("checks a process");
+        let mut ledger = self.0.world.ledger();
+        if !ledger.cut.contains(&(self.0.id, check.node)) {
+            ledger.questions.push((self.0.id, check));
         }
     }
 

@@ -9,14 +9,13 @@ use biglock::raft::RoleKind;
 use biglock::{Applied, FrozenState, Node, Outside, RestoreError, StateMachine, Stopped};
 use bytes::Bytes;
 
-use super::calls::{Call, make};
-use super::cluster::{Cluster, Loops};
-use super::task::Task;
 use super::threads::{Source, has_caught_up, lagging};
 use crate::loom::harness::{GATED, Model};
 use crate::loom::models::lock::panic_in_section;
 use crate::loom::models::votes::{pass_time_and_stop, see_through};
-use crate::loom::world::{DEADLINE, Failure, HEARTBEAT, Host, THREADS, World};
+use crate::loom::world::{
+    Cluster, DEADLINE, Failure, HEARTBEAT, Host, Loops, THREADS, Task, World,
+};
 
 pub const MODELS: &[Model] = &[
     Model {
@@ -67,12 +66,19 @@ fn failures(world: &World) {
     let cluster = lagging(world, source);
     let (there, member) = (world.clone(), cluster.member(id).clone());
     let script = move |cluster: &mut Cluster| {
-        let tasks = [Call::Propose, Call::Read, Call::Snapshot].map(|call| {
-            let (there, member) = (there.clone(), member.clone());
-            let task = Task::new(async move { drop(make(call, false, &there, &member).await) });
-            task.wake_by_ref();
-            task
-        });
+        let node = &member.node;
+        let proposal = node.propose("own");
+        let (read, snapshot) = (node.read_barrier_async(), node.snapshot_async());
+        let tasks = [
+            Task::new(async move {
+                if let Ok(proposal) = proposal {
+                    drop(proposal.await);
+                }
+            }),
+            Task::new(async move { drop(read.await) }),
+            Task::new(async move { drop(snapshot.await) }),
+        ];
+        tasks.iter().for_each(Wake::wake_by_ref);
         member.host.fail_after(calls, failure);
         let _panicked = catch_unwind(AssertUnwindSafe(|| {
             (0..2).for_each(|_| cluster.pass(HEARTBEAT))

@@ -2,10 +2,9 @@
 
 use biglock::Stopped;
 
-use super::cluster::Cluster;
 use super::threads::{Source, has_caught_up, lagging};
 use crate::loom::harness::{GATED, Model};
-use crate::loom::world::{Failure, HEARTBEAT, World};
+use crate::loom::world::{Cluster, Failure, HEARTBEAT, World};
 
 pub const MODELS: &[Model] = &[
     Model {

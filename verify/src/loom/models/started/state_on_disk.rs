@@ -3,10 +3,9 @@
 
 use biglock::{NodeId, Outside, ReadError, Stopped, Undecided};
 
-use super::cluster::{Cluster, Loops};
 use super::threads::{Source, has_caught_up, lagging};
 use crate::loom::harness::{GATED, Model};
-use crate::loom::world::{Failure, HEARTBEAT, World};
+use crate::loom::world::{Cluster, Failure, HEARTBEAT, Loops, World};
 
 pub const MODELS: &[Model] = &[
     Model {
@@ -37,8 +36,9 @@ pub const MODELS: &[Model] = &[
 
 /// Node 3 gets an entry together with the news that it is committed.
 fn follows_the_log(world: &World) {
-    let state = world.state_on_disk(3);
+    world.state_on_disk(3);
     let mut cluster = Cluster::led(world, 3);
+    let state = world.state_on_disk(3);
     cluster.pass(HEARTBEAT);
     cluster.withheld = Some((NodeId(3), Vec::new()));
     cluster.propose("a");
@@ -69,8 +69,9 @@ fn follows_the_log(world: &World) {
 /// The command "a" is committed, and the apply thread begins with it.
 fn batch(world: &World) {
     let (fails, reads) = (world.choose([false, true]), world.choose([false, true]));
-    let state = world.state_on_disk(1);
+    world.state_on_disk(1);
     let member = Cluster::led(world, 1).member(1).clone();
+    let state = world.state_on_disk(1);
     let proposal = member.node.propose("a").expect("it leads");
     Loops::default().turn("disk", member.node.internals());
     let index = world.commit_index();
@@ -110,6 +111,8 @@ fn restarts(world: &World) {
     let stuck = ["disk", "apply"].map(|thread| (None, Some((3, thread))));
     let (calls, stuck) = world.choose(failures.chain(stuck));
     let undone = world.choose([0, 1]);
+    world.state_on_disk(3);
+    let cluster = lagging(world, source);
     let state = world.state_on_disk(3);
     let script = move |cluster: &mut Cluster| {
         let member = cluster.member(3).clone();
@@ -141,5 +144,5 @@ fn restarts(world: &World) {
         let is_done = is_done && state.index() == cluster.world.commit_index();
         assert!(is_done, "a restarted node never catches up");
     };
-    lagging(world, source).run(script, |_| ());
+    cluster.run(script, |_| ());
 }

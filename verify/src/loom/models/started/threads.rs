@@ -1,13 +1,11 @@
-//! Each thread of a started node beside all others, while a follower catches up.
+//! Threads of a started node beside all others, while a follower catches up.
 
 use std::task::Wake;
 
 use biglock::{NodeId, Outside, Stopped};
 
-use super::cluster::{Cluster, Loops};
-use super::task::Task;
 use crate::loom::harness::{GATED, Model};
-use crate::loom::world::{HEARTBEAT, World};
+use crate::loom::world::{Cluster, HEARTBEAT, Loops, Task, World};
 
 pub const MODELS: &[Model] = &[
     Model {
@@ -31,21 +29,7 @@ pub const MODELS: &[Model] = &[
         property: "a follower gets the entries that the leader has only on disk, whatever happens during the read",
         threads: 2,
         goals: &["pieces of a snapshot", "reads the log"],
-        body: |world| catch_up(world, Source::Log, &[(1, "transfer")]),
-        ..GATED
-    },
-    Model {
-        name: "started-catch-up",
-        property: "a follower catches up by a snapshot, whatever happens while it is read, stored or restored",
-        threads: 2,
-        goals: &["opens a snapshot", "stores a chunk", "restores a snapshot"],
-        body: |world| {
-            catch_up(
-                world,
-                Source::Snapshot,
-                &[(1, "transfer"), (3, "transfer"), (3, "apply")],
-            )
-        },
+        body: log_reader,
         ..GATED
     },
 ];
@@ -135,31 +119,11 @@ pub(super) enum Source {
 
 /// Node 1 leads. Node 3 has missed commands that are no longer in the memory of the leader.
 pub(super) fn lagging(world: &World, source: Source) -> Cluster {
-    let mut cluster = Cluster::led(world, 3);
-    let leader = cluster.member(1).node.clone();
-    let outside = &mut Outside::claim("operator");
-    leader
-        .internals()
-        .monitor()
-        .enter(outside, "limit the log", |state| {
-            state.raft.limit_log_memory_to(0)
-        });
-    world.cut(1, 3);
-    // The snapshot needs several chunks.
-    const LONG: &str = match str::from_utf8(&[b'x'; 3000]) {
-        Ok(text) => text,
-        Err(_) => "",
-    };
-    for command in ["a", LONG, &LONG[1..]] {
-        cluster.propose(command);
-    }
-    cluster.settle();
-    if source == Source::Snapshot {
-        drop(leader.snapshot_async());
-        cluster.settle();
-    }
-    world.mend();
-    cluster
+    Cluster::prepared(world, ("lagging", source as u64), || {
+        let mut cluster = Cluster::elect(world, 3);
+        cluster.leave_behind(source == Source::Snapshot);
+        cluster
+    })
 }
 
 /// Whether each node that runs has applied all that is committed.
@@ -168,10 +132,10 @@ pub(super) fn has_caught_up(cluster: &Cluster) -> bool {
     views.all(|view| view.stopped || view.applied == cluster.world.commit_index())
 }
 
-fn catch_up(world: &World, source: Source, threads: &[(u64, &'static str)]) {
-    let (id, thread) = world.choose(threads.iter().copied());
+fn log_reader(world: &World) {
+    let (id, thread) = (1, "transfer");
     let event = world.choose(["snapshot", "new leader", "stop"]);
-    let mut cluster = lagging(world, source);
+    let mut cluster = lagging(world, Source::Log);
     cluster.apart = Some((id, thread));
     let node = cluster.member(id).node.clone();
     world.thread(thread, move |_| {
@@ -195,7 +159,7 @@ fn catch_up(world: &World, source: Source, threads: &[(u64, &'static str)]) {
             ),
         }
         cluster.settle();
-        if event == "new leader" && thread == "transfer" {
+        if event == "new leader" {
             // Its work may have ended with the term.
             cluster
                 .member(id)

@@ -8,9 +8,8 @@ use biglock::{
     Change, NodeId, Outside, ProposeError, SessionReply, SessionRequest, Stopped, WaitError,
 };
 
-use super::cluster::Cluster;
 use crate::loom::harness::{GATED, Model};
-use crate::loom::world::{HEARTBEAT, World};
+use crate::loom::world::{Cluster, HEARTBEAT, World};
 
 pub const MODELS: &[Model] = &[
     Model {

@@ -8,7 +8,7 @@ use std::task::{Context, Wake};
 type Body = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// A task. It starts when it is woken for the first time.
-pub(super) struct Task(Mutex<State>);
+pub(crate) struct Task(Mutex<State>);
 
 struct State {
     /// `None` during a poll, and after the end.
@@ -18,7 +18,7 @@ struct State {
 }
 
 impl Task {
-    pub(super) fn new(body: impl Future<Output = ()> + Send + 'static) -> Arc<Task> {
+    pub(crate) fn new(body: impl Future<Output = ()> + Send + 'static) -> Arc<Task> {
         let body: Option<Body> = Some(Box::pin(body));
         Arc::new(Task(Mutex::new(State {
             body,
@@ -27,8 +27,14 @@ impl Task {
         })))
     }
 
-    pub(super) fn has_ended(&self) -> bool {
+    pub(crate) fn has_ended(&self) -> bool {
         self.state().has_ended
+    }
+
+    /// Whether a thread is in a poll of it. Another thread sees that if the poll blocks.
+    pub(crate) fn is_blocked(&self) -> bool {
+        let state = self.state();
+        state.body.is_none() && !state.has_ended
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -1,0 +1,108 @@
+//! Generated models: each pair of operations runs concurrently on one node, in each starting state.
+//!
+//! `calls` and `events` have the operations, and `states` the starting states. `race` runs a pair in
+//! every interleaving. Each call checks its own promise, and `aftermath` checks what must hold after
+//! every pair.
+
+mod aftermath;
+mod caller;
+mod calls;
+mod commands;
+mod events;
+mod operators;
+mod pair;
+pub(super) mod race;
+mod reads;
+mod scene;
+mod states;
+
+use std::path::Path;
+
+use biglock_verify_report::coverage::public_methods;
+
+use self::calls::CALLS;
+use self::pair::Part;
+use crate::loom::harness::{GATED, Model, Start};
+use crate::loom::world::World;
+
+/// One model for each part of the pairs of a state. `events` must arise from it, among others.
+#[rustfmt::skip]
+macro_rules! state {
+    ($name:literal, $state:ident, $text:literal, $events:expr) => {[
+        state!($name, "", $state, Calls, $text, "a call beside any operation", $events),
+        state!($name, "-forms", $state, OtherCalls, $text, "all other calls and forms", $events),
+        state!($name, "-events", $state, Events, $text, "any two events", $events),
+        state!($name, "-progress", $state, Progress, $text, "one during another", ["stop"]),
+    ]};
+    ($name:expr, $end:expr, $state:ident, $part:ident, $text:expr, $what:expr, $goals:expr) => {
+        Model {
+            name: concat!("pairs-", $name, $end),
+            property: concat!("all promises hold on ", $text, ": ", $what),
+            threads: 2,
+            goals: &$goals,
+            start: Start::Free,
+            body: |world| pair::run(world, &states::$state, Part::$part),
+            ..GATED
+        }
+    };
+}
+
+#[rustfmt::skip]
+const STATES: &[[Model; 4]] = &[
+    state!("leader", LEADER, "a leader with a learner",
+        ["AppendReply", "ReadIndex", "PreVote", "RequestVote", "Introduction", "leader turn"]),
+    state!("sole-voter", SOLE_VOTER, "the only voter", ["disk turn", "apply turn"]),
+    state!("new-leader", NEW_LEADER, "a leader before its first commit", ["AppendReply"]),
+    state!("lease", LEASE, "a leader with a lease", ["ReadIndex", "RequestVote"]),
+    state!("follower-down", FOLLOWER_DOWN, "a leader with a silent follower", ["AppendReply"]),
+    state!("deposed", DEPOSED, "a deposed leader", ["AppendEntries"]),
+    state!("sending", SENDING, "a leader that sends a snapshot",
+        ["SnapshotReply", "transfer turn"]),
+    state!("reading-log", READING_LOG, "a leader that sends from its disk", ["transfer turn"]),
+    state!("lagging", LAGGING, "a lagging follower",
+        ["AppendEntries", "ReadIndexReply", "TimeoutNow", "election turn", "snapshot turn"]),
+    state!("installing", INSTALLING, "a follower that needs a snapshot",
+        ["InstallSnapshot", "transfer turn"]),
+    state!("restoring", RESTORING, "a state on disk that gets a snapshot", ["apply turn"]),
+    state!("learner", LEARNER, "a learner", ["AppendEntries", "ReadIndexReply"]),
+    state!("candidate", CANDIDATE, "a candidate", ["PreVoteReply", "VoteReply"]),
+    state!("orphan", ORPHAN, "a follower of a crashed leader", ["end of a process"]),
+    state!("hung-write", HUNG_WRITE, "a leader whose write hangs", ["AppendReply"]),
+    state!("on-disk", STATE_ON_DISK, "a leader with a state on disk", ["apply turn"]),
+    state!("hung-on-disk", HUNG_STATE_ON_DISK, "a leader with a state on disk whose log hangs",
+        ["AppendReply"]),
+    state!("hung-follower", HUNG_FOLLOWER, "a follower with a state on disk whose log hangs",
+        ["AppendEntries"]),
+];
+
+const TABLE: Model = Model {
+    name: "pairs-table",
+    property: "each public call of `Node` has a row in the table of operations",
+    threads: 1,
+    goals: &["a call has a row"],
+    start: Start::Free,
+    body: compare_with_source,
+    ..GATED
+};
+
+/// All models of pairs.
+pub(super) fn all() -> impl Iterator<Item = &'static Model> {
+    [&TABLE].into_iter().chain(STATES.iter().flatten())
+}
+
+fn compare_with_source(world: &World) {
+    world.explore();
+    let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));
+    let methods = public_methods(root, "Node").unwrap_or_else(|why| panic!("{why}"));
+    let rows = CALLS.iter().flat_map(|call| call.methods);
+    for method in &methods {
+        assert!(
+            rows.clone().any(|row| row == method),
+            "`Node::{method}` has no row: add it to verify/src/loom/pairs/calls.rs"
+        );
+        world.reached("a call has a row");
+    }
+    for row in rows {
+        assert!(methods.contains(*row), "the source has no `Node::{row}`");
+    }
+}

@@ -1,0 +1,142 @@
+//! The table of the public calls of `Node`.
+
+use std::pin::Pin;
+
+use super::caller::{Caller, Outcome};
+use super::scene::Effect;
+use super::{commands, operators, reads};
+
+type Make = for<'a> fn(&'a Caller) -> Pin<Box<dyn Future<Output = Outcome> + Send + 'a>>;
+
+/// A public call with one set of arguments.
+pub(super) struct Call {
+    pub(super) name: &'static str,
+    /// The methods of `Node` that its forms call.
+    pub(super) methods: &'static [&'static str],
+    /// Makes the call, and checks its promise.
+    pub(super) make: Make,
+    /// Its forms, as the values of [`Caller::blocks`]. The first is the cheaper one.
+    pub(super) forms: &'static [bool],
+    pub(super) needs_leader: bool,
+    pub(super) effect: Effect,
+    pub(super) ends: Ends,
+    /// `None` for a basic call, which every starting state pairs with all others.
+    pub(super) topic: Option<Topic>,
+}
+
+/// A group of operations that share most of their code with a basic one. The idle threads of a
+/// leader are variants, too.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Topic {
+    Sessions,
+    Variants,
+}
+
+const SESSIONS: Option<Topic> = Some(Topic::Sessions);
+const VARIANT: Option<Topic> = Some(Topic::Variants);
+
+/// When a call must end.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Ends {
+    /// Whatever has failed.
+    Always,
+    /// If the disk of its node writes. It reports durable data, and has no error for a hung disk.
+    WithDisk,
+    /// At its goal, which may never come. It changes nothing.
+    AtGoal,
+}
+
+/// A row for the function `module::name`, which has these methods and differs from `base` in these
+/// fields.
+macro_rules! row {
+    ($module:ident::$name:ident, $methods:expr, $base:expr $(, $field:ident: $value:expr)*) => {
+        Call {
+            name: stringify!($name),
+            methods: &$methods,
+            make: |caller| Box::pin($module::$name(caller)),
+            $($field: $value,)*
+            ..$base
+        }
+    };
+}
+
+/// A call that works on any node.
+const ANY: Call = Call {
+    name: "",
+    methods: &[],
+    make: |caller| Box::pin(reads::reports(caller)),
+    forms: &[false, true],
+    needs_leader: false,
+    effect: Effect::Nothing,
+    ends: Ends::Always,
+    topic: None,
+};
+
+const LED: Call = Call {
+    needs_leader: true,
+    ..ANY
+};
+
+const WAIT: Call = Call {
+    ends: Ends::AtGoal,
+    ..ANY
+};
+
+const CHANGE: Call = Call {
+    effect: Effect::Members,
+    ..LED
+};
+
+const LEAVE: Call = Call {
+    effect: Effect::Leadership,
+    ..LED
+};
+
+const CHANGE_MEMBERS: [&str; 2] = ["change_members", "change_members_async"];
+
+const REPORTS: [&str; 9] = [
+    "status",
+    "metrics",
+    "is_leader",
+    "leadership",
+    "max_command_bytes",
+    "max_command",
+    "threads",
+    "internals",
+    "engine",
+];
+
+#[rustfmt::skip]
+pub(super) const CALLS: &[Call] = &[
+    row!(commands::propose, ["propose"], LED),
+    row!(commands::propose_then, ["propose_then"], LED, forms: &[false], topic: VARIANT),
+    row!(commands::propose_all, ["propose_all"], LED, topic: VARIANT),
+    row!(commands::propose_typed, ["propose_typed"], LED, topic: VARIANT),
+    row!(commands::open_session, ["call"], LED, topic: SESSIONS),
+    row!(commands::call_in_session, ["call"], LED, topic: SESSIONS),
+    row!(commands::repeat_in_session, ["call"], LED, topic: SESSIONS),
+    row!(commands::close_session, ["call"], LED, topic: SESSIONS),
+    row!(reads::read_barrier, ["read_barrier", "read_barrier_async", "read"], ANY),
+    row!(reads::confirm_leadership, ["confirm_leadership", "confirm_leadership_async"], LED),
+    row!(reads::snapshot, ["snapshot", "snapshot_async"], ANY, ends: Ends::WithDisk),
+    row!(reads::backup, ["backup"], ANY, forms: &[true], ends: Ends::WithDisk),
+    row!(reads::wait_for_applied, ["wait_for_applied", "wait_for_applied_async"], WAIT),
+    row!(reads::wait_for_leader, ["wait_for_leader", "wait_for_leader_async"], WAIT,
+        topic: VARIANT),
+    row!(reads::wait_for_change, ["wait_for_change", "wait_for_change_async"], WAIT),
+    row!(reads::wait_until_stopped, ["wait_until_stopped", "wait_until_stopped_async"], WAIT,
+        topic: VARIANT),
+    row!(reads::reports, REPORTS, WAIT, topic: VARIANT),
+    row!(operators::add_learner, CHANGE_MEMBERS, CHANGE, topic: VARIANT),
+    row!(operators::promote, CHANGE_MEMBERS, CHANGE),
+    row!(operators::demote, CHANGE_MEMBERS, CHANGE, topic: VARIANT),
+    row!(operators::remove_peer, CHANGE_MEMBERS, CHANGE),
+    row!(operators::remove_self, CHANGE_MEMBERS, LEAVE),
+    row!(operators::force_removal, ["force_change_members", "force_change_members_async"], CHANGE,
+        effect: Effect::Fault),
+    row!(operators::move_member, ["move_member", "move_member_async"], CHANGE, topic: VARIANT),
+    row!(operators::transfer, ["transfer_leadership", "transfer_leadership_async"], LEAVE),
+    row!(operators::force_transfer,
+        ["force_transfer_leadership", "force_transfer_leadership_async"], LEAVE),
+    row!(operators::shutdown, ["shutdown"], LED, forms: &[true], effect: Effect::Fault),
+];
