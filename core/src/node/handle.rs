@@ -16,6 +16,7 @@ mod reports;
 mod shutdown;
 mod snapshot;
 
+mod change_steps;
 mod futures;
 mod operation;
 

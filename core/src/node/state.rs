@@ -59,7 +59,7 @@ pub struct NodeState {
     instant_calls: bool,
     /// Whether the state machine keeps its state across a restart.
     state_on_disk: bool,
-    /// Futures that wait for a change of the node.
+    /// Callers that wait for a change of the node.
     watches: Watches,
     /// What the node measures about itself.
     measures: Measures,
@@ -70,10 +70,6 @@ pub struct NodeState {
     /// Set once, when the node stops. From then on the node decides, writes and sends nothing.
     stopped: Option<Stopped>,
     reported: Reported,
-    /// The number of callers that wait until a change of the members may begin.
-    pub(super) awaited_changes: u32,
-    /// For those of them that take the vote of a node: the times of their requests.
-    awaited_removals: Vec<Time>,
     /// The events of the current section, if they are logged.
     events: EventLog,
     /// The ballot of an election that a receiving thread has started, until the election thread
@@ -158,8 +154,6 @@ impl NodeState {
                 leadership: Leadership::of(&raft),
                 ..Reported::default()
             },
-            awaited_changes: 0,
-            awaited_removals: Vec::new(),
             events: EventLog::new(&raft),
             next_ballot: None,
             process_check: None,

@@ -3,21 +3,15 @@
 //! No thread waits for the outcome. The thread that has it wakes the task, so any number of calls
 //! may be in progress, with any executor.
 
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, ready};
-
 use super::Node;
+use super::change_steps::{MemberChange, Request};
 use super::leadership::transferred;
-use super::member_changes::{Request, change_outcome};
 use super::operation::{Operation, or_stopped};
-use crate::lock::OneshotReceiver;
 use crate::node::{
-    ChangeError, ConfirmError, Decided, Leadership, NodeThreads, ReadError, Seen, Stopped,
-    TransferError, WaitCondition,
+    ChangeError, ConfirmError, Leadership, ReadError, Stopped, TransferError, WaitCondition,
 };
-use crate::raft::{Change, ChangeRefused, NodeId, Position};
-use crate::{Outside, Term, Time};
+use crate::raft::{Change, NodeId, Position};
+use crate::{Outside, Term};
 
 /// The calls for async code. Each operation begins with the call, and continues if the future is
 /// dropped. [`propose`](Node::propose) and [`call`](Node::call) return futures, too.
@@ -178,77 +172,5 @@ impl Node {
     pub fn wait_until_stopped_async(&self) -> impl Future<Output = Stopped> + Send + Unpin + use<> {
         let why = |seen| or_stopped(seen).err().unwrap_or(Stopped::Shutdown);
         Operation::Begun(self.watch(WaitCondition::Stop), why)
-    }
-}
-
-/// A change of the members. It waits until the learner has caught up, if it promotes one, and until
-/// the change may begin.
-struct MemberChange {
-    threads: Arc<NodeThreads>,
-    request: Request,
-    step: ChangeStep,
-}
-
-enum ChangeStep {
-    /// Waits until the learner has caught up.
-    Learner(OneshotReceiver<Seen>),
-    /// Waits until a change that was requested at this time may begin.
-    Early(OneshotReceiver<Seen>, Time),
-    /// Waits until the change is committed, unless it was refused.
-    Commit(Operation<Decided, Result<(), ChangeError>>),
-}
-
-impl MemberChange {
-    fn new(threads: &Arc<NodeThreads>, request: Request) -> MemberChange {
-        let step = match &request {
-            Request::Change(Change::Promote(id)) => ChangeStep::Learner(
-                threads.watch(&mut Outside::caller(), WaitCondition::Learner(*id)),
-            ),
-            _ => ChangeStep::ask(threads, &request),
-        };
-        MemberChange {
-            threads: threads.clone(),
-            request,
-            step,
-        }
-    }
-}
-
-impl ChangeStep {
-    /// Begins the change. If it is too early, waits until it may begin.
-    fn ask(node: &NodeThreads, request: &Request) -> ChangeStep {
-        let (asked, outside) = (node.monitor.clock().now(), &mut Outside::caller());
-        match request.begin(node, outside, asked) {
-            Err(ChangeRefused::TooEarly) => {
-                ChangeStep::Early(node.watch(outside, request.condition(asked)), asked)
-            }
-            begun => ChangeStep::commit(begun),
-        }
-    }
-
-    fn commit(begun: Result<OneshotReceiver<Decided>, impl Into<ChangeError>>) -> ChangeStep {
-        ChangeStep::Commit(Operation::new(begun.map_err(Into::into), change_outcome))
-    }
-}
-
-impl Future for MemberChange {
-    type Output = Result<(), ChangeError>;
-
-    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let this = self.get_mut();
-        let (node, request) = (&this.threads, &this.request);
-        loop {
-            this.step = match &mut this.step {
-                ChangeStep::Learner(watch) => match ready!(Pin::new(watch).poll(context)) {
-                    Some(Err(why)) => ChangeStep::commit(Err(why)),
-                    _ => ChangeStep::ask(node, request),
-                },
-                ChangeStep::Early(watch, asked) => match ready!(Pin::new(watch).poll(context)) {
-                    Some(Err(why)) => ChangeStep::commit(Err(why)),
-                    _ => ChangeStep::commit(request.begin(node, &mut Outside::caller(), *asked)),
-                },
-                ChangeStep::Commit(change) => return Pin::new(change).poll(context),
-            };
-        }
     }
 }

@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use super::Node;
-use super::member_changes::await_condition;
 use super::operation::Operation;
 use crate::Outside;
-use crate::lock::WaitState;
 use crate::node::{
     ConfirmError, Leadership, NodeThreads, ReadError, Responder, Served, TransferError,
-    WaitCondition, WaitError, WaiterKind::Callers,
+    WaitCondition, WaitError,
 };
 use crate::raft::{NodeId, Raft, RoleKind, StepContext, Term, TransferRefused};
 
@@ -109,13 +107,13 @@ impl Node {
     /// [`WaitError::TimedOut`] after `timeout`, [`WaitError::Stopped`] if the node stops first.
     pub fn wait_for_leader(&self, timeout: Duration) -> Result<Leadership, WaitError> {
         let known = |leadership: Leadership| leadership.leader.is_some();
-        self.shared
-            .await_leadership(&mut Outside::caller(), Some(timeout), known)
+        let (node, outside) = (&self.shared, &mut Outside::caller());
+        node.await_within(outside, WaitCondition::Leader, Some(timeout), known)
     }
 
     /// Waits until the leadership differs from `seen`: until the term or its leader has changed.
-    /// The comparison runs under the lock, so a change before the call is not missed. A change that
-    /// is reverted before this thread wakes may be missed.
+    /// The comparison runs under the lock, so a change before the call is not missed. The result
+    /// is the first such change, which later ones may have followed.
     ///
     /// # Errors
     /// [`WaitError::TimedOut`] after `timeout`, if there is one; [`WaitError::Stopped`] if the node
@@ -126,9 +124,8 @@ impl Node {
         seen: Leadership,
         timeout: Option<Duration>,
     ) -> Result<Leadership, WaitError> {
-        let changed = |leadership: Leadership| leadership != seen;
-        let mut outside = Outside::caller();
-        self.shared.await_leadership(&mut outside, timeout, changed)
+        self.shared
+            .await_other_leadership(&mut Outside::caller(), seen, timeout)
     }
 
     /// Transfers the leadership to another voter (dissertation, 3.10), and returns when that node
@@ -184,24 +181,27 @@ impl NodeThreads {
         timeout: Option<Duration>,
         found: impl Fn(Leadership) -> bool,
     ) -> Result<Leadership, WaitError> {
-        self.monitor.enter(outside, "look who leads", |section| {
-            let by = timeout.map(|timeout| section.now() + timeout);
-            // `found` is borrowed, so other threads cannot evaluate it: wait for each change.
-            let mut seen = None;
-            loop {
-                section.wait_or_stop(Callers, "a change of leadership", move |state, now| {
-                    let timed_out = by.is_some_and(|by| by <= now);
-                    WaitState::ready_if(seen != Some(state.leadership()) || timed_out, by)
-                })?;
-                let leadership = section.leadership();
-                if seen.replace(leadership) == Some(leadership) {
-                    return Err(WaitError::TimedOut);
-                }
-                if found(leadership) {
-                    return Ok(leadership);
-                }
-            }
-        })
+        let (mut seen, began) = self.monitor.enter(outside, "look who leads", |section| {
+            section.check_running()?;
+            Ok::<_, WaitError>((section.leadership(), section.now()))
+        })?;
+        // `found` is borrowed, so other threads cannot evaluate it: wait for each change.
+        while !found(seen) {
+            let waited = self.monitor.clock().now().since(began);
+            let left = timeout.map(|timeout| timeout.saturating_sub(waited));
+            seen = self.await_other_leadership(outside, seen, left)?;
+        }
+        Ok(seen)
+    }
+
+    fn await_other_leadership(
+        &self,
+        outside: &mut Outside,
+        seen: Leadership,
+        timeout: Option<Duration>,
+    ) -> Result<Leadership, WaitError> {
+        let changed = |leadership: Leadership| leadership != seen;
+        self.await_within(outside, WaitCondition::Change(seen), timeout, changed)
     }
 
     /// Transfers the leadership to `to`, and waits until the transfer succeeds or ends otherwise.
@@ -255,10 +255,7 @@ impl NodeThreads {
         term: Term,
     ) -> Result<Leadership, TransferError> {
         let condition = WaitCondition::Transfer { to, term };
-        self.monitor.enter(outside, "look who leads", |section| {
-            await_condition(section, "the transfer", condition)?;
-            transferred(to, section.leadership())
-        })
+        transferred(to, self.await_condition(outside, condition)?)
     }
 }
 

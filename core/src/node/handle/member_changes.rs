@@ -1,11 +1,8 @@
 //! Changes of the members.
 
 use super::Node;
-use crate::lock::{OneshotReceiver, Section, WaitState};
-use crate::node::{
-    ChangeError, Decided, NodeState, NodeThreads, Responder, Stopped, Undecided, WaitCondition,
-    WaiterKind,
-};
+use super::change_steps::{MemberChange, Request};
+use crate::node::{ChangeError, Decided, NodeThreads, Responder, Stopped, WaitCondition};
 use crate::raft::{Change, ChangeRefused, Position, Raft, StepContext};
 use crate::{NodeId, Outside, Time};
 
@@ -51,7 +48,7 @@ impl Node {
     #[doc(alias = "DemoteVoter")]
     #[doc(alias = "RemoveServer")]
     pub fn change_members(&self, change: &Change) -> Result<(), ChangeError> {
-        self.make_change(&Request::Change(change.clone()))
+        MemberChange::new(&self.shared, Request::Change(change.clone())).wait()
     }
 
     /// As [`change_members`](Node::change_members), even if the cluster may stop because of the
@@ -61,7 +58,7 @@ impl Node {
     /// # Errors
     /// As [`change_members`](Node::change_members).
     pub fn force_change_members(&self, change: &Change) -> Result<(), ChangeError> {
-        self.make_change(&Request::Force(change.clone()))
+        MemberChange::new(&self.shared, Request::Force(change.clone())).wait()
     }
 
     /// Gives a member another address in the log. It keeps its number, its role and its data, and
@@ -71,56 +68,8 @@ impl Node {
     /// # Errors
     /// As [`change_members`](Node::change_members).
     pub fn move_member(&self, id: u64, address: &str) -> Result<(), ChangeError> {
-        self.make_change(&Request::Move(NodeId(id), address.into()))
+        MemberChange::new(&self.shared, Request::Move(NodeId(id), address.into())).wait()
     }
-
-    fn make_change(&self, request: &Request) -> Result<(), ChangeError> {
-        let (node, outside) = (&self.shared, &mut Outside::caller());
-        if let Request::Change(Change::Promote(id)) = request {
-            node.await_learner(outside, *id)?;
-        }
-        let asked = node.monitor.clock().now();
-        node.await_begin(outside, request.condition(asked))?;
-        change_outcome(request.begin(node, outside, asked)?.wait(outside))
-    }
-}
-
-/// The requested change.
-pub(super) enum Request {
-    Change(Change),
-    /// A change that is made even if the cluster may stop because of it.
-    Force(Change),
-    Move(NodeId, String),
-}
-
-impl Request {
-    /// When the change may begin, if it was requested at `asked`.
-    pub(super) fn condition(&self, asked: Time) -> WaitCondition {
-        match self {
-            Request::Change(change) => WaitCondition::begin_of(change, asked),
-            _ => WaitCondition::FIRST_COMMIT,
-        }
-    }
-
-    pub(super) fn begin(
-        &self,
-        node: &NodeThreads,
-        outside: &mut Outside,
-        asked: Time,
-    ) -> Result<OneshotReceiver<Decided>, ChangeRefused> {
-        let (caller, receiver) = Responder::promise();
-        match self {
-            Request::Change(change) => node.guarded_change(outside, change, asked, caller)?,
-            Request::Force(change) => node.force_change(outside, change, caller)?,
-            Request::Move(id, address) => node.move_member(outside, *id, address, caller)?,
-        }
-        Ok(receiver)
-    }
-}
-
-pub(super) fn change_outcome(decided: Option<Decided>) -> Result<(), ChangeError> {
-    decided.unwrap_or(Err(Undecided::Unknown))?;
-    Ok(())
 }
 
 impl NodeThreads {
@@ -130,10 +79,8 @@ impl NodeThreads {
     /// # Errors
     /// If the node stopped.
     pub fn await_learner(&self, outside: &mut Outside, id: NodeId) -> Result<(), Stopped> {
-        self.monitor
-            .enter(outside, "look who has caught up", |section| {
-                await_condition(section, "a learner", WaitCondition::Learner(id))
-            })
+        self.await_condition(outside, WaitCondition::Learner(id))
+            .map(drop)
     }
 
     /// Waits until a change that was requested at `asked` may begin, or is refused for another
@@ -147,7 +94,8 @@ impl NodeThreads {
         change: &Change,
         asked: Time,
     ) -> Result<(), Stopped> {
-        self.await_begin(outside, WaitCondition::begin_of(change, asked))
+        self.await_condition(outside, WaitCondition::begin_of(change, asked))
+            .map(drop)
     }
 
     /// Waits until a new leader has committed an entry of its own term. Waits for a few election
@@ -156,19 +104,8 @@ impl NodeThreads {
     /// # Errors
     /// If the node stopped.
     pub fn await_first_commit(&self, outside: &mut Outside) -> Result<(), Stopped> {
-        self.await_begin(outside, WaitCondition::FIRST_COMMIT)
-    }
-
-    fn await_begin(&self, outside: &mut Outside, until: WaitCondition) -> Result<(), Stopped> {
-        self.monitor
-            .enter(outside, "look whether a change may begin", |section| {
-                section.begin_awaiting_writes(until);
-                section.awaited_changes += 1;
-                let end = await_condition(section, "replies", until);
-                section.awaited_changes -= 1;
-                section.end_awaiting_writes(until);
-                end
-            })
+        self.await_condition(outside, WaitCondition::FIRST_COMMIT)
+            .map(drop)
     }
 
     /// Begins a change of the members. Does not check whether the remaining voters reply.
@@ -265,18 +202,4 @@ fn new_address(change: &Change) -> Option<(NodeId, &str)> {
         Change::AddLearner { id, address } => Some((*id, address)),
         _ => None,
     }
-}
-
-/// Waits until `condition` holds, for a few election timeouts at most.
-#[track_caller]
-pub(super) fn await_condition(
-    section: &mut Section<'_, NodeState>,
-    what: &'static str,
-    condition: WaitCondition,
-) -> Result<(), Stopped> {
-    let by = section.now() + section.raft.settings().patience();
-    section.wait_or_stop(WaiterKind::Callers, what, move |state, now| {
-        let recheck = condition.next_timeout(&state.raft, now, by);
-        WaitState::ready_if(condition.is_reached(&state.raft, now, by), Some(recheck))
-    })
 }

@@ -2,11 +2,12 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use super::Node;
 use crate::Outside;
 use crate::lock::OneshotReceiver;
-use crate::node::{Leadership, NodeThreads, Responder, Seen, Stopped, WaitCondition};
+use crate::node::{Leadership, NodeThreads, Responder, Seen, Stopped, WaitCondition, WaitError};
 
 /// A request that has begun, and the conversion of its reply; or one that was refused.
 pub(super) enum Operation<X, T, F = fn(Option<X>) -> T> {
@@ -59,10 +60,43 @@ impl NodeThreads {
     /// Lets the caller wait until this condition holds, with or without a thread.
     #[doc(hidden)]
     pub fn watch(&self, outside: &mut Outside, condition: WaitCondition) -> OneshotReceiver<Seen> {
+        self.watch_for(outside, condition, None)
+    }
+
+    fn watch_for(
+        &self,
+        outside: &mut Outside,
+        condition: WaitCondition,
+        timeout: Option<Duration>,
+    ) -> OneshotReceiver<Seen> {
         let (caller, receiver) = Responder::promise();
         self.run_section(outside, "watch for a change", |state, now| {
-            state.watch(now, condition, caller);
+            state.watch_for(now, condition, timeout, caller);
         });
         receiver
+    }
+
+    /// Blocks until this condition holds or its own limit has passed.
+    pub(super) fn await_condition(&self, outside: &mut Outside, condition: WaitCondition) -> Seen {
+        or_stopped(self.watch(outside, condition).wait(outside))
+    }
+
+    /// Blocks until this condition holds, or `timeout` has passed on the clock of the node. `found`
+    /// tells the two apart by the leadership at the end.
+    pub(super) fn await_within(
+        &self,
+        outside: &mut Outside,
+        condition: WaitCondition,
+        timeout: Option<Duration>,
+        found: impl FnOnce(Leadership) -> bool,
+    ) -> Result<Leadership, WaitError> {
+        let cell = self.watch_for(outside, condition, timeout);
+        // A transport that blocks delays the leader thread, but must not delay the timeout.
+        let seen = match timeout.filter(|_| !self.monitor.clock().is_manual()) {
+            Some(timeout) => cell.wait_for(outside, timeout).ok(),
+            None => Some(cell.wait(outside)),
+        };
+        let seen = seen.map(or_stopped).transpose()?;
+        seen.filter(|&seen| found(seen)).ok_or(WaitError::TimedOut)
     }
 }

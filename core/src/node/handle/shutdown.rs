@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use super::Node;
 use crate::Outside;
-use crate::lock::WaitState;
-use crate::node::{NodeThreads, Stopped, WaitError, WaiterKind};
+use crate::node::{Leadership, NodeThreads, Stopped, WaitCondition};
 use crate::raft::TransferRefused;
 
 /// The longest wait for a successor. An election takes milliseconds.
@@ -46,13 +45,9 @@ impl Node {
 
     /// Waits until the node has stopped, and returns the reason.
     pub fn wait_until_stopped(&self) -> Stopped {
-        let mut outside = Outside::caller();
-        loop {
-            let never = self.shared.await_leadership(&mut outside, None, |_| false);
-            if let Err(WaitError::Stopped(why)) = never {
-                return why;
-            }
-        }
+        let (node, outside) = (&self.shared, &mut Outside::caller());
+        let never = node.await_condition(outside, WaitCondition::Stop);
+        never.err().unwrap_or(Stopped::Shutdown)
     }
 
     /// Stops the node at once.
@@ -94,30 +89,20 @@ impl NodeThreads {
     ///
     /// [`Node::shutdown`] does this first. A program that stops a node in another way can call it.
     pub fn hand_over_leadership(&self, outside: &mut Outside) -> bool {
+        let mut transfer = None;
         let begun = self.hand_over(outside, |raft, at| {
-            let begun = raft.transfer_to_any(at);
-            begun.then_some(()).ok_or(TransferRefused::NotLeader)
+            raft.transfer_to_any(at);
+            let to = raft.transferring_to().ok_or(TransferRefused::NotLeader)?;
+            let timeout = raft.settings().election_timeout_min.min(MAX_TRANSFER_WAIT);
+            transfer = Some((raft.id(), to, timeout));
+            Ok(())
         });
-        begun.is_ok() && self.await_successor(outside)
-    }
-
-    /// Waits until another node leads, the transfer is given up, or time is up.
-    fn await_successor(&self, outside: &mut Outside) -> bool {
-        self.monitor.enter(outside, "look who leads", |section| {
-            let timeout = section.raft.settings().election_timeout_min;
-            let by = section.now() + timeout.min(MAX_TRANSFER_WAIT);
-            section.wait_checked(WaiterKind::Callers, "the transfer", move |state, now| {
-                let raft = &state.raft;
-                let leads = raft.leader() == Some(raft.id());
-                let gave_up = leads && raft.transferring_to().is_none();
-                if raft.leader().is_some() && !leads {
-                    WaitState::Ready(true)
-                } else if gave_up || by <= now || state.stopped().is_some() {
-                    WaitState::Ready(false)
-                } else {
-                    WaitState::NotBefore(Some(by))
-                }
-            })
-        })
+        let (Ok(term), Some((own, to, timeout))) = (begun, transfer) else {
+            return false;
+        };
+        let ended = WaitCondition::Transfer { to, term };
+        let has_successor = |seen: Leadership| seen.leader.is_some_and(|leader| leader != own);
+        self.await_within(outside, ended, Some(timeout), has_successor)
+            .is_ok()
     }
 }

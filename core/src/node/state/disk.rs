@@ -63,33 +63,11 @@ impl NodeState {
         }
     }
 
-    /// A thread begins to wait for this condition. For a removal, writes of the voters wake it.
-    pub(crate) fn begin_awaiting_writes(&mut self, condition: WaitCondition) {
-        self.probe_disks(condition);
-        self.awaited_removals.extend(removal_asked(condition));
-    }
-
-    /// Its wait has ended.
-    pub(crate) fn end_awaiting_writes(&mut self, condition: WaitCondition) {
-        let (all, asked) = (&mut self.awaited_removals, removal_asked(condition));
-        if let Some(own) = all.iter().position(|time| Some(*time) == asked) {
-            all.remove(own);
-        }
-    }
-
     /// Takes the storage from a stopped node. Returns nothing while a thread still writes.
     pub fn take_storage(&mut self) -> Option<Box<dyn Storage>> {
         match self.stopped {
             Some(_) => self.storage.take(),
             None => None,
         }
-    }
-}
-
-/// When the removal or the demotion was requested, if the condition belongs to one.
-fn removal_asked(condition: WaitCondition) -> Option<Time> {
-    match condition {
-        WaitCondition::MemberChange { without, asked } => without.map(|_| asked),
-        _ => None,
     }
 }

@@ -65,7 +65,7 @@ impl NodeState {
         let raft = &self.raft;
         let all = [
             raft.process_check_due(),
-            self.watches.due(),
+            self.watches.due(raft),
             self.measures.disk.due(),
             raft.heartbeat_due(),
             raft.retry_due(),

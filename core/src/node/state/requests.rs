@@ -1,5 +1,7 @@
 //! The sections of callers: proposals, reads, snapshots, changes of the members, and watches.
 
+use std::time::Duration;
+
 use super::NodeState;
 use crate::Time;
 use crate::node::{
@@ -182,13 +184,25 @@ impl NodeState {
 
     /// Lets a caller wait until this condition holds.
     pub fn watch(&mut self, now: Time, condition: WaitCondition, caller: Responder<Seen>) {
+        self.watch_for(now, condition, None, caller);
+    }
+
+    /// The same with a timeout, after which the caller receives the present leadership.
+    pub(crate) fn watch_for(
+        &mut self,
+        now: Time,
+        condition: WaitCondition,
+        timeout: Option<Duration>,
+        caller: Responder<Seen>,
+    ) {
         self.now = now;
         if let Some(why) = &self.stopped {
             let stopped = Err(why.clone());
             return self.pending.add_result(Completion::Seen(caller, stopped));
         }
         self.probe_disks(condition);
-        let by = now + self.raft.settings().patience();
+        let timeout = timeout.or(condition.limit(&self.raft));
+        let by = timeout.map_or(Time::NEVER, |timeout| now + timeout);
         if condition.is_reached(&self.raft, now, by) {
             let seen = Ok(self.leadership());
             return self.pending.add_result(Completion::Seen(caller, seen));

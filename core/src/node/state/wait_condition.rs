@@ -1,5 +1,7 @@
 //! The changes of a node that a caller can wait for, with a thread or with a future.
 
+use std::time::Duration;
+
 use crate::Time;
 use crate::node::Leadership;
 use crate::raft::{Change, NodeId, Raft, Term};
@@ -51,27 +53,26 @@ impl WaitCondition {
         WaitCondition::MemberChange { without, asked }
     }
 
-    /// Whether the wait ends now. `by` is the time at which a wait with a limit ends in any case.
+    /// Whether the wait ends now. `by` is the time at which it ends in any case.
     pub(crate) fn is_reached(self, raft: &Raft, now: Time, by: Time) -> bool {
-        match self {
+        let holds = match self {
             WaitCondition::Leader => raft.leader().is_some(),
             WaitCondition::Change(seen) => Leadership::of(raft) != seen,
             WaitCondition::Applied(index) => index <= raft.applied(),
-            WaitCondition::Learner(id) => by <= now || raft.learners_led().get(&id) != Some(&false),
-            WaitCondition::MemberChange { without, asked } => {
-                let is_early = match without.map(Change::Remove) {
-                    Some(change) => raft.is_early(&change, asked, now),
-                    None => raft.lacks_first_commit(),
-                };
-                by <= now || !is_early
-            }
-            WaitCondition::Transfer { to, term } => {
-                // Rule 5: the transfer belongs to the term in which it began.
-                let going_on = raft.term() == term && raft.transferring_to() == Some(to);
-                by <= now || (!going_on && raft.leader().is_some())
+            WaitCondition::Learner(id) => raft.learners_led().get(&id) != Some(&false),
+            WaitCondition::MemberChange { without, asked } => match without {
+                Some(id) => !raft.is_early(&Change::Remove(id), asked, now),
+                None => !raft.lacks_first_commit(),
+            },
+            WaitCondition::Transfer { term, .. } => {
+                // Rule 5: the transfer belongs to the term in which it began. At a shutdown, its
+                // target may change.
+                let going_on = raft.term() == term && raft.transferring_to().is_some();
+                !going_on && raft.leader().is_some()
             }
             WaitCondition::Stop => false,
-        }
+        };
+        holds || (by <= now && by != Time::NEVER)
     }
 
     /// The next time at which the condition may hold without a change of the node.
@@ -84,13 +85,14 @@ impl WaitCondition {
         if now < refusal { refusal.min(by) } else { by }
     }
 
-    /// Whether time alone can end the wait.
-    pub(super) fn has_limit(self) -> bool {
-        matches!(
+    /// How long the wait lasts at most, unless its caller has a timeout.
+    pub(super) fn limit(self, raft: &Raft) -> Option<Duration> {
+        let has_limit = matches!(
             self,
             WaitCondition::Learner(_)
                 | WaitCondition::MemberChange { .. }
                 | WaitCondition::Transfer { .. }
-        )
+        );
+        has_limit.then(|| raft.settings().patience())
     }
 }

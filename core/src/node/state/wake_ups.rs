@@ -3,13 +3,11 @@
 //! The monitor takes a [`Digest`] of the state at the start and at the end of each section. It
 //! wakes the threads of each [`WaiterKind`] that could see a difference.
 
-use std::collections::BTreeMap;
-
 use super::{Campaign, NodeState};
 use crate::Time;
 use crate::lock::{Guarded, sync};
 use crate::node::{Leadership, Stopped};
-use crate::raft::{Before, HeartbeatRound, NodeId, Role, Verdict};
+use crate::raft::{Before, Role, Verdict};
 
 /// The kinds of waiting threads. Each waits for one kind of change.
 ///
@@ -29,7 +27,8 @@ pub enum WaiterKind {
     Snapshot,
     /// The transfer thread.
     Transfer,
-    /// User threads that wait for a change of the leadership or of the members.
+    /// Threads of a program that wait on the monitor itself for a change of the leadership. The
+    /// calls of [`Node`](crate::Node) wait in cells instead.
     Callers,
 }
 
@@ -48,8 +47,7 @@ pub struct Digest {
     to_save: bool,
     /// Whether there is work for the transfer thread, and whether snapshots are being sent.
     to_transfer: (bool, bool),
-    /// The part that callers observe.
-    callers: CallersDigest,
+    leadership: Leadership,
     /// Whether the node has stopped, for all audiences.
     stopped: bool,
 }
@@ -60,48 +58,6 @@ struct ElectionDigest {
     campaign: Option<Campaign>,
     /// Its result, once it is decided. Single votes are not part of the digest.
     standing: Option<Verdict>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct CallersDigest {
-    leadership: Leadership,
-    /// The target of a running leadership transfer.
-    transfer: Option<NodeId>,
-    /// Only on a leader with learners, and while a change of the members waits.
-    members: Option<Box<MembersDigest>>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct MembersDigest {
-    /// The index of the entry with the current members.
-    since: u64,
-    /// The learners of this leader, and whether each may be promoted.
-    learners: BTreeMap<NodeId, bool>,
-    /// Only while a change of the members waits: whether this leader lacks the first commit of its
-    /// term, and the latest heartbeat that each follower has answered.
-    change: Option<(bool, BTreeMap<NodeId, HeartbeatRound>)>,
-    /// For each removal that waits: the voters that have written the entries up to its request.
-    confirmed: Vec<Vec<NodeId>>,
-}
-
-impl MembersDigest {
-    #[cold]
-    fn of(state: &NodeState) -> Box<MembersDigest> {
-        let raft = &state.raft;
-        let confirmed = |asked: &Time| {
-            let voters = raft.members().voters();
-            voters
-                .filter(|&id| raft.has_confirmed_until(id, *asked))
-                .collect()
-        };
-        Box::new(MembersDigest {
-            since: raft.members_since(),
-            learners: raft.learners_led(),
-            change: (state.awaited_changes > 0)
-                .then(|| (raft.lacks_first_commit(), raft.answered_beats())),
-            confirmed: state.awaited_removals.iter().map(confirmed).collect(),
-        })
-    }
 }
 
 impl Guarded for NodeState {
@@ -128,12 +84,7 @@ impl Guarded for NodeState {
             to_apply: self.has_apply_work(),
             to_save: self.has_frozen(),
             to_transfer: (self.has_pieces(), self.sends_snapshots()),
-            callers: CallersDigest {
-                leadership: self.leadership(),
-                transfer: self.raft.transferring_to(),
-                members: (self.awaited_changes > 0 || self.raft.leads_learners())
-                    .then(|| MembersDigest::of(self)),
-            },
+            leadership: self.leadership(),
             stopped: self.stopped.is_some(),
         }
     }
@@ -174,7 +125,7 @@ impl Guarded for NodeState {
             WaiterKind::Apply => before.to_apply != now.to_apply,
             WaiterKind::Snapshot => before.to_save != now.to_save,
             WaiterKind::Transfer => before.to_transfer != now.to_transfer,
-            WaiterKind::Callers => before.callers != now.callers,
+            WaiterKind::Callers => before.leadership != now.leadership,
         };
         changed || before.stopped != now.stopped
     }
@@ -214,13 +165,17 @@ impl NodeState {
     /// Checks that no stored watch has a condition that holds, and that a timer ends each watch
     /// with a deadline.
     pub(super) fn check_watches(&self) -> Result<(), String> {
+        let evaluated = self.watches.evaluated;
         for (goal, deadline) in self.watches.conditions() {
-            if self.stopped.is_some() || goal.is_reached(&self.raft, self.now, deadline) {
+            if self.stopped.is_some() || goal.is_reached(&self.raft, evaluated, deadline) {
                 return Err(format!(
-                    "lost wake-up: a task still waits for the goal {goal:?}, which is reached"
+                    "lost wake-up: a caller still waits for the goal {goal:?}, which is reached"
                 ));
             }
-            if deadline < self.upkeep_due().unwrap_or(Time::NEVER) {
+            // Time alone must not reach the goal before the leader thread wakes.
+            let wakes = self.upkeep_due().unwrap_or(Time::NEVER);
+            let asleep = Time::from_nanos(wakes.as_nanos().saturating_sub(1)).max(evaluated);
+            if goal.is_reached(&self.raft, asleep, deadline) {
                 return Err(format!("no timer ends the wait for the goal {goal:?}"));
             }
         }

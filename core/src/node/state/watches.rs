@@ -1,8 +1,7 @@
-//! Callers that wait for a change of the node, and have no thread for it: futures.
+//! Callers that wait for a change of the node, threads and futures alike.
 //!
-//! A thread that waits on the lock evaluates its predicate whenever it wakes. Here, the section
-//! that makes the change evaluates the [`WaitCondition`], and the caller gets the result in its
-//! cell.
+//! The section that makes the change evaluates the [`WaitCondition`], and the caller gets the
+//! result in its cell. The leader thread ends the waits whose time is up.
 
 use std::collections::BTreeMap;
 
@@ -21,6 +20,8 @@ pub(super) struct Watches {
     leadership: Vec<(WaitCondition, Responder<Seen>)>,
     /// The leadership with which these were compared last.
     compared: Leadership,
+    /// The time at which the waits with a limit were evaluated last.
+    pub(super) evaluated: Time,
     /// At this number of callers, those that no longer wait are removed.
     clean_at: usize,
 }
@@ -39,14 +40,15 @@ impl Watches {
     pub(super) fn add(&mut self, condition: WaitCondition, by: Time, caller: Responder<Seen>) {
         match condition {
             WaitCondition::Applied(index) => self.applied.entry(index).or_default().push(caller),
-            _ if condition.has_limit() => self.limited.push((condition, by, caller)),
+            _ if by != Time::NEVER => self.limited.push((condition, by, caller)),
             _ => self.leadership.push((condition, caller)),
         }
     }
 
-    /// When the next wait ends without a change of the node.
-    pub(super) fn due(&self) -> Option<Time> {
-        self.limited.iter().map(|(_, by, _)| *by).min()
+    /// When the next wait may end without a change of the node.
+    pub(super) fn due(&self, raft: &Raft) -> Option<Time> {
+        let (all, now) = (self.limited.iter(), self.evaluated);
+        all.map(|(it, by, _)| it.next_timeout(raft, now, *by)).min()
     }
 
     /// The conditions, each with its deadline. Of those for entries, only the first one.
@@ -69,6 +71,7 @@ impl Watches {
 
     /// Removes the callers whose wait ends now.
     pub(super) fn take_reached(&mut self, raft: &Raft, now: Time) -> Vec<Responder<Seen>> {
+        self.evaluated = now;
         let mut reached = Vec::new();
         while let Some(first) = self.applied.first_entry()
             && *first.key() <= raft.applied()
@@ -96,8 +99,8 @@ impl Watches {
         applied.chain(limited).chain(leadership).collect()
     }
 
-    /// Removes the callers whose futures were dropped. The number of the others doubles until the
-    /// next time, so a program that often gives up a wait leaves only a few behind.
+    /// Removes the callers that no longer wait. The number of the others doubles until the next
+    /// time, so a program that often gives up a wait leaves only a few behind.
     pub(super) fn take_abandoned(&mut self) -> Vec<Responder<Seen>> {
         if self.len() < self.clean_at.max(64) {
             return Vec::new();
