@@ -59,6 +59,8 @@ pub struct NodeState {
     instant_calls: bool,
     /// Whether the state machine keeps its state across a restart.
     state_on_disk: bool,
+    /// The commit index at the end of the latest section that left term and vote durable.
+    commit_in_durable_term: u64,
     /// Callers that wait for a change of the node.
     watches: Watches,
     /// What the node measures about itself.
@@ -146,6 +148,7 @@ impl NodeState {
             watches: Watches::default(),
             measures: Measures::new(&raft),
             state_on_disk: false,
+            commit_in_durable_term: 0,
             apply_pause: ApplyPause::default(),
             taking: Taking::default(),
             pending: PendingRequests::default(),

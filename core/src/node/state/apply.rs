@@ -19,6 +19,7 @@ impl NodeState {
     /// Continues with the state that the state machine has on disk. Call it before any section.
     pub fn resume(&mut self, from: Resumption) {
         self.state_on_disk = true;
+        self.commit_in_durable_term = self.raft.commit();
         let applier = self.applier.as_mut().expect("no job has begun");
         applier.resume(from);
     }
@@ -27,11 +28,19 @@ impl NodeState {
     ///
     /// Other nodes can commit an entry before it is durable here. A state on disk waits for that
     /// write. Otherwise a crash could leave it ahead of the log, like the state of a lost folder.
-    fn applicable(&self) -> u64 {
+    /// It also waits for the term in which this node learned of the commit: after a restart, only
+    /// that term refuses an earlier leader that has other entries.
+    ///
+    /// Callers that wait for later entries depend on other nodes or on the disk, so they time out.
+    pub(super) fn applicable(&self) -> u64 {
         if !self.state_on_disk {
             return self.raft.commit();
         }
-        let durable = self.raft.commit().min(self.raft.durable_log());
+        let commit = match self.raft.is_hard_state_durable() {
+            true => self.raft.commit(),
+            false => self.commit_in_durable_term,
+        };
+        let durable = commit.min(self.raft.durable_log());
         match durable < self.raft.log().before().index {
             // A received snapshot has replaced the next entries, and the log does not name it yet.
             true => self.raft.applied(),

@@ -35,14 +35,14 @@ pub(super) struct PendingRequests {
     /// The term of the last applied entry.
     applied_term: Term,
     /// When undecided proposals are given up: some time after this node stopped being the leader,
-    /// or after its commit index advanced for the last time.
+    /// or after its applicable index advanced for the last time.
     abandon_at: Option<Time>,
-    /// The commit index at the last call of `update_timeout`.
-    committed: u64,
+    /// The [applicable](super::NodeState::applicable) index at the last call of `update_timeout`.
+    applicable: u64,
     /// Reads that have no index yet.
     reads: BTreeMap<ReadId, Responder<Served>>,
     /// Reads that have an index and wait until it is applied. Each has the time at which it is
-    /// given up if its index is not committed on this node by then.
+    /// given up if its index is not applicable by then.
     ready: BTreeMap<u64, Vec<(Time, Responder<Served>)>>,
     /// Reads that confirm the leadership of this node.
     confirmations: Confirmations,
@@ -180,11 +180,10 @@ impl PendingRequests {
     }
 
     /// Handles the protocol's answer to a read. `applied` is the index up to which the state
-    /// machine has applied. If the read's index is not committed on this node at `deadline`, the
-    /// read fails.
+    /// machine has applied. If the read's index is not applicable at `deadline`, the read fails.
     pub(super) fn read_answered(&mut self, answer: ReadAnswer, applied: u64, deadline: Time) {
         let Some(caller) = self.reads.remove(&answer.id) else {
-            return self.confirmations.record(answer);
+            return self.confirmations.record(answer, deadline);
         };
         match answer.index {
             None => self.add_result(Completion::Read(caller, Err(ReadError::NoLeader))),
@@ -196,17 +195,18 @@ impl PendingRequests {
         }
     }
 
-    /// When the next read fails whose index is not known to be committed here: the leader is
-    /// unreachable then. Other reads wait only for this node's state machine.
-    pub(super) fn uncommitted_reads_end(&self, commit: u64) -> Option<Time> {
-        let uncommitted = self.ready.range(commit + 1..);
+    /// When the next read fails whose index is not applicable: the leader is unreachable then, or
+    /// the disk hangs. Other reads wait only for this node's state machine.
+    pub(super) fn blocked_reads_end(&self, applicable: u64) -> Option<Time> {
+        let blocked = self.ready.range(applicable + 1..);
         // All wait equally long, so the first one is given up first.
-        let first = uncommitted.filter_map(|(_, caller)| caller.first());
-        first.map(|(until, _)| *until).min()
+        let first = blocked.filter_map(|(_, caller)| Some(caller.first()?.0));
+        first.chain(self.confirmations.deadline(applicable)).min()
     }
 
-    pub(super) fn give_up_uncommitted_reads(&mut self, commit: u64, now: Time) {
-        for (_, waiting) in self.ready.range_mut(commit + 1..) {
+    pub(super) fn give_up_blocked_reads(&mut self, applicable: u64, now: Time) {
+        self.confirmations.give_up(applicable, now);
+        for (_, waiting) in self.ready.range_mut(applicable + 1..) {
             let late = waiting.partition_point(|(until, _)| *until <= now);
             let late = waiting.drain(..late);
             let late = late.map(|(_, caller)| Completion::Read(caller, Err(ReadError::NoLeader)));
@@ -244,14 +244,14 @@ impl PendingRequests {
         self.results.extend(durable);
     }
 
-    /// Sets the time at which uncommitted proposals are given up. Without it a caller could wait
-    /// for ever: the next leader may be unreachable, or the followers of this leader may be stuck.
-    pub(super) fn update_timeout(&mut self, leads: bool, commit: u64, deadline: Time) {
-        // Committed proposals wait only for this node's state machine.
+    /// Sets the time at which proposals are given up that are not applicable. Without it a caller
+    /// could wait for ever: the next leader may be unreachable, or disks may hang.
+    pub(super) fn update_timeout(&mut self, leads: bool, applicable: u64, deadline: Time) {
+        // The other proposals wait only for this node's state machine.
         let last = self.proposals.back();
-        let waits = last.is_some_and(|last| last.at.index > commit);
-        let advances = leads && commit > self.committed;
-        self.committed = commit;
+        let waits = last.is_some_and(|last| last.at.index > applicable);
+        let advances = leads && applicable > self.applicable;
+        self.applicable = applicable;
         self.abandon_at = match self.abandon_at {
             _ if !waits => None,
             Some(at) if !advances => Some(at),
@@ -263,10 +263,10 @@ impl PendingRequests {
         self.abandon_at
     }
 
-    pub(super) fn abandon(&mut self, commit: u64, now: Time) {
+    pub(super) fn abandon(&mut self, applicable: u64, now: Time) {
         if self.abandon_at.is_some_and(|at| at <= now) {
             self.abandon_at = None;
-            let undecided = self.proposals.split_off(self.proposed_up_to(commit));
+            let undecided = self.proposals.split_off(self.proposed_up_to(applicable));
             let unknown = |one: Proposed| one.fail(Undecided::Unknown);
             self.results.extend(undecided.into_iter().map(unknown));
         }

@@ -70,7 +70,7 @@ impl NodeState {
             raft.heartbeat_due(),
             raft.retry_due(),
             self.pending.abandon_at(),
-            self.pending.uncommitted_reads_end(raft.commit()),
+            self.pending.blocked_reads_end(self.applicable()),
         ];
         all.iter().flatten().min().copied()
     }
@@ -94,9 +94,8 @@ impl NodeState {
         }
         self.unblock_followers(at);
         self.measures.disk.check(&self.raft, now);
-        self.pending.abandon(self.raft.commit(), now);
-        self.pending
-            .give_up_uncommitted_reads(self.raft.commit(), now);
+        self.pending.abandon(self.applicable(), now);
+        self.pending.give_up_blocked_reads(self.applicable(), now);
     }
 
     /// Asks about the leader's process now, unless a question was asked a moment ago. Then the

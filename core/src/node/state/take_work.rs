@@ -84,6 +84,9 @@ impl NodeState {
     }
 
     fn collect_answers(&mut self) {
+        if self.raft.is_hard_state_durable() {
+            self.commit_in_durable_term = self.raft.commit();
+        }
         let applied = self.raft.applied();
         let deadline = self.now + self.raft.settings().patience();
         for answer in self.raft.take_reads() {
@@ -93,7 +96,7 @@ impl NodeState {
         let led = leads.then(|| self.raft.term());
         self.pending.settle_confirmations(led, applied);
         self.pending
-            .update_timeout(leads, self.raft.commit(), deadline);
+            .update_timeout(leads, self.applicable(), deadline);
         if self.pending.awaits_snapshots() {
             self.settle_snapshots();
         }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::Time;
 use crate::node::{Completion, ReadError, Responder, Served};
 use crate::raft::{ReadAnswer, ReadId, Term};
 
@@ -12,6 +13,8 @@ struct Confirmation {
     /// The term that this node led when the read began.
     term: Term,
     answer: Option<ReadAnswer>,
+    /// When it is given up, if the index in the answer is not applicable by then.
+    deadline: Time,
     caller: Responder<Served>,
 }
 
@@ -24,15 +27,31 @@ impl Confirmations {
         let confirmation = Confirmation {
             term,
             answer: None,
+            deadline: Time::NEVER,
             caller,
         };
         self.0.insert(id, confirmation);
     }
 
     /// Records the answer to a read, if a confirmation waits for it.
-    pub(super) fn record(&mut self, answer: ReadAnswer) {
+    pub(super) fn record(&mut self, answer: ReadAnswer, deadline: Time) {
         if let Some(confirmation) = self.0.get_mut(&answer.id) {
-            confirmation.answer = Some(answer);
+            (confirmation.answer, confirmation.deadline) = (Some(answer), deadline);
+        }
+    }
+
+    /// When the first confirmation is given up, if it waits for an index that is not applicable.
+    pub(super) fn deadline(&self, applicable: u64) -> Option<Time> {
+        let first = self.0.values().next()?;
+        (first.answer?.index? > applicable).then_some(first.deadline)
+    }
+
+    /// Lets the confirmations fail whose index is not applicable at their deadline.
+    pub(super) fn give_up(&mut self, applicable: u64, now: Time) {
+        for late in self.0.values_mut().filter(|it| it.deadline <= now) {
+            if let Some(answer) = &mut late.answer {
+                answer.index.take_if(|index| *index > applicable);
+            }
         }
     }
 

@@ -181,19 +181,19 @@ fn a_read_whose_index_is_not_committed_is_given_up() {
     desk.reads("second", 3, 5, second(5));
     desk.reads("other", 4, 6, second(4));
     // Up to index 4, reads wait only for this node's own state machine.
-    assert_eq!(desk.pending.uncommitted_reads_end(4), Some(second(3)));
-    assert_eq!(desk.pending.uncommitted_reads_end(5), Some(second(4)));
-    assert_eq!(desk.pending.uncommitted_reads_end(6), None);
-    desk.pending.give_up_uncommitted_reads(4, second(2));
+    assert_eq!(desk.pending.blocked_reads_end(4), Some(second(3)));
+    assert_eq!(desk.pending.blocked_reads_end(5), Some(second(4)));
+    assert_eq!(desk.pending.blocked_reads_end(6), None);
+    desk.pending.give_up_blocked_reads(4, second(2));
     assert_eq!(desk.results(), NONE);
-    desk.pending.give_up_uncommitted_reads(4, second(3));
+    desk.pending.give_up_blocked_reads(4, second(3));
     assert_eq!(desk.results(), ["first: NoLeader"]);
-    desk.pending.give_up_uncommitted_reads(4, second(4));
+    desk.pending.give_up_blocked_reads(4, second(4));
     assert_eq!(desk.results(), ["other: NoLeader"]);
-    assert_eq!(desk.pending.uncommitted_reads_end(4), Some(second(5)));
-    desk.pending.give_up_uncommitted_reads(4, second(9));
+    assert_eq!(desk.pending.blocked_reads_end(4), Some(second(5)));
+    desk.pending.give_up_blocked_reads(4, second(9));
     assert_eq!(desk.results(), ["second: NoLeader"]);
-    assert_eq!(desk.pending.uncommitted_reads_end(4), None);
+    assert_eq!(desk.pending.blocked_reads_end(4), None);
     desk.applied(4, &[1]);
     assert_eq!(desk.results(), ["committed: served"]);
 }
