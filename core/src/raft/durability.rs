@@ -8,11 +8,9 @@
 pub(super) mod state;
 
 use std::mem::discriminant;
-use std::time::Duration;
 
 use self::state::{Outgoing, Writing};
-use super::{Batch, Body, HardState, Message, NodeId, Raft, Role, Suffix, Term, WriteId};
-use crate::Time;
+use super::{Batch, Body, HardState, Message, NodeId, Raft, Suffix, Term, WriteId};
 
 /// A write for the storage.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -198,28 +196,4 @@ impl Raft {
             out.relies_on = self.durability.durable;
         }
     }
-
-    /// Whether a write has taken so long that another node should lead. Heartbeats do not need the
-    /// disk, so the followers cannot detect this.
-    pub(super) fn disk_is_stuck(&mut self, now: Time) -> bool {
-        let writing = self.durability.writing;
-        // A storage without files for snapshots writes each one in a batch.
-        let snapshot = writing.map_or(0, |writing| writing.snapshot as u64);
-        let patience = self.settings.patience() + time_for(snapshot + self.bytes_being_written());
-        let Role::Leader(leading) = &mut self.role else {
-            return false;
-        };
-        leading.disk = writing.map(|writing| match leading.disk {
-            Some((id, since)) if id == writing.id => (id, since),
-            _ => (writing.id, now),
-        });
-        leading
-            .disk
-            .is_some_and(|(_, since)| now >= since + patience)
-    }
-}
-
-/// How long a disk may take for this many bytes: it writes at least 10 MB per second.
-fn time_for(bytes: u64) -> Duration {
-    Duration::from_millis(bytes / 10_000)
 }

@@ -7,3 +7,4 @@ mod leader;
 mod pacing;
 pub(super) mod progress;
 pub(super) mod proposal;
+mod stalls;

@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::client::read::state::Reads;
 use super::election::state::Transfer;
 use super::identity::state::Registration;
+use super::replication::progress::Stall;
 use super::upgrade::state::Negotiation;
-use super::{HeartbeatRound, NodeId, Progress, Tally, WriteId};
+use super::{HeartbeatRound, NodeId, Progress, Tally};
 use crate::Time;
 
 /// A node's role (figure 4). Each variant holds the data that only this role uses.
@@ -55,7 +56,8 @@ pub struct FollowerState {
 /// Why a leader stepped down without a change of the term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum GaveUp {
-    /// A majority did not answer for the longest election timeout (dissertation, 6.2).
+    /// A majority did not answer for the longest election timeout (dissertation, 6.2), or too few
+    /// of those that answer write.
     NoQuorum,
     /// A write took so long that the disk is considered stuck.
     StuckDisk,
@@ -85,8 +87,8 @@ pub struct LeaderState {
     pub(super) lease_void: bool,
     /// The log time at which the term began, and this node's time at that moment.
     pub(super) log_clock: (Time, Time),
-    /// The write in progress at the last heartbeat, and when it was first seen.
-    pub(super) disk: Option<(WriteId, Time)>,
+    /// The members that stalled at the last heartbeat. This node may be among them.
+    pub(super) stalls: BTreeMap<NodeId, Stall>,
     /// Whether and how far the leader raises the version of the replicated state.
     pub(super) upgrade: Option<Negotiation>,
     /// The data folders that the leader registers.
@@ -148,6 +150,13 @@ impl Role {
         }
     }
 
+    pub(super) fn leading_mut(&mut self) -> Option<&mut LeaderState> {
+        match self {
+            Role::Leader(leading) => Some(leading),
+            _ => None,
+        }
+    }
+
     /// The follower's state, if this is a follower.
     pub(super) fn following(&self) -> Option<&FollowerState> {
         match self {
@@ -169,9 +178,6 @@ impl Role {
 
     /// The progress of this follower, if this is its leader.
     pub(super) fn follower_mut(&mut self, id: NodeId) -> Option<&mut Progress> {
-        match self {
-            Role::Leader(leading) => leading.followers.get_mut(&id),
-            _ => None,
-        }
+        self.leading_mut()?.followers.get_mut(&id)
     }
 }

@@ -3,7 +3,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::disk_status::{DiskCondition, DiskStatus};
@@ -22,7 +22,7 @@ const HUNG: Duration = Duration::from_secs(1);
 /// A disk has recovered after this long without a slow write.
 const CALM: Duration = Duration::from_secs(3);
 
-/// A follower is stalled if it replies for this long, and confirms nothing new.
+/// A follower is reported if it stalls for this long.
 const STALLED: Duration = Duration::from_secs(3);
 
 /// What the log receives.
@@ -58,15 +58,6 @@ impl Access {
     }
 }
 
-/// The progress of a follower.
-struct Follower {
-    /// The entries, and the bytes of a snapshot, that it has confirmed.
-    confirmed: (u64, u64),
-    /// Since when it has replied, and has lacked more than that.
-    since: Time,
-    is_stalled: bool,
-}
-
 /// Watches the disk of a node and, on a leader, the progress of the followers.
 #[derive(Default)]
 pub(crate) struct DiskWatch {
@@ -82,7 +73,8 @@ pub(crate) struct DiskWatch {
     slow_writes: u64,
     failed_reads: u64,
     is_replacing: bool,
-    followers: BTreeMap<NodeId, Follower>,
+    /// The followers that have stalled, and have not caught up since.
+    stalled: BTreeSet<NodeId>,
     news: Vec<DiskNews>,
 }
 
@@ -181,26 +173,13 @@ impl DiskWatch {
     /// Finds the changes that only time causes. A leader calls it with each heartbeat.
     pub(crate) fn check(&mut self, raft: &Raft, now: Time) {
         self.update(now);
-        let followers = raft.followers(now);
-        self.followers.retain(|id, _| followers.contains_key(id));
-        let timeout = raft.settings().election_timeout_max;
-        for (id, progress) in followers {
-            let received = progress.snapshot.map_or(0, |it| it.received);
-            let confirmed = (progress.matched, received);
-            let seen = self.followers.entry(id).or_insert(Follower {
-                confirmed,
-                since: now,
-                is_stalled: false,
-            });
-            let replies = progress.last_contact.is_some_and(|ago| ago < timeout);
-            if confirmed != seen.confirmed || progress.lag == 0 || !replies {
-                (seen.confirmed, seen.since) = (confirmed, now);
-            }
-            if !seen.is_stalled && seen.since + STALLED <= now {
-                seen.is_stalled = true;
-                self.news.push(DiskNews::FollowerStalls(id));
-            } else if seen.is_stalled && seen.since == now && raft.keeps_up(id, now) {
-                seen.is_stalled = false;
+        let members = raft.members();
+        self.stalled.retain(|&id| members.contains(id));
+        for id in members.ids().filter(|&id| id != raft.id()) {
+            if raft.stalled_for(id, now) >= STALLED {
+                let is_new = self.stalled.insert(id);
+                self.news.extend(is_new.then_some(DiskNews::FollowerStalls(id)));
+            } else if raft.keeps_up(id, now) && self.stalled.remove(&id) {
                 self.news.push(DiskNews::FollowerRecovered(id));
             }
         }
@@ -212,8 +191,8 @@ impl DiskWatch {
             self.is_replacing = false;
             self.news.push(DiskNews::Replaced);
         }
-        if !self.followers.is_empty() && raft.role().leading().is_none() {
-            self.followers.clear();
+        if !self.stalled.is_empty() && raft.role().leading().is_none() {
+            self.stalled.clear();
         }
         std::mem::take(&mut self.news)
     }
@@ -222,14 +201,13 @@ impl DiskWatch {
         let hung = self
             .oldest()
             .filter(|_| self.condition == DiskCondition::Hung);
-        let stalled = self.followers.iter().filter(|(_, it)| it.is_stalled);
         DiskStatus {
             condition: self.condition,
             delay: hung.map_or(self.last_slow.1, |access| now.since(access.began)),
             slow_writes: self.slow_writes,
             failed_reads: self.failed_reads,
             damaged: raft.has_damage(),
-            stalled_followers: stalled.map(|(id, _)| *id).collect(),
+            stalled_followers: self.stalled.clone(),
         }
     }
 }

@@ -57,6 +57,12 @@ impl Durability {
         }
     }
 
+    /// The length of the snapshot data in the write in progress, in bytes. A storage without files
+    /// for snapshots writes each one in a batch.
+    pub(in crate::raft) fn snapshot_being_written(&self) -> u64 {
+        self.writing.map_or(0, |writing| writing.snapshot as u64)
+    }
+
     /// Records a change to the term or the vote.
     pub(in crate::raft) fn hard_state_changed(&mut self) {
         self.add_change();

@@ -261,7 +261,7 @@ impl Raft {
             transfer: None,
             lease_void: false,
             log_clock: (self.log.last_time(), at.now),
-            disk: None,
+            stalls: Default::default(),
             upgrade: None,
             registration: Default::default(),
         };

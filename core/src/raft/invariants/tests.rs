@@ -72,7 +72,7 @@ fn leads(others: &[u64]) -> Role {
         transfer: None,
         lease_void: false,
         log_clock: (Time::ZERO, Time::ZERO),
-        disk: None,
+        stalls: Default::default(),
         upgrade: None,
         registration: Default::default(),
     })

@@ -1,14 +1,14 @@
-//! Whether the members can write, as far as their leader can tell.
+//! How far the members are behind their leader, for the guards of transfers and member changes.
 //!
-//! A node with a hung disk still answers heartbeats, but it confirms no entries. Each entry has the
-//! time at which it was appended, so the first one that a member lacks shows how far it is behind.
+//! Each entry has the time at which it was appended, so the first one that a member lacks shows how
+//! long the next commit would wait for that member.
 
 use crate::Time;
 use crate::raft::{LeaderState, NodeId, Payload, Raft, StepContext};
 
 impl Raft {
     /// The index up to which the log of this leader is durable on a member, which may be itself.
-    fn confirmed_by(&self, id: NodeId) -> u64 {
+    pub(in crate::raft) fn confirmed_by(&self, id: NodeId) -> u64 {
         match id == self.id() {
             true => self.durability.log,
             false => self.follower(id).map_or(0, |follower| follower.matched),
@@ -59,7 +59,7 @@ impl Raft {
 
 impl LeaderState {
     /// The log time that an entry gets if it is appended at this time of the node.
-    fn log_time_at(&self, time: Time) -> Time {
+    pub(in crate::raft) fn log_time_at(&self, time: Time) -> Time {
         let (log_time, begin) = self.log_clock;
         log_time + time.since(begin)
     }

@@ -1,7 +1,7 @@
 //! The leader's periodic work: heartbeats, and stepping down without a majority or a working disk.
 
 use crate::Time;
-use crate::raft::{GaveUp, NodeId, Progress, ProgressState, Raft, Role, StepContext};
+use crate::raft::{GaveUp, NodeId, ProgressState, Raft, Role, StepContext};
 
 impl Raft {
     /// When the next heartbeats are due. `None` unless this node leads.
@@ -9,15 +9,16 @@ impl Raft {
         Some(self.role.leading()?.next_heartbeat)
     }
 
-    /// Does a leader's periodic work. Steps down if a majority no longer answers or the disk is
-    /// stuck. Otherwise it sends heartbeats "to prevent election timeouts" (figure 2) and repeats
-    /// lost messages. Does nothing unless this node leads.
+    /// Does a leader's periodic work. Steps down if a majority no longer answers, or if disks hang
+    /// and another leader may do better. Otherwise it sends heartbeats "to prevent election
+    /// timeouts" (figure 2) and repeats lost messages. Does nothing unless this node leads.
     pub fn heartbeat(&mut self, at: StepContext) {
         if self.settings.check_quorum && !self.has_quorum_contact(at.now) {
             return self.step_down(at, GaveUp::NoQuorum);
         }
-        if self.disk_is_stuck(at.now) {
-            return self.step_down(at, GaveUp::StuckDisk);
+        self.record_stalls(at.now);
+        if let Some(why) = self.reason_to_give_way(at.now) {
+            return self.step_down(at, why);
         }
         let heartbeat = self.settings.heartbeat;
         let Role::Leader(leading) = &mut self.role else {
@@ -79,12 +80,7 @@ impl Raft {
     }
 
     fn has_quorum_contact(&self, now: Time) -> bool {
-        let Some(leading) = self.role.leading() else {
-            return true;
-        };
-        let heard = |follower: &Progress| follower.heard;
-        let since = self.reached_by_majority(leading, now, heard);
-        let timeout = self.lengthened(self.settings.election_timeout_max);
-        since.is_none_or(|since| now < since + timeout)
+        let members = self.members();
+        members.voters().filter(|&id| self.replies(id, now)).count() >= members.majority()
     }
 }

@@ -5,6 +5,7 @@
 mod tests;
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use crate::Time;
 use crate::raft::{Conflict, HeartbeatRound, Snapshot};
@@ -62,6 +63,16 @@ pub enum ProgressState {
         /// The number of consecutive replies that confirmed nothing new, up to a small limit.
         repeated: u8,
     },
+}
+
+/// A member that is behind another voter, and has confirmed nothing new for a while.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(in crate::raft) struct Stall {
+    /// What it has confirmed.
+    pub(super) confirmed: (u64, u64),
+    pub(super) since: Time,
+    /// How long the voter that was ahead then had needed for its latest entry.
+    pub(super) others_needed: Duration,
 }
 
 impl Progress {
