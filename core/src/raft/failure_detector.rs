@@ -7,7 +7,9 @@
 //!
 //! - The follower forgets its contact with the leader. It grants votes, but keeps its
 //!   [promise](crate::raft::lease) to a leader with a lease.
-//! - It campaigns earlier, always with a pre-vote, which the voters refuse that receive heartbeats.
+//! - It campaigns earlier, always with a pre-vote. The other voters may get wrong answers, too, so
+//!   the leader has a *veto*: its refusal blocks this pre-vote, if it takes at most twice as long as
+//!   the first reply of another voter. That costs a failover one round trip at most.
 //!
 //! A message from the leader ends both. It also proves that the answer was wrong, and the follower
 //! asks no more in this term. To find that out before it matters, the follower asks once while it
@@ -15,8 +17,9 @@
 
 pub(super) mod state;
 
+use self::state::Veto;
 use super::election::state::PreVote;
-use super::{NodeId, Raft, Refusal, StepContext, Term, VoteResult};
+use super::{NodeId, Raft, Refusal, Role, StepContext, Term, VoteResult};
 use crate::Time;
 
 /// A question to the transport: has the process of this node ended?
@@ -105,6 +108,33 @@ impl Raft {
         let (leader, heartbeat) = ((self.term(), leader), self.settings.heartbeat);
         let detector = &mut self.failure_detector;
         detector.record_message(at.now, leader, round, heartbeat);
+    }
+
+    /// Records a reply to the running pre-vote, after it was counted.
+    pub(super) fn await_veto(&mut self, now: Time, from: NodeId) {
+        let Some((veto, tally)) = self.failure_detector.veto.as_mut().zip(self.role.tally()) else {
+            return;
+        };
+        if tally.refused.get(&veto.leader) == Some(&Refusal::LeaderAlive) {
+            veto.ends = None;
+            return;
+        }
+        // A leader that has restarted answers as any other voter.
+        let first_reply = now + now.since(veto.began);
+        veto.ends = Some(if from == veto.leader { now } else { veto.ends.unwrap_or(first_reply) });
+        self.expire_veto(now);
+    }
+
+    /// The veto that holds up the running pre-vote.
+    pub(super) fn veto(&self) -> Option<Veto> {
+        let is_pre_vote = matches!(self.role, Role::PreCandidate { .. });
+        self.failure_detector.veto.filter(|_| is_pre_vote)
+    }
+
+    /// Lets the pre-vote be won, if the leader has not refused it in time.
+    pub(super) fn expire_veto(&mut self, now: Time) {
+        let veto = &mut self.failure_detector.veto;
+        veto.take_if(|veto| veto.ends.is_some_and(|end| end <= now));
     }
 
     /// Remembers a pre-vote that this node refuses, and asks about the leader. If it learns that

@@ -10,8 +10,9 @@ impl NodeState {
         if self.stopped.is_none() {
             let at = self.at(now);
             self.measures.receives(&self.raft, &message);
+            let was_open = self.raft.standing().is_none();
             self.raft.receive(at, message);
-            if let Some(pre_vote) = self.raft.campaign_running()
+            if let Some(pre_vote) = self.raft.campaign_running().filter(|_| was_open)
                 && let Some(ballot) = self.raft.follow_pre_vote(at)
             {
                 self.next_ballot = Some((ballot, pre_vote));

@@ -74,7 +74,8 @@ impl Raft {
         if self.handed_over || !pre_vote {
             return self.start_election(at);
         }
-        self.failure_detector.campaign_began();
+        let leader = self.leader().filter(|&id| self.members().votes(id));
+        self.failure_detector.campaign_began(at.now, leader);
         self.reset_deadline(at);
         // The node's own pre-vote counts at once. It promises nothing, so it need not be durable.
         self.role = Role::PreCandidate {
@@ -159,7 +160,7 @@ impl Raft {
         let members = self.members();
         // Without its own durable vote, a node could win the same term again after a crash.
         if members.are_majority(&tally.granted) && tally.granted.contains(&self.id()) {
-            return Some(Verdict::Won);
+            return self.veto().is_none().then_some(Verdict::Won);
         }
         if tally.refused.is_empty() {
             return None;
@@ -191,6 +192,10 @@ impl Raft {
                 None
             }
             Some(Verdict::AskAgain) => {
+                self.expire_veto(at.now);
+                if self.standing() == Some(Verdict::Won) {
+                    return Some(self.start_election(at));
+                }
                 self.resend_vote_requests(at);
                 Some(ballot)
             }
@@ -220,6 +225,7 @@ impl Raft {
         };
         if *id == attempt {
             tally.count(from, answer);
+            self.await_veto(at.now, from);
             self.pass_turn(at, from, answer);
         } else if answer == VoteResult::Granted {
             self.record_election();
@@ -303,7 +309,9 @@ impl Raft {
     }
 
     fn ask_again_at(&self) -> Time {
-        self.role.tally().map_or(Time::NEVER, |it| it.ask_again)
+        let again = self.role.tally().map_or(Time::NEVER, |it| it.ask_again);
+        let veto_ends = self.veto().and_then(|veto| veto.ends);
+        veto_ends.map_or(again, |end| end.min(again))
     }
 
     /// The campaign in progress: its term, and the attempt if it is a pre-vote. Unique for every

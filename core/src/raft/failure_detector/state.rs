@@ -33,6 +33,18 @@ pub(in crate::raft) struct FailureDetector {
     pub(super) has_ended: bool,
     /// The pre-votes that this node has refused because of its contact with the leader.
     pub(super) refused: BTreeMap<NodeId, PreVote>,
+    /// While it is there, the running pre-vote cannot be won.
+    pub(in crate::raft) veto: Option<Veto>,
+}
+
+/// The chance of a leader that is taken for ended to refuse the pre-vote against it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(in crate::raft) struct Veto {
+    pub(super) leader: NodeId,
+    /// When the pre-vote began.
+    pub(super) began: Time,
+    /// When the chance ends. `None` before the first reply, and after a refusal of the leader.
+    pub(in crate::raft) ends: Option<Time>,
 }
 
 impl FailureDetector {
@@ -76,9 +88,15 @@ impl FailureDetector {
         self.has_ended
     }
 
-    /// Records that this node campaigns. The pre-vote now decides whether the leader has ended.
-    pub(in crate::raft) fn campaign_began(&mut self) {
-        self.has_ended = false;
+    /// Records that this node campaigns against this voter. The pre-vote now decides whether the
+    /// leader has ended.
+    pub(in crate::raft) fn campaign_began(&mut self, now: Time, leader: Option<NodeId>) {
+        let has_ended = std::mem::take(&mut self.has_ended);
+        self.veto = leader.filter(|_| has_ended).map(|leader| Veto {
+            leader,
+            began: now,
+            ends: None,
+        });
     }
 
     /// Records a message from a leader, which belongs to this round of heartbeats.
