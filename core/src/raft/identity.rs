@@ -11,6 +11,7 @@
 //!   cluster and the folder for which they are meant. **A node with another folder does not answer
 //!   them.** So no vote and no acknowledgement of another folder exists.
 //! - [Replies](admission) name the cluster, because they may go to a wrong address.
+//! - A folder belongs to its cluster for good, from the first registry that it knows as committed.
 //! - A node that knows a committed registry refuses requests without an address. The registry is in
 //!   the log of every later leader (5.4), so such a request comes from another cluster.
 //!

@@ -28,7 +28,7 @@ impl Raft {
         let registry = self.identities.registry();
         let registered = registry.and_then(|registry| registry.folder(to));
         ExpectedIdentity {
-            cluster: registry.map(|registry| registry.cluster),
+            cluster: self.identities.named_cluster(),
             folder: registered.or(self.told_folder(to)),
         }
     }
@@ -85,7 +85,7 @@ impl Raft {
     pub(in crate::raft) fn refuses_address(&self, message: &Message) -> bool {
         match &message.body {
             body if body.is_reply() => !self.accepts_reply(message),
-            Body::Addressed { to, .. } => !self.identities.accepts(self.settings.id, to),
+            Body::Addressed { to, .. } => !self.identities.accepts(to),
             body => body.needs_address() && self.identities.cluster().is_some(),
         }
     }
@@ -93,7 +93,7 @@ impl Raft {
     /// Whether a reply is known to answer a request of this cluster.
     fn accepts_reply(&self, reply: &Message) -> bool {
         if let Body::Addressed { to, .. } = &reply.body {
-            return to.cluster == self.registry().map(|registry| registry.cluster);
+            return to.cluster == self.identities.named_cluster();
         }
         self.identities.cluster().is_none() || self.is_earlier_release(reply.from)
     }

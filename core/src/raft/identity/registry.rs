@@ -36,6 +36,7 @@ impl Raft {
             if self.identities.unwritten {
                 self.durability.add_change();
             }
+            self.bind_folder();
         }
     }
 
@@ -61,6 +62,7 @@ impl Raft {
             self.durability.add_change();
         }
         (known.committed, known.logged) = (rebuilt.committed, rebuilt.logged);
+        self.bind_folder();
     }
 
     /// Whether this node has joined, and its number in the log may still mean a former member with
@@ -76,6 +78,13 @@ impl Raft {
     /// Records that the commit index has advanced. The folder gets a copy of a new registry.
     pub(in crate::raft) fn commit_registry(&mut self) {
         if self.identities.commit(self.commit) {
+            self.durability.add_change();
+        }
+        self.bind_folder();
+    }
+
+    fn bind_folder(&mut self) {
+        if self.identities.bind(self.id(), self.leader()) {
             self.durability.add_change();
         }
     }

@@ -13,6 +13,9 @@ use crate::raft::{
 pub(in crate::raft) struct Identities {
     /// The folder of this node.
     pub(super) folder: Option<StorageId>,
+    /// The cluster to which the folder belongs. It is that of the committed registry, unless this
+    /// node passes through the entries from before a [recovery](ClusterId).
+    pub(super) cluster: Option<ClusterId>,
     /// The latest registry that is known to be committed.
     pub(super) committed: Option<RegistryAt>,
     /// Later ones in the log.
@@ -30,9 +33,12 @@ pub(in crate::raft) struct Identities {
 impl Identities {
     /// The identity that a storage contains.
     pub(in crate::raft) fn loaded(stored: Option<Identity>) -> Identities {
+        let folder = stored.as_ref().map(|identity| identity.folder);
+        let committed = stored.and_then(|identity| identity.registry);
         Identities {
-            folder: stored.as_ref().map(|identity| identity.folder),
-            committed: stored.and_then(|identity| identity.registry),
+            folder,
+            cluster: committed.as_ref().map(|(_, registry)| registry.cluster),
+            committed,
             ..Identities::default()
         }
     }
@@ -45,7 +51,30 @@ impl Identities {
     }
 
     pub(in crate::raft) fn cluster(&self) -> Option<ClusterId> {
-        Some(self.committed.as_ref()?.1.cluster)
+        self.cluster
+    }
+
+    /// The cluster that the requests of this node name, even before its registry is committed.
+    pub(super) fn named_cluster(&self) -> Option<ClusterId> {
+        self.cluster.or(self.registry().map(|it| it.cluster))
+    }
+
+    /// Binds the folder to a cluster as soon as a registry is committed: to that of a registry with
+    /// this folder, or else to the one that the leader names. A removal does not free the folder.
+    /// Returns whether the folder needs a new copy.
+    pub(super) fn bind(&mut self, me: NodeId, leader: Option<NodeId>) -> bool {
+        let Some((_, registry)) = &self.committed else {
+            return false;
+        };
+        if self.cluster == Some(registry.cluster) {
+            return false;
+        }
+        let is_own = leader == Some(me) || registry.folders.get(&me) == Some(&self.folder);
+        let named = leader.and_then(|leader| self.asked.get(&leader).copied());
+        let cluster = is_own.then_some(registry.cluster).or(self.cluster).or(named);
+        let is_new = std::mem::replace(&mut self.cluster, cluster) != cluster;
+        self.unwritten |= is_new && self.folder.is_some();
+        is_new && self.unwritten
     }
 
     /// The index of the entry that set the committed registry. Zero if there is none.
@@ -82,23 +111,17 @@ impl Identities {
         changed && self.unwritten
     }
 
-    /// The copy for the next write, if it has changed.
+    /// The copy for the next write, if it has changed. It names the cluster of the folder.
     pub(in crate::raft) fn take_unwritten(&mut self) -> Option<RegistryAt> {
         let unwritten = std::mem::take(&mut self.unwritten);
-        self.committed.clone().filter(|_| unwritten)
+        let (since, registry) = self.committed.as_ref().filter(|_| unwritten)?;
+        let (cluster, folders) = (self.cluster?, registry.folders.clone());
+        Some((*since, Registry { cluster, folders }))
     }
 
-    /// Whether a request with this address is meant for this node, whose number is `me`. A
-    /// registered folder belongs to one cluster. Before it is registered, the node may lag behind
-    /// the entry with which its cluster [recovered](ClusterId) under another number.
-    pub(super) fn accepts(&self, me: NodeId, to: &ExpectedIdentity) -> bool {
-        let registry = self.committed.as_ref().map(|(_, registry)| registry);
-        let known = registry.and_then(|registry| registry.folder(me));
-        match to.folder.zip(self.folder) {
-            Some((meant, own)) if meant != own => false,
-            Some((_, own)) if known != Some(own) => true,
-            _ => !differ(to.cluster, self.cluster()),
-        }
+    /// Whether a request with this address is meant for this node.
+    pub(super) fn accepts(&self, to: &ExpectedIdentity) -> bool {
+        !differ(to.folder, self.folder) && !differ(to.cluster, self.cluster)
     }
 
     pub(super) fn mismatch(&self, id: NodeId, its: &Introduction) -> Option<Mismatch> {
