@@ -16,6 +16,7 @@ mod actions;
 mod election;
 mod log;
 mod messages;
+mod recipients;
 mod reference;
 mod replication;
 #[cfg(feature = "checks")]
@@ -162,6 +163,8 @@ pub struct Cluster {
     /// Gaps in the records of nodes, each from one term to another. The check may assume any step
     /// of the node within a gap. The last gap may be open.
     silent: BTreeMap<NodeId, Vec<(Term, Option<Term>)>>,
+    /// The members that a node has had in a term, and whether each has been a voter.
+    known_members: BTreeMap<(Term, NodeId), BTreeMap<NodeId, bool>>,
     /// Whether there are nodes without any record. The check may assume any step of them.
     strangers: bool,
     /// Whether the check may assume steps at the moment.
@@ -222,7 +225,10 @@ impl Cluster {
         // before.
         let old = self.nodes.get(&id).map(|node| &node.members);
         let old = old.and_then(|old| old.iter().rfind(|(since, _)| *since <= now.before.index));
-        let first = match (self.voters_at(now.before), old, named.is_empty()) {
+        // A node that joins knows no voters before the entry that adds it.
+        let logged = self.voters_at(now.before);
+        let logged = logged.filter(|_| old.is_none_or(|old| !old.1.is_empty()));
+        let first = match (logged, old, named.is_empty()) {
             (Some(voters), ..) => (now.before.index, voters.to_vec()),
             (None, _, true) => (now.before.index, now.voters.clone()),
             (None, Some(old), _) => old.clone(),

@@ -17,6 +17,7 @@ impl Cluster {
         let Some(node) = self.nodes.get(&from) else {
             return Ok(());
         };
+        self.check_recipient(message)?;
         let refuse = |why: String| Err(refused(from, why));
         // The action `Timeout` allows some requests before their term is durable.
         if let Body::RequestVote { last, .. } = message.body.request()

@@ -71,6 +71,7 @@ impl Watched {
         }
         if before.is_none_or(|before| before.changes != glance.changes) {
             uses_latest_members(raft)?;
+            cluster.record_members(raft);
         }
         let starts = self.recorder.is_new();
         let note = self.recorder.note("", "", raft, stopped);

@@ -1,0 +1,56 @@
+//! Checks that each message goes only to a node that may receive it.
+
+use biglock::raft::{AppendResult, Body, Raft};
+use biglock::{Message, Term};
+
+use super::{Cluster, Refused, refused};
+
+impl Cluster {
+    /// Records the present members of a node. A message may leave after they have changed, but not
+    /// after its term has ended.
+    pub(super) fn record_members(&mut self, raft: &Raft) {
+        let (members, key) = (raft.members(), (raft.term(), raft.id()));
+        let known = self.known_members.entry(key).or_default();
+        for id in members.ids() {
+            *known.entry(id).or_default() |= members.votes(id);
+        }
+    }
+
+    /// Checks the receiver of a message against the members that its sender has had in that term.
+    pub(super) fn check_recipient(&self, message: &Message) -> Result<(), Refused> {
+        let Message { from, to, term, .. } = *message;
+        // Introductions and probes have no term. Traces have no members besides the voters.
+        let known = self.known_members.get(&(term, from));
+        let Some(members) = known.filter(|_| term > Term(0)) else {
+            return Ok(());
+        };
+        let leader = self.elections.get(&term).and_then(|it| it.leader);
+        let (may_receive, rule) = match message.body.request() {
+            _ if to == from => (false, "no node sends to itself"),
+            Body::PreVote { .. } | Body::RequestVote { .. } => (
+                members.get(&to) == Some(&true),
+                "only a voter is asked for its vote (dissertation, 4.2.1)",
+            ),
+            Body::TimeoutNow => (
+                members.get(&to) == Some(&true),
+                "only a voter is asked to campaign (dissertation, 3.10)",
+            ),
+            Body::AppendEntries { .. } | Body::InstallSnapshot { .. } => (
+                members.contains_key(&to),
+                "only a member gets the log (section 6)",
+            ),
+            Body::AppendReply {
+                answer: AppendResult::Matched(_),
+                ..
+            } => (
+                leader.is_none_or(|leader| leader == to),
+                "only the leader of the term gets an acknowledgement (5.3)",
+            ),
+            _ => return Ok(()),
+        };
+        match may_receive {
+            true => Ok(()),
+            false => Err(refused(from, format!("sends {message}: {rule}"))),
+        }
+    }
+}
