@@ -135,13 +135,17 @@ impl NodeState {
     }
 
     /// Returns the replicated state after a job, with its result.
-    pub fn finish_job(&mut self, now: Time, applier: Applier, done: ApplyResult) {
+    pub fn finish_job(&mut self, now: Time, mut applier: Applier, done: ApplyResult) {
         self.now = now;
         let permits_more = self.raft.applied_version(applier.state_version());
         self.raft.applied_registry(applier.registry());
         let wants_later_rules = applier.wants_later_rules() || permits_more;
+        // The storage deletes a snapshot that a later one replaces. The next job restores that one.
+        let latest = self.raft.snapshot().map(|snapshot| snapshot.last.index);
+        let is_replaced = applier.unopened.take().is_some_and(|of| Some(of) < latest);
         self.applier = Some(applier);
         match done {
+            ApplyResult::Unreadable(_) if is_replaced => {}
             ApplyResult::Restored(index) => {
                 self.raft.set_applied(index);
                 self.pending.skipped(index);

@@ -28,6 +28,8 @@ pub struct Applier<M = Box<dyn StateMachine>> {
     sessions: Box<Sessions>,
     /// Only for a state on disk.
     bookmarks: Option<Box<BookmarkWriter>>,
+    /// The index of the snapshot that the latest job could not open. The state is intact then.
+    pub(crate) unopened: Option<u64>,
 }
 
 /// A job for the replicated state.
@@ -88,6 +90,7 @@ impl<M: StateMachine> Applier<M> {
             machine,
             sessions: Box::new(Sessions::default().with_version(StateVersion::FIRST)),
             bookmarks: None,
+            unopened: None,
         }
     }
 
@@ -220,7 +223,10 @@ impl<M: StateMachine> Applier<M> {
     pub fn restore_from_store(&mut self, store: &dyn SnapshotStore, last: Position) -> ApplyResult {
         match store.open(last) {
             Ok(mut data) => self.restore_stored(last, &mut data),
-            Err(error) => ApplyResult::Unreadable(error),
+            Err(error) => {
+                self.unopened = Some(last.index);
+                ApplyResult::Unreadable(error)
+            }
         }
     }
 
