@@ -137,12 +137,33 @@ impl<S: Guarded> Monitor<S> {
             resume_unwind(panic);
         }
         drop(section);
+        self.publish_outside(outside, name);
+        result.expect("the body has returned")
+    }
+
+    /// Shows in [`threads`](Monitor::threads) that this thread waits for `what` while `wait` runs:
+    /// in a cell, after the section `name`.
+    pub(crate) fn while_waiting<R>(
+        &self,
+        outside: &Outside,
+        (name, what): (&'static str, &'static str),
+        wait: impl FnOnce() -> R,
+    ) -> R {
+        self.board
+            .set(outside.thread, outside.token, Activity::WaitsFor(what));
+        let result = wait();
+        self.publish_outside(outside, name);
+        result
+    }
+
+    fn publish_outside(&self, outside: &Outside, section: &'static str) {
+        let (thread, token) = (outside.thread, outside.token);
         if outside.lasting {
-            self.board.set(thread, token, Activity::OutsideAfter(name));
+            self.board
+                .set(thread, token, Activity::OutsideAfter(section));
         } else {
             self.board.clear(thread, token);
         }
-        result.expect("the body has returned")
     }
 
     /// Moves a manual clock forward to `to`, and wakes the threads whose time has come, as a timer

@@ -121,7 +121,11 @@ impl Raft {
         }
         // A leader that has restarted answers as any other voter.
         let first_reply = now + now.since(veto.began);
-        veto.ends = Some(if from == veto.leader { now } else { veto.ends.unwrap_or(first_reply) });
+        veto.ends = Some(if from == veto.leader {
+            now
+        } else {
+            veto.ends.unwrap_or(first_reply)
+        });
         self.expire_veto(now);
     }
 

@@ -27,8 +27,8 @@ pub(super) struct MemberChange {
 }
 
 enum Step {
-    /// Waits for the learner. Or, with the time of the request, until the change may begin.
-    Watch(OneshotReceiver<Seen>, Option<Time>),
+    /// Waits for the learner, or until the change may begin.
+    Watch(OneshotReceiver<Seen>, WaitCondition),
     /// Waits until the change is committed, unless it was refused.
     Commit(Operation<Decided, Result<(), ChangeError>>),
 }
@@ -39,14 +39,15 @@ impl MemberChange {
         let outside = &mut Outside::caller();
         let mut step = match &request {
             Request::Change(Change::Promote(id)) => {
-                Step::Watch(node.watch(outside, WaitCondition::Learner(*id)), None)
+                let caught_up = WaitCondition::Learner(*id);
+                Step::Watch(node.watch(outside, caught_up), caught_up)
             }
             _ => request.ask(node, outside),
         };
-        while let Step::Watch(watch, asked) = &mut step
+        while let Step::Watch(watch, until) = &mut step
             && let Poll::Ready(seen) = Pin::new(watch).poll(&mut Context::from_waker(Waker::noop()))
         {
-            step = request.proceed(node, outside, seen, *asked);
+            step = request.proceed(node, outside, seen, *until);
         }
         MemberChange {
             node: node.clone(),
@@ -60,9 +61,9 @@ impl MemberChange {
         let outside = &mut Outside::caller();
         loop {
             self.step = match self.step {
-                Step::Watch(watch, asked) => {
-                    let seen = watch.wait(outside);
-                    self.request.proceed(&self.node, outside, seen, asked)
+                Step::Watch(watch, until) => {
+                    let seen = self.node.await_cell(outside, until, || watch.wait(outside));
+                    self.request.proceed(&self.node, outside, seen, until)
                 }
                 Step::Commit(change) => return change.wait(outside),
             };
@@ -77,10 +78,10 @@ impl Future for MemberChange {
         let this = self.get_mut();
         loop {
             this.step = match &mut this.step {
-                Step::Watch(watch, asked) => {
+                Step::Watch(watch, until) => {
                     let seen = ready!(Pin::new(watch).poll(context));
                     let outside = &mut Outside::caller();
-                    this.request.proceed(&this.node, outside, seen, *asked)
+                    this.request.proceed(&this.node, outside, seen, *until)
                 }
                 Step::Commit(change) => return Pin::new(change).poll(context),
             };
@@ -96,21 +97,21 @@ impl Request {
             Request::Change(change) => WaitCondition::begin_of(change, asked),
             Request::Force(_) | Request::Move(..) => WaitCondition::FIRST_COMMIT,
         };
-        Step::Watch(node.watch(outside, may_begin), Some(asked))
+        Step::Watch(node.watch(outside, may_begin), may_begin)
     }
 
-    /// The step after a wait that has ended with `seen`.
+    /// The step after the wait for `condition`, which has ended with `seen`.
     fn proceed(
         &self,
         node: &NodeThreads,
         outside: &mut Outside,
         seen: Option<Seen>,
-        asked: Option<Time>,
+        condition: WaitCondition,
     ) -> Step {
-        let begun = match (or_stopped(seen), asked) {
+        let begun = match (or_stopped(seen), condition) {
             (Err(why), _) => Err(why.into()),
-            (Ok(_), None) => return self.ask(node, outside),
-            (Ok(_), Some(asked)) => self.begin(node, outside, asked),
+            (Ok(_), WaitCondition::MemberChange { asked, .. }) => self.begin(node, outside, asked),
+            (Ok(_), _) => return self.ask(node, outside),
         };
         Step::Commit(Operation::new(begun, outcome))
     }

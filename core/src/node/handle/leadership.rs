@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use super::Node;
 use super::operation::Operation;
-use crate::Outside;
 use crate::node::{
-    ConfirmError, Leadership, NodeThreads, ReadError, Responder, Served, TransferError,
+    ConfirmError, Leadership, NodeState, NodeThreads, ReadError, Responder, Served, TransferError,
     WaitCondition, WaitError,
 };
-use crate::raft::{NodeId, Raft, RoleKind, StepContext, Term, TransferRefused};
+use crate::raft::{NodeId, RoleKind, Term, TransferRefused};
+use crate::{Outside, Time};
 
 /// The outcome of a confirmation of the leadership.
 type Confirmed = Result<Term, ConfirmError>;
@@ -130,7 +130,8 @@ impl Node {
 
     /// Transfers the leadership to another voter (dissertation, 3.10), and returns when that node
     /// is the leader. Call it on the leader. Until then nothing can be proposed. If the other node
-    /// does not win an election within the longest election timeout, this node stays the leader. A
+    /// does not win an election within the longest election timeout, this node stays the leader. The
+    /// other node first writes an empty entry, so one with a hung disk does not end the term. A
     /// transfer to a node that does not reply or lacks many entries is refused;
     /// [`force_transfer_leadership`](Node::force_transfer_leadership) tries it.
     ///
@@ -220,7 +221,7 @@ impl NodeThreads {
     /// # Errors
     /// If the transfer cannot begin, or the node stopped.
     pub fn begin_transfer(&self, outside: &mut Outside, to: NodeId) -> Result<Term, TransferError> {
-        self.hand_over(outside, |raft, at| raft.transfer(at, to))
+        self.hand_over(outside, |state, now| state.transfer(now, to))
     }
 
     /// As [`begin_transfer`](NodeThreads::begin_transfer), but also to a node that is silent or
@@ -229,17 +230,17 @@ impl NodeThreads {
     /// # Errors
     /// If the transfer cannot begin, or the node stopped.
     pub fn force_transfer(&self, outside: &mut Outside, to: NodeId) -> Result<Term, TransferError> {
-        self.hand_over(outside, |raft, at| raft.force_transfer(at, to))
+        self.hand_over(outside, |state, now| state.force_transfer(now, to))
     }
 
     pub(super) fn hand_over(
         &self,
         outside: &mut Outside,
-        begin: impl FnOnce(&mut Raft, StepContext) -> Result<(), TransferRefused>,
+        begin: impl FnOnce(&mut NodeState, Time) -> Result<(), TransferRefused>,
     ) -> Result<Term, TransferError> {
         self.run_section(outside, "hand over", |state, now| {
             state.check_running()?;
-            state.begin_transfer(now, begin)?;
+            begin(state, now)?;
             Ok(state.raft.term())
         })
     }

@@ -78,7 +78,19 @@ impl NodeThreads {
 
     /// Blocks until this condition holds or its own limit has passed.
     pub(super) fn await_condition(&self, outside: &mut Outside, condition: WaitCondition) -> Seen {
-        or_stopped(self.watch(outside, condition).wait(outside))
+        let cell = self.watch(outside, condition);
+        or_stopped(self.await_cell(outside, condition, || cell.wait(outside)))
+    }
+
+    /// Runs the wait in the cell of a watch, and shows it in [`threads`](NodeThreads::threads).
+    pub(super) fn await_cell<R>(
+        &self,
+        outside: &Outside,
+        condition: WaitCondition,
+        wait: impl FnOnce() -> R,
+    ) -> R {
+        let names = ("watch for a change", condition.name());
+        self.monitor.while_waiting(outside, names, wait)
     }
 
     /// Blocks until this condition holds, or `timeout` has passed on the clock of the node. `found`
@@ -92,10 +104,11 @@ impl NodeThreads {
     ) -> Result<Leadership, WaitError> {
         let cell = self.watch_for(outside, condition, timeout);
         // A transport that blocks delays the leader thread, but must not delay the timeout.
-        let seen = match timeout.filter(|_| !self.monitor.clock().is_manual()) {
+        let timeout = timeout.filter(|_| !self.monitor.clock().is_manual());
+        let seen = self.await_cell(outside, condition, || match timeout {
             Some(timeout) => cell.wait_for(outside, timeout).ok(),
             None => Some(cell.wait(outside)),
-        };
+        });
         let seen = seen.map(or_stopped).transpose()?;
         seen.filter(|&seen| found(seen)).ok_or(WaitError::TimedOut)
     }

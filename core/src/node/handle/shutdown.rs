@@ -18,7 +18,8 @@ impl Node {
     ///
     /// A leader first transfers its leadership to the first voter that confirms the complete log,
     /// so that the cluster hardly notices. It waits for that until the shortest election timeout
-    /// has passed, and a second at most. Dropping the handle stops the node without a transfer.
+    /// has passed, and a second at most. There is no transfer if no other voter has confirmed an
+    /// entry of its term and replied lately, or if the handle is dropped instead.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -90,11 +91,12 @@ impl NodeThreads {
     /// [`Node::shutdown`] does this first. A program that stops a node in another way can call it.
     pub fn hand_over_leadership(&self, outside: &mut Outside) -> bool {
         let mut transfer = None;
-        let begun = self.hand_over(outside, |raft, at| {
-            raft.transfer_to_any(at);
-            let to = raft.transferring_to().ok_or(TransferRefused::NotLeader)?;
-            let timeout = raft.settings().election_timeout_min.min(MAX_TRANSFER_WAIT);
-            transfer = Some((raft.id(), to, timeout));
+        let begun = self.hand_over(outside, |state, now| {
+            let to = state
+                .transfer_to_any(now)
+                .ok_or(TransferRefused::NotLeader)?;
+            let timeout = state.raft.settings().election_timeout_min;
+            transfer = Some((state.raft.id(), to, timeout.min(MAX_TRANSFER_WAIT)));
             Ok(())
         });
         let (Ok(term), Some((own, to, timeout))) = (begun, transfer) else {

@@ -178,7 +178,8 @@ impl DiskWatch {
         for id in members.ids().filter(|&id| id != raft.id()) {
             if raft.stalled_for(id, now) >= STALLED {
                 let is_new = self.stalled.insert(id);
-                self.news.extend(is_new.then_some(DiskNews::FollowerStalls(id)));
+                self.news
+                    .extend(is_new.then_some(DiskNews::FollowerStalls(id)));
             } else if raft.keeps_up(id, now) && self.stalled.remove(&id) {
                 self.news.push(DiskNews::FollowerRecovered(id));
             }

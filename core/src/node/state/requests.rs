@@ -136,22 +136,31 @@ impl NodeState {
 
     /// Begins a transfer of the leadership.
     pub fn transfer(&mut self, now: Time, to: NodeId) -> Result<(), TransferRefused> {
-        self.begin_transfer(now, |raft, at| raft.transfer(at, to))
+        let at = self.probe_target(now, to);
+        self.raft.transfer(at, to)
     }
 
     /// Begins a transfer of the leadership, even to a node that is silent or lacks many entries.
     pub fn force_transfer(&mut self, now: Time, to: NodeId) -> Result<(), TransferRefused> {
-        self.begin_transfer(now, |raft, at| raft.force_transfer(at, to))
+        let at = self.probe_target(now, to);
+        self.raft.force_transfer(at, to)
     }
 
-    /// Begins the transfer of the leadership that `begin` describes.
-    pub(crate) fn begin_transfer(
-        &mut self,
-        now: Time,
-        begin: impl FnOnce(&mut Raft, StepContext) -> Result<(), TransferRefused>,
-    ) -> Result<(), TransferRefused> {
+    /// Begins a transfer of the leadership to the first voter that confirms the complete log, and
+    /// returns its present target.
+    pub(crate) fn transfer_to_any(&mut self, now: Time) -> Option<NodeId> {
         let at = self.at(now);
-        begin(&mut self.raft, at)
+        self.raft.transfer_to_any(at);
+        self.raft.transferring_to()
+    }
+
+    /// Lets the target of a transfer show that it can write. An instant storage does not hang.
+    fn probe_target(&mut self, now: Time, to: NodeId) -> StepContext {
+        let at = self.at(now);
+        if !self.instant_disk && self.stopped.is_none() {
+            self.raft.probe_target(at, to);
+        }
+        at
     }
 
     /// Requests a snapshot.

@@ -85,6 +85,19 @@ impl WaitCondition {
         if now < refusal { refusal.min(by) } else { by }
     }
 
+    /// Completes the sentence "the thread waits for ...".
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            WaitCondition::Leader | WaitCondition::Change(_) | WaitCondition::Stop => {
+                "a change of leadership"
+            }
+            WaitCondition::Applied(_) => "an entry",
+            WaitCondition::Learner(_) => "a learner",
+            WaitCondition::MemberChange { .. } => "replies",
+            WaitCondition::Transfer { .. } => "the transfer",
+        }
+    }
+
     /// How long the wait lasts at most, unless its caller has a timeout.
     pub(super) fn limit(self, raft: &Raft) -> Option<Duration> {
         let has_limit = matches!(

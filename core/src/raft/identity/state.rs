@@ -71,7 +71,10 @@ impl Identities {
         }
         let is_own = leader == Some(me) || registry.folders.get(&me) == Some(&self.folder);
         let named = leader.and_then(|leader| self.asked.get(&leader).copied());
-        let cluster = is_own.then_some(registry.cluster).or(self.cluster).or(named);
+        let cluster = is_own
+            .then_some(registry.cluster)
+            .or(self.cluster)
+            .or(named);
         let is_new = std::mem::replace(&mut self.cluster, cluster) != cluster;
         self.unwritten |= is_new && self.folder.is_some();
         is_new && self.unwritten

@@ -87,11 +87,6 @@ fn names(nodes: &BTreeSet<NodeId>) -> String {
 const MAX_LEARNER_LAG: u64 = 1000;
 
 impl Raft {
-    /// Whether this node leads a cluster that has learners.
-    pub(crate) fn leads_learners(&self) -> bool {
-        self.role.leading().is_some() && self.members().learners().next().is_some()
-    }
-
     /// The current members: "a server always uses the latest configuration in its log, regardless
     /// of whether the entry is committed" (section 6).
     pub fn members(&self) -> &Members {
@@ -231,7 +226,8 @@ impl Raft {
         let (Change::Remove(id) | Change::Demote(id)) = change else {
             return Ok(());
         };
-        let leading = self.role.leading().filter(|_| self.members().votes(*id));
+        let is_valid = self.members().votes(*id) && self.members_since() <= self.commit;
+        let leading = self.role.leading().filter(|_| is_valid);
         let (Some(leading), Ok(members)) = (leading, self.members().with(change)) else {
             return Ok(());
         };

@@ -13,6 +13,9 @@ impl Raft {
     /// and another leader may do better. Otherwise it sends heartbeats "to prevent election
     /// timeouts" (figure 2) and repeats lost messages. Does nothing unless this node leads.
     pub fn heartbeat(&mut self, at: StepContext) {
+        if self.role.leading().is_none() {
+            return;
+        }
         if self.settings.check_quorum && !self.has_quorum_contact(at.now) {
             return self.step_down(at, GaveUp::NoQuorum);
         }
@@ -21,10 +24,9 @@ impl Raft {
             return self.step_down(at, why);
         }
         let heartbeat = self.settings.heartbeat;
-        let Role::Leader(leading) = &mut self.role else {
-            return;
-        };
-        leading.next_heartbeat = at.now + heartbeat;
+        if let Some(leading) = self.role.leading_mut() {
+            leading.next_heartbeat = at.now + heartbeat;
+        }
         self.give_up_transfer(at);
         self.give_up_reads(at);
         self.resend_snapshots();

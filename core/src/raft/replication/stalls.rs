@@ -84,7 +84,10 @@ impl Raft {
             let others_needed = stall.map_or(Duration::ZERO, |stall| stall.others_needed);
             let bytes = self.bytes_being_written() + self.durability.snapshot_being_written();
             let transfer = Duration::from_millis(bytes / DISK_RATE);
-            return self.settings.patience().saturating_add(others_needed + transfer);
+            return self
+                .settings
+                .patience()
+                .saturating_add(others_needed + transfer);
         };
         let millis = match &follower.sending {
             ProgressState::Snapshot { acked, sent, .. } => {
@@ -109,14 +112,16 @@ impl Raft {
     }
 
     /// Whether a member is this leader, or has replied within the longest election timeout.
-    pub(super) fn replies(&self, id: NodeId, now: Time) -> bool {
+    pub(in crate::raft) fn replies(&self, id: NodeId, now: Time) -> bool {
         let timeout = self.lengthened(self.settings.election_timeout_max);
         self.follower(id).is_none_or(|it| now < it.heard + timeout)
     }
 
     /// How long ago the entry at `index` was appended. The time between two leaders does not count.
     fn age_of(&self, leading: &LeaderState, index: u64, now: Time) -> Duration {
-        let time = self.log.get(index).map_or(Time::ZERO, |entry| entry.time);
+        let time = self.log.get(index).map(|entry| entry.time);
+        let time = time.or(self.snapshot().map(|snapshot| snapshot.time));
+        let time = time.unwrap_or(Time::ZERO);
         leading.log_time_at(now).since(time)
     }
 }
