@@ -50,6 +50,8 @@ mod section_8_clients;
 mod section_8_sessions;
 #[path = "paper/snapshot_replies.rs"]
 mod snapshot_replies;
+#[path = "paper/stalls.rs"]
+mod stalls;
 #[path = "paper/state_version.rs"]
 mod state_version;
 #[path = "paper/succession.rs"]

@@ -73,7 +73,6 @@ fn at(random: &mut fastrand::Rng, now: Time) -> StepContext {
 
 /// The data that the predicates of these waiters read, except the time.
 fn observable(shared: &NodeState, who: WaiterKind, ballot: Option<&Ballot>) -> String {
-    let raft = &shared.raft;
     let stopped = shared.stopped().is_some();
     match who {
         WaiterKind::Election => {
@@ -89,11 +88,7 @@ fn observable(shared: &NodeState, who: WaiterKind, ballot: Option<&Ballot>) -> S
             let (pieces, sends) = (shared.has_pieces(), shared.sends_snapshots());
             format!("{pieces} {sends} {stopped}")
         }
-        WaiterKind::Callers => {
-            let transfer = raft.transferring_to();
-            let (leadership, learners) = (shared.leadership(), raft.learners_led());
-            format!("{leadership:?} {transfer:?} {learners:?} {stopped}")
-        }
+        WaiterKind::Callers => format!("{:?} {stopped}", shared.leadership()),
     }
 }
 

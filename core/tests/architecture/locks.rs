@@ -7,8 +7,9 @@ use std::path::Path;
 use crate::source::{code_of, sources_of};
 
 /// The facade, and the monitor that is built on it.
-const FACADE: [&str; 3] = [
+const FACADE: [&str; 4] = [
     "core/src/lock/sync.rs",
+    "core/src/lock/sync/parking.rs",
     "core/src/lock/sync/scheduled.rs",
     "core/src/lock/monitor.rs",
 ];

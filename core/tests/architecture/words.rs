@@ -113,7 +113,11 @@ const RULES: &[Rule] = &[
     Rule {
         words: &["parking_lot", "loom", "biglock_loom"],
         within: "",
-        except: &["lock/sync.rs", "lock/sync/scheduled.rs"],
+        except: &[
+            "lock/sync.rs",
+            "lock/sync/parking.rs",
+            "lock/sync/scheduled.rs",
+        ],
         why: "the shipped code is the checked code: only the facade differs",
         bad: ("node/threads.rs", "#[cfg(biglock_loom)] use loom::thread;"),
     },
@@ -134,8 +138,9 @@ const RULES: &[Rule] = &[
     Rule {
         words: &["sleep", "sleep_ms", "park", "park_timeout", "yield_now"],
         within: "",
-        // It spins for a moment before a thread sleeps on a condition variable.
-        except: &["lock/spin.rs"],
+        // It spins for a moment before a thread sleeps on a condition variable. The checked
+        // build makes its condition variable from parked threads.
+        except: &["lock/spin.rs", "lock/sync/parking.rs"],
         why: "threads wait for an event or a deadline, on a condition variable of the one lock",
         bad: ("node/threads.rs", "std::thread::sleep(tick);"),
     },

@@ -20,7 +20,7 @@ fn two_leaders_of_one_term_stop_the_node() {
     let seen = leader(&bench.node).unwrap();
     let node = bench.node.clone();
     let waiting = begin("wait", move || node.wait_for_change(seen, None));
-    bench.until_waits("caller", "a change of leadership");
+    bench.until_watches("caller");
     bench.next_sent();
 
     let forged = catch_unwind(AssertUnwindSafe(|| bench.deliver(3, 1, heartbeat())));
@@ -101,7 +101,7 @@ fn a_state_that_stays_broken_is_reported_once() {
     let waiting = begin("wait", move || {
         node.wait_for_change(Leadership::default(), None)
     });
-    bench.until_waits("caller", "a change of leadership");
+    bench.until_watches("caller");
     let monitor = bench.node.internals().monitor();
     let broken = catch_unwind(AssertUnwindSafe(|| {
         let mut outside = Outside::claim("vandal");

@@ -126,7 +126,7 @@ fn a_write_that_fails_stops_the_node_and_is_not_tried_again() {
     let bench = bench_with(3, gate, |_| {});
     let node = bench.node.clone();
     let waiting = begin("wait", move || node.wait_for_leader(SOON));
-    bench.until_waits("caller", "a change of leadership");
+    bench.until_watches("caller");
     word.send(Word::Fail).unwrap();
     bench.deliver(2, 1, request_vote());
     let Err(WaitError::Stopped(Stopped::Storage(error))) = waiting.result() else {
@@ -197,7 +197,7 @@ fn a_storage_that_panics_stops_the_node() {
     let waiting = begin("wait", move || {
         node.wait_for_change(Default::default(), None)
     });
-    bench.until_waits("caller", "a change of leadership");
+    bench.until_watches("caller");
     word.send(Word::Panic).unwrap();
     // The candidacy begins a term, which is a change. The waiting thread may see that first.
     bench.tick(300);

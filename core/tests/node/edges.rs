@@ -114,7 +114,7 @@ fn a_receiver_that_panics_stops_the_node() {
     let bench = bench(3);
     let node = bench.node.clone();
     let waiting = begin("wait", move || node.wait_for_leader(PATIENCE));
-    bench.until_waits("caller", "a change of leadership");
+    bench.until_watches("caller");
     let inbox = bench.wire.inbox();
     let broken = std::panic::catch_unwind(std::panic::AssertUnwindSafe(move || {
         let _inbox = inbox;
@@ -231,7 +231,7 @@ fn the_activity_of_each_thread_is_visible() {
     let bench = bench(3);
     let node = bench.node.clone();
     let waiting = begin("wait", move || node.wait_for_leader(PATIENCE));
-    bench.until_waits("caller", "a change of leadership");
+    bench.until_watches("caller");
     // The thread reports this shortly after. A request over the network returns the same.
     let (node, inbox) = (bench.node.clone(), bench.wire.inbox());
     ends("look", move || {

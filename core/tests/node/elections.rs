@@ -124,11 +124,13 @@ fn waiting_for_a_leader_ends_by_the_clock_and_not_before() {
     let bench = bench(3);
     let node = bench.node.clone();
     let waiting = begin("wait", move || node.wait_for_leader(SOON));
-    bench.until_waits("caller", "a change of leadership");
+    bench.until_watches("caller");
     bench.tick(999);
     let monitor = bench.node.internals().monitor();
-    monitor.disturb(&mut Outside::claim("test"));
-    bench.until_waits("caller", "a change of leadership");
+    let outside = &mut Outside::claim("test");
+    monitor.disturb(outside);
+    let waits = monitor.enter(outside, "look", |state| state.watch_count());
+    assert_eq!(waits, 1);
     assert!(!waiting.has_ended());
     bench.tick(1000);
     assert!(matches!(waiting.result(), Err(WaitError::TimedOut)));
@@ -160,7 +162,7 @@ fn a_change_wakes_all_waiters() {
         let waiting = begin("wait", move || {
             node.wait_for_change(Leadership::default(), None)
         });
-        bench.until_waits("caller", "a change of leadership");
+        bench.until_watches("caller");
         waiting
     };
     let waiting: Vec<_> = (0..8).map(wait).collect();

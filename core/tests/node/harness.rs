@@ -473,6 +473,12 @@ impl Bench {
         self.until(thread, |step| step == Step::Waits(what));
     }
 
+    /// Waits until a caller has stored the condition that it waits for.
+    pub fn until_watches(&self, thread: &str) {
+        let has_left = |step| matches!(step, Step::Left(_));
+        while self.until(thread, has_left).section != "watch for a change" {}
+    }
+
     /// The next message that the node sends.
     pub fn next_sent(&self) -> Message {
         self.sent.recv_timeout(PATIENCE).expect("a message leaves")

@@ -33,7 +33,7 @@ fn a_change_waits_for_the_first_commit_of_a_new_leader() {
     let bench = new_leader();
     let node = bench.node.clone();
     let waiting = begin("change", move || node.change_members(&add(4, "")));
-    bench.until_waits("caller", "replies");
+    bench.until_watches("caller");
     bench.deliver(2, 1, matched(1));
     bench.until_left("change the members");
     bench.deliver(2, 1, matched(2));
@@ -47,7 +47,7 @@ fn a_change_does_not_wait_for_ever() {
     let bench = new_leader();
     let node = bench.node.clone();
     let waiting = begin("change", move || node.change_members(&add(4, "")));
-    bench.until_waits("caller", "replies");
+    bench.until_watches("caller");
     bench.tick(1199);
     assert!(!waiting.has_ended());
     bench.tick(1200);

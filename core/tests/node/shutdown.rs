@@ -76,7 +76,7 @@ fn every_waiter_ends() {
         let waiting = begin("wait", move || {
             node.wait_for_change(Leadership::default(), None)
         });
-        bench.until_waits("caller", "a change of leadership");
+        bench.until_watches("caller");
         waiting
     };
     let waiting: Vec<_> = (0..4).map(wait).collect();

@@ -57,7 +57,7 @@ fn it_waits_for_one_election_timeout_at_most() {
         let mut outside = Outside::claim("ending");
         node.internals().hand_over_leadership(&mut outside)
     });
-    bench.until_waits("ending", "the transfer");
+    bench.until_watches("ending");
     bench.tick(300 + 149);
     assert!(!ending.has_ended());
     bench.tick(300 + 150);

@@ -194,7 +194,7 @@ fn for_a_transfer() {
     let bench = leader_of_three(MemoryStorage::new(), ());
     let node = bench.node.clone();
     let waiting = begin("transfer", move || node.transfer_leadership(3));
-    bench.until_waits("caller", "the transfer");
+    bench.until_watches("caller");
     shut_down(&bench);
     assert!(matches!(
         waiting.result(),
@@ -243,7 +243,7 @@ fn for_a_learner_to_catch_up() {
 
     let node = bench.node.clone();
     let waiting = begin("promote", move || node.change_members(&promoted(4)));
-    bench.until_waits("caller", "a learner");
+    bench.until_watches("caller");
     // It answers, and has every entry.
     bench.deliver(4, 1, matched(2));
     bench.until_left("change the members");
@@ -262,7 +262,7 @@ fn for_a_learner_to_catch_up() {
     adding.result().unwrap();
     let node = bench.node.clone();
     let waiting = begin("promote", move || node.change_members(&promoted(5)));
-    bench.until_waits("caller", "a learner");
+    bench.until_watches("caller");
     bench.tick(1199);
     bench.until_waits("leader", "the next heartbeat");
     assert!(!waiting.has_ended());
@@ -276,7 +276,7 @@ fn for_a_learner_to_catch_up() {
     // A stopping node ends the wait.
     let node = bench.node.clone();
     let waiting = begin("promote", move || node.change_members(&promoted(5)));
-    bench.until_waits("caller", "a learner");
+    bench.until_watches("caller");
     shut_down(&bench);
     let ended = waiting.result();
     assert!(
@@ -344,7 +344,7 @@ fn a_transfer_is_given_up_by_the_clock() {
     let bench = leader_of_three(MemoryStorage::new(), ());
     let node = bench.node.clone();
     let waiting = begin("transfer", move || node.transfer_leadership(3));
-    bench.until_waits("caller", "the transfer");
+    bench.until_watches("caller");
     bench.tick(590);
     bench.until_waits("leader", "the next heartbeat");
     assert!(!waiting.has_ended());
@@ -364,14 +364,18 @@ fn a_transfer_waits_for_the_next_leader() {
     let begin_at = |bench: &Bench| {
         let node = bench.node.clone();
         let waiting = begin("transfer", move || node.transfer_leadership(3));
-        bench.until_waits("caller", "the transfer");
+        bench.until_watches("caller");
         let last = Position {
             index: 1,
             term: Term(1),
         };
         let handed_over = true;
         bench.deliver(3, 2, Body::RequestVote { last, handed_over });
-        bench.until_waits("caller", "the transfer");
+        let (monitor, outside) = (
+            bench.node.internals().monitor(),
+            &mut Outside::claim("test"),
+        );
+        assert_eq!(monitor.enter(outside, "look", |it| it.watch_count()), 1);
         assert_eq!(bench.node.leadership().leader, None);
         waiting
     };

@@ -519,34 +519,54 @@ fn a_late_conflict_expels_no_follower() {
     assert_eq!(folders[&NodeId(3)], Some(StorageId(30)));
 }
 
-/// A new member of a recovered cluster applies the registry of the lost cluster first. A registered
-/// one belongs to its cluster alone.
-#[test]
-fn a_registered_folder_accepts_requests_of_one_cluster() {
-    let mut cluster = registered();
-    cluster.heartbeat(1);
-    cluster.deliver_all();
-    let lost = cluster.stored(3).identity.clone().unwrap().registry;
-    let request = |folder| Body::Addressed {
-        to: ExpectedIdentity {
-            cluster: Some(ClusterId(7)),
-            folder: Some(StorageId(folder)),
-        },
-        request: Box::new(request_vote()),
+fn addressed(cluster: u64, folder: u64, request: Body) -> Body {
+    let to = ExpectedIdentity {
+        cluster: Some(ClusterId(cluster)),
+        folder: Some(StorageId(folder)),
     };
-    cluster.tell(3, 2, 9, request(30));
+    let request = Box::new(request);
+    Body::Addressed { to, request }
+}
+
+#[test]
+fn a_registered_folder_accepts_requests_of_one_cluster_even_after_its_removal() {
+    let mut cluster = committed();
+    cluster.tell(3, 2, 9, addressed(7, 30, request_vote()));
     assert_eq!(cluster.term(3), 1);
-    cluster.restart_with(
-        3,
-        Stored::default().with_identity(Some(Identity {
-            folder: StorageId(31),
-            registry: lost,
-        })),
-    );
-    cluster.tell(3, 2, 9, request(30));
-    assert_eq!(cluster.term(3), 0);
-    cluster.tell(3, 2, 9, request(31));
+    let remove = Change::Remove(NodeId(3));
+    let removed = cluster.with_raft(1, |raft, at| raft.change_members(at, &remove));
+    cluster.deliver_all();
+    assert_eq!(cluster.commit(3), removed.unwrap().index);
+    cluster.restart(3);
+    cluster.tell(3, 2, 9, addressed(7, 30, request_vote()));
+    assert_eq!(cluster.term(3), 1);
+    cluster.tell(3, 2, 9, addressed(10, 30, request_vote()));
     assert_eq!(cluster.term(3), 9);
+}
+
+/// Cluster 7 was recovered from cluster 10, whose registry a new member applies first.
+#[test]
+fn a_new_member_belongs_to_the_cluster_of_its_leader() {
+    let mut cluster = committed();
+    let entries = cluster.raft(1).log().iter().map(|(_, entry)| entry.clone());
+    let history = Body::AppendEntries {
+        prev: Default::default(),
+        entries: entries.collect::<Vec<_>>().into(),
+        commit: cluster.commit(1),
+        beat: HeartbeatRound::default(),
+    };
+    cluster.restart_with(3, folder(31));
+    cluster.tell(3, 2, 2, addressed(7, 31, history));
+    assert_eq!(cluster.raft(3).registry(), cluster.raft(1).registry());
+    for term in [8, 9] {
+        for (other, folder) in [(10, 31), (7, 30)] {
+            cluster.tell(3, 2, term, addressed(other, folder, request_vote()));
+            assert!(cluster.term(3) < term);
+        }
+        cluster.tell(3, 2, term, addressed(7, 31, request_vote()));
+        assert_eq!(cluster.term(3), term);
+        cluster.restart(3);
+    }
 }
 
 /// A new member of a recovered cluster applies the registry of the lost cluster first. Then another
@@ -561,8 +581,9 @@ fn a_leader_registers_a_member_that_knows_only_the_lost_cluster() {
             .unwrap();
         cluster.deliver_without(&[3]);
     }
+    // The copy in its folder names the cluster of its first leader.
     let lost = Registry {
-        cluster: ClusterId(7),
+        cluster: ClusterId(10),
         folders: BTreeMap::new(),
     };
     let identity = Identity {

@@ -407,3 +407,24 @@ fn an_outdated_answer_still_shows_that_the_answers_are_wrong() {
     assert_eq!((cluster.leaders(), cluster.term(1)), (vec![1], 1));
     assert_eq!(cluster.raft(2).process_check_due(), None);
 }
+
+/// The answers pass their test and become wrong later, as after a new rule of a firewall.
+#[test]
+fn a_leader_that_runs_refuses_the_pre_vote_after_wrong_answers() {
+    for n in [3, 5] {
+        for moment in 0..20 {
+            let mut cluster = settled(n, |_| {});
+            let leader = cluster.leaders()[0];
+            let (term, before) = (cluster.term(leader), pre_votes(&cluster));
+            cluster.wrong_answers = true;
+            cluster.run(DELAY, cluster.now + HEARTBEAT / 20 * moment, &[]);
+            for id in cluster.ids() {
+                cluster.with_raft(id, |raft, at| raft.suspect_leader(at));
+            }
+            cluster.run(DELAY, cluster.now + MAX * 2, &[]);
+            assert!(pre_votes(&cluster) > before, "a follower has campaigned");
+            let terms: Vec<u64> = cluster.ids().iter().map(|&id| cluster.term(id)).collect();
+            assert_eq!(terms, vec![term; n as usize], "{moment} after a heartbeat");
+        }
+    }
+}

@@ -108,16 +108,18 @@ fn a_disk_that_is_busy_is_not_stuck() {
     for _ in 0..5 {
         // Another write is always pending.
         cluster.propose(1, b"x");
+        cluster.deliver_all();
         for _ in 0..2 {
             cluster.pass(patience / 3);
             cluster.with_raft(1, |raft, at| raft.heartbeat(at));
         }
         cluster.propose(1, b"y");
         cluster.finish_one_write(1);
-        cluster.wire.clear();
+        cluster.deliver_all();
         assert_eq!(cluster.role(1), RoleKind::Leader);
     }
-    for _ in 0..4 {
+    // The first heartbeat finds that the followers have needed that long.
+    for _ in 0..5 {
         cluster.pass(patience / 3);
         cluster.with_raft(1, |raft, at| raft.heartbeat(at));
     }
@@ -132,9 +134,13 @@ fn a_disk_that_writes_a_long_snapshot_is_not_stuck() {
     cluster.deliver_all();
     cluster.stuck = Some(1);
     cluster.snapshot(1, 10_000_000);
-    cluster.with_raft(1, |raft, at| raft.heartbeat(at));
+    cluster.propose(1, b"x");
+    cluster.deliver_all();
+    // The time that the followers have needed counts twice.
+    let needed = Duration::from_millis(1);
     for (passes, role) in [
-        (MAX * 3, RoleKind::Leader),
+        (needed, RoleKind::Leader),
+        (needed + MAX * 3, RoleKind::Leader),
         (Duration::from_millis(999), RoleKind::Leader),
         (Duration::from_millis(1), RoleKind::Follower),
     ] {

@@ -318,19 +318,14 @@ pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
 
 /// What threads wait for whose waits the simulator does not run.
 pub(super) struct Awaited {
-    callers: (Leadership, Option<NodeId>, BTreeMap<NodeId, bool>),
+    callers: Leadership,
     sends_snapshots: bool,
 }
 
 impl Awaited {
     pub(super) fn of(node: &NodeState) -> Awaited {
-        let raft = &node.raft;
         Awaited {
-            callers: (
-                node.leadership(),
-                raft.transferring_to(),
-                raft.learners_led(),
-            ),
+            callers: node.leadership(),
             sends_snapshots: node.sends_snapshots(),
         }
     }
@@ -340,7 +335,7 @@ impl Awaited {
         let (id, now) = (node.raft.id(), Awaited::of(node));
         law!(
             self.callers == now.callers || woken(WaiterKind::Callers),
-            "lost wake-up: the leader, a transfer or a learner of {id} changes, and callers sleep"
+            "lost wake-up: the leader of {id} changes, and callers sleep"
         );
         law!(
             !self.sends_snapshots || now.sends_snapshots || woken(WaiterKind::Transfer),

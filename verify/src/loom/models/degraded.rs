@@ -43,7 +43,7 @@ pub const MODELS: &[Model] = &[
         name: "degraded-removal",
         property: "a removal waits until the remaining voters have written, and the confirmation wakes its caller",
         threads: 2,
-        goals: &["replies", "removed"],
+        goals: &["a caller waits", "removed"],
         body: removal,
         ..GATED
     },

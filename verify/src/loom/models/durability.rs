@@ -47,7 +47,7 @@ pub const MODELS: &[Model] = &[
         name: "durable-failure",
         property: "a failed write stops the node: it sends nothing more, does not write again, and ends every wait",
         threads: 4,
-        goals: &["a change of leadership", "the disk failed"],
+        goals: &["a caller waits", "the disk failed"],
         body: failure,
         ..GATED
     },

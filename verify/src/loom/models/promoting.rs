@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use biglock::node::{NodeThreads, Responder};
+use biglock::node::{Completion, NodeThreads, Responder};
 use biglock::raft::{Change, ChangeRefused, ProposalRefused};
-use biglock::{NodeId, Outside, Time};
+use biglock::{NodeId, Outside, Stopped, Time};
 
 use super::leading::leader;
-use super::votes::{pass_time_and_stop, receive};
+use super::votes::receive;
 use crate::loom::harness::{GATED, Model};
 use crate::loom::world::{NodeSpec, World, heartbeat};
 
@@ -16,7 +16,7 @@ pub const MODELS: &[Model] = &[
         name: "promoting-learner",
         property: "the reply of a learner that has caught up wakes the caller that promotes it, without help from another event",
         threads: 2,
-        goals: &["a learner", "promoted"],
+        goals: &["a caller waits", "promoted"],
         body: promoting,
         ..GATED
     },
@@ -25,7 +25,7 @@ pub const MODELS: &[Model] = &[
         property: "a caller that promotes a learner waits no longer than the leadership, its timeout, or the node lasts",
         threads: 4,
         goals: &[
-            "a learner",
+            "a caller waits",
             "promoted",
             "given up",
             "deposed",
@@ -40,7 +40,7 @@ pub const MODELS: &[Model] = &[
 const FOUR: NodeId = NodeId(4);
 
 /// Later than any caller waits.
-const TOO_LATE: &[Time] = &[Time::from_millis(2000)];
+const TOO_LATE: Time = Time::from_millis(2000);
 
 /// Node 1 leads nodes 2 and 3. Node 4 is a learner without contact so far, and a caller promotes
 /// it.
@@ -80,5 +80,14 @@ fn given_up(world: &World) {
     let node = promoting_at(world);
     world.elected(3, 2, 2);
     receive(world, &node, "receiver", [heartbeat(3, 1, 2)]);
-    pass_time_and_stop(world, &node, TOO_LATE);
+    world.thread("time", move |outside| {
+        node.monitor().tick(outside, TOO_LATE);
+        // The section of the leader thread, which ends the waits whose time is up.
+        let work = node.monitor().enter(outside, "send heartbeats", |section| {
+            section.upkeep(TOO_LATE);
+            section.take_messages()
+        });
+        Completion::tell_all(work.told, outside);
+        node.stop(outside, Stopped::Shutdown);
+    });
 }

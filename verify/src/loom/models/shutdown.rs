@@ -69,7 +69,7 @@ pub const MODELS: &[Model] = &[
         name: "shutdown-watched",
         property: "a caller that waits for a leader learns of the shutdown",
         threads: 4,
-        goals: &["a change of leadership"],
+        goals: &["a caller waits"],
         body: watched,
         ..GATED
     },

@@ -14,7 +14,7 @@ pub const MODELS: &[Model] = &[
         property: "the caller of a transfer gets its result, with concurrent proposals and any next leader",
         threads: 4,
         goals: &[
-            "the transfer",
+            "a caller waits",
             "handed over",
             "another leads",
             "the node stopped",
@@ -28,7 +28,7 @@ pub const MODELS: &[Model] = &[
         name: "transferring-given-up",
         property: "the leader gives up a failed transfer and accepts proposals again",
         threads: 3,
-        goals: &["the transfer", "given up", "too late", "the node stopped"],
+        goals: &["a caller waits", "given up", "too late", "the node stopped"],
         body: given_up,
         ..GATED
     },

@@ -1,5 +1,7 @@
 //! Threads that only read a status or wait for a change of leadership, and spurious wake-ups.
 
+use biglock::lock::WaitState;
+use biglock::node::WaiterKind;
 use biglock::raft::RoleKind;
 use biglock::{NoLeader, NodeId, Outside, Status, Stopped, Term};
 
@@ -13,7 +15,7 @@ pub const MODELS: &[Model] = &[
         property: "callers that wait for a leader or for a term wake up, however often the leadership changes",
         threads: 3,
         goals: &[
-            "a change of leadership",
+            "a caller waits",
             "saw the first leader",
             "saw the second leader",
         ],
@@ -21,10 +23,18 @@ pub const MODELS: &[Model] = &[
         ..GATED
     },
     Model {
+        name: "watching-on-the-lock",
+        property: "threads that wait on one condition variable for different terms all wake up",
+        threads: 3,
+        goals: &["term 1", "term 2"],
+        body: on_the_lock,
+        ..GATED
+    },
+    Model {
         name: "watching-own-election",
         property: "a waiting caller learns that its own node was elected",
         threads: 3,
-        goals: &["a change of leadership", "votes"],
+        goals: &["a caller waits", "votes"],
         body: own_election,
         ..GATED
     },
@@ -48,7 +58,7 @@ pub const MODELS: &[Model] = &[
         goals: &[
             "the election deadline",
             "the next heartbeat",
-            "a change of leadership",
+            "a caller waits",
         ],
         body: spurious,
         ..GATED
@@ -89,6 +99,26 @@ fn leadership(world: &World) {
             "a thread that waits for term 2 wakes in it"
         );
     });
+}
+
+/// A program may wait on the monitor itself, with a predicate of its own.
+fn on_the_lock(world: &World) {
+    let node = world.node(NodeSpec::new(1, 3));
+    let heartbeats = [heartbeat(2, 1, 1), heartbeat(3, 1, 2)];
+    receive(world, &node, "receiver", heartbeats);
+    for (thread, what, term) in [("caller a", "term 1", 1), ("caller b", "term 2", 2)] {
+        let node = node.clone();
+        world.thread(thread, move |outside| {
+            node.monitor().enter(outside, "look who leads", |section| {
+                section.wait_checked(WaiterKind::Callers, what, move |state, _| {
+                    if state.leadership().term < Term(term) {
+                        return WaitState::NotBefore(None);
+                    }
+                    WaitState::Ready(())
+                });
+            });
+        });
+    }
 }
 
 fn own_election(world: &World) {

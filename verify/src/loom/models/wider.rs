@@ -54,7 +54,7 @@ const MODELS: &[Model] = &[
         property: "callers that wait for a leader, for a term, or for their end wake up, through three leaderships",
         threads: 3,
         goals: &[
-            "a change of leadership",
+            "a caller waits",
             "saw leader 2",
             "saw leader 3",
             "saw leader 4",

@@ -47,7 +47,7 @@ pub const MODELS: &[Model] = &[
         name: "wider-transfers",
         property: "two concurrent transfers to different nodes both get a result, and the leader accepts proposals again if both fail",
         goals: &[
-            "the transfer",
+            "a caller waits",
             "handed over",
             "refused",
             "another leads",

@@ -1,0 +1,61 @@
+//! A leader gives way to disks that hang only if another leader may do better. Not in the paper.
+
+use std::time::Duration;
+
+use biglock::raft::{GaveUp, Role};
+
+use crate::common::{Cluster, HEARTBEAT, MAX};
+
+/// Server 1 leads `n` servers, and proposes a command while the disk of `stuck` hangs and the
+/// servers in `down` do nothing. Returns why and after how many of the longest timeouts it gives
+/// way.
+fn gives_way(n: u64, stuck: u64, down: &[u64]) -> Option<(GaveUp, u32)> {
+    let mut cluster = Cluster::with(n, |settings| {
+        (settings.pre_vote, settings.check_quorum) = (true, true);
+    });
+    cluster.elect(1);
+    cluster.stuck = Some(stuck);
+    cluster.propose(1, b"x");
+    let begin = cluster.now;
+    while cluster.now < begin + MAX * 30 {
+        cluster.run(Duration::from_millis(1), cluster.now + HEARTBEAT, down);
+        if let Role::Follower(following) = cluster.raft(1).role() {
+            let timeouts = cluster.now.since(begin).div_duration_f64(MAX) as u32;
+            return Some((following.gave_up?, timeouts));
+        }
+    }
+    None
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_gives_way_to_voters_that_write() {
+    assert_eq!(gives_way(3, 1, &[]), Some((GaveUp::StuckDisk, 3)));
+}
+
+/// The other follower may reach the silent one.
+#[test]
+fn a_leader_whose_disk_hangs_gives_way_although_a_voter_is_silent() {
+    assert_eq!(gives_way(3, 1, &[3]), Some((GaveUp::StuckDisk, 3)));
+}
+
+#[test]
+fn a_leader_stays_if_every_majority_needs_its_disk() {
+    assert_eq!(gives_way(2, 1, &[]), None);
+}
+
+/// Server 3 may reach the silent ones.
+#[test]
+fn a_follower_whose_disk_hangs_does_not_count_for_the_quorum() {
+    assert_eq!(gives_way(5, 2, &[4, 5]), Some((GaveUp::NoQuorum, 10)));
+}
+
+/// The follower may only be slow, and an election would interrupt what it receives.
+#[test]
+fn a_leader_stays_if_no_other_voter_that_writes_replies() {
+    assert_eq!(gives_way(3, 2, &[3]), None);
+}
+
+#[test]
+fn a_leader_stays_while_a_majority_writes() {
+    assert_eq!(gives_way(5, 2, &[5]), None);
+}
