@@ -539,7 +539,11 @@ fn a_registered_folder_accepts_requests_of_one_cluster_even_after_its_removal() 
     assert_eq!(cluster.commit(3), removed.unwrap().index);
     cluster.restart(3);
     cluster.tell(3, 2, 9, addressed(7, 30, request_vote()));
-    assert_eq!(cluster.term(3), 1);
+    assert_eq!(
+        cluster.term(3),
+        1,
+        "a removed folder refuses another cluster"
+    );
     cluster.tell(3, 2, 9, addressed(10, 30, request_vote()));
     assert_eq!(cluster.term(3), 9);
 }

@@ -424,7 +424,8 @@ fn a_leader_that_runs_refuses_the_pre_vote_after_wrong_answers() {
             cluster.run(DELAY, cluster.now + MAX * 2, &[]);
             assert!(pre_votes(&cluster) > before, "a follower has campaigned");
             let terms: Vec<u64> = cluster.ids().iter().map(|&id| cluster.term(id)).collect();
-            assert_eq!(terms, vec![term; n as usize], "{moment} after a heartbeat");
+            let kept = vec![term; n as usize];
+            assert_eq!(terms, kept, "a leader that runs keeps its term ({moment})");
         }
     }
 }

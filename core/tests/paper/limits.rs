@@ -116,7 +116,8 @@ fn a_disk_that_is_busy_is_not_stuck() {
         cluster.propose(1, b"y");
         cluster.finish_one_write(1);
         cluster.deliver_all();
-        assert_eq!(cluster.role(1), RoleKind::Leader);
+        let stays = cluster.role(1) == RoleKind::Leader;
+        assert!(stays, "a leader whose disk confirms writes stays");
     }
     // The first heartbeat finds that the followers have needed that long.
     for _ in 0..5 {

@@ -40,13 +40,15 @@ fn a_leader_whose_disk_hangs_gives_way_although_a_voter_is_silent() {
 
 #[test]
 fn a_leader_stays_if_every_majority_needs_its_disk() {
-    assert_eq!(gives_way(2, 1, &[]), None);
+    let why = gives_way(2, 1, &[]);
+    assert_eq!(why, None, "a leader stays if no other one can do better");
 }
 
 /// Server 3 may reach the silent ones.
 #[test]
 fn a_follower_whose_disk_hangs_does_not_count_for_the_quorum() {
-    assert_eq!(gives_way(5, 2, &[4, 5]), Some((GaveUp::NoQuorum, 10)));
+    let (why, right) = (gives_way(5, 2, &[4, 5]), Some((GaveUp::NoQuorum, 10)));
+    assert_eq!(why, right, "only voters that write count for the quorum");
 }
 
 /// The follower may only be slow, and an election would interrupt what it receives.

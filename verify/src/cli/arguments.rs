@@ -236,7 +236,7 @@ pub enum Task {
     /// Plant known bugs.
     Bugs {
         /// The options that apply besides the common ones.
-        also: BugFlags,
+        flags: BugFlags,
     },
     /// Write the pictures in the pages of known bugs again.
     Redraw,
@@ -390,8 +390,8 @@ impl Arguments {
 
 impl Task {
     fn bugs(also: bool, changed: Option<String>) -> Task {
-        let also = BugFlags { also, changed };
-        Task::Bugs { also }
+        let flags = BugFlags { also, changed };
+        Task::Bugs { flags }
     }
 
     /// Rejects options that this task would ignore.
@@ -436,7 +436,7 @@ impl Task {
             }
             Task::Search { .. } => return Ok(()),
             Task::Audit => ("the check of the checkers", &["--draw"]),
-            Task::Bugs { also: flags } if flags.also => ("--also", &["--draw", "--bless"]),
+            Task::Bugs { flags } if flags.also => ("--also", &["--draw", "--bless"]),
             Task::Bugs { .. } => ("the search for known bugs", &["--draw"]),
             Task::Redraw => (
                 "--redraw",

@@ -66,7 +66,7 @@ fn run(arguments: Arguments) -> Result<bool, String> {
     }
     match task {
         Task::Search { selection, by_rule } => search::run(&options, selection, by_rule, flags),
-        Task::Bugs { also } => bugs::run(&options, also),
+        Task::Bugs { flags } => bugs::run(&options, flags),
         Task::Redraw => bugs::redraw(&options),
         Task::Labs(seeds) => labs::run(&options, seeds),
         Task::Trace(files) => check_traces(&files),
