@@ -221,7 +221,8 @@ impl Proposal {
     /// Waits for the outcome, and returns the reply of the state machine. The command is committed
     /// then, and applied on this node. The wait always ends: if this node is no longer the leader
     /// and cannot learn the outcome, or is the leader and can commit nothing, it ends after a few
-    /// election timeouts with [`Undecided::Unknown`].
+    /// election timeouts with [`Undecided::Unknown`]. So it does if the state is on disk, and the
+    /// log of this node hangs.
     ///
     /// # Errors
     /// If there is no reply. [`Undecided`] distinguishes whether the command was run.

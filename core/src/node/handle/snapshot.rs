@@ -11,7 +11,7 @@ impl Node {
     /// entries that it contains from the log. Returns the last entry that the snapshot contains,
     /// once the snapshot is durable. If nothing was applied since the latest snapshot, returns that
     /// one. A [joining](crate::Config::joining) node that does not know the members of its cluster
-    /// yet takes no snapshot.
+    /// yet takes no snapshot. The call waits for as long as the disk hangs.
     ///
     /// ```
     /// # use std::time::Duration;

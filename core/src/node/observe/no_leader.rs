@@ -19,7 +19,7 @@ pub enum NoLeader {
         campaigns_in: Duration,
     },
     /// It was the leader, and stepped down because it received no messages from a majority
-    /// (dissertation, 6.2). It starts an election after its election timeout.
+    /// (dissertation, 6.2) of voters that write. It starts an election after its election timeout.
     LostQuorum {
         /// The time until it starts an election.
         campaigns_in: Duration,

@@ -125,7 +125,8 @@ impl Inbox {
 
     /// Reports that the process of a node has ended, in answer to
     /// [`Transport::check_process`](crate::Transport::check_process). A wrong report costs one
-    /// pre-vote at most, as long as the node exchanges messages with its leader.
+    /// pre-vote at most, as long as the leader's reply to it takes at most twice as long as the
+    /// first reply of another voter.
     pub fn process_ended(&self, outside: &mut Outside, check: ProcessCheck) {
         self.node().process_ended(outside, check);
     }
