@@ -11,7 +11,7 @@
 //! | [`program`] | programs: their steps, how they are generated and minimised |
 //! | [`brute_force`] | every interleaving, one step at a time |
 //! | `loom_run` | the same programs under loom |
-//! | `waits` | the models with both waits of the facade, which must reach the same orders of locks |
+//! | `waits` | the models with both waits of the facade: the same orders of locks |
 //!
 //! A deadlock ends loom's process, so the programs run in a process that is restarted. This module
 //! does not depend on what is tested: a [`Check`] sets the bound of loom and the rules of the
