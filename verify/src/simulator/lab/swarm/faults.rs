@@ -111,7 +111,7 @@ impl Swarm {
                 self.start(id);
             }
             Fault::RestartDuringSnapshot => {
-                self.cause(Fault::Repair, id);
+                self.repair();
                 let receiver = |sim: &Sim| {
                     sim.ids()
                         .find(|&id| sim.raft(id).and_then(Raft::snapshot_received).is_some())
@@ -167,13 +167,16 @@ impl Swarm {
             Fault::Backup => drop(self.call(id, Call::Backup)),
             Fault::Misdirect => self.misdirect(200),
             Fault::ForeignFolder => self.bring_foreign_folder(id),
-            Fault::Repair => {
-                self.sim.heal();
-                self.speed_up_disks(TIMEOUT * 6);
-                self.sim.context.wrong_checks.always_at.clear();
-                self.ids().into_iter().for_each(|id| self.start(id));
-            }
+            Fault::Repair => self.repair(),
         }
+    }
+
+    /// Ends the faults that would last, and starts all nodes.
+    pub(super) fn repair(&mut self) {
+        self.sim.heal();
+        self.speed_up_disks(TIMEOUT * 6);
+        self.sim.context.wrong_checks.always_at.clear();
+        self.ids().into_iter().for_each(|id| self.start(id));
     }
 
     pub(super) fn isolate(&mut self, id: NodeId) {
@@ -197,7 +200,7 @@ impl Swarm {
     /// From now on the process checks of one node, or of all, report that each leader has ended.
     pub(super) fn falsify_checks(&mut self) {
         let (one, all) = (vec![self.any_node()], self.ids());
-        let wrong = self.choose(&[one, all]);
+        let wrong = if self.one_in(3) { one } else { all };
         if self.shared.process_checks {
             let numbers: Vec<u64> = wrong.iter().map(|id| id.0).collect();
             self.sim

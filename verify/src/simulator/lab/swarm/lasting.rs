@@ -34,7 +34,7 @@ impl Swarm {
         let preemptions = self.end_random_faults();
         self.faults_last = true;
         if !self.one_in(4) {
-            self.cause(Fault::Repair, self.ids()[0]);
+            self.repair();
             self.expect_commit();
         }
         for (fault, one_in) in LASTING {
@@ -64,7 +64,7 @@ impl Swarm {
         }
         self.sim.context.wrong_checks.are_sporadic = self.shared.sporadic_checks;
         if !self.one_in(4) {
-            self.cause(Fault::Repair, self.ids()[0]);
+            self.repair();
         }
     }
 

@@ -51,8 +51,8 @@ impl Swarm {
 
     /// Clients miss the leader, and ask some nodes. Their process checks may have become wrong.
     fn query(&mut self) -> String {
-        if self.sim.context.network.cut.is_empty() && self.one_in(2) {
-            self.cause(Fault::WrongChecks, self.ids()[0]);
+        if self.sim.context.network.cut.is_empty() && !self.one_in(4) {
+            self.falsify_checks();
         }
         for _ in 0..3 {
             let id = self.any_node();
