@@ -155,6 +155,7 @@ impl Swarm {
             .as_ref()
             .filter(|_| self.sim.leads(id))
             && let raft = &life.shared.raft
+            && raft.members_since() <= raft.commit()
             && let Ok(after) = raft.members().with(&change)
             && after.voters().count() < raft.members().voters().count()
             && raft
