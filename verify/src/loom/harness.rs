@@ -30,8 +30,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use crate::history::Event;
-use crate::loom::checker;
 use crate::loom::world::{Machine, World};
+use crate::loom::{checker, lock_order};
 use crate::report::{ModelRow, many};
 use biglock::NodeId;
 use biglock::lock::Outside;
@@ -340,6 +340,7 @@ impl Run {
 
     /// The rest of this execution is its final check, and does not count for the coverage.
     pub(crate) fn end_race(&self) {
+        lock_order::begin_final_check();
         self.has_ended.store(true, Ordering::Relaxed);
     }
 
@@ -430,7 +431,7 @@ impl Run {
     /// After the last thread: runs the final check and releases the nodes, which hold references to
     /// the world that holds them.
     fn finish(&self) {
-        self.has_ended.store(true, Ordering::Relaxed);
+        self.end_race();
         let check = locked(&self.check).take();
         if let Some(check) = check {
             check();

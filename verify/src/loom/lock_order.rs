@@ -1,4 +1,7 @@
 //! Which threads take locks while loom explores, and in which order.
+//!
+//! A model may stop exploring while a woken thread has yet to run. Equivalent executions differ in
+//! how far that thread has come by then. So the record continues until the final check begins.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,8 +21,18 @@ pub(crate) struct Order([Vec<Option<Acquisition>>; loom::MAX_THREADS]);
 /// The orders of a search, each with the threads of one execution in the sequence of their locks.
 pub(crate) type Orders = BTreeMap<Order, String>;
 
+/// The part of an execution that runs.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    SetUp,
+    Race,
+    FinalCheck,
+}
+
 #[derive(Default)]
 struct Record {
+    phase: Phase,
     /// The threads of the current execution that have taken a lock.
     threads: Vec<ThreadId>,
     /// The largest number of them in any execution.
@@ -48,6 +61,7 @@ thread_local! {
 pub(super) fn begin_execution() {
     sync::set_lock_probe(Some(taken));
     RECORD.with_borrow_mut(|record| {
+        record.phase = Phase::SetUp;
         record.threads.clear();
         if let Some(recording) = &mut record.recording {
             recording.end_execution();
@@ -56,12 +70,19 @@ pub(super) fn begin_execution() {
     });
 }
 
+/// From now on, a lock counts only while loom explores.
+pub(super) fn begin_final_check() {
+    RECORD.with_borrow_mut(|record| record.phase = Phase::FinalCheck);
+}
+
 /// Records that the current thread, which is `thread`, has taken this mutex.
 pub(super) fn taken(mutex: u64, thread: ThreadId) {
-    if !sync::is_exploring() {
-        return;
-    }
     RECORD.with_borrow_mut(|record| {
+        match (sync::is_exploring(), record.phase) {
+            (true, Phase::SetUp) => record.phase = Phase::Race,
+            (true, _) | (false, Phase::Race) => {}
+            (false, _) => return,
+        }
         let known = record.threads.iter().position(|other| *other == thread);
         let position = known.unwrap_or_else(|| {
             record.threads.push(thread);
