@@ -32,7 +32,7 @@ macro_rules! state {
         state!($name, "", $state, Calls, $text, "a call beside any operation", $events),
         state!($name, "-forms", $state, OtherCalls, $text, "all other calls and forms", $events),
         state!($name, "-events", $state, Events, $text, "any two events", $events),
-        state!($name, "-progress", $state, Progress, $text, "one during another", ["stop"]),
+        state!($name, "-progress", $state, Progress, $text, "one during another", []),
     ]};
     ($name:expr, $end:expr, $state:ident, $part:ident, $text:expr, $what:expr, $goals:expr) => {
         Model {
@@ -53,6 +53,7 @@ const STATES: &[[Model; 4]] = &[
         ["AppendReply", "ReadIndex", "PreVote", "RequestVote", "Introduction", "leader turn"]),
     state!("sole-voter", SOLE_VOTER, "the only voter", ["disk turn", "apply turn"]),
     state!("new-leader", NEW_LEADER, "a leader before its first commit", ["AppendReply"]),
+    state!("new-learner", NEW_LEARNER, "a leader with an empty learner", ["Introduction"]),
     state!("lease", LEASE, "a leader with a lease", ["ReadIndex", "RequestVote"]),
     state!("follower-down", FOLLOWER_DOWN, "a leader with a silent follower", ["AppendReply"]),
     state!("deposed", DEPOSED, "a deposed leader", ["AppendEntries"]),

@@ -6,6 +6,7 @@
 //! loom runs one thread at a time. So the bookkeeping adds no interleavings and hides none.
 
 mod cluster;
+mod committed;
 mod copies;
 mod fakes;
 mod ledger;

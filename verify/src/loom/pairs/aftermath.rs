@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use biglock::{DiskCondition, Members, NodeId, Payload, RoleKind, Stopped, Time};
+use biglock::{DiskCondition, Members, NodeId, Outside, Payload, RoleKind, Stopped, Time};
 
 use super::calls::Ends;
 use super::scene::{Effect, Scene};
@@ -65,6 +65,7 @@ pub(super) fn check(
     sides: &[Side; 2],
     before: &Before,
 ) {
+    cluster.follow_clock(scene.member.id);
     let mut after = Aftermath {
         cluster,
         scene,
@@ -89,7 +90,6 @@ pub(super) fn check(
     if state.is_on_disk() {
         after.bookmarks_follow_from_the_log();
     }
-    after.cluster.members.clear();
 }
 
 impl Aftermath<'_> {
@@ -233,7 +233,7 @@ impl Aftermath<'_> {
     }
 
     /// The node reports no fault that has not happened, and keeps nothing of the calls.
-    fn no_trouble_remains(&self) {
+    fn no_trouble_remains(&mut self) {
         let Member { node, host, .. } = self.cluster.member(self.scene.member.id);
         let status = node.status();
         let has_hung = self.state.effect == Effect::Fault;
@@ -247,11 +247,17 @@ impl Aftermath<'_> {
             status.role != RoleKind::Leader || status.transferring_to.is_none(),
             "a transfer outlasts its call"
         );
-        let voters = host.members().map(|members| members.voters().collect());
+        let (monitor, outside) = (node.internals().monitor(), &mut Outside::caller());
+        let members = monitor.enter(outside, "read the members", |it| it.raft.members().clone());
         assert!(
-            voters.is_none_or(|voters| status.members == voters),
+            host.members().is_none_or(|known| known == members),
             "the transport does not have the latest members"
         );
+        self.run_until("a node keeps a caller that has its result", |after| {
+            let open = after.sides.iter().filter(|side| !side.task.has_ended());
+            let node = &after.cluster.member(after.scene.member.id).node;
+            node.metrics().waiting_callers <= open.count() as u64
+        });
     }
 
     /// A stop ends the waits without a timeout, and the threads that sleep.

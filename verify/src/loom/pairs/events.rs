@@ -137,12 +137,10 @@ pub(super) const EVENTS: &[Event] = &[
     }),
 ];
 
-/// Moves all clocks, that of the node first.
+/// Moves the clock of the node. The others follow when the cluster continues.
 fn tick(scene: &Scene, by: Duration) {
     scene.record().has_timer = true;
     scene.member.tick(by);
-    let others = scene.all.iter().filter(|it| it.id != scene.member.id);
-    others.for_each(|other| other.tick(by));
 }
 
 /// Takes the lock of the node, so that loom tries the next step at every moment of that node.

@@ -74,7 +74,13 @@ pub(super) async fn add_learner(it: &Caller) -> Outcome {
 }
 
 pub(super) async fn promote(it: &Caller) -> Outcome {
-    change(it, Change::Promote(NodeId(it.scene.learner)), false).await
+    change(it, Change::Promote(NodeId(it.scene.learner)), false).await?;
+    let stored = it.scene.world.disk(it.scene.learner).log.last();
+    assert!(
+        stored.term >= it.begin().view.hard_state.term,
+        "a learner is promoted before it has caught up"
+    );
+    Ok(())
 }
 
 pub(super) async fn demote(it: &Caller) -> Outcome {

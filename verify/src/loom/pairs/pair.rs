@@ -185,6 +185,7 @@ pub(super) fn run(world: &World, state: &'static State, part: Part) {
         first_racer.1 = Box::new(move || {
             begin();
             let mut cluster = take(&shared);
+            cluster.follow_clock(state.node);
             cluster.settle();
             *shared.lock().expect("no thread panics") = Some(cluster);
         });

@@ -31,8 +31,6 @@ pub(super) struct Scene {
     pub(super) world: World,
     /// The node on which both operations run.
     pub(super) member: Member,
-    /// All nodes at the beginning.
-    pub(super) all: Vec<Member>,
     /// Two other voters, and the learner. A starting state may lack them.
     pub(super) peer: u64,
     pub(super) far: u64,
@@ -68,10 +66,9 @@ impl Scene {
         Arc::new(Scene {
             world: cluster.world.clone(),
             member: cluster.member(id).clone(),
-            all: cluster.members.clone(),
             peer: if id == 2 { 1 } else { 2 },
             far: if id == 3 { 1 } else { 3 },
-            learner: cluster.members.len() as u64,
+            learner: cluster.founders + 1,
             session: session.expect("every starting state has a session").0,
             record: Mutex::default(),
         })

@@ -107,6 +107,13 @@ pub(super) const NEW_LEADER: State = State {
     ..LEADER
 };
 
+/// The leader has added a learner, which has received nothing yet.
+pub(super) const NEW_LEARNER: State = State {
+    effect: Effect::Nothing,
+    enter: |cluster, _| cluster.add_learner(),
+    ..PLAIN_LEADER
+};
+
 pub(super) const LEASE: State = State {
     base: Base {
         has_leases: true,

@@ -132,7 +132,8 @@ pub(crate) struct Cluster {
     /// Whether other threads of the model sleep, and continue between the steps of this one. Only
     /// while loom does not explore.
     pub(crate) has_sleepers: bool,
-    pub(super) founders: u64,
+    /// The number of nodes that have founded the cluster.
+    pub(crate) founders: u64,
     due: Vec<Due>,
     in_transit: Vec<Message>,
     /// The questions of nodes about a process that has ended.
@@ -219,6 +220,13 @@ impl Cluster {
         if self.has_sleepers {
             self.refresh();
         }
+    }
+
+    /// Moves the clocks of the other nodes to the time of this one.
+    pub(crate) fn follow_clock(&self, of: u64) {
+        let now = self.member(of).now();
+        let late = self.members.iter().filter(|member| member.now() < now);
+        late.for_each(|member| member.tick(now.since(member.now())));
     }
 
     /// Lets the woken sleepers continue, and takes the work and the messages of all nodes. It takes

@@ -7,19 +7,19 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use biglock::lock::{Monitor, Observer, Step};
-use biglock::node::{Applier, ApplyResult, Job, NodeState, NodeThreads, Resumption};
+use biglock::node::{ApplyResult, Job, NodeState, NodeThreads, Resumption};
 use biglock::raft::{
     Entries, Identity, PartialSnapshot, ProcessCheck, Raft, SnapshotHead, StorageId,
 };
 use biglock::{
-    Applied, Batch, Clock, Config, Entry, Inbox, LogReader, Members, Message, Node, NodeId,
-    Outside, Payload, Position, RestoreError, Snapshot, SnapshotData, SnapshotStore, StateMachine,
-    Storage, StorageError, Stored, Time, Transport, TransportError,
+    Applied, Batch, Clock, Config, Inbox, LogReader, Members, Message, Node, NodeId, Outside,
+    Position, RestoreError, SnapshotData, SnapshotStore, StateMachine, Storage, StorageError,
+    Stored, Time, Transport, TransportError,
 };
 use bytes::Bytes;
 use loom::thread::{self, Thread, ThreadId};
 
-use super::fakes::{Commands, ModelDisk, ModelMachine, ModelWire, Watch};
+use super::fakes::{ModelDisk, ModelMachine, ModelWire, Watch};
 use super::{MAX_PAYLOAD, TIMEOUT, Wire, World};
 use crate::history::View;
 use crate::loom::{checker, probe};
@@ -421,49 +421,6 @@ impl World {
             true => !cut.insert(link),
             false => cut.remove(&link),
         }
-    }
-
-    /// The committed entries from `first` on, with their indexes.
-    pub(crate) fn committed_from(&self, first: u64) -> Vec<(u64, Entry)> {
-        let ledger = self.ledger();
-        let entries = ledger.committed.entries(first..=u64::MAX);
-        entries.map(|(index, it)| (index, it.clone())).collect()
-    }
-
-    /// Checks that the state machine in a snapshot has the committed commands up to its end.
-    pub(crate) fn check_commands(&self, snapshot: &Snapshot) {
-        let mut applier = Applier::new(Commands::default());
-        applier.run(&Outside::caller(), Job::Restore(snapshot.clone()));
-        let mut correct = Applier::new(Commands::default());
-        let entries = self.committed_from(1).into_iter();
-        let entries = entries.take(snapshot.last.index as usize);
-        let entries = Vec::from_iter(entries.map(|(_, entry)| entry)).into();
-        correct.run(&Outside::caller(), Job::Apply { first: 1, entries });
-        assert!(
-            applier.machine() == correct.machine(),
-            "a snapshot has another state than that after the entries up to its end"
-        );
-    }
-
-    /// The highest commit index that any node has had.
-    pub(crate) fn commit_index(&self) -> u64 {
-        self.ledger().known_committed()
-    }
-
-    /// The members of the last committed entry that changes them, or else the founders.
-    pub(crate) fn committed_members(&self) -> Members {
-        let ledger = self.ledger();
-        let entries = ledger.committed.entries(1..=u64::MAX);
-        let changes = entries.filter_map(|(_, entry)| match &entry.payload {
-            Payload::Members(members) => Some(members),
-            _ => None,
-        });
-        let founders = ledger.disks[&NodeId(1)].founders.as_ref();
-        changes
-            .last()
-            .or(founders)
-            .expect("node 1 is a founder")
-            .clone()
     }
 }
 

@@ -1,0 +1,52 @@
+//! What a model can ask about the committed entries of its execution.
+
+use biglock::node::{Applier, Job};
+use biglock::{Entry, Members, NodeId, Outside, Payload, Snapshot};
+
+use super::World;
+use super::fakes::Commands;
+
+impl World {
+    /// The committed entries from `first` on, with their indexes.
+    pub(crate) fn committed_from(&self, first: u64) -> Vec<(u64, Entry)> {
+        let ledger = self.ledger();
+        let entries = ledger.committed.entries(first..=u64::MAX);
+        entries.map(|(index, it)| (index, it.clone())).collect()
+    }
+
+    /// Checks that the state machine in a snapshot has the committed commands up to its end.
+    pub(crate) fn check_commands(&self, snapshot: &Snapshot) {
+        let mut applier = Applier::new(Commands::default());
+        applier.run(&Outside::caller(), Job::Restore(snapshot.clone()));
+        let mut correct = Applier::new(Commands::default());
+        let entries = self.committed_from(1).into_iter();
+        let entries = entries.take(snapshot.last.index as usize);
+        let entries = Vec::from_iter(entries.map(|(_, entry)| entry)).into();
+        correct.run(&Outside::caller(), Job::Apply { first: 1, entries });
+        assert!(
+            applier.machine() == correct.machine(),
+            "a snapshot has another state than that after the entries up to its end"
+        );
+    }
+
+    /// The highest commit index that any node has had.
+    pub(crate) fn commit_index(&self) -> u64 {
+        self.ledger().known_committed()
+    }
+
+    /// The members of the last committed entry that changes them, or else the founders.
+    pub(crate) fn committed_members(&self) -> Members {
+        let ledger = self.ledger();
+        let entries = ledger.committed.entries(1..=u64::MAX);
+        let changes = entries.filter_map(|(_, entry)| match &entry.payload {
+            Payload::Members(members) => Some(members),
+            _ => None,
+        });
+        let founders = ledger.disks[&NodeId(1)].founders.as_ref();
+        changes
+            .last()
+            .or(founders)
+            .expect("node 1 is a founder")
+            .clone()
+    }
+}
