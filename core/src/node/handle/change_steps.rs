@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker, ready};
 use super::operation::{Operation, or_stopped};
 use crate::lock::OneshotReceiver;
 use crate::node::{ChangeError, Decided, NodeThreads, Responder, Seen, Undecided, WaitCondition};
-use crate::raft::Change;
+use crate::raft::{Change, ChangeRefused};
 use crate::{NodeId, Outside, Time};
 
 /// The requested change.
@@ -113,6 +113,14 @@ impl Request {
             (Ok(_), WaitCondition::MemberChange { asked, .. }) => self.begin(node, outside, asked),
             (Ok(_), _) => return self.ask(node, outside),
         };
+        // The voters must write all entries up to the time of the request. If the clock has not
+        // moved since, another caller may have appended one more after the wait.
+        if let Err(ChangeError::Refused(ChangeRefused::TooEarly)) = begun
+            && let WaitCondition::MemberChange { asked, .. } = condition
+            && node.monitor.clock().now() == asked
+        {
+            return Step::Watch(node.watch(outside, condition), condition);
+        }
         Step::Commit(Operation::new(begun, outcome))
     }
 
