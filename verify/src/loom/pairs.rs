@@ -32,7 +32,7 @@ macro_rules! state {
         state!($name, "", $state, Calls, $text, "a call beside any operation", $events),
         state!($name, "-forms", $state, OtherCalls, $text, "all other calls and forms", $events),
         state!($name, "-events", $state, Events, $text, "any two events", $events),
-        state!($name, "-progress", $state, Progress, $text, "one during another", []),
+        state!($name, "-progress", $state, Progress, $text, "one during another", ["stop"]),
     ]};
     ($name:expr, $end:expr, $state:ident, $part:ident, $text:expr, $what:expr, $goals:expr) => {
         Model {

@@ -59,8 +59,13 @@ fn timeouts(world: &World) {
     });
     let script = |cluster: &mut Cluster| {
         let last = Duration::from_nanos(1);
-        cluster.tick(HEARTBEAT - last);
-        cluster.tick(last);
+        for by in [HEARTBEAT - last, last] {
+            cluster.tick(by);
+            // The leader thread ends the waits whose time has passed.
+            if cluster.has_work(2, "leader") {
+                cluster.member(2).turn("leader");
+            }
+        }
         cluster.member(2).node.shutdown().expect("it ran");
     };
     cluster.run(script, |_| ());

@@ -30,7 +30,7 @@ pub(in crate::loom) const MODELS: &[Model] = &[
     Model {
         name: "pairs-udp-leader",
         property: "a leader answers each request, beside each thread and after each other request",
-        goals: &["disk turn", "apply turn", "sender turn", "a copy"],
+        goals: &["apply turn", "sender turn", "a copy"],
         body: |world| run(world, State::Leader, |_| true),
         ..PAIRS
     },
@@ -155,9 +155,8 @@ const REQUESTS: &[Request] = &[
     request("end of a backup", |_| chunk(OPEN, 0), is_of_backup),
 ];
 
-/// What happens beside the receiver. A thread "backup" runs beside both.
-const EVENTS: [&str; 6] = [
-    "disk turn",
+/// What happens beside the receiver. A thread "backup" runs beside both. The disk is instant.
+const EVENTS: [&str; 5] = [
     "apply turn",
     "sender turn",
     TIMER,
@@ -185,10 +184,10 @@ fn begin(world: &World, state: State) -> (Client, u64) {
     (client, session)
 }
 
-/// Runs the thread "backup", the disk thread and the apply thread until none has work.
+/// Runs the thread "backup" and the apply thread until neither has work.
 fn work(process: &Process) {
     checker::yield_now();
-    while process.write() || process.apply() {
+    while process.apply() {
         checker::yield_now();
     }
 }
@@ -205,17 +204,12 @@ fn arrive(client: &mut Client, xid: u64, ask: &AnyAsk) {
 fn prepare(event: &'static str, process: Process, sender: Shared<Sender>) -> Option<Racer> {
     let outside = || Outside::claim("operator");
     Some(match event {
-        "disk turn" => {
-            process.record().has_write.then_some(())?;
-            ("disk", Box::new(move || _ = process.write()))
-        }
         "apply turn" => {
-            process.write();
             process.record().has_apply_work.then_some(())?;
             ("apply", Box::new(move || _ = process.apply()))
         }
         "sender turn" => {
-            while process.write() || process.apply() {}
+            while process.apply() {}
             process.due().0.is_zero().then_some(())?;
             let outside = || Outside::claim("sender");
             let turn = move || sender.with(|it| _ = it.turn(&mut outside(), Lookup::run));

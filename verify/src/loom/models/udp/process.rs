@@ -97,7 +97,7 @@ pub(super) struct Record {
     /// Whether the messages of the node go to the transport.
     pub(super) replies: bool,
     pub(super) has_stopped: bool,
-    pub(super) has_write: bool,
+    has_write: bool,
     pub(super) has_apply_work: bool,
     random: u64,
 }
