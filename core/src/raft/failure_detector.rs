@@ -8,8 +8,8 @@
 //! - The follower forgets its contact with the leader. It grants votes, but keeps its
 //!   [promise](crate::raft::lease) to a leader with a lease.
 //! - It campaigns earlier, always with a pre-vote. The other voters may get wrong answers, too, so
-//!   the leader has a *veto*: its refusal blocks this pre-vote, if it takes at most twice as long as
-//!   the first reply of another voter. That costs a failover one round trip at most.
+//!   the leader has a *veto*: its refusal blocks this pre-vote, if it takes at most twice as long
+//!   as the first reply of another voter. That costs a failover one round trip at most.
 //!
 //! A message from the leader ends both. It also proves that the answer was wrong, and the follower
 //! asks no more in this term. To find that out before it matters, the follower asks once while it

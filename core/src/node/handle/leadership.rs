@@ -130,8 +130,8 @@ impl Node {
 
     /// Transfers the leadership to another voter (dissertation, 3.10), and returns when that node
     /// is the leader. Call it on the leader. Until then nothing can be proposed. If the other node
-    /// does not win an election within the longest election timeout, this node stays the leader. The
-    /// other node first writes an empty entry, so one with a hung disk does not end the term. A
+    /// does not win an election within the longest election timeout, this node stays the leader.
+    /// The other node first writes an empty entry, so one with a hung disk does not end the term. A
     /// transfer to a node that does not reply or lacks many entries is refused;
     /// [`force_transfer_leadership`](Node::force_transfer_leadership) tries it.
     ///
