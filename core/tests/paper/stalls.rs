@@ -38,6 +38,20 @@ fn a_leader_whose_disk_hangs_gives_way_although_a_voter_is_silent() {
     assert_eq!(gives_way(3, 1, &[3]), Some((GaveUp::StuckDisk, 3)));
 }
 
+/// The followers may wait for entries that only this disk has.
+#[test]
+fn a_leader_whose_disk_hangs_gives_way_later_if_no_voter_is_ahead() {
+    let mut cluster = Cluster::of(3);
+    cluster.elect(1);
+    cluster.stuck = Some(1);
+    cluster.propose(1, b"x");
+    for (passes, leaders) in [(HEARTBEAT, 1), (MAX * 10 - HEARTBEAT, 1), (HEARTBEAT, 0)] {
+        cluster.pass(passes);
+        cluster.with_raft(1, |raft, at| raft.heartbeat(at));
+        assert_eq!(cluster.leaders().len(), leaders);
+    }
+}
+
 #[test]
 fn a_leader_stays_if_every_majority_needs_its_disk() {
     let why = gives_way(2, 1, &[]);

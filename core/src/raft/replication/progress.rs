@@ -5,7 +5,6 @@
 mod tests;
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use crate::Time;
 use crate::raft::{Conflict, HeartbeatRound, Snapshot};
@@ -65,14 +64,14 @@ pub enum ProgressState {
     },
 }
 
-/// A member that is behind another voter, and has confirmed nothing new for a while.
+/// A member that lacks entries, and has confirmed nothing new for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(in crate::raft) struct Stall {
     /// What it has confirmed.
     pub(super) confirmed: (u64, u64),
     pub(super) since: Time,
-    /// How long the voter that was ahead then had needed for its latest entry.
-    pub(super) others_needed: Duration,
+    /// From when on another voter is known to write faster.
+    pub(super) overtaken: Option<Time>,
 }
 
 impl Progress {

@@ -1,9 +1,10 @@
 //! Whether a member writes, as far as its leader can tell. One rule judges the followers and the
 //! leader itself.
 //!
-//! A node with a hung disk still sends and answers heartbeats. A member *stalls* while it confirms
-//! nothing new, although it replies and another voter has confirmed an entry that it lacks. So a
-//! member that catches up does not stall, and neither does one whose disk is as slow as all others.
+//! A node with a hung disk still sends and answers heartbeats. A member *stalls* while it replies
+//! and confirms nothing new, although it lacks an entry: a follower one that a voter has confirmed,
+//! the leader any. So a member that catches up does not stall. A stall counts if it lasts longer
+//! than any write with which a cluster works. The leader's counts earlier if others write faster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,9 +13,9 @@ use super::progress::Stall;
 use crate::Time;
 use crate::raft::{GaveUp, LeaderState, NodeId, ProgressState, Raft};
 
-/// A follower may stall for this many of the longest election timeouts. That is longer than the
-/// slowest write with which an election still ends, so a slow follower costs no leader its term.
-const FOLLOWER_TIMEOUTS: u32 = 10;
+/// A member may stall for this many of the longest election timeouts. That is longer than the
+/// slowest write with which an election still ends, so equally slow disks cost no leader its term.
+const STALL_TIMEOUTS: u32 = 10;
 
 /// The slowest disk and the slowest link that count as working, in bytes per millisecond.
 const DISK_RATE: u64 = 10_000;
@@ -30,19 +31,22 @@ impl Raft {
         let ahead = voters.map(|id| self.confirmed_by(id)).max().unwrap_or(0);
         let stall = |id: NodeId| {
             let confirmed = self.progress_of(id);
-            let known = leading.stalls.get(&id).copied();
-            let new = || Stall {
-                confirmed,
-                since: now,
-                others_needed: self.age_of(leading, ahead, now),
-            };
+            let known = leading.stalls.get(&id);
             let known = known.filter(|known| known.confirmed == confirmed);
-            (id, known.unwrap_or_else(new))
+            // Equal disks finish their writes at different moments, so the member gets the time
+            // again that the voter ahead has needed.
+            let overtaken = (confirmed.0 < ahead).then(|| now + self.age_of(leading, ahead, now));
+            let stall = Stall {
+                confirmed,
+                since: known.map_or(now, |known| known.since),
+                overtaken: known.and_then(|known| known.overtaken).or(overtaken),
+            };
+            (id, stall)
         };
         let is_behind = |&id: &NodeId| {
-            self.confirmed_by(id) < ahead
-                && !self.age_of(leading, ahead, now).is_zero()
-                && self.replies(id, now)
+            let (next, last) = (self.confirmed_by(id) + 1, self.log.last().index);
+            let owed = if id == self.id() { last } else { ahead };
+            next <= owed && !self.age_of(leading, next, now).is_zero() && self.replies(id, now)
         };
         let all = leading.followers.keys().copied().chain([self.id()]);
         let stalls: BTreeMap<NodeId, Stall> = all.filter(is_behind).map(stall).collect();
@@ -62,7 +66,7 @@ impl Raft {
     pub(super) fn reason_to_give_way(&self, now: Time) -> Option<GaveUp> {
         let leading = self.role.leading().filter(|it| !it.stalls.is_empty())?;
         let (me, members) = (self.id(), self.members());
-        let writes = |&id: &NodeId| self.stalled_for(id, now) < self.stall_limit(leading, id);
+        let writes = |&id: &NodeId| now < self.stall_deadline(leading, id);
         // Silent voters may write, and another leader may reach them.
         let writers = || members.voters().filter(writes);
         if writers().count() < members.majority() {
@@ -76,28 +80,25 @@ impl Raft {
         (lacks_quorum && reached().any(|id| id != me)).then_some(GaveUp::NoQuorum)
     }
 
-    /// How long a member may stall before it counts as one that does not write.
-    fn stall_limit(&self, leading: &LeaderState, id: NodeId) -> Duration {
-        let Some(follower) = leading.followers.get(&id) else {
-            // Equal disks finish their writes at different moments.
-            let stall = leading.stalls.get(&id);
-            let others_needed = stall.map_or(Duration::ZERO, |stall| stall.others_needed);
-            let bytes = self.bytes_being_written() + self.durability.snapshot_being_written();
-            let transfer = Duration::from_millis(bytes / DISK_RATE);
-            return self
-                .settings
-                .patience()
-                .saturating_add(others_needed + transfer);
-        };
-        let millis = match &follower.sending {
-            ProgressState::Snapshot { acked, sent, .. } => {
-                acked / DISK_RATE + sent.unwrap_or(0).saturating_sub(*acked) / LINK_RATE
-            }
-            _ => self.log.bytes_between(follower.matched, follower.next - 1) as u64 / LINK_RATE,
+    /// From when on a member counts as one that does not write, unless it confirms something.
+    fn stall_deadline(&self, leading: &LeaderState, id: NodeId) -> Time {
+        let Some(stall) = leading.stalls.get(&id) else {
+            return Time::NEVER;
         };
         let timeout = self.settings.election_timeout_max;
-        let limit = timeout.saturating_mul(FOLLOWER_TIMEOUTS);
-        limit.saturating_add(Duration::from_millis(millis))
+        let mut deadline = stall.since + timeout.saturating_mul(STALL_TIMEOUTS);
+        let millis = match leading.followers.get(&id).map(|it| (it, &it.sending)) {
+            Some((_, ProgressState::Snapshot { acked, sent, .. })) => {
+                acked / DISK_RATE + sent.unwrap_or(0).saturating_sub(*acked) / LINK_RATE
+            }
+            Some((it, _)) => self.log.bytes_between(it.matched, it.next - 1) as u64 / LINK_RATE,
+            None => {
+                let overtaken = stall.overtaken.unwrap_or(Time::NEVER);
+                deadline = deadline.min(overtaken + self.settings.patience());
+                (self.bytes_being_written() + self.durability.snapshot_being_written()) / DISK_RATE
+            }
+        };
+        deadline + Duration::from_millis(millis)
     }
 
     /// Two numbers, of which one changes whenever a member confirms anything: an index, and the
