@@ -137,7 +137,10 @@ impl Raft {
         let since_previous = self.bytes_since_snapshot();
         self.take_snapshot(snapshot);
         // The entry before the next one of a follower is read for its term.
-        let needed = self.reached_by_live().min().unwrap_or(u64::MAX);
+        let needed = self.reached_by_live().min();
+        // Covered entries that are not written yet never will be, and the storage keeps no gap.
+        let is_on_disk = last.index <= self.durability.log;
+        let needed = needed.filter(|_| is_on_disk).unwrap_or(u64::MAX);
         self.snapshots.kept_bytes = self.log.bytes_until(last.index);
         let in_memory = self.log.bytes() - self.snapshots.kept_bytes - self.unapplied;
         if let Some(disk) = &mut self.disk_log {
