@@ -56,13 +56,10 @@ impl Raft {
         }
     }
 
-    /// Gives the target of a transfer something to write, if it has the complete log. With a hung
-    /// disk, it would depose this leader and never win its election.
+    /// Gives the target of a transfer something to write. With a hung disk and the complete log, it
+    /// would depose this leader and never win its election.
     pub(crate) fn probe_target(&mut self, at: StepContext, to: NodeId) {
-        let is_complete = self
-            .follower(to)
-            .is_some_and(|it| it.matched == self.log.last().index);
-        if is_complete && self.members().votes(to) && self.replies(to, at.now) {
+        if to != self.id() && self.members().votes(to) && self.replies(to, at.now) {
             // It is refused during another transfer, which then refuses this one, too.
             let _ = self.propose(at, Payload::Noop);
         }
