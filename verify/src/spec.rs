@@ -226,8 +226,9 @@ impl Cluster {
         let old = self.nodes.get(&id).map(|node| &node.members);
         let old = old.and_then(|old| old.iter().rfind(|(since, _)| *since <= now.before.index));
         // A node that joins knows no voters before the entry that adds it.
-        let logged = self.voters_at(now.before);
-        let logged = logged.filter(|_| old.is_none_or(|old| !old.1.is_empty()));
+        let earliest = self.nodes.get(&id).and_then(|node| node.members.first());
+        let joins = old.or(earliest).is_some_and(|old| old.1.is_empty());
+        let logged = self.voters_at(now.before).filter(|_| !joins);
         let first = match (logged, old, named.is_empty()) {
             (Some(voters), ..) => (now.before.index, voters.to_vec()),
             (None, _, true) => (now.before.index, now.voters.clone()),

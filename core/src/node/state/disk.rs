@@ -12,7 +12,7 @@ impl NodeState {
     }
 
     /// Takes what the disk thread does next.
-    pub(crate) fn take_disk_work(&mut self, now: Time) -> Work {
+    pub fn take_disk_work(&mut self, now: Time) -> Work {
         self.now = now;
         let mut work = self.take_messages();
         work.write = self.take_write();

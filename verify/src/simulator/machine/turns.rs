@@ -110,11 +110,7 @@ impl Machine {
         if !life.shared.has_write() {
             return false;
         }
-        let work = self.section(context, |shared, _| {
-            let mut work = shared.take_messages();
-            work.write = shared.take_write();
-            work
-        });
+        let work = self.section(context, |shared, now| shared.take_disk_work(now));
         self.carry_out(context, Thread::Disk, work);
         true
     }
