@@ -84,6 +84,19 @@ impl Swarm {
         Some(format!("a transfer to {to} that is refused or fails"))
     }
 
+    /// Whether a new voter is faulty, and has replied within three election timeouts. A promotion
+    /// relies on that reply.
+    fn has_failed_unseen(&self, leader: NodeId, id: NodeId) -> bool {
+        let machine = &self.sim.machines[&leader];
+        let limit = machine.settings.election_timeout_max * 3 + HEARTBEAT;
+        let heard = machine
+            .life
+            .as_ref()
+            .and_then(|it| it.callers.heard.get(&id));
+        heard.is_some_and(|&at| self.sim.clock(leader) < at + limit)
+            && !self.quorum_of_leader().contains(&id)
+    }
+
     /// Asks for a change with the steps of [`Node::change_members`](biglock::Node::change_members).
     /// `None` if it is committed.
     fn try_change(&mut self, leader: NodeId, id: NodeId) -> Option<String> {
@@ -111,6 +124,9 @@ impl Swarm {
         let (raft, now) = (self.sim.raft(leader)?, self.sim.clock(leader));
         let is_permitted = raft.check_majority_after(&change, asked, now).is_ok();
         if is_permitted && self.call(leader, Call::Change(change.clone())) {
+            if matches!(change, Change::Promote(id) if self.has_failed_unseen(leader, id)) {
+                return None;
+            }
             let index = self.sim.raft(leader).map(Raft::members_since)?;
             if self
                 .sim
