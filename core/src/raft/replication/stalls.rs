@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::progress::Stall;
 use crate::Time;
-use crate::raft::{GaveUp, LeaderState, NodeId, ProgressState, Raft};
+use crate::raft::{GaveUp, LeaderState, NodeId, ProgressState, Raft, StepContext};
 
 /// A member may stall for this many of the longest election timeouts. That is longer than the
 /// slowest write with which an election still ends, so equally slow disks cost no leader its term.
@@ -78,6 +78,23 @@ impl Raft {
         let reached = || writers().filter(|&id| self.replies(id, now));
         let lacks_quorum = self.settings.check_quorum && reached().count() < members.majority();
         (lacks_quorum && reached().any(|id| id != me)).then_some(GaveUp::NoQuorum)
+    }
+
+    /// Lets another node lead, because a read of this leader hangs. If no voter can take over, it
+    /// steps down unless a majority works without that read: a follower that waits for the read
+    /// refuses all candidates.
+    pub(crate) fn give_way_to_hung_read(&mut self, at: StepContext) {
+        if self.role.leading().is_none() || self.transfer_to_any(at) {
+            return;
+        }
+        let (members, patience) = (self.members(), self.settings.patience());
+        let works =
+            |&id: &NodeId| self.replies(id, at.now) && self.stalled_for(id, at.now) < patience;
+        if members.voters().count() > 1
+            && members.voters().filter(works).count() < members.majority()
+        {
+            self.step_down(at, GaveUp::StuckDisk);
+        }
     }
 
     /// From when on a member counts as one that does not write, unless it confirms something.
