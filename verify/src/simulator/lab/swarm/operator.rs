@@ -35,6 +35,7 @@ impl Swarm {
             }
             let disturbance = match self.sim.random().u8(..3) {
                 0 => Some(self.query()),
+                _ if self.overlooks_hung_disk(leader) => None,
                 1 => self.try_transfer(leader, other),
                 _ => self.try_change(leader, other),
             };
@@ -47,6 +48,12 @@ impl Swarm {
                 "{leader} has a working majority, and {what} costs it its term"
             );
         }
+    }
+
+    /// A leader with an instant storage does not probe the disks of the others before a command.
+    fn overlooks_hung_disk(&self, leader: NodeId) -> bool {
+        let hangs = |id| self.sim.now() < self.sim.disk(id).habits().stalled_until;
+        self.sim.disk(leader).habits().instant && self.sim.ids().any(hangs)
     }
 
     /// Clients miss the leader, and ask some nodes. Their process checks may have become wrong.
