@@ -75,12 +75,13 @@ impl Operation {
         }
     }
 
-    /// Whether it needs no preparation and never sleeps, and causes work.
+    /// Whether it causes work and never sleeps. The arrival of a new node causes too much.
     fn begins_work(self) -> bool {
         match self {
             Operation::Call(call, blocks) => !blocks && call.ends != Ends::AtGoal,
             Operation::Event(event) => {
-                matches!(event.kind, Kind::Message | Kind::Report | Kind::Act(_))
+                event.name != "Introduction"
+                    && matches!(event.kind, Kind::Message | Kind::Report | Kind::Act(_))
             }
         }
     }
@@ -133,7 +134,10 @@ impl Part {
             Part::Events => Operation::events().skip_while(is_before).collect(),
             Part::Progress => {
                 let acts = Operation::events().filter(|it| it.is_act());
-                acts.chain(Operation::calls().filter(is_usual)).collect()
+                // A blocking call of a leader has too many steps for that.
+                let blocks = |it: &Operation| matches!(it, Operation::Call(_, true));
+                let fits = |it: &Operation| is_usual(it) && !(state.leads && blocks(it));
+                acts.chain(Operation::calls().filter(fits)).collect()
             }
         }
     }
