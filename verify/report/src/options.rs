@@ -12,10 +12,16 @@ use crate::workers;
 
 /// Models that no longer exist, each with those that replace it.
 const REPLACED: [(&str, &[&str]); 6] = [
-    ("started-commands", &["pairs-leader"]),
+    (
+        "started-commands",
+        &["pairs-leader", "pairs-lease-progress"],
+    ),
     ("started-reads", &["pairs-leader", "pairs-lagging"]),
     ("started-watches", &["pairs-leader", "pairs-candidate"]),
-    ("started-hand-over", &["pairs-leader"]),
+    (
+        "started-hand-over",
+        &["pairs-leader", "pairs-lease-progress"],
+    ),
     ("started-member-changes", &["pairs-follower-down"]),
     ("started-catch-up", &["pairs-sending", "pairs-installing"]),
 ];

@@ -25,19 +25,12 @@ use self::pair::Part;
 use crate::loom::harness::{GATED, Model, Start};
 use crate::loom::world::World;
 
-/// One model for each part of the pairs of a state. `events` must arise from it, among others.
-#[rustfmt::skip]
-macro_rules! state {
-    ($name:literal, $state:ident, $text:literal, $events:expr) => {[
-        state!($name, "", $state, Calls, $text, "a call beside any operation", $events),
-        state!($name, "-forms", $state, OtherCalls, $text, "all other calls and forms", $events),
-        state!($name, "-events", $state, Events, $text, "any two events", $events),
-        state!($name, "-progress", $state, Progress, $text, "one during another", ["stop"]),
-    ]};
-    ($name:expr, $end:expr, $state:ident, $part:ident, $text:expr, $what:expr, $goals:expr) => {
+/// The model for one part of the pairs of a state. `goals` are events that must arise from it.
+macro_rules! model {
+    ($name:expr, $state:ident, $part:ident, $property:expr, $goals:expr) => {
         Model {
-            name: concat!("pairs-", $name, $end),
-            property: concat!("all promises hold on ", $text, ": ", $what),
+            name: $name,
+            property: $property,
             threads: 2,
             goals: &$goals,
             start: Start::Free,
@@ -47,8 +40,29 @@ macro_rules! state {
     };
 }
 
+/// The three models that together have all pairs of a state.
 #[rustfmt::skip]
-const STATES: &[[Model; 4]] = &[
+macro_rules! state {
+    ($name:literal, $state:ident, $text:literal, $goals:expr) => {[
+        model!(concat!("pairs-", $name), $state, Calls,
+            concat!("a call keeps its promise beside any operation on ", $text), $goals),
+        model!(concat!("pairs-", $name, "-forms"), $state, OtherCalls,
+            concat!("all other calls, blocking and async, keep their promises on ", $text), $goals),
+        model!(concat!("pairs-", $name, "-events"), $state, Events,
+            concat!("any two events may happen at once on ", $text), $goals),
+    ]};
+}
+
+#[rustfmt::skip]
+macro_rules! progress {
+    ($name:literal, $state:ident, $text:literal) => {
+        model!(concat!("pairs-", $name, "-progress"), $state, Progress,
+            concat!("an operation may begin at any step of another one on ", $text), ["stop"])
+    };
+}
+
+#[rustfmt::skip]
+const STATES: &[[Model; 3]] = &[
     state!("leader", LEADER, "a leader with a learner",
         ["AppendReply", "ReadIndex", "PreVote", "RequestVote", "Introduction", "leader turn"]),
     state!("sole-voter", SOLE_VOTER, "the only voter", ["disk turn", "apply turn"]),
@@ -76,6 +90,16 @@ const STATES: &[[Model; 4]] = &[
         ["AppendEntries"]),
 ];
 
+#[rustfmt::skip]
+const PROGRESS: &[Model] = &[
+    progress!("lease", LEASE, "a leader with a lease"),
+    progress!("sole-voter", SOLE_VOTER, "the only voter"),
+    progress!("sending", SENDING, "a leader that sends a snapshot"),
+    progress!("lagging", LAGGING, "a lagging follower"),
+    progress!("installing", INSTALLING, "a follower that needs a snapshot"),
+    progress!("restoring", RESTORING, "a state on disk that gets a snapshot"),
+];
+
 const TABLE: Model = Model {
     name: "pairs-table",
     property: "each public call of `Node` has a row in the table of operations",
@@ -88,7 +112,8 @@ const TABLE: Model = Model {
 
 /// All models of pairs.
 pub(super) fn all() -> impl Iterator<Item = &'static Model> {
-    [&TABLE].into_iter().chain(STATES.iter().flatten())
+    let pairs = STATES.iter().flatten().chain(PROGRESS);
+    [&TABLE].into_iter().chain(pairs)
 }
 
 fn compare_with_source(world: &World) {

@@ -20,6 +20,8 @@ pub(super) struct Call {
     pub(super) needs_leader: bool,
     pub(super) effect: Effect,
     pub(super) ends: Ends,
+    /// Whether it continues with another critical section after a wait.
+    pub(super) has_steps: bool,
     /// `None` for a basic call, which every starting state pairs with all others.
     pub(super) topic: Option<Topic>,
 }
@@ -69,6 +71,7 @@ const ANY: Call = Call {
     needs_leader: false,
     effect: Effect::Nothing,
     ends: Ends::Always,
+    has_steps: false,
     topic: None,
 };
 
@@ -84,6 +87,7 @@ const WAIT: Call = Call {
 
 const CHANGE: Call = Call {
     effect: Effect::Members,
+    has_steps: true,
     ..LED
 };
 
@@ -131,7 +135,7 @@ pub(super) const CALLS: &[Call] = &[
     row!(operators::promote, CHANGE_MEMBERS, CHANGE),
     row!(operators::demote, CHANGE_MEMBERS, CHANGE, topic: VARIANT),
     row!(operators::remove_peer, CHANGE_MEMBERS, CHANGE),
-    row!(operators::remove_self, CHANGE_MEMBERS, LEAVE),
+    row!(operators::remove_self, CHANGE_MEMBERS, CHANGE, effect: Effect::Leadership),
     row!(operators::force_removal, ["force_change_members", "force_change_members_async"], CHANGE,
         effect: Effect::Fault),
     row!(operators::move_member, ["move_member", "move_member_async"], CHANGE, topic: VARIANT),

@@ -134,9 +134,14 @@ impl Part {
             Part::Events => Operation::events().skip_while(is_before).collect(),
             Part::Progress => {
                 let acts = Operation::events().filter(|it| it.is_act());
-                // A blocking call of a leader has too many steps for that.
-                let blocks = |it: &Operation| matches!(it, Operation::Call(_, true));
-                let fits = |it: &Operation| is_usual(it) && !(state.leads && blocks(it));
+                // Two calls with several steps, or a blocking one on a leader, would multiply the
+                // orders of a whole round. They meet in the other parts.
+                let is_long = |it: &Operation| match (first, *it) {
+                    (_, Operation::Call(_, true)) => state.leads,
+                    (Operation::Call(a, _), Operation::Call(b, _)) => a.has_steps && b.has_steps,
+                    _ => false,
+                };
+                let fits = |it: &Operation| is_usual(it) && !is_long(it);
                 acts.chain(Operation::calls().filter(fits)).collect()
             }
         }
