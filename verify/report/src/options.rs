@@ -11,7 +11,7 @@ use crate::suggestions::nothing_is_called;
 use crate::workers;
 
 /// Models that no longer exist, each with those that replace it.
-const REPLACED: [(&str, &[&str]); 6] = [
+const REPLACED: [(&str, &[&str]); 7] = [
     (
         "started-commands",
         &["pairs-leader", "pairs-lease-progress"],
@@ -20,9 +20,10 @@ const REPLACED: [(&str, &[&str]); 6] = [
     ("started-watches", &["pairs-leader", "pairs-candidate"]),
     (
         "started-hand-over",
-        &["pairs-leader", "pairs-lease-progress"],
+        &["pairs-leader", "pairs-lease-commands"],
     ),
     ("started-member-changes", &["pairs-follower-down"]),
+    ("udp-backup", &["pairs-udp-backup"]),
     ("started-catch-up", &["pairs-sending", "pairs-installing"]),
 ];
 

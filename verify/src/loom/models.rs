@@ -56,7 +56,6 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         lock::MODELS,
         local_network::MODELS,
         udp::MODELS,
-        udp::backups::MODELS,
         udp::clients::MODELS,
         udp::exchanges::MODELS,
         udp::failover::MODELS,

@@ -57,7 +57,7 @@ macro_rules! state {
 macro_rules! progress {
     ($name:literal, $state:ident, $text:literal) => {
         model!(concat!("pairs-", $name, "-progress"), $state, Progress,
-            concat!("an operation may begin at any step of another one on ", $text), ["stop"])
+            concat!("a call or a fault may come at any step of an operation on ", $text), ["stop"])
     };
 }
 
@@ -93,6 +93,8 @@ const STATES: &[[Model; 3]] = &[
 #[rustfmt::skip]
 const PROGRESS: &[Model] = &[
     progress!("lease", LEASE, "a leader with a lease"),
+    model!("pairs-lease-commands", LEASE, Commands,
+        "an operator's command may begin at any step of another operation", ["transfer"]),
     progress!("sole-voter", SOLE_VOTER, "the only voter"),
     progress!("sending", SENDING, "a leader that sends a snapshot"),
     progress!("lagging", LAGGING, "a lagging follower"),

@@ -1,6 +1,5 @@
 //! The threads of the UDP transport, over a fake socket.
 
-pub(super) mod backups;
 pub(super) mod clients;
 pub(super) mod datagrams;
 pub(super) mod exchanges;

@@ -25,8 +25,11 @@ pub(super) enum Part {
     OtherCalls,
     /// Two events.
     Events,
-    /// An operation at every moment of the work that another one causes in the cluster.
+    /// A client's call, a timer or a fault at every moment of the work that an operation causes in
+    /// the cluster.
     Progress,
+    /// The same for an operator's command.
+    Commands,
 }
 
 #[derive(Clone, Copy)]
@@ -106,7 +109,9 @@ impl Part {
         match self {
             Part::Calls | Part::OtherCalls => all.collect(),
             Part::Events => Operation::events().collect(),
-            Part::Progress => (all.filter(|it| it.is_usual(state) && it.begins_work())).collect(),
+            Part::Progress | Part::Commands => {
+                (all.filter(|it| it.is_usual(state) && it.begins_work())).collect()
+            }
         }
     }
 
@@ -132,8 +137,7 @@ impl Part {
             Part::Calls => calls.filter(is_basic).collect(),
             Part::OtherCalls => calls.filter(|it| !is_basic(it) && meets(it)).collect(),
             Part::Events => Operation::events().skip_while(is_before).collect(),
-            Part::Progress => {
-                let acts = Operation::events().filter(|it| it.is_act());
+            Part::Progress | Part::Commands => {
                 // Two calls with several steps, or a blocking one on a leader, would multiply the
                 // orders of a whole round. They meet in the other parts.
                 let is_long = |it: &Operation| match (first, *it) {
@@ -141,8 +145,11 @@ impl Part {
                     (Operation::Call(a, _), Operation::Call(b, _)) => a.has_steps && b.has_steps,
                     _ => false,
                 };
-                let fits = |it: &Operation| is_usual(it) && !is_long(it);
-                acts.chain(Operation::calls().filter(fits)).collect()
+                let is_command = |it: &Operation| !it.is_event() && it.effect() != Effect::Nothing;
+                let acts = Operation::events().filter(|it| it.is_act());
+                let all = acts.chain(Operation::calls().filter(|it| is_usual(it) && !is_long(it)));
+                all.filter(|it| is_command(it) == (self == Part::Commands))
+                    .collect()
             }
         }
     }
@@ -189,7 +196,7 @@ pub(super) fn run(world: &World, state: &'static State, part: Part) {
     let (second, second_racer) = side(second, second_ready, true, setting(first.1));
     let (sides, before) = ([first.0, second.0], Before::of(&cluster));
     let shared = Arc::new(Mutex::new(Some(cluster)));
-    if part == Part::Progress {
+    if matches!(part, Part::Progress | Part::Commands) {
         let (begin, shared) = (first_racer.1, shared.clone());
         first_racer.1 = Box::new(move || {
             begin();

@@ -40,10 +40,12 @@ impl Observer<NodeState> for Watch {
             Step::Wants => run.arrived(),
             // Events before the threads start do not count as goals.
             Step::Waits(what) if run.gate_is_open() => run.reached(what),
-            Step::Left(_) if section == "watch for a change" && run.gate_is_open() => {
-                if state.is_some_and(|state| state.watch_count() > 0) {
-                    run.reached("a caller waits");
-                }
+            Step::Left(_)
+                if section == "watch for a change"
+                    && run.gate_is_open()
+                    && state.is_some_and(|state| state.watch_count() > 0) =>
+            {
+                run.reached("a caller waits");
             }
             _ => {}
         }
