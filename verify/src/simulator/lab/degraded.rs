@@ -203,7 +203,8 @@ pub fn guards_count_nodes_that_write(seed: u64) {
     };
     assert_eq!(stalled, [LAGS].into());
     assert_eq!(guard(&mut cluster.sim, LAGS), Ok(()));
-    let (to, entries) = (LAGS, 2);
+    // Each of the two guards and the transfer append an empty entry.
+    let (to, entries) = (LAGS, 3);
     let refused = Err(Some(TransferRefused::Behind { to, entries }));
     assert_eq!(cluster.sim.transfer(LEADER, to), refused);
 
@@ -211,5 +212,5 @@ pub fn guards_count_nodes_that_write(seed: u64) {
     demoted.expect("the others write");
     cluster.agree(2, false);
     let refused = cluster.sim.change_members(LEADER, &Change::Promote(LAGS));
-    assert_eq!(refused, Err(Some(ChangeRefused::CatchingUp { entries: 4 })));
+    assert_eq!(refused, Err(Some(ChangeRefused::CatchingUp { entries: 5 })));
 }
