@@ -132,7 +132,7 @@ impl Disk {
         self.platters().is_closed = false;
         if let Some(files) = &self.files {
             let last = self.look(|stored| stored.log.before());
-            files.reopen(last, |length| length.min(random.usize(..=2 * length)));
+            files.reopen(last, |length| length.min(random.usize(..=4 * length)));
         }
     }
 

@@ -111,6 +111,10 @@ impl Swarm {
                 self.start(id);
             }
             Fault::RestartDuringSnapshot => {
+                if !self.sim.leads(id) {
+                    self.sim.crash(id);
+                    self.compact_leaders_log();
+                }
                 self.repair();
                 let receiver = |sim: &Sim| {
                     sim.ids()
@@ -119,7 +123,9 @@ impl Swarm {
                 self.sim
                     .run_until(HEARTBEAT * 3, |sim| receiver(sim).is_some());
                 if let Some(receiver) = receiver(&self.sim) {
-                    self.work_for(HEARTBEAT / 4);
+                    if self.one_in(2) {
+                        self.work_for(HEARTBEAT / 4);
+                    }
                     let id = self.choose(&[receiver, receiver, id]);
                     self.cause(Fault::Restart, id);
                 }
@@ -345,14 +351,19 @@ impl Swarm {
         }
     }
 
-    /// An isolated node returns after a snapshot and a later change of the members.
-    fn catch_up_by_snapshot(&mut self, id: NodeId) {
+    /// Lets the leader drop the entries that it has now.
+    fn compact_leaders_log(&mut self) {
         let leader = self.any_leader();
         // The log on disk reaches back to the snapshot before the latest.
         for _ in 0..2 {
             self.work_for(HEARTBEAT * 3);
             self.call(leader, Call::Snapshot);
         }
+    }
+
+    /// An isolated node returns after a snapshot and a later change of the members.
+    fn catch_up_by_snapshot(&mut self, id: NodeId) {
+        self.compact_leaders_log();
         let other = self.any_node();
         if other != id {
             self.change_role(other);
