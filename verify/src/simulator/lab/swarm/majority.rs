@@ -86,6 +86,13 @@ impl Swarm {
         running().any(|raft| raft.members().votes(raft.id()) && is_outside(raft))
     }
 
+    /// Whether the refusal of a leader counts as soon as any other reply. Only that corrects wrong
+    /// process checks. The reply of an earlier release waits for a probe, which takes a round trip.
+    pub(super) fn refusals_are_prompt(&self) -> bool {
+        let needs_probe = self.shared.identities && !self.shared.addresses_replies;
+        self.sim.context.network.cut.is_empty() && !needs_probe
+    }
+
     /// The leader that must stay for as long as the faults do not change: it works, a working
     /// majority follows it, and no election or change is under way.
     pub(super) fn steady_leadership(&self) -> Option<(NodeId, Term)> {
@@ -105,7 +112,6 @@ impl Swarm {
                 && !self.is_slow(id)
                 && (rest.is_zero() || rest > FOR_EVER / 2)
         };
-        let context = &self.sim.context;
         let is_steady = self.shared.pre_vote
             && self.shared.check_quorum
             && leader.transferring_to().is_none()
@@ -115,8 +121,7 @@ impl Swarm {
             && self.has_majority(leader, follows)
             && self.sim.ids().all(is_settled)
             && !self.has_outsider()
-            // Only the reply of the leader corrects a wrong process check.
-            && (context.wrong_checks.always_at.is_empty() || context.network.cut.is_empty());
+            && (self.sim.context.wrong_checks.always_at.is_empty() || self.refusals_are_prompt());
         is_steady.then(|| (leader.id(), leader.term()))
     }
 }

@@ -58,7 +58,7 @@ impl Swarm {
 
     /// Clients miss the leader, and ask some nodes. Their process checks may have become wrong.
     fn query(&mut self) -> String {
-        if self.sim.context.network.cut.is_empty() && !self.one_in(4) {
+        if self.refusals_are_prompt() && !self.one_in(4) {
             self.falsify_checks();
         }
         for _ in 0..3 {
