@@ -78,7 +78,13 @@ impl Swarm {
         kinds.extend(match self.focus {
             Focus::Nothing | Focus::TwoClusters => &[Isolate][..],
             Focus::Leases => &[Weather, CutLink, Transfer],
-            Focus::Snapshots => &[Isolate, Snapshot, Weather, RestartDuringSnapshot],
+            Focus::Snapshots => &[
+                Isolate,
+                Snapshot,
+                Weather,
+                RestartDuringSnapshot,
+                RestartDuringSnapshot,
+            ],
             Focus::StatesOnDisk => &[Crash, Restart, Isolate, Snapshot, StallDisk],
             Focus::Disks => &[Degrade, Degrade, Isolate, Snapshot],
             Focus::Replacements => &[Replace, Replace, ChangeMembers, ChangeMembers, Snapshot],
@@ -117,13 +123,15 @@ impl Swarm {
                 }
                 self.repair();
                 let receiver = |sim: &Sim| {
-                    sim.ids()
-                        .find(|&id| sim.raft(id).and_then(Raft::snapshot_received).is_some())
+                    sim.ids().find(|&id| {
+                        let progress = sim.raft(id).and_then(Raft::snapshot_received);
+                        progress.is_some_and(|it| it.received > 0)
+                    })
                 };
                 self.sim
-                    .run_until(HEARTBEAT * 3, |sim| receiver(sim).is_some());
+                    .run_until(HEARTBEAT * 6, |sim| receiver(sim).is_some());
                 if let Some(receiver) = receiver(&self.sim) {
-                    if self.one_in(2) {
+                    if self.one_in(3) {
                         self.work_for(HEARTBEAT / 4);
                     }
                     let id = self.choose(&[receiver, receiver, id]);
