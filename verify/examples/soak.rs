@@ -1,5 +1,6 @@
 //! Runs the lab suite with new seeds on all cores for a given time. Stops at the first failure and
-//! prints how to repeat it. A long run also fails if two features or faults never occurred together.
+//! prints how to repeat it. A long run also fails if two features or faults never occurred
+//! together.
 //!
 //! ```text
 //! cargo run --release -p biglock-verify --example soak -- --minutes 60

@@ -1,5 +1,5 @@
-//! What the present faults leave of a cluster: the conditions under which it must make progress, and
-//! under which its leader must stay.
+//! What the present faults leave of a cluster: the conditions under which it must make progress,
+//! and under which its leader must stay.
 
 use std::collections::BTreeSet;
 
