@@ -25,7 +25,7 @@ use crate::{LogReader, NodeId, Outside, SnapshotStore, ThreadActivity, Time, Tra
 /// The loops of the threads are hidden methods, which [`Node::start`](crate::Node::start) only
 /// spawns. A model that runs one or more of the loops therefore runs the shipped code.
 pub struct NodeThreads {
-    id: NodeId,
+    pub(super) id: NodeId,
     pub(super) monitor: Monitor<NodeState>,
     pub(super) transport: Arc<dyn Transport>,
     /// The number of the last change of the members that the transport received. Locked while the

@@ -108,16 +108,18 @@ impl Request {
         seen: Option<Seen>,
         condition: WaitCondition,
     ) -> Step {
-        let begun = match (or_stopped(seen), condition) {
+        let seen = or_stopped(seen);
+        let has_led = matches!(&seen, Ok(seen) if seen.leader == Some(node.id));
+        let begun = match (seen, condition) {
             (Err(why), _) => Err(why.into()),
             (Ok(_), WaitCondition::MemberChange { asked, .. }) => self.begin(node, outside, asked),
             (Ok(_), _) => return self.ask(node, outside),
         };
-        // The voters must write all entries up to the time of the request. If the clock has not
-        // moved since, another caller may have appended one more after the wait.
+        // The node may have won an election after the wait. And the voters must write all entries
+        // up to the time of the request: while the clock stands still, one more may have that time.
         if let Err(ChangeError::Refused(ChangeRefused::TooEarly)) = begun
             && let WaitCondition::MemberChange { asked, .. } = condition
-            && node.monitor.clock().now() == asked
+            && (!has_led || node.monitor.clock().now() == asked)
         {
             return Step::Watch(node.watch(outside, condition), condition);
         }
