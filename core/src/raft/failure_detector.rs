@@ -8,8 +8,9 @@
 //! - The follower forgets its contact with the leader. It grants votes, but keeps its
 //!   [promise](crate::raft::lease) to a leader with a lease.
 //! - It campaigns earlier, always with a pre-vote. The other voters may get wrong answers, too, so
-//!   the leader has a *veto*: its refusal blocks this pre-vote, if it takes at most twice as long
-//!   as the first reply of another voter. That costs a failover one round trip at most.
+//!   the leader has a *veto*: its refusal holds up this pre-vote until its next heartbeat, if it
+//!   takes at most twice as long as the first reply of another voter. That costs the failover from
+//!   a leader that stays down one round trip at most.
 //!
 //! A message from the leader ends both. It also proves that the answer was wrong, and the follower
 //! asks no more in this term. To find that out before it matters, the follower asks once while it
@@ -115,17 +116,14 @@ impl Raft {
         let Some((veto, tally)) = self.failure_detector.veto.as_mut().zip(self.role.tally()) else {
             return;
         };
-        if tally.refused.get(&veto.leader) == Some(&Refusal::LeaderAlive) {
-            veto.ends = None;
-            return;
-        }
-        // A leader that has restarted answers as any other voter.
-        let first_reply = now + now.since(veto.began);
-        veto.ends = Some(if from == veto.leader {
+        veto.ends = if tally.refused.get(&veto.leader) == Some(&Refusal::LeaderAlive) {
+            Veto::latest_end(veto.began, self.settings.heartbeat)
+        } else if from == veto.leader {
+            // It has restarted, and answers as any other voter.
             now
         } else {
-            veto.ends.unwrap_or(first_reply)
-        });
+            veto.ends.min(now + now.since(veto.began))
+        };
         self.expire_veto(now);
     }
 
@@ -138,7 +136,7 @@ impl Raft {
     /// Lets the pre-vote be won, if the leader has not refused it in time.
     pub(super) fn expire_veto(&mut self, now: Time) {
         let veto = &mut self.failure_detector.veto;
-        veto.take_if(|veto| veto.ends.is_some_and(|end| end <= now));
+        veto.take_if(|veto| veto.ends <= now);
     }
 
     /// Remembers a pre-vote that this node refuses, and asks about the leader. If it learns that

@@ -429,3 +429,14 @@ fn a_leader_that_runs_refuses_the_pre_vote_after_wrong_answers() {
         }
     }
 }
+
+/// With leases, a server refuses all pre-votes for a second after its start.
+#[test]
+fn a_restarted_leader_delays_its_successor_by_two_heartbeats_at_most() {
+    let mut cluster = settled(3, |settings| settings.lease = Some(MIN / 2));
+    let (gone, ended) = (cluster.leaders()[0], cluster.now);
+    cluster.run(DELAY, ended + HEARTBEAT * 3, &[gone]);
+    cluster.restart(gone);
+    cluster.run(DELAY, ended + MIN + HEARTBEAT * 3, &[]);
+    assert!(matches!(cluster.leaders()[..], [next] if next != gone));
+}

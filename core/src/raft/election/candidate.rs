@@ -75,7 +75,8 @@ impl Raft {
             return self.start_election(at);
         }
         let leader = self.leader().filter(|&id| self.members().votes(id));
-        self.failure_detector.campaign_began(at.now, leader);
+        self.failure_detector
+            .campaign_began(at.now, leader, self.settings.heartbeat);
         self.reset_deadline(at);
         // The node's own pre-vote counts at once. It promises nothing, so it need not be durable.
         self.role = Role::PreCandidate {
@@ -310,8 +311,7 @@ impl Raft {
 
     fn ask_again_at(&self) -> Time {
         let again = self.role.tally().map_or(Time::NEVER, |it| it.ask_again);
-        let veto_ends = self.veto().and_then(|veto| veto.ends);
-        veto_ends.map_or(again, |end| end.min(again))
+        self.veto().map_or(again, |veto| veto.ends.min(again))
     }
 
     /// The campaign in progress: its term, and the attempt if it is a pre-vote. Unique for every

@@ -16,7 +16,7 @@
 use std::time::Duration;
 
 use crate::Time;
-use crate::raft::{Body, NodeId, Raft, Refusal, StepContext, Verdict, VoteResult};
+use crate::raft::{Body, NodeId, Raft, Refusal, StepContext, VoteResult};
 
 /// One failed election may be a split vote. Each further one doubles the timeouts, up to this
 /// number of times.
@@ -90,10 +90,9 @@ impl Raft {
     /// Ends the pre-vote of this node's turn if a voter has a better log. That voter gets the turn.
     pub(super) fn pass_turn(&mut self, at: StepContext, voter: NodeId, answer: VoteResult) {
         let is_behind = answer == VoteResult::Refused(Refusal::LogBehind);
-        if is_behind
-            && self.succession.turn_began.is_some()
-            && self.standing() != Some(Verdict::Won)
-        {
+        let granted = self.role.tally().map(|tally| &tally.granted);
+        let has_majority = granted.is_some_and(|granted| self.members().are_majority(granted));
+        if is_behind && self.succession.turn_began.is_some() && !has_majority {
             self.succession.turn_began = None;
             self.become_follower(at, None);
             self.send(voter, Body::TimeoutNow);

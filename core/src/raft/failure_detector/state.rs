@@ -43,8 +43,16 @@ pub(in crate::raft) struct Veto {
     pub(super) leader: NodeId,
     /// When the pre-vote began.
     pub(super) began: Time,
-    /// When the chance ends. `None` before the first reply, and after a refusal of the leader.
-    pub(in crate::raft) ends: Option<Time>,
+    /// When the chance ends.
+    pub(in crate::raft) ends: Time,
+}
+
+impl Veto {
+    /// The latest end of a veto. A leader that runs has sent a heartbeat by then, which ends the
+    /// pre-vote. One that has restarted may refuse for longer, because of a lease.
+    pub(super) fn latest_end(began: Time, interval: Duration) -> Time {
+        began + interval.saturating_mul(2)
+    }
 }
 
 impl FailureDetector {
@@ -90,12 +98,17 @@ impl FailureDetector {
 
     /// Records that this node campaigns against this voter. The pre-vote now decides whether the
     /// leader has ended.
-    pub(in crate::raft) fn campaign_began(&mut self, now: Time, leader: Option<NodeId>) {
+    pub(in crate::raft) fn campaign_began(
+        &mut self,
+        now: Time,
+        leader: Option<NodeId>,
+        interval: Duration,
+    ) {
         let has_ended = std::mem::take(&mut self.has_ended);
         self.veto = leader.filter(|_| has_ended).map(|leader| Veto {
             leader,
             began: now,
-            ends: None,
+            ends: Veto::latest_end(now, interval),
         });
     }
 
