@@ -159,8 +159,8 @@ impl Node {
         self.shared.transfer(&mut Outside::caller(), NodeId(to))
     }
 
-    /// As [`transfer_leadership`](Node::transfer_leadership), also to a node that does not reply or
-    /// lacks many entries.
+    /// As [`transfer_leadership`](Node::transfer_leadership), also to a node that does not reply,
+    /// lacks many entries or writes slowly. If that node cannot win, this one may lose its term.
     ///
     /// # Errors
     /// As [`transfer_leadership`](Node::transfer_leadership).

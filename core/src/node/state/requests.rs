@@ -136,13 +136,17 @@ impl NodeState {
 
     /// Begins a transfer of the leadership.
     pub fn transfer(&mut self, now: Time, to: NodeId) -> Result<(), TransferRefused> {
-        let at = self.probe_target(now, to);
+        let at = self.at(now);
+        // An instant storage does not hang.
+        if !self.instant_disk && self.stopped.is_none() {
+            self.raft.probe_target(at, to);
+        }
         self.raft.transfer(at, to)
     }
 
     /// Begins a transfer of the leadership, even to a node that is silent or lacks many entries.
     pub fn force_transfer(&mut self, now: Time, to: NodeId) -> Result<(), TransferRefused> {
-        let at = self.probe_target(now, to);
+        let at = self.at(now);
         self.raft.force_transfer(at, to)
     }
 
@@ -152,15 +156,6 @@ impl NodeState {
         let at = self.at(now);
         self.raft.transfer_to_any(at);
         self.raft.transferring_to()
-    }
-
-    /// Lets the target of a transfer show that it can write. An instant storage does not hang.
-    fn probe_target(&mut self, now: Time, to: NodeId) -> StepContext {
-        let at = self.at(now);
-        if !self.instant_disk && self.stopped.is_none() {
-            self.raft.probe_target(at, to);
-        }
-        at
     }
 
     /// Requests a snapshot.
