@@ -66,16 +66,16 @@ impl Identities {
         let Some((_, registry)) = &self.committed else {
             return false;
         };
-        if self.cluster == Some(registry.cluster) {
+        if self.cluster.is_some() {
             return false;
         }
         let is_own = leader == Some(me) || registry.folders.get(&me) == Some(&self.folder);
+        let own = is_own.then_some(registry.cluster);
         let named = leader.and_then(|leader| self.asked.get(&leader).copied());
-        let cluster = is_own
-            .then_some(registry.cluster)
-            .or(self.cluster)
-            .or(named);
-        let is_new = std::mem::replace(&mut self.cluster, cluster) != cluster;
+        // Without a number for the folder, the registry may mean a former member.
+        let certain = own.filter(|_| self.folder.is_some());
+        self.cluster = certain.or(named).or(own);
+        let is_new = self.cluster.is_some();
         self.unwritten |= is_new && self.folder.is_some();
         is_new && self.unwritten
     }
