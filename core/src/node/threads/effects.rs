@@ -15,6 +15,9 @@ impl NodeThreads {
     pub(crate) fn run_effects(&self, outside: &mut Outside, mut work: Work) {
         let guard = StopOnPanic::of(self, outside);
         loop {
+            // A caller that waits for a change may hold a lock that the log or the transport needs.
+            let watches = work.told.extract_if(.., |result| result.ends_a_watch());
+            watches.for_each(|result| result.tell(outside));
             self.report_changes(outside, &mut work);
             if !work.messages.is_empty() {
                 self.transport.send(outside, &take(&mut work.messages));

@@ -80,6 +80,11 @@ impl Completion {
         all.into_iter().rev().for_each(|one| one.tell(outside));
     }
 
+    /// Whether this fills the cell of a caller that waits for a change of the node.
+    pub(crate) fn ends_a_watch(&self) -> bool {
+        matches!(self, Completion::Seen(Responder::Promise(_), _))
+    }
+
     pub(crate) fn is_call(&self) -> bool {
         match self {
             Completion::Proposal(caller, _) => matches!(caller, Responder::Call(_)),
