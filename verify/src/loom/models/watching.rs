@@ -55,11 +55,7 @@ pub const MODELS: &[Model] = &[
         name: "watching-spurious",
         property: "every wait tolerates spurious wake-ups",
         threads: 4,
-        goals: &[
-            "the election deadline",
-            "the next heartbeat",
-            "a caller waits",
-        ],
+        goals: &["the election deadline", "the next heartbeat", "the stop"],
         body: spurious,
         ..GATED
     },
@@ -188,11 +184,16 @@ fn spurious(world: &World) {
     let node = world.node(NodeSpec::new(1, 3));
     let waiter = node.clone();
     world.thread("caller", move |outside| {
-        let end = waiter.await_leadership(outside, None, |seen| seen.leader.is_some());
-        assert!(
-            end.is_err(),
-            "there is no leader, so only the stop of the node ends the wait"
-        );
+        waiter
+            .monitor()
+            .enter(outside, "look who leads", |section| {
+                section.wait_checked(WaiterKind::Callers, "the stop", |state, _| {
+                    match state.stopped() {
+                        Some(_) => WaitState::Ready(()),
+                        None => WaitState::NotBefore(None),
+                    }
+                });
+            });
     });
     let leader = node.clone();
     world.thread("leader", move |outside| {
