@@ -56,20 +56,24 @@ pub fn draw(
     layout::print(&format!("\n{name}: {}", check.property));
     match ended.said {
         Some(WorkerMessage::Reached { diagram, .. }) => {
-            println!("\n{}", diagram.screen_text());
+            layout::print_unwrapped(&format!("\n{}", diagram.screen_text()));
             if let Some(report) = report {
                 write(&report, name, &diagram, command)?;
             }
             Ok(true)
         }
         Some(WorkerMessage::Broke { diagram, .. }) => {
-            println!("\nAn execution fails before any reaches {goal:?}:\n");
-            println!("{}", diagram.screen_text());
+            layout::print_unwrapped(&format!(
+                "\nAn execution fails before any reaches {goal:?}:\n"
+            ));
+            layout::print_unwrapped(&diagram.screen_text());
             Ok(false)
         }
         Some(WorkerMessage::Found { executions, .. }) => {
             let searched = thousands(executions);
-            println!("\nNothing reaches {goal:?}; searched: {searched}.");
+            layout::print_unwrapped(&format!(
+                "\nNothing reaches {goal:?}; searched: {searched}."
+            ));
             Ok(false)
         }
         _ => Err(format!("{name} ended without a result:\n{}", ended.stderr)),
@@ -78,8 +82,11 @@ pub fn draw(
 
 fn write(report: &Report, name: &str, diagram: &Diagram, command: &str) -> Result<(), String> {
     report.execution(name, diagram, command)?;
-    println!("Diagram of {name}: {}", report.file(name).display());
-    println!("Report: {}", report.page().display());
+    layout::print_unwrapped(&format!(
+        "Diagram of {name}: {}",
+        report.file(name).display()
+    ));
+    layout::print_unwrapped(&format!("Report: {}", report.page().display()));
     Ok(())
 }
 

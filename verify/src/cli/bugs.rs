@@ -75,12 +75,14 @@ pub(super) fn run(options: &Options, flags: BugFlags) -> Result<bool, String> {
         let (changes, selected) = (Changes::since(root(), revision)?, bugs.len());
         bugs.retain(|bug| changes.concern(bug, also));
         others += selected - bugs.len();
-        let count = match bugs.len() {
-            0 => "none".into(),
-            count => count.to_string(),
+        let all = many(selected as u64, "known bug");
+        let concern = match (bugs.len(), selected) {
+            (0, 1) => "do not concern this known bug".into(),
+            (_, 1) => "concern this known bug".into(),
+            (0, _) => format!("concern none of {all}"),
+            (count, _) => format!("concern {count} of {all}"),
         };
-        let selected = many(selected as u64, "known bug");
-        let note = format!("The changes since {revision} concern {count} of {selected}.");
+        let note = format!("The changes since {revision} {concern}.");
         // A list has only its items on standard output.
         match options.list {
             true => eprintln!("{}", layout::wrap(&note)),

@@ -93,6 +93,14 @@ impl Searched {
     }
 }
 
+/// A unit in the plural, as the word after this count.
+pub(crate) fn unit_after(count: u64, unit: &str) -> &str {
+    match count {
+        1 => unit.trim_end_matches('s'),
+        _ => unit,
+    }
+}
+
 /// A failure.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Failure {
@@ -170,6 +178,11 @@ impl ModelRow {
         } else {
             self.searched.unit()
         }
+    }
+
+    /// The same as the word after its count: singular after 1.
+    pub(crate) fn counted_unit(&self) -> &'static str {
+        unit_after(self.searched.count(), self.unit())
     }
 
     /// Whether the property holds.

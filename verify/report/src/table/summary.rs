@@ -74,7 +74,7 @@ pub fn topic_table(rows: &[ModelRow]) -> String {
             name.into(),
             right(rows.len()),
             right(thousands(total(&rows))),
-            first.unit().into(),
+            super::rows::unit_after(total(&rows), first.unit()).into(),
             verdict_cell(&result, failed == 0),
             right(format!("{seconds:.1}")),
         ])

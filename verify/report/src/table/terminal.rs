@@ -27,7 +27,7 @@ pub fn model_table(rows: &[ModelRow]) -> String {
         vec![
             Cell::new(name).add_attribute(Attribute::Bold),
             right(thousands(row.searched.count())),
-            row.unit().into(),
+            row.counted_unit().into(),
             verdict,
             right(format!("{:.1}", row.seconds)),
         ]

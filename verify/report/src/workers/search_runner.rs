@@ -31,7 +31,7 @@ pub(super) fn finished_line(row: &ModelRow) -> String {
         (true, None) if row.is_sample() => "sampled",
         (true, None) => "exhausted",
     };
-    let (count, unit) = (thousands(row.searched.count()), row.unit());
+    let (count, unit) = (thousands(row.searched.count()), row.counted_unit());
     format!(
         "{}: {count} {unit}, {verdict}, {:.1} s",
         row.name, row.seconds
