@@ -12,6 +12,7 @@ mod faults;
 mod folder;
 mod races;
 mod reference;
+mod subject;
 mod workload;
 
 use biglock::disk_parts::{File, Folder};
@@ -59,6 +60,41 @@ pub const MODELS: &[Model] = &[
         property: "a damaged, missing or outdated file is refused, or changes nothing that is read",
         goals: &["damage is refused", "damage is harmless"],
         body: faults::damage,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "storage-open-readers",
+        property: "open readers get what was written, in any order of opening and dropping",
+        goals: &[
+            "several readers stay",
+            "a segment is recycled",
+            "a snapshot is recycled",
+        ],
+        body: faults::open_readers,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "storage-beside-workloads",
+        property: "snapshot files beside another log return what was written, and are freed",
+        goals: &["a transfer is resumed"],
+        body: beside::workloads,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "storage-beside-crashes",
+        property: "after a crash at any moment, the snapshot that the other log names is there",
+        goals: &[
+            "an interrupted write is kept",
+            "an interrupted write is lost",
+        ],
+        body: beside::crashes,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "storage-beside-errors",
+        property: "if a snapshot file or the other log fails, nothing acknowledged is lost",
+        goals: &["an error is returned", "an error is tolerated"],
+        body: beside::errors,
         ..SEQUENTIAL
     },
     Model {

@@ -1,13 +1,18 @@
 //! The snapshot files beside the log of another storage.
+//!
+//! The workloads, crashes and errors are those of [`super::faults`]. They run in one order, so loom
+//! explores only after their end. Each execution opens a storage at most four times.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use biglock::{Batch, Clock, MemoryStorage, Outside, Snapshot, Storage, WithSnapshotFiles};
 
 use super::fake_disk::State;
+use super::faults::{Crash, LIFE, OPERATIONS, choose, describe, go_on, list_crashes};
 use super::folder::ModelFolder;
-use super::reference::{check_data, snapshot};
-use super::workload::{Layout, save};
+use super::reference::{Reference, check_data, snapshot};
+use super::workload::Step::{Append, Close, Idle, Jobs, Put, Reopen, Vote};
+use super::workload::{Driver, Layout, save};
 use crate::loom::checker;
 use crate::loom::world::{World, at};
 
@@ -53,4 +58,87 @@ fn naming(saved: &Snapshot) -> Batch {
         data: Default::default(),
         ..saved.clone()
     })
+}
+
+pub fn workloads(world: &World) {
+    let (mut steps, operations) = match world.choose(0..=LIFE.len()) {
+        0 => (vec![Reopen, Vote, Put(1600), Append(3, 150), Jobs], 2),
+        chapters => (LIFE[..chapters].concat(), 1),
+    };
+    let known = steps.len();
+    for _ in 0..operations {
+        steps.extend(*choose(world, OPERATIONS));
+    }
+    steps.extend([Idle, Jobs]);
+    let mut driver = Driver::empty(world, Layout::OtherLog);
+    driver.run(&steps[..known]);
+    describe(world, format!("after {known} steps: {:?}", &steps[known..]));
+    for step in &steps[known..] {
+        driver.run(&[*step]);
+        driver.check_readers();
+    }
+    driver.check_freed();
+    driver.check_durable();
+    end(world, driver);
+}
+
+pub fn crashes(world: &World) {
+    static CASES: OnceLock<Vec<Crash>> = OnceLock::new();
+    let cases = CASES.get_or_init(|| list_crashes(world, &[Layout::OtherLog]));
+    let crash = choose(world, cases);
+    describe(
+        world,
+        format!("before change {}: {}", crash.moment, crash.kind),
+    );
+    let expected = Reference::clone(&crash.expected);
+    let mut driver = Driver::new(world, Layout::OtherLog, crash.state.clone(), expected);
+    driver.run(&[Reopen]);
+    if crash.expected.attempted.is_some() {
+        world.reached(match driver.expected.writes > crash.expected.writes {
+            true => "an interrupted write is kept",
+            false => "an interrupted write is lost",
+        });
+    }
+    resume(world, driver);
+}
+
+pub fn errors(world: &World) {
+    static OPERATIONS: OnceLock<usize> = OnceLock::new();
+    let operations = *OPERATIONS.get_or_init(|| {
+        let mut driver = Driver::empty(world, Layout::OtherLog);
+        driver.run(&LIFE.concat());
+        driver.folder.controls().operations
+    });
+    let (operation, loses_power) = (world.choose(1..=operations), world.choose([false, true]));
+    let mut driver = Driver::empty(world, Layout::OtherLog);
+    driver.folder.controls().fails_at = Some(operation);
+    let (mut steps, mut result) = (LIFE.concat().into_iter(), Ok(()));
+    while !driver.folder.controls().has_failed {
+        world.run.forget();
+        result = driver.step(steps.next().expect("the workload repeats itself"));
+    }
+    describe(world, format!("operation {operation} has failed"));
+    if result.is_ok() {
+        world.reached("an error is tolerated");
+        steps.take(10).for_each(|step| driver.run(&[step]));
+    } else {
+        world.reached("an error is returned");
+    }
+    if loses_power {
+        let after = driver.check_durable();
+        driver.run(&[Close]);
+        return resume(world, after);
+    }
+    driver.run(&[Reopen]);
+    resume(world, driver);
+}
+
+fn resume(world: &World, mut driver: Driver) {
+    go_on(&mut driver);
+    end(world, driver);
+}
+
+fn end(world: &World, mut driver: Driver) {
+    driver.run(&[Close]);
+    world.explore();
 }

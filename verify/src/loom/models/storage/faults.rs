@@ -18,7 +18,7 @@ const LAYOUTS: [Layout; 3] = [Layout::Recycled, Layout::Filled, Layout::Created]
 
 /// The life of a storage, in chapters.
 #[rustfmt::skip]
-const LIFE: &[&[Step]] = &[
+pub const LIFE: &[&[Step]] = &[
     &[Reopen, Vote, Register, Append(2, 20), Append(4, 200), Jobs, Replace(2, 1), Append(2, 1700)],
     &[Jobs, Save(1, 1700), Append(1, 20), Compact(2), Jobs, Append(3, 300), Replace(1, 0), Jobs],
     &[Save(0, 1600), Compact(0), Jobs, Append(2, 1100), Jobs, Append(2, 300), Vote, Append(1, 20)],
@@ -27,7 +27,7 @@ const LIFE: &[&[Step]] = &[
 ];
 
 /// The operations of which [`workloads`] runs all sequences.
-const OPERATIONS: &[&[Step]] = &[
+pub const OPERATIONS: &[&[Step]] = &[
     &[Append(2, 20)],
     &[Append(4, 200), Jobs],
     &[Replace(2, 1)],
@@ -40,12 +40,12 @@ const OPERATIONS: &[&[Step]] = &[
 ];
 
 /// Begins the diagram anew, with this line.
-fn describe(world: &World, case: String) {
+pub fn describe(world: &World, case: String) {
     world.run.forget();
     world.note("disk", case.leak());
 }
 
-fn choose<'a, T>(world: &World, cases: &'a [T]) -> &'a T {
+pub fn choose<'a, T>(world: &World, cases: &'a [T]) -> &'a T {
     &cases[world.run.choose(cases.len())]
 }
 
@@ -80,9 +80,8 @@ pub fn workloads(world: &World) {
         let before = received(&driver);
         driver.run(&[*step]);
         if matches!(step, Reopen) {
-            assert_eq!(
-                driver.opened().storage.dropped(),
-                None,
+            assert!(
+                !driver.opened().storage.has_dropped(),
                 "a crash is reported after a clean stop"
             );
             assert!(
@@ -98,6 +97,44 @@ pub fn workloads(world: &World) {
     driver.check_durable();
     check_emptied(&driver);
     check_misuse(driver);
+}
+
+/// Up to four readers are opened and dropped in every order, between snapshots and idle times.
+pub fn open_readers(world: &World) {
+    const SNAPSHOT: &[Step] = &[Append(2, 500), Save(0, 1600), Compact(1), Jobs];
+    const IDLE: &[Step] = &[Idle, Jobs];
+    let (mut operations, mut held) = (vec![vec![Hold]], 1);
+    for _ in 0..4 {
+        let mut possible = vec![SNAPSHOT.to_vec(), IDLE.to_vec()];
+        possible.extend((held < 4).then(|| vec![Hold]));
+        possible.extend((0..held).map(|place| vec![Release(place)]));
+        let next = world.choose(possible);
+        match next[0] {
+            Hold => held += 1,
+            Release(_) => held -= 1,
+            _ => {}
+        }
+        operations.push(next);
+    }
+    // The file of the last reader is overwritten or freed.
+    let last = world.choose([SNAPSHOT, IDLE]);
+    operations.extend([SNAPSHOT, last].map(<[Step]>::to_vec));
+    world.explore();
+    let mut driver = Driver::empty(world, Layout::Recycled);
+    driver.run(&[Reopen, Put(1600), Jobs]);
+    describe(world, format!("{operations:?}"));
+    for operation in &operations {
+        driver.run(operation);
+        if operation.len() > 1 {
+            driver.check_readers();
+        }
+    }
+    if driver.held() > 1 {
+        world.reached("several readers stay");
+    }
+    driver.run(&[Release(0); 4]);
+    driver.run(IDLE);
+    driver.check_freed();
 }
 
 /// A folder that has lost its log and its snapshot is refused, also after a power failure.
@@ -116,12 +153,12 @@ fn check_emptied(driver: &Driver) {
 /// Pieces out of order are refused, and so is everything after closing.
 fn check_misuse(mut driver: Driver) {
     let open = driver.open.as_mut().expect("the storage is open");
-    let again = open.storage.load(&Outside::caller());
+    let again = open.storage.get().load(&Outside::caller());
     assert!(
         again.is_ok_and(|again| again.log == driver.expected.stored.log),
         "a second load misses writes"
     );
-    let (store, reader) = (open.store.clone(), open.reader.clone());
+    let (store, reader) = (open.store.clone(), open.reader());
     let [one, other] = [900, 901].map(|index| snapshot(at(1, index), 30));
     receive(&*store, &one, 0, 10).expect("a transfer begins");
     assert_eq!(
@@ -152,12 +189,12 @@ fn check_misuse(mut driver: Driver) {
     );
 }
 
-struct Crash {
+pub struct Crash {
     layout: Layout,
-    moment: usize,
-    kind: &'static str,
-    state: State,
-    expected: Arc<Reference>,
+    pub moment: usize,
+    pub kind: &'static str,
+    pub state: State,
+    pub expected: Arc<Reference>,
 }
 
 /// What a power failure can leave of the changes that are not durable.
@@ -192,9 +229,9 @@ fn power_failures(state: &State) -> [(&'static str, State); 7] {
     ]
 }
 
-fn list_crashes(world: &World) -> Vec<Crash> {
+pub fn list_crashes(world: &World, layouts: &[Layout]) -> Vec<Crash> {
     let mut all: Vec<Crash> = Vec::new();
-    for layout in LAYOUTS {
+    for &layout in layouts {
         let mut driver = Driver::empty(world, layout);
         driver.folder.controls().tape = Some(Vec::new());
         driver.run(&LIFE.concat());
@@ -232,7 +269,7 @@ pub fn crashes(world: &World) {
         kind,
         state,
         expected,
-    } = choose(world, CASES.get_or_init(|| list_crashes(world)));
+    } = choose(world, CASES.get_or_init(|| list_crashes(world, &LAYOUTS)));
     world.explore();
     describe(world, format!("{layout:?}, before change {moment}: {kind}"));
     let mut driver = Driver::new(world, *layout, state.clone(), Reference::clone(expected));
@@ -241,7 +278,7 @@ pub fn crashes(world: &World) {
     driver.run(&[Reopen]);
     driver.folder.controls().tape = None;
     let is_kept = driver.expected.writes > expected.writes;
-    if driver.opened().storage.dropped().is_some() {
+    if driver.opened().storage.has_dropped() {
         assert!(
             expected.attempted.is_some() && !is_kept,
             "a write is reported as dropped, and none is"
@@ -263,16 +300,15 @@ pub fn crashes(world: &World) {
 }
 
 /// A storage that has recovered works, and survives the next power failure.
-fn go_on(driver: &mut Driver) {
+pub fn go_on(driver: &mut Driver) {
     driver.run(&[Append(1, 10)]);
     driver.check_readers();
     if driver.transfer.is_some() {
         driver.run(&[Install]);
     }
     let after = driver.check_durable();
-    assert_eq!(
-        after.opened().storage.dropped(),
-        None,
+    assert!(
+        !after.opened().storage.has_dropped(),
         "the rest of an interrupted write stays in the log"
     );
 }
@@ -429,7 +465,7 @@ pub fn damage(world: &World) {
             content[at] ^= 1;
             disk.put(&name, &content);
             // It may fail, but it may not return other entries.
-            return drop(driver.expected.read_all(&*driver.opened().reader));
+            return drop(driver.expected.read_all(&*driver.opened().reader()));
         }
         Damage::Swapped => content[used - 2 * (PIECE + 4)..].rotate_left(PIECE + 4),
     }
@@ -460,8 +496,8 @@ pub fn damage(world: &World) {
         !is_checked || !name.ends_with(".biglock"),
         "a damaged file is accepted"
     );
-    let is_silent = driver.expected.writes < image.expected.writes
-        && driver.opened().storage.dropped().is_none();
+    let is_silent =
+        driver.expected.writes < image.expected.writes && !driver.opened().storage.has_dropped();
     // In a recycled file, a damaged header looks like old content.
     assert!(
         !is_silent || matches!(image.layout, Layout::Recycled),

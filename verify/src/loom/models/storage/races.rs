@@ -62,7 +62,7 @@ pub fn background(world: &World) {
     ];
     let (layout, before, steps) = world.choose(cases);
     let mut driver = used(world, layout);
-    let storage = &mut driver.open.as_mut().expect("it is open").storage;
+    let storage = driver.storage().disk().expect("it is one");
     storage.start_thread().expect("loom gives threads");
     if matches!(steps.last(), Some(Close)) {
         // A sync that takes time is followed by a pause, which closing ends.
@@ -100,7 +100,7 @@ pub fn readers(world: &World) {
             (&[Close], &[5], false),
         ];
         let (steps, indexes, is_kept) = world.choose(cases);
-        let reader = driver.opened().reader.clone();
+        let reader = driver.opened().reader();
         world.thread("reader", move |_| {
             for &index in indexes {
                 let read = expected.read(&*reader, index, index, 0);

@@ -10,6 +10,7 @@ use biglock::{
 };
 
 use super::folder::ModelFolder;
+use super::subject::Versions;
 
 /// The effect of all acknowledged writes.
 #[derive(Clone, Default)]
@@ -22,6 +23,8 @@ pub struct Reference {
     pub writes: u64,
     /// The entries that a reader must find, each with the number of its write.
     pub entries: BTreeMap<u64, (Entry, u64)>,
+    /// Clones share them, so they belong to every state of the folder.
+    pub versions: Versions,
 }
 
 impl Reference {

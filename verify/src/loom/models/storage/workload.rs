@@ -9,11 +9,13 @@ use biglock::raft::{ClusterId, PartialSnapshot, Registry};
 use biglock::{
     Batch, Clock, DiskStorage, Entry, HardState, LogReader, Members, NodeId, Outside, Payload,
     Snapshot, SnapshotData, SnapshotHead, SnapshotStore, Storage, StorageError, Term, Time,
+    WithSnapshotFiles,
 };
 
 use super::fake_disk::State;
 use super::folder::ModelFolder;
 use super::reference::{Reference, check_data, filler, head, snapshot};
+use super::subject::{OtherLog, Subject};
 use crate::loom::world::{World, at};
 
 pub const NODE: NodeId = NodeId(1);
@@ -30,13 +32,15 @@ pub enum Layout {
     Filled,
     /// They are short, each is a new file, and old ones are freed.
     Created,
+    /// It has none: it is a `WithSnapshotFiles` around another log.
+    OtherLog,
 }
 
 impl Layout {
     pub fn sizes(self) -> Sizes {
         let mut sizes = Sizes::default();
         (sizes.long, sizes.shortest_spare, sizes.longest_recycled) = match self {
-            Layout::Recycled => (900, 4096, 8192),
+            Layout::Recycled | Layout::OtherLog => (900, 4096, 8192),
             Layout::Filled => (20_000, 4096, 20_000),
             Layout::Created => (900, u64::MAX, 0),
         };
@@ -72,8 +76,10 @@ pub enum Step {
     Install,
     /// Gives up the snapshot that is being received.
     Abandon,
-    /// Opens the latest snapshot, and keeps it open.
+    /// Opens the latest snapshot and a reader of the log, and keeps them open.
     Hold,
+    /// Drops those that were opened at this place of the order, if there are so many.
+    Release(usize),
     /// Makes a backup with hard links.
     Link,
     /// Runs the background work, unless a thread does.
@@ -86,9 +92,22 @@ pub enum Step {
 
 /// An open storage.
 pub struct Open {
-    pub storage: DiskStorage,
+    pub storage: Subject,
     pub store: Arc<dyn SnapshotStore>,
-    pub reader: Arc<dyn LogReader>,
+    reader: Option<Arc<dyn LogReader>>,
+}
+
+impl Open {
+    pub fn reader(&self) -> Arc<dyn LogReader> {
+        self.reader.clone().expect("it has one")
+    }
+}
+
+/// What [`Step::Hold`] has opened.
+struct Held {
+    expected: Snapshot,
+    data: Box<dyn SnapshotData>,
+    log: Option<Arc<dyn LogReader>>,
 }
 
 /// A storage, its folder and its reference.
@@ -102,7 +121,7 @@ pub struct Driver {
     saved: Option<Snapshot>,
     /// The snapshot that is being received, and how many bytes of it have arrived.
     pub transfer: Option<(Snapshot, usize)>,
-    held: Vec<(Snapshot, Box<dyn SnapshotData>)>,
+    held: Vec<Held>,
     /// The oldest write that was needed at the latest snapshot or start.
     needed: u64,
 }
@@ -129,6 +148,15 @@ impl Driver {
 
     pub fn opened(&self) -> &Open {
         self.open.as_ref().expect("the storage is open")
+    }
+
+    pub fn storage(&mut self) -> &mut Subject {
+        &mut self.open.as_mut().expect("the storage is open").storage
+    }
+
+    /// The number of snapshots that are held open.
+    pub fn held(&self) -> usize {
+        self.held.len()
     }
 
     /// Runs steps that must succeed.
@@ -194,10 +222,18 @@ impl Driver {
             }
             Step::Abandon => self.transfer = None,
             Step::Hold => {
-                if let Some(latest) = self.expected.stored.snapshot.clone() {
-                    let data = self.opened().store.open(latest.last)?;
-                    self.held.push((latest, data));
+                if let Some(expected) = self.expected.stored.snapshot.clone() {
+                    let data = self.opened().store.open(expected.last)?;
+                    let log = self.storage().get().log_reader();
+                    self.held.push(Held {
+                        expected,
+                        data,
+                        log,
+                    });
                 }
+            }
+            Step::Release(place) => {
+                drop((place < self.held.len()).then(|| self.held.remove(place)))
             }
             Step::Link => self.folder.link(),
             Step::Jobs => self.opened().storage.run_jobs(),
@@ -243,10 +279,12 @@ impl Driver {
             batch.snapshot_length = Some(std::mem::take(&mut snapshot.data).len() as u64);
         }
         let (outside, again) = (Outside::caller(), Batch::new(batch.hard_state));
-        let storage = &mut self.open.as_mut().expect("the storage is open").storage;
-        storage.write(&outside, batch).inspect_err(|error| {
+        let storage = self.storage();
+        storage.get().write(&outside, batch).inspect_err(|error| {
             assert!(
-                storage.write(&outside, again).is_err(),
+                storage
+                    .disk()
+                    .is_none_or(|it| it.write(&outside, again).is_err()),
                 "a write succeeds after one has failed: {error}"
             );
         })?;
@@ -293,10 +331,18 @@ impl Driver {
         self.close();
         self.folder.controls().is_closed = false;
         let (folder, outside) = (Arc::new(self.folder.clone()), Outside::caller());
-        let mut storage = DiskStorage::open_in(folder, NODE, self.layout.sizes(), Clock::manual())?;
-        let store = storage.snapshot_store().expect("it has one");
-        let reader = storage.log_reader().expect("it has one");
-        let mut found = storage.load(&outside)?;
+        let (sizes, clock) = (self.layout.sizes(), Clock::manual());
+        let mut storage = if matches!(self.layout, Layout::OtherLog) {
+            let log = OtherLog::open(&folder, self.expected.versions.clone())?;
+            Subject::Files(WithSnapshotFiles::open_in(log, folder, sizes, clock)?.into())
+        } else {
+            Subject::Disk(DiskStorage::open_in(folder, NODE, sizes, clock)?.into())
+        };
+        let store = storage.get().snapshot_store().expect("it has one");
+        let reader = storage
+            .disk()
+            .map(|it| it.log_reader().expect("it has one"));
+        let mut found = storage.get().load(&outside)?;
         if let Some(snapshot) = &mut found.snapshot {
             let mut data = Vec::new();
             let read = store.open(snapshot.last)?.read_to_end(&mut data);
@@ -308,12 +354,13 @@ impl Driver {
             );
             snapshot.data = data.into();
         }
-        let identity = storage.identity(&outside)?.expect("it has one");
+        let identity = storage.get().identity(&outside)?.expect("it has one");
         self.record();
         self.expected.check_loaded(&found, identity);
-        assert_eq!(
-            storage.is_new(),
-            self.expected.writes == 0,
+        assert!(
+            storage
+                .disk()
+                .is_none_or(|it| it.is_new() == (self.expected.writes == 0)),
             "only a folder without writes is new"
         );
         self.needed = self.expected.oldest_write();
@@ -345,10 +392,13 @@ impl Driver {
 
     /// Checks all that the readers return.
     pub fn check_readers(&mut self) {
-        if let Err(error) = self.expected.read_all(&*self.opened().reader) {
-            panic!("the log reader misses an entry that must be kept: {error}");
+        let logs = self.held.iter().flat_map(|held| &held.log);
+        for reader in logs.chain(&self.opened().reader) {
+            if let Err(error) = self.expected.read_all(&**reader) {
+                panic!("the log reader misses an entry that must be kept: {error}");
+            }
         }
-        for (expected, data) in &mut self.held {
+        for Held { expected, data, .. } in &mut self.held {
             check_data(&mut **data, expected);
         }
     }
