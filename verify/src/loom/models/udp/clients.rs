@@ -47,12 +47,15 @@ pub(in crate::loom) const MODELS: &[Model] = &[
 pub(super) struct Client {
     pub(super) net: Network,
     pub(super) address: SocketAddr,
+    id: u64,
+    /// The address of the client that this one has [replaced](Client::replace).
+    earlier: Option<SocketAddr>,
     pub(super) accepts_long: bool,
     pub(super) greetings: usize,
     xid: u64,
     transfer: u64,
-    /// By transfer and position.
-    pieces: BTreeMap<u64, BTreeMap<u32, Vec<u8>>>,
+    /// By receiver, transfer and position.
+    pieces: BTreeMap<(SocketAddr, u64), BTreeMap<u32, Vec<u8>>>,
     replies: Vec<ClientReply>,
 }
 
@@ -61,6 +64,8 @@ impl Client {
         Client {
             net,
             address: address(CLIENT),
+            id: CLIENT,
+            earlier: None,
             accepts_long: true,
             greetings: 0,
             xid: 0,
@@ -78,11 +83,25 @@ impl Client {
         if let Ok(Some(ballot)) = node.election_turn(outside, None) {
             see_through(&node, outside, ballot);
         }
+        let session = client.open_session();
+        (client, session)
+    }
+
+    fn open_session(&mut self) -> u64 {
         let patience = Duration::from_secs(60);
-        match client.call(AnyAsk::Session(SessionRequest::Open { patience })) {
-            Outcome::Session(SessionReply::Opened { session }) => (client, session),
+        match self.call(AnyAsk::Session(SessionRequest::Open { patience })) {
+            Outcome::Session(SessionReply::Opened { session }) => session,
             other => panic!("a leader opens no session: {other:?}"),
         }
+    }
+
+    /// Becomes another client, which counts from the beginning again. Returns its session. The
+    /// earlier one still confirms what it receives.
+    pub(super) fn replace(&mut self) -> u64 {
+        self.earlier = Some(self.address);
+        (self.id, self.xid, self.transfer) = (self.id + 1, 0, 0);
+        self.address = address(self.id);
+        self.open_session()
     }
 
     fn send(&mut self, bytes: &[u8]) {
@@ -101,7 +120,7 @@ impl Client {
     pub(super) fn request(&mut self, xid: u64, ask: &AnyAsk) {
         let (request, buffer) = (
             ClientRequest {
-                client: CLIENT,
+                client: self.id,
                 xid,
                 ask,
             },
@@ -153,7 +172,10 @@ impl Client {
                 });
             }
             Some((from, to, Part::Piece(piece))) => {
-                let pieces = self.pieces.entry(piece.transfer).or_default();
+                let pieces = self
+                    .pieces
+                    .entry((self.address, piece.transfer))
+                    .or_default();
                 pieces.insert(piece.index, piece.bytes.into());
                 let next = pieces
                     .keys()
@@ -184,13 +206,16 @@ impl Client {
     pub(super) fn outcome(&mut self, xid: u64) -> Option<Outcome> {
         while self.net.advance() {
             for datagram in std::mem::take(&mut self.net.elsewhere) {
+                let own = self.address;
+                self.address = self.earlier.filter(|it| *it == datagram.to).unwrap_or(own);
                 self.receive(datagram);
+                self.address = own;
             }
         }
         let mut replies = self
             .replies
             .iter()
-            .filter(|reply| (reply.client, reply.xid) == (CLIENT, xid));
+            .filter(|reply| (reply.client, reply.xid) == (self.id, xid));
         let first = replies.next()?;
         assert!(
             replies.all(|other| other == first),

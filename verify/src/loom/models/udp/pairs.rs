@@ -49,6 +49,14 @@ pub(in crate::loom) const MODELS: &[Model] = &[
         ..PAIRS
     },
     Model {
+        name: "pairs-udp-late-copies",
+        property: "a late copy of any request changes nothing that belongs to another client",
+        threads: 1,
+        goals: &["a later chunk"],
+        body: late_copies,
+        ..PAIRS
+    },
+    Model {
         name: "pairs-udp-follower",
         property: "a follower answers each request, at the latest when it stops",
         goals: &["stop of the node"],
@@ -154,6 +162,19 @@ const REQUESTS: &[Request] = &[
     request("other backup", |_| chunk(OPEN + 1, 1000), is_of_backup),
     request("end of a backup", |_| chunk(OPEN, 0), is_of_backup),
 ];
+
+/// The number of the backup of a client that follows an earlier one.
+const RUNNING: u64 = OPEN + 2;
+
+#[rustfmt::skip]
+const LATER_CHUNK: Request = request("later chunk",
+    |_| AnyAsk::Backup { number: OPEN, offset: 10, length: 1000 }, is_of_backup);
+
+const RUNNING_CHUNK: Request = request("chunk", |_| chunk(RUNNING, 1000), is_chunk);
+
+fn is_chunk(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Value(reply) if reply.starts_with(&[0; 4]))
+}
 
 /// What happens beside the receiver. A thread "backup" runs beside both. The disk is instant.
 const EVENTS: [&str; 5] = [
@@ -269,6 +290,98 @@ fn run(world: &World, state: State, wanted: fn(&Request) -> bool) {
     let peer = &mut client.net.peers[0];
     (peer.receiver, peer.sender) = (receiver.take(), sender.take());
     check(world, &mut client, (state, event), &asked);
+}
+
+/// A client makes a request and leaves. The next one begins a backup, and makes a request with the
+/// same number. A copy of the earlier request arrives at each moment of that, in one order of the
+/// threads.
+fn late_copies(world: &World) {
+    let earlier = world.choose(REQUESTS.iter().chain([&LATER_CHUNK]));
+    let others = REQUESTS.iter().filter(|it| !it.is_for_backup());
+    let (own, moment) = (
+        world.choose(others.chain([&RUNNING_CHUNK])),
+        world.choose(0..4),
+    );
+    let (mut client, session) = begin(world, State::Leader);
+    let process = client.net.process(1);
+    let settle = |client: &mut Client, xid| {
+        work(&process);
+        client.net.pass(Duration::ZERO);
+        client.outcome(xid)
+    };
+    let send = |client: &mut Client, xid, ask: &AnyAsk| {
+        arrive(client, xid, ask);
+        client.net.peers[0].receive();
+    };
+    client.request(10, &(earlier.ask)(session));
+    let copy = client.net.in_flight.clone();
+    client.outcome(10);
+    settle(&mut client, 10);
+    for number in [OPEN, OPEN + 1] {
+        send(&mut client, 20 + number, &chunk(number, 0));
+        settle(&mut client, 20 + number);
+    }
+    let (session, applied) = (client.replace(), process.record().applied.len());
+
+    world.run.forget();
+    world.note("receiver", earlier.name);
+    world.note("receiver", own.name);
+    let copy_at = |client: &mut Client, now| {
+        if now == moment {
+            process.record().arrived.extend(copy.iter().cloned());
+            client.net.peers[0].receive();
+        }
+    };
+    send(&mut client, 9, &chunk(RUNNING, 1000));
+    copy_at(&mut client, 0);
+    assert_eq!(settle(&mut client, 9), Some(Outcome::Busy));
+    copy_at(&mut client, 1);
+    let ask = (own.ask)(session);
+    send(&mut client, 10, &ask);
+    copy_at(&mut client, 2);
+    let outcome = settle(&mut client, 10);
+    copy_at(&mut client, 3);
+    settle(&mut client, 10);
+    let fitting = |request: &Request, outcome: Option<Outcome>| match outcome {
+        Some(outcome) if (request.fits)(&outcome) => outcome,
+        other => panic!(
+            "a request of another client changes an outcome: {} gets {other:?}",
+            request.name
+        ),
+    };
+    fitting(own, outcome);
+    let mut whole = Vec::new();
+    for xid in 11.. {
+        let (number, offset, length) = (RUNNING, whole.len() as u64, 1000);
+        send(
+            &mut client,
+            xid,
+            &AnyAsk::Backup {
+                number,
+                offset,
+                length,
+            },
+        );
+        let Outcome::Value(reply) = fitting(&RUNNING_CHUNK, settle(&mut client, xid)) else {
+            unreachable!("a chunk is a value");
+        };
+        let reply = biglock::codec::decode::<(u32, u64, Bytes)>(&reply);
+        let (_, total, part) = reply.expect("the reply is a chunk");
+        whole.extend_from_slice(&part);
+        if part.is_empty() || whole.len() as u64 >= total {
+            break;
+        }
+        world.reached("a later chunk");
+    }
+    backup::verify(&whole[..]).expect("the chunks are the whole backup");
+    assert_eq!(
+        process.record().applied.len() - applied,
+        usize::from(["command", "long reply"].contains(&own.name)),
+        "the command of the running client runs once, and no other"
+    );
+    end(&mut client);
+    assert!(is_answered(&process), "a request gets no answer");
+    world.explore();
 }
 
 /// Each request gets one reply, which is true, and none stays pending.
