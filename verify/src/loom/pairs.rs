@@ -102,6 +102,28 @@ const PROGRESS: &[Model] = &[
     progress!("restoring", RESTORING, "a state on disk that gets a snapshot"),
 ];
 
+const STALLED_READS: Model = Model {
+    name: "pairs-stalled-reads",
+    property: "later snapshots may replace the snapshot or the log that a thread is about to read",
+    threads: 2,
+    goals: &["backup", "transfer turn", "a snapshot is gone"],
+    start: Start::Free,
+    body: |world| {
+        let state = world.choose([
+            &states::SOLE_VOTER,
+            &states::LEASE,
+            &states::SENDING,
+            &states::READING_LOG,
+            &states::LAGGING,
+            &states::INSTALLING,
+            &states::RESTORING,
+            &states::STATE_ON_DISK,
+        ]);
+        pair::run(world, state, Part::StalledReads);
+    },
+    ..GATED
+};
+
 const TABLE: Model = Model {
     name: "pairs-table",
     property: "each public call of `Node` has a row in the table of operations",
@@ -115,7 +137,7 @@ const TABLE: Model = Model {
 /// All models of pairs.
 pub(super) fn all() -> impl Iterator<Item = &'static Model> {
     let pairs = STATES.iter().flatten().chain(PROGRESS);
-    [&TABLE].into_iter().chain(pairs)
+    [&TABLE, &STALLED_READS].into_iter().chain(pairs)
 }
 
 fn compare_with_source(world: &World) {

@@ -54,11 +54,16 @@ pub(crate) fn on_sleep(then: impl Fn() + 'static) {
     ON_SLEEP.set(Some(Box::new(then)));
 }
 
+/// The current thread is about to sleep.
+pub(crate) fn sleeps() {
+    ON_SLEEP.with_borrow(|then| then.iter().for_each(|then| then()));
+}
+
 /// Records an operation of the current thread. It counts as reached if the checker `explores`: the
 /// set-up and the final check of a model run in one order only.
 pub(super) fn record(place: Place, operation: Operation, explores: bool) {
     if matches!(operation, Operation::Wait | Operation::Join) {
-        ON_SLEEP.with_borrow(|then| then.iter().for_each(|then| then()));
+        sleeps();
     }
     RECORD.with_borrow_mut(|record| match operation {
         Operation::Section {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use biglock::{DiskCondition, Members, NodeId, Outside, Payload, RoleKind, Stopped, Time};
+use loom::thread::Thread;
 
 use super::calls::Ends;
 use super::scene::{Effect, Scene};
@@ -76,6 +77,7 @@ pub(super) fn check(
     };
     after.calls_end(Ends::Always);
     scene.member.host.fail_no_more();
+    scene.member.host.stall_reads(0);
     let has_committed = after.healthy_majority_commits();
     after.end_faults();
     after.calls_end(Ends::WithDisk);
@@ -111,8 +113,26 @@ impl Aftermath<'_> {
         }
     }
 
-    /// Does all work that needs no time.
+    /// Does all work that needs no time. While a read stalls, the node takes two further snapshots:
+    /// the storage keeps entries for a follower until the second one.
     fn work(&mut self) {
+        loop {
+            self.take_turns();
+            let stalled = self.scene.member.host.take_stalled();
+            if stalled.is_empty() {
+                return;
+            }
+            for _ in 0..2 {
+                drop(self.cluster.leader().map(|it| it.node.propose("later")));
+                self.take_turns();
+                drop(self.scene.member.node.snapshot_async());
+                self.take_turns();
+            }
+            stalled.iter().for_each(Thread::unpark);
+        }
+    }
+
+    fn take_turns(&mut self) {
         self.cluster.has_sleepers = self.sides.iter().any(|side| side.task.is_blocked());
         self.cluster.refresh();
         self.cluster.work_until(|_| false);

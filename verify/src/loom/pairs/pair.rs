@@ -30,6 +30,9 @@ pub(super) enum Part {
     Progress,
     /// The same for an operator's command.
     Commands,
+    /// A turn or a call that uses the disk, beside such a call or a stop. Their reads of the log
+    /// and of snapshots stall until later snapshots have replaced the files.
+    StalledReads,
 }
 
 #[derive(Clone, Copy)]
@@ -89,6 +92,18 @@ impl Operation {
         }
     }
 
+    fn uses_disk(self) -> bool {
+        match self {
+            Operation::Call(call, blocks) => call.ends == Ends::WithDisk && call.forms[0] == blocks,
+            Operation::Event(event) => {
+                matches!(
+                    event.kind,
+                    Kind::Turn("disk" | "apply" | "snapshot" | "transfer")
+                )
+            }
+        }
+    }
+
     fn is_event(self) -> bool {
         matches!(self, Operation::Event(_))
     }
@@ -109,6 +124,7 @@ impl Part {
         match self {
             Part::Calls | Part::OtherCalls => all.collect(),
             Part::Events => Operation::events().collect(),
+            Part::StalledReads => all.filter(|it| it.uses_disk()).collect(),
             Part::Progress | Part::Commands => {
                 (all.filter(|it| it.is_usual(state) && it.begins_work())).collect()
             }
@@ -137,6 +153,10 @@ impl Part {
             Part::Calls => calls.filter(is_basic).collect(),
             Part::OtherCalls => calls.filter(|it| !is_basic(it) && meets(it)).collect(),
             Part::Events => Operation::events().skip_while(is_before).collect(),
+            Part::StalledReads => {
+                let stop = Operation::events().filter(|it| it.name() == "stop");
+                calls.filter(|it| it.uses_disk()).chain(stop).collect()
+            }
             Part::Progress | Part::Commands => {
                 // Two calls with several steps, or a blocking one on a leader, would multiply the
                 // orders of a whole round. They meet in the other parts.
@@ -185,6 +205,10 @@ pub(super) fn run(world: &World, state: &'static State, part: Part) {
         false => state.effect,
     };
     scene.record().may_lose_term = effect >= Effect::Leadership;
+    if part == Part::StalledReads {
+        // So a reader that tries again is overtaken again.
+        scene.member.host.stall_reads(3);
+    }
     world.run.forget();
 
     let setting = |other: Operation| Setting {

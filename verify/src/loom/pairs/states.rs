@@ -35,6 +35,20 @@ struct Base {
     missed: Option<Missed>,
 }
 
+impl Base {
+    /// Differs from that of every other base.
+    fn number(self) -> u64 {
+        let flags = [
+            self.has_learner,
+            self.has_leases,
+            self.on_disk,
+            self.missed.is_some(),
+            self.missed == Some(Missed::Snapshot),
+        ];
+        (flags.into_iter()).fold(self.voters, |number, flag| 2 * number + u64::from(flag))
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Missed {
     Log,
@@ -265,7 +279,9 @@ impl State {
 
     /// The cluster of the base.
     pub(super) fn base(&self, world: &World) -> Cluster {
-        Cluster::prepared(world, ("pairs", 0), || self.reach_base(world))
+        Cluster::prepared(world, ("pairs", self.base.number()), || {
+            self.reach_base(world)
+        })
     }
 
     fn reach_base(&self, world: &World) -> Cluster {

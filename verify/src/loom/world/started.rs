@@ -57,6 +57,8 @@ pub(crate) struct Host {
     record: Arc<Mutex<Record>>,
     /// Shows the checker that the order of two reports of the members matters.
     reports: Arc<checker::Mutex<()>>,
+    /// The same for opening a snapshot and replacing it.
+    snapshots: Arc<checker::Mutex<()>>,
 }
 
 #[derive(Default)]
@@ -70,6 +72,9 @@ struct Record {
     /// Whether the next write of the log hangs, and the thread in it.
     hangs: bool,
     hung: Option<Thread>,
+    /// How many further reads stall, and the thread whose reads do not.
+    stalls: Option<(u32, ThreadId)>,
+    stalled: Vec<Thread>,
     /// The threads that want to know the moment of their next section.
     marks: Vec<(ThreadId, Arc<OnceLock<Moment>>)>,
 }
@@ -142,6 +147,7 @@ impl Host {
             clock: Clock::manual(),
             record: Arc::default(),
             reports: Arc::default(),
+            snapshots: Arc::default(),
         }
     }
 
@@ -319,6 +325,30 @@ impl Host {
         hung.iter().for_each(Thread::unpark);
     }
 
+    /// Lets so many reads of other threads stall before they reach their file.
+    pub(crate) fn stall_reads(&self, reads: u32) {
+        self.record().stalls = Some((reads, thread::current().id()));
+    }
+
+    /// Takes the threads whose reads stall. Each continues when it is unparked.
+    pub(crate) fn take_stalled(&self) -> Vec<Thread> {
+        std::mem::take(&mut self.record().stalled)
+    }
+
+    /// The beginning of a read of the log or of a snapshot.
+    fn read(&self, what: &'static str) -> Result<(), StorageError> {
+        let stalls = self.record().stalls;
+        if let Some((reads @ 1.., exempt)) = stalls
+            && exempt != thread::current().id()
+        {
+            self.record().stalls = Some((reads - 1, exempt));
+            self.record().stalled.push(thread::current());
+            probe::sleeps();
+            thread::park();
+        }
+        self.access(what, Failure::Read)
+    }
+
     /// Cancels a planned failure.
     pub(crate) fn fail_no_more(&self) {
         self.record().planned = None;
@@ -486,6 +516,7 @@ impl Storage for Hosted<ModelDisk> {
             thread::park();
         }
         self.0.write("writes to the disk")?;
+        let _ordered = batch.snapshot.as_ref().map(|_| self.0.snapshots.lock());
         self.1.write(outside, batch)
     }
 
@@ -500,7 +531,7 @@ impl Storage for Hosted<ModelDisk> {
 
 impl LogReader for Host {
     fn entries(&self, first: u64, last: u64, _: usize) -> Result<Entries, StorageError> {
-        self.access("reads the log", Failure::Read)?;
+        self.read("reads the log")?;
         let commit = self.view().commit;
         assert!(
             first <= last && last <= commit,
@@ -531,7 +562,13 @@ impl SnapshotStore for Host {
     }
 
     fn open(&self, last: Position) -> Result<Box<dyn SnapshotData>, StorageError> {
-        self.access("opens a snapshot", Failure::Read)?;
+        self.read("opens a snapshot")?;
+        let _ordered = self.snapshots.lock();
+        // A storage may delete a snapshot as soon as its log names a later one.
+        if last.index < self.world.ledger().disks[&self.id].log.before().index {
+            self.world.reached("a snapshot is gone");
+            return Err(StorageError::new("a later snapshot has replaced it"));
+        }
         self.files.open(last)
     }
 
