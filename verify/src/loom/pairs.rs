@@ -1,8 +1,8 @@
 //! Generated models: each pair of operations runs concurrently on one node, in each starting state.
 //!
-//! `calls` and `events` have the operations, and `states` the starting states. `race` runs a pair in
-//! every interleaving. Each call checks its own promise, and `aftermath` checks what must hold after
-//! every pair.
+//! `calls` and `events` have the operations, and `states` the starting states. `race` runs a pair
+//! in every interleaving. Each call checks its own promise, and `aftermath` checks what must hold
+//! after every pair.
 
 mod aftermath;
 mod caller;

@@ -43,8 +43,8 @@ impl Counts {
         others.chain([(RELEASE, &self.own)]).map(section).collect()
     }
 
-    /// Takes the counts of the rows that passed. The other counts keep their release, or are removed
-    /// if all checks ran.
+    /// Takes the counts of the rows that passed. The other counts keep their release, or are
+    /// removed if all checks ran.
     pub(super) fn bless(&mut self, rows: &[ModelRow], all_ran: bool) {
         self.own.bless(rows, |_| !all_ran);
         for counts in self.others.values_mut() {

@@ -132,7 +132,8 @@ impl Combinations {
         self.search.executions.load(Ordering::Relaxed)
     }
 
-    /// Runs one search. Returns the number of iterations that loom reports as completed, if it does.
+    /// Runs one search. Returns the number of iterations that loom reports as completed, if it
+    /// does.
     fn complete(&self) -> Option<u64> {
         let (model, search, progress) = (self.model, self.search.clone(), self.progress.clone());
         exhaust(self.preemption_bound, move || {

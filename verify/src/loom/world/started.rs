@@ -151,7 +151,8 @@ impl Host {
         }
     }
 
-    /// The host after a restart of its machine, with the same disk and clock. Its node must have stopped.
+    /// The host after a restart of its machine, with the same disk and clock. Its node must have
+    /// stopped.
     pub(crate) fn restarted(&self) -> Host {
         let mut ledger = self.world.ledger();
         ledger.roles.remove(&self.id);
