@@ -88,7 +88,9 @@ impl NodeState {
             && hangs.max(self.hung_read_seen) + patience <= at.now
         {
             self.hung_read_seen = at.now;
-            self.raft.give_way_to_hung_read(at);
+            if !self.raft.transfer_to_any(at) {
+                self.raft.give_way_to_blocked_followers(at);
+            }
         }
     }
 

@@ -7,6 +7,7 @@
 //! The entry gives the snapshot a position of its own. Two snapshots of one state may have
 //! different bytes, and a follower would mix their chunks if they had the same position.
 
+use super::disk::state::Damage;
 use crate::raft::{EntriesToRead, NodeId, Payload, Position, Raft, StepContext};
 
 impl Raft {
@@ -109,18 +110,24 @@ impl Raft {
     /// Acts if the entry for the replacement is not committed in time: the commit may need the very
     /// followers that wait for the replacement. Then a snapshot of the present state helps them. If
     /// that would have the position of the damaged one, another node must lead. If none can, the
-    /// leader reads the snapshot again, because the error may have been transient.
+    /// leader reads the snapshot again, because the error may have been transient, and may step
+    /// down.
     pub(crate) fn hasten_replacement(&mut self, at: StepContext) {
         let Some(damage) = self.damage.as_mut().filter(|it| it.deadline <= at.now) else {
             return;
         };
         damage.is_overdue = true;
         damage.deadline = at.now + self.settings.patience();
-        if self.commit < damage.needed()
-            && !self.transfer_to_any(at)
-            && let Some(damage) = &mut self.damage
-        {
-            damage.snapshot = 0;
+        if self.commit >= damage.needed() || self.transfer_to_any(at) {
+            return;
+        }
+        self.damage = self.damage.map(|damage| Damage {
+            snapshot: 0,
+            ..damage
+        });
+        // A silent voter may have the data, and reach the followers that wait.
+        if self.members().voters().any(|id| !self.replies(id, at.now)) {
+            self.give_way_to_blocked_followers(at);
         }
     }
 }

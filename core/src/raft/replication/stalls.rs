@@ -80,11 +80,10 @@ impl Raft {
         (lacks_quorum && reached().any(|id| id != me)).then_some(GaveUp::NoQuorum)
     }
 
-    /// Lets another node lead, because a read of this leader hangs. If no voter can take over, it
-    /// steps down unless a majority works without that read: a follower that waits for the read
-    /// refuses all candidates.
-    pub(crate) fn give_way_to_hung_read(&mut self, at: StepContext) {
-        if self.role.leading().is_none() || self.transfer_to_any(at) {
+    /// Steps down unless a majority works without the followers that wait for data which this
+    /// leader cannot read. They refuse all candidates meanwhile.
+    pub(crate) fn give_way_to_blocked_followers(&mut self, at: StepContext) {
+        if self.role.leading().is_none() {
             return;
         }
         let (members, patience) = (self.members(), self.settings.patience());
