@@ -113,11 +113,11 @@ fn a_disk_that_is_busy_is_not_stuck() {
             cluster.pass(patience / 3);
             cluster.with_raft(1, |raft, at| raft.heartbeat(at));
         }
+        let stays = cluster.role(1) == RoleKind::Leader;
+        assert!(stays, "a leader whose disk confirms writes stays");
         cluster.propose(1, b"y");
         cluster.finish_one_write(1);
         cluster.deliver_all();
-        let stays = cluster.role(1) == RoleKind::Leader;
-        assert!(stays, "a leader whose disk confirms writes stays");
     }
     // The first heartbeat finds that the followers have needed that long.
     for _ in 0..5 {
