@@ -109,10 +109,6 @@ pub(super) const SENTENCES: [(&str, &str); 24] = [
         "one request ran more than once, or never",
     ),
     (
-        "there is no leader, so only the stop of the node ends the wait",
-        "{who} stops waiting for a leader, although there is none",
-    ),
-    (
         "the proposer of {} was told {}, and it is not what is committed",
         "the caller that proposed {1} got a reply that does not belong to it",
     ),
