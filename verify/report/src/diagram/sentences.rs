@@ -19,7 +19,7 @@ pub(super) struct Actor<'a> {
 /// is the thread or node that acted last, `{node}` its node, and `{section}` what it held the lock
 /// for.
 #[rustfmt::skip]
-pub(super) const SENTENCES: [(&str, &str); 24] = [
+pub(super) const SENTENCES: [(&str, &str); 23] = [
     (
         "two leaders of term {}",
         "servers {right} and {left} both lead term {1}",
