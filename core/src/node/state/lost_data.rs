@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::NodeState;
 use crate::node::Stopped;
-use crate::raft::{Entries, EntriesToRead, Position, StepContext};
+use crate::raft::{Entries, EntriesToRead, GaveUp, Position, StepContext};
 use crate::{StorageError, Time};
 
 /// A disk that needs more replacements than this, each within [`DAMAGE_MEMORY`] of the one before,
@@ -89,7 +89,8 @@ impl NodeState {
         {
             self.hung_read_seen = at.now;
             if !self.raft.transfer_to_any(at) {
-                self.raft.give_way_to_blocked_followers(at);
+                self.raft
+                    .give_way_to_blocked_followers(at, GaveUp::StuckDisk);
             }
         }
     }

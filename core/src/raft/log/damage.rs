@@ -8,7 +8,7 @@
 //! different bytes, and a follower would mix their chunks if they had the same position.
 
 use super::disk::state::Damage;
-use crate::raft::{EntriesToRead, NodeId, Payload, Position, Raft, StepContext};
+use crate::raft::{EntriesToRead, GaveUp, NodeId, Payload, Position, Raft, StepContext};
 
 impl Raft {
     /// Handles a failed read of entries. Returns whether it shows damage. It does not if the
@@ -127,7 +127,7 @@ impl Raft {
         });
         // A silent voter may have the data, and reach the followers that wait.
         if self.members().voters().any(|id| !self.replies(id, at.now)) {
-            self.give_way_to_blocked_followers(at);
+            self.give_way_to_blocked_followers(at, GaveUp::NoQuorum);
         }
     }
 }

@@ -82,7 +82,7 @@ impl Raft {
 
     /// Steps down unless a majority works without the followers that wait for data which this
     /// leader cannot read. They refuse all candidates meanwhile.
-    pub(crate) fn give_way_to_blocked_followers(&mut self, at: StepContext) {
+    pub(crate) fn give_way_to_blocked_followers(&mut self, at: StepContext, why: GaveUp) {
         if self.role.leading().is_none() {
             return;
         }
@@ -92,7 +92,7 @@ impl Raft {
         if members.voters().count() > 1
             && members.voters().filter(works).count() < members.majority()
         {
-            self.step_down(at, GaveUp::StuckDisk);
+            self.step_down(at, why);
         }
     }
 
