@@ -364,6 +364,25 @@ fn a_member_that_catches_up_is_not_reported_as_foreign() {
     assert_eq!(mismatches(&cluster, 1), [(3, Mismatch::OtherCluster)]);
 }
 
+#[test]
+fn an_objection_that_the_leader_has_refuted_is_not_reported_in_the_next_election() {
+    let mut cluster = committed();
+    let objection = Body::Introduction(Introduction {
+        cluster: Some(ClusterId(10)),
+        folder: Some(StorageId(30)),
+        member: true,
+        yours: Some(StorageId(9)),
+        asks: false,
+    });
+    cluster.tell(2, 3, 0, objection.clone());
+    cluster.heartbeat(1);
+    cluster.deliver_all();
+    cluster.time_out(2);
+    assert_eq!(mismatches(&cluster, 2), []);
+    cluster.tell(2, 3, 0, objection);
+    assert_eq!(mismatches(&cluster, 2), [(3, Mismatch::ThisFolder)]);
+}
+
 /// Release 0.1.0 answers the question like a read index request, and can decode neither an address
 /// nor the registry.
 #[test]

@@ -75,6 +75,9 @@ impl Raft {
         }
         // The sender fits: its request is for this node, or it accepts the requests of this node.
         self.identities.introduced.remove(&from);
+        if self.may_have_mismatches() && self.leader() == Some(from) {
+            self.forget_refuted_mismatches();
+        }
         if let Body::Addressed { request, .. } = message.body {
             message.body = *request;
         }

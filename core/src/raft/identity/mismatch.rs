@@ -29,8 +29,7 @@ impl Raft {
         let joins = self.settings.members.is_empty();
         // A node that follows another leader is in the right cluster.
         if why.concerns_this_node() && self.leader().is_some_and(|leader| leader != id) {
-            let is_same = |known: &Registry| !differ(its.cluster, Some(known.cluster));
-            if registry.map_or(joins, is_same) {
+            if self.may_share_cluster(&its) {
                 return None;
             }
             why = Mismatch::OtherCluster;
@@ -40,6 +39,23 @@ impl Raft {
         let may_be_new = joins || (fits && self.members().contains(id));
         let may_pass = may_be_new && matches!(why, Mismatch::OtherCluster | Mismatch::NoMember);
         (!may_pass || at >= since + self.settings.election_timeout_max).then_some(why)
+    }
+
+    fn may_share_cluster(&self, its: &Introduction) -> bool {
+        let is_same = |known: &Registry| !differ(its.cluster, Some(known.cluster));
+        let joins = self.settings.members.is_empty();
+        self.registry().map_or(joins, is_same)
+    }
+
+    /// Forgets what lagging members have objected to this node, which its leader accepts. Otherwise
+    /// the objections would be reported as soon as the next election begins.
+    pub(super) fn forget_refuted_mismatches(&mut self) {
+        let mut introduced = std::mem::take(&mut self.identities.introduced);
+        introduced.retain(|&id, Introduced { its, .. }| {
+            let why = self.identities.mismatch(id, its);
+            !(why.is_some_and(Mismatch::concerns_this_node) && self.may_share_cluster(its))
+        });
+        self.identities.introduced = introduced;
     }
 
     /// Whether this node finds no leader because of its data folder: it is not the known one, or
