@@ -97,11 +97,10 @@ impl Configurations {
             if let Some(identity) = stored.identity.as_ref().filter(|_| raft.is_durable()) {
                 let (since, copy) = identity.registry.as_ref().map(|(at, it)| (*at, it)).unzip();
                 let right = as_of(&self.registries, raft.commit().max(since.unwrap_or(0)));
-                // A node that joins binds its folder when a registry has it, or a leader names one.
+                // A node binds its folder when a registry has it, or a leader names a cluster. The
+                // leader may be gone when the snapshot of an unregistered node becomes durable.
                 let is_own = |it: &Registry| it.folders.get(&id) == Some(&Some(identity.folder));
-                let is_unbound = copy.is_none()
-                    && raft.settings().members.is_empty()
-                    && !right.is_some_and(is_own);
+                let is_unbound = copy.is_none() && !right.is_some_and(is_own);
                 assert!(
                     copy == right || is_unbound,
                     "the folder of {id} lacks the committed registry"
