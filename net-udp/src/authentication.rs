@@ -5,6 +5,7 @@
 //! [`Tickets::incoming`]. The steps are separate so that a transport hashes without its lock.
 
 mod envelope;
+mod key_mistakes;
 mod keys;
 #[cfg(test)]
 mod tests;

@@ -100,6 +100,7 @@ mod locked_state;
 mod peers;
 mod random;
 mod server;
+mod small_file;
 mod socket;
 mod transport;
 
@@ -131,11 +132,12 @@ mod manual {
     struct TypedCommands;
 }
 
-/// For the models of `cargo verify`.
+/// For the models of `cargo verify`, and for the program.
 #[doc(hidden)]
 pub mod internals {
     pub use crate::link::system::System;
     pub use crate::locked_state::{TransportState, WaiterKind};
+    pub use crate::small_file::read_small_file;
     pub use crate::socket::{Datagrams, Received};
     pub use crate::transport::{Lookup, ProcessChecks, Receiver, Sender};
 }

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+use super::key_mistakes::likely_mistakes;
 use crate::last_error::LastError;
+use crate::small_file::read_small_file;
 
 /// The length of the hash, in bytes.
 pub(super) const HASH: usize = 32;
@@ -30,6 +32,11 @@ const CONTEXT: &str = "biglock 2026-12-22 keyed hash of datagrams";
 /// `openssl rand -hex 32`. Empty lines and lines that begin with `#` are ignored. Nodes and clients
 /// read it again every 10 seconds. So keys can be replaced while the cluster runs: add the new key
 /// as the last line everywhere, then make it the first line everywhere, then remove the old one.
+///
+/// The file has at most 1 MiB. It may be a pipe, which is read only once.
+///
+/// Every character of a key counts. If a key has quotes, begins like `KEY=`, or looks like two
+/// joined keys, a warning in the log (`tracing`) names the likely mistake, but not the key.
 ///
 /// ```
 /// use biglock_udp::Keys;
@@ -55,6 +62,20 @@ struct Current {
 }
 
 type Derived = Arc<[[u8; HASH]]>;
+
+/// Keys that can be used, and the warnings about them.
+struct Checked {
+    keys: Derived,
+    warnings: Vec<String>,
+}
+
+impl Checked {
+    fn log_warnings(&self) {
+        for warning in &self.warnings {
+            tracing::warn!("{warning}");
+        }
+    }
+}
 
 /// Why keys cannot be used. The message never contains a part of a key.
 #[derive(Debug, Error)]
@@ -91,8 +112,8 @@ pub enum KeyError {
     },
     /// A key contains other characters than printable ASCII.
     #[error(
-        "{place}: key {number} is not plain text: use the output of `openssl rand -hex 32`, saved \
-         as UTF-8"
+        "{place}: key {number} is not plain text, or has a space: write only the key on its line, \
+         such as the output of `openssl rand -hex 32`, and save it as UTF-8"
     )]
     NotText {
         /// Where the keys are.
@@ -124,18 +145,21 @@ impl Keys {
         Ok(Keys::of(None, derive("the configuration", &keys)?))
     }
 
-    fn of(file: Option<PathBuf>, keys: Derived) -> Keys {
-        let last_error = LastError::default();
+    fn of(file: Option<PathBuf>, checked: Checked) -> Keys {
+        checked.log_warnings();
+        let (keys, last_error) = (checked.keys, LastError::default());
         let current = Mutex::new(Current { keys, last_error });
         Keys(Arc::new(Shared { file, current }))
     }
 
-    /// Reads the keys from a file.
+    /// Reads the keys from a file or a pipe.
     ///
     /// # Errors
-    /// If the file cannot be read, has no key, or one cannot be used.
+    /// If the file cannot be read, is longer than 1 MiB, has no key, or one cannot be used.
     pub fn read(file: impl Into<PathBuf>) -> Result<Keys, KeyError> {
-        Keys::read_with(file.into(), |file| fs::read(file))
+        let file = file.into();
+        let checked = parse(&file, read_small_file(&file))?;
+        Ok(Keys::of((!is_stream(&file)).then_some(file), checked))
     }
 
     /// The same with another file system, for models.
@@ -144,16 +168,25 @@ impl Keys {
         file: PathBuf,
         read: impl FnOnce(&Path) -> io::Result<Vec<u8>>,
     ) -> Result<Keys, KeyError> {
-        let keys = parse(&file, read(&file))?;
-        Ok(Keys::of(Some(file), keys))
+        let checked = parse(&file, read(&file))?;
+        Ok(Keys::of(Some(file), checked))
     }
 
-    /// Reads the file again, if there is one. Returns whether the keys have changed.
+    /// Reads the file again, if there is one and it was no pipe. Returns whether the keys have
+    /// changed.
     ///
     /// # Errors
     /// If the file has become invalid. Then the former keys remain in use.
     pub fn reload(&self) -> Result<bool, KeyError> {
-        self.reload_with(|file| fs::read(file))
+        self.reload_with(Keys::read_again)
+    }
+
+    /// The current content of a key file. It does not wait for a pipe that has replaced the file.
+    pub(crate) fn read_again(file: &Path) -> io::Result<Vec<u8>> {
+        match is_stream(file) {
+            true => Err(io::Error::other("it is no longer a regular file")),
+            false => read_small_file(file),
+        }
     }
 
     fn reload_with(
@@ -164,8 +197,12 @@ impl Keys {
             return Ok(false);
         };
         let new = parse(file, read(file))?;
-        let former = std::mem::replace(&mut self.current().keys, new.clone());
-        Ok(former != new)
+        let former = std::mem::replace(&mut self.current().keys, new.keys.clone());
+        let has_changed = former != new.keys;
+        if has_changed {
+            new.log_warnings();
+        }
+        Ok(has_changed)
     }
 
     pub(crate) fn has_file(&self) -> bool {
@@ -212,7 +249,12 @@ impl fmt::Debug for Keys {
     }
 }
 
-fn parse(file: &Path, text: io::Result<Vec<u8>>) -> Result<Derived, KeyError> {
+/// Whether a second read may block, or return other bytes although the user has changed nothing.
+fn is_stream(file: &Path) -> bool {
+    fs::metadata(file).is_ok_and(|found| !found.is_file())
+}
+
+fn parse(file: &Path, text: io::Result<Vec<u8>>) -> Result<Checked, KeyError> {
     let text = text.map_err(|source| KeyError::Unreadable {
         file: file.into(),
         source,
@@ -226,13 +268,14 @@ fn parse(file: &Path, text: io::Result<Vec<u8>>) -> Result<Derived, KeyError> {
 }
 
 /// Derives a key of fixed length from each secret.
-fn derive(place: &str, secrets: &[&[u8]]) -> Result<Derived, KeyError> {
+fn derive(place: &str, secrets: &[&[u8]]) -> Result<Checked, KeyError> {
     let (place, count) = (place.to_string(), secrets.len());
     match count {
         0 => return Err(KeyError::Empty { place }),
         1..=MAX_KEYS => {}
         _ => return Err(KeyError::TooMany { place, count }),
     }
+    let mut warnings = Vec::new();
     for (number, secret) in (1..).zip(secrets) {
         let length = secret.len();
         if !secret.iter().all(u8::is_ascii_graphic) {
@@ -245,9 +288,12 @@ fn derive(place: &str, secrets: &[&[u8]]) -> Result<Derived, KeyError> {
                 length,
             });
         }
+        let mistakes = likely_mistakes(&String::from_utf8_lossy(secret));
+        warnings.extend(mistakes.map(|mistake| format!("{place}: key {number} {mistake}")));
     }
     let keys = secrets.iter().map(|it| blake3::derive_key(CONTEXT, it));
-    Ok(keys.collect())
+    let keys = keys.collect();
+    Ok(Checked { keys, warnings })
 }
 
 #[cfg(test)]

@@ -181,7 +181,7 @@ impl Requester {
             && now >= self.keys_read + Keys::INTERVAL
         {
             self.keys_read = now;
-            keys.reload_and_log(|file| std::fs::read(file));
+            keys.reload_and_log(Keys::read_again);
         }
     }
 

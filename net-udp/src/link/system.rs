@@ -26,9 +26,9 @@ pub trait System: Send + Sync {
         name.resolve()
     }
 
-    /// The content of a file.
+    /// The current content of the key file.
     fn read(&self, file: &Path) -> io::Result<Vec<u8>> {
-        std::fs::read(file)
+        Keys::read_again(file)
     }
 
     /// Asks the process at `to` once how many elections it has won. `None` if its release does not

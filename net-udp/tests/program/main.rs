@@ -5,6 +5,7 @@ mod backup;
 mod client;
 mod cluster;
 mod demo;
+mod files;
 mod host_names;
 mod identity;
 mod lost_leader;

@@ -1,7 +1,7 @@
 //! Runs the program as a child process, and kills it if a test fails.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::Duration;
@@ -73,6 +73,11 @@ impl Program {
     pub fn is_running(&mut self) -> bool {
         let status = self.child.try_wait().expect("the process is a child");
         status.is_none()
+    }
+
+    pub fn write_stdin(&mut self, text: &str) {
+        let stdin = self.child.stdin.as_mut().expect("it is open");
+        stdin.write_all(text.as_bytes()).expect("the program runs");
     }
 
     pub fn close_stdin(&mut self) {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
@@ -32,6 +33,9 @@ pub struct Cluster {
     /// The file with the keys of the cluster, as for `biglock node --key-file`
     #[arg(long, value_name = "FILE", global = true)]
     key_file: Option<PathBuf>,
+    /// The result of reading that file.
+    #[arg(skip)]
+    keys: OnceLock<Result<Keys, String>>,
     /// Print the result as JSON, one object per line
     #[arg(long, global = true, help_heading = "Output")]
     pub json: bool,
@@ -44,8 +48,14 @@ impl Cluster {
         Duration::from_millis(self.timeout_ms)
     }
 
+    /// The keys. Only the first call reads the file, because it may be a pipe.
     pub fn keys(&self) -> anyhow::Result<Option<Keys>> {
-        Ok(self.key_file.as_ref().map(Keys::read).transpose()?)
+        let Some(file) = &self.key_file else {
+            return Ok(None);
+        };
+        let read = || Keys::read(file).map_err(|why| why.to_string());
+        let keys = self.keys.get_or_init(read).clone();
+        keys.map(Some).map_err(anyhow::Error::msg)
     }
 
     pub fn connect(&self) -> anyhow::Result<KvClient> {

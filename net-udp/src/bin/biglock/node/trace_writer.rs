@@ -86,17 +86,14 @@ impl Observer<NodeState> for TraceObserver {
 }
 
 /// Opens a file for appending, and starts a new line if a killed process has left an incomplete
-/// one.
+/// one. A pipe is only written.
 fn open(path: &Path) -> io::Result<File> {
-    let mut file = OpenOptions::new()
-        .read(true)
-        .append(true)
-        .create(true)
-        .open(path)?;
-    if file.seek(SeekFrom::End(0))? > 0 {
-        file.seek(SeekFrom::End(-1))?;
-        let mut last = [0];
-        file.read_exact(&mut last)?;
+    let mut file = OpenOptions::new().append(true).create(true).open(path)?;
+    let found = file.metadata()?;
+    if found.is_file() && found.len() > 0 {
+        let (mut former, mut last) = (File::open(path)?, [0]);
+        former.seek(SeekFrom::End(-1))?;
+        former.read_exact(&mut last)?;
         if last != *b"\n" {
             file.write_all(b"\n")?;
         }

@@ -1,10 +1,10 @@
 //! Reads the settings of a node from a TOML file.
 
-use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
+use biglock_udp::internals::read_small_file;
 use serde::de::{DeserializeOwned, IntoDeserializer};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue, Error};
@@ -17,6 +17,9 @@ use crate::value_parsers::Peers;
 /// The most characters of a wrong value that an error shows.
 const MAX_SHOWN: usize = 60;
 
+/// The most bytes of an error that quotes a line.
+const MAX_QUOTING: usize = 1000;
+
 /// Reads a file.
 ///
 /// # Errors
@@ -24,15 +27,12 @@ const MAX_SHOWN: usize = 60;
 /// and a remedy.
 pub fn read(path: &Path) -> anyhow::Result<(NodeOptions, ElectionOptions)> {
     let file = path.display();
-    let bytes = fs::read(path)
+    let bytes = read_small_file(path)
         .with_context(|| format!("cannot read {file}: check the path after --config"))?;
     let text = text_file::decode(&bytes).map_err(|why| anyhow!("cannot read {file}: {why}"))?;
     let table = DeTable::parse(&text).map_err(|error| {
-        let remedy = remedy(&text, &error);
-        anyhow!(
-            "{file} is not valid TOML: {}{remedy}",
-            error.to_string().trim_end()
-        )
+        let (what, remedy) = (describe(&text, &error), remedy(&text, &error));
+        anyhow!("{file} is not valid TOML: {what}{remedy}")
     })?;
     options(Keys {
         text: &text,
@@ -40,6 +40,20 @@ pub fn read(path: &Path) -> anyhow::Result<(NodeOptions, ElectionOptions)> {
         known: Vec::new(),
     })
     .with_context(|| format!("in {file}"))
+}
+
+/// The error of the parser. It quotes the line, unless that is long, as in a file of another kind.
+fn describe(text: &str, error: &Error) -> String {
+    let quoting = error.to_string();
+    match error.span().filter(|_| quoting.len() > MAX_QUOTING) {
+        Some(span) => format!("{}: {}", line(text, &span), error.message()),
+        None => quoting.trim_end().into(),
+    }
+}
+
+fn line(text: &str, span: &Range<usize>) -> String {
+    let before = text.get(..span.start).unwrap_or_default();
+    format!("line {}", before.matches('\n').count() + 1)
 }
 
 /// Explains an error that is hard to see, because another character looks like the right one.
@@ -181,8 +195,7 @@ impl<'a> Keys<'a> {
     }
 
     fn line(&self, span: &Range<usize>) -> String {
-        let before = self.text.get(..span.start).unwrap_or_default();
-        format!("line {}", before.matches('\n').count() + 1)
+        line(self.text, span)
     }
 
     /// A value as it is written in the file.

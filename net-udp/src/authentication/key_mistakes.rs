@@ -1,0 +1,73 @@
+//! Finds keys that are valid, but probably not what the user meant to write.
+
+/// The length of the output of `openssl rand -hex 32`.
+const USUAL_HEX: usize = 64;
+
+/// A run of this many letters and digits is probably a key, and neither a name nor a word.
+const RUN: usize = 30;
+
+const QUOTES: [char; 3] = ['"', '\'', '`'];
+
+/// The likely mistakes in a key, each with its remedy. They contain no part of the key.
+pub(super) fn likely_mistakes(key: &str) -> impl Iterator<Item = &'static str> + use<> {
+    let value = after_name(key);
+    let rest = value.unwrap_or(key);
+    let mistakes = [
+        (
+            value.is_some(),
+            "begins with a name and `=`, which count as part of the key: remove them, unless all \
+             nodes and clients have them",
+        ),
+        (
+            has_quotes(rest),
+            "has quotes, which count as part of the key: remove them, unless all nodes and clients \
+             have them",
+        ),
+        (
+            is_joined(rest),
+            "looks like two joined keys, which count as one: give each key a line of its own, \
+             unless all nodes and clients have this one",
+        ),
+    ];
+    let found = mistakes.into_iter().filter(|(is_found, _)| *is_found);
+    found.map(|(_, mistake)| mistake)
+}
+
+/// The value in `KEY=value`.
+fn after_name(key: &str) -> Option<&str> {
+    let (name, value) = key.trim_start_matches(QUOTES).split_once('=')?;
+    let is_word = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
+    let is_name = !name.is_empty() && name.chars().all(is_word);
+    // Base64 has `=` as padding, after a long run with letters of both cases.
+    let is_base64 = name.len() >= RUN && name.contains(|c: char| c.is_ascii_lowercase());
+    let has_value = !value.trim_matches('=').is_empty();
+    (is_name && !is_base64 && has_value).then_some(value)
+}
+
+/// Whether quotes enclose the key or border on it. A random password may have some anywhere.
+fn has_quotes(key: &str) -> bool {
+    let encloses = |quote: &char| key.starts_with(*quote) && key.ends_with(*quote);
+    QUOTES.iter().any(encloses) || (key.contains(QUOTES) && key.split(QUOTES).any(is_encoded))
+}
+
+/// Whether a line break is missing between two keys, or other characters replace it.
+fn is_joined(key: &str) -> bool {
+    let parts = key.split(|c| !is_digit(c));
+    let parts: Vec<&str> = parts.filter(|part| part.len() >= RUN).collect();
+    // Hexadecimal keys have no padding, so only the length shows it.
+    let is_double = |part: &&str| {
+        let is_hex = part.chars().all(|c| c.is_ascii_hexdigit());
+        is_hex && part.len() > USUAL_HEX && part.len().is_multiple_of(USUAL_HEX / 2)
+    };
+    parts.len() > 1 || parts.iter().any(is_double)
+}
+
+/// Whether this looks like one key in hexadecimal or in Base64.
+fn is_encoded(text: &str) -> bool {
+    text.len() >= RUN && text.trim_end_matches('=').chars().all(is_digit)
+}
+
+/// Whether this is a digit of Base64, in either alphabet. These include the hexadecimal ones.
+fn is_digit(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "+/-_".contains(c)
+}
