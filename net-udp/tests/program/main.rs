@@ -18,3 +18,4 @@ mod service;
 mod settings;
 mod stop;
 mod trace;
+mod warnings;

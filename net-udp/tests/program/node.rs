@@ -64,7 +64,8 @@ fn a_node_reports_every_change_and_loads_its_vote_again() {
         let ended = node.ended();
         ended.succeeded();
         assert!(ended.stdout.contains("\"event\":\"stopped\""), "{ended:?}");
-        assert_eq!(ended.stderr, "", "logging is off by default");
+        // Logging is off by default. The first run warns of the empty folder.
+        assert_eq!(ended.stderr.lines().count(), 2 - run, "{ended:?}");
     }
 }
 

@@ -7,6 +7,7 @@ mod demo;
 mod election_options;
 mod error_text;
 mod exit_codes;
+mod logging;
 mod new_folder;
 mod node;
 mod node_event;
@@ -23,6 +24,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use mimalloc::MiMalloc;
+use tracing_subscriber::util::SubscriberInitExt;
 
 /// Several threads free what others have allocated. The allocator of glibc keeps much of that.
 #[global_allocator]
@@ -48,7 +50,12 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    let result = match Cli::parse().command {
+    let command = Cli::parse().command;
+    // A node has a log of its own.
+    if !matches!(command, Command::Node(_)) {
+        logging::only_warnings("biglock: ").init();
+    }
+    let result = match command {
         Command::Node(args) => node::run(args),
         Command::Client(command) => client::run(command),
         Command::Status(args) => status::run(&args),
@@ -68,6 +75,6 @@ fn main() -> ExitCode {
             (exit_codes::of(&error), format!("biglock: {text}\n"))
         }
     };
-    node::print_last(&last_line);
+    logging::stderr::print_last(&last_line);
     code
 }

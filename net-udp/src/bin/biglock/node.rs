@@ -2,17 +2,13 @@
 
 mod event_writer;
 mod inspect;
-mod line_queue;
 mod plausibility;
 mod reporting_storage;
 mod settings;
-mod stderr;
 mod trace_writer;
-mod warning_limit;
-mod warning_printer;
 
 use std::fs;
-use std::io::{self, IsTerminal, Read};
+use std::io::{self, Read};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -23,21 +19,18 @@ use biglock::kv::KvStore;
 use biglock::{Clock, Node, Outside, StartError, Stopped, WaitError};
 use biglock_udp::{UdpConfig, UdpTransport, kv_reader};
 use crossbeam_channel::Sender;
-use tracing_subscriber::filter::{EnvFilter, FilterExt};
 use tracing_subscriber::prelude::*;
 
+use crate::logging::stderr::{self, print_stderr};
 use crate::node_event::NodeEvent;
 use crate::signals::{self, Signal, StopSignals};
-use crate::status;
+use crate::{logging, status};
 use event_writer::EventWriter;
 use inspect::Inspector;
 use reporting_storage::ReportingStorage;
 pub use settings::Args;
 use settings::{Settings, StorageKind};
-pub use stderr::print_last;
-use stderr::{Stderr, print_stderr};
 use trace_writer::TraceWriter;
-use warning_limit::WarningLimit;
 
 /// What wakes the main thread.
 enum Wake {
@@ -51,7 +44,9 @@ enum Wake {
 /// Runs a node until a signal stops it, or until it stops by itself.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     stderr::start()?;
-    let settings = Settings::new(args)?;
+    // The log depends on the settings, and reading them may already cause warnings.
+    let early = logging::only_warnings("");
+    let settings = tracing::subscriber::with_default(early, || Settings::new(args))?;
     let (wake, woken) = crossbeam_channel::unbounded();
     listen(wake.clone())?;
     if settings.deadlock_detection {
@@ -63,7 +58,8 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let id = settings.config.id;
     let events = settings.events.then(|| EventWriter::start(id));
     let events = events.transpose()?;
-    start_log(events.as_ref())?;
+    let leadership = events.as_ref().map(EventWriter::layer);
+    logging::of_node()?.with(leadership).init();
 
     let mut udp = UdpConfig::new(id, settings.cluster, settings.listen);
     udp.peers = settings.peers.clone();
@@ -97,21 +93,20 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let listen = transport.local_addr();
     match &events {
         Some(events) => events.send(&NodeEvent::Started { node: id.0, listen }),
-        None => {
-            print_stderr(format_args!("{}", status::greeting(&node.status(), listen)));
-            if is_new {
-                let check = match node.status().members.is_empty() {
-                    true => "is already a member, remove it from the cluster before you add it.",
-                    false => "ran before, stop it now: its vote and log are missing.",
-                };
-                print_stderr(format_args!(
-                    "the data folder was empty: starting as a new node. If {id} {check}"
-                ));
-            }
-            for doubt in doubts {
-                print_stderr(format_args!("{doubt}"));
-            }
-        }
+        None => print_stderr(format_args!("{}", status::greeting(&node.status(), listen))),
+    }
+    // The demo has just created its folder.
+    if is_new && settings.scratch.is_none() {
+        let check = match node.status().members.is_empty() {
+            true => "is already a member, remove it from the cluster before you add it.",
+            false => "ran before, stop it now: its vote and log are missing.",
+        };
+        print_stderr(format_args!(
+            "the data folder was empty: starting as a new node. If {id} {check}"
+        ));
+    }
+    for doubt in doubts {
+        print_stderr(format_args!("{doubt}"));
     }
     let watcher = watch(node.clone(), wake)?;
 
@@ -211,32 +206,4 @@ fn watch(node: Arc<Node>, wake: Sender<Wake>) -> anyhow::Result<thread::JoinHand
             }
         })
         .context("cannot start a thread that watches the node")
-}
-
-/// Logs to standard error if `RUST_LOG` is set, and otherwise prints only warnings there. Connects
-/// `--events` to the log events of the library.
-fn start_log(events: Option<&EventWriter>) -> anyhow::Result<()> {
-    let log = match std::env::var("RUST_LOG") {
-        Err(_) => None,
-        Ok(filter) => {
-            let filter = EnvFilter::try_new(&filter).with_context(|| {
-                format!(
-                    "RUST_LOG is \"{filter}\", which is not a filter: \
-                     write for example RUST_LOG=biglock=debug"
-                )
-            })?;
-            let stderr = io::stderr().is_terminal();
-            let lines = tracing_subscriber::fmt::layer()
-                .with_writer(|| Stderr)
-                .with_ansi(stderr);
-            Some(lines.with_filter(filter.and(WarningLimit::new())))
-        }
-    };
-    let warnings = log.is_none().then(warning_printer::layer);
-    tracing_subscriber::registry()
-        .with(warnings)
-        .with(log)
-        .with(events.map(EventWriter::layer))
-        .init();
-    Ok(())
 }

@@ -10,7 +10,7 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::{Context as LayerContext, Layer};
 use tracing_subscriber::registry::LookupSpan;
 
-use super::line_queue::LineQueue;
+use crate::logging::line_queue::LineQueue;
 use crate::node_event::NodeEvent;
 
 /// The log target of the library. `LeadershipLayer` selects the leadership changes by their fields.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use biglock::Node;
 use biglock_udp::UdpTransport;
 
-use super::stderr::print_stderr;
+use crate::logging::stderr::print_stderr;
 
 /// How long to wait for the lock before the status counts as unavailable.
 const PATIENCE: Duration = Duration::from_millis(500);

@@ -1,4 +1,4 @@
-//! The messages of a node for its operator. Printing them never blocks.
+//! The messages for the operator. After [`start`], printing them never blocks.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Arguments;

@@ -4,31 +4,18 @@ use std::fmt::Debug;
 
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
-use tracing_subscriber::filter::{FilterExt, LevelFilter, Targets};
 use tracing_subscriber::layer::{Context, Layer};
-use tracing_subscriber::registry::LookupSpan;
 
 use super::stderr::print_stderr;
-use super::warning_limit::WarningLimit;
 
 /// The warnings about the data folders of two nodes that do not fit. The status has the remedy.
 const IDENTITY: &str = "biglock::identity";
 
-/// A layer that prints these warnings, and nothing else.
-pub fn layer<S>() -> impl Layer<S>
-where
-    S: Subscriber + for<'a> LookupSpan<'a>,
-{
-    let printed = Targets::new()
-        .with_target("biglock", LevelFilter::WARN)
-        // After a crash, a write that was cut off is normal.
-        .with_target("biglock::node::storage", LevelFilter::OFF)
-        // This program checks its settings itself.
-        .with_target("biglock_udp::transport::config", LevelFilter::OFF);
-    WarningPrinter.with_filter(printed.and(WarningLimit::new()))
+/// A layer that prints each event as a sentence, without time, level and target.
+pub struct WarningPrinter {
+    /// The start of each line.
+    pub prefix: &'static str,
 }
-
-struct WarningPrinter;
 
 impl<S: Subscriber> Layer<S> for WarningPrinter {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
@@ -39,7 +26,7 @@ impl<S: Subscriber> Layer<S> for WarningPrinter {
             IDENTITY => "; see `biglock status`",
             _ => "",
         };
-        print_stderr(format_args!("{message}{details}{remedy}"));
+        print_stderr(format_args!("{}{message}{details}{remedy}", self.prefix));
     }
 }
 

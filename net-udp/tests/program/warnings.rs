@@ -1,0 +1,90 @@
+//! Warnings appear on standard error in every output mode, and leave standard output as it is.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::cluster::Cluster;
+use crate::process::{Program, biglock};
+
+const KEY: &str = "0123456789abcdef0123456789abcdef";
+
+/// Writes a key with quotes to a file that other users can read. Returns the flag.
+fn doubtful_keys(cluster: &Cluster) -> String {
+    let file = cluster.folder.path().join("keys");
+    fs::write(&file, format!("\"{KEY}\"\n")).expect("a file");
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o644)).expect("a file");
+    format!("--key-file={}", file.display())
+}
+
+#[test]
+fn a_node_warns_with_events_and_with_any_log_filter() {
+    let modes = [
+        None,
+        Some(""),
+        Some("off"),
+        Some("other=debug"),
+        Some("warn"),
+    ];
+    for filter in modes {
+        let cluster = Cluster::reserve(2);
+        let keys = doubtful_keys(&cluster);
+        let start = |id: usize| {
+            let mut command = biglock(&["node", "--events", &keys]);
+            command
+                .arg(format!("--id={id}"))
+                .args(["--listen", &cluster.addresses[id - 1]])
+                .args(["--peers", &cluster.servers(2), "--data"])
+                .arg(cluster.folder.path().join(id.to_string()))
+                .envs(filter.map(|filter| ("RUST_LOG", filter)));
+            Program::start(&mut command)
+        };
+        let nodes = [1, 2].map(start);
+        let mut lines = nodes[1].error_lines_until(&["chmod 600"]);
+        // The library warns of this while the node runs.
+        let servers = format!("--servers={}", cluster.servers(2));
+        let remove = ["members", "remove", "2", "--force", "--timeout-ms=30000"];
+        let removed = Program::start(biglock(&remove).args([&servers, &keys]));
+        removed.ended().succeeded();
+        lines.extend(nodes[1].error_lines_until(&["was removed from the cluster: stop it"]));
+        for words in ["key 1 has quotes", "the data folder was empty"] {
+            let count = lines.iter().filter(|line| line.contains(words)).count();
+            assert_eq!(count, 1, "{filter:?}: {words:?} in {lines:?}");
+        }
+        let [_first, second] = nodes;
+        second.signal(Signal::TERM);
+        let events = second.ended().stdout;
+        assert!(events.contains("leadership"), "{filter:?}: {events}");
+        for line in events.lines() {
+            serde_json::from_str::<Value>(line).expect("an event");
+        }
+    }
+}
+
+#[test]
+fn a_command_warns_once_beside_its_result() {
+    let cluster = Cluster::reserve(1);
+    let keys = doubtful_keys(&cluster);
+    let _node = cluster.node(1, 1, &[&keys]);
+    let servers = format!("--servers={}", cluster.servers(1));
+    for command in [
+        &["put", "a", "1", &servers][..],
+        &["members", &servers],
+        &["status", &cluster.addresses[0]],
+    ] {
+        for filter in ["", "off", "biglock=loud"] {
+            let mut command = biglock(command);
+            command.args(["--json", &keys, "--timeout-ms=30000"]);
+            let ended = Program::start(command.env("RUST_LOG", filter)).ended();
+            ended.succeeded();
+            serde_json::from_str::<Value>(&ended.stdout).expect("JSON");
+            let warning = &ended.stderr;
+            assert_eq!(warning.lines().count(), 1, "{ended:?}");
+            assert!(warning.starts_with("biglock: "), "{ended:?}");
+            assert!(warning.contains("keys: key 1 has quotes"), "{ended:?}");
+            assert!(!warning.contains(KEY), "{ended:?}");
+        }
+    }
+}
