@@ -10,6 +10,7 @@ mod host_names;
 mod identity;
 mod lost_leader;
 mod members;
+mod metrics;
 mod node;
 mod process;
 mod recover;

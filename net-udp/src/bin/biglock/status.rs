@@ -41,7 +41,7 @@ pub struct Args {
     /// Print JSON
     #[arg(long)]
     json: bool,
-    /// Print all counters in the text format of Prometheus
+    /// Print all counters in the text format of Prometheus; without an answer, `biglock_up` is 0
     #[arg(long, conflicts_with = "json")]
     metrics: bool,
     #[command(flatten)]
@@ -114,7 +114,11 @@ fn query(args: &Args) -> anyhow::Result<Answers> {
 }
 
 fn print(args: &Args) -> anyhow::Result<ExitCode> {
-    let Answers { report, details } = query(args)?;
+    let answers = query(args);
+    if args.metrics {
+        write!(io::stdout(), "{}", metrics::up(&args.addr, answers.is_ok()))?;
+    }
+    let Answers { report, details } = answers?;
     let text = if args.json {
         serde_json::to_string_pretty(&Json {
             report: &report,

@@ -1,11 +1,21 @@
 //! The numbers of a node in the text format of Prometheus.
 
-use std::fmt::Write;
+use std::fmt::{Display, Write};
 use std::time::Duration;
 
 use biglock::MetricKind;
 use biglock_udp::{Details, Report};
 use serde_json::Value;
+
+/// Whether the node has answered. The label is its address, because only an answer has its number.
+pub fn up(address: &impl Display, has_answered: bool) -> String {
+    let (address, value) = (address.to_string(), u8::from(has_answered));
+    format!(
+        "# HELP biglock_up 1 if the node has answered, otherwise 0.\n\
+         # TYPE biglock_up gauge\n\
+         biglock_up{{address={address:?}}} {value}\n"
+    )
+}
 
 /// A page in which each number has the label `node`.
 pub fn page(report: &Report, details: &Details) -> anyhow::Result<String> {
