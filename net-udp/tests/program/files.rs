@@ -79,10 +79,16 @@ fn an_endless_file_is_refused() {
 }
 
 #[test]
-fn an_error_does_not_quote_a_long_line() {
+fn an_error_in_the_settings_shows_neither_a_long_line_nor_a_key() {
     let file = tempfile::NamedTempFile::new().expect("a file");
-    fs::write(&file, format!("id = 1\n{}", "x".repeat(100_000))).expect("a file");
-    let ended = Program::start(biglock(&["node", "--config"]).arg(file.path())).ended();
-    ended.failed_with(&["is not valid TOML: line 2: "]);
-    assert!(ended.stderr.len() < 1000, "{ended:?}");
+    for line in [
+        format!("{KEY} ").repeat(1000),
+        KEY.into(),
+        format!("KEY={KEY}\r\n"),
+    ] {
+        fs::write(&file, format!("# Another file\n{line}")).expect("a file");
+        let ended = Program::start(biglock(&["node", "--config"]).arg(file.path())).ended();
+        ended.failed_with(&["is not valid TOML: line 2: "]);
+        assert!(!ended.stderr.contains(KEY), "{ended:?}");
+    }
 }

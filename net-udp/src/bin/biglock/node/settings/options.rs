@@ -18,7 +18,8 @@ use crate::value_parsers::{self, Peers};
 /// RUST_LOG to log to standard error, e.g. RUST_LOG=biglock=debug.
 #[derive(Debug, Default, clap::Args)]
 pub struct Args {
-    /// A TOML file with the flags below as keys, e.g. `heartbeat-ms = 30`; flags override the file
+    /// A TOML file of at most 1 MiB with the flags below as keys, e.g. `heartbeat-ms = 30`; flags
+    /// override the file
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     #[command(flatten)]
@@ -85,7 +86,7 @@ pub struct NodeOptions {
     pub check_processes: Option<bool>,
     /// A file with the shared keys of the cluster, one per line, e.g. made by `openssl rand -hex
     /// 32`. The node then accepts only datagrams that were signed with one of them. The first key
-    /// signs. The file is read again every 10 s
+    /// signs. The file has at most 1 MiB. It is read again every 10 s, unless it is a pipe
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
     /// The folder for durable data: term, vote, log and snapshots

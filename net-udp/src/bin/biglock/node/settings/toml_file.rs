@@ -17,8 +17,11 @@ use crate::value_parsers::Peers;
 /// The most characters of a wrong value that an error shows.
 const MAX_SHOWN: usize = 60;
 
-/// The most bytes of an error that quotes a line.
-const MAX_QUOTING: usize = 1000;
+/// The most bytes of a wrong line that an error shows.
+const MAX_LINE: usize = 500;
+
+/// A line that is one word of this length may be a secret key.
+const MIN_SECRET: usize = 32;
 
 /// Reads a file.
 ///
@@ -42,12 +45,23 @@ pub fn read(path: &Path) -> anyhow::Result<(NodeOptions, ElectionOptions)> {
     .with_context(|| format!("in {file}"))
 }
 
-/// The error of the parser. It quotes the line, unless that is long, as in a file of another kind.
+/// The error of the parser. It shows the line, unless that suggests a file of another kind, such as
+/// the key file.
 fn describe(text: &str, error: &Error) -> String {
-    let quoting = error.to_string();
-    match error.span().filter(|_| quoting.len() > MAX_QUOTING) {
-        Some(span) => format!("{}: {}", line(text, &span), error.message()),
-        None => quoting.trim_end().into(),
+    let span = error.span().unwrap_or_default();
+    let (before, after) = text.split_at_checked(span.start).unwrap_or((text, ""));
+    // At the end of the file, the parser shows the last line that is not empty.
+    let before = if after.is_empty() {
+        before.trim_end()
+    } else {
+        before
+    };
+    let (start, end) = (before.rsplit('\n').next(), after.split('\n').next());
+    let wrong: String = start.into_iter().chain(end).collect();
+    let may_be_secret = wrong.trim().len() >= MIN_SECRET && !wrong.trim().contains(' ');
+    match may_be_secret || wrong.len() > MAX_LINE {
+        true => format!("{}: {}", line(text, &span), error.message()),
+        false => error.to_string().trim_end().into(),
     }
 }
 
