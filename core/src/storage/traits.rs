@@ -97,6 +97,12 @@ pub trait Storage: Send {
     fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
         None
     }
+
+    /// Releases the locks that keep a second storage out, as the end of the process would, and
+    /// writes nothing. A node never calls this. [`check_storage`](crate::contract::check_storage)
+    /// does, to see what a crash would leave, and then only drops this storage. By default it does
+    /// nothing.
+    fn release_locks(&mut self) {}
 }
 
 impl<S: Storage + ?Sized> Storage for Box<S> {
@@ -122,6 +128,10 @@ impl<S: Storage + ?Sized> Storage for Box<S> {
 
     fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
         (**self).log_reader()
+    }
+
+    fn release_locks(&mut self) {
+        (**self).release_locks();
     }
 }
 

@@ -170,6 +170,36 @@ fn only_the_loss_of_what_a_start_needs_fails_the_check() {
     check(&deletes("lock")).unwrap();
 }
 
+/// Until its `exec`, a child process has a copy of each descriptor, and so of each lock.
+#[cfg(unix)]
+#[test]
+fn a_dropped_storage_frees_its_folder_beside_child_processes_and_its_readers() {
+    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+    use biglock::{MemoryStorage, StorageError, WithSnapshotFiles};
+
+    let (folder, is_done) = (folder(), AtomicBool::new(false));
+    let mut readers = None;
+    let mut reopen = || {
+        let mut disk = DiskStorage::open(folder.path().join("disk"), 1)?;
+        let mut files = WithSnapshotFiles::open(MemoryStorage::new(), folder.path().join("files"))?;
+        let stores = [disk.snapshot_store(), files.snapshot_store()];
+        drop(readers.replace((stores, disk.log_reader())));
+        Ok::<_, StorageError>(())
+    };
+    let reopened = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            for _ in (0..2000).take_while(|_| !is_done.load(Relaxed)) {
+                std::process::Command::new("true").status().unwrap();
+            }
+        });
+        let reopened = (0..200).try_for_each(|_| reopen());
+        is_done.store(true, Relaxed);
+        reopened
+    });
+    reopened.unwrap();
+}
+
 #[cfg(unix)]
 #[test]
 fn new_folders_and_files_are_private_and_existing_ones_stay() {

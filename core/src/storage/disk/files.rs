@@ -1,5 +1,7 @@
 //! The files of a node's folder, behind traits, so that tests can use a disk that fails.
 
+pub(super) mod lock;
+
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};

@@ -1,12 +1,12 @@
 //! Opens a folder: locks it, creates or checks its log, and replaces a doubtful end.
 
-use std::fs::{File, TryLockError};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::error::{REPLACE, damaged, failed, unreadable, unwritable};
-use super::files::{Folder, RealFolder, read_write};
+use super::files::lock::{FileLock, LOCK};
+use super::files::{Folder, RealFolder};
 use super::log::recovery::{self, Recovered};
 use super::log::segment::{self, Segment};
 use super::log::spare;
@@ -20,9 +20,6 @@ use super::space::{recycling, removal};
 use super::storage::{DiskStorage, take_unneeded};
 use crate::raft::{NodeId, Position};
 use crate::{Clock, StorageError, compat};
-
-/// Locked by the process that uses the folder.
-pub(super) const LOCK: &str = "lock";
 
 impl DiskStorage {
     /// Opens the folder of a node. If the folder does not exist or is empty, creates the storage of
@@ -119,32 +116,16 @@ impl DiskStorage {
 
 /// Locks the folder for this process. Users may delete the lock file, because it seems to be left
 /// from a crash. So the lock applies to a file of the storage, too.
-fn lock_folder(folder: &Path) -> Result<Vec<File>, StorageError> {
+fn lock_folder(folder: &Path) -> Result<Vec<FileLock>, StorageError> {
     // Windows would refuse the writes of the storage itself to a file that is locked here.
     let names: &[&str] = match cfg!(windows) {
         true => &[LOCK],
         false => &[LOCK, write_numbers::FILE],
     };
-    names.iter().map(|name| lock_file(folder, name)).collect()
-}
-
-pub(super) fn lock_file(folder: &Path, name: &str) -> Result<File, StorageError> {
-    let path = folder.join(name);
-    let remedy = "check that this user may write to the folder";
-    let fail = |cause| failed("lock", &path, cause, remedy);
-    let file = read_write()
-        .create(true)
-        .truncate(false)
-        .open(&path)
-        .map_err(fail)?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(StorageError::new(format!(
-            "{} is in use: another node runs on it; stop that one, or give this one a folder of its own",
-            folder.display()
-        ))),
-        Err(TryLockError::Error(cause)) => Err(fail(cause)),
-    }
+    names
+        .iter()
+        .map(|name| FileLock::take(folder, name))
+        .collect()
 }
 
 /// Creates the log of a new node. Returns the number of its first write.

@@ -1,15 +1,14 @@
 //! [`WithSnapshotFiles`]: the snapshot files of a `DiskStorage` beside the log of another storage.
 
-use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, mem};
 
 use super::background;
 use super::error::{failed, refused, unreadable};
+use super::files::lock::{FileLock, LOCK};
 use super::files::{Folder, RealFolder};
 use super::log::segment;
-use super::opening::{LOCK, lock_file};
 use super::shared::{DiskState, Shared};
 use super::sizes::Sizes;
 use super::snapshot::format;
@@ -41,10 +40,10 @@ pub struct WithSnapshotFiles<S> {
     shared: Shared,
     /// Whether snapshots pass through the [`SnapshotStore`].
     stores_snapshots: bool,
-    /// The thread that frees old files.
+    /// The thread that frees old files. `None` after the folder was closed.
     thread: Option<JoinHandle>,
-    /// Locked while the folder is in use.
-    _lock: Option<File>,
+    /// Held while the folder is in use.
+    lock: Option<FileLock>,
 }
 
 impl<S: Storage> WithSnapshotFiles<S> {
@@ -58,10 +57,10 @@ impl<S: Storage> WithSnapshotFiles<S> {
         let remedy = "choose a path where this user may create files";
         let folder = RealFolder::make(path)
             .map_err(|cause| failed("make the folder", path, cause, remedy))?;
-        let lock = lock_file(path, LOCK)?;
+        let lock = FileLock::take(path, LOCK)?;
         let (sizes, clock) = (Sizes::default(), Clock::monotonic());
         let mut files = Self::open_in(storage, Arc::new(folder), sizes, clock)?;
-        files._lock = Some(lock);
+        files.lock = Some(lock);
         Ok(files)
     }
 
@@ -93,7 +92,7 @@ impl<S: Storage> WithSnapshotFiles<S> {
             shared,
             stores_snapshots: false,
             thread: Some(thread),
-            _lock: None,
+            lock: None,
         })
     }
 
@@ -183,15 +182,22 @@ impl<S: Storage> Storage for WithSnapshotFiles<S> {
     fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
         self.storage.log_reader()
     }
+
+    fn release_locks(&mut self) {
+        self.close();
+        self.lock = None;
+        self.storage.release_locks();
+    }
 }
 
-/// Nothing changes the folder after this, so another storage can open it.
-impl<S> Drop for WithSnapshotFiles<S> {
-    fn drop(&mut self) {
+impl<S> WithSnapshotFiles<S> {
+    /// Nothing changes the folder after this, so another storage can open it.
+    fn close(&mut self) {
+        let Some(thread) = self.thread.take() else {
+            return;
+        };
         self.shared.close();
-        if let Some(thread) = self.thread.take() {
-            thread.join();
-        }
+        thread.join();
         // The file is closed without the lock.
         let shared = &self.shared;
         drop(shared.enter("release the partial snapshot", |state| {
@@ -199,6 +205,12 @@ impl<S> Drop for WithSnapshotFiles<S> {
         }));
         // The next process deletes those that are left.
         let _ = recycling::delete_all(&*shared.folder);
+    }
+}
+
+impl<S> Drop for WithSnapshotFiles<S> {
+    fn drop(&mut self) {
+        self.close();
     }
 }
 

@@ -1,10 +1,10 @@
 //! [`DiskStorage`], and the path of a write: record, sync, publish.
 
-use std::fs::File;
 use std::sync::Arc;
 use std::{fmt, io, mem};
 
 use super::error::{misused, unwritable};
+use super::files::lock::FileLock;
 use super::log::index::Index;
 use super::log::reader::Reader;
 use super::log::recovery;
@@ -70,8 +70,8 @@ pub struct DiskStorage {
     pub(super) buffer: Vec<u8>,
     /// The background thread.
     pub(super) thread: Option<JoinHandle>,
-    /// Locked while the storage is open.
-    pub(super) _locks: Vec<File>,
+    /// Held while the storage is open. The last field, so all other files are closed before.
+    pub(super) _locks: Vec<FileLock>,
 }
 
 impl DiskStorage {
