@@ -1,15 +1,23 @@
-//! Tests a [`Storage`](crate::Storage) or a [`Transport`](crate::Transport) of your own against its
-//! contract. Call [`check_storage`] or [`check_transport`] in a `#[test]`.
+//! Tests an implementation of your own against its contract. Call the check in a `#[test]`.
+//!
+//! | for | call |
+//! |---|---|
+//! | a [`Storage`](crate::Storage) | [`check_storage`] |
+//! | a [`Transport`](crate::Transport) | [`check_transport`] |
+//! | a [state on disk](crate::StateMachine#a-state-on-disk) | [`check_state_on_disk`] |
 //!
 //! A cluster can run for a long time on a wrong implementation. For example, a storage that forgets
 //! votes does harm only if its node restarts during an election.
 
+mod late_drop;
 mod samples;
 mod snapshots;
+mod state;
 mod storage;
 mod transport;
 mod violation;
 
+pub use state::check_state_on_disk;
 pub use storage::check_storage;
 pub use transport::check_transport;
 pub use violation::Violation;

@@ -22,6 +22,8 @@ mod running;
 mod salvage;
 #[path = "disk_storage/snapshot_files.rs"]
 mod snapshot_files;
+#[path = "disk_storage/state_contract.rs"]
+mod state_contract;
 #[path = "common/watchdog.rs"]
 mod watchdog;
 

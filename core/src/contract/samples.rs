@@ -18,6 +18,9 @@ pub(super) fn data(seed: u64, length: usize) -> Bytes {
     bytes.into()
 }
 
+/// A term or a node that needs 63 bits, and that no floating-point number holds.
+pub(super) const WIDE: u64 = (1 << 62) + 1;
+
 pub(super) fn founders() -> Members {
     Members::voting([1, 2, 3].map(NodeId))
 }
@@ -28,7 +31,8 @@ pub(super) fn later_members() -> Members {
         voter: id < 4,
         address: if id < 4 { "" } else { "127.0.0.1:4" }.into(),
     };
-    (1..=4).map(|id| (NodeId(id), member(id))).collect()
+    let members = [1, 2, 3, WIDE].map(|id| (NodeId(id), member(id)));
+    members.into_iter().collect()
 }
 
 pub(super) fn registry(number: u64) -> Registry {
@@ -67,6 +71,15 @@ pub(super) fn entry(term: Term, index: u64) -> Entry {
         term,
         time: time_of(index),
         payload,
+    }
+}
+
+/// An entry with a command of this length.
+pub(super) fn command(term: Term, index: u64, length: usize) -> Entry {
+    Entry {
+        term,
+        time: time_of(index),
+        payload: Payload::Command(data(index, length)),
     }
 }
 

@@ -1,17 +1,19 @@
 //! The check of a storage. It writes as a node does, and compares with [`Stored::apply`].
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::samples::{self, KINDS};
+use super::late_drop::before_dropping;
+use super::samples::{self, KINDS, WIDE};
 use super::snapshots;
 use super::violation::{Checked, Violation, failed, same, without_panic};
 use crate::raft::{
-    Batch, HardState, Identity, NodeId, PartialSnapshot, Payload, Position, Snapshot, SnapshotHead,
+    Batch, HardState, Identity, Members, NodeId, PartialSnapshot, Position, Snapshot, SnapshotHead,
     StorageId, Stored, Term,
 };
-use crate::{LogReader, Outside, SnapshotStore, Storage, StorageError};
+use crate::{Clock, LogReader, Outside, SnapshotStore, Storage, StorageError};
 
 const OPENS: &str = "a storage opens and loads, also after it was dropped";
 const EMPTY: &str = "a new storage loads `Stored::default()`";
@@ -28,13 +30,22 @@ const FOLDER: &str = "the identity keeps its number, which is not 0";
 const REGISTRY: &str = "the identity has the registry of the latest batch that has one";
 const READS: &str = "the log reader returns the entries since the snapshot or `keep_from`";
 const LIMITS: &str = "the log reader returns a single entry if no more fit into the bytes";
+const WIDTH: &str = "terms, indexes, times and the numbers of nodes keep all 64 bits";
+const WHOLE: &str = "`load` is not cut off: it returns a log of any length";
+const NO_DROP: &str = "`write` stores its batch before it returns, not when the storage is dropped";
+const RUNS: &str = "the check can start a thread";
 
 /// Tests a storage against the contract of [`Storage`], and of its [`SnapshotStore`], its
 /// [`LogReader`] and its identity if it has them.
 ///
 /// `open` opens the same storage each time, which must be empty at first. The check writes votes,
 /// entries of all kinds, truncations and snapshots, alone and together. Between them, it drops the
-/// storage, opens it again, and compares what it loads. Each run makes the same calls.
+/// storage, opens it again, and compares what it loads. Each run makes the same calls. They include
+/// a snapshot four billion entries beyond the log, and a log of over 100,000 entries and 20 MiB.
+///
+/// At last it calls `open` before it drops the storage, to find writes that happen only on drop. If
+/// a lock makes that call fail, panic or wait, the check leaves this step out. A storage with a lock
+/// gets the step by implementing [`Storage::release_locks`].
 ///
 /// It cannot cut the power. So it finds neither a missing sync nor a batch that is not atomic.
 ///
@@ -61,15 +72,18 @@ pub fn check_storage<S: Storage + 'static>(
         identity: None,
         expected: Stored::default(),
         data: Bytes::new(),
+        snapshot_bytes: SNAPSHOT_BYTES,
+        start_time: Duration::ZERO,
         outside: Outside::caller(),
     };
     without_panic(|| check.start())?;
     for (name, step) in STEPS {
-        without_panic(|| step(&mut check)).map_err(|why| why.after(name))?;
-        let restarted = without_panic(|| check.restart());
-        restarted.map_err(|why| why.after(&format!("{name}, and a restart")))?;
+        check.run(name, *step)?;
     }
-    Ok(())
+    for (rule, name, step) in LARGE_STEPS {
+        check.run(name, *step).map_err(|why| why.because_of(rule))?;
+    }
+    check.crash()
 }
 
 type Step = fn(&mut Check<'_>) -> Checked;
@@ -87,11 +101,7 @@ const STEPS: &[(&str, Step)] = &[
     ("entries of all kinds", |it| it.append(KINDS)),
     // The indexes need more than one digit and one byte, so their order as keys matters.
     ("300 entries", |it| it.append(300)),
-    ("a command of 1 MiB", |it| {
-        let (mut entry, next) = (samples::entry(it.term(), it.last() + 1), it.last() + 1);
-        entry.payload = Payload::Command(samples::data(0, 1 << 20));
-        it.write(it.batch().with_log(next, vec![entry]))
-    }),
+    ("a command of 1 MiB", |it| it.append_commands(1, 1 << 20)),
     ("replacing 5 entries by 2", |it| it.replace(5, 2)),
     ("removing 3 entries", |it| it.replace(3, 0)),
     ("replacing an entry by 4", |it| it.replace(1, 4)),
@@ -127,6 +137,33 @@ const STEPS: &[(&str, Step)] = &[
     }),
 ];
 
+/// Steps that differ from the earlier ones only in size, each with the rule that it tests.
+const LARGE_STEPS: &[(&str, &str, Step)] = &[
+    (WIDTH, "a vote for a node with a high number", |it| {
+        it.write(it.next_term(Some(NodeId(u64::MAX - 1))))
+    }),
+    (WIDTH, "a term above 2^62, with entries", |it| {
+        let (term, voted_for) = (Term(WIDE), None);
+        it.write(Batch::new(HardState { term, voted_for }))?;
+        it.append(KINDS)
+    }),
+    (WIDTH, "entries on both sides of index 2^32", |it| {
+        it.install((1 << 32) - KINDS, 2 * KINDS)
+    }),
+    (WIDTH, "a snapshot and a registry above index 2^32", |it| {
+        it.compact(4, 1)?;
+        it.replace(2, 1)?;
+        it.register()
+    }),
+    (WHOLE, "1,100 writes", |it| {
+        (0..1100).try_for_each(|_| it.append_commands(1, 8))
+    }),
+    (WHOLE, "110,000 entries, and 20 of 1 MiB", |it| {
+        (0..11).try_for_each(|_| it.append_commands(10_000, 8))?;
+        (0..4).try_for_each(|_| it.append_commands(5, 1 << 20))
+    }),
+];
+
 /// The length of a snapshot: several chunks.
 const SNAPSHOT_BYTES: usize = 200_000;
 
@@ -142,10 +179,53 @@ struct Check<'a> {
     expected: Stored,
     /// The data of the expected snapshot.
     data: Bytes,
+    /// The length of the next snapshots.
+    snapshot_bytes: usize,
+    /// How long the latest restart took.
+    start_time: Duration,
     outside: Outside,
 }
 
 impl Check<'_> {
+    /// Runs a step, and a restart.
+    fn run(&mut self, name: &str, step: Step) -> Checked {
+        without_panic(|| step(self)).map_err(|why| why.after(name))?;
+        let restarted = without_panic(|| self.restart());
+        restarted.map_err(|why| why.after(&format!("{name}, and a restart")))
+    }
+
+    /// Writes something of each kind, and loads it before the storage is dropped. This is the last
+    /// step: two storages that were open at once may leave anything.
+    fn crash(&mut self) -> Checked {
+        // All of it fits into a usual buffer, so no torn write keeps the next storage from loading.
+        self.snapshot_bytes = 1100;
+        let written = without_panic(|| {
+            // A store would delete the earlier snapshot, so a stale log would only fail to load.
+            if self.store.is_none() {
+                self.install(self.last() + 50, 3)?;
+            }
+            self.register()?;
+            self.replace(1, 2)?;
+            self.storage.as_mut().expect("it is open").release_locks();
+            Ok(())
+        });
+        written.map_err(|why| why.after("a long log"))?;
+        let old = (self.storage.take(), self.store.take(), self.reader.take());
+        let patience = Duration::from_secs(5) + 10 * self.start_time;
+        let compared = before_dropping(old, patience, || {
+            let compared = match without_panic(|| self.open()) {
+                Ok((found, identity)) => without_panic(|| self.compare(&found, identity)),
+                // A lock keeps the second storage out.
+                Err(_) => Ok(()),
+            };
+            (self.storage, self.store, self.reader) = (None, None, None);
+            compared
+        });
+        let compared = compared.map_err(failed(RUNS))?.unwrap_or(Ok(()));
+        let step = "writes of each kind, and a restart without a drop";
+        compared.map_err(|why| why.after(step).because_of(NO_DROP))
+    }
+
     /// Opens the storage with the calls of a node, in their order.
     fn open(&mut self) -> Checked<(Stored, Option<Identity>)> {
         // As the handle of a stopped node, this keeps the store and the reader.
@@ -156,8 +236,8 @@ impl Check<'_> {
         let stored = storage.load(&self.outside).map_err(failed(OPENS))?;
         if self.expected.founders.is_none() {
             same(EMPTY, &self.expected, &stored.clone().with_identity(None))?;
-            let first = self.batch().with_founders(samples::founders());
-            self.write(first)?;
+            let founders = Members::voting([1, 2, 3, WIDE + 1].map(NodeId));
+            self.write(self.batch().with_founders(founders))?;
         }
         let storage = self.storage.as_mut().expect("it was opened");
         let identity = storage.identity(&self.outside).map_err(failed(OPENS))?;
@@ -179,7 +259,15 @@ impl Check<'_> {
 
     /// Opens the storage again, and compares all that it has.
     fn restart(&mut self) -> Checked {
+        let clock = Clock::monotonic();
+        let begin = clock.now();
         let (found, identity) = self.open()?;
+        self.compare(&found, identity)?;
+        self.start_time = clock.now().since(begin);
+        Ok(())
+    }
+
+    fn compare(&self, found: &Stored, identity: Option<Identity>) -> Checked {
         let expected = &self.expected;
         same(FOUNDERS, &expected.founders, &found.founders)?;
         let (written, loaded) = (expected.hard_state, found.hard_state);
@@ -189,10 +277,14 @@ impl Check<'_> {
         same(LENGTH, expected.snapshot_length, found.snapshot_length)?;
         same(COMPACTS, expected.log.before(), found.log.before())?;
         for (index, entry) in expected.log.iter() {
-            let loaded = found.log.get(index);
-            let is_replaced = loaded.is_some_and(|loaded| loaded.term < entry.term);
+            let Some(loaded) = found.log.get(index) else {
+                let (count, all) = (index - found.log.first(), expected.log.iter().count());
+                let observed = format!("`load` is cut off after {count} of {all} entries");
+                return Err(Violation::new(KEEPS, observed));
+            };
+            let is_replaced = loaded.term < entry.term;
             let rule = if is_replaced { TRUNCATES } else { KEEPS };
-            same(rule, (index, Some(entry)), (index, loaded))?;
+            same(rule, (index, entry), (index, loaded))?;
         }
         same(TRUNCATES, expected.log.last(), found.log.last())?;
         let known = self.identity.as_ref();
@@ -237,6 +329,13 @@ impl Check<'_> {
         self.write(with_entries(self.batch(), self.last() + 1, count))
     }
 
+    /// Appends so many commands of this length.
+    fn append_commands(&mut self, count: u64, length: usize) -> Checked {
+        let (term, first) = (self.term(), self.last() + 1);
+        let entries = (first..first + count).map(|index| samples::command(term, index, length));
+        self.write(self.batch().with_log(first, Vec::from_iter(entries)))
+    }
+
     /// The leader of the next term replaces the last entries.
     fn replace(&mut self, old: u64, new: u64) -> Checked {
         let batch = self.next_term(Some(NodeId(3)));
@@ -256,7 +355,7 @@ impl Check<'_> {
     fn compact(&mut self, rest: u64, new: u64) -> Checked {
         let (log, index) = (self.expected.log.clone(), self.last() - rest);
         let term = log.term_at(index).expect("the steps leave enough entries");
-        let (head, data) = snapshot_at(Position { term, index });
+        let (head, data) = self.snapshot_at(Position { term, index });
         if let Some(store) = &self.store {
             snapshots::save(&**store, &head, &data)?;
         }
@@ -310,7 +409,7 @@ impl Check<'_> {
         let Some(store) = &self.store else {
             return Ok(());
         };
-        let (mut head, data) = snapshot_at(self.expected.log.last());
+        let (mut head, data) = self.snapshot_at(self.expected.log.last());
         head.length = 0;
         snapshots::fail_to_save(&**store, &head)?;
         head.last.index -= 1;
@@ -322,10 +421,10 @@ impl Check<'_> {
     fn install(&mut self, index: u64, new: u64) -> Checked {
         self.write(self.next_term(None))?;
         let term = self.term();
-        let (head, data) = snapshot_at(Position { term, index });
+        let (head, data) = self.snapshot_at(Position { term, index });
         if let Some(store) = &self.store {
             // The first chunk replaces another partial snapshot.
-            let (other, begun) = snapshot_at(Position {
+            let (other, begun) = self.snapshot_at(Position {
                 term,
                 index: index - 1,
             });
@@ -341,7 +440,7 @@ impl Check<'_> {
             return Ok(());
         };
         let (term, index) = (self.term(), self.last() + 50);
-        let (head, data) = snapshot_at(Position { term, index });
+        let (head, data) = self.snapshot_at(Position { term, index });
         let (sent, received) = ((term, &head), SNAPSHOT_BYTES * 3 / 4);
         snapshots::receive(&*store, sent, &data[..received], 0)?;
         self.restart()?;
@@ -352,6 +451,11 @@ impl Check<'_> {
         let batch = self.naming(self.batch(), head, data);
         self.write(with_entries(batch, index + 1, 0))
     }
+
+    fn snapshot_at(&self, last: Position) -> (SnapshotHead, Bytes) {
+        let data = samples::data(last.index, self.snapshot_bytes);
+        (samples::head(last, data.len()), data)
+    }
 }
 
 /// Sets the end of the log to so many entries of the batch's term.
@@ -359,9 +463,4 @@ fn with_entries(batch: Batch, first: u64, count: u64) -> Batch {
     let term = batch.hard_state.term;
     let entries = (first..first + count).map(|index| samples::entry(term, index));
     batch.with_log(first, Vec::from_iter(entries))
-}
-
-fn snapshot_at(last: Position) -> (SnapshotHead, Bytes) {
-    let data = samples::data(last.index, SNAPSHOT_BYTES);
-    (samples::head(last, data.len()), data)
 }

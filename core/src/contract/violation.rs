@@ -30,6 +30,12 @@ impl Violation {
     pub(super) fn after(self, step: &str) -> Violation {
         Violation::new(self.rule, format!("after {step}: {}", self.observed))
     }
+
+    /// Names the rule whose violation explains this one.
+    pub(super) fn because_of(self, cause: &'static str) -> Violation {
+        let Violation { rule, observed } = self;
+        Violation::new(cause, format!("{observed} (so this fails: {rule})"))
+    }
 }
 
 impl fmt::Debug for Violation {
@@ -58,7 +64,7 @@ pub(super) fn failed<E: fmt::Display>(rule: &'static str) -> impl Fn(E) -> Viola
 }
 
 /// Turns a panic into a violation. [`Stored`](crate::Stored) panics at entries that are no log.
-pub(super) fn without_panic(part: impl FnOnce() -> Checked) -> Checked {
+pub(super) fn without_panic<T>(part: impl FnOnce() -> Checked<T>) -> Checked<T> {
     catch_unwind(AssertUnwindSafe(part)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or(panic.downcast_ref::<&str>().copied());

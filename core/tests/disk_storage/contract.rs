@@ -1,7 +1,9 @@
 //! `check_storage`: correct storages pass, and each wrong one fails for its reason.
 
 use std::collections::BTreeMap;
-use std::io::{self, Cursor, Write};
+use std::fs::{self, File};
+use std::io::{self, BufWriter, Cursor, Write};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 
 use biglock::contract::{Violation, check_storage};
@@ -9,7 +11,7 @@ use biglock::raft::{Identity, PartialSnapshot, StorageId};
 use biglock::{
     Batch, DiskStorage, Entries, Entry, LogReader, MemoryStorage, Outside, Payload, Position,
     SnapshotData, SnapshotHead, SnapshotStore, Storage, StorageError, Stored, Time,
-    WithSnapshotFiles,
+    WithSnapshotFiles, codec,
 };
 
 use crate::folder;
@@ -63,7 +65,16 @@ enum Fault {
     OverstatesPartialSnapshots,
     IgnoresKeepFrom,
     IgnoresTheByteLimit,
+    LoadsOnly(usize),
+    LoadsOnly16MiB,
+    NarrowVotes,
+    NarrowTerms,
+    NarrowTermsOfEntries,
+    NarrowIndexes,
+    RoundsTimes,
 }
+
+const LOW_HALF: u64 = u32::MAX as u64;
 
 /// A storage with tables, as in a database, and with all optional parts.
 #[derive(Clone)]
@@ -92,7 +103,16 @@ impl Storage for Faulty {
         if self.0 == Fault::KeepsCoveredEntries {
             stored.log = Default::default();
         }
+        let (mut count, mut bytes) = (0, 0);
         let rest = tables.entries.range(stored.log.first()..);
+        let rest = rest.take_while(|(_, entry)| {
+            (count, bytes) = (count + 1, bytes + entry.size());
+            match self.0 {
+                Fault::LoadsOnly(limit) => count <= limit,
+                Fault::LoadsOnly16MiB => bytes <= 16 << 20,
+                _ => true,
+            }
+        });
         Ok(stored.with_entries(rest.map(|(_, entry)| entry.clone())))
     }
 
@@ -115,6 +135,8 @@ impl Storage for Faulty {
             ForgetsLengths => batch.snapshot_length = Option::None,
             ForgetsRegistries => batch.registry = Option::None,
             IgnoresKeepFrom => batch.keep_from = Option::None,
+            NarrowVotes => new.voted_for.iter_mut().for_each(|id| id.0 &= LOW_HALF),
+            NarrowTerms => new.term.0 &= LOW_HALF,
             _ => {}
         }
         if let Some(snapshot) = batch
@@ -129,9 +151,14 @@ impl Storage for Faulty {
             if fault != OverwritesWithoutTruncating {
                 tables.entries.split_off(&suffix.first);
             }
-            for (index, mut entry) in (suffix.first..).zip(suffix.entries.iter().cloned()) {
+            for (mut index, mut entry) in (suffix.first..).zip(suffix.entries.iter().cloned()) {
                 match (fault, &entry.payload) {
                     (ForgetsTimes, _) => entry.time = Time::ZERO,
+                    (NarrowTermsOfEntries, _) => entry.term.0 &= LOW_HALF,
+                    (NarrowIndexes, _) => index &= LOW_HALF,
+                    (RoundsTimes, _) => {
+                        entry.time = Time::from_nanos(entry.time.as_nanos() as f64 as u64);
+                    }
                     (ForgetsSessions, Payload::Session(_)) => entry.payload = Payload::Noop,
                     (LimitsCommands, _) if entry.size() > 65_535 => {
                         return Err(StorageError::new("the value is too long"));
@@ -298,6 +325,15 @@ fn each_wrong_storage_fails_for_its_reason() {
         ),
         (IgnoresKeepFrom, "`keep_from`", "is gone"),
         (IgnoresTheByteLimit, "a single entry", "within the log"),
+        (LoadsOnly(256), "every written entry", "cut off after 256"),
+        (LoadsOnly(1000), "not cut off", "after 1000 of"),
+        (LoadsOnly(100_000), "not cut off", "after 100000 of"),
+        (LoadsOnly16MiB, "not cut off", "20 of 1 MiB"),
+        (NarrowVotes, "64 bits", "the vote of"),
+        (NarrowTerms, "64 bits", "the term of"),
+        (NarrowTermsOfEntries, "64 bits", "a term above"),
+        (NarrowIndexes, "64 bits", "index 2^32"),
+        (RoundsTimes, "64 bits", "index 2^32"),
     ] {
         let Err(found) = check(fault) else {
             panic!("{fault:?} passes");
@@ -315,4 +351,89 @@ fn a_storage_must_be_empty_at_first_and_the_same_each_time() {
     assert!(again.rule.starts_with("a new storage"), "{again}");
     let fresh = check_storage(|| Ok(MemoryStorage::new())).unwrap_err();
     assert!(fresh.rule.starts_with("the founders stay"), "{fresh}");
+}
+
+/// Appends each batch to a file through a buffer, which only the drop flushes.
+struct Journal {
+    file: BufWriter<File>,
+    stored: Stored,
+}
+
+impl Journal {
+    fn open(folder: &Path) -> Result<Journal, StorageError> {
+        let path = folder.join("journal");
+        let file = File::options().create(true).append(true).open(&path);
+        let (bytes, mut stored) = (fs::read(path).unwrap(), Stored::default());
+        let mut rest = &bytes[..];
+        while let Some((length, records)) = rest.split_first_chunk() {
+            let record;
+            (record, rest) = records.split_at(usize::from_be_bytes(*length));
+            stored.apply(codec::decode(record).unwrap());
+        }
+        Ok(Journal {
+            file: BufWriter::new(file.unwrap()),
+            stored,
+        })
+    }
+}
+
+impl Storage for Journal {
+    fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
+        Ok(self.stored.clone())
+    }
+
+    fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {
+        let record = codec::encode(&batch);
+        self.file.write_all(&record.len().to_be_bytes()).unwrap();
+        self.file.write_all(&record).unwrap();
+        Ok(())
+    }
+}
+
+#[test]
+fn writes_that_happen_only_on_drop_are_found_also_behind_snapshot_files() {
+    let (plain, wrapped) = (folder(), folder());
+    let files = wrapped.path().join("files");
+    for checked in [
+        check_storage(|| Journal::open(plain.path())),
+        check_storage(|| WithSnapshotFiles::open(Journal::open(wrapped.path())?, &files)),
+    ] {
+        let found = checked.unwrap_err();
+        assert!(found.rule.ends_with("the storage is dropped"), "{found}");
+    }
+}
+
+#[test]
+fn a_correct_storage_with_a_lock_passes_whether_it_refuses_or_waits() {
+    for waits in [false, true] {
+        let (folder, memory) = (folder(), Kept::default());
+        let checked = check_storage(|| {
+            let lock = File::create(folder.path().join("lock")).unwrap();
+            match waits {
+                true => lock.lock().unwrap(),
+                false => lock.try_lock().map_err(|_| StorageError::new("in use"))?,
+            }
+            Ok(Locked(memory.clone(), lock))
+        });
+        checked.unwrap();
+    }
+}
+
+/// A storage with a lock, and without `release_locks`.
+struct Locked(Kept, File);
+
+impl Storage for Locked {
+    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+        self.0.load(outside)
+    }
+
+    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
+        self.0.write(outside, batch)
+    }
+}
+
+impl Drop for Locked {
+    fn drop(&mut self) {
+        self.1.unlock().unwrap();
+    }
 }

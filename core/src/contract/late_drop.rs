@@ -1,0 +1,29 @@
+//! Opens a storage before its predecessor is dropped. A killed process runs no destructor either.
+
+use std::io;
+use std::sync::mpsc::channel;
+use std::time::Duration;
+
+use crate::lock::sync::spawn;
+
+/// Runs `next`, and drops `old` after it. `next` may wait for a lock that `old` holds, so another
+/// thread drops `old` after `patience` at the latest. The result is `None` then.
+///
+/// # Errors
+/// If the system cannot create a thread.
+pub(super) fn before_dropping<T>(
+    old: impl Send + 'static,
+    patience: Duration,
+    next: impl FnOnce() -> T,
+) -> io::Result<Option<T>> {
+    let (end, ended) = channel();
+    let holder = spawn("check", move || {
+        let _ = ended.recv_timeout(patience);
+        drop(ended);
+        drop(old);
+    })?;
+    let result = next();
+    let is_in_time = end.send(()).is_ok();
+    holder.join();
+    Ok(is_in_time.then_some(result))
+}

@@ -1,0 +1,448 @@
+//! The check of a state on disk. It calls the state machine as a node does. A crash is a copy of
+//! the files, made while the state machine is open.
+
+mod files;
+mod history;
+
+use std::fmt::Debug;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use self::files::{FILES, Files};
+use self::history::History;
+use super::samples;
+use super::violation::{Checked, Violation, failed, same, without_panic};
+use crate::{Applied, Bookmark, BoxError, StateMachine, Time};
+
+const OPENS: &str = "a state opens and reads its bookmarks, also after a crash";
+const SOME: &str = "`bookmarks` returns `Some`, with an empty list for a new state";
+const NEW: &str = "a state keeps all its files in its folder, so it is new in an empty one";
+const WORKS: &str = "a state accepts every batch and every snapshot of a node";
+const CHANGES: &str = "the commands of the check change the contents when their batch has ended";
+const STORES: &str = "`end_batch` stores its bookmark and the whole batch";
+const NO_DROP: &str = "`end_batch` stores its bookmark and its batch, not a later call or the drop";
+const NOT_EARLY: &str = "no command is stored apart from the bookmark, before `end_batch`";
+const UNDOES: &str = "dropping a state undoes its unfinished batch";
+const ATOMIC: &str = "`end_batch` stores the batch and its bookmark in one step, not apart";
+const RESTORES: &str = "a restored snapshot replaces the whole state";
+const WITH_RESTORE: &str = "a restored snapshot is stored together with the next bookmark";
+const ALL: &str = "`bookmarks` is not cut off: it returns a list of any length";
+
+/// Tests a [state on disk](StateMachine#a-state-on-disk) across restarts and crashes. After each,
+/// its bookmarks and its contents must be those of the end of one batch. A crash may undo the last
+/// batches, but not a thousand.
+///
+/// | argument | meaning |
+/// |---|---|
+/// | `folder` | an empty folder, in which the check creates further ones |
+/// | `open` | opens or creates the state, with **all its files in the given folder** |
+/// | `command` | the command with this number, from 0 on; each must change the contents |
+/// | `contents` | all data of the state, without the bookmarks, in a form that can be compared |
+///
+/// [`StateMachine::snapshot`] serves as `contents` if equal states have equal snapshots.
+///
+/// For a crash, the check copies the files while the state is open, and opens the copy. It does so
+/// between batches, within them, and after a restored snapshot. To interrupt `end_batch`, it makes
+/// one file after the other unwritable, and cuts off what the batch has appended.
+///
+/// It cannot cut the power, so it finds no missing sync. Nor does it find two transactions in one
+/// `end_batch` that overwrite the same file. On Windows, the copy lacks the files that are locked.
+///
+/// ```
+/// use std::path::{Path, PathBuf};
+///
+/// use biglock::contract::check_state_on_disk;
+/// use biglock::{Applied, Bookmark, BoxError, Bytes, RestoreError, StateMachine, codec};
+///
+/// /// Counts the commands, but stores only the latest bookmark.
+/// struct Counter {
+///     count: u64,
+///     path: PathBuf,
+/// }
+///
+/// impl StateMachine for Counter {
+///     fn bookmarks(&mut self) -> Result<Option<Vec<Bytes>>, BoxError> {
+///         let mut bookmarks = Vec::new();
+///         if self.path.try_exists()? {
+///             (self.count, bookmarks) = codec::decode(&std::fs::read(&self.path)?)?;
+///         }
+///         Ok(Some(bookmarks))
+///     }
+///
+///     fn end_batch(&mut self, bookmark: &Bookmark) -> Result<(), BoxError> {
+///         let new = self.path.with_extension("new");
+///         std::fs::write(&new, codec::encode(&(self.count, vec![&bookmark.bytes])))?;
+///         Ok(std::fs::rename(new, &self.path)?)
+///     }
+///
+///     // `apply`, `snapshot` and `restore` are as in the example of `StateMachine`.
+/// #   fn apply(&mut self, _: Applied, _: &[u8]) -> Bytes {
+/// #       self.count += 1;
+/// #       Bytes::new()
+/// #   }
+/// #   fn snapshot(&mut self) -> Bytes { codec::encode(&self.count).into() }
+/// #   fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+/// #       self.count = codec::decode(snapshot).map_err(|_| RestoreError::new("no count"))?;
+/// #       Ok(())
+/// #   }
+/// }
+///
+/// let folder = tempfile::tempdir()?;
+/// let open = |folder: &Path| Ok(Counter { count: 0, path: folder.join("count") });
+/// let checked = check_state_on_disk(folder.path(), open, |_| "count", |it| it.count);
+/// assert!(checked.unwrap_err().rule.starts_with("every bookmark is kept"));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// # Errors
+/// The first rule that the state breaks.
+pub fn check_state_on_disk<M: StateMachine, C: Into<Bytes>, T: PartialEq + Debug>(
+    folder: impl AsRef<Path>,
+    mut open: impl FnMut(&Path) -> Result<M, BoxError>,
+    mut command: impl FnMut(u64) -> C,
+    mut contents: impl FnMut(&mut M) -> T,
+) -> Result<(), Violation> {
+    let mut subject = Subject {
+        root: folder.as_ref(),
+        folders: 0,
+        open: &mut open,
+        command: &mut |number| command(number).into(),
+        contents: &mut contents,
+    };
+    let mut check = without_panic(|| Check::begin(&mut subject))?;
+    for (name, step) in Check::steps() {
+        without_panic(|| step(&mut check)).map_err(|why| why.after(name))?;
+    }
+    Ok(())
+}
+
+/// The arguments of the check.
+struct Subject<'a, M, T> {
+    root: &'a Path,
+    /// The number of folders in `root` so far.
+    folders: u64,
+    open: &'a mut dyn FnMut(&Path) -> Result<M, BoxError>,
+    command: &'a mut dyn FnMut(u64) -> Bytes,
+    contents: &'a mut dyn FnMut(&mut M) -> T,
+}
+
+/// A state machine that is open.
+struct Open<M> {
+    machine: M,
+    folder: PathBuf,
+}
+
+impl<M: StateMachine, T> Subject<'_, M, T> {
+    /// Opens the state in a new folder with these files. Returns it with its bookmarks.
+    fn open(&mut self, files: &Files) -> Checked<(Open<M>, Vec<Bytes>)> {
+        self.folders += 1;
+        let folder = self.root.join(format!("state-{}", self.folders));
+        files.write(&folder).map_err(failed(FILES))?;
+        let mut machine = (self.open)(&folder).map_err(failed(OPENS))?;
+        let bookmarks = machine.bookmarks().map_err(failed(OPENS))?;
+        let none = || Violation::new(SOME, "it returns `None`, as a state in memory does");
+        Ok((Open { machine, folder }, bookmarks.ok_or_else(none)?))
+    }
+
+    /// Applies so many commands, from the number `first` on, as the entries after this index.
+    fn apply(&mut self, machine: &mut M, after: u64, first: u64, count: u64) -> Checked {
+        for (index, number) in (after + 1..).zip(first..first + count) {
+            let at = Applied::at(index, Time::from_millis(index));
+            let reply = machine.try_apply(at, &(self.command)(number));
+            reply.map_err(failed(WORKS))?;
+        }
+        Ok(())
+    }
+}
+
+impl<M> Open<M> {
+    /// What a crash at this moment leaves.
+    fn files(&self) -> Checked<Files> {
+        Files::read(&self.folder).map_err(failed(FILES))
+    }
+
+    /// Drops the state machine, and deletes its folder.
+    fn delete(self) {
+        drop(self.machine);
+        let _ = std::fs::remove_dir_all(self.folder);
+    }
+}
+
+/// The commands in a usual batch.
+const COMMANDS: u64 = 3;
+
+/// The length of a usual bookmark.
+const SHORT: usize = 70;
+
+struct Check<'a, 'b, M, T> {
+    subject: &'a mut Subject<'b, M, T>,
+    /// `None` only during a restart.
+    state: Option<Open<M>>,
+    history: History<T>,
+    /// The index of the last entry so far.
+    index: u64,
+    /// Whether the next bookmark replaces the earlier ones, as the first after a start does.
+    replaces: bool,
+}
+
+type Step<C> = fn(&mut C) -> Checked;
+
+impl<'a, 'b, M: StateMachine, T: PartialEq + Debug> Check<'a, 'b, M, T> {
+    fn steps() -> [(&'static str, Step<Self>); 13] {
+        [
+            ("a batch, and a restart", |it| {
+                it.batch(COMMANDS)?;
+                it.restart(STORES)
+            }),
+            ("a batch, and a crash", |it| {
+                it.batch(COMMANDS)?;
+                it.crash(NO_DROP)
+            }),
+            // The indexes need more than one digit and one byte, so their order as keys matters.
+            ("several batches, and a crash", |it| {
+                for index in [8, 97, 254] {
+                    it.index = index;
+                    it.batch(1)?;
+                    it.batch(2)?;
+                }
+                it.crash(NO_DROP)
+            }),
+            ("batches without a command, and a crash", |it| {
+                [1, 0, 0, 1]
+                    .into_iter()
+                    .try_for_each(|count| it.batch(count))?;
+                it.crash(STORES)
+            }),
+            ("a bookmark that replaces others, and a crash", |it| {
+                for replaces in [true, false, true, false] {
+                    it.replaces = replaces;
+                    it.batch(1)?;
+                }
+                it.crash(STORES)
+            }),
+            ("a crash within a batch", |it| {
+                it.batch(1)?;
+                it.apply(COMMANDS)?;
+                it.crash(NOT_EARLY)
+            }),
+            ("a drop within a batch", |it| {
+                it.apply(COMMANDS)?;
+                it.restart(UNDOES)
+            }),
+            ("a crash within `end_batch`", |it| it.interrupt()),
+            ("`restore`, and a crash", |it| it.restore(COMMANDS, false)),
+            ("`restore_from`, and a crash", |it| it.restore(2, true)),
+            ("batches on both sides of index 2^32, and a crash", |it| {
+                it.index = (1 << 32) - 3;
+                (0..4).try_for_each(|_| it.batch(1))?;
+                it.crash(STORES)
+            }),
+            ("a bookmark of 1 MiB, and a crash", |it| {
+                it.apply(1)?;
+                it.end_batch(1, 1 << 20)?;
+                it.crash(STORES)
+            }),
+            ("1,100 batches, and a crash", |it| it.many_batches()),
+        ]
+    }
+
+    fn begin(subject: &'a mut Subject<'b, M, T>) -> Checked<Self> {
+        let (mut state, bookmarks) = subject.open(&Files::default())?;
+        same(NEW, Vec::new(), bookmarks)?;
+        Ok(Check {
+            history: History::new((subject.contents)(&mut state.machine)),
+            subject,
+            state: Some(state),
+            index: 0,
+            replaces: true,
+        })
+    }
+
+    fn state(&mut self) -> &mut Open<M> {
+        self.state.as_mut().expect("it is open")
+    }
+
+    fn contents(&mut self) -> T {
+        let state = self.state.as_mut().expect("it is open");
+        (self.subject.contents)(&mut state.machine)
+    }
+
+    /// Applies the next commands.
+    fn apply(&mut self, count: u64) -> Checked {
+        let state = self.state.as_mut().expect("it is open");
+        let first = self.history.commands();
+        self.subject
+            .apply(&mut state.machine, self.index, first, count)
+    }
+
+    /// The bookmark, of this length, for a batch with so many commands. Its bytes are arbitrary.
+    fn bookmark(&mut self, commands: u64, length: usize) -> Bookmark {
+        self.index += commands.max(1);
+        let bytes = samples::data(self.index, length - 3);
+        Bookmark {
+            index: self.index,
+            bytes: [&[0, 0xff], &bytes[..], &[0]].concat().into(),
+            replaces_earlier: std::mem::take(&mut self.replaces),
+        }
+    }
+
+    fn end_batch(&mut self, commands: u64, length: usize) -> Checked {
+        let bookmark = self.bookmark(commands, length);
+        let ended = self.state().machine.end_batch(&bookmark);
+        ended.map_err(failed(WORKS))?;
+        self.record(bookmark, commands)
+    }
+
+    /// Adds the batch that has just ended to the history.
+    fn record(&mut self, bookmark: Bookmark, commands: u64) -> Checked {
+        let contents = (commands > 0).then(|| self.contents());
+        if contents.as_ref() == Some(self.history.contents()) {
+            return Err(Violation::new(CHANGES, "they are the same as before"));
+        }
+        let total = self.history.commands() + commands;
+        self.history.push(bookmark, total, contents);
+        Ok(())
+    }
+
+    fn batch(&mut self, commands: u64) -> Checked {
+        self.apply(commands)?;
+        self.end_batch(commands, SHORT)
+    }
+
+    /// Opens a state with these files. Returns it with the number of batches that it has.
+    fn examine(&mut self, files: &Files, rule: &'static str) -> Checked<(Open<M>, usize)> {
+        let (mut state, bookmarks) = self.subject.open(files)?;
+        let contents = (self.subject.contents)(&mut state.machine);
+        let batches = self.history.find(&bookmarks, &contents, rule)?;
+        Ok((state, batches))
+    }
+
+    /// Continues with a state that has these files.
+    fn continue_with(&mut self, files: &Files, rule: &'static str) -> Checked {
+        let (state, batches) = self.examine(files, rule)?;
+        self.history.truncate(batches);
+        (self.state, self.replaces) = (Some(state), true);
+        Ok(())
+    }
+
+    fn crash(&mut self, rule: &'static str) -> Checked {
+        let old = self.state.take().expect("it is open");
+        let files = old.files()?;
+        old.delete();
+        self.continue_with(&files, rule)
+    }
+
+    fn restart(&mut self, rule: &'static str) -> Checked {
+        let Open { machine, folder } = self.state.take().expect("it is open");
+        drop(machine);
+        let files = Files::read(&folder).map_err(failed(FILES))?;
+        let _ = std::fs::remove_dir_all(folder);
+        self.continue_with(&files, rule)
+    }
+
+    /// Runs a batch, and examines what a crash within its `end_batch` could have left.
+    fn interrupt(&mut self) -> Checked {
+        // So the files exist, and a log of the database has begun.
+        self.batch(1)?;
+        let (first, after_index) = (self.history.commands(), self.index);
+        let (before, known) = (self.state().files()?, self.history.len());
+        let folder = self.state().folder.clone();
+        before.reset_times(&folder);
+        self.apply(COMMANDS)?;
+        self.replaces = true;
+        let bookmark = self.bookmark(COMMANDS, SHORT);
+        let ended = self.state().machine.end_batch(&bookmark);
+        ended.map_err(failed(WORKS))?;
+        let after = self.state().files()?;
+        let shows_all = before.shows_all_writes(&after, &folder);
+        self.record(bookmark.clone(), COMMANDS)?;
+
+        for name in before.changed(&after) {
+            let (mut state, batches) = self.examine(&before, STORES)?;
+            // Otherwise the state has lost batches, so this one does not continue it.
+            if batches == known {
+                let machine = &mut state.machine;
+                self.subject.apply(machine, after_index, first, COMMANDS)?;
+                let end = || without_panic(|| machine.end_batch(&bookmark).map_err(failed(WORKS)));
+                if files::fails_without(&state.folder, name, end).map_err(failed(FILES))? {
+                    let examined = self.examine(&state.files()?, ATOMIC);
+                    let step = format!("a failed write to `{}`", name.display());
+                    examined.map_err(|why| why.after(&step))?.0.delete();
+                }
+            }
+            state.delete();
+        }
+        let mut cuts = before.cuts(&after);
+        cuts.retain(|_| shows_all);
+        for (what, [one, other]) in cuts {
+            if let (Some(why), Some(_)) = (self.mismatch(&one), self.mismatch(&other)) {
+                return Err(why.after(&what));
+            }
+        }
+        self.crash(STORES)
+    }
+
+    /// The violation if these files open, but their contents do not fit their bookmarks.
+    fn mismatch(&mut self, files: &Files) -> Option<Violation> {
+        let examined = without_panic(|| self.examine(files, ATOMIC));
+        let why = examined.map(|(state, _)| state.delete()).err();
+        why.filter(|why| why.rule == ATOMIC)
+    }
+
+    /// Restores the snapshot of another state that has applied so many commands.
+    fn restore(&mut self, commands: u64, as_stream: bool) -> Checked {
+        let (mut source, bookmarks) = self.subject.open(&Files::default())?;
+        same(NEW, Vec::new(), bookmarks)?;
+        let machine = &mut source.machine;
+        self.subject.apply(machine, 0, 0, commands)?;
+        let ended = machine.end_batch(&Bookmark {
+            index: commands,
+            bytes: samples::data(0, SHORT),
+            replaces_earlier: true,
+        });
+        ended.map_err(failed(WORKS))?;
+        let expected = (self.subject.contents)(machine);
+        let mut snapshot = Vec::new();
+        if as_stream {
+            let mut frozen = machine.try_freeze().map_err(failed(WORKS))?;
+            frozen.write_to(&mut snapshot).map_err(failed(WORKS))?;
+        } else {
+            snapshot.extend(machine.try_snapshot().map_err(failed(WORKS))?);
+        }
+        source.delete();
+
+        // The state has bookmarks and commands that the snapshot replaces.
+        self.batch(COMMANDS)?;
+        self.batch(1)?;
+        let state = self.state();
+        let restored = match as_stream {
+            true => state.machine.restore_from(&mut &snapshot[..]),
+            false => state.machine.restore(&snapshot),
+        };
+        restored.map_err(failed(WORKS))?;
+        let unfinished = state.files()?;
+        let examined = self.examine(&unfinished, WITH_RESTORE);
+        let step = "a crash before `end_batch`";
+        examined.map_err(|why| why.after(step))?.0.delete();
+
+        self.replaces = true;
+        let bookmark = self.bookmark(50, SHORT);
+        let ended = self.state().machine.end_batch(&bookmark);
+        ended.map_err(failed(WORKS))?;
+        same(RESTORES, &expected, &self.contents())?;
+        self.history.push(bookmark, commands, Some(expected));
+        self.crash(WITH_RESTORE)
+    }
+
+    fn many_batches(&mut self) -> Checked {
+        let before = self.history.len();
+        (0..1099).try_for_each(|_| self.batch(0))?;
+        self.batch(1)?;
+        self.crash(ALL)?;
+        match self.history.len() > before {
+            true => Ok(()),
+            false => Err(Violation::new(NO_DROP, "none of the batches is stored")),
+        }
+    }
+}

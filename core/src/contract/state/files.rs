@@ -1,0 +1,147 @@
+//! Copies of the files of a state: what a crash leaves.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+pub(super) const FILES: &str = "the check gets an empty folder, and can copy the files in it";
+
+/// What a batch appends to a file is cut at so many places.
+const CUTS: usize = 16;
+
+/// The contents of each file below a folder, by its relative path. A folder has `None`.
+#[derive(Clone, Default, PartialEq)]
+pub(super) struct Files(BTreeMap<PathBuf, Option<Vec<u8>>>);
+
+impl Files {
+    /// Reads a folder. A thread of the state may change it, so this looks for two equal readings.
+    pub(super) fn read(folder: &Path) -> io::Result<Files> {
+        let mut files = Files::default();
+        for _ in 0..100 {
+            let mut again = Files::default();
+            again.add(folder, PathBuf::new())?;
+            if again == files {
+                break;
+            }
+            files = again;
+        }
+        Ok(files)
+    }
+
+    fn add(&mut self, root: &Path, name: PathBuf) -> io::Result<()> {
+        let path = root.join(&name);
+        let added = fs::symlink_metadata(&path).and_then(|kind| {
+            if kind.is_file() {
+                self.0.insert(name, Some(fs::read(&path)?));
+            } else if kind.is_dir() || name.as_os_str().is_empty() {
+                for entry in fs::read_dir(&path)? {
+                    self.add(root, name.join(entry?.file_name()))?;
+                }
+                self.0.insert(name, None);
+            }
+            Ok(())
+        });
+        match added {
+            Err(why) if why.kind() == ErrorKind::NotFound => Ok(()),
+            // The file is opened exclusively, or locked.
+            Err(why) if cfg!(windows) && matches!(why.raw_os_error(), Some(32 | 33)) => Ok(()),
+            added => added,
+        }
+    }
+
+    /// Creates a new folder with these files.
+    pub(super) fn write(&self, folder: &Path) -> io::Result<()> {
+        folder.parent().map_or(Ok(()), fs::create_dir_all)?;
+        fs::create_dir(folder)?;
+        // A folder precedes its files.
+        self.0.iter().try_for_each(|(name, bytes)| match bytes {
+            Some(bytes) => fs::write(folder.join(name), bytes),
+            None => fs::create_dir_all(folder.join(name)),
+        })
+    }
+
+    fn bytes(&self, name: &Path) -> Option<&Vec<u8>> {
+        self.0.get(name)?.as_ref()
+    }
+
+    /// The files that are new, gone or different `after`.
+    pub(super) fn changed<'a>(&'a self, after: &'a Files) -> Vec<&'a Path> {
+        let names: BTreeSet<_> = self.0.keys().chain(after.0.keys()).collect();
+        let names = names.into_iter().map(PathBuf::as_path);
+        let changed = names.filter(|name| self.bytes(name) != after.bytes(name));
+        changed.collect()
+    }
+
+    /// Sets the modification time of these files in `folder` to 1970, where the system permits it.
+    pub(super) fn reset_times(&self, folder: &Path) {
+        for name in self.0.keys() {
+            let _ = fs::File::open(folder.join(name)).and_then(|it| it.set_modified(UNIX_EPOCH));
+        }
+    }
+
+    /// Whether the differences to `after` are all that was written in `folder` since
+    /// [`reset_times`](Files::reset_times). They are not if a file was created, renamed or deleted,
+    /// or written and then restored. Such a file may be the journal that makes the batch atomic.
+    pub(super) fn shows_all_writes(&self, after: &Files, folder: &Path) -> bool {
+        let time = |name| fs::metadata(folder.join(name)).and_then(|it| it.modified());
+        let mut equal = (self.0.keys()).filter(|name| self.bytes(name) == after.bytes(name));
+        equal.all(|name| time(name).is_ok_and(|time| time == UNIX_EPOCH))
+    }
+
+    /// The files in the middle of the writes that lead to `after`, with a description. The order in
+    /// which two files were written is unknown, so each cut has a result for either order.
+    pub(super) fn cuts(&self, after: &Files) -> Vec<(String, [Files; 2])> {
+        let with = |files: &Files, name: &Path, bytes: Option<&[u8]>| {
+            let mut files = files.clone();
+            files.0.insert(name.into(), bytes.map(Vec::from));
+            files
+        };
+        let (changed, mut cuts) = (self.changed(after), Vec::new());
+        if changed.len() > 2 {
+            return cuts;
+        }
+        for name in &changed {
+            let (Some(old), Some(new)) = (self.bytes(name), after.bytes(name)) else {
+                return Vec::new();
+            };
+            if new.starts_with(old) {
+                let step = (new.len() - old.len()).div_ceil(CUTS);
+                for end in (old.len()..new.len()).step_by(step).skip(1) {
+                    let what = format!("a part of what it appends to `{}`", name.display());
+                    let cut = |files| with(files, name, Some(&new[..end]));
+                    cuts.push((what, [self, after].map(cut)));
+                }
+            }
+        }
+        if let [one, other] = changed[..] {
+            let (first, second) = (one.display(), other.display());
+            let what = format!("the write to only one of `{first}` and `{second}`");
+            let only = |name| with(self, name, after.bytes(name).map(Vec::as_slice));
+            cuts.push((what, [one, other].map(only)));
+        }
+        cuts
+    }
+}
+
+/// Runs `write` while a folder has the place of this file, so that opening or replacing the file
+/// fails. Returns whether `write` failed. The file is back in its place then.
+pub(super) fn fails_without<E>(
+    folder: &Path,
+    name: &Path,
+    write: impl FnOnce() -> Result<(), E>,
+) -> io::Result<bool> {
+    let (path, aside) = (folder.join(name), folder.with_extension("aside"));
+    let exists = path.exists();
+    if exists && fs::rename(&path, &aside).is_err() || fs::create_dir(&path).is_err() {
+        return Ok(false);
+    }
+    let has_failed = write().is_err();
+    // Otherwise `write` has moved the folder, and the result is that of no crash.
+    let is_in_place = fs::remove_dir(&path).is_ok();
+    if exists {
+        fs::rename(&aside, &path)?;
+    }
+    Ok(has_failed && is_in_place)
+}
