@@ -1,8 +1,8 @@
-//! Commands, replies and states as serde types instead of bytes.
+//! Commands, queries and states as serde types instead of bytes.
 //!
 //! ```
-//! use biglock::typed::{Command, State, Typed};
-//! use biglock::{Applied, Config, LocalNetwork, MemoryStorage, Node};
+//! use biglock::typed::{Command, State, Typed, TypedNode};
+//! use biglock::{Applied, Config, LocalNetwork, MemoryStorage};
 //! use serde::{Deserialize, Serialize};
 //!
 //! #[derive(Serialize, Deserialize)]
@@ -26,20 +26,20 @@
 //!
 //! let sum = Typed::new(Sum::default());
 //! let (config, transport) = (Config::new(1, [1]), LocalNetwork::new().transport(1));
-//! let node = Node::start(config, MemoryStorage::new(), transport, sum.clone())?;
-//! # node.wait_for_leader(std::time::Duration::from_secs(10))?;
-//! assert_eq!(node.propose_typed(&Add(2))?.wait()?, Some(2));
-//! node.read_barrier()?;
-//! assert_eq!(sum.read(|sum| sum.0), 2);
+//! let node = TypedNode::start(config, MemoryStorage::new(), transport, sum)?;
+//! # node.node().wait_for_leader(std::time::Duration::from_secs(10))?;
+//! assert_eq!(node.propose(&Add(2))?.wait()?, Some(2));
+//! assert_eq!(node.read(|sum| sum.0)?, 2);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
 //! | to | use |
 //! |---|---|
 //! | replicate a serde value | [`State`], [`Typed`] |
-//! | use typed commands in a [`StateMachine`](crate::StateMachine) of your own | [`apply`] |
-//! | propose on a node | [`Node::propose_typed`](crate::Node::propose_typed) |
-//! | send through a session or a client | [`encode`], [`decode_reply`] |
+//! | propose and read on a node | [`TypedNode`] |
+//! | answer the queries of clients | [`Queryable`]; `TypedClient` of `biglock-udp` |
+//! | write a client for your own transport | [`encode`], [`decode_reply`], [`encode_query`], [`decode_answer`] |
+//! | use typed commands in a [`StateMachine`](crate::StateMachine) of your own | [`apply`], [`Node::propose_typed`](crate::Node::propose_typed) |
 //!
 //! # The encoding
 //!
@@ -54,9 +54,13 @@
 //! recursive type uses the stack for each level, so avoid one in commands of untrusted clients.
 
 mod encoding;
+mod handle;
 mod proposal;
+mod query;
 mod state;
 
 pub use encoding::{Command, TypedError, apply, decode_command, decode_reply, encode};
+pub use handle::TypedNode;
 pub use proposal::TypedProposal;
+pub use query::{Queryable, decode_answer, encode_query};
 pub use state::{State, Typed};

@@ -24,7 +24,7 @@ pub trait Command: Serialize + DeserializeOwned {
     type Reply: Serialize + DeserializeOwned;
 }
 
-/// Why a typed command has no reply.
+/// Why a typed command has no reply, or a query no answer.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum TypedError {
@@ -49,6 +49,20 @@ pub enum TypedError {
     /// **The command was run**, but its reply could not be encoded or decoded.
     #[error("the command was run, but its reply is unreadable: {0} (check the type of the reply)")]
     UnreadableReply(String),
+    /// The session has ended. The command **may have run** before that.
+    #[error("the session has ended, and the command may have run before (check the state)")]
+    SessionExpired,
+    /// **The command was run** earlier. Its reply was dropped, because the client had confirmed it.
+    #[error(
+        "the command was run earlier, and its reply was dropped (use the next sequence number)"
+    )]
+    Forgotten,
+    /// A query or its answer could not be encoded or decoded.
+    #[error(
+        "the query has no answer: {0} (use the state type of the program that the nodes run, \
+         within the limits of the encoding in `biglock::typed`)"
+    )]
+    Unanswered(String),
 }
 
 /// The bytes of a command, for a session or a client.

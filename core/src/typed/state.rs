@@ -20,8 +20,8 @@ pub trait State: Serialize + DeserializeOwned + Send {
     fn apply(&mut self, at: Applied, command: Self::Command) -> <Self::Command as Command>::Reply;
 }
 
-/// The [`StateMachine`] of a [`State`]. Clones share the state: pass one to the node, and keep one
-/// to [`read`](Typed::read).
+/// The [`StateMachine`] of a [`State`]. Pass it to [`TypedNode::start`](super::TypedNode::start).
+/// Clones share the state.
 ///
 /// Commands and reads wait while it encodes a snapshot. For a large state, implement
 /// [`StateMachine`] with [`freeze`](StateMachine::freeze), and call [`apply`] there.
@@ -34,8 +34,8 @@ impl<S> Typed<S> {
         Typed(Arc::new(Mutex::new(state)))
     }
 
-    /// Reads the state of this node. Commands wait until `read` returns. For a linearizable read,
-    /// call [`Node::read_barrier`](crate::Node::read_barrier) first.
+    /// Reads the state of this node. Commands wait until `read` returns. The state may lag;
+    /// [`TypedNode::read`](super::TypedNode::read) is linearizable.
     pub fn read<R>(&self, read: impl FnOnce(&S) -> R) -> R {
         read(&self.state())
     }

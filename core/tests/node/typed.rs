@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use biglock::typed::{self, Command, State, Typed, TypedError};
+use biglock::typed::{self, Command, Queryable, State, Typed, TypedError, TypedNode};
 use biglock::{
     Applied, Bytes, LocalNetwork, MemoryStorage, Node, ProposeError, SessionReply, SessionRequest,
     StateMachine, Time,
@@ -12,7 +12,7 @@ use biglock::{
 use serde::{Deserialize, Serialize};
 
 use crate::harness::{PATIENCE, config, tick};
-use crate::watchdog::start_node;
+use crate::watchdog::{self, start_node};
 
 #[derive(Serialize, Deserialize)]
 enum Visit {
@@ -33,6 +33,16 @@ impl State for Visits {
     fn apply(&mut self, at: Applied, Visit::Record(name): Visit) -> u64 {
         *self.0.entry(name).or_default() += 1;
         at.index
+    }
+}
+
+impl Queryable for Visits {
+    /// A name.
+    type Query = String;
+    type Answer = Option<u64>;
+
+    fn query(&self, name: String) -> Option<u64> {
+        self.0.get(&name).copied()
     }
 }
 
@@ -116,6 +126,89 @@ fn every_kind_of_proposal_has_the_index_at_which_it_is_applied() {
         refused,
         TypedError::Propose(ProposeError::NotLeader { .. })
     ));
+}
+
+/// As [`cluster`], with typed handles.
+fn typed_cluster() -> [TypedNode<Visits>; 2] {
+    watchdog::set_limit(watchdog::LIMIT);
+    let network = LocalNetwork::new();
+    let nodes = [1, 2].map(|id| {
+        let (storage, transport) = (MemoryStorage::new(), network.transport(id));
+        TypedNode::start(config(id, 2), storage, transport, Typed::default()).unwrap()
+    });
+    tick(nodes[0].node(), 300);
+    for node in &nodes {
+        node.node().wait_for_leader(PATIENCE).unwrap();
+    }
+    nodes
+}
+
+#[test]
+fn a_typed_handle_proposes_and_reads_in_blocking_and_async_code() {
+    let [leader, follower] = typed_cluster();
+    leader.propose(&visit("Ada")).unwrap().wait().unwrap();
+    assert_eq!(leader.query("Ada".into()).unwrap(), Some(1));
+
+    let (proposals, refusal) = leader.propose_all(&[visit("Ada"), visit("Bob")]);
+    assert!(proposals.len() == 2 && refusal.is_ok());
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    let runtime = runtime.unwrap();
+    for proposal in proposals {
+        assert_eq!(proposal.index(), runtime.block_on(proposal).unwrap());
+    }
+    // The future borrows nothing, and can move to another thread.
+    let task = runtime.spawn(leader.query_async("Ada".into()));
+    assert_eq!(runtime.block_on(task).unwrap().unwrap(), Some(2));
+
+    let (proposals, refusal) = follower.propose_all(&[visit("Ada")]);
+    assert!(proposals.is_empty() && matches!(refusal, Err(TypedError::Propose(_))));
+    // Without a barrier, both reads would succeed.
+    leader.node().shutdown().unwrap();
+    assert_eq!(leader.state().read(|it| it.0.len()), 2);
+    assert!(leader.read(|_| ()).is_err());
+    assert!(runtime.block_on(leader.read_async(|_| ())).is_err());
+}
+
+#[test]
+fn a_typed_handle_runs_a_command_once_in_a_session() {
+    let [leader, _follower] = typed_cluster();
+    let open = SessionRequest::Open { patience: PATIENCE };
+    let SessionReply::Opened { session } = leader.node().call(open).unwrap().wait().unwrap() else {
+        panic!("the reply to `Open` is `Opened`");
+    };
+    let call = |sequence| {
+        leader
+            .call(session, sequence, sequence, &visit("Ada"))
+            .unwrap()
+    };
+    let first = call(1);
+    let index = first.index();
+    assert_eq!(first.wait().unwrap(), index);
+    assert_eq!(call(1).wait_for(PATIENCE).unwrap().unwrap(), index);
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    assert!(runtime.unwrap().block_on(call(2)).unwrap() > index);
+    assert!(matches!(call(1).wait(), Err(TypedError::Forgotten)));
+
+    let close = leader.node().call(SessionRequest::Close { session });
+    close.unwrap().wait().unwrap();
+    assert!(matches!(call(3).wait(), Err(TypedError::SessionExpired)));
+    assert_eq!(leader.query("Ada".into()).unwrap(), Some(2));
+}
+
+#[test]
+fn the_bytes_of_a_query_and_its_answer_are_fixed_and_others_get_an_error() {
+    let state = Typed::new(Visits([("A".into(), 3)].into()));
+    let query = typed::encode_query::<Visits>(&"A".into()).unwrap();
+    assert_eq!(query[..], [0, 0, 0, 0, 0, 0, 0, 1, b'A']);
+    assert_eq!(state.answer(&query)[..], [0, 1, 0, 0, 0, 0, 0, 0, 0, 3]);
+    for (answer, why) in [
+        (&state.answer(&[0xff; 8])[..], "cannot decode the query"),
+        (&[0, 1, 0], "the answer cannot be decoded"),
+        (b"text", "not that of a typed state"),
+    ] {
+        let error = typed::decode_answer::<Visits>(answer).unwrap_err();
+        assert!(error.to_string().contains(why), "{error}");
+    }
 }
 
 #[test]
