@@ -197,6 +197,32 @@ fn it_is_unknown_after_a_while_in_which_its_leader_commits_nothing() {
     assert_eq!(leader, Some(NodeId(1)), "it leads on");
 }
 
+/// The slowest link needs 1.2 s for two copies of this command. A caller that got no outcome
+/// meanwhile would propose it again.
+#[test]
+fn a_long_command_gets_the_time_to_reach_the_followers() {
+    for arrives in [true, false] {
+        let bench = bench_that_leads();
+        let proposal = propose(&bench, &[7; 60_000]);
+        let upkeep = |millis| {
+            bench.tick(millis);
+            let (monitor, outside) = (bench.node.internals().monitor(), &mut Outside::caller());
+            let now = Time::from_millis(millis);
+            monitor.enter(outside, "send heartbeats", |state| state.upkeep(now));
+        };
+        upkeep(1300);
+        if arrives {
+            for id in [2, 3] {
+                bench.deliver(id, 1, matched(2));
+            }
+            assert!(end(proposal).is_ok());
+        } else {
+            bench.tick(2300);
+            assert!(matches!(end(proposal), Err(Undecided::Unknown)));
+        }
+    }
+}
+
 /// The owner of a command's bytes may run any code when it is dropped, even call the node. So the
 /// bytes are dropped without the lock, like all values of the user.
 #[test]

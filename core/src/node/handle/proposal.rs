@@ -222,7 +222,8 @@ impl Proposal {
     /// then, and applied on this node. The wait always ends: if this node is no longer the leader
     /// and cannot learn the outcome, or is the leader and can commit nothing, it ends after a few
     /// election timeouts with [`Undecided::Unknown`]. So it does if the state is on disk, and the
-    /// log of this node hangs.
+    /// log of this node hangs. A leader also waits for as long as a link of 0.8 Mbit/s needs to
+    /// carry its longest waiting command to all followers.
     ///
     /// # Errors
     /// If there is no reply. [`Undecided`] distinguishes whether the command was run.

@@ -6,6 +6,7 @@ mod tests;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
+use std::time::Duration;
 
 use self::confirmations::Confirmations;
 use crate::Time;
@@ -37,6 +38,8 @@ pub(super) struct PendingRequests {
     /// When undecided proposals are given up: some time after this node stopped being the leader,
     /// or after its applicable index advanced for the last time.
     abandon_at: Option<Time>,
+    /// How long they had waited when that time was last [prolonged](PendingRequests::prolong).
+    prolonged: Duration,
     /// The [applicable](super::NodeState::applicable) index at the last call of `update_timeout`.
     applicable: u64,
     /// Reads that have no index yet.
@@ -252,6 +255,9 @@ impl PendingRequests {
         let waits = last.is_some_and(|last| last.at.index > applicable);
         let advances = leads && applicable > self.applicable;
         self.applicable = applicable;
+        if advances || self.abandon_at.is_none() {
+            self.prolonged = Duration::ZERO;
+        }
         self.abandon_at = match self.abandon_at {
             _ if !waits => None,
             Some(at) if !advances => Some(at),
@@ -261,6 +267,15 @@ impl PendingRequests {
 
     pub(super) fn abandon_at(&self) -> Option<Time> {
         self.abandon_at
+    }
+
+    /// The proposals have waited for `patience` once more. Repeats that wait, unless they have had
+    /// the time that they need.
+    pub(super) fn prolong(&mut self, now: Time, patience: Duration, needed: Duration) {
+        self.prolonged = self.prolonged.saturating_add(patience);
+        if self.prolonged < needed {
+            self.abandon_at = Some(now + patience);
+        }
     }
 
     pub(super) fn abandon(&mut self, applicable: u64, now: Time) {

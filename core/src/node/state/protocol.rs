@@ -95,6 +95,12 @@ impl NodeState {
         }
         self.unblock_followers(at);
         self.measures.disk.check(&self.raft, now);
+        if self.pending.abandon_at().is_some_and(|at| at <= now) {
+            // Its caller would propose a long command again while the first copy is on its way.
+            let needed = self.raft.time_for_longest_entry(self.applicable());
+            let patience = self.raft.settings().patience();
+            self.pending.prolong(now, patience, needed);
+        }
         self.pending.abandon(self.applicable(), now);
         self.pending.give_up_blocked_reads(self.applicable(), now);
     }

@@ -61,6 +61,18 @@ impl Raft {
         stall.map_or(Duration::ZERO, |stall| now.since(stall.since))
     }
 
+    /// How long the slowest disk and link need for the longest entry after this index. All followers
+    /// share the link. Zero unless this node leads.
+    pub(crate) fn time_for_longest_entry(&self, after: u64) -> Duration {
+        let Some(leading) = self.role.leading() else {
+            return Duration::ZERO;
+        };
+        let sizes = self.log.iter_from(after + 1).map(|(_, entry)| entry.size());
+        let bytes = sizes.max().unwrap_or(0) as u64;
+        let copies = leading.followers.len() as u64;
+        Duration::from_millis(bytes / DISK_RATE + copies * bytes / LINK_RATE)
+    }
+
     /// Why this leader gives way because members do not write. It stays if another leader could do
     /// no better, because an election would only interrupt the transfers that are in progress.
     pub(super) fn reason_to_give_way(&self, now: Time) -> Option<GaveUp> {
