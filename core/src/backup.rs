@@ -38,4 +38,4 @@ mod take;
 pub use error::BackupError;
 pub use file::save;
 pub use format::{Backup, BackupInfo, verify};
-pub use new_cluster::restore;
+pub use new_cluster::{RestoreOptions, restore, restore_with};

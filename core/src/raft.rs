@@ -71,6 +71,7 @@
 //! | | the log changes | `add_entry`, `truncate`, `commit_registry` |
 //! | | a snapshot is applied | `knows_registry`, `rebuild_registry` |
 //! | | a heartbeat is due, a reply arrives | `register_folders`, `confirm_folders` |
+//! | | a request to a session is proposed | `session_offset` |
 //! | | the leader sends entries | `watch_for_lost_entries` |
 //! | | a follower refuses them | `has_lost_entries`, `expel_folder` |
 //! | `lease.rs`, `Promise` | a node starts, campaigns | `promise_after_restart`, `Promise::end` |
@@ -133,6 +134,8 @@ pub use state::Raft;
 pub use status::{FollowerProgress, SnapshotProgress};
 pub use stored::{Batch, OtherMembers, Stored, Suffix};
 pub use upgrade::{state::LongMessages, state_version::StateVersion};
+
+pub(crate) use validate::check_limits;
 
 // For the threads of a node, and for the checks that stand in for them.
 #[doc(hidden)]

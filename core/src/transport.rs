@@ -3,6 +3,7 @@
 mod error;
 mod inbox;
 mod local;
+mod terms;
 mod traits;
 
 pub use error::TransportError;

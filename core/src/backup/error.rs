@@ -17,8 +17,8 @@ pub enum BackupError {
     /// The storage failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The input is truncated, damaged, of a later release, or no backup. The text has the reason
-    /// and the remedy.
+    /// The input is truncated, damaged, of a later release, or no backup, or the new cluster would
+    /// begin with an impossible index or term. The text has the reason and the remedy.
     #[error("{0}")]
     Invalid(String),
     /// The input failed.
@@ -30,6 +30,18 @@ pub enum BackupError {
         /// The file.
         path: PathBuf,
         /// The cause.
+        source: io::Error,
+    },
+    /// All bytes were written, and a later step failed. The file was kept.
+    #[error(
+        "{source}; all bytes of the backup were written to {}, which stays: check it, and copy it",
+        path.display()
+    )]
+    #[non_exhaustive]
+    Kept {
+        /// The present name of the file.
+        path: PathBuf,
+        /// The step that failed, with its cause.
         source: io::Error,
     },
     /// A node has used the storage before. Nothing was changed.

@@ -1,4 +1,4 @@
-//! Writes a backup to a file, completely or not at all.
+//! Writes a backup to a file. An incomplete file is deleted, and a complete one never.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -16,7 +16,7 @@ const BYTES_PER_SYNC: usize = 1 << 20;
 ///
 /// # Errors
 /// If the input cannot be read or is damaged, or the file exists or cannot be written. No file is
-/// left then.
+/// left then. After the last byte, an error is [`BackupError::Kept`], and the file stays.
 pub fn save(input: impl Read, path: impl AsRef<Path>) -> Result<BackupInfo, BackupError> {
     let path = path.as_ref();
     let failed = |source| BackupError::Output {
@@ -27,17 +27,23 @@ pub fn save(input: impl Read, path: impl AsRef<Path>) -> Result<BackupInfo, Back
     let mut blocks = Blocks::open(input)?;
     loop {
         partial.append(&blocks.block).map_err(failed)?;
-        if !blocks.advance()? {
-            partial.publish(path).map_err(failed)?;
-            return Ok(blocks.head.info());
+        match blocks.advance() {
+            Ok(true) => {}
+            Ok(false) => break,
+            // The read only looked for surplus bytes.
+            Err(BackupError::Input(_)) if blocks.is_at_end() => break,
+            Err(why) => return Err(why),
         }
     }
+    partial.publish(path)?;
+    Ok(blocks.head.info())
 }
 
-/// Dropping it deletes the file, unless it was published.
+/// Dropping it deletes the file, unless that is complete.
 struct PartialFile {
     file: File,
-    path: Option<PathBuf>,
+    path: PathBuf,
+    is_complete: bool,
     unsynced: usize,
 }
 
@@ -52,42 +58,61 @@ impl PartialFile {
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         Ok(PartialFile {
             file: options.write(true).create_new(true).open(&path)?,
-            path: Some(path.into()),
+            path: path.into(),
+            is_complete: false,
             unsynced: 0,
         })
     }
 
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.file.write_all(bytes)?;
-        self.unsynced += bytes.len();
         if self.unsynced >= BYTES_PER_SYNC {
             self.unsynced = 0;
             self.file.sync_data()?;
         }
-        Ok(())
+        self.unsynced += bytes.len();
+        self.file.write_all(bytes)
     }
 
-    fn publish(mut self, target: &Path) -> io::Result<()> {
-        self.file.sync_all()?;
-        check_free(target)?;
-        if let Some(partial) = self.path.as_mut() {
-            fs::rename(&partial, target)?;
-            *partial = target.into();
-        }
-        // Windows cannot open a folder like a file.
-        if let Some(folder) = std::path::absolute(target)?.parent().filter(|_| cfg!(unix)) {
-            File::open(folder)?.sync_all()?;
-        }
-        self.path = None;
-        Ok(())
+    fn publish(mut self, target: &Path) -> Result<(), BackupError> {
+        self.is_complete = true;
+        let kept = |path: &Path, step: &str, why: io::Error| {
+            let text = format!("cannot {step} {}: {why}", target.display());
+            BackupError::Kept {
+                path: path.into(),
+                source: io::Error::new(why.kind(), text),
+            }
+        };
+        (self.file.sync_all()).map_err(|why| kept(&self.path, "sync", why))?;
+        rename_if_free(&self.path, target).map_err(|why| kept(&self.path, "create", why))?;
+        sync_folder_of(target).map_err(|why| kept(target, "sync the folder of", why))
     }
 }
 
 impl Drop for PartialFile {
     fn drop(&mut self) {
-        if let Some(path) = &self.path {
-            let _ = fs::remove_file(path);
+        if !self.is_complete {
+            let _ = fs::remove_file(&self.path);
         }
+    }
+}
+
+/// A rename would replace a backup that another process has just completed, and a link does not.
+fn rename_if_free(from: &Path, to: &Path) -> io::Result<()> {
+    if fs::hard_link(from, to).is_ok() {
+        // After an error, the file has both names.
+        let _ = fs::remove_file(from);
+        return Ok(());
+    }
+    // Some file systems have no links.
+    check_free(to)?;
+    fs::rename(from, to)
+}
+
+fn sync_folder_of(file: &Path) -> io::Result<()> {
+    // Windows cannot open a folder like a file.
+    match std::path::absolute(file)?.parent().filter(|_| cfg!(unix)) {
+        Some(folder) => File::open(folder)?.sync_all(),
+        None => Ok(()),
     }
 }
 

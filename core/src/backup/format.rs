@@ -18,6 +18,7 @@ use crc32fast::Hasher;
 use serde::{Deserialize, Serialize};
 
 use super::error::BackupError;
+use crate::raft::check_limits;
 use crate::{Position, SnapshotData, Time, codec};
 
 const MAGIC: &[u8; 14] = b"biglock-backup";
@@ -56,6 +57,18 @@ impl Head {
             length: self.length.saturating_add(HEAD as u64 + checksums),
         }
     }
+
+    /// Applies the limits of messages. The nodes of a cluster that began beyond them would drop the
+    /// messages of each other.
+    pub(super) fn check(&self) -> Result<(), BackupError> {
+        let term = (!self.last.term.is_possible()).then_some("its term is too high");
+        match term.or_else(|| check_limits(self.last.index, self.time)) {
+            None => Ok(()),
+            Some(why) => Err(BackupError::Invalid(format!(
+                "no cluster can continue from the backup, because {why}: use another backup"
+            ))),
+        }
+    }
 }
 
 /// A backup of a node, as a stream of bytes. It stays the same while the node continues.
@@ -74,12 +87,9 @@ pub struct Backup {
 }
 
 impl Backup {
-    pub(super) fn new(
-        last: Position,
-        time: Time,
-        length: u64,
-        data: Box<dyn SnapshotData>,
-    ) -> Self {
+    /// The backup of a snapshot with `length` bytes of data. For the simulator.
+    #[doc(hidden)]
+    pub fn new(last: Position, time: Time, length: u64, data: Box<dyn SnapshotData>) -> Self {
         let head = Head { last, time, length };
         let mut backup = Backup {
             head,
@@ -141,7 +151,7 @@ fn checksum(hasher: &Hasher) -> [u8; CHECKSUM] {
 /// Reads a whole backup, and checks it.
 ///
 /// # Errors
-/// If it cannot be read, or is truncated or damaged.
+/// If it cannot be read, or is truncated or damaged, or has a position that no cluster reaches.
 pub fn verify(input: impl Read) -> Result<BackupInfo, BackupError> {
     let mut blocks = Blocks::open(input)?;
     while blocks.advance()? {}
@@ -183,7 +193,7 @@ impl<R: Read> Blocks<R> {
         let head = codec::decode::<Head>(&block[MAGIC.len() + 1..HEAD]);
         match head.ok().filter(|_| matches_checksum(&mut hasher, &block)) {
             None => invalid(format!("the backup is damaged in its head: {REMEDY}")),
-            Some(head) => Ok(Blocks {
+            Some(head) => head.check().map(|()| Blocks {
                 input,
                 head,
                 left: head.length,
@@ -218,6 +228,11 @@ impl<R: Read> Blocks<R> {
         }
         self.left -= data;
         Ok(true)
+    }
+
+    /// Whether the current block is the last one.
+    pub(super) fn is_at_end(&self) -> bool {
+        self.left == 0
     }
 
     /// The current block without its checksum.

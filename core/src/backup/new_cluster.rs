@@ -4,17 +4,41 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 
 use super::error::BackupError;
-use super::format::{BackupInfo, Blocks};
+use super::format::{BackupInfo, Blocks, Head};
 use crate::node::{encode_sessions, read_sessions};
-use crate::raft::{ClusterId, Registry, RegistryAt, StateVersion};
+use crate::raft::{ClusterId, Registry, RegistryAt, Sessions, StateVersion};
 use crate::{
     Batch, HardState, Members, NodeId, Outside, Position, Snapshot, SnapshotHead, Storage,
-    StorageError,
+    StorageError, Term,
 };
+
+/// A new cluster skips at least this many indexes. The number of a session is an index, and the
+/// former cluster has not appended that many entries since the backup.
+const LEAST_GAP: u64 = 1 << 40;
+
+/// It skips up to this many more, at random, so that two restores of one backup have different
+/// sessions, too. After thirty restores, an index is still exact as a floating-point number.
+const RANDOM_GAP: u64 = 1 << 48;
+
+/// The choices of [`restore_with`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RestoreOptions {
+    /// Each leader of the new cluster has a higher term than this one, and than the backup. Name
+    /// the highest [fencing token](crate::Node::confirm_leadership) of the former cluster.
+    pub above_term: Term,
+    /// Replaces the random number, so that a simulation repeats.
+    #[doc(hidden)]
+    pub random: Option<u64>,
+}
 
 /// Writes a backup to a new storage, as the state of a new cluster whose only member is node `id`.
 /// Start that node with this storage and `Config::new(id, [id])`, and then add the other members.
 /// They may have any numbers.
+///
+/// The new cluster has no [sessions](crate::Node::call), and never gives out the number of a former
+/// one: its log continues at a random index far above that of the backup. So a client of the former
+/// cluster gets [`Expired`](crate::SessionReply::Expired), and never the reply of another client.
 ///
 /// If the storage has an [identity](Storage::identity), the cluster gets a new one, so its nodes
 /// and those of the former cluster refuse each other. This function calls [`Storage::load`], so a
@@ -28,18 +52,56 @@ pub fn restore(
     storage: &mut (impl Storage + ?Sized),
     id: impl Into<NodeId>,
 ) -> Result<BackupInfo, BackupError> {
+    restore_with(input, storage, id, &RestoreOptions::default())
+}
+
+/// As [`restore`], with options.
+///
+/// ```no_run
+/// use biglock::backup::{self, RestoreOptions};
+/// use biglock::{DiskStorage, Term};
+///
+/// let mut options = RestoreOptions::default();
+/// options.above_term = Term(5000);
+/// let (file, mut storage) = (std::fs::File::open("monday")?, DiskStorage::open("node-7", 7)?);
+/// backup::restore_with(file, &mut storage, 7, &options)?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// # Errors
+/// As [`restore`], or if the term is higher than nodes accept. They accept each one below 2^48.
+pub fn restore_with(
+    input: impl Read,
+    storage: &mut (impl Storage + ?Sized),
+    id: impl Into<NodeId>,
+    options: &RestoreOptions,
+) -> Result<BackupInfo, BackupError> {
+    let above = options.above_term;
+    above.check_next().map_err(BackupError::Invalid)?;
     let mut data = Data::of(Blocks::open(input)?);
-    let restored = write_storage(&mut data, storage, id.into());
+    let start = after_gap(data.blocks.head, options.random)?;
+    let restored = write_storage(&mut data, storage, id.into(), start, above);
     match data.failure {
         Some(cause) => Err(cause),
         None => restored.map(|()| data.blocks.head.info()),
     }
 }
 
+/// The head with which the new cluster begins.
+fn after_gap(mut head: Head, random: Option<u64>) -> Result<Head, BackupError> {
+    let random = random
+        .map_or_else(getrandom::u64, Ok)
+        .map_err(|why| StorageError::new(format!("the system provides no random number: {why}")))?;
+    head.last.index += LEAST_GAP + random % RANDOM_GAP;
+    head.check().map(|()| head)
+}
+
 fn write_storage(
     data: &mut Data<impl Read>,
     storage: &mut (impl Storage + ?Sized),
     id: NodeId,
+    Head { last, time, .. }: Head,
+    above: Term,
 ) -> Result<(), BackupError> {
     let outside = Outside::caller();
     let store = storage.snapshot_store();
@@ -48,13 +110,12 @@ fn write_storage(
     if stored.founders.is_some() || stored.hard_state != HardState::default() || has_entries {
         return Err(BackupError::NotEmpty);
     }
-    let (last, time) = (data.blocks.head.last, data.blocks.head.time);
     let registry = storage.identity(&outside)?.map(|identity| {
         let cluster = ClusterId(identity.folder.0);
         let folders = BTreeMap::from([(id, Some(identity.folder))]);
         (last.index, Registry { cluster, folders })
     });
-    let sessions = replace_registry(data, registry.clone())?;
+    let sessions = replace_sessions(data, registry.clone())?;
     let mut write = |output: &mut dyn Write| {
         output.write_all(&sessions)?;
         io::copy(data, output).map(drop)
@@ -74,7 +135,7 @@ fn write_storage(
             None
         }
     };
-    let (term, voted_for) = (last.term, None);
+    let (term, voted_for) = (last.term.max(above), None);
     let mut batch = Batch::new(HardState { term, voted_for })
         .with_founders(members)
         .with_snapshot(Snapshot {
@@ -87,9 +148,9 @@ fn write_storage(
     Ok(storage.write(&outside, batch)?)
 }
 
-/// Reads the beginning of the snapshot, and returns it with the identity of the new cluster. So a
-/// node that joins receives nothing about the former members.
-fn replace_registry(
+/// Reads the beginning of the snapshot, and returns that of the new cluster: no sessions, and its
+/// own identity. So a node that joins receives nothing about the former members.
+fn replace_sessions(
     data: &mut dyn Read,
     registry: Option<RegistryAt>,
 ) -> Result<Vec<u8>, BackupError> {
@@ -98,8 +159,8 @@ fn replace_registry(
         Some(_) => sessions.version().max(StateVersion::REGISTRY),
         None => sessions.version(),
     };
-    let sessions = sessions.with_version(version).with_registry(registry);
-    Ok(encode_sessions(&sessions))
+    let none = Sessions::default().with_version(version);
+    Ok(encode_sessions(&none.with_registry(registry)))
 }
 
 /// The data of the snapshot in a backup. It keeps the cause of a failure, which its readers would

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use crate::Time;
 
@@ -108,6 +108,11 @@ impl Clock {
     /// Whether this is a manual clock.
     pub fn is_manual(&self) -> bool {
         matches!(self.0, Source::Manual(_))
+    }
+
+    /// The wall-clock time. It may jump, but is about the same on all machines and after a restart.
+    pub(crate) fn since_1970() -> Duration {
+        UNIX_EPOCH.elapsed().unwrap_or_default()
     }
 
     /// Moves a manual clock forward to `to`. Does nothing if it is already later.

@@ -64,8 +64,8 @@ impl Raft {
 
     fn check_entries(&self, term: Term, prev: Position, entries: &Entries) -> Option<&'static str> {
         let count = entries.len() as u64;
-        if prev.index > NEVER_REACHED || prev.index + count > NEVER_REACHED {
-            return Some("its index is too high");
+        if let Some(why) = check_limits(prev.index.saturating_add(count), Time::ZERO) {
+            return Some(why);
         }
         let before = self.log().before();
         // A leader never replaces its own entries.
@@ -86,8 +86,8 @@ impl Raft {
             if index <= matched && differs() {
                 return Some("it contradicts an earlier message of its sender");
             }
-            if entry.time > Time::from_nanos(NEVER_REACHED) {
-                return Some("an entry has an impossible time");
+            if let Some(why) = check_limits(index, entry.time) {
+                return Some(why);
             }
             match &entry.payload {
                 Payload::Members(members) if !are_possible(members) => {
@@ -110,12 +110,23 @@ impl Raft {
     }
 }
 
+/// Why no log has an entry with this index and log time. `None` if it is possible.
+pub(crate) fn check_limits(index: u64, time: Time) -> Option<&'static str> {
+    if index > NEVER_REACHED {
+        return Some("its index is too high");
+    }
+    (time > Time::from_nanos(NEVER_REACHED)).then_some("it has an impossible time")
+}
+
 fn check_chunk(term: Term, chunk: &Chunk) -> Option<&'static str> {
-    if chunk.last.term > term || chunk.last.index > NEVER_REACHED {
+    if chunk.last.term > term {
         return Some("the snapshot ends after the log of its sender");
     }
-    let members = &chunk.head.as_ref()?.members;
-    (!are_possible(members)).then_some("the snapshot has impossible members")
+    let time = chunk.head.as_ref().map_or(Time::ZERO, |head| head.time);
+    check_limits(chunk.last.index, time).or_else(|| {
+        let members = &chunk.head.as_ref()?.members;
+        (!are_possible(members)).then_some("the snapshot has impossible members")
+    })
 }
 
 fn are_possible(members: &Members) -> bool {
@@ -227,6 +238,7 @@ mod tests {
                 "later release",
             ),
             (install(position(6, 9), voters()), "ends after"),
+            (install(position(5, u64::MAX), voters()), "too high"),
             (
                 install(position(5, 9), Members::default()),
                 "impossible members",

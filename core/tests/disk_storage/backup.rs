@@ -1,13 +1,16 @@
 //! Backups: what they contain, and which ones are refused.
 
 use std::fs;
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use biglock::backup::{self, BackupError};
+use biglock::backup::{self, BackupError, RestoreOptions};
 use biglock::kv::{Command, KvStore};
-use biglock::{Config, LocalNetwork, MemoryStorage, Node, NodeId, Outside, Storage, Stored};
+use biglock::{
+    Config, LocalNetwork, MemoryStorage, Node, NodeId, Outside, SessionReply, SessionRequest,
+    Storage, Stored, Term,
+};
 
 use super::folder;
 use super::harness::{load, open};
@@ -38,6 +41,10 @@ fn put(node: &Node, key: &str, value: Vec<u8>) {
 fn backup_of(byte: u8) -> Vec<u8> {
     let (node, _) = start(1, MemoryStorage::new());
     put(&node, "key", vec![byte; 150_000]);
+    bytes_of(&node)
+}
+
+fn bytes_of(node: &Node) -> Vec<u8> {
     let mut bytes = Vec::new();
     node.backup().unwrap().read_to_end(&mut bytes).unwrap();
     bytes
@@ -180,4 +187,126 @@ fn a_backup_of_the_first_format_stays_readable() {
     .concat();
     let info = backup::verify(&*bytes).unwrap();
     assert_eq!((info.last.term.0, info.last.index, info.length), (1, 2, 60));
+}
+
+/// Starts a new cluster from a backup.
+fn restored(bytes: &[u8]) -> Node {
+    let mut storage = MemoryStorage::new();
+    backup::restore(bytes, &mut storage, 1).unwrap();
+    start(1, storage).0
+}
+
+fn ask(node: &Node, request: SessionRequest) -> SessionReply {
+    node.call(request).unwrap().wait().unwrap()
+}
+
+fn open_sessions(node: &Node) -> [u64; 5] {
+    let patience = Duration::from_secs(3600);
+    [(); 5].map(|()| match ask(node, SessionRequest::Open { patience }) {
+        SessionReply::Opened { session } => session,
+        other => panic!("{other:?}"),
+    })
+}
+
+#[test]
+fn a_session_exists_only_in_the_cluster_that_opened_it() {
+    let (first, _) = start(1, MemoryStorage::new());
+    let in_backup = open_sessions(&first);
+    let bytes = bytes_of(&first);
+    let (one, other) = (restored(&bytes), restored(&bytes));
+    let in_later_backup = open_sessions(&one);
+    let child = restored(&bytes_of(&one));
+
+    let clusters = [first, one, other, child];
+    let mut sessions = clusters.each_ref().map(|it| open_sessions(it).to_vec());
+    sessions[0].extend(in_backup);
+    sessions[1].extend(in_later_backup);
+    for (cluster, node) in clusters.iter().enumerate() {
+        for (owner, numbers) in sessions.iter().enumerate() {
+            for &session in numbers {
+                let call = SessionRequest::Call {
+                    session,
+                    sequence: 1,
+                    seen: 1,
+                    command: Command::put("key", "value").into(),
+                };
+                let exists = ask(node, call) != SessionReply::Expired;
+                assert_eq!(exists, cluster == owner, "{session} in cluster {cluster}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_restore_raises_the_term_on_request_and_never_lowers_it() {
+    let bytes = backup_of(1);
+    let of_backup = backup::verify(&*bytes).unwrap().last.term.0;
+    let mut options = RestoreOptions::default();
+    for above in [0, 5000, (1 << 48) - 1] {
+        let mut storage = MemoryStorage::new();
+        options.above_term = Term(above);
+        backup::restore_with(&*bytes, &mut storage, 1, &options).unwrap();
+        let token = start(1, storage).0.confirm_leadership().unwrap();
+        assert!(token.0 > above.max(of_backup), "{token} after {above}");
+    }
+    options.above_term = Term(u64::MAX);
+    let refused = backup::restore_with(&*bytes, &mut MemoryStorage::new(), 1, &options);
+    let error = refused.unwrap_err().to_string();
+    assert!(error.contains("nodes accept no term above"), "{error}");
+}
+
+/// A backup of one block with another number in its head, and matching checksums.
+fn with_field(offset: usize, value: u64) -> Vec<u8> {
+    let mut bytes = bytes_of(&start(1, MemoryStorage::new()).0);
+    bytes[offset..offset + 8].copy_from_slice(&value.to_be_bytes());
+    let (head, data) = (&bytes[..HEAD - 4], &bytes[HEAD..bytes.len() - 4]);
+    let [first, second] = [head, &[head, data].concat()].map(crc32fast::hash);
+    [head, &first.to_be_bytes(), data, &second.to_be_bytes()].concat()
+}
+
+#[test]
+fn the_head_of_a_backup_has_the_limits_of_a_message() {
+    let (term, index, time) = (15, 23, 31);
+    for (field, why) in [(term, "term"), (index, "index"), (time, "time")] {
+        let bytes = with_field(field, u64::MAX / 2 + 1);
+        let restore = backup::restore(&*bytes, &mut MemoryStorage::new(), 1);
+        for error in [restore.unwrap_err(), backup::verify(&*bytes).unwrap_err()] {
+            let is_invalid = matches!(error, BackupError::Invalid(_));
+            assert!(is_invalid && error.to_string().contains(why), "{error}");
+        }
+        for value in [0, 1 << 48] {
+            put(&restored(&with_field(field, value)), "key", vec![]);
+        }
+    }
+    // The indexes that a restore skips count, too.
+    let bytes = with_field(index, u64::MAX / 2);
+    assert!(backup::restore(&*bytes, &mut MemoryStorage::new(), 1).is_err());
+}
+
+/// The end of an input, which runs a function.
+struct AtEnd<F>(F);
+
+impl<F: FnMut() -> io::Result<()>> Read for AtEnd<F> {
+    fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+        self.0().map(|()| 0)
+    }
+}
+
+#[test]
+fn a_complete_backup_is_never_deleted() {
+    let (bytes, folder) = (backup_of(1), folder());
+    let [interrupted, taken] = ["interrupted", "taken"].map(|name| folder.path().join(name));
+    let fails = AtEnd(|| Err(io::Error::other("interrupted")));
+    backup::save(bytes.chain(fails), &interrupted).unwrap();
+    assert!(fs::read(&interrupted).unwrap() == bytes);
+    assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 1);
+
+    let takes_name = AtEnd(|| fs::write(&taken, "another backup"));
+    let error = backup::save(bytes.chain(takes_name), &taken).unwrap_err();
+    let BackupError::Kept { path, .. } = &error else {
+        panic!("{error}");
+    };
+    assert!(error.to_string().contains("exists already"), "{error}");
+    assert!(fs::read(path).unwrap() == bytes);
+    assert_eq!(fs::read(&taken).unwrap(), b"another backup");
 }
