@@ -1,12 +1,16 @@
 //! `biglock backup`, `biglock restore` and `biglock list`.
 
+mod former_clients;
+
 use std::fs;
+use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
+use std::process::{Child, Output, Stdio};
 
 use serde_json::Value;
 
 use crate::cluster::Cluster;
-use crate::process::run;
+use crate::process::{biglock, run};
 
 #[test]
 fn a_backup_becomes_a_new_cluster_with_the_former_numbers() {
@@ -55,6 +59,96 @@ fn a_backup_becomes_a_new_cluster_with_the_former_numbers() {
     cluster.run(&["members", "add", &two]).succeeded();
     assert!(run(&["get", "fruit", "--servers", &two]).stdout.trim() == long);
     cluster.expect(&["list"], "fruit\n");
+}
+
+/// Starts a command whose input and output are bytes.
+fn piped(args: &[&str]) -> Child {
+    let mut command = biglock(args);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    command.stderr(Stdio::piped()).spawn().expect("it starts")
+}
+
+fn with_input(args: &[&str], input: &[u8]) -> Output {
+    let mut child = piped(args);
+    let mut pipe = child.stdin.take().expect("a pipe");
+    pipe.write_all(input).expect("it reads all");
+    drop(pipe);
+    child.wait_with_output().expect("it ends")
+}
+
+#[track_caller]
+fn assert_failed(output: &Output, why: &str) {
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && errors.contains(why), "{errors}");
+}
+
+#[test]
+fn a_backup_passes_through_pipes() {
+    let mut cluster = Cluster::start(1);
+    cluster.expect(&["put", "fruit", &"v".repeat(100_000)], "");
+    let servers = format!("--servers={}", cluster.servers(1));
+    let backup = ["backup", "-", "--json", "--timeout-ms=30000", &servers];
+    let taken = with_input(&backup, &[]);
+    let errors = String::from_utf8_lossy(&taken.stderr);
+    assert!(taken.status.success(), "{errors}");
+    let result = errors.lines().last().expect("a result");
+    let result: Value = serde_json::from_str(result).expect("JSON");
+    assert_eq!(result["bytes"], taken.stdout.len());
+    cluster.nodes.clear();
+
+    for input in ["-", "/dev/stdin"] {
+        let into = cluster.folder.path().join("1");
+        fs::remove_dir_all(&into).expect("a folder");
+        let into = format!("--into={}", into.display());
+        let restored = with_input(&["restore", input, "--id=1", &into], &taken.stdout);
+        assert!(restored.status.success(), "{restored:?}");
+    }
+    cluster.nodes.push(cluster.node(1, 1, &[]));
+    cluster.expect(&["list"], "fruit\n");
+}
+
+#[test]
+fn a_piped_backup_that_breaks_off_fails_and_is_refused() {
+    let mut cluster = Cluster::start(1);
+    // Much more than a pipe and the first chunks hold.
+    for key in 0..20 {
+        cluster.expect(&["put", &key.to_string(), &"v".repeat(100_000)], "");
+    }
+    let servers = format!("--servers={}", cluster.servers(1));
+    let begin = || {
+        let mut backup = piped(&["backup", "-", "--timeout-ms=10000", &servers]);
+        let (pipe, mut first) = (backup.stdout.as_mut().expect("a pipe"), [0; 100]);
+        pipe.read_exact(&mut first).expect("a backup");
+        (backup, first)
+    };
+    let (mut unread, _) = begin();
+    unread.stdout = None;
+    let unread = unread.wait_with_output().expect("it ends");
+    assert_failed(&unread, "cannot write standard output");
+
+    let (orphan, first) = begin();
+    cluster.nodes.clear();
+    let orphan = orphan.wait_with_output().expect("it ends");
+    assert_failed(&orphan, "cannot take a backup");
+    let stream = [&first[..], &orphan.stdout].concat();
+    let checked = with_input(&["restore", "-", "--check"], &stream);
+    assert_failed(&checked, "is truncated");
+}
+
+#[test]
+fn a_complete_backup_stays() {
+    let cluster = Cluster::start(1);
+    let folder = cluster.folder.path().display();
+    let file = format!("{folder}/snapshot-monday.old");
+    let servers = format!("--servers={}", cluster.servers(1));
+    let (reader, closed) = std::io::pipe().expect("a pipe");
+    drop(reader);
+    let mut backup = biglock(&["backup", &file, "--timeout-ms=30000", &servers]);
+    let taken = backup.stdout(closed).output().expect("it runs");
+    assert_failed(&taken, "is complete");
+
+    run(&["restore", &file, "--id=1", &format!("--into={folder}")]).failed_with(&["move it"]);
+    run(&["restore", &file, "--check"]).succeeded();
 }
 
 #[test]

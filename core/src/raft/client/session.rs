@@ -19,7 +19,8 @@ use crate::raft::{RegistryAt, StateVersion};
 /// A request to a session. It is replicated as a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SessionRequest {
-    /// Opens a session. The index of this entry becomes the number of the session.
+    /// Opens a session. The reply has its number: the index of this entry, plus a constant in a
+    /// cluster that `biglock recover` has begun.
     Open {
         /// How long the session may be idle before it expires, in log time.
         patience: Duration,
@@ -58,6 +59,14 @@ impl SessionRequest {
         match self {
             SessionRequest::Call { command, .. } => 48 + command.len(),
             SessionRequest::Open { .. } | SessionRequest::Close { .. } => 48,
+        }
+    }
+
+    /// Replaces the number by which a client knows its session with the index that opened it. The
+    /// number of a session of another cluster becomes that of none.
+    pub(in crate::raft) fn remove_offset(&mut self, offset: u64) {
+        if let SessionRequest::Call { session, .. } | SessionRequest::Close { session } = self {
+            *session = session.wrapping_sub(offset);
         }
     }
 }
@@ -124,7 +133,9 @@ impl Sessions {
                 let session = Session::new(time, *patience);
                 self.soonest = self.soonest.min(session.expires());
                 self.open.open(index, session);
-                SessionReply::Opened { session: index }
+                let offset = self.registry().map_or(0, |(_, it)| it.session_offset());
+                let session = index + offset;
+                SessionReply::Opened { session }
             }
             SessionRequest::Call {
                 session,

@@ -13,6 +13,17 @@ use crate::raft::{Members, NodeId};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterId(pub u64);
 
+impl ClusterId {
+    /// The lower half of the number of a recovered cluster.
+    const RECOVERED: u32 = 0x7265_636f;
+
+    /// The number of a cluster that continues the log of a lost one in this folder.
+    #[doc(hidden)]
+    pub fn recovered(folder: StorageId) -> ClusterId {
+        ClusterId((folder.0 << 32) | u64::from(ClusterId::RECOVERED))
+    }
+}
+
 /// The random number of a data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct StorageId(pub u64);
@@ -39,6 +50,18 @@ impl Registry {
         let mut limited = self.clone();
         limited.folders.retain(|id, _| members.contains(*id));
         (limited != *self).then_some(limited)
+    }
+
+    /// The number by which a client knows a session, minus the index that opened it.
+    ///
+    /// A recovered cluster uses indexes again at which the lost one may have opened sessions, so it
+    /// has a random offset. The log and the table have the plain index. So the offset is no rule of
+    /// the replicated state, and a release without it derives the same state.
+    pub(in crate::raft) fn session_offset(&self) -> u64 {
+        match self.cluster.0 as u32 == ClusterId::RECOVERED {
+            true => ((self.cluster.0 >> 32) + 1) << 20,
+            false => 0,
+        }
     }
 
     pub(super) fn folder(&self, id: NodeId) -> Option<StorageId> {

@@ -56,12 +56,15 @@ impl Raft {
     pub fn push(
         &mut self,
         at: StepContext,
-        payload: Payload,
+        mut payload: Payload,
     ) -> Result<Position, (ProposalRefused, Payload)> {
-        match self.check_proposal(at.now, &payload) {
-            Ok(()) => Ok(self.append_entry(at, payload)),
-            Err(why) => Err((why, payload)),
+        if let Err(why) = self.check_proposal(at.now, &payload) {
+            return Err((why, payload));
         }
+        if let (Payload::Session(request), Some(registry)) = (&mut payload, self.registry()) {
+            request.remove_offset(registry.session_offset());
+        }
+        Ok(self.append_entry(at, payload))
     }
 
     fn check_proposal(&mut self, now: Time, payload: &Payload) -> Result<(), ProposalRefused> {

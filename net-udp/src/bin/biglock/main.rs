@@ -9,6 +9,7 @@ mod error_text;
 mod exit_codes;
 mod logging;
 mod new_folder;
+mod new_terms;
 mod node;
 mod node_event;
 mod progress;

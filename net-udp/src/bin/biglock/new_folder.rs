@@ -1,10 +1,9 @@
 //! The data folder that `recover` or `restore` fills. No node starts on it before it is complete,
 //! and after a failure it is as it was before.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{self, Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
@@ -37,8 +36,12 @@ impl NewFolder {
             found: None,
         };
         let mut private = DirBuilder::new();
-        private.recursive(true).mode(0o700);
-        private.create(&folder.path).with_context(cannot)?;
+        #[cfg(unix)]
+        std::os::unix::fs::DirBuilderExt::mode(&mut private, 0o700);
+        private
+            .recursive(true)
+            .create(&folder.path)
+            .with_context(cannot)?;
         refuse_unfinished(path)?;
         let found = names(path).with_context(cannot)?;
         if let Some(name) = found.iter().find(|name| has_data(path, name)) {
@@ -65,7 +68,9 @@ impl NewFolder {
         let mut options = File::options();
         // Of two processes that begin the same folder, one fails.
         options.create_new(name == Path::new(UNFINISHED));
-        options.write(true).create(true).truncate(true).mode(0o600);
+        options.write(true).create(true).truncate(true);
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
         options.open(self.path.join(name))
     }
 
@@ -121,7 +126,7 @@ pub fn has_data(folder: &Path, name: &OsString) -> bool {
 }
 
 /// Whether a storage gives this name to a file.
-fn is_of_storage(name: &OsString) -> bool {
+pub fn is_of_storage(name: &OsStr) -> bool {
     let name = name.to_string_lossy();
     let (stem, ending) = name.rsplit_once('.').unwrap_or((&name, ""));
     match stem.split('-').next() {
@@ -133,5 +138,9 @@ fn is_of_storage(name: &OsString) -> bool {
 }
 
 fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+    // Windows cannot open a folder like a file.
+    match cfg!(unix) {
+        true => File::open(folder)?.sync_all(),
+        false => Ok(()),
+    }
 }

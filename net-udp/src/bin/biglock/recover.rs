@@ -15,6 +15,7 @@ use biglock::{
 };
 
 use crate::new_folder::NewFolder;
+use crate::new_terms::NewTerms;
 use crate::{error_text, value_parsers};
 use folder_copy::Source;
 
@@ -44,6 +45,8 @@ pub struct Args {
     /// were acknowledged may be among it, so first try the other folders
     #[arg(long)]
     salvage: bool,
+    #[command(flatten)]
+    terms: NewTerms,
 }
 
 /// What a folder contained.
@@ -63,7 +66,7 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let source = Source::open(&args.data)?;
     let copy = NewFolder::begin(&args.into)?;
     source.copy(&copy, args.salvage)?;
-    let found = make_single(copy.path(), id, args.salvage)
+    let found = make_single(copy.path(), id, args)
         .map_err(|why| explain(why, copy.path(), args))
         .with_context(|| format!("cannot recover {}", args.data.display()))?;
     copy.complete()?;
@@ -149,9 +152,9 @@ fn explain(error: anyhow::Error, copy: &Path, args: &Args) -> anyhow::Error {
 }
 
 /// Checks the folder, and makes the node the only member, by an entry at the end of its log.
-fn make_single(folder: &Path, id: NodeId, salvage: bool) -> anyhow::Result<Found> {
+fn make_single(folder: &Path, id: NodeId, args: &Args) -> anyhow::Result<Found> {
     let outside = Outside::claim("main");
-    let salvaged = match salvage {
+    let salvaged = match args.salvage {
         true => disk_parts::salvage(folder, id)?,
         false => None,
     };
@@ -177,7 +180,8 @@ fn make_single(folder: &Path, id: NodeId, salvage: bool) -> anyhow::Result<Found
     let snapshot = stored.snapshot.as_ref().map_or(0, |held| held.last.index);
     let identity = storage.identity(&outside)?;
     let folder = identity.context("the new folder has no identity")?.folder;
-    storage.write(&outside, only_member(&stored, &members, id, folder))?;
+    let batch = only_member(&stored, &members, id, folder, args.terms.above());
+    storage.write(&outside, batch)?;
     Ok(Found {
         members,
         last,
@@ -195,10 +199,16 @@ fn without_file(sentence: &str) -> String {
 
 /// The write after which the node is the only member of a cluster with a new identity. Its entries
 /// are committed as soon as the node leads, and all entries before them with them.
-fn only_member(stored: &Stored, members: &Members, id: NodeId, folder: StorageId) -> Batch {
+fn only_member(
+    stored: &Stored,
+    members: &Members,
+    id: NodeId,
+    folder: StorageId,
+    above: Term,
+) -> Batch {
     let last = stored.log.last();
     // No node of the old cluster led this term, as far as this one knows.
-    let term = Term(stored.hard_state.term.max(last.term).0 + 1);
+    let term = Term(stored.hard_state.term.max(last.term).max(above).0 + 1);
     let address = members.get(id).map(|member| member.address.clone());
     let address = address.unwrap_or_default();
     let voter = true;
@@ -209,7 +219,7 @@ fn only_member(stored: &Stored, members: &Members, id: NodeId, folder: StorageId
     };
     let members = Members::from_iter([(id, Member { voter, address })]);
     let registry = Registry {
-        cluster: ClusterId(folder.0),
+        cluster: ClusterId::recovered(folder),
         folders: BTreeMap::from([(id, Some(folder))]),
     };
     let entries = vec![

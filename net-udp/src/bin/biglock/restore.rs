@@ -1,15 +1,16 @@
 //! `biglock restore`: makes a cluster of one node from a backup.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::Context;
-use biglock::backup::{self, BackupInfo};
+use anyhow::{Context, ensure};
+use biglock::backup::{self, BackupInfo, RestoreOptions};
 use biglock::{DiskStorage, NodeId};
 
-use crate::new_folder::NewFolder;
+use crate::new_folder::{self, NewFolder};
+use crate::new_terms::NewTerms;
 use crate::progress::Progress;
 use crate::value_parsers;
 
@@ -17,10 +18,11 @@ use crate::value_parsers;
 ///
 /// Writes the data folder of its first node. Start the node with that folder, and add the other
 /// nodes with empty folders. The cluster has a new identity, so its nodes and those of the former
-/// cluster refuse each other. A truncated or damaged backup is refused, and leaves nothing behind.
+/// cluster refuse each other, and the sessions of former clients have ended. A truncated or damaged
+/// backup is refused, and leaves nothing behind.
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The backup
+    /// The backup; `-` is standard input
     file: PathBuf,
     /// The number of the first node of the new cluster
     #[arg(long, value_name = "N", value_parser = value_parsers::node_id)]
@@ -34,27 +36,35 @@ pub struct Args {
         required_unless_present = "check"
     )]
     into: Option<PathBuf>,
+    #[command(flatten)]
+    terms: NewTerms,
     /// Only check that the backup is complete and undamaged
-    #[arg(long, conflicts_with_all = ["id", "into"])]
+    #[arg(long, conflicts_with_all = ["id", "into", "above_term"])]
     check: bool,
 }
 
 /// Runs `biglock restore`.
 pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
-    let cannot = |verb| move || format!("cannot {verb} {}", args.file.display());
-    let file = File::open(&args.file).with_context(cannot("read"))?;
-    // The length of a pipe is unknown.
-    let length = file.metadata().ok().filter(|known| known.is_file());
-    let input = Progress::of(file, length.map(|known| known.len()))?;
+    let is_piped = args.file.as_os_str() == "-";
+    let name = match is_piped {
+        true => "standard input".into(),
+        false => args.file.to_string_lossy(),
+    };
+    let cannot = |verb| format!("cannot {verb} {name}");
+    let input = match is_piped {
+        true => open(io::stdin(), None),
+        false => open_file(&args.file),
+    };
+    let input = input.with_context(|| cannot("read"))?;
     let mut out = io::stdout();
     let Some((id, into)) = args.id.map(NodeId).zip(args.into.as_deref()) else {
-        let last = backup::verify(input).with_context(cannot("use"))?.last;
-        let (file, index) = (args.file.display(), last.index);
-        writeln!(out, "{file}: undamaged, to entry {index} of {}", last.term)?;
+        let last = backup::verify(input).with_context(|| cannot("use"))?.last;
+        let index = last.index;
+        writeln!(out, "{name}: undamaged, to entry {index} of {}", last.term)?;
         return Ok(ExitCode::SUCCESS);
     };
-    let last = restore(input, id, into)
-        .with_context(cannot("restore"))?
+    let last = restore(input, id, into, args)
+        .with_context(|| cannot("restore"))?
         .last;
     writeln!(out, "restored to entry {} of {}", last.index, last.term)?;
     writeln!(
@@ -65,9 +75,44 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn restore(input: Progress<File>, id: NodeId, into: &Path) -> anyhow::Result<BackupInfo> {
+type Input = Progress<Box<dyn Read>>;
+
+fn open_file(path: &Path) -> anyhow::Result<Input> {
+    let file = File::open(path)?;
+    // The length of a pipe is unknown.
+    let length = file.metadata().ok().filter(|known| known.is_file());
+    open(file, length.map(|known| known.len()))
+}
+
+fn open(input: impl Read + IsTerminal + 'static, length: Option<u64>) -> anyhow::Result<Input> {
+    ensure!(
+        !input.is_terminal(),
+        "it is a terminal: name a file, or pipe the backup into the command"
+    );
+    Progress::of(Box::new(input), length)
+}
+
+fn restore(input: Input, id: NodeId, into: &Path, args: &Args) -> anyhow::Result<BackupInfo> {
+    refuse_backup_in(into, &args.file)?;
     let folder = NewFolder::begin(into)?;
-    let info = backup::restore(input, &mut DiskStorage::open(folder.path(), id)?, id)?;
+    let mut options = RestoreOptions::default();
+    options.above_term = args.terms.above();
+    let mut storage = DiskStorage::open(folder.path(), id)?;
+    let info = backup::restore_with(input, &mut storage, id, &options)?;
+    drop(storage);
     folder.complete()?;
     Ok(info)
+}
+
+/// A storage deletes what it takes for its own leftovers, such as `snapshot-monday.old`.
+fn refuse_backup_in(folder: &Path, backup: &Path) -> anyhow::Result<()> {
+    let (Ok(folder), Ok(backup)) = (folder.canonicalize(), backup.canonicalize()) else {
+        return Ok(());
+    };
+    let has_such_name = backup.file_name().is_some_and(new_folder::is_of_storage);
+    ensure!(
+        !has_such_name || backup.parent() != Some(&folder),
+        "it is in the new data folder, and a node would take it for its own file: move it"
+    );
+    Ok(())
 }

@@ -1,11 +1,11 @@
 //! `biglock backup`.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Read, Write};
 use std::path::{self, Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use biglock::backup::{self, BackupError, BackupInfo};
 use biglock::{NodeId, Position};
 use biglock_udp::ClientError;
@@ -14,7 +14,6 @@ use serde_json::json;
 
 use super::cluster::Cluster;
 use super::members::note;
-use super::output::print_json;
 use crate::progress::Progress;
 use crate::value_parsers;
 
@@ -25,7 +24,8 @@ use crate::value_parsers;
 /// owner can read it. --timeout-ms limits each step, and not the whole backup.
 #[derive(Debug, clap::Args)]
 pub struct Backup {
-    /// The file to create; it must not exist
+    /// The file to create; it must not exist. `-` sends the backup to standard output, and the
+    /// result to standard error
     file: PathBuf,
     /// Give up if a node needs longer to take the snapshot, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 3_600_000)]
@@ -35,33 +35,57 @@ pub struct Backup {
     pub(super) cluster: Cluster,
 }
 
+impl Backup {
+    fn is_piped(&self) -> bool {
+        self.file.as_os_str() == "-"
+    }
+}
+
 /// Runs `biglock backup`.
 pub fn backup(args: &Backup) -> anyhow::Result<ExitCode> {
     let (node, info) = take(args).context("cannot take a backup")?;
     let (Position { index, term }, bytes) = (info.last, info.length);
     let file = args.file.to_string_lossy();
-    if args.cluster.json {
-        let result =
-            json!({ "file": file, "bytes": bytes, "node": node, "index": index, "term": term });
-        print_json(&result)?;
+    let result = if args.cluster.json {
+        json!({ "file": file, "bytes": bytes, "node": node, "index": index, "term": term })
+            .to_string()
     } else {
         let size = DecimalBytes(bytes);
-        writeln!(
-            io::stdout(),
-            "{file}: {size} from {node}, to entry {index} of {term}"
-        )?;
+        let file = if args.is_piped() {
+            "standard output"
+        } else {
+            &file
+        };
+        format!("{file}: {size} from {node}, to entry {index} of {term}")
+    };
+    if args.is_piped() {
+        // After a failure, a script would discard the complete backup.
+        let _ = writeln!(io::stderr(), "{result}");
+    } else if let Err(why) = writeln!(io::stdout(), "{result}") {
+        bail!("the backup {file} is complete, but the result cannot be printed: {why}");
     }
     Ok(ExitCode::SUCCESS)
 }
 
 fn take(args: &Backup) -> anyhow::Result<(NodeId, BackupInfo)> {
-    check_target(&args.file)?;
+    match args.is_piped() {
+        true => ensure!(
+            !io::stdout().is_terminal(),
+            "standard output is a terminal: redirect it, or name a file"
+        ),
+        false => check_target(&args.file)?,
+    }
     let mut client = args.cluster.connect()?;
     note(format_args!("waiting for a snapshot"));
     let patience = Duration::from_millis(args.snapshot_timeout_ms);
     let remote = client.client().backup(patience)?;
     let (node, length) = (remote.node(), remote.length());
-    match backup::save(Progress::of(remote, Some(length))?, &args.file) {
+    let input = Progress::of(remote, Some(length))?;
+    let saved = match args.is_piped() {
+        true => pipe(input.take(length)),
+        false => backup::save(input, &args.file),
+    };
+    match saved {
         Ok(info) => Ok((node, info)),
         // The exit status depends on the error of the client.
         Err(BackupError::Input(why)) => Err(match why.downcast::<ClientError>() {
@@ -72,11 +96,48 @@ fn take(args: &Backup) -> anyhow::Result<(NodeId, BackupInfo)> {
     }
 }
 
+/// Checks a backup on its way to standard output. After an error, the output is truncated or
+/// damaged, so `biglock restore` refuses it.
+fn pipe(input: impl Read) -> Result<BackupInfo, BackupError> {
+    let mut copied = Copied {
+        input,
+        failure: None,
+    };
+    let checked = backup::verify(&mut copied);
+    match copied.failure.or_else(|| io::stdout().flush().err()) {
+        None => checked,
+        Some(source) => Err(BackupError::Output {
+            path: "standard output".into(),
+            source,
+        }),
+    }
+}
+
+/// An input whose bytes also go to standard output.
+struct Copied<R> {
+    input: R,
+    /// The error of the output, which the reader would take for one of the input.
+    failure: Option<io::Error>,
+}
+
+impl<R: Read> Read for Copied<R> {
+    fn read(&mut self, output: &mut [u8]) -> io::Result<usize> {
+        let length = self.input.read(output)?;
+        match io::stdout().write_all(&output[..length]) {
+            Ok(()) => Ok(length),
+            Err(why) => Err(self.failure.insert(why).kind().into()),
+        }
+    }
+}
+
 /// Finds a wrong name before the snapshot, which may take minutes.
 fn check_target(file: &Path) -> anyhow::Result<()> {
     let name = file.display();
     let is_free = file.symlink_metadata().is_err();
-    ensure!(is_free, "{name} exists already: choose another name");
+    ensure!(
+        is_free,
+        "{name} exists already: choose another name, or - for standard output"
+    );
     let has_folder = path::absolute(file)?.parent().is_some_and(Path::is_dir);
     ensure!(has_folder, "the folder of {name} is missing: create it");
     Ok(())
