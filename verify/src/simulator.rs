@@ -45,6 +45,8 @@ mod probes;
 mod recording;
 mod replicated;
 mod requests;
+#[cfg(feature = "checks")]
+mod restore;
 mod service;
 mod snapshot_threads;
 mod stranger;

@@ -83,6 +83,7 @@ impl Machine {
         if let Err(refused) = context.laws.check_snapshot(id, content) {
             panic!("a backup is wrong: {refused}");
         }
+        context.laws.backups.push(content.clone());
         context.reaches(Reached::Backup, true);
     }
 }

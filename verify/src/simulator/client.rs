@@ -6,13 +6,14 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use biglock::kv::{Command, Reply};
+use biglock::kv::{Command, KvStore, Reply};
 use biglock::node::Reply as NodeReply;
 use biglock::raft::Payload;
 use biglock::{NodeId, ProposeError, SessionReply, SessionRequest};
 use bytes::Bytes;
 use fastrand::Rng;
 
+use super::goals::Reached;
 use super::machine::Machine;
 use super::workload::{ServiceCall, ServiceHistory, Workload};
 use super::{Context, Event, Outcome, Ticket, between};
@@ -99,6 +100,8 @@ struct Client {
     /// The node that it asks.
     server: usize,
     session: Option<u64>,
+    /// Whether a cluster that is lost has opened the session.
+    has_former_session: bool,
     /// The number of the next command in the session.
     sequence: u64,
     /// How many commands it has taken from its plan.
@@ -126,6 +129,15 @@ enum Doing {
 enum Task {
     Store(Command),
     Service(Bytes),
+}
+
+impl Task {
+    fn encode(&self) -> Bytes {
+        match self.clone() {
+            Task::Store(command) => command.into(),
+            Task::Service(command) => command,
+        }
+    }
 }
 
 /// All clients and their recorded operations.
@@ -158,6 +170,7 @@ impl Clients {
             plan,
             workload: None,
             session: None,
+            has_former_session: false,
             sequence: 1,
             taken: 0,
             ended: 0,
@@ -204,6 +217,35 @@ impl Clients {
 
     pub(super) fn history(&self) -> &History {
         &self.history
+    }
+
+    /// A new cluster with this state replaces the former one, and a new history begins. The clients
+    /// keep their sessions and operations, and continue within a second.
+    pub(super) fn outlive_cluster(&mut self, context: &mut Context, state: &KvStore) {
+        let (now, operator) = (context.now, self.all.len() as u64);
+        self.history = History::new();
+        for key in state.keys("", None, usize::MAX).keys {
+            let put = Command::put(&key, state.get(&key).unwrap_or_default());
+            let put = self.history.invoke(now, operator, put);
+            self.history.complete(now, put, Reply::Done);
+        }
+        for id in 0..self.all.len() {
+            let client = &mut self.all[id];
+            client.has_former_session = client.session.is_some();
+            let running = match &mut client.doing {
+                Some(Doing::Call(operation, Task::Store(it))) => Some((operation, it.clone())),
+                Some(Doing::Read(operation, key)) => Some((operation, Command::get(&*key))),
+                _ => None,
+            };
+            if let Some((operation, command)) = running {
+                *operation = self.history.invoke(now, id as u64, command);
+            }
+            let pause = between(
+                &mut context.random,
+                &(Duration::ZERO..Duration::from_secs(1)),
+            );
+            self.set_alarm(context, ClientId(id), pause);
+        }
     }
 
     /// Starts a pause.
@@ -288,10 +330,7 @@ impl Clients {
                 session: client.session.unwrap_or_default(),
                 sequence: client.sequence,
                 seen: client.sequence,
-                command: match task.clone() {
-                    Task::Store(command) => command.into(),
-                    Task::Service(command) => command,
-                },
+                command: task.encode(),
             }),
             Doing::Read(_, key) => Ask::Read(key.clone()),
         };
@@ -413,6 +452,12 @@ impl Clients {
             return;
         };
         let now = context.now;
+        if let (Doing::Call(_, task), Answer::Session(reply)) = (&doing, &answer) {
+            let call = (client.session.unwrap_or_default(), client.sequence);
+            context.laws.check_own_reply(call, &task.encode(), reply);
+            let is_former = std::mem::take(&mut client.has_former_session);
+            context.reaches(Reached::FormerSession, is_former);
+        }
         match (doing, answer) {
             (_, Answer::Elsewhere(leader)) => {
                 if client.servers[client.server] != from {

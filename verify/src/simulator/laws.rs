@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use biglock::kv::KvStore;
 use biglock::node::{Job, Leadership, NodeState, Reply, WaiterKind};
-use biglock::raft::{Body, Mismatch, Payload, Raft, Settings, Snapshot, WriteId};
-use biglock::{Entry, Message, NodeId, Position, Stored, Term, Time};
+use biglock::raft::{Body, Mismatch, Payload, Raft, RegistryAt, Settings, Snapshot, WriteId};
+use biglock::{Entry, Message, NodeId, Position, SessionReply, SessionRequest, Stored, Term, Time};
+use bytes::Bytes;
 
 use super::Context;
 use super::disk::Disk;
@@ -33,6 +34,8 @@ pub(super) struct Laws {
     committed: Reference,
     /// The reply of the state machine at an index, with the term.
     replies: BTreeMap<u64, (Term, Reply)>,
+    /// The command that has run for each session and sequence number.
+    commands: BTreeMap<(u64, u64), Bytes>,
     configurations: Configurations,
     /// The sessions, if the test stays below their limits.
     pub(super) sessions: Option<SessionModel>,
@@ -51,6 +54,8 @@ pub(super) struct Laws {
     pub(super) has_service: bool,
     /// For each restored snapshot, the last applied index before and after.
     pub(super) restores: Vec<(u64, u64)>,
+    /// The content of the backups that were taken.
+    pub(super) backups: Vec<Snapshot>,
 }
 
 /// The progress of a node since it started.
@@ -67,6 +72,31 @@ pub(super) struct Seen {
 }
 
 impl Laws {
+    /// The same properties for a new cluster that begins with this snapshot, and without sessions.
+    pub(super) fn after_restore(&self, start: Snapshot, registry: Option<RegistryAt>) -> Laws {
+        let mut configurations = Configurations::default();
+        let (Position { term, index }, time) = (start.last, start.time);
+        let members = Payload::Members(start.members.clone());
+        let registry = registry.map(|(_, it)| Payload::Registry(it.into()));
+        for payload in [members].into_iter().chain(registry) {
+            configurations.commit(
+                index,
+                &Entry {
+                    term,
+                    time,
+                    payload,
+                },
+            );
+        }
+        Laws {
+            committed: Reference::after(start),
+            configurations,
+            sessions: self.sessions.as_ref().map(|_| SessionModel::default()),
+            probes: self.probes,
+            ..Laws::default()
+        }
+    }
+
     /// Records the entries that a section committed, and checks a new snapshot.
     pub(super) fn after_section(&mut self, seen: &mut Seen, raft: &Raft, disk: &Disk) {
         if raft.role().leading().is_some() {
@@ -195,12 +225,37 @@ impl Laws {
             {
                 sessions.check(index, entry, &reply.1);
             }
+            if let Reply::Session(SessionReply::Done(_)) = reply.1
+                && let Some(Payload::Session(request)) = self.committed(index).map(|it| &it.payload)
+                && let SessionRequest::Call {
+                    session,
+                    sequence,
+                    command,
+                    ..
+                } = (**request).clone()
+            {
+                self.commands.entry((session, sequence)).or_insert(command);
+            }
             let known = self.replies.entry(index).or_insert_with(|| reply.clone());
             law!(
                 known == reply,
                 "{id} got {reply:?} for {index}, and another {known:?}"
             );
         }
+    }
+
+    /// Checks that the reply which a client gets for a command belongs to that command.
+    pub(super) fn check_own_reply(&self, call: (u64, u64), command: &Bytes, reply: &SessionReply) {
+        let ((session, sequence), ran) = (call, self.commands.get(&call));
+        let is_own = match reply {
+            SessionReply::Done(_) => ran == Some(command),
+            other => *other == SessionReply::Expired,
+        };
+        law!(
+            is_own,
+            "a client gets a reply that is not its own: {reply:?} for {command:?} as call \
+             {sequence} of session {session}, and {ran:?} has run as that"
+        );
     }
 
     /// The reply to the entry at this position, if that was applied.

@@ -35,6 +35,7 @@ ingredients! {
     Query "a client's query",
     Read "a read",
     Replacement "a replaced member",
+    Restore "a restored cluster",
     Session "a session",
     Snapshot "a snapshot",
     SnapshotTransfer "a received snapshot",

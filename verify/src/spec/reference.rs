@@ -21,11 +21,21 @@ pub struct Reference {
     entries: BTreeMap<u64, Entry>,
     /// The members before the first entry that changes them.
     founders: Option<Members>,
+    /// The snapshot with which a restored cluster has begun.
+    start: Option<Snapshot>,
     /// Correct snapshots, by the index of their last entry.
     snapshots: BTreeMap<u64, Snapshot>,
 }
 
 impl Reference {
+    /// For a cluster that begins with this snapshot.
+    pub(crate) fn after(start: Snapshot) -> Reference {
+        Reference {
+            start: Some(start),
+            ..Reference::default()
+        }
+    }
+
     /// Adds the entries after `known` that are committed according to this node.
     pub fn learn(&mut self, raft: &Raft, known: u64) {
         let founders = &raft.settings().members;
@@ -57,7 +67,11 @@ impl Reference {
 
     /// The last index that is known to be committed.
     pub fn last(&self) -> u64 {
-        self.entries.last_key_value().map_or(0, |(&index, _)| index)
+        let start = self.start.as_ref().map_or(0, |start| start.last.index);
+        self.entries
+            .keys()
+            .next_back()
+            .map_or(start, |&index| index)
     }
 
     /// Checks a snapshot of a node. `new` is its state machine before the first entry.
@@ -98,7 +112,7 @@ impl Reference {
     /// applied. `None` if some of them are not known.
     fn snapshot_at<M: StateMachine>(&self, index: u64, new: M) -> Option<Snapshot> {
         let earlier = self.snapshots.range(..=index).next_back();
-        let earlier = earlier.map(|(_, snapshot)| snapshot);
+        let earlier = earlier.map(|(_, it)| it).or(self.start.as_ref());
         let first = earlier.map_or(1, |earlier| earlier.last.index + 1);
         if first > index {
             return earlier.cloned();

@@ -12,6 +12,7 @@ mod majority;
 mod minority;
 mod operator;
 mod recovery;
+mod restores;
 mod setup;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -147,6 +148,9 @@ fn run(seed: u64, focus: Focus) -> Goals {
     }
     swarm.add_clients();
     swarm.cause_faults(15);
+    if swarm.shared.restores {
+        swarm.restore_backups();
+    }
     swarm.endure_faults();
     swarm.cause_faults(10);
     let reached = swarm.finish();

@@ -25,6 +25,8 @@ pub(super) struct Shared {
     pub(super) addresses_replies: bool,
     /// Whether some process checks of each node are wrong.
     pub(super) sporadic_checks: bool,
+    /// Whether the cluster is lost, and restored from a backup.
+    pub(super) restores: bool,
     /// Whether most nodes have their state on disk.
     states_on_disk: bool,
     /// Whether all nodes have succession in order. Otherwise half of them have.
@@ -66,6 +68,7 @@ impl Swarm {
             check_quorum: leases || !swarm.one_in(5),
             addresses_replies: focus == Focus::TwoClusters || !swarm.one_in(3),
             sporadic_checks: swarm.one_in(2),
+            restores: swarm.one_in(4),
             states_on_disk: focus == Focus::StatesOnDisk || swarm.one_in(3),
             ordered_succession: !swarm.one_in(3),
             timeout: swarm.choose(&[None, None, Some(TIMEOUT / 2), Some(TIMEOUT * 2 / 3)]),
