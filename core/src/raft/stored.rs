@@ -88,15 +88,17 @@ impl Stored {
     /// none, the configured members define the majority. Therefore the first configuration is
     /// stored permanently. Otherwise a node that restarts with only itself as a member could elect
     /// itself in a term that the other nodes share, and commit entries that they never receive.
-    /// `told` may also name the current members.
+    /// `told` may also name the current members, even if this node has missed the change to them.
+    /// The result is the same then, so `told` never decides the majority.
     ///
     /// # Errors
-    /// If the node first started with other members.
+    /// If the node first started with other members, and cannot have missed a change to `told`.
     pub fn founded_by(&self, told: &Members) -> Result<Members, OtherMembers> {
         let same = |members: &Members| members.ids().eq(told.ids());
         let now = self.members();
         match &self.founders {
             Some(founders) if same(founders) || now.is_some_and(same) => Ok(founders.clone()),
+            Some(founders) if self.may_have_missed(founders, told) => Ok(founders.clone()),
             // The node is new, or its storage is from a version that did not store the first
             // members. In that case `told` must match the members in the log, if there are any.
             None if told.is_empty() || now.is_none_or(same) => Ok(told.clone()),
@@ -108,6 +110,14 @@ impl Stored {
                     || self.log.last() != Position::default(),
             }),
         }
+    }
+
+    /// Whether the others can have changed the members to `told` without this node. It must have
+    /// been part of a cluster, in which the others were a majority before and after the change.
+    fn may_have_missed(&self, founders: &Members, told: &Members) -> bool {
+        let known = self.members().unwrap_or(founders);
+        let could_be_absent = known.len() > 2 || known.learners().next().is_some();
+        self.log.last() != Position::default() && could_be_absent && told.len() > 2
     }
 
     /// The latest members in the log or the snapshot. `None` if they never changed.

@@ -134,6 +134,36 @@ fn the_current_members_are_accepted() {
     assert_eq!(founders, Some(Members::voting([1, 2, 3].map(NodeId))));
 }
 
+/// Members were added, removed or replaced while the node was down.
+#[test]
+fn a_node_that_missed_a_change_starts_and_keeps_its_members() {
+    let disk = Disk::default();
+    start(&disk, Config::new(1, [1, 2, 3])).expect("a new one");
+    log(&disk, [(1, true), (2, true), (3, true), (4, true)]);
+    let known = stored(&disk).members().expect("in the log").clone();
+    for members in [vec![1, 2, 3, 4, 5], vec![1, 2, 4], vec![1, 5, 6]] {
+        let (config, transport) = (Config::new(1, members), LocalNetwork::new().transport(1));
+        let node = start_node(config, disk.clone(), transport, KvStore::new()).expect("it starts");
+        assert!(node.status().members.into_iter().eq(known.ids()));
+        node.shutdown().expect("it stops");
+        let founders = stored(&disk).founders;
+        assert_eq!(founders, Some(Members::voting([1, 2, 3].map(NodeId))));
+    }
+    start(&disk, Config::new(1, [1])).expect_err("no change leads there without this node");
+    start(&disk, Config::joining(1)).expect_err("it is a founder");
+}
+
+/// A longer list does not make a cluster grow.
+#[test]
+fn a_node_that_every_majority_needs_cannot_have_missed_a_change() {
+    for count in [1, 2] {
+        let disk = Disk::default();
+        start(&disk, Config::new(1, [1, 2])).expect("a new one");
+        log(&disk, (1..=count).map(|id| (id, true)));
+        start(&disk, Config::new(1, [1, 2, 3])).expect_err("it would have the change");
+    }
+}
+
 #[test]
 fn a_joined_node_starts_no_new_cluster() {
     let disk = Disk::default();

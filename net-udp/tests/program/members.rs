@@ -86,6 +86,28 @@ fn a_node_that_was_removed_while_it_was_down_is_told() {
     three.error_line(&["this node was removed from the cluster"]);
 }
 
+#[test]
+fn a_node_that_missed_a_change_starts_with_the_current_list() {
+    let mut cluster = Cluster::start(3);
+    cluster.expect(&["put", "a", "1"], "");
+    // So node 3 has entries.
+    cluster.expect(&["transfer", "3"], "node 3 leads\n");
+    let three = cluster.nodes.remove(2);
+    three.signal(Signal::TERM);
+    three.ended();
+    let _four = cluster.node(4, 3, &["--join"]);
+    let four = format!("4={}", cluster.addresses[3]);
+    cluster.run(&["members", "add", &four]).succeeded();
+    cluster.expect(&["put", "a", "2"], "");
+    let three = cluster.node(3, 4, &[]);
+    three.error_line(&["names the members 1, 2, 3, 4, but the stored ones, 1, 2, 3, count"]);
+    let only = servers(&[(3, &cluster.addresses[2])]);
+    assert_eq!(
+        run(&["get", "a", &only, "--timeout-ms=30000"]).stdout,
+        "2\n"
+    );
+}
+
 /// The cluster continues when the missing node is started.
 #[test]
 fn a_needed_voter_is_removed_by_force() {

@@ -93,7 +93,17 @@ impl Node {
             let why = "the log that it loads does not begin where its snapshot ends";
             return Err(StorageError::new(why).into());
         }
-        settings.members = stored.founded_by(&settings.members)?;
+        let founders = stored.founded_by(&settings.members)?;
+        let told = std::mem::replace(&mut settings.members, founders);
+        let known = stored.members().unwrap_or(&settings.members);
+        if !told.ids().eq(known.ids()) && !told.ids().eq(settings.members.ids()) {
+            tracing::warn!(
+                target: "biglock::node",
+                node = config.id.0,
+                "the configuration names the members {told}, but the stored ones, {known}, count: \
+                 correct it, unless the members were changed while this node was down"
+            );
+        }
         if stored.founders.is_none() {
             // Before the node sends its first message.
             let first = Batch::new(stored.hard_state).with_founders(settings.members.clone());

@@ -23,7 +23,7 @@ pub const MODELS: &[Model] = &[
     },
     Model {
         name: "values-starts",
-        property: "a node restarts only with its first or latest members",
+        property: "a node keeps its members, and refuses a list that it cannot have missed",
         goals: &["starts", "refused"],
         body: starts,
         ..SEQUENTIAL
@@ -141,9 +141,9 @@ fn start(stored: &mut Stored, told: &[u64], max_payload: usize) -> Result<Member
 }
 
 fn starts(world: &World) {
-    let lists: [&[u64]; 5] = [&[], &[1], &[1, 2], &[1, 3], &[1, 2, 3]];
+    let lists: [&[u64]; 6] = [&[], &[1], &[1, 2], &[1, 3], &[1, 2, 3], &[1, 2, 4]];
     let (first, told) = (world.choose(lists), world.choose(lists));
-    let changes = world.choose([&lists[..0], &lists[2..3], &lists[2..4]]);
+    let changes = world.choose([&lists[..0], &lists[2..3], &lists[2..4], &lists[3..5]]);
     // An earlier release did not store the first members.
     let has_founders = world.choose([true, false]);
     world.explore();
@@ -161,7 +161,7 @@ fn starts(world: &World) {
     let (before, latest) = (stored.clone(), changes.last().copied());
     let may_start = latest == Some(told)
         || match has_founders {
-            true => told == first,
+            true => told == first || told.len() > 2 && latest.is_some_and(|ids| ids.len() > 2),
             false => told.is_empty() || latest.is_none(),
         };
     let founders = if has_founders { first } else { told };
