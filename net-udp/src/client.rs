@@ -1,11 +1,13 @@
 //! A client of a cluster over UDP. It tolerates lost and duplicated datagrams, and changes of the
-//! leader. `calls` has its methods and its session, `retry` sends a request, and `search`
-//! finds a node that answers it.
+//! leader. `calls` has its methods and its session, `retry` sends a request, `search` finds a
+//! node that answers it, and `servers` knows where the nodes are.
 
 mod backup;
 mod calls;
+mod changes;
 mod config;
 mod error;
+mod find_node;
 mod fragments;
 mod kv;
 mod kv_parts;
@@ -13,6 +15,7 @@ mod pool;
 mod retry;
 mod round_trip;
 mod search;
+mod servers;
 pub(crate) mod socket;
 pub(crate) mod status_query;
 
@@ -20,6 +23,7 @@ pub use backup::RemoteBackup;
 pub use calls::Client;
 pub use config::ClientConfig;
 pub use error::{ClientError, LastResponse};
+pub use find_node::find_node;
 pub use kv::{KvClient, Swapped, kv_reader};
 pub use pool::{ClientPool, PoolCall};
 pub use status_query::QueryError;

@@ -5,7 +5,7 @@
 //! | connect the nodes | [`UdpTransport`], [`UdpConfig`] |
 //! | send commands and reads | [`Client`], [`KvClient`]; [`ClientPool`] in async code |
 //! | take a backup | [`Client::backup`] |
-//! | inspect a node | [`query_status`], [`query_details`] |
+//! | inspect a node | [`query_status`], [`query_details`]; [`find_node`] by a host name |
 //! | authenticate datagrams | [`Keys`] |
 //! | read the wire format | [`codec`] |
 //!
@@ -60,8 +60,8 @@
 //! A message need not come from a member: "servers process incoming RPC requests without consulting
 //! their current configurations" (section 6). The address of a peer is the one in the log, or else
 //! the configured one, or else the source address of its latest message. If the first two differ,
-//! the node uses the one from which the peer sends, and tries them in turn while the peer is
-//! silent.
+//! or a host name has several IP addresses, the node uses the one from which the peer sends, and
+//! tries them in turn while the peer is silent.
 //!
 //! # Authentication
 //! With [`Keys`] in [`UdpConfig::keys`] and [`ClientConfig::keys`], every datagram carries a keyed
@@ -76,7 +76,8 @@
 //!
 //! # Clients
 //! A [`Client`] times its repetitions by the measured round trip. If it misses the leader, it waits
-//! at the other nodes, which tell it the next one as soon as they know it.
+//! at the other nodes, which tell it the next one as soon as they know it. It learns the
+//! members while it is in use, so one [address](ClientConfig::addresses) of the cluster is enough.
 //!
 //! A [`Client`] has one request at a time, and repeats it until there is an answer. A node drops a
 //! repetition while it still processes the request. Afterwards, the client's session shows that the
@@ -110,7 +111,7 @@ pub use client::status_query::{
 };
 pub use client::{
     Client, ClientConfig, ClientError, ClientPool, KvClient, LastResponse, PoolCall, RemoteBackup,
-    Swapped, kv_reader,
+    Swapped, find_node, kv_reader,
 };
 pub use codec::{Counters, Details, Report};
 pub use peers::{InvalidAddress, NodeAddress};

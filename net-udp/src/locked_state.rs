@@ -90,10 +90,7 @@ impl TransportState {
 
     /// From now on, the host names among the addresses are resolved, and no others.
     pub(crate) fn schedule_host_names(&mut self) {
-        let names = self.addresses.host_names();
-        let resolved = &mut self.addresses.resolved;
-        resolved.retain(|name, _| names.contains(name));
-        self.lookups.set_hosts(names);
+        self.lookups.set_hosts(self.addresses.host_names());
         self.contacts.retain(|id| self.addresses.is_listed(id));
     }
 

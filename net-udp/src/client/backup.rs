@@ -49,11 +49,7 @@ impl Client {
     /// If there is no answer in time, or the nodes fail or run a release without backups.
     pub fn backup(&mut self, patience: Duration) -> Result<RemoteBackup<'_>, ClientError> {
         let (members, leader) = self.members()?;
-        let mut nodes = Vec::new();
-        for (id, member) in members {
-            self.requester.learn_address(id, member.address);
-            nodes.extend(self.requester.knows(id).then_some(id));
-        }
+        let mut nodes = Vec::from_iter(members.into_keys().filter(|id| self.requester.knows(*id)));
         nodes.sort_by_key(|id| Some(*id) == leader);
         let mut backup = RemoteBackup {
             requester: &mut self.requester,

@@ -3,18 +3,16 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use biglock::raft::Change;
 use biglock::{NodeId, Position, SessionReply, SessionRequest, Time};
 use bytes::Bytes;
 
 use super::config::ClientConfig;
 use super::error::ClientError;
 use super::retry::{Requester, Target};
-use crate::codec::{AnyAsk, MemberInfo, Outcome, Refused};
-use crate::peers::NodeAddress;
+use crate::codec::{AnyAsk, MemberInfo, Outcome};
 
 /// The members of a cluster.
-type MemberList = BTreeMap<NodeId, MemberInfo>;
+pub(super) type MemberList = BTreeMap<NodeId, MemberInfo>;
 
 /// A client of a cluster. It finds the leader, repeats lost requests, and has **each command run
 /// exactly once** even if it was sent several times (section 8 of the paper; dissertation, chapter
@@ -26,6 +24,10 @@ type MemberList = BTreeMap<NodeId, MemberInfo>;
 /// the next, before or after a restart, it does not run again: the node returns the stored reply.
 /// With each command, the client sends the number up to which it has received the replies, so that
 /// the servers can discard those.
+///
+/// During its calls, the client learns the current members: every second, and whenever another node
+/// serves it. So it continues when all configured nodes have been replaced. An idle client sends
+/// nothing, and relies on a host name or on a node that it knew before.
 ///
 /// The first [`call`](Client::call) opens the session. The client is not shared: it has one call at
 /// a time, so create one client per thread. Dropping the client sends one datagram that closes the
@@ -189,79 +191,13 @@ impl Client {
         self.list(self.until())
     }
 
-    fn list(&mut self, until: Time) -> Result<(MemberList, Option<NodeId>), ClientError> {
+    pub(super) fn list(
+        &mut self,
+        until: Time,
+    ) -> Result<(MemberList, Option<NodeId>), ClientError> {
         let ask = AnyAsk::Members;
         match self.requester.request(ask, Target::Any, until)? {
             Outcome::Members { members, leader } => Ok((members, leader)),
-            other => Err(ClientError::of(other)),
-        }
-    }
-
-    /// Changes the membership by one node, and returns when the change is committed. A change that
-    /// is already in effect counts as success, because of two copies of this request, the first may
-    /// make the change and the second be refused. So after a refusal, the client compares the
-    /// change with the list of [members](Client::members). That list may contain a change that is
-    /// not committed yet. A copy of the request that the network delays may make the change after
-    /// this call has returned.
-    ///
-    /// A change after which the cluster would stop is refused; see
-    /// [`Refused::can_be_forced`](crate::codec::Refused::can_be_forced).
-    ///
-    /// # Errors
-    /// If the change is invalid or refused, or there is no answer in time.
-    pub fn change_members(&mut self, change: Change) -> Result<(), ClientError> {
-        self.change(change, AnyAsk::Change)
-    }
-
-    /// Gives a member another address. It keeps its number, its role and its data, and the other
-    /// nodes need no restart.
-    ///
-    /// # Errors
-    /// As [`change_members`](Client::change_members).
-    pub fn move_member(&mut self, id: u64, address: impl Into<String>) -> Result<(), ClientError> {
-        let (id, address) = (NodeId(id), address.into());
-        check_address(&address)?;
-        let ask = AnyAsk::Move {
-            id,
-            address: address.clone(),
-        };
-        self.request_change(ask, |members| listens_on(id, &address, members))
-    }
-
-    /// As [`change_members`](Client::change_members), even if the cluster may stop because of the
-    /// change. It then returns an error, and the change may take effect later.
-    ///
-    /// # Errors
-    /// If the change is invalid, or there is no answer in time.
-    pub fn force_change_members(&mut self, change: Change) -> Result<(), ClientError> {
-        self.change(change, AnyAsk::ForceChange)
-    }
-
-    fn change(&mut self, change: Change, ask: fn(Change) -> AnyAsk) -> Result<(), ClientError> {
-        if let Change::AddLearner { address, .. } = &change {
-            check_address(address)?;
-        }
-        let ask = ask(change.clone());
-        self.request_change(ask, |members| is_in_effect(&change, members))
-    }
-
-    /// Requests a change. If it is refused, it may be in effect nevertheless.
-    fn request_change(
-        &mut self,
-        ask: AnyAsk,
-        is_in_effect: impl Fn(&MemberList) -> bool,
-    ) -> Result<(), ClientError> {
-        let until = self.until();
-        let outcome = self.requester.request(ask, Target::Leader, until)?;
-        if matches!(outcome, Outcome::Refused(_)) {
-            let listed = self.list(until);
-            let (members, _) = listed.map_err(|why| why.having_sent(true))?;
-            if is_in_effect(&members) {
-                return Ok(());
-            }
-        }
-        match outcome {
-            Outcome::Changed => Ok(()),
             other => Err(ClientError::of(other)),
         }
     }
@@ -302,11 +238,13 @@ impl Client {
     pub fn snapshot(&mut self, node: u64) -> Result<Position, ClientError> {
         let until = self.until();
         let id = NodeId(node);
-        if !self.requester.knows(id) {
-            self.find_member(id, until)?;
-        }
         let target = Target::Only(id);
-        match self.requester.request(AnyAsk::Snapshot, target, until)? {
+        let mut taken = self.requester.request(AnyAsk::Snapshot, target, until);
+        if matches!(taken, Err(ClientError::UnknownServer(_))) {
+            self.find_member(id, until)?;
+            taken = self.requester.request(AnyAsk::Snapshot, target, until);
+        }
+        match taken? {
             Outcome::Snapshot(last) => Ok(last),
             other => Err(ClientError::of(other)),
         }
@@ -314,51 +252,19 @@ impl Client {
 
     /// Takes the address of a member from the list of members.
     fn find_member(&mut self, id: NodeId, until: Time) -> Result<(), ClientError> {
-        let (mut members, _) = self.list(until)?;
-        let Some(listed) = members.remove(&id) else {
-            return Err(ClientError::NotAMember {
+        let (members, _) = self.list(until)?;
+        match members.contains_key(&id) {
+            true => Ok(()),
+            false => Err(ClientError::NotAMember {
                 node: id,
                 members: members.into_keys().collect(),
-            });
-        };
-        self.requester.learn_address(id, listed.address);
-        Ok(())
+            }),
+        }
     }
 
-    fn until(&self) -> Time {
+    pub(super) fn until(&self) -> Time {
         self.requester.now() + self.requester.config.timeout
     }
-}
-
-/// Refuses an address to which no node could ever send, which a leader of release 0.1.0 would
-/// commit. An empty address is allowed: the other nodes may have one in their configuration.
-fn check_address(address: &str) -> Result<(), Refused> {
-    match NodeAddress::parse_reachable(address).map_err(|why| why.to_string()) {
-        Err(why) if !address.is_empty() => Err(Refused::Address { why }),
-        _ => Ok(()),
-    }
-}
-
-/// Whether the change is already in effect.
-fn is_in_effect(change: &Change, members: &MemberList) -> bool {
-    let votes = |id| members.get(id).map(|member| member.voter);
-    match change {
-        // The request counts as fulfilled only if the member has the requested address. With
-        // another address, or an unknown one, it may be elsewhere.
-        Change::AddLearner { id, address } => listens_on(*id, address, members),
-        Change::Promote(id) => votes(id) == Some(true),
-        Change::Demote(id) => votes(id) == Some(false),
-        Change::Remove(id) => votes(id).is_none(),
-    }
-}
-
-/// Whether a member is listed with this address.
-fn listens_on(id: NodeId, address: &str, members: &MemberList) -> bool {
-    let there = members.get(&id).and_then(|member| member.address);
-    // The members are listed with the current IP address of a host.
-    let asked = address.parse::<NodeAddress>();
-    let asked = asked.map(|asked| asked.resolve().unwrap_or_default());
-    there.is_some_and(|there| asked.is_ok_and(|asked| asked.contains(&there)))
 }
 
 impl fmt::Debug for Client {

@@ -8,16 +8,26 @@ use biglock::NodeId;
 
 use crate::authentication::{Keys, is_max_datagram};
 use crate::codec::{MAX_DATAGRAM, SAFE_DATAGRAM};
+use crate::peers::NodeAddress;
 
-/// The configuration of a [`Client`](crate::Client). Create it with [`ClientConfig::new`], and
-/// change fields as needed.
+/// The configuration of a [`Client`](crate::Client). Create it with [`ClientConfig::new`] or
+/// [`ClientConfig::from_addresses`], and change fields as needed.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ClientConfig {
     /// The cluster number, as configured on its nodes.
     pub cluster: u64,
-    /// The addresses of the nodes. Some of them are sufficient, because each node names the leader.
+    /// The addresses of the nodes. Some of them are sufficient, because each node names the leader
+    /// and the members. If another node answers at an address, the client uses it for that one.
     pub servers: BTreeMap<NodeId, SocketAddr>,
+    /// Further nodes, whose address may be a host name. The client tries all IP addresses of a
+    /// name. During a call, it resolves the name again every 10 s, and sooner if an answer is late.
+    /// Default: empty.
+    pub hosts: BTreeMap<NodeId, NodeAddress>,
+    /// Like `hosts`, without the numbers of the nodes: for example the address of a service, or a
+    /// name for all nodes. For commands, the client must also reach the address that the nodes name
+    /// for their leader. Default: empty.
+    pub addresses: Vec<NodeAddress>,
     /// The limit for a call, including all repetitions. Default: 10 s.
     pub timeout: Duration,
     /// The time after which the cluster discards an idle session. It must be longer than `timeout`,
@@ -46,6 +56,8 @@ impl ClientConfig {
         ClientConfig {
             cluster,
             servers: servers.into_iter().collect(),
+            hosts: BTreeMap::new(),
+            addresses: Vec::new(),
             timeout: Duration::from_secs(10),
             patience: Duration::from_secs(60),
             max_datagram: SAFE_DATAGRAM,
@@ -54,8 +66,32 @@ impl ClientConfig {
         }
     }
 
-    /// Returns the first server, or what is invalid.
-    pub(super) fn validate(&self) -> Result<NodeId, String> {
+    /// A configuration with these [`addresses`](ClientConfig::addresses), and the defaults above.
+    ///
+    /// ```
+    /// let config = biglock_udp::ClientConfig::from_addresses(7, ["store.example:7001".parse()?]);
+    /// # Ok::<(), biglock_udp::InvalidAddress>(())
+    /// ```
+    pub fn from_addresses(
+        cluster: u64,
+        addresses: impl IntoIterator<Item = NodeAddress>,
+    ) -> ClientConfig {
+        ClientConfig {
+            addresses: addresses.into_iter().collect(),
+            ..ClientConfig::new(cluster, [])
+        }
+    }
+
+    /// All addresses. Those without a number get the highest ones, in their order.
+    pub(super) fn listed(&self) -> Vec<(NodeId, NodeAddress)> {
+        let servers = self.servers.iter().map(|(id, at)| (*id, (*at).into()));
+        let highest = u64::MAX - self.addresses.len() as u64..u64::MAX;
+        let others = highest.map(NodeId).zip(self.addresses.clone());
+        servers.chain(self.hosts.clone()).chain(others).collect()
+    }
+
+    /// Returns what is invalid.
+    pub(super) fn validate(&self) -> Result<(), String> {
         let (length, patience, timeout) = (self.max_datagram, self.patience, self.timeout);
         if !is_max_datagram(self.keys.is_some(), length) {
             return Err(format!(
@@ -68,7 +104,9 @@ impl ClientConfig {
                 "patience is {patience:?}: it must be longer than the timeout, {timeout:?}"
             ));
         }
-        let first = self.servers.keys().next().copied();
-        first.ok_or("there are no servers: add at least one node with its address".into())
+        match self.listed().is_empty() {
+            true => Err("there are no servers: add at least one node with its address".into()),
+            false => Ok(()),
+        }
     }
 }

@@ -10,6 +10,7 @@ use biglock::codec::Malformed;
 use thiserror::Error;
 
 use crate::codec::{MAX_LONG, Outcome, Refused};
+use crate::peers::NodeAddress;
 
 /// Why a request to the cluster failed.
 #[derive(Debug, Error)]
@@ -75,6 +76,14 @@ pub enum ClientError {
     /// The address of this node is unknown. Nothing was sent to it.
     #[error("the address of {0} is unknown: add it to the servers of the client")]
     UnknownServer(NodeId),
+    /// This machine found no IP address for a host name, and knows no other. Nothing was sent.
+    #[error("cannot resolve {name}: check the name and the resolver of this machine: {source}")]
+    Unresolved {
+        /// The host name.
+        name: NodeAddress,
+        /// The error of the resolver; [`io::ErrorKind::TimedOut`] if it took too long.
+        source: io::Error,
+    },
     /// The node is not a member of the cluster. Nothing was sent to it.
     #[error("{node} is not a member of this cluster; the members are {}", numbers(.members))]
     NotAMember {

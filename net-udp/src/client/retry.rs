@@ -10,27 +10,30 @@
 //! correct regardless of what the other copies do. Sessions make this possible for commands, and
 //! the list of members for changes of the membership.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use biglock::{NodeId, Time};
 use bytes::Bytes;
 use fastrand::Rng;
+use socket2::SockRef;
 
 use super::config::ClientConfig;
 use super::error::ClientError;
 use super::fragments::{Arrived, LongRequests};
-use super::round_trip::RoundTrip;
+use super::round_trip::{RoundTrip, UNMEASURED};
 pub(super) use super::search::Target;
 use super::search::{Search, Sought, Step, is_final};
+use super::servers::Servers;
 use super::socket::ClientSocket;
 use crate::authentication::Keys;
 use crate::codec::{
-    self, AnyAsk, ClientReply, ClientRequest, MAX_DATAGRAM, MAX_LONG, Outcome, SAFE_DATAGRAM,
-    leader_query,
+    self, AnyAsk, ClientReply, ClientRequest, MAX_DATAGRAM, MAX_LONG, NO_NODE, Outcome,
+    SAFE_DATAGRAM, leader_query,
 };
 use crate::compat::command_limit;
+use crate::peers::NodeAddress;
 use crate::random;
 use crate::socket::any_address;
 
@@ -40,8 +43,11 @@ const SHORTEST_WAIT: Duration = Duration::from_millis(1);
 /// A node may need this time for each byte of a command, in nanoseconds: 8 MB per second.
 const TIME_PER_BYTE: u64 = 125;
 
-/// The maximum number of nodes whose addresses are stored.
-const MAX_SERVERS: usize = 64;
+/// While a client is in use, it asks for the members at this interval.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The number of that request. No call waits for its answer.
+const MEMBERS_XID: u64 = 0;
 
 /// A socket, and the known nodes.
 pub(super) struct Requester {
@@ -54,14 +60,11 @@ pub(super) struct Requester {
     client: u64,
     /// The number of the latest request.
     xid: u64,
-    servers: BTreeMap<NodeId, SocketAddr>,
-    /// Other addresses of these nodes, according to the nodes that named them as the leader. One
-    /// that has moved does not answer at its configured address.
-    other_addresses: BTreeMap<NodeId, SocketAddr>,
-    /// The nodes that have answered at their address, and not failed to answer since.
-    confirmed: BTreeSet<NodeId>,
+    servers: Servers,
     /// The node that the next request is sent to: the one that answered last.
     current: NodeId,
+    /// The node that was asked for the members last, and when to ask it again.
+    members_due: Option<(NodeId, Time)>,
     /// The times of reads, and of the other requests, which wait for disks.
     round_trips: [RoundTrip; 2],
     request: Vec<u8>,
@@ -78,27 +81,40 @@ struct PendingRequest {
     /// The length of the command or question, and the highest that a node of release 0.1.0 accepts.
     size: usize,
     old_limit: usize,
-    /// How often the request was sent.
+    /// How often the request was sent, and the address of the latest copy.
     sent: u32,
+    to: Option<SocketAddr>,
+}
+
+/// Opens a socket for IPv6 and IPv4. If the system has none, it is for IPv4, unless an IPv6 address
+/// is listed. Also returns the address to which it is bound.
+fn open_socket(config: &ClientConfig) -> io::Result<(ClientSocket, SocketAddr)> {
+    let bind = |any| ClientSocket::bind(any, config.keys.as_ref()).map(|socket| (socket, any));
+    let has_both = |(socket, _): &(ClientSocket, SocketAddr)| {
+        matches!(SockRef::from(&socket.plain.udp).only_v6(), Ok(false))
+    };
+    let is_ipv6 = |(_, at): &(NodeId, NodeAddress)| at.ip().is_some_and(|ip| ip.is_ipv6());
+    let ipv6 = bind(any_address(false));
+    match ipv6.as_ref().is_ok_and(has_both) || config.listed().iter().any(is_ipv6) {
+        true => ipv6,
+        false => bind(any_address(true)),
+    }
 }
 
 impl Requester {
     pub(super) fn new(config: ClientConfig) -> Result<Requester, ClientError> {
-        let current = config.validate().map_err(ClientError::Config)?;
-        // An IPv6 socket reaches both kinds of addresses.
-        let any = any_address(config.servers.values().all(SocketAddr::is_ipv4));
+        config.validate().map_err(ClientError::Config)?;
         let number = || random::number().map_err(ClientError::Socket);
-        let socket = ClientSocket::bind(any, config.keys.as_ref()).map_err(ClientError::Socket)?;
+        let (socket, local) = open_socket(&config).map_err(ClientError::Socket)?;
         socket.report_closed_ports();
         Ok(Requester {
             keys_read: Time::ZERO,
             client: number()?,
             random: Rng::with_seed(number()?),
             xid: 0,
-            servers: config.servers.clone(),
-            other_addresses: BTreeMap::new(),
-            confirmed: BTreeSet::new(),
-            current,
+            servers: Servers::new(&config, local, NodeAddress::resolve),
+            current: NO_NODE,
+            members_due: None,
             round_trips: [RoundTrip::new(), RoundTrip::new()],
             request: vec![0; socket.room(config.max_datagram)],
             long_request: None,
@@ -121,11 +137,15 @@ impl Requester {
         until: Time,
     ) -> Result<Outcome, ClientError> {
         self.read_key_file();
-        if let Target::Only(id) = target {
-            if !self.knows(id) {
-                return Err(ClientError::UnknownServer(id));
-            }
-            self.current = id;
+        let only = match target {
+            Target::Only(id) => Some(id),
+            _ => None,
+        };
+        let known = self
+            .servers
+            .await_address(only, &self.socket.clock, until)?;
+        if only.is_some() || !self.knows(self.current) {
+            self.current = known;
         }
         let writes = !matches!(ask, AnyAsk::Read(_) | AnyAsk::Members);
         let mut pending = self.prepare(ask)?;
@@ -136,7 +156,7 @@ impl Requester {
             long: self.long_request.is_some().then_some(work),
             stretch: 1.0 + self.random.f64() / 2.0,
         };
-        let (begun, nodes) = (self.now(), self.servers.keys().copied().collect());
+        let (begun, nodes) = (self.now(), self.servers.nodes().collect());
         let first = self.current;
         let mut search = Search::new(begun, sought, nodes, first);
         while self.now() < until {
@@ -158,9 +178,14 @@ impl Requester {
                         1 => round_trip.measure(time),
                         _ => round_trip.back_off(),
                     }
+                    self.ask_for_members(&outcome);
                     return Ok(outcome);
                 }
                 None => {}
+            }
+            // Other nodes have answered at all of its addresses.
+            if let Some(id) = only.filter(|id| !self.knows(*id)) {
+                return Err(ClientError::UnknownServer(id));
             }
         }
         if target == Target::Any && self.current == first {
@@ -172,6 +197,25 @@ impl Requester {
             heard: search.last_response(),
             may_have_run: writes && pending.sent > 0,
         })
+    }
+
+    /// Asks the node that has just answered for the members, unless it was asked a moment ago. So
+    /// the client knows the nodes that replace this one. A later turn receives the reply.
+    fn ask_for_members(&mut self, answer: &Outcome) {
+        let (now, node) = (self.now(), self.current);
+        if (self.members_due).is_some_and(|(asked, due)| asked == node && now < due) {
+            return;
+        }
+        self.members_due = Some((node, now + MEMBERS_INTERVAL));
+        if !matches!(answer, Outcome::Members { .. }) {
+            let (client, xid, ask) = (self.client, MEMBERS_XID, AnyAsk::Members);
+            self.send_short(node, &ClientRequest { client, xid, ask });
+        }
+    }
+
+    /// Waits up to this time between two requests.
+    pub(super) fn pause(&mut self, wait: Duration) {
+        self.servers.look_up(&self.socket.clock, wait);
     }
 
     /// Reads the key file again, if that was some time ago.
@@ -230,12 +274,13 @@ impl Requester {
             size,
             old_limit,
             sent: 0,
+            to: None,
         })
     }
 
     /// Sends the encoded request to the current node. A failure counts as a lost datagram.
     fn send(&mut self, length: usize) {
-        let Some(&to) = self.servers.get(&self.current) else {
+        let Some(to) = self.address(self.current) else {
             return;
         };
         match &self.long_request {
@@ -246,11 +291,11 @@ impl Requester {
         }
     }
 
-    /// Asks a node which node leads, and whether it has the latest request.
-    fn send_query(&mut self, id: NodeId) {
-        let (query, buffer) = (leader_query::query(self.client, self.xid), &mut [0; 64]);
-        let encoded = codec::encode_client_request(buffer, self.config.cluster, &query);
-        if let (Ok(length), Some(&to)) = (encoded.map(<[u8]>::len), self.servers.get(&id)) {
+    /// Sends a short request besides the latest one.
+    fn send_short(&mut self, id: NodeId, request: &ClientRequest<AnyAsk>) {
+        let buffer = &mut [0; 64];
+        let encoded = codec::encode_client_request(buffer, self.config.cluster, request);
+        if let (Ok(length), Some(to)) = (encoded.map(<[u8]>::len), self.address(id)) {
             codec::accept_long_reply(buffer);
             let _ = self.socket.send(&buffer[..length], to);
         }
@@ -269,18 +314,24 @@ impl Requester {
                 Step::Request(id) => {
                     self.current = id;
                     self.send(pending.length);
-                    pending.sent += 1;
+                    (pending.sent, pending.to) = (pending.sent + 1, self.address(id));
                 }
-                Step::Query(id) => self.send_query(id),
-                Step::TryOtherAddress(id) => self.change_address(id),
+                Step::Query(id) => self.send_short(id, &leader_query::query(self.client, self.xid)),
+                Step::TryOtherAddress(id) => self.servers.on_timeout(id),
             }
         }
         let now = self.now();
         if let Some(address) = self.socket.next_closed_port() {
-            search.on_closed(now, self.node_at(address)?);
+            search.on_closed(now, self.servers.on_closed(address)?);
             return None;
         }
         if search.due() <= now {
+            // A host name may have other addresses by now.
+            if now >= search.begun() + UNMEASURED {
+                self.servers.hurry();
+            }
+            self.servers.look_up(&self.socket.clock, Duration::ZERO);
+            search.set_nodes(self.servers.nodes());
             search.on_timeout(now);
             return None;
         }
@@ -292,18 +343,22 @@ impl Requester {
         let datagram = self.socket.open(&mut self.reply, length, address).ok()??;
         let now = self.socket.clock.now();
         match self.long.receive(now, &mut self.socket, datagram, address) {
-            Arrived::Reply(from, reply) => {
-                self.confirm(address);
+            Arrived::Reply(from, reply) if reply.client == self.client => {
+                self.learn_from(from, address, &reply.outcome);
+                search.set_nodes(self.servers.nodes());
+                if pending.to == Some(address) && from != search.current() {
+                    search.on_other_node(now, from);
+                }
                 return self.take_reply(search, from, reply);
             }
             Arrived::Part => {
-                self.confirm(address);
+                self.servers.on_part(address);
                 search.on_progress(now);
             }
-            Arrived::Nothing => {}
+            Arrived::Reply(..) | Arrived::Nothing => {}
         }
         // The node has answered the greeting as release 0.1.0 does. No reply will follow.
-        let is_current = self.servers.get(&search.current()) == Some(&address);
+        let is_current = pending.to == Some(address);
         if is_current && self.long_request.is_some() && self.long.is_old() {
             if pending.length == 0 {
                 let (size, limit) = (pending.size as u64, pending.old_limit as u64);
@@ -315,6 +370,18 @@ impl Requester {
         None
     }
 
+    /// Stores what a reply shows about the addresses of the nodes.
+    fn learn_from(&mut self, from: NodeId, source: SocketAddr, outcome: &Outcome) {
+        self.servers.on_reply(from, source);
+        match outcome {
+            Outcome::Members { members, .. } => self.servers.set_members(members),
+            &Outcome::NotLeader {
+                leader: Some((leader, address)),
+            } => self.servers.learn(leader, address),
+            _ => {}
+        }
+    }
+
     /// Returns the outcome if it is a final answer to the latest request.
     fn take_reply(
         &mut self,
@@ -323,7 +390,7 @@ impl Requester {
         reply: ClientReply,
     ) -> Option<Outcome> {
         let to_query = reply.xid == leader_query::query_number(self.xid);
-        if reply.client != self.client || !to_query && reply.xid != self.xid {
+        if !to_query && reply.xid != self.xid || !search.accepts(from) {
             return None;
         }
         let outcome = match to_query {
@@ -336,64 +403,17 @@ impl Requester {
             }
             return (!to_query).then_some(outcome);
         }
-        if let Outcome::NotLeader {
-            leader: Some((leader, address)),
-        } = outcome
-        {
-            self.learn_address(leader, address);
-            if self.knows(leader) {
-                search.add_node(leader);
-            }
-        }
         search.on_answer(self.now(), from, &outcome, to_query);
         None
     }
 
-    fn node_at(&self, address: SocketAddr) -> Option<NodeId> {
-        let here = self.servers.iter().find(|(_, at)| **at == address);
-        here.map(|(id, _)| *id)
-    }
-
     /// Whether the address of this node is known.
     pub(super) fn knows(&self, id: NodeId) -> bool {
-        self.servers.contains_key(&id)
+        self.address(id).is_some()
     }
 
     /// The address to which requests for this node are sent.
     pub(super) fn address(&self, id: NodeId) -> Option<SocketAddr> {
-        self.servers.get(&id).copied()
-    }
-
-    /// Stores the address of a node. A configured address is tried first.
-    pub(super) fn learn_address(&mut self, id: NodeId, address: Option<SocketAddr>) {
-        if let Some(address) = address
-            && self.socket.plain.reaches(address)
-            && self.servers.len() < MAX_SERVERS
-        {
-            let known = *self.servers.entry(id).or_insert(address);
-            if known != address && !self.confirmed.contains(&id) {
-                self.other_addresses.insert(id, address);
-            }
-        }
-    }
-
-    /// Tries the other address of a node that did not answer, unless it answered before. Then the
-    /// datagram was probably lost.
-    fn change_address(&mut self, id: NodeId) {
-        if !self.confirmed.remove(&id)
-            && let Some(other) = self.other_addresses.get_mut(&id)
-            && let Some(address) = self.servers.get_mut(&id)
-        {
-            std::mem::swap(other, address);
-        }
-    }
-
-    /// Notes that a node answers at this address.
-    fn confirm(&mut self, address: SocketAddr) {
-        if let Some(id) = self.node_at(address)
-            && self.confirmed.insert(id)
-        {
-            self.other_addresses.remove(&id);
-        }
+        self.servers.address(id)
     }
 }

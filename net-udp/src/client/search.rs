@@ -125,6 +125,15 @@ impl Search {
         self.due
     }
 
+    pub(super) fn begun(&self) -> Time {
+        self.begun
+    }
+
+    /// Whether an answer of this node counts.
+    pub(super) fn accepts(&self, from: NodeId) -> bool {
+        !matches!(self.sought.target, Target::Only(id) if id != from)
+    }
+
     pub(super) fn current(&self) -> NodeId {
         self.current
     }
@@ -139,8 +148,22 @@ impl Search {
         self.tried.len() == 1 && self.sought.long.is_none() && !was_refused
     }
 
-    pub(super) fn add_node(&mut self, id: NodeId) {
-        self.nodes.insert(id);
+    /// Replaces the nodes that have an address.
+    pub(super) fn set_nodes(&mut self, nodes: impl Iterator<Item = NodeId> + Clone) {
+        if !nodes.clone().eq(self.nodes.iter().copied()) {
+            self.nodes = nodes.collect();
+            self.named = self.named.filter(|id| self.nodes.contains(id));
+        }
+    }
+
+    /// The latest copy has reached this node, and not the one for which it was meant.
+    pub(super) fn on_other_node(&mut self, now: Time, id: NodeId) {
+        if matches!(self.sought.target, Target::Only(_)) {
+            return self.leave(now, Fate::Refused);
+        }
+        self.tried.remove(&self.current);
+        self.tried.insert(id);
+        self.current = id;
     }
 
     /// Sends the request to the current node again, as one datagram.
@@ -162,7 +185,6 @@ impl Search {
         if id != self.current || self.fate == Fate::Closed {
             return;
         }
-        self.steps.push(Step::TryOtherAddress(id));
         if is_news {
             // Earlier queries may have found the process still running.
             self.queried = None;

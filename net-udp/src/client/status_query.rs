@@ -10,6 +10,7 @@ use thiserror::Error;
 use super::socket::ClientSocket;
 use crate::authentication::Keys;
 use crate::codec::{self, Details, Invalid, Report, STATUS_DATAGRAM};
+use crate::peers::NodeAddress;
 use crate::socket::{any_address, is_timeout};
 
 /// Why a status request failed.
@@ -53,6 +54,14 @@ pub enum QueryError {
         addr: SocketAddr,
         /// Why the answer is invalid.
         why: Invalid,
+    },
+    /// This machine found no IP address for a host name. Nothing was sent.
+    #[error("cannot resolve {name}: check the name and the resolver of this machine: {source}")]
+    Unresolved {
+        /// The host name.
+        name: NodeAddress,
+        /// The error of the resolver; [`io::ErrorKind::TimedOut`] if it took too long.
+        source: io::Error,
     },
 }
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6, ToSocketAddrs};
 use std::str::FromStr;
 
 use thiserror::Error;
@@ -13,7 +13,11 @@ const MAX_HOST: usize = 253;
 const MAX_LABEL: usize = 63;
 
 /// The address of a node: an IP address or a host name, with a port. Written as `10.0.0.1:7001`,
-/// `[::1]:7001` or `node-1.example:7001`.
+/// `[::1]:7001`, `[fe80::1%eth0]:7001` or `node-1.example:7001`.
+///
+/// Blanks around the parts, brackets around any host, upper case and the IPv4-mapped form make no
+/// difference. An IPv6 address with the name of an interface counts as a host name, because the
+/// system resolves it.
 ///
 /// ```
 /// use biglock_udp::NodeAddress;
@@ -62,7 +66,10 @@ impl NodeAddress {
     pub fn resolve(&self) -> io::Result<Vec<SocketAddr>> {
         let found: Vec<SocketAddr> = match &self.0 {
             Kind::Ip(address) => vec![*address],
-            Kind::Name { host, port } => (host.as_str(), *port).to_socket_addrs()?.collect(),
+            Kind::Name { host, port } => {
+                let ask = |host: &str| (host, *port).to_socket_addrs();
+                look_up(host, ask)?.map(canonical).collect()
+            }
         };
         match found.is_empty() {
             true => Err(io::Error::new(io::ErrorKind::NotFound, "it has no address")),
@@ -97,9 +104,29 @@ impl NodeAddress {
     }
 }
 
+/// Asks about a host name. The file of hosts has no names with a final dot, and some systems do not
+/// ignore it there.
+fn look_up<T>(host: &str, ask: impl Fn(&str) -> io::Result<T>) -> io::Result<T> {
+    ask(host).or_else(|why| match host.strip_suffix('.') {
+        Some(without_dot) => ask(without_dot).map_err(|_| why),
+        None => Err(why),
+    })
+}
+
+/// The form in which a socket reports this address as the source of a datagram: IPv4 is not mapped,
+/// and only a link-local address has a scope.
+pub(crate) fn canonical(address: SocketAddr) -> SocketAddr {
+    match address {
+        SocketAddr::V6(v6) if v6.ip().is_unicast_link_local() => {
+            SocketAddrV6::new(*v6.ip(), v6.port(), 0, v6.scope_id()).into()
+        }
+        _ => (address.ip().to_canonical(), address.port()).into(),
+    }
+}
+
 impl From<SocketAddr> for NodeAddress {
     fn from(address: SocketAddr) -> NodeAddress {
-        NodeAddress(Kind::Ip(address))
+        NodeAddress(Kind::Ip(canonical(address)))
     }
 }
 
@@ -107,6 +134,7 @@ impl fmt::Display for NodeAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
             Kind::Ip(address) => address.fmt(f),
+            Kind::Name { host, port } if host.contains(':') => write!(f, "[{host}]:{port}"),
             Kind::Name { host, port } => write!(f, "{host}:{port}"),
         }
     }
@@ -116,9 +144,7 @@ impl FromStr for NodeAddress {
     type Err = InvalidAddress;
 
     fn from_str(text: &str) -> Result<NodeAddress, InvalidAddress> {
-        if let Ok(address) = text.parse() {
-            return Ok(NodeAddress(Kind::Ip(address)));
-        }
+        let text = text.trim();
         let wrong = |why: &str| {
             InvalidAddress(format!(
                 "\"{text}\" {why}: an IP address or a host name with a port is expected, \
@@ -131,16 +157,39 @@ impl FromStr for NodeAddress {
         if text.parse::<IpAddr>().is_ok() {
             return Err(wrong("has no port, or an IPv6 address without brackets"));
         }
-        let (host, port) = text.rsplit_once(':').ok_or_else(|| wrong("has no port"))?;
+        let parts = text.rsplit_once(':').filter(|_| !text.ends_with(']'));
+        let (host, port) = parts.ok_or_else(|| wrong("has no port"))?;
+        let (host, port) = (host.trim_end(), port.trim_start());
         let digits = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
         let port = port.parse().ok().filter(|_| digits);
         let port = port.ok_or_else(|| wrong("has no port from 1 to 65535"))?;
+        let bracketed = host.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+        let host = bracketed.map_or(host, str::trim);
+        if let Some(ip) = bracketed.and_then(|_| with_ipv6(host, port)) {
+            return Ok(ip);
+        }
+        if let Ok(ip @ IpAddr::V4(_)) = host.parse() {
+            return Ok(SocketAddr::new(ip, port).into());
+        }
         if !is_host_name(host) {
             return Err(wrong("names no possible host"));
         }
         let host = host.to_ascii_lowercase();
         Ok(NodeAddress(Kind::Name { host, port }))
     }
+}
+
+/// Parses an IPv6 address, which may have the number or the name of an interface after `%`.
+fn with_ipv6(host: &str, port: u16) -> Option<NodeAddress> {
+    let (ip, interface) = host.split_once('%').unwrap_or((host, "0"));
+    let ip: Ipv6Addr = ip.parse().ok()?;
+    if let Ok(scope) = interface.parse() {
+        return Some(SocketAddr::V6(SocketAddrV6::new(ip, port, 0, scope)).into());
+    }
+    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    let host = format!("{ip}%{interface}");
+    let is_name = !interface.is_empty() && interface.bytes().all(allowed);
+    is_name.then_some(NodeAddress(Kind::Name { host, port }))
 }
 
 /// Whether a host can have this name. The last part must not be a number: then it is a mistyped IP
@@ -182,7 +231,36 @@ mod tests {
             assert_eq!(address.ip(), text.parse().ok());
             assert_eq!(address.check_reachable(), Ok(()));
         }
-        assert_eq!(parse("Node-1:7"), parse("node-1:7"));
+    }
+
+    #[test]
+    fn the_usual_spellings_name_the_same_address() {
+        for (text, usual) in [
+            ("Node-1.Example:7", "node-1.example:7"),
+            (" node-1 : 7\n", "node-1:7"),
+            ("[node-1]:7", "node-1:7"),
+            ("\t10.0.0.1:7 ", "10.0.0.1:7"),
+            ("[10.0.0.1]:7", "10.0.0.1:7"),
+            ("[::ffff:10.0.0.1]:7", "10.0.0.1:7"),
+            ("[::FFFF:A00:1]:7", "10.0.0.1:7"),
+            ("[FD00:0::1]:7", "[fd00::1]:7"),
+            ("[fd00::1%2]:7", "[fd00::1]:7"),
+            ("[FE80::1%2]:7", "[fe80::1%2]:7"),
+            ("[FE80::1%enP1s0.5]:7", "[fe80::1%enP1s0.5]:7"),
+        ] {
+            assert_eq!(parse(text).unwrap().to_string(), usual);
+            assert_eq!(parse(text), parse(usual));
+        }
+    }
+
+    #[test]
+    fn a_name_with_a_final_dot_is_also_looked_up_without_it() {
+        let ask = |host: &str| match host {
+            "a." | "a" | "b" => Ok(host.to_string()),
+            _ => Err(io::ErrorKind::NotFound.into()),
+        };
+        let found = ["a.", "b.", "c."].map(|host| look_up(host, ask).ok());
+        assert_eq!(found, [Some("a.".into()), Some("b".into()), None]);
     }
 
     #[test]
@@ -193,6 +271,8 @@ mod tests {
             ("node", "has no port"),
             ("10.0.0.1", "has no port"),
             ("::1", "without brackets"),
+            ("[::1]", "has no port"),
+            ("[fe80::1%]:7", "names no possible host"),
             ("node:", "has no port from 1 to 65535"),
             ("node:+1", "has no port from 1 to 65535"),
             ("node:65536", "has no port from 1 to 65535"),

@@ -8,6 +8,8 @@ use biglock::NodeId;
 use biglock::raft::Members;
 
 use super::address::NodeAddress;
+use super::hosts::Hosts;
+use super::route::Route;
 
 /// The maximum number of source addresses that are stored.
 const MAX_SOURCES: usize = 32;
@@ -15,18 +17,19 @@ const MAX_SOURCES: usize = 32;
 /// After this many sendings without a message from the node, another of its addresses is tried.
 const MAX_UNANSWERED: u32 = 64;
 
+/// The same for a node that has not answered yet. An election sends only a few messages.
+const MAX_UNANSWERED_AT_FIRST: u32 = 2;
+
 /// The addresses of the other nodes. The address of a node in the log takes precedence, then the
 /// configured one, then the source address of its latest message. The last is needed for a node
 /// that is not a member yet, or whose membership has not reached this node's log (section 6), or
 /// whose host name was not resolved yet.
 ///
-/// A node may have moved, and not every address is up to date then. So if a node has several
-/// addresses, the one from which its latest message came is used. While it is silent, they are
-/// tried in turn.
+/// A node may have moved, and not every address is up to date then. A host name may have several IP
+/// addresses, too. So each node has a [`Route`] with all of them.
 pub(crate) struct Addresses {
     me: NodeId,
-    /// The latest IP addresses of the host names.
-    pub(crate) resolved: BTreeMap<NodeAddress, SocketAddr>,
+    hosts: Hosts,
     configured: BTreeMap<NodeId, NodeAddress>,
     members: Members,
     /// The addresses of the members, as far as they can be parsed.
@@ -37,31 +40,14 @@ pub(crate) struct Addresses {
     /// The addresses of each node without repetitions: in the log, in the configuration, and before
     /// it moved. It follows from the fields above, and each datagram needs it.
     merged: BTreeMap<NodeId, Vec<NodeAddress>>,
-    /// The address in use, for each node that has several.
-    in_use: BTreeMap<NodeId, InUse>,
+    /// The IP addresses of these.
+    routes: BTreeMap<NodeId, Route>,
     /// Source addresses, ordered by the latest message. If there are too many, the oldest is
     /// removed.
     sources: VecDeque<(NodeId, SocketAddr)>,
     /// For nodes with a known IP address, another one from which a message with their number came.
     /// Its sender may belong to another cluster.
     strangers: BTreeMap<NodeId, SocketAddr>,
-}
-
-/// One of several addresses of a node.
-struct InUse {
-    address: NodeAddress,
-    /// How often it was used since the latest message from the node.
-    unanswered: u32,
-}
-
-impl InUse {
-    fn new(address: NodeAddress) -> InUse {
-        let unanswered = 0;
-        InUse {
-            address,
-            unanswered,
-        }
-    }
 }
 
 impl Addresses {
@@ -76,13 +62,13 @@ impl Addresses {
             .chain(hosts);
         let mut addresses = Addresses {
             me,
-            resolved: BTreeMap::new(),
+            hosts: Hosts::default(),
             configured: all.filter(|(id, _)| *id != me).collect(),
             members: Members::default(),
             named: BTreeMap::new(),
             former: BTreeMap::new(),
             merged: BTreeMap::new(),
-            in_use: BTreeMap::new(),
+            routes: BTreeMap::new(),
             sources: VecDeque::new(),
             strangers: BTreeMap::new(),
         };
@@ -99,8 +85,8 @@ impl Addresses {
 
     /// The address to send to now.
     pub(crate) fn find(&mut self, id: NodeId) -> Option<SocketAddr> {
-        if self.has_several(id) {
-            self.count_sending(id);
+        if let Some(route) = self.routes.get_mut(&id) {
+            route.tried((MAX_UNANSWERED_AT_FIRST, MAX_UNANSWERED));
         }
         self.current(id)
     }
@@ -108,18 +94,22 @@ impl Addresses {
     /// The address of a member in the log. The members include this node.
     pub(crate) fn listed(&self, id: NodeId) -> Option<SocketAddr> {
         let address = self.members.get(id)?.address.parse().ok()?;
-        self.ip(&address)
+        let mut ips = self.hosts.ips(&address);
+        let in_use = ips.find(|ip| Some(*ip) == self.current(id));
+        in_use.or_else(|| self.hosts.ips(&address).next())
     }
 
     /// The address in use.
     pub(crate) fn current(&self, id: NodeId) -> Option<SocketAddr> {
-        let in_use = self.in_use.get(&id).map(|in_use| &in_use.address);
-        let mut all = in_use.into_iter().chain(self.addresses(id));
-        all.find_map(|at| self.ip(at)).or_else(|| self.source(id))
+        let in_use = self.routes.get(&id).and_then(Route::current);
+        in_use.or_else(|| self.source(id))
     }
 
-    fn ip(&self, address: &NodeAddress) -> Option<SocketAddr> {
-        address.ip().or_else(|| self.resolved.get(address).copied())
+    /// Stores the IP addresses of a host name, and returns whether they have changed.
+    pub(crate) fn set_host(&mut self, name: &NodeAddress, found: &[SocketAddr]) -> bool {
+        let is_new = self.hosts.insert(name, found);
+        self.merge();
+        is_new
     }
 
     /// Checks the address of a member before it is written to the log. It may be empty if this node
@@ -185,17 +175,21 @@ impl Addresses {
                 all.push(address.clone());
             }
         }
+        self.hosts.retain(&self.host_names());
+        self.routes.retain(|id, _| self.merged.contains_key(id));
+        for (id, all) in &self.merged {
+            let ips = all.iter().flat_map(|at| self.hosts.ips(at));
+            self.routes.entry(*id).or_default().set(ips);
+        }
     }
 
     /// Records the source address of a message.
     pub(crate) fn received_from(&mut self, id: NodeId, from: SocketAddr) {
-        if self.has_several(id) {
-            let source = self.addresses(id).find(|at| self.ip(at) == Some(from));
-            let source = source.cloned();
-            self.count_message(id, source);
-        }
+        let is_named = self.routes.get_mut(&id).is_some_and(|route| {
+            route.answered(from);
+            route.contains(from)
+        });
         if self.addresses(id).any(|at| at.ip().is_some()) {
-            let is_named = self.addresses(id).any(|at| self.ip(at) == Some(from));
             let has_room = self.strangers.len() < MAX_SOURCES;
             if !is_named && (has_room || self.strangers.contains_key(&id)) {
                 self.strangers.insert(id, from);
@@ -226,51 +220,21 @@ impl Addresses {
         self.addresses(id).filter(|at| at.ip().is_none())
     }
 
-    fn has_several(&self, id: NodeId) -> bool {
-        self.addresses(id).len() > 1
-    }
-
-    /// Notes that this node sends to `id`. Changes the address if there was no answer for long.
-    fn count_sending(&mut self, id: NodeId) {
-        if let Some(in_use) = self.in_use.get_mut(&id)
-            && in_use.unanswered < MAX_UNANSWERED
-        {
-            in_use.unanswered += 1;
-            return;
-        }
-        let before = self.in_use.get(&id).map(|in_use| &in_use.address);
-        let from_it = self.addresses(id).skip_while(|at| before != Some(*at));
-        let next = { from_it }.nth(1).or_else(|| self.addresses(id).next());
-        let next = next.cloned();
-        if let Some(address) = next {
-            self.in_use.insert(id, InUse::new(address));
-        }
-    }
-
-    /// Notes a message of a node that has several addresses. `source` is the one that it came from,
-    /// unless it came from another.
-    fn count_message(&mut self, id: NodeId, source: Option<NodeAddress>) {
-        if let Some(in_use) = self.in_use.get_mut(&id) {
-            in_use.unanswered = 0;
-            in_use.address = source.unwrap_or_else(|| in_use.address.clone());
-        } else if let Some(address) = source {
-            self.in_use.insert(id, InUse::new(address));
-        }
-    }
-
     /// Keeps the address in use of each member that moves, because it still listens there. A node
     /// that was not a member before is another one under this number.
     fn note_moves(&mut self, members: &Members, named: &BTreeMap<NodeId, NodeAddress>) {
         for id in members.ids() {
             if !self.members.contains(id) {
                 self.former.remove(&id);
-                self.in_use.remove(&id);
+                self.routes.remove(&id);
             } else if named.get(&id) != self.named.get(&id) {
-                let in_use = self.in_use.remove(&id).map(|in_use| in_use.address);
-                let address = in_use.or_else(|| self.addresses(id).next().cloned());
-                if let Some(address) = address {
-                    self.former.insert(id, address.clone());
-                    self.in_use.insert(id, InUse::new(address));
+                let ip = self.routes.get(&id).and_then(Route::current);
+                let has_it = |at: &&NodeAddress| self.hosts.ips(at).any(|it| Some(it) == ip);
+                let in_use = self.addresses(id).find(has_it);
+                let in_use = in_use.or_else(|| self.addresses(id).next()).cloned();
+                self.former.extend(in_use.map(|address| (id, address)));
+                if let (Some(route), Some(ip)) = (self.routes.get_mut(&id), ip) {
+                    route.answered(ip);
                 }
             }
         }
@@ -355,6 +319,7 @@ mod tests {
         let mut addresses =
             Addresses::new(NodeId(1), BTreeMap::from([(two, at(2))]), BTreeMap::new());
         addresses.set_members(&founders(0));
+        addresses.received_from(two, at(2));
         assert_eq!(tried(&mut addresses, 1000), [at(2)]);
         addresses.set_members(&founders(20));
         assert_eq!(addresses.listed(two), Some(at(20)));
@@ -396,6 +361,19 @@ mod tests {
         addresses.set_members(&Members::voting([1, 3].map(NodeId)));
         addresses.set_members(&founders(22));
         assert_eq!(tried(&mut addresses, 1), [at(22)]);
+    }
+
+    #[test]
+    fn all_addresses_of_a_host_name_are_tried() {
+        let (two, name) = (NodeId(2), "node:1".parse::<NodeAddress>().unwrap());
+        let mut addresses = Addresses::new(NodeId(1), [].into(), [(two, name.clone())].into());
+        assert!(addresses.set_host(&name, &[at(1), at(2), at(3)]));
+        assert_eq!(tried(&mut addresses, 10), [at(1), at(2), at(3), at(1)]);
+        addresses.received_from(two, at(2));
+        assert!(!addresses.set_host(&name, &[at(3), at(1), at(2)]));
+        assert!(addresses.set_host(&name, &[at(4), at(2)]));
+        assert_eq!(tried(&mut addresses, MAX_UNANSWERED), [at(2)]);
+        assert_eq!(tried(&mut addresses, 1), [at(4)]);
     }
 
     #[test]

@@ -6,7 +6,6 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use biglock::Outside;
 use biglock::lock::{Monitor, sync};
@@ -16,11 +15,8 @@ use crate::compat::log_targets::HOST_NAMES as LOG;
 use crate::link::Link;
 use crate::link::system::System;
 use crate::locked_state::TransportState;
-use crate::locked_state::lookups::{SHORTEST_PAUSE, Subject};
-use crate::peers::NodeAddress;
-
-/// The time between two lookups of a subject, unless a node is silent.
-const INTERVAL: Duration = Keys::INTERVAL;
+use crate::locked_state::lookups::Subject;
+use crate::peers::{NodeAddress, usable};
 
 /// One lookup.
 #[derive(Clone)]
@@ -67,37 +63,29 @@ impl Lookup {
         self.finish(outside, found);
     }
 
-    /// An address of the host to which the socket can send.
-    fn resolve(&self, name: &NodeAddress) -> Result<SocketAddr, String> {
-        let found = self.system.resolve(name).map_err(|why| why.to_string())?;
-        // A socket that listens on all IPv6 addresses also sends over IPv4.
-        let both = self.local.is_ipv6() && self.local.ip().is_unspecified();
-        let ipv4 = both || self.local.is_ipv4();
-        let usable = found.iter().find(|at| at.is_ipv4() == ipv4);
-        let usable = usable.or(found.first().filter(|_| both)).copied();
-        let version = if ipv4 { "IPv4" } else { "IPv6" };
-        usable.ok_or_else(|| format!("it has no {version} address"))
+    /// The addresses of the host to which the socket can send.
+    fn resolve(&self, name: &NodeAddress) -> Result<Vec<SocketAddr>, String> {
+        let found = self.system.resolve(name);
+        let found = found.and_then(|found| usable(found, self.local));
+        found.map_err(|why| why.to_string())
     }
 
     /// Records the result, unless the subject is no longer in use. After a failure, a host keeps
-    /// its latest address.
-    fn finish(&self, outside: &mut Outside, found: Result<Option<SocketAddr>, String>) {
+    /// its latest addresses.
+    fn finish(&self, outside: &mut Outside, found: Result<Option<Vec<SocketAddr>>, String>) {
         let is_new = self.monitor.enter(outside, "finish a lookup", |state| {
             let now = state.now();
-            let Some(schedule) = state.lookups.0.get_mut(&self.subject) else {
+            let Some(is_new_failure) = state.lookups.finish(now, &self.subject, &found) else {
                 return false;
             };
-            (schedule.due, schedule.not_before) = (now + INTERVAL, now + SHORTEST_PAUSE);
-            let is_new_failure = schedule.last_error.is_new(&found);
             match (&self.subject, &found) {
-                (Subject::Host(name), &Ok(Some(address))) => {
-                    state.addresses.resolved.insert(name.clone(), address) != Some(address)
-                }
+                (Subject::Host(name), Ok(Some(all))) => state.addresses.set_host(name, all),
                 _ => is_new_failure,
             }
         });
         match (&self.subject, found) {
-            (Subject::Host(name), Ok(Some(address))) if is_new => {
+            (Subject::Host(name), Ok(Some(all))) if is_new => {
+                let address = Vec::from_iter(all.iter().map(SocketAddr::to_string)).join(", ");
                 tracing::info!(target: LOG, %name, %address, "resolved the host name of a node");
             }
             (Subject::Host(name), Err(error)) if is_new => tracing::warn!(

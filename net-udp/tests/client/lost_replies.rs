@@ -244,7 +244,7 @@ fn a_session_that_may_expire_during_a_call_is_replaced_first() {
         let server = Fake::new(move |socket, datagram, from| {
             let ClientRequest { client, xid, ask } = request(datagram).unwrap();
             let AnyAsk::Session(ask) = ask else {
-                panic!("{ask:?}");
+                return assert_eq!(ask, AnyAsk::Members);
             };
             let (what, reply) = match ask {
                 SessionRequest::Open { .. } => {

@@ -15,6 +15,7 @@ mod lost_replies;
 mod members;
 mod pool;
 mod protocol;
+mod reaching;
 mod refused_changes;
 mod several_addresses;
 #[path = "../../../core/tests/common/watchdog.rs"]

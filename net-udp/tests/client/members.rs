@@ -36,12 +36,7 @@ fn a_node_is_added_and_another_removed() {
     let ClientError::Refused(Refused::Change(BadChange::AlreadyAMember(_))) = elsewhere else {
         panic!("{elsewhere}");
     };
-    // The node cannot become a voter before it has caught up.
-    while let Err(error) = kv.client().change_members(Change::Promote(id)) {
-        let ClientError::Refused(Refused::CatchingUp { .. }) = error else {
-            panic!("{error}");
-        };
-    }
+    kv.client().change_members(Change::Promote(id)).unwrap();
     // The node that answers may lag behind, or not know the leader for a moment.
     let members = (0..1000).find_map(|_| {
         let (members, leader) = kv.client().members().unwrap();

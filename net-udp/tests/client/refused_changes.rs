@@ -41,7 +41,7 @@ fn lists(
             AnyAsk::Members => {
                 let one = MemberInfo {
                     voter: true,
-                    address: Some(at(1)),
+                    address: socket.local_addr().ok(),
                 };
                 let mut members = BTreeMap::from([(NodeId(1), one)]);
                 members.extend(four.clone().map(|four| (FOUR, four)));
@@ -52,6 +52,8 @@ fn lists(
                 changes += 1;
                 answer(changes, change)
             }
+            // A query about a request whose answer is late.
+            AnyAsk::Transfer(_) => vec![],
             AnyAsk::Move { id, .. } => {
                 let why = BadChange::SameAddress(id);
                 vec![(1, Outcome::Refused(Refused::Change(why)))]
@@ -135,18 +137,36 @@ fn a_refused_move_counts_as_made_only_if_the_member_has_the_address() {
 /// made it a voter.
 #[test]
 fn a_learner_reported_as_behind_is_a_voter_if_the_members_show_it() {
-    let promote = |voter| {
-        let address = Some(at(4));
+    let promote = |voter, timeout| {
+        let address = None;
         let fake = lists(Some(MemberInfo { voter, address }), |_, _| {
             vec![(1, Outcome::Refused(Refused::CatchingUp { entries: 7 }))]
         });
-        client(&fake, 1, TIMEOUT).change_members(Change::Promote(FOUR))
+        client(&fake, 1, timeout).change_members(Change::Promote(FOUR))
     };
-    promote(true).unwrap();
-    let error = promote(false).unwrap_err();
-    let ClientError::Refused(Refused::CatchingUp { entries: 7 }) = error else {
-        panic!("{error}");
+    promote(true, TIMEOUT).unwrap();
+    // The client waits for half of the timeout. On a busy machine, the rest may be too short.
+    let timeouts = [1, 4, 16, 64].map(|part| Duration::from_millis(200) * part);
+    let mut errors = timeouts.iter().map(|it| promote(false, *it).unwrap_err());
+    let error = errors.find(|error| !matches!(error, ClientError::TimedOut { .. }));
+    let Some(ClientError::Refused(Refused::CatchingUp { entries: 7 })) = error else {
+        panic!("{error:?}");
     };
+}
+
+#[test]
+fn a_promotion_waits_until_the_learner_replies_and_has_caught_up() {
+    let (voter, address) = (false, None);
+    let fake = lists(Some(MemberInfo { voter, address }), |attempt, _| {
+        let outcome = match attempt {
+            1 => Outcome::Refused(Refused::Silent),
+            2..=4 => Outcome::Refused(Refused::CatchingUp { entries: 7 }),
+            _ => Outcome::Changed,
+        };
+        vec![(1, outcome)]
+    });
+    let promoted = client(&fake, 1, TIMEOUT).change_members(Change::Promote(FOUR));
+    promoted.unwrap();
 }
 
 /// Without the list of members, the outcome remains unknown, and the error shows that.

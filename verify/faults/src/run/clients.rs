@@ -149,9 +149,10 @@ impl Load {
     /// # Errors
     /// If a read fails.
     pub fn read_all(&self, node: u8, server: (NodeId, SocketAddr)) -> anyhow::Result<()> {
-        let mut kv = KvClient::connect(ClientConfig::new(CLUSTER, [server]))?;
         for round in &self.rounds {
             for key in 0..KEYS {
+                // After its first answer, a client would know the other nodes.
+                let mut kv = KvClient::connect(ClientConfig::new(CLUSTER, [server]))?;
                 let command = Command::get(round.key(key));
                 let client = READERS + u64::from(node);
                 let result = self.shared.run(round, client, &mut kv, &command);

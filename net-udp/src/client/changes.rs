@@ -1,0 +1,179 @@
+//! The calls of a client that change the members.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use biglock::raft::{BadChange, Change};
+use biglock::{NodeId, Time};
+
+use super::calls::{Client, MemberList};
+use super::error::ClientError;
+use super::find_node::find_node;
+use super::retry::Target;
+use super::round_trip::{LONGEST, SHORTEST};
+use crate::codec::{AnyAsk, Outcome, Refused};
+use crate::peers::NodeAddress;
+
+/// The longest pause between two attempts to promote a learner.
+const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+
+impl Client {
+    /// Changes the membership by one node, and returns when the change is committed. A change that
+    /// is already in effect counts as success, because of two copies of this request, the first may
+    /// make the change and the second be refused. So after a refusal, the client compares the
+    /// change with the list of [members](Client::members). That list may contain a change that is
+    /// not committed yet. A copy of the request that the network delays may make the change after
+    /// this call has returned.
+    ///
+    /// [`Change::Promote`] waits until the learner has caught up, for up to half of the
+    /// [timeout](crate::ClientConfig::timeout). A change after which the cluster would stop is
+    /// refused; see [`Refused::can_be_forced`].
+    ///
+    /// # Errors
+    /// If the change is invalid or refused, or there is no answer in time.
+    pub fn change_members(&mut self, change: Change) -> Result<(), ClientError> {
+        let (begun, until) = (self.requester.now(), self.until());
+        let patience = self.requester.config.timeout / 2;
+        loop {
+            let result = self.change(change.clone(), AnyAsk::Change, until);
+            let waited = self.requester.now().since(begun);
+            match result {
+                Err(ClientError::Refused(Refused::CatchingUp { .. } | Refused::Silent))
+                    if waited < patience => {}
+                result => return result,
+            }
+            let pause = (waited / 4).clamp(SHORTEST, LONGEST_PAUSE);
+            self.requester.pause(pause.min(patience - waited));
+        }
+    }
+
+    /// Gives a member another address. It keeps its number, its role and its data, and the other
+    /// nodes need no restart.
+    ///
+    /// # Errors
+    /// As [`change_members`](Client::change_members).
+    pub fn move_member(&mut self, id: u64, address: impl Into<String>) -> Result<(), ClientError> {
+        let (id, mut address) = (NodeId(id), address.into());
+        let name = check_address(&mut address)?;
+        let ask = AnyAsk::Move {
+            id,
+            address: address.clone(),
+        };
+        let is_moved = |members: &MemberList| listens_on(id, &address, members);
+        match self.request_change(ask, self.until(), is_moved) {
+            // The list has no host names, but the leader has compared them.
+            Err(ClientError::Refused(Refused::Change(BadChange::SameAddress(_))))
+                if name.is_some() =>
+            {
+                Ok(())
+            }
+            result => result,
+        }
+    }
+
+    /// As [`change_members`](Client::change_members), even if the cluster may stop because of the
+    /// change. It then returns an error, and the change may take effect later.
+    ///
+    /// # Errors
+    /// If the change is invalid, or there is no answer in time.
+    pub fn force_change_members(&mut self, change: Change) -> Result<(), ClientError> {
+        self.change(change, AnyAsk::ForceChange, self.until())
+    }
+
+    fn change(
+        &mut self,
+        mut change: Change,
+        ask: fn(Change) -> AnyAsk,
+        until: Time,
+    ) -> Result<(), ClientError> {
+        let name = match &mut change {
+            Change::AddLearner { address, .. } => check_address(address)?,
+            _ => None,
+        };
+        let ask = ask(change.clone());
+        let result = self.request_change(ask, until, |members| is_in_effect(&change, members));
+        if let Err(ClientError::Refused(Refused::Change(BadChange::AlreadyAMember(id)))) = result
+            && let Some(name) = name
+            && self.has_name(id, &name, until)
+        {
+            return Ok(());
+        }
+        result
+    }
+
+    /// Requests a change. If it is refused, it may be in effect nevertheless.
+    fn request_change(
+        &mut self,
+        ask: AnyAsk,
+        until: Time,
+        is_in_effect: impl Fn(&MemberList) -> bool,
+    ) -> Result<(), ClientError> {
+        let outcome = self.requester.request(ask, Target::Leader, until)?;
+        if matches!(outcome, Outcome::Refused(_)) {
+            let listed = self.list(until);
+            let (members, _) = listed.map_err(|why| why.having_sent(true))?;
+            if is_in_effect(&members) {
+                return Ok(());
+            }
+        }
+        match outcome {
+            Outcome::Changed => Ok(()),
+            other => Err(ClientError::of(other)),
+        }
+    }
+
+    /// Whether a host name leads to this member. The list has the IP address that the nodes use. If
+    /// this machine resolves the name differently, the node that answers there decides.
+    fn has_name(&mut self, id: NodeId, name: &NodeAddress, until: Time) -> bool {
+        let members = self.list(until).unwrap_or_default().0;
+        let left = || until.since(self.requester.now());
+        let found = name.resolve_within(left()).unwrap_or_default();
+        if found.iter().any(|ip| is_listed_at(id, *ip, &members)) {
+            return true;
+        }
+        let (config, wait) = (&self.requester.config, left().min(LONGEST));
+        find_node(name, config.cluster, wait, config.keys.as_ref()).is_ok_and(|(_, report)| {
+            let status = report.status;
+            status.id == id && (status.members.contains(&id) || status.learners.contains(&id))
+        })
+    }
+}
+
+/// Gives an address the spelling that every release reads, and returns it if it is a host name.
+///
+/// Refuses an address to which no node could ever send, which a leader of release 0.1.0 would
+/// commit. An empty address is allowed: the other nodes may have one in their configuration.
+fn check_address(address: &mut String) -> Result<Option<NodeAddress>, Refused> {
+    if address.is_empty() {
+        return Ok(None);
+    }
+    let parsed = NodeAddress::parse_reachable(address).map_err(|why| why.to_string());
+    let parsed = parsed.map_err(|why| Refused::Address { why })?;
+    *address = parsed.to_string();
+    Ok(parsed.ip().is_none().then_some(parsed))
+}
+
+/// Whether the change is already in effect.
+fn is_in_effect(change: &Change, members: &MemberList) -> bool {
+    let votes = |id| members.get(id).map(|member| member.voter);
+    match change {
+        // The request counts as fulfilled only if the member has the requested address. With
+        // another address, or an unknown one, it may be elsewhere.
+        Change::AddLearner { id, address } => listens_on(*id, address, members),
+        Change::Promote(id) => votes(id) == Some(true),
+        Change::Demote(id) => votes(id) == Some(false),
+        Change::Remove(id) => votes(id).is_none(),
+    }
+}
+
+/// Whether this is an IP address, and a member is listed with it.
+fn listens_on(id: NodeId, address: &str, members: &MemberList) -> bool {
+    let asked = address.parse();
+    asked.is_ok_and(|asked| is_listed_at(id, asked, members))
+}
+
+/// Whether a member is listed with this IP address. The list has no scopes.
+fn is_listed_at(id: NodeId, at: SocketAddr, members: &MemberList) -> bool {
+    let there = members.get(&id).and_then(|member| member.address);
+    there.is_some_and(|there| (there.ip().to_canonical(), there.port()) == (at.ip(), at.port()))
+}

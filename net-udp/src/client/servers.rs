@@ -1,0 +1,244 @@
+//! Where a client finds the nodes: at the configured addresses, and at those that nodes name.
+//!
+//! The number with which an address is listed is only a guess. An address belongs to the node that
+//! has answered there last, so it may be that of a service, or a name for all nodes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use biglock::{Clock, NodeId, Time};
+
+use super::config::ClientConfig;
+use super::error::ClientError;
+use crate::codec::MemberInfo;
+use crate::locked_state::lookups::{Lookups, Subject};
+use crate::peers::{Hosts, NodeAddress, Resolve, Resolver, Route, canonical, usable};
+
+/// The maximum number of nodes whose addresses are learned.
+const MAX_LEARNED: usize = 64;
+
+/// The timeouts that an address may cause before the next one is tried. If the node has answered
+/// before, a single datagram was probably lost.
+const MAX_TIMEOUTS: (u32, u32) = (0, 1);
+
+/// The addresses of the nodes.
+pub(super) struct Servers {
+    /// The address of the client's socket.
+    local: SocketAddr,
+    /// The configured addresses. Those without a number have one of the highest.
+    listed: Vec<(NodeId, NodeAddress)>,
+    /// The addresses that nodes have named. They are tried after the configured ones.
+    learned: BTreeMap<NodeId, SocketAddr>,
+    /// The node that has answered last at each of all these.
+    answered: BTreeMap<SocketAddr, NodeId>,
+    /// The interface of link-local addresses, which a reply cannot name.
+    scope: u32,
+    hosts: Hosts,
+    lookups: Lookups,
+    resolver: Resolver,
+    /// Why the latest lookup of a name has failed.
+    failures: BTreeMap<NodeAddress, io::Error>,
+    /// Each node with an IP address. It follows from the fields above.
+    routes: BTreeMap<NodeId, Route>,
+}
+
+impl Servers {
+    pub(super) fn new(config: &ClientConfig, local: SocketAddr, resolve: Resolve) -> Servers {
+        let mut servers = Servers {
+            local,
+            listed: config.listed(),
+            learned: BTreeMap::new(),
+            answered: BTreeMap::new(),
+            scope: 0,
+            hosts: Hosts::default(),
+            lookups: Lookups::default(),
+            resolver: Resolver::new(resolve),
+            failures: BTreeMap::new(),
+            routes: BTreeMap::new(),
+        };
+        servers.lookups.set_hosts(servers.names(None));
+        servers.merge();
+        servers
+    }
+
+    /// The nodes with a known IP address.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> + Clone {
+        self.routes.keys().copied()
+    }
+
+    /// The address to which requests for this node are sent.
+    pub(super) fn address(&self, id: NodeId) -> Option<SocketAddr> {
+        self.routes.get(&id)?.current()
+    }
+
+    /// Waits until this node has an IP address, or any node. Returns the first such node.
+    ///
+    /// # Errors
+    /// If the lookups fail or take too long, or the node is not listed.
+    pub(super) fn await_address(
+        &mut self,
+        only: Option<NodeId>,
+        clock: &Clock,
+        until: Time,
+    ) -> Result<NodeId, ClientError> {
+        let found = |servers: &Servers| servers.nodes().find(|id| only.is_none_or(|it| it == *id));
+        if found(self).is_none() {
+            self.hurry();
+        }
+        let mut wait = Duration::ZERO;
+        loop {
+            self.look_up(clock, wait);
+            if let Some(id) = found(self) {
+                return Ok(id);
+            }
+            let mut names = self.names(only).into_iter();
+            let Some(name) = names.find(|name| self.lookups.is_running(name)) else {
+                return Err(only.map_or_else(|| self.failure(), ClientError::UnknownServer));
+            };
+            wait = until.since(clock.now());
+            if wait.is_zero() {
+                let source = Resolver::timed_out();
+                return Err(ClientError::Unresolved { name, source });
+            }
+        }
+    }
+
+    /// Why no node has an IP address.
+    fn failure(&self) -> ClientError {
+        match self.failures.first_key_value() {
+            Some((name, why)) => ClientError::Unresolved {
+                name: name.clone(),
+                source: io::Error::new(why.kind(), why.to_string()),
+            },
+            None => ClientError::Config("no server has an address".into()),
+        }
+    }
+
+    /// Begins the lookups that are due, and stores the results of those that have ended. Waits up
+    /// to `wait` for the first result. After a failure, a host keeps its latest addresses.
+    pub(super) fn look_up(&mut self, clock: &Clock, mut wait: Duration) {
+        while let Some(Subject::Host(name)) = self.lookups.begin(clock.now()) {
+            self.resolver.begin(&name);
+        }
+        while let Some((name, found)) = self.resolver.next(std::mem::take(&mut wait)) {
+            let found = found.and_then(|found| usable(found, self.local));
+            let subject = Subject::Host(name.clone());
+            self.lookups.finish(clock.now(), &subject, &found);
+            match found {
+                Ok(found) if self.hosts.insert(&name, &found) => self.merge(),
+                Ok(_) => {}
+                Err(why) => drop(self.failures.insert(name, why)),
+            }
+        }
+    }
+
+    /// Resolves all host names again as soon as possible.
+    pub(super) fn hurry(&mut self) {
+        for name in self.names(None) {
+            self.lookups.hurry(&name);
+        }
+    }
+
+    /// The host names that are listed for this node, or all.
+    fn names(&self, only: Option<NodeId>) -> BTreeSet<NodeAddress> {
+        let listed = self.listed.iter();
+        let names = listed.filter(|(id, at)| at.ip().is_none() && only.is_none_or(|it| it == *id));
+        names.map(|(_, name)| name.clone()).collect()
+    }
+
+    /// Records a reply of this node from this address.
+    pub(super) fn on_reply(&mut self, id: NodeId, from: SocketAddr) {
+        if let SocketAddr::V6(from) = from
+            && from.scope_id() != 0
+        {
+            self.scope = from.scope_id();
+        }
+        if self.node_at(from).is_some() {
+            if self.answered.insert(from, id) != Some(id) {
+                self.merge();
+            }
+        } else if !self.routes.contains_key(&id) {
+            self.learn(id, Some(from));
+        }
+        if let Some(route) = self.routes.get_mut(&id) {
+            route.answered(from);
+        }
+    }
+
+    /// Records a part of a long message from this address.
+    pub(super) fn on_part(&mut self, from: SocketAddr) {
+        if let Some(route) = self.routes.values_mut().find(|it| it.contains(from)) {
+            route.answered(from);
+        }
+    }
+
+    /// Records that a node did not answer in time.
+    pub(super) fn on_timeout(&mut self, id: NodeId) {
+        if let Some(route) = self.routes.get_mut(&id) {
+            route.tried(MAX_TIMEOUTS);
+        }
+    }
+
+    /// Records that no process listens at this address. Returns the node for which it was in use.
+    pub(super) fn on_closed(&mut self, address: SocketAddr) -> Option<NodeId> {
+        let mut routes = self.routes.iter_mut();
+        let (id, route) = routes.find(|(_, route)| route.current() == Some(address))?;
+        route.advance();
+        Some(*id)
+    }
+
+    fn node_at(&self, address: SocketAddr) -> Option<NodeId> {
+        let here = self.routes.iter().find(|(_, it)| it.contains(address));
+        here.map(|(id, _)| *id)
+    }
+
+    /// Stores the address that a node has named for `id`. If another node has answered there, that
+    /// may be outdated.
+    pub(super) fn learn(&mut self, id: NodeId, address: Option<SocketAddr>) {
+        let Some(mut address) = address.filter(|at| self.local.is_ipv6() || at.is_ipv4()) else {
+            return;
+        };
+        if let SocketAddr::V6(address) = &mut address {
+            address.set_scope_id(self.scope);
+        }
+        let address = canonical(address);
+        if self.learned.len() < MAX_LEARNED || self.learned.contains_key(&id) {
+            self.learned.insert(id, address);
+            self.answered.retain(|at, it| *at != address || *it == id);
+            self.merge();
+        }
+    }
+
+    /// Stores the addresses of the members, and forgets what was learned about other nodes.
+    pub(super) fn set_members(&mut self, members: &BTreeMap<NodeId, MemberInfo>) {
+        self.learned.retain(|id, _| members.contains_key(id));
+        self.answered.retain(|_, id| members.contains_key(id));
+        for (id, member) in members {
+            self.learn(*id, member.address);
+        }
+        self.merge();
+    }
+
+    fn merge(&mut self) {
+        let mut guesses = Vec::new();
+        for (id, address) in &self.listed {
+            guesses.extend(self.hosts.ips(address).map(|ip| (*id, ip)));
+        }
+        guesses.extend(self.learned.iter().map(|(id, ip)| (*id, *ip)));
+        (self.answered).retain(|at, _| guesses.iter().any(|(_, ip)| ip == at));
+        let mut all: BTreeMap<NodeId, Vec<SocketAddr>> = BTreeMap::new();
+        for (guess, ip) in guesses {
+            let id = self.answered.get(&ip).copied().unwrap_or(guess);
+            all.entry(id).or_default().push(ip);
+        }
+        self.routes.retain(|id, _| all.contains_key(id));
+        for (id, ips) in all {
+            self.routes.entry(id).or_default().set(ips);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

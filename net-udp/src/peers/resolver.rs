@@ -1,0 +1,82 @@
+//! Resolves host names for a caller that has a timeout.
+//!
+//! The resolver of the system cannot be interrupted. So each lookup has a thread that ends with it,
+//! and that no other thread joins. It shares only the channel for its result.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+use std::{io, thread};
+
+use crossbeam_channel::{Receiver, Sender};
+
+use super::address::NodeAddress;
+
+/// Looks up a host name, and may block. Tests replace [`NodeAddress::resolve`].
+pub(crate) type Resolve = fn(&NodeAddress) -> io::Result<Vec<SocketAddr>>;
+
+/// A host name, and the result of its lookup.
+type Found = (NodeAddress, io::Result<Vec<SocketAddr>>);
+
+/// Lookups that run at the same time.
+pub(crate) struct Resolver {
+    resolve: Resolve,
+    sender: Sender<Found>,
+    results: Receiver<Found>,
+}
+
+impl Resolver {
+    pub(crate) fn new(resolve: Resolve) -> Resolver {
+        let (sender, results) = crossbeam_channel::unbounded();
+        Resolver {
+            resolve,
+            sender,
+            results,
+        }
+    }
+
+    /// Begins a lookup.
+    pub(crate) fn begin(&self, name: &NodeAddress) {
+        let (resolve, sender, copy) = (self.resolve, self.sender.clone(), name.clone());
+        let run = move || {
+            let found = resolve(&copy);
+            // The caller may have given up.
+            let _ = sender.send((copy, found));
+        };
+        if let Err(error) = thread::Builder::new().name("lookup".into()).spawn(run) {
+            let _ = self.sender.send((name.clone(), Err(error)));
+        }
+    }
+
+    /// The next result, if there is one within this time.
+    pub(crate) fn next(&self, wait: Duration) -> Option<Found> {
+        match wait.is_zero() {
+            true => self.results.try_recv().ok(),
+            false => self.results.recv_timeout(wait).ok(),
+        }
+    }
+
+    /// The error of a lookup whose caller has given up.
+    pub(crate) fn timed_out() -> io::Error {
+        let why = "the resolver did not answer in time";
+        io::Error::new(io::ErrorKind::TimedOut, why)
+    }
+
+    /// Runs a single lookup.
+    pub(crate) fn once(self, name: &NodeAddress, wait: Duration) -> io::Result<Vec<SocketAddr>> {
+        if let Some(address) = name.ip() {
+            return Ok(vec![address]);
+        }
+        self.begin(name);
+        self.next(wait).ok_or_else(Resolver::timed_out)?.1
+    }
+}
+
+impl NodeAddress {
+    /// As [`resolve`](NodeAddress::resolve), but waits only up to `timeout`.
+    ///
+    /// # Errors
+    /// If the host name is unknown. [`io::ErrorKind::TimedOut`] if the resolver takes longer.
+    pub fn resolve_within(&self, timeout: Duration) -> io::Result<Vec<SocketAddr>> {
+        Resolver::new(NodeAddress::resolve).once(self, timeout)
+    }
+}

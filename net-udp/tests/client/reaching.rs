@@ -1,0 +1,102 @@
+//! How a client finds the nodes: by names, by wrong numbers, and after they were replaced.
+
+use biglock::raft::Change;
+use biglock::{Config, NodeId};
+use biglock_udp::{ClientConfig, KvClient, NodeAddress};
+
+use crate::bytes;
+use crate::cluster::{CLUSTER, Cluster, Server, bind};
+use crate::common::{TIMEOUT, loopback};
+
+fn connect(mut config: ClientConfig) -> KvClient {
+    config.timeout = TIMEOUT;
+    KvClient::connect(config).unwrap()
+}
+
+fn named(port: u16) -> NodeAddress {
+    format!("localhost:{port}").parse().unwrap()
+}
+
+#[test]
+fn a_client_believes_the_node_that_answers() {
+    let cluster = Cluster::start(3);
+    cluster.client().client().transfer_leadership(1).unwrap();
+    let at = |id| cluster.addresses[&NodeId(id)];
+    let configs = [
+        ClientConfig::new(CLUSTER, [(NodeId(1), at(2))]),
+        ClientConfig::new(CLUSTER, [(NodeId(1), at(2)), (NodeId(2), at(1))]),
+        ClientConfig::from_addresses(CLUSTER, [at(2).into()]),
+        ClientConfig::from_addresses(CLUSTER, [named(at(2).port())]),
+    ];
+    for config in configs {
+        connect(config.clone()).append("a", "x").unwrap();
+        cluster.client_of([1]).get("a").unwrap();
+        let before = cluster.nodes[&1].node.status().last_snapshot;
+        let taken = connect(config).client().snapshot(1).unwrap();
+        let after = cluster.nodes[&1].node.status().last_snapshot;
+        assert!(before < taken && taken <= after, "another node took it");
+    }
+    assert_eq!(cluster.client().get("a").unwrap(), Some(bytes("xxxx")));
+}
+
+#[test]
+fn a_client_outlives_the_replacement_of_all_members() {
+    let mut cluster = Cluster::start(3);
+    let mut client = cluster.client();
+    client.append("a", "x").unwrap();
+    for old in 1..=3 {
+        let transport = bind(old + 3, loopback()).with_peers(cluster.addresses.clone());
+        let (id, at) = (NodeId(old + 3), transport.local_addr());
+        let server = Server::start(Config::joining(id.0), transport);
+        cluster.nodes.insert(id.0, server);
+        let (mut operator, address) = (cluster.client(), at.to_string());
+        for change in [
+            Change::AddLearner { id, address },
+            Change::Promote(id),
+            Change::Remove(NodeId(old)),
+        ] {
+            operator.client().change_members(change).unwrap();
+        }
+        cluster.addresses.insert(id, at);
+        // The client has to move, and asks its next node for the members.
+        operator.client().transfer_leadership(id.0).unwrap();
+        client.append("a", "x").unwrap();
+        cluster.stop(old);
+        cluster.addresses.remove(&NodeId(old));
+    }
+    client.append("a", "x").unwrap();
+    cluster.stop(6);
+    client.append("a", "x").unwrap();
+    assert_eq!(client.get("a").unwrap(), Some(bytes("xxxxxx")));
+}
+
+/// The only configured node is also the only one that has ever answered.
+#[test]
+fn a_client_learns_the_members_without_a_failure() {
+    let mut cluster = Cluster::start(3);
+    // A read needs no redirection. A later one receives the list.
+    let mut client = cluster.client_of([1]);
+    for _ in 0..100 {
+        client.get("a").unwrap();
+    }
+    cluster.stop(1);
+    client.put("a", "1").unwrap();
+}
+
+#[test]
+fn a_change_by_a_host_name_can_be_repeated() {
+    let cluster = Cluster::start(1);
+    let transport = bind(2, loopback()).with_peers(cluster.addresses.clone());
+    let (id, name) = (NodeId(2), named(transport.local_addr().port()));
+    let _two = Server::start(Config::joining(2), transport);
+    let mut kv = cluster.client();
+    let address = name.to_string().to_uppercase();
+    let add = Change::AddLearner { id, address };
+    for change in [add.clone(), Change::Promote(id), add] {
+        kv.client().change_members(change).unwrap();
+    }
+    kv.client().move_member(2, name.to_string()).unwrap();
+    let address = named(cluster.addresses[&NodeId(1)].port()).to_string();
+    let elsewhere = Change::AddLearner { id, address };
+    kv.client().change_members(elsewhere).unwrap_err();
+}
