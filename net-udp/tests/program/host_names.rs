@@ -57,3 +57,28 @@ fn nodes_and_clients_accept_host_names() {
     assert_eq!(ask(&["transfer", "4"]), "node 4 leads\n");
     ask(&["put", "a", "2"]);
 }
+
+#[test]
+fn one_address_in_any_spelling_serves_every_command() {
+    let cluster = Cluster::start(3);
+    cluster.expect(&["transfer", "1"], "node 1 leads\n");
+    let (_, port) = cluster.addresses[1].split_once(':').expect("a port");
+    for entry in [
+        format!("1=127.0.0.1:{port}"),
+        format!(" LocalHost:{port} "),
+        format!("[::ffff:127.0.0.1]:{port}"),
+    ] {
+        let ask = |args: &[&str]| {
+            let ended = run(&[args, &["--servers", &entry, "--timeout-ms=30000"]].concat());
+            ended.succeeded();
+            ended.stdout
+        };
+        ask(&["put", "a", &entry]);
+        assert_eq!(ask(&["get", "a"]), format!("{entry}\n"));
+        assert!(ask(&["snapshot", "1"]).starts_with("node 1: "));
+        if !entry.contains('=') {
+            assert!(ask(&["snapshot"]).starts_with("node 2: "));
+            run(&["status", &entry, "--timeout-ms=30000"]).succeeded();
+        }
+    }
+}

@@ -1,8 +1,8 @@
 //! The exit status of a failed command, so that scripts can tell the cases apart.
 
 use std::error::Error as StdError;
-use std::fmt;
 use std::process::ExitCode;
+use std::{fmt, io};
 
 use biglock_udp::{ClientError, LastResponse, QueryError};
 use thiserror::Error;
@@ -107,6 +107,12 @@ impl Failure {
             cause.downcast_ref(),
             Some(QueryError::TimedOut { .. } | QueryError::Refused { .. })
         );
+        let lookup = match (cause.downcast_ref(), cause.downcast_ref()) {
+            (Some(ClientError::Unresolved { source, .. }), _)
+            | (_, Some(QueryError::Unresolved { source, .. })) => Some(source.kind()),
+            _ => None,
+        };
+        let silent = silent || lookup == Some(io::ErrorKind::TimedOut);
         (silent || cause.is::<TooLate>()).then_some(Failure::NoAnswer)
     }
 }

@@ -11,14 +11,12 @@ use std::time::Duration;
 
 use anyhow::Context;
 use biglock::{DiskStatus, Metrics, NodeId, RoleKind, Status, StatusDetails};
-use biglock_udp::{
-    Details, Keys, NodeAddress, QueryError, Report, query_details_with_keys, query_status_with_keys,
-};
+use biglock_udp::{Details, Keys, NodeAddress, Report, find_node, query_details_with_keys};
 use comfy_table::{Table, presets};
 use serde::Serialize;
 
 use crate::exit_codes::ExitCodes;
-use crate::value_parsers::{self, Peers};
+use crate::value_parsers::{self, Servers};
 
 /// Print the status of one node: role, term, leader, log, followers, datagrams and threads.
 #[derive(Debug, clap::Args)]
@@ -28,7 +26,7 @@ pub struct Args {
     addr: NodeAddress,
     /// The other commands have this flag.
     #[arg(long, hide = true, value_name = "ID=ADDR", value_parser = one_address)]
-    servers: Option<Peers>,
+    servers: Option<Servers>,
     /// The cluster number; must match `biglock node --cluster`
     #[arg(long, value_name = "N", default_value_t = 1)]
     cluster: u64,
@@ -50,15 +48,15 @@ pub struct Args {
 
 /// Parses the address of the node. A list as for `--servers` is a usual mistake.
 fn address(text: &str) -> Result<NodeAddress, String> {
-    if text.contains('=') {
+    if text.contains(['=', ',']) {
         one_address(text)?;
     }
     value_parsers::address(text)
 }
 
 /// Refuses a list of servers.
-fn one_address(text: &str) -> Result<Peers, String> {
-    let Peers(servers) = text.parse()?;
+fn one_address(text: &str) -> Result<Servers, String> {
+    let Servers(servers) = text.parse()?;
     let first = servers.first().map(|peer| peer.addr.to_string());
     let first = first.unwrap_or_else(|| "127.0.0.1:7001".into());
     Err(format!(
@@ -90,27 +88,13 @@ struct Json<'a> {
     disk: Option<&'a DiskStatus>,
 }
 
-/// Queries the node. A host may have several addresses, and the node listens on one of them.
+/// Queries the node.
 fn query(args: &Args) -> anyhow::Result<Answers> {
     let timeout = Duration::from_millis(args.timeout_ms);
     let keys = args.key_file.as_ref().map(Keys::read).transpose()?;
-    let query = |addr| {
-        Ok(Answers {
-            report: query_status_with_keys(addr, args.cluster, timeout, keys.as_ref())?,
-            details: query_details_with_keys(addr, args.cluster, timeout, keys.as_ref())?,
-        })
-    };
-    let addr = &args.addr;
-    let found = addr.resolve();
-    let found = found.with_context(|| format!("cannot resolve {addr}: check the name"))?;
-    let (last, others) = found.split_last().context("a host has an address")?;
-    for other in others {
-        match query(*other) {
-            Err(QueryError::Refused { .. } | QueryError::Socket { .. }) => {}
-            answered => return Ok(answered?),
-        }
-    }
-    Ok(query(*last)?)
+    let (addr, report) = find_node(&args.addr, args.cluster, timeout, keys.as_ref())?;
+    let details = query_details_with_keys(addr, args.cluster, timeout, keys.as_ref())?;
+    Ok(Answers { report, details })
 }
 
 fn print(args: &Args) -> anyhow::Result<ExitCode> {

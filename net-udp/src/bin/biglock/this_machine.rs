@@ -1,6 +1,6 @@
 //! Tells which IP addresses belong to this machine.
 
-use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 /// Whether this machine has the address. Nothing is sent.
 pub fn has(ip: IpAddr) -> bool {
@@ -15,6 +15,19 @@ pub fn is_hidden_from(
 ) -> Option<SocketAddr> {
     let mut others = others.into_iter().filter(|_| address.ip().is_loopback());
     others.find(|other| !has(other.ip()))
+}
+
+/// The address of this machine in the network of `other`, unless that is on this machine. Nothing
+/// is sent.
+pub fn address_towards(other: SocketAddr) -> Option<IpAddr> {
+    let any: IpAddr = match other {
+        _ if has(other.ip()) => return None,
+        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect(other).ok()?;
+    Some(socket.local_addr().ok()?.ip())
 }
 
 #[cfg(test)]

@@ -18,9 +18,22 @@ pub struct Peer {
     pub addr: NodeAddress,
 }
 
-/// One value of `--peers` or `--servers`: nodes with commas between them.
+/// One value of `--peers`: nodes with commas between them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peers(pub Vec<Peer>);
+
+/// An entry of `--servers`, where the number is optional.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Server {
+    /// The number of the node that is expected there.
+    pub id: Option<NodeId>,
+    /// An address at which a node answers.
+    pub addr: NodeAddress,
+}
+
+/// One value of `--servers`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Servers(pub Vec<Server>);
 
 impl FromStr for Peer {
     type Err = String;
@@ -36,32 +49,64 @@ impl FromStr for Peer {
     }
 }
 
+impl FromStr for Server {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Server, String> {
+        if text.contains('=') {
+            return text.parse::<Peer>().map(Server::from);
+        }
+        let addr = address(text).map_err(|why| {
+            format!("\"{text}\" is not of the form ID=ADDR, such as 2=127.0.0.1:7002, and {why}")
+        })?;
+        Ok(Server { id: None, addr })
+    }
+}
+
+impl From<Peer> for Server {
+    fn from(Peer { id, addr }: Peer) -> Server {
+        Server { id: Some(id), addr }
+    }
+}
+
 impl FromStr for Peers {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Peers, String> {
-        let entries: Vec<&str> = text.split(',').collect();
-        let parse = |(number, entry): (usize, &&str)| {
-            let parsed = match entry.trim() {
-                "" if entries.len() > 1 => Err("it is empty: remove a comma".into()),
-                entry => entry.parse(),
-            };
-            parsed.map_err(|why| match entries.len() {
-                1 => why,
-                all => format!("entry {number} of {all}: {why}"),
-            })
-        };
-        (1..)
-            .zip(&entries)
-            .map(parse)
-            .collect::<Result<_, _>>()
-            .map(Peers)
+        list(text).map(Peers)
     }
 }
 
-impl fmt::Display for Peer {
+impl FromStr for Servers {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Servers, String> {
+        list(text).map(Servers)
+    }
+}
+
+/// Parses entries with commas between them.
+fn list<T: FromStr<Err = String>>(text: &str) -> Result<Vec<T>, String> {
+    let entries: Vec<&str> = text.split(',').collect();
+    let parse = |(number, entry): (usize, &&str)| {
+        let parsed = match entry.trim() {
+            "" if entries.len() > 1 => Err("it is empty: remove a comma".into()),
+            entry => entry.parse::<T>(),
+        };
+        parsed.map_err(|why| match entries.len() {
+            1 => why,
+            all => format!("entry {number} of {all}: {why}"),
+        })
+    };
+    (1..).zip(&entries).map(parse).collect()
+}
+
+impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}={}", self.id.0, self.addr)
+        match self.id {
+            Some(id) => write!(f, "{}={}", id.0, self.addr),
+            None => self.addr.fmt(f),
+        }
     }
 }
 
@@ -89,9 +134,12 @@ pub fn address(text: &str) -> Result<NodeAddress, String> {
 
 /// Parses an address to listen on.
 pub fn ip_address(text: &str) -> Result<SocketAddr, String> {
-    text.parse().map_err(|_| {
-        "an IP address with a port is expected: write for example 127.0.0.1:7001".into()
-    })
+    let ip = address(text).ok().and_then(|address| match address.ip() {
+        // The system knows the number of an interface, and asks no other machine.
+        None if text.contains('%') => address.resolve().ok()?.first().copied(),
+        ip => ip,
+    });
+    ip.ok_or("an IP address with a port is expected: write for example 127.0.0.1:7001".into())
 }
 
 /// Parses a timeout.
@@ -103,35 +151,45 @@ pub fn millis(text: &str) -> Result<u64, String> {
     }
 }
 
-/// The nodes of a list by their numbers. Each number and each address may occur only once. Other
-/// nodes must be able to send to each address, except to that of `me`.
+/// The nodes of a list by their numbers, if it passes [`check_list`].
 pub fn by_number(
     peers: &[Peer],
     me: Option<NodeId>,
 ) -> Result<BTreeMap<NodeId, NodeAddress>, String> {
-    for (index, peer) in peers.iter().enumerate() {
-        let Peer { id, addr } = peer;
-        let number = index + 1;
-        if Some(*id) != me {
-            let checked = addr.check_reachable();
-            checked.map_err(|why| format!("entry {number}, {peer}: {why}"))?;
-        }
-        let before = || (1..).zip(&peers[..index]);
-        if let Some((first, other)) = before().find(|(_, other)| other.id == *id) {
-            return Err(format!(
-                "{id} is listed twice, as entry {first}, {other}, and as entry {number}, {peer}: \
-                 remove or correct one of them"
-            ));
-        }
-        if let Some((first, other)) = before().find(|(_, other)| other.addr == *addr) {
-            return Err(format!(
-                "{} and {id} have the same address, {addr}: correct entry {first} or entry {number}",
-                other.id
-            ));
-        }
-    }
+    check_list(&Vec::from_iter(peers.iter().cloned().map(Server::from)), me)?;
     let by_number = peers.iter().map(|peer| (peer.id, peer.addr.clone()));
     Ok(by_number.collect())
+}
+
+/// Checks that no number occurs twice, and no address has two numbers. Other nodes must be able to
+/// send to each address, except to that of `me`.
+pub fn check_list(entries: &[Server], me: Option<NodeId>) -> Result<(), String> {
+    for (index, entry) in entries.iter().enumerate() {
+        let (number, addr) = (index + 1, &entry.addr);
+        if me.is_none() || entry.id != me {
+            let checked = addr.check_reachable();
+            checked.map_err(|why| format!("entry {number}, {entry}: {why}"))?;
+        }
+        let Some(id) = entry.id else { continue };
+        for (first, other) in (1..).zip(&entries[..index]) {
+            match other.id {
+                Some(same) if same == id => {
+                    return Err(format!(
+                        "{id} is listed twice, as entry {first}, {other}, and as entry {number}, \
+                         {entry}: remove or correct one of them"
+                    ));
+                }
+                Some(another) if other.addr == *addr => {
+                    return Err(format!(
+                        "{another} and {id} have the same address, {addr}: correct entry {first} \
+                         or entry {number}"
+                    ));
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Checks a path that does not exist yet.

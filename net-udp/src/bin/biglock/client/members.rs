@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Write};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use biglock::raft::Change;
-use biglock::{Clock, NodeId, Status, Time};
+use biglock::{Clock, NodeId, Status};
 use biglock_udp::codec::{MemberInfo, Refused};
-use biglock_udp::{Client, ClientError, Keys, NodeAddress, QueryError, query_status_with_keys};
+use biglock_udp::{Client, ClientError, NodeAddress, QueryError};
 use comfy_table::{Table, presets};
 use serde_json::json;
 
-use super::cluster::{Cluster, resolve};
+use super::cluster::Cluster;
 use super::output::{or_force, print_json};
 use crate::error_text;
 use crate::exit_codes::TooLate;
@@ -155,23 +155,27 @@ fn relocate(cluster: &Cluster, client: &mut Client, node: &Peer) -> anyhow::Resu
     check_not_hidden(addr, &members)?;
     let address = addr.to_string();
     or_force(client.move_member(id.0, address))?;
-    if !matches!(Probe::new(cluster, addr)?.ask(), Ok(status) if status.id == id) {
+    if !matches!(status_at(cluster, addr, &members, PROMPT), Ok(status) if status.id == id) {
         note(format_args!(
-            "{id} does not listen on {addr} yet: stop it, and start it there with its data folder"
+            "{id} does not listen on {addr} yet{}: stop it, and start it there with its data folder",
+            as_resolved_here(addr)
         ));
     }
     Ok(())
 }
 
-/// Checks that the other members may be able to reach an address.
+/// Checks that the other members may be able to reach an address. They may resolve a host name
+/// differently: many machines resolve their own name to a loopback address.
 fn check_not_hidden(
     addr: &NodeAddress,
     members: &BTreeMap<NodeId, MemberInfo>,
 ) -> anyhow::Result<()> {
-    let others = || members.values().filter_map(|member| member.address);
-    let found = addr.resolve().unwrap_or_default();
-    let mut found = found.into_iter();
-    match found.find_map(|at| this_machine::is_hidden_from(at, others())) {
+    let others = members.values().filter_map(|member| member.address);
+    let text = addr.to_string();
+    let is_localhost = text.starts_with("localhost:") || text.starts_with("localhost.:");
+    let loopback = is_localhost.then(|| (Ipv4Addr::LOCALHOST, addr.port()).into());
+    let ip = addr.ip().or(loopback);
+    match ip.and_then(|at| this_machine::is_hidden_from(at, others)) {
         Some(other) => {
             bail!("the member at {other} cannot reach this address: write one in its network")
         }
@@ -185,22 +189,24 @@ fn add(cluster: &Cluster, client: &mut Client, node: &Peer, force: bool) -> anyh
     let (id, addr) = (node.id, &node.addr);
     let (members, _) = client.members()?;
     let known = members.get(&id);
-    // The list has the current IP addresses of hosts.
-    let found = addr.resolve().unwrap_or_default();
+    let address = addr.to_string();
+    let learner = Change::AddLearner { id, address };
     if let Some(listed) = known.and_then(|member| member.address) {
-        ensure!(
-            found.contains(&listed),
-            "it is already a member, at {listed}: correct the address, \
-             or move the node with `biglock members move {}={addr}`",
-            id.0
-        );
+        // For a member, this changes nothing, and succeeds if it has this address.
+        match client.change_members(learner.clone()) {
+            Err(ClientError::Refused(_)) => bail!(
+                "it is already a member, at {listed}, which is not {addr}{}: correct the address, \
+                 or move the node with `biglock members move {}={addr}`",
+                as_resolved_here(addr),
+                id.0
+            ),
+            checked => checked?,
+        }
     }
     if known.is_some_and(|member| member.voter) {
         note(format_args!("{id} is already a voter: nothing was changed"));
         return Ok(());
     }
-    let address = addr.to_string();
-    let learner = Change::AddLearner { id, address };
     if known.is_none() {
         check_not_hidden(addr, &members)?;
     }
@@ -210,15 +216,18 @@ fn add(cluster: &Cluster, client: &mut Client, node: &Peer, force: bool) -> anyh
         }
         return change(client, Change::Promote(id), true);
     }
-    let mut probe = Probe::new(cluster, addr)?;
-    let status = probe.status().with_context(|| {
-        let id = id.0;
-        format!("the node does not respond: start it with `biglock node --join --id {id}`")
+    let status = await_status(cluster, addr, &members).with_context(|| {
+        let mut advice = format!("start it with `biglock node --join --id {}`", id.0);
+        if addr.ip().is_none() {
+            advice += "; if the members resolve its name differently, run this on their machine";
+        }
+        format!("the node does not respond: {advice}")
     })?;
     ensure!(
         status.id == id,
-        "{} listens on this address: correct the number or the address",
-        status.id
+        "{} listens on this address{}: correct the number or the address",
+        status.id,
+        as_resolved_here(addr)
     );
     if known.is_none() {
         // Check this before the change: a learner that can never catch up is of no use. The cluster
@@ -230,10 +239,11 @@ fn add(cluster: &Cluster, client: &mut Client, node: &Peer, force: bool) -> anyh
         );
         client.change_members(learner)?;
     }
-    probe = Probe::new(cluster, addr)?;
+    let clock = Clock::monotonic();
+    let until = clock.now() + cluster.timeout();
     let mut reason = "the leader has not reached it yet".to_string();
-    while !probe.is_late() {
-        match probe.status() {
+    while clock.now() < until {
+        match status_at(cluster, addr, &members, until.since(clock.now())) {
             // A node that has applied the entry that made it a learner has all entries before it.
             Ok(status) if status.learners.contains(&id) => {
                 match client.change_members(Change::Promote(id)) {
@@ -259,59 +269,74 @@ pub(super) fn pause() {
     let _ = crossbeam_channel::after(POLL_INTERVAL).recv();
 }
 
-/// Queries one node until a deadline.
-struct Probe {
-    addr: NodeAddress,
-    /// Whether the addresses of the other nodes are IPv4.
-    ipv4: bool,
-    cluster: u64,
-    keys: Option<Keys>,
-    clock: Clock,
-    until: Time,
+/// Marks a statement that the members need not share.
+fn as_resolved_here(addr: &NodeAddress) -> &'static str {
+    addr.ip().map_or(", as this machine resolves it", |_| "")
 }
 
-impl Probe {
-    fn new(cluster: &Cluster, addr: &NodeAddress) -> anyhow::Result<Probe> {
-        let clock = Clock::monotonic();
-        Ok(Probe {
-            addr: addr.clone(),
-            ipv4: cluster.addresses()?.values().all(SocketAddr::is_ipv4),
-            cluster: cluster.cluster,
-            keys: cluster.keys()?,
-            until: clock.now() + cluster.timeout(),
-            clock,
-        })
-    }
-
-    fn is_late(&self) -> bool {
-        self.clock.now() >= self.until
-    }
-
-    /// The node's status, if it answers now.
-    fn ask(&self) -> anyhow::Result<Status> {
-        let addr = resolve(&self.addr, Some(self.ipv4))?;
-        Ok(query_status_with_keys(addr, self.cluster, PROMPT, self.keys.as_ref())?.status)
-    }
-
-    /// The node's status. Retries while the node refuses, or its host name is unknown: one that is
-    /// starting does not listen yet.
-    fn status(&self) -> anyhow::Result<Status> {
-        loop {
-            let left = self.until.since(self.clock.now());
-            let why = match resolve(&self.addr, Some(self.ipv4)) {
-                Ok(addr) => {
-                    match query_status_with_keys(addr, self.cluster, left, self.keys.as_ref()) {
-                        Ok(report) => return Ok(report.status),
-                        Err(why @ QueryError::Refused { .. }) => why.into(),
-                        Err(why) => return Err(why.into()),
-                    }
-                }
-                Err(why) => why,
-            };
-            if left <= POLL_INTERVAL {
-                return Err(why);
+/// The status of the node at an address. If a host name leads to a closed port on loopback, it may
+/// be the name of this machine, which the members resolve to its address in their network.
+fn status_at(
+    cluster: &Cluster,
+    addr: &NodeAddress,
+    members: &BTreeMap<NodeId, MemberInfo>,
+    wait: Duration,
+) -> anyhow::Result<Status> {
+    cluster.status(addr, wait).or_else(|why| {
+        let is_own_name = match why.downcast_ref() {
+            Some(QueryError::Refused { addr: at }) => addr.ip().is_none() && at.ip().is_loopback(),
+            _ => false,
+        };
+        let mut others = members.values().filter_map(|member| member.address);
+        match others.find_map(this_machine::address_towards) {
+            Some(ip) if is_own_name => {
+                let own = SocketAddr::new(ip, addr.port()).into();
+                cluster.status(&own, wait.min(PROMPT)).map_err(|_| why)
             }
-            pause();
+            _ => Err(why),
         }
+    })
+}
+
+/// The same until the timeout. Retries while the node refuses, or its host name is unknown: one
+/// that is starting does not listen yet.
+fn await_status(
+    cluster: &Cluster,
+    addr: &NodeAddress,
+    members: &BTreeMap<NodeId, MemberInfo>,
+) -> anyhow::Result<Status> {
+    let clock = Clock::monotonic();
+    let until = clock.now() + cluster.timeout();
+    let may_start = |why: &anyhow::Error| {
+        use QueryError::{Refused, Unresolved};
+        matches!(why.downcast_ref(), Some(Refused { .. } | Unresolved { .. }))
+    };
+    loop {
+        match status_at(cluster, addr, members, until.since(clock.now())) {
+            Err(why) if may_start(&why) && until.since(clock.now()) > 2 * POLL_INTERVAL => pause(),
+            answered => return answered,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_address_that_is_loopback_on_every_machine_is_hidden() {
+        // Reserved for documentation, so no machine has it. Nothing is sent or resolved.
+        let (voter, address) = (true, "192.0.2.1:1".parse().ok());
+        let members = BTreeMap::from([(NodeId(1), MemberInfo { voter, address })]);
+        let is_hidden = |text: &str| check_not_hidden(&text.parse().unwrap(), &members).is_err();
+        for text in [
+            "127.0.1.1:2",
+            "[::1]:2",
+            "[::ffff:127.0.0.1]:2",
+            "LocalHost.:2",
+        ] {
+            assert!(is_hidden(text), "{text}");
+        }
+        assert!(!is_hidden("node-2:2") && !is_hidden("192.0.2.2:2"));
     }
 }

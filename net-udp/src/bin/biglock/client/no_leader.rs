@@ -4,17 +4,17 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use biglock::{NoLeader, NodeId};
-use biglock_udp::{ClientError, Keys, LastResponse, query_status_with_keys};
+use biglock_udp::{ClientError, Keys, LastResponse, find_node};
 
 use super::cluster::Cluster;
-use crate::value_parsers::Peer;
+use crate::value_parsers::Server;
 
 /// How long to wait for the status of the node.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The nodes that can be asked.
 pub struct Reasons {
-    servers: Vec<Peer>,
+    servers: Vec<Server>,
     cluster: u64,
     keys: Option<Keys>,
 }
@@ -40,18 +40,18 @@ impl Reasons {
             }) => Some(*id),
             _ => None,
         });
-        if let Some((id, why)) = without.and_then(|id| Some((id, self.ask(id)?))) {
+        if let Some((id, why)) = without.and_then(|id| self.ask(id)) {
             let _ = writeln!(io::stderr(), "biglock: {id} has no leader: {why}");
         }
     }
 
-    fn ask(&self, id: NodeId) -> Option<NoLeader> {
-        let server = self.servers.iter().find(|server| server.id == id)?;
-        let addresses = server.addr.resolve().ok()?;
-        let keys = self.keys.as_ref();
-        let query = |at| query_status_with_keys(at, self.cluster, TIMEOUT, keys).ok();
-        let report = addresses.into_iter().find_map(query)?;
+    /// Asks the server with this number, or else the first one. Another node may answer there.
+    fn ask(&self, id: NodeId) -> Option<(NodeId, NoLeader)> {
+        let server = self.servers.iter().find(|server| server.id == Some(id));
+        let addr = &server.or(self.servers.first())?.addr;
+        let (_, report) = find_node(addr, self.cluster, TIMEOUT, self.keys.as_ref()).ok()?;
         let why = report.status.no_leader;
-        why.filter(|why| matches!(why, NoLeader::Mismatched(_)))
+        let why = why.filter(|why| matches!(why, NoLeader::Mismatched(_)))?;
+        Some((report.status.id, why))
     }
 }

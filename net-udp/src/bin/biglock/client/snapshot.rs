@@ -13,7 +13,7 @@ use super::members::{note, pause};
 use super::output::print_json;
 use crate::error_text;
 use crate::exit_codes::TooLate;
-use crate::value_parsers;
+use crate::value_parsers::{self, Server};
 
 /// Take a snapshot of a node's state now, so that it can discard older log entries.
 #[derive(Debug, clap::Args)]
@@ -28,18 +28,26 @@ pub struct Snapshot {
 /// Runs `biglock snapshot`.
 pub fn snapshot(args: &Snapshot) -> anyhow::Result<ExitCode> {
     let mut client = args.cluster.connect()?;
-    let all = args.cluster.servers().into_iter().map(|peer| peer.id.0);
-    let nodes: Vec<u64> = match args.id {
-        Some(id) => vec![id],
-        None => all.collect(),
+    let cluster = &args.cluster;
+    let number = |Server { id, addr }| match id {
+        Some(id) => Ok(id.0),
+        None => (cluster.status(&addr, cluster.timeout()))
+            .map(|status| status.id.0)
+            .with_context(|| format!("cannot take a snapshot of the node at {addr}")),
+    };
+    let nodes: Vec<anyhow::Result<u64>> = match args.id {
+        Some(id) => vec![Ok(id)],
+        None => cluster.servers().into_iter().map(number).collect(),
     };
     // A node that is down does not prevent the snapshots of the others.
     let mut failed = None;
-    for id in nodes {
-        let taken = take(&args.cluster, client.client(), id);
-        let taken = taken.with_context(|| format!("cannot take a snapshot of node {id}"));
-        let last = match taken {
-            Ok(last) => last,
+    for node in nodes {
+        let taken = node.and_then(|id| {
+            let last = take(cluster, client.client(), id).map(|last| (id, last));
+            last.with_context(|| format!("cannot take a snapshot of node {id}"))
+        });
+        let (id, last) = match taken {
+            Ok(taken) => taken,
             Err(why) => {
                 if let Some(earlier) = failed.replace(why) {
                     note(format_args!("{}", error_text::with_causes(&earlier)));

@@ -111,6 +111,8 @@ impl NodeOptions {
         let listen = self.listen.context(
             "`listen` is missing: give the address to listen on, e.g. --listen 127.0.0.1:7001",
         )?;
+        // The same spelling as the addresses of the peers.
+        let listen = NodeAddress::from(listen).ip().unwrap_or(listen);
         let to_many = match listen.ip() {
             IpAddr::V4(ip) => ip.is_multicast() || ip.is_broadcast(),
             IpAddr::V6(ip) => ip.is_multicast(),

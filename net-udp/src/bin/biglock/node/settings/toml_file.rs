@@ -1,5 +1,6 @@
 //! Reads the settings of a node from a TOML file.
 
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -12,7 +13,7 @@ use toml::de::{DeTable, DeValue, Error};
 use super::options::NodeOptions;
 use super::text_file;
 use crate::election_options::ElectionOptions;
-use crate::value_parsers::Peers;
+use crate::value_parsers::{self, Peers};
 
 /// The most characters of a wrong value that an error shows.
 const MAX_SHOWN: usize = 60;
@@ -90,7 +91,9 @@ fn options(mut keys: Keys<'_>) -> anyhow::Result<(NodeOptions, ElectionOptions)>
     let options = NodeOptions {
         id: keys.take("id", "id = 1")?,
         cluster: keys.take("cluster", "cluster = 1")?,
-        listen: keys.take("listen", "listen = \"127.0.0.1:7001\"")?,
+        listen: keys
+            .take("listen", "listen = \"127.0.0.1:7001\"")?
+            .map(|Listen(at)| at),
         peers: keys.take_peers()?,
         join: keys.take("join", "join = true")?.unwrap_or(false),
         max_datagram: keys.take("max-datagram", "max-datagram = 1200")?,
@@ -114,6 +117,19 @@ fn options(mut keys: Keys<'_>) -> anyhow::Result<(NodeOptions, ElectionOptions)>
     };
     keys.end()?;
     Ok((options, elections))
+}
+
+/// An address to listen on, in the spellings of the flag.
+#[derive(serde::Deserialize)]
+#[serde(try_from = "String")]
+struct Listen(SocketAddr);
+
+impl TryFrom<String> for Listen {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Listen, String> {
+        value_parsers::ip_address(&text).map(Listen)
+    }
 }
 
 /// The keys that have not been read yet. A key that remains at the end is unknown.
