@@ -1,6 +1,9 @@
 //! Tests of the program `biglock` as a user runs it: real processes, signals and files, on loopback
 //! and in temporary folders.
 
+// On Windows, an ignored test of the program reports that these are left out.
+#![cfg(unix)]
+
 mod backup;
 mod client;
 mod cluster;

@@ -1,25 +1,22 @@
 //! Converts signals to values in a channel.
 
-use std::process::{Command, Stdio};
+#[cfg_attr(unix, path = "signals/unix.rs")]
+#[cfg_attr(windows, path = "signals/windows.rs")]
+mod system;
+
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
 use anyhow::Context;
 use biglock::Time;
-use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
-use signal_hook::iterator::Signals;
 use signal_hook::low_level::signal_name;
-
-/// The signals that stop the program. signal-hook's `TERM_SIGNALS` also contains SIGQUIT, which has
-/// another meaning here.
-const STOP: [i32; 3] = [SIGINT, SIGTERM, SIGHUP];
 
 /// What a signal requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
     /// SIGINT (Ctrl-C), SIGTERM or SIGHUP (the terminal was closed): shut down.
     Stop(i32),
-    /// SIGQUIT (Ctrl-\): print what every thread waits for, and continue.
+    /// SIGQUIT (Ctrl-\), or Ctrl-Break on Windows: print what every thread waits for, and continue.
     Inspect,
 }
 
@@ -48,21 +45,18 @@ pub fn name(number: i32) -> &'static str {
 }
 
 /// Passes every signal from now on to `deliver`, in a separate thread, until `deliver` returns
-/// false. If SIGHUP is ignored, as under `nohup`, it stays so. That does not apply to SIGINT and
-/// SIGQUIT: a shell ignores them for each job that a script starts with `&`, and scripts send them.
+/// false.
 ///
 /// # Errors
 /// If the system refuses the signal handler or the thread.
 pub fn listen(mut deliver: impl FnMut(Signal) -> bool + Send + 'static) -> anyhow::Result<()> {
-    let handled = STOP.into_iter().chain([SIGQUIT]);
-    let handled = handled.filter(|number| *number != SIGHUP || !is_hangup_ignored());
-    let mut signals = Signals::new(handled).context("cannot install the signal handlers")?;
+    let numbers = system::handle().context("cannot install the signal handlers")?;
     thread::Builder::new()
         .name("signals".into())
         .spawn(move || {
-            for number in signals.forever() {
+            for number in numbers {
                 let signal = match number {
-                    SIGQUIT => Signal::Inspect,
+                    system::INSPECT => Signal::Inspect,
                     stop => Signal::Stop(stop),
                 };
                 if !deliver(signal) {
@@ -74,31 +68,9 @@ pub fn listen(mut deliver: impl FnMut(Signal) -> bool + Send + 'static) -> anyho
     Ok(())
 }
 
-/// Whether this process ignores SIGHUP. `sigaction` would need unsafe code.
-fn is_hangup_ignored() -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    match mask.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok()) {
-        Some(ignored) => ignored & (1 << (SIGHUP - 1)) != 0,
-        None => child_survives_hangup(),
-    }
-}
-
-/// For systems without that file: a child inherits which signals are ignored.
-fn child_survives_hangup() -> bool {
-    let mut shell = Command::new("/bin/sh");
-    shell.args(["-c", "kill -s HUP $$"]).stderr(Stdio::null());
-    shell.status().is_ok_and(|status| status.success())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn both_ways_to_detect_an_ignored_hangup_agree() {
-        assert_eq!(child_survives_hangup(), is_hangup_ignored());
-    }
 
     #[test]
     fn signals_to_stop_within_a_moment_count_as_one() {

@@ -1,17 +1,18 @@
 //! Starts one node as a process, reads its output, kills it and reaps it.
 
 use std::io::{BufRead, BufReader, Read};
-use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
 use anyhow::Context;
 use crossbeam_channel::Sender;
-use rustix::process::{Pid, Signal, kill_process};
 
 use super::clock;
 use crate::node_event::NodeEvent;
+
+#[cfg(windows)]
+const CREATE_NEW_PROCESS_GROUP: u32 = 0x200;
 
 /// One process of a node. A node that is restarted gets a new incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,13 +62,16 @@ impl Process {
         incarnation: Incarnation,
         events: &Sender<Event>,
     ) -> anyhow::Result<Process> {
+        // In a separate process group, so that Ctrl-C in the terminal stops only the demo, which
+        // then stops its nodes.
+        #[cfg(unix)]
+        std::os::unix::process::CommandExt::process_group(command, 0);
+        #[cfg(windows)]
+        std::os::windows::process::CommandExt::creation_flags(command, CREATE_NEW_PROCESS_GROUP);
         let child = command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
-            // In a separate process group, so that Ctrl-C in the terminal stops only the demo,
-            // which then stops its nodes.
-            .process_group(0)
             .spawn()
             .with_context(|| format!("cannot start {}", command.get_program().display()))?;
         // If a later step fails, dropping this value kills the process.
@@ -149,13 +153,15 @@ impl Process {
         Ok(at)
     }
 
-    /// Makes the node print kind its threads wait for.
+    /// Makes the node print what its threads wait for. On Windows, Ctrl-Break has reached it
+    /// already.
     pub fn inspect(&self) {
-        let pid = i32::try_from(self.pid()).ok().and_then(Pid::from_raw);
-        if let Some(pid) = pid {
+        #[cfg(unix)]
+        {
+            use rustix::process::{Pid, Signal, kill_process};
             // The process has not been reaped, so its id is still valid. If the process is dead,
             // the signal has no effect.
-            let _ = kill_process(pid, Signal::QUIT);
+            let _ = kill_process(Pid::from_child(&self.child), Signal::QUIT);
         }
     }
 

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -93,9 +92,17 @@ pub fn check(settings: &Settings, is_first_start: bool) -> anyhow::Result<Vec<St
 }
 
 /// Whether other users have rights to this file.
+#[cfg(unix)]
 fn is_shared(file: &Path) -> bool {
+    use std::os::unix::fs::PermissionsExt;
     file.metadata()
         .is_ok_and(|file| file.permissions().mode() & 0o077 != 0)
+}
+
+/// The standard library cannot read the access lists of Windows.
+#[cfg(not(unix))]
+fn is_shared(_: &Path) -> bool {
+    false
 }
 
 /// Whether a node that listens on `listen` can be reached at the address in its own entry. A
@@ -182,8 +189,10 @@ mod tests {
         }
     }
 
+    #[cfg(unix)]
     #[test]
     fn keys_that_other_users_can_read_are_named() {
+        use std::os::unix::fs::PermissionsExt;
         let file = tempfile::NamedTempFile::new().unwrap();
         assert!(!is_shared(file.path()));
         let readable = std::fs::Permissions::from_mode(0o640);
