@@ -48,7 +48,7 @@ fn the_manual_shows_what_the_protocol_does() {
         }
         let kept = fs::read_to_string(manual(name)).unwrap_or_default();
         assert!(
-            kept == new,
+            kept.lines().eq(new.lines()),
             "docs/{name} differs from the protocol. If that is right, run: {UPDATE}=1 cargo test \
              -p biglock-benches --test figure_16"
         );

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::source::{code_of, sources_of};
+use crate::source::{code_of, sources_of, text_of};
 
 /// The facade, and the monitor that is built on it.
 const FACADE: [&str; 4] = [
@@ -51,9 +51,8 @@ fn primitives(source: &str) -> BTreeSet<&'static str> {
     found
 }
 
-/// The files and primitives of the table.
-fn exceptions() -> BTreeSet<(String, &'static str)> {
-    let page = include_str!("../../LOCKING.md");
+/// The files and primitives of the table on this page.
+fn exceptions(page: &str) -> BTreeSet<(String, &str)> {
     let (_, rest) = page.split_once("\n## Other locks\n").expect("the section");
     let section = rest.lines().take_while(|line| !line.starts_with("## "));
     let mut all = BTreeSet::new();
@@ -81,7 +80,8 @@ fn the_libraries_use_no_lock_that_is_not_listed() {
             }
         }
     }
-    let listed = exceptions();
+    let page = text_of(&root.join("core/LOCKING.md"));
+    let listed = exceptions(&page);
     let new: Vec<_> = used.difference(&listed).collect();
     assert!(
         new.is_empty(),

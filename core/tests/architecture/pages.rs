@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::source::{sources_of, text_of};
+
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
@@ -12,8 +14,8 @@ fn root() -> PathBuf {
 #[test]
 fn every_critical_section_is_on_the_page_about_the_lock() {
     let core = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = fs::read_to_string(core.join("LOCKING.md")).expect("a page");
-    let sources = crate::source::sources_of(&core.join("src/node")).into_iter();
+    let page = text_of(&core.join("LOCKING.md"));
+    let sources = sources_of(&core.join("src/node")).into_iter();
     let shipped = sources.filter(|(path, _)| !path.ends_with("tests.rs"));
     let code: String = shipped.map(|(_, source)| source).collect();
     let code = code.replace(".run_section(", ".enter(");
@@ -55,7 +57,7 @@ fn has_extension(path: &str, extension: &str) -> bool {
 
 /// The text of a page without its fenced blocks.
 fn prose_of(page: &Path) -> String {
-    let text = fs::read_to_string(page).expect("a page");
+    let text = text_of(page);
     let mut fenced = false;
     let prose = text.lines().filter(|line| {
         let fence = line.trim_start().starts_with("```");
@@ -168,7 +170,7 @@ fn paths_links_and_anchors_are_recognised() {
 #[test]
 fn both_readmes_begin_with_the_same_example() {
     let example = |page: &str| {
-        let text = fs::read_to_string(root().join(page)).expect("a page");
+        let text = text_of(&root().join(page));
         let (_, rest) = text.split_once("```rust\n").expect("an example");
         rest.split("```").next().map(String::from)
     };
@@ -186,7 +188,7 @@ fn every_test_target_that_a_script_names_exists() {
         ("verify/tools/tsan/check", &["core", "net-udp"]),
     ];
     for (script, packages) in scripts {
-        let text = fs::read_to_string(root().join(script)).expect("a script");
+        let text = text_of(&root().join(script));
         let lists = text.split("targets=(").skip(1);
         let lists = lists.filter_map(|rest| rest.split(')').next());
         let names: Vec<&str> = lists.flat_map(str::split_whitespace).collect();

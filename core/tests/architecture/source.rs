@@ -61,6 +61,12 @@ fn string_end(chars: &[char], mut at: usize) -> usize {
     at + 1
 }
 
+/// The text of a file, with LF also in a checkout with CRLF.
+pub fn text_of(file: &Path) -> String {
+    let text = fs::read_to_string(file).unwrap_or_else(|why| panic!("{}: {why}", file.display()));
+    text.replace("\r\n", "\n")
+}
+
 /// Every file in `core/src`, with its path relative to that folder.
 pub fn sources() -> Vec<(String, String)> {
     sources_of(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"))
@@ -87,7 +93,7 @@ pub fn sources_of(root: &Path) -> Vec<(String, String)> {
             .collect::<Vec<_>>()
             .join("/")
     };
-    let read = |file: &PathBuf| (name(file), fs::read_to_string(file).expect("a source"));
+    let read = |file: &PathBuf| (name(file), text_of(file));
     files.iter().map(read).collect()
 }
 

@@ -136,7 +136,10 @@ fn the_encoding_matches_the_golden_bytes() {
         std::fs::write(file, &lines).unwrap();
     }
     let golden = std::fs::read_to_string(file).unwrap();
-    assert!(lines == golden, "the encoding has changed to\n{lines}");
+    assert!(
+        lines.lines().eq(golden.lines()),
+        "the encoding has changed to\n{lines}"
+    );
 }
 
 /// A decoded request.

@@ -39,6 +39,7 @@ fn exists(check: &Check) -> bool {
                 .find(|file| file.exists());
             let main = fs::read_to_string(file.expect("a test target")).unwrap();
             let has = |source: &str, function: &str| {
+                let source = source.replace("\r\n", "\n");
                 source.contains(&format!("#[test]\nfn {function}() {{"))
             };
             let Some((module, function)) = name.split_once("::") else {

@@ -42,12 +42,18 @@ pub struct Bug {
 /// The heading above the diff of a page.
 const CHANGE: &str = "## The change";
 
+/// A page of a checkout with CRLF, as it is in the repository.
+fn with_lf(page: &str) -> String {
+    page.replace("\r\n", "\n")
+}
+
 impl Bug {
     /// Parses a page.
     ///
     /// # Errors
     /// If a part is missing.
     pub fn parse(page: &Path, text: &str) -> Result<Bug, String> {
+        let text = &with_lf(text);
         let wrong = |what: &str| format!("{}: {what}", page.display());
         let (id, title) = text
             .lines()
@@ -212,7 +218,7 @@ impl Bug {
             text: drawing.text(),
             drawing: None,
         };
-        let page = fs::read_to_string(&self.page)?;
+        let page = with_lf(&fs::read_to_string(&self.page)?);
         let redrawn = with_picture(&page, &new, &self.check);
         if redrawn != page {
             fs::write(&self.page, &redrawn)?;
@@ -225,7 +231,7 @@ impl Bug {
     /// # Errors
     /// If a file cannot be read or written.
     pub fn bless(&self, new: &Picture) -> io::Result<()> {
-        let page = fs::read_to_string(&self.page)?;
+        let page = with_lf(&fs::read_to_string(&self.page)?);
         fs::write(&self.page, with_picture(&page, new, &self.check))?;
         let file = self.drawing_file();
         match &new.drawing {
@@ -244,7 +250,7 @@ impl Bug {
     /// If a file cannot be read or written.
     pub fn remove_picture(&self) -> io::Result<()> {
         if self.picture.is_some() {
-            let page = fs::read_to_string(&self.page)?;
+            let page = with_lf(&fs::read_to_string(&self.page)?);
             fs::write(&self.page, format!("{}\n", without_picture(&page)))?;
         }
         match self.drawing_file() {

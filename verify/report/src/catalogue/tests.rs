@@ -41,6 +41,26 @@ fn every_change_is_the_same_with_other_paths_comments_and_indentation() {
     }
 }
 
+#[test]
+fn a_checkout_with_crlf_has_the_same_bugs() {
+    let crlf = |text: &str| -> String { text.lines().flat_map(|line| [line, "\r\n"]).collect() };
+    let code = |(_, text): &(PathBuf, String)| code::of_lines(text.lines());
+    let source = Source::read(&root()).unwrap();
+    let other = Source::of(source.files().map(|(path, text)| (path.into(), crlf(text))));
+    for bug in read(&root()).unwrap() {
+        let page = crlf(&fs::read_to_string(&bug.page).unwrap());
+        let mut same = Bug::parse(&bug.page, &page).unwrap();
+        same.read_drawing().unwrap();
+        assert_eq!(same, bug);
+        let [here, there] = [&source, &other].map(|it| bug.plant_in(it).unwrap_or_default());
+        assert!(
+            here.iter().map(code).eq(there.iter().map(code)),
+            "{}",
+            bug.id
+        );
+    }
+}
+
 /// A page whose diagram differs from its data was not saved as a whole.
 #[test]
 fn only_the_pages_of_the_course_have_a_picture_and_its_data() {

@@ -232,7 +232,7 @@ fn every_sentence_is_for_a_message_of_the_source() {
                 add(&entry.unwrap().path(), all);
             }
         } else if path.extension().is_some_and(|kind| kind == "rs") {
-            let source = fs::read_to_string(path).unwrap();
+            let source = fs::read_to_string(path).unwrap().replace("\r\n", "\n");
             // A long message is several lines of the source.
             let mut lines = source.split("\\\n");
             all.push_str(lines.next().unwrap_or_default());
