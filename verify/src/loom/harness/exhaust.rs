@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use tracing::field::{Field, Visit};
+use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 use tracing::subscriber::Interest;
 
 use super::waits::{self, Wait};
@@ -164,6 +165,17 @@ pub fn exhaust(
     builder.expect_explicit_explore = false;
     builder.location = false;
     builder.log = false;
+    if STATIC_MAX_LEVEL < LevelFilter::INFO {
+        // A feature of `tracing` in a user's crate, such as `release_max_level_warn`, has removed
+        // loom's report. Without the limits above, `check` returns only after a complete search.
+        let iterations = Arc::new(AtomicU64::new(0));
+        let counter = iterations.clone();
+        builder.check(move || {
+            counter.fetch_add(1, Ordering::Relaxed);
+            body();
+        });
+        return Some(iterations.load(Ordering::Relaxed));
+    }
     let witness = Witness::default();
     let completed = witness.completed.clone();
     tracing::subscriber::with_default(witness, || builder.check(body));
@@ -189,8 +201,8 @@ impl tracing::Subscriber for Witness {
         metadata.is_event() && metadata.target() == "loom::model"
     }
 
-    fn max_level_hint(&self) -> Option<tracing::level_filters::LevelFilter> {
-        Some(tracing::level_filters::LevelFilter::INFO)
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(LevelFilter::INFO)
     }
 
     fn new_span(&self, _: &tracing::span::Attributes<'_>) -> tracing::span::Id {
