@@ -12,8 +12,14 @@ pub mod step_trace;
 use std::fmt;
 use std::time::Duration;
 
-/// How long a round may take before it counts as failed because a datagram was lost.
+/// How long an election may take before it counts as failed because a datagram was lost.
 pub const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The same for a floor. It is not repeated, so a busy machine must not reach this.
+const FLOOR_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A busy machine causes invalid elections. More than this point to a bug.
+const MAX_REJECTED: usize = 100;
 
 /// One election, measured from the moment at which the candidate's election deadline fires.
 #[derive(Clone, Copy, Debug)]

@@ -10,10 +10,11 @@ use std::path::Path;
 use biglock_benches::commit::cluster::Kind;
 use biglock_benches::commit::floor::CommitFloor;
 use biglock_benches::commit::large_commands::{LargeCluster, Network};
-use biglock_benches::election::cluster::{self, Cluster};
+use biglock_benches::election::cluster;
 use biglock_benches::election::floor::MessageFloor;
 use biglock_benches::election::floor::hand_offs::HandOffFloor;
 use biglock_benches::election::hops::{HOPS, measure};
+use biglock_benches::election::paired::PairedElections;
 use biglock_benches::election::protocol_only::ProtocolOnly;
 use biglock_benches::support::disk::Disk;
 use biglock_benches::support::nodes::{Store, Wire};
@@ -36,20 +37,15 @@ fn elections_of_the_protocol_alone_are_valid() {
     }
 }
 
+/// As in the benchmark, an election that a late thread has disturbed is repeated.
 #[test]
 fn elections_are_valid_on_every_transport_and_storage() {
     for wire in [Wire::Local, Wire::Udp] {
         for store in [Store::Memory, Store::Durable] {
             for pre_vote in [false, true] {
-                let setup = cluster::Setup {
-                    nodes: 3,
-                    pre_vote,
-                    wire,
-                    store,
-                };
-                let mut cluster = Cluster::start(setup, scratch());
+                let mut elections = PairedElections::cluster(3, pre_vote, wire, store, scratch());
                 for _ in 0..5 {
-                    let election = cluster.elect().expect("a valid election");
+                    let election = elections.elect();
                     assert!(!election.leader.is_zero());
                     assert!(election.leader <= election.majority);
                 }
@@ -117,6 +113,7 @@ fn the_path_of_an_election_has_every_hop() {
             store,
         };
         let rows = measure(setup, scratch(), 5);
+        assert_eq!(rows.len(), 5);
         assert!(rows.iter().all(|row| row.len() == HOPS.len()));
     }
 }

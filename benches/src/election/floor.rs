@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use biglock::raft::majority;
 
-use crate::election::{Election, ROUND_TIMEOUT, Rejected};
+use crate::election::{Election, FLOOR_TIMEOUT, Rejected};
 use crate::support::nodes::Wire;
 use crate::support::processes::spawn;
 use crate::support::stopwatch::{Moment, SILENCE, keep_silent, now};
@@ -62,7 +62,7 @@ impl Endpoint {
                 let others: Vec<SocketAddr> = sockets.iter().map(address).collect();
                 // For the candidate only: the others wait until they receive `Stop`.
                 sockets[0]
-                    .set_read_timeout(Some(ROUND_TIMEOUT))
+                    .set_read_timeout(Some(FLOOR_TIMEOUT))
                     .expect("a timeout");
                 let end = |socket| Endpoint::Udp {
                     socket,
@@ -118,7 +118,7 @@ impl Endpoint {
                     },
                 })
             }
-            Endpoint::Channel { arriving, .. } => arriving.recv_timeout(ROUND_TIMEOUT).ok(),
+            Endpoint::Channel { arriving, .. } => arriving.recv_timeout(FLOOR_TIMEOUT).ok(),
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use biglock::raft::{RoleKind, majority};
 
+use crate::election::MAX_REJECTED;
 use crate::election::cluster::{Cluster, Setup};
 use crate::election::step_trace::{Event, Standing, Trace, TracedStep};
 use crate::support::stopwatch::Moment;
@@ -27,14 +28,21 @@ pub const HOPS: [&str; 11] = [
 /// Runs elections without pre-vote. Returns the times of the hops, one row per election.
 ///
 /// # Panics
-/// If the path is found for less than half of the elections.
+/// If too many elections are invalid or have no such path.
 pub fn measure(setup: Setup, scratch: &Path, elections: usize) -> Vec<Vec<Duration>> {
     assert!(!setup.pre_vote, "the path has one round");
     let trace = Trace::default();
     let mut cluster = Cluster::traced(setup, scratch, &trace);
     let mut rows = Vec::with_capacity(elections);
-    // Invalid elections are left out.
-    for _ in 0..elections {
+    // Invalid elections are repeated.
+    let mut attempts = 0;
+    while rows.len() < elections {
+        assert!(
+            attempts < 2 * elections + MAX_REJECTED,
+            "found the path of only {} of {attempts} elections: was a critical section renamed?",
+            rows.len()
+        );
+        attempts += 1;
         trace.take();
         match cluster.fire() {
             Ok((_, (candidate, fired))) => {
@@ -45,11 +53,6 @@ pub fn measure(setup: Setup, scratch: &Path, elections: usize) -> Vec<Vec<Durati
             Err(_) => cluster = Cluster::traced(setup, scratch, &trace),
         }
     }
-    assert!(
-        rows.len() * 2 > elections,
-        "found the path of only {} of {elections} elections: was a critical section renamed?",
-        rows.len()
-    );
     rows
 }
 

@@ -7,13 +7,10 @@ use std::path::{Path, PathBuf};
 use crate::election::cluster::{Cluster, Setup};
 use crate::election::floor::MessageFloor;
 use crate::election::protocol_only::ProtocolOnly;
-use crate::election::{Election, Rejected};
+use crate::election::{Election, MAX_REJECTED, Rejected};
 use crate::support::disk::Disk;
 use crate::support::nodes::{Store, Wire};
 use crate::support::results::{Elections, add};
-
-/// More invalid elections than this point to a bug.
-const MAX_REJECTED: usize = 100;
 
 /// A configuration and its results. The nodes start with the first election, so a benchmark that
 /// the filter skips costs nothing.

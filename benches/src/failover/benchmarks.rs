@@ -11,6 +11,7 @@ use super::etcd;
 use super::rounds::{Round, Rounds};
 use super::scenario::{Failure, Measured, Scenario, System, Timeouts};
 use crate::support::nodes::Store;
+use crate::support::processes::check_signals;
 use crate::support::results::save_if_measured;
 
 /// The number of failovers, unless `--sample-size` sets another.
@@ -136,6 +137,9 @@ fn run(
     time: fn(Round) -> Duration,
     scratch: &Path,
 ) {
+    if let Err(why) = check_signals() {
+        return eprintln!("{target} is left out: {why}");
+    }
     let mut criterion = Criterion::default()
         .sample_size(ROUNDS)
         .warm_up_time(Duration::from_nanos(1))

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use biglock::kv::KvStore;
@@ -15,8 +16,6 @@ use biglock::{
 };
 use biglock_udp::{UdpConfig, UdpTransport};
 use serde::{Deserialize, Serialize};
-use signal_hook::consts::SIGTERM;
-use signal_hook::iterator::Signals;
 
 use super::history::Event;
 use super::scenario::Scenario;
@@ -45,16 +44,24 @@ pub fn run_node() -> bool {
     let Some(description) = processes::description::<Description>() else {
         return false;
     };
-    let mut signals = Signals::new([SIGTERM]).expect("a signal handler");
-    let orphaned = signals.handle();
+    let (end, ended) = channel();
+    #[cfg(unix)]
+    {
+        use signal_hook::{consts::SIGTERM, iterator::Signals};
+        let (mut signals, end) = (Signals::new([SIGTERM]).expect("a handler"), end.clone());
+        spawn("signals", move || {
+            signals.forever().next();
+            let _ = end.send(());
+        });
+    }
     spawn("parent", move || {
         processes::orders::<()>().for_each(drop);
-        orphaned.close();
+        let _ = end.send(());
     });
     let node = Arc::new(start(description));
     let watched = node.clone();
     spawn("leadership", move || report_leaders(&watched));
-    signals.forever().next();
+    let _ = ended.recv();
     node.shutdown().expect("the node ran until now");
     true
 }

@@ -7,9 +7,8 @@
 //! refusal is neither delayed nor lost.
 
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
-use std::os::unix::net::UnixStream;
+use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,12 +35,12 @@ pub struct Route {
 /// The handle of the relay's thread, which ends when this and all ports are dropped.
 pub struct Relay {
     /// An order has two bytes: the node, and whether its port is open. The reply has one.
-    orders: Arc<UnixStream>,
+    orders: Arc<TcpStream>,
 }
 
 /// The public port of a node, which is open until this is dropped.
 pub struct Port {
-    orders: Arc<UnixStream>,
+    orders: Arc<TcpStream>,
     node: u8,
 }
 
@@ -51,7 +50,7 @@ impl Relay {
     /// # Panics
     /// If the system provides no socket or thread.
     pub fn start(network: Network, routes: Vec<Route>) -> Relay {
-        let (orders, received) = UnixStream::pair().expect("a pair of sockets");
+        let (orders, received) = connected_pair().expect("a pair of sockets");
         spawn("relay", move || {
             let mut proxies = Proxies {
                 network,
@@ -85,7 +84,14 @@ impl Drop for Port {
     }
 }
 
-fn order(mut orders: &UnixStream, node: u8, is_open: bool) -> std::io::Result<()> {
+/// Both ends of a connection. Unlike a channel, it can be polled together with the proxies.
+fn connected_pair() -> io::Result<(TcpStream, TcpStream)> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let near = TcpStream::connect(listener.local_addr()?)?;
+    Ok((near, listener.accept()?.0))
+}
+
+fn order(mut orders: &TcpStream, node: u8, is_open: bool) -> io::Result<()> {
     orders.write_all(&[node, is_open.into()])?;
     orders.read_exact(&mut [0])
 }
@@ -115,7 +121,7 @@ struct Proxies {
 
 impl Proxies {
     /// Waits for datagrams, an arrival or an order. Returns false after the last order.
-    fn turn(&mut self, mut orders: &UnixStream) -> bool {
+    fn turn(&mut self, mut orders: &TcpStream) -> bool {
         let next = self.in_transit.keys().next();
         let wait = next.and_then(|(at, _)| Timespec::try_from(at.since(now())).ok());
         let sockets = self.proxies.values().map(|proxy| &proxy.socket);

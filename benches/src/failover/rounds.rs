@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::cluster::Cluster;
@@ -12,6 +11,7 @@ use super::history::Leader;
 use super::nodes::Nodes;
 use super::scenario::{Failure, Samples, Scenario, System};
 use super::writer::{Acknowledged, Writer};
+use crate::support::processes::{Signal, check_signals};
 use crate::support::results::{add, nanos};
 use crate::support::stopwatch::{Moment, keep_silent, now};
 
@@ -55,8 +55,10 @@ impl Rounds {
     /// Starts the cluster, with its files in a new folder under `scratch`.
     ///
     /// # Errors
-    /// If a node does not start, or the cluster elects no leader or acknowledges no write.
+    /// If the system is no Unix, a node does not start, or the cluster elects no leader or
+    /// acknowledges no write.
     pub fn start(scenario: &Scenario, scratch: &Path) -> Result<Rounds, String> {
+        check_signals()?;
         let folder = TempDir::new_in(scratch).map_err(|why| format!("no data folder: {why}"))?;
         let mut cluster: Box<dyn Cluster> = match &scenario.system {
             System::Etcd(program) => Box::new(Etcd::start(program, scenario, folder)?),
@@ -100,9 +102,12 @@ impl Rounds {
         let leader = self.stable_leader()?;
         let failed = now();
         match self.scenario.failure {
-            Failure::Killed => self.cluster.process(leader.node).signal(Signal::KILL)?,
-            Failure::Silent => self.cluster.process(leader.node).signal(Signal::STOP)?,
-            Failure::Terminated => self.cluster.process(leader.node).signal(Signal::TERM)?,
+            Failure::Killed => self.cluster.process(leader.node).signal(Signal::Kill)?,
+            Failure::Silent => self.cluster.process(leader.node).signal(Signal::Stop)?,
+            Failure::Terminated => self
+                .cluster
+                .process(leader.node)
+                .signal(Signal::Terminate)?,
             Failure::Removed => self.cluster.set_member(leader.node, false)?,
         }
         self.term = await_leader(&mut *self.cluster, &self.scenario, Some(leader))?.term;
@@ -110,7 +115,7 @@ impl Rounds {
         self.counted = now();
         match self.scenario.failure {
             Failure::Killed | Failure::Terminated => self.cluster.restart(leader.node)?,
-            Failure::Silent => self.cluster.process(leader.node).signal(Signal::CONT)?,
+            Failure::Silent => self.cluster.process(leader.node).signal(Signal::Continue)?,
             Failure::Removed => self.cluster.set_member(leader.node, true)?,
         }
         add(&mut self.samples.outages, outage);

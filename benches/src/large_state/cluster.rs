@@ -3,7 +3,6 @@
 use std::cell::Cell;
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -304,7 +303,7 @@ fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The memory of a process that no file backs, in bytes. 0 if it has ended.
+/// The memory of a process that no file backs, in bytes. 0 if it has ended, or without Linux.
 fn memory(process: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
     let line = status
@@ -318,7 +317,10 @@ fn memory(process: u32) -> u64 {
 fn allocated(folder: &Path) -> u64 {
     let size = |entry: fs::DirEntry| match entry.metadata() {
         Ok(metadata) if metadata.is_dir() => allocated(&entry.path()),
-        Ok(metadata) => metadata.blocks() * 512,
+        #[cfg(unix)]
+        Ok(metadata) => std::os::unix::fs::MetadataExt::blocks(&metadata) * 512,
+        #[cfg(not(unix))]
+        Ok(metadata) => metadata.len(),
         // Deleted meanwhile.
         Err(_) => 0,
     };

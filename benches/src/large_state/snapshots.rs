@@ -34,6 +34,9 @@ pub(super) fn measure(extent: Extent, scratch: &Path) {
     let steady = cluster.memory_beyond_state() / MIB;
     let fastest = folder_size(&mut cluster, extent);
     catch_up(&mut cluster, state, fastest);
+    if !cfg!(target_os = "linux") {
+        return print("memory beyond the state", "not measured: it needs Linux");
+    }
     print("memory beyond the state, MiB", steady);
     let most = cluster.memory_beyond_state() / MIB;
     let what = "the same while the cluster writes as fast as it can, MiB";

@@ -2,8 +2,7 @@
 //! `DiskStorage`.
 
 use std::fs::{File, OpenOptions};
-use std::io;
-use std::os::unix::fs::FileExt;
+use std::io::{self, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
@@ -36,10 +35,10 @@ struct RawFile {
 
 impl RawFile {
     fn create(path: &Path) -> io::Result<RawFile> {
-        let file = OpenOptions::new().write(true).create_new(true).open(path)?;
+        let mut file = OpenOptions::new().write(true).create_new(true).open(path)?;
         // Preallocated: later writes change neither the length nor the blocks of the file.
         let length = usize::try_from(RECORDS).expect("a small number") * RECORD;
-        file.write_all_at(&vec![0; length], 0)?;
+        file.write_all(&vec![0; length])?;
         file.sync_all()?;
         Ok(RawFile { file, writes: 0 })
     }
@@ -49,7 +48,8 @@ impl RawFile {
         self.writes += 1;
         let record = [self.writes as u8; RECORD];
         let offset = self.writes % RECORDS * RECORD as u64;
-        self.file.write_all_at(&record, offset)?;
+        self.file.seek(SeekFrom::Start(offset))?;
+        self.file.write_all(&record)?;
         self.file.sync_data()
     }
 }

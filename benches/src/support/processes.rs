@@ -8,13 +8,47 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::thread::{Builder, JoinHandle};
 
-use rustix::process::{Pid, Signal, kill_process};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// The first argument of a child. The second is its description. In a test program, the first one
 /// selects the test of this name, which must run the child.
 const CHILD: &str = "child_process";
+
+/// A signal of Unix.
+#[derive(Clone, Copy)]
+pub(crate) enum Signal {
+    Kill,
+    Terminate,
+    Stop,
+    Continue,
+}
+
+/// Fails on a system without these signals.
+pub(crate) fn check_signals() -> Result<(), String> {
+    match cfg!(unix) {
+        true => Ok(()),
+        false => Err("failovers need the signals of Unix".into()),
+    }
+}
+
+#[cfg(unix)]
+fn send(child: &Child, signal: Signal) -> Result<(), String> {
+    use rustix::process::{self, Pid, kill_process};
+    let signal = match signal {
+        Signal::Kill => process::Signal::KILL,
+        Signal::Terminate => process::Signal::TERM,
+        Signal::Stop => process::Signal::STOP,
+        Signal::Continue => process::Signal::CONT,
+    };
+    let sent = kill_process(Pid::from_child(child), signal);
+    sent.map_err(|why| format!("cannot send a signal to a node: {why}"))
+}
+
+#[cfg(not(unix))]
+fn send(_: &Child, _: Signal) -> Result<(), String> {
+    check_signals()
+}
 
 /// A child, as its parent sees it. Dropping it ends the process.
 pub(crate) struct Process {
@@ -74,8 +108,7 @@ impl Process {
         if let Some(status) = self.ended() {
             return Err(format!("the process of a node has ended: {status}"));
         }
-        let sent = kill_process(Pid::from_child(&self.child), signal);
-        sent.map_err(|why| format!("cannot send a signal to a node: {why}"))
+        send(&self.child, signal)
     }
 
     /// How the child ended. `None` while it runs.

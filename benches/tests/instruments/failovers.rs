@@ -39,21 +39,25 @@ fn replaces_two_leaders(failure: Failure) {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
 fn a_killed_leader_is_replaced_and_returns() {
     replaces_two_leaders(Failure::Killed);
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
 fn a_silent_leader_is_replaced_and_returns() {
     replaces_two_leaders(Failure::Silent);
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
 fn a_terminated_leader_is_replaced_and_returns() {
     replaces_two_leaders(Failure::Terminated);
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
 fn a_removed_leader_is_replaced_and_returns() {
     replaces_two_leaders(Failure::Removed);
 }
@@ -133,6 +137,7 @@ fn relayed(network: Network) -> (UdpSocket, Relay, UdpSocket) {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "Windows reports a closed port as a reset")]
 fn the_relay_carries_replies_and_refuses_datagrams_for_a_closed_port() {
     let (node, relay, client) = relayed(Network::default());
     let (port, mut byte) = (relay.open(0), [0]);

@@ -131,6 +131,7 @@ fn the_table_and_the_json_have_the_same_figures() {
 }
 
 #[test]
+#[cfg_attr(not(unix), ignore = "needs the signals of Unix")]
 fn a_run_with_a_slow_network_and_disk_reports_its_progress_and_writes_both_files() {
     let line = "--failure killed --rounds 1 --seconds 0 --round-trip-ms 10 --sync-ms 15";
     let (folder, mut progress) = (TempDir::new_in(scratch()).expect("a folder"), Vec::new());

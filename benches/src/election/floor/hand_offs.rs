@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 use biglock::raft::majority;
 
 use super::{Arrivals, Endpoint, FloorMessage, Kind, start_voters};
-use crate::election::{Election, ROUND_TIMEOUT, Rejected};
+use crate::election::{Election, FLOOR_TIMEOUT, Rejected};
 use crate::support::nodes::Wire;
 use crate::support::processes::spawn;
 use crate::support::stopwatch::{Moment, SILENCE, keep_silent, now};
@@ -96,7 +96,7 @@ impl HandOffFloor {
         let (votes, late) = self
             .candidate
             .finished
-            .wait_timeout_while(votes, ROUND_TIMEOUT, |votes| {
+            .wait_timeout_while(votes, FLOOR_TIMEOUT, |votes| {
                 votes.leader.is_none() || votes.unanswered > 0
             })
             .unwrap_or_else(PoisonError::into_inner);

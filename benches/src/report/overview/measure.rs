@@ -12,6 +12,7 @@ use super::rows::{Kind, Row};
 use super::table::{Figures, OUTPUT, Source, reason};
 use crate::failover::benchmarks::outage_name;
 use crate::failover::scenario::{Measured, Samples, Scenario, System};
+use crate::support::processes::check_signals;
 use crate::support::results::{Commits, Elections, load, save};
 use crate::support::stopwatch::now;
 
@@ -70,6 +71,7 @@ impl Measurement {
 
 impl Source for Measurement {
     fn outages(&mut self, scenario: &Scenario) -> Result<Samples, String> {
+        check_signals()?;
         let is_etcd = matches!(scenario.system, System::Etcd(_));
         let rounds = if is_etcd { ETCD_ROUNDS } else { ROUNDS };
         // criterion refuses a number of samples together with `--quick`.
