@@ -126,11 +126,9 @@ fn three_nodes_elect_a_leader_and_then_another() {
     for transport in &transports {
         let counters = transport.counters();
         assert!(counters.sent > 0 && counters.delivered > 0, "{counters}");
-        assert_eq!(
-            counters.dropped() + counters.receive_errors,
-            0,
-            "{counters}"
-        );
+        assert_eq!(counters.dropped(), 0, "{counters}");
+        // Windows reports a datagram to the stopped node as an error of the next receive call.
+        assert!(counters.receive_errors == 0 || cfg!(windows), "{counters}");
     }
     for node in nodes {
         node.shutdown().unwrap();

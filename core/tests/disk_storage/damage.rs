@@ -33,10 +33,12 @@ fn a_folder_in_use_is_refused() {
     let in_use = format!("{} is in use", folder.path().display());
     let error = refusal(folder.path(), 1);
     assert!(error.contains(&in_use), "{error}");
-    // It looks as if a crash had left it.
-    fs::remove_file(folder.path().join("lock")).unwrap();
-    let error = refusal(folder.path(), 1);
-    assert!(error.contains(&in_use), "{error}");
+    // It looks as if a crash had left it. On Windows, no other file is locked.
+    if cfg!(unix) {
+        fs::remove_file(folder.path().join("lock")).unwrap();
+        let error = refusal(folder.path(), 1);
+        assert!(error.contains(&in_use), "{error}");
+    }
     drop(first);
     open(folder.path(), 1);
 }

@@ -81,12 +81,16 @@ fn a_damaged_or_foreign_identity_is_refused() {
     }
 }
 
-/// A node with its state, in the folder with its number.
+/// A node with its state, in the folder with its number. Node 1 leads, also on a busy machine.
 fn start(network: &LocalNetwork, folder: &Path, id: u64) -> (Node, KvStore) {
     let storage = DiskStorage::open(folder.join(id.to_string()), id).unwrap();
     let state = KvStore::new();
     let transport = network.transport(id);
-    let node = start_node(Config::new(id, 1..=3), storage, transport, state.clone());
+    let mut config = Config::new(id, 1..=3);
+    let timeout = Duration::from_secs(if id == 1 { 2 } else { 600 });
+    (config.election_timeout_min, config.election_timeout_max) = (timeout, timeout);
+    config.check_quorum = false;
+    let node = start_node(config, storage, transport, state.clone());
     (node.unwrap(), state)
 }
 

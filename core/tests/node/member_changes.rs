@@ -1,6 +1,7 @@
 //! Callers that change the members or transfer the leadership, and the guards for them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use biglock::raft::{Change, ChangeRefused};
 use biglock::{
@@ -86,7 +87,12 @@ fn a_needed_voter_is_removed_only_by_force() {
         now += 10;
         tick(&nodes[0], now);
     };
-    let refused = remove(2).result_while(&mut pass);
+    let refused = remove(2).result_while(|| {
+        pass();
+        // Time passes only after node 2 has replied, however late its threads run.
+        let node = nodes[0].clone();
+        ends("read", move || node.read_barrier()).unwrap();
+    });
     let Err(ChangeError::Refused(ChangeRefused::NoMajority { silent, .. })) = refused else {
         panic!("{refused:?}");
     };
@@ -104,12 +110,13 @@ fn a_needed_voter_is_removed_only_by_force() {
         "{forced:?}"
     );
     network.mend(3);
-    let committed = || nodes[0].status().members_committed;
-    assert!((0..1000).any(|_| {
-        pass();
-        std::thread::yield_now();
-        committed()
-    }));
+    let node = nodes[0].clone();
+    let committed = begin("commit", move || {
+        while !node.status().members_committed {
+            let _ = node.wait_for_change(node.leadership(), Some(Duration::from_millis(10)));
+        }
+    });
+    committed.result_while(&mut pass);
     let members = nodes[0].status().members;
     assert_eq!(members, [1, 3].map(NodeId).into());
 }

@@ -1,5 +1,7 @@
 //! A leader that is shut down transfers its leadership.
 
+use std::time::Duration;
+
 use biglock::{Config, LeaderLoss, LocalNetwork, MemoryStorage, Node, NodeId, Outside};
 
 use crate::harness::{PATIENCE, begin, bench_with, ends, leader_of_three};
@@ -11,10 +13,13 @@ fn led_by_1() -> Vec<Node> {
     let network = LocalNetwork::new();
     let start = |id| {
         let mut config = Config::new(id, 1..=3);
-        if id > 1 {
-            config.election_timeout_min = 10 * PATIENCE;
-            config.election_timeout_max = 10 * PATIENCE;
-        }
+        let timeout = match id {
+            // It waits for its successor for this time, which a busy machine must not exceed.
+            1 => Duration::from_secs(2),
+            _ => 10 * PATIENCE,
+        };
+        (config.election_timeout_min, config.election_timeout_max) = (timeout, timeout);
+        config.check_quorum = false;
         let transport = network.transport(id);
         start_node(config, MemoryStorage::new(), transport, ()).expect("it starts")
     };

@@ -15,8 +15,8 @@ fn port(socket: &Socket) -> u16 {
     socket.udp.local_addr().unwrap().port()
 }
 
-#[cfg(target_os = "linux")]
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_reply_leaves_from_the_address_that_was_asked() {
     let has_ipv6 = UdpSocket::bind("[::1]:0").is_ok();
     let listens = ["0.0.0.0:0", "[::]:0"];

@@ -36,6 +36,17 @@ pub fn bind_with(id: u64, listen: SocketAddr, max_datagram: usize) -> UdpTranspo
     UdpTransport::bind(config).unwrap()
 }
 
+/// The configuration of a node among several. With the default timeouts, a busy machine causes
+/// elections, and ends transfers of the leadership before they succeed.
+pub fn node_config(id: u64, count: u64) -> Config {
+    let mut config = Config::new(id, 1..=count);
+    if count > 1 {
+        config.election_timeout_min = Duration::from_millis(500);
+        config.election_timeout_max = Duration::from_millis(1000);
+    }
+    config
+}
+
 impl Server {
     pub fn start(config: Config, transport: UdpTransport) -> Server {
         let store = KvStore::new();
@@ -60,6 +71,15 @@ impl Cluster {
     pub fn start_with(count: u64, max_datagram: usize, configure: fn(&mut Config)) -> Cluster {
         let bind = |id| bind_with(id, loopback(), max_datagram);
         Cluster::start_bound((1..=count).map(bind).collect(), configure, None)
+    }
+
+    /// Starts three nodes, of which node 1 leads for as long as it runs.
+    pub fn led_by_1() -> Cluster {
+        Cluster::start_with(3, SAFE_DATAGRAM, |config| {
+            let timeout = Duration::from_secs(if config.id == NodeId(1) { 1 } else { 600 });
+            (config.election_timeout_min, config.election_timeout_max) = (timeout, timeout);
+            config.check_quorum = false;
+        })
     }
 
     /// Starts nodes that share keys.
@@ -87,7 +107,7 @@ impl Cluster {
         let addresses = addresses(&bound);
         let start = |(id, transport): (u64, UdpTransport)| {
             let transport = transport.with_peers(addresses.clone());
-            let mut config = Config::new(id, 1..=count);
+            let mut config = node_config(id, count);
             configure(&mut config);
             (id, Server::start(config, transport))
         };

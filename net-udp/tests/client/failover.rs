@@ -35,8 +35,8 @@ fn receive(socket: &UdpSocket) -> Outcome {
 }
 
 /// The call ends before the first repetition is due, so only the closed port can move the request.
-#[cfg(target_os = "linux")]
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_client_notices_a_closed_port() {
     // If the last node has an IPv6 address, the client has an IPv6 socket.
     for last in ["127.0.0.1:0", "[::1]:0"].map(UdpSocket::bind) {
@@ -133,12 +133,7 @@ fn a_thousand_waiting_clients_get_one_answer_when_there_is_a_leader() {
 
 #[test]
 fn no_client_can_depose_a_live_leader() {
-    let cluster = Cluster::start_with(3, SAFE_DATAGRAM, |config| {
-        // Node 1 leads, and a busy machine causes no election.
-        let timeout = Duration::from_secs(if config.id == NodeId(1) { 1 } else { 600 });
-        (config.election_timeout_min, config.election_timeout_max) = (timeout, timeout);
-        config.check_quorum = false;
-    });
+    let cluster = Cluster::led_by_1();
     let leadership = |server: &Server| server.node.wait_for_leader(TIMEOUT).unwrap();
     let before: Vec<_> = cluster.nodes.values().map(leadership).collect();
     let socket = socket();

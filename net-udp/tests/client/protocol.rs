@@ -70,7 +70,7 @@ impl Raw {
 /// A leader whose followers are stopped, so that it cannot commit anything. Without `check_quorum`,
 /// it remains the leader.
 fn lonely_leader() -> (Cluster, u64) {
-    let mut cluster = Cluster::start_with(3, SAFE_DATAGRAM, |config| config.check_quorum = false);
+    let mut cluster = Cluster::led_by_1();
     let leader = cluster.leader();
     for id in (1..=3).filter(|&id| id != leader) {
         cluster.stop(id);
@@ -184,7 +184,7 @@ fn simultaneous_requests_get_individual_answers() {
 
 #[test]
 fn a_follower_names_the_leader_and_its_address() {
-    let cluster = Cluster::start(3);
+    let cluster = Cluster::led_by_1();
     let leader = cluster.leader();
     for (id, server) in &cluster.nodes {
         // Every node knows the leader now, or will in a moment.

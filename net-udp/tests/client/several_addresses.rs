@@ -7,7 +7,7 @@ use biglock::{Config, NodeId};
 use biglock_udp::{ClientConfig, Keys, KvClient, UdpConfig, UdpTransport, query_status_with_keys};
 use bytes::Bytes;
 
-use crate::cluster::{CLUSTER, Server};
+use crate::cluster::{CLUSTER, Server, node_config};
 use crate::common::TIMEOUT;
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
@@ -23,8 +23,8 @@ fn has_ipv6() -> bool {
 }
 
 /// On other systems, only 127.0.0.1 is a loopback address, and replies may leave from another one.
-#[cfg(target_os = "linux")]
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs Linux")]
 fn a_node_that_listens_everywhere_is_reached_at_each_address() {
     for keys in [None, Some(Keys::new([KEY]).unwrap())] {
         let mut cases: Vec<(&str, Vec<IpAddr>)> = vec![(
@@ -75,7 +75,7 @@ fn ipv4_and_ipv6_nodes_form_a_cluster_if_a_majority_reaches_both() {
     let servers = [(NodeId(1), v4(1)), (NodeId(2), v6(2))];
     let start = |(id, transport): (u64, UdpTransport)| {
         let peers = if id == 3 { &of_three } else { &peers };
-        Server::start(Config::new(id, 1..=3), transport.with_peers(peers.clone()))
+        Server::start(node_config(id, 3), transport.with_peers(peers.clone()))
     };
     let _servers = bound.map(start);
     let mut config = ClientConfig::new(CLUSTER, servers);

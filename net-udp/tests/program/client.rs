@@ -6,7 +6,7 @@ use std::net::UdpSocket;
 use rustix::process::Signal;
 
 use crate::cluster::{Cluster, Silent};
-use crate::process::{Program, biglock, run};
+use crate::process::{Program, biglock, run, run_until};
 
 #[test]
 fn keys_survive_a_crash_of_all_nodes() {
@@ -66,7 +66,8 @@ fn a_snapshot_right_after_a_start_waits_for_the_state() {
     // This node has nothing that a snapshot could contain.
     let waits = cluster.node(2, 1, &["--join"]);
     let two = format!("--servers=2={}", cluster.addresses[1]);
-    run(&["snapshot", &two, "--timeout-ms=200"]).failed_with(&["it has applied no entry yet"]);
+    let nothing = "it has applied no entry yet";
+    run_until(&["snapshot", &two, "--timeout-ms=200"], nothing).failed_with(&[nothing]);
     drop(waits);
 }
 

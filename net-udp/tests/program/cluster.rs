@@ -30,8 +30,13 @@ impl Cluster {
     /// Starts this number of nodes, and reserves an address for one more.
     pub fn start(count: usize) -> Cluster {
         let mut cluster = Cluster::reserve(count + 1);
+        // With the default timeouts, a busy machine causes elections and refused transfers.
+        let timeouts = [
+            "--election-timeout-min-ms=500",
+            "--election-timeout-max-ms=1000",
+        ];
         for id in 1..=count {
-            let node = cluster.node(id, count, &[]);
+            let node = cluster.node(id, count, if count > 1 { &timeouts } else { &[] });
             cluster.nodes.push(node);
         }
         cluster

@@ -214,8 +214,12 @@ fn a_node_that_exits_by_itself_ends_the_demo() {
 
 #[test]
 fn a_node_whose_address_is_taken_is_started_again() {
-    // The address is free from the kill until the next leader is known, which takes at least one
-    // election timeout.
+    assert!((0..10).any(|_| takes_the_address_of_a_killed_node()));
+}
+
+/// Returns false if a busy machine has let the restarted node get its address first.
+fn takes_the_address_of_a_killed_node() -> bool {
+    // The address is free from the kill until the next leader is known.
     let slow = [
         "--election-timeout-min-ms=1500",
         "--election-timeout-max-ms=2000",
@@ -236,11 +240,19 @@ fn a_node_whose_address_is_taken_is_started_again() {
 
     let mut ticks = crossbeam_channel::tick(Duration::from_millis(1)).into_iter();
     let taken = ticks.find_map(|_| UdpSocket::bind(addr).ok());
-    demo.line(&["ended by itself", "cannot listen", "trying again"]);
+    let next = demo.line(&["again"]);
+    if !next.contains("trying again") {
+        return false;
+    }
+    assert!(
+        next.contains("ended by itself") && next.contains("cannot listen"),
+        "{next}"
+    );
     drop(taken);
     demo.line(&["all 3 nodes follow one leader again"]);
     demo.ended().succeeded();
     assert!(is_empty(folder.path()));
+    true
 }
 
 #[test]

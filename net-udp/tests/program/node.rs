@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, Silent};
-use crate::process::{Program, biglock, run, until};
+use crate::process::{Program, biglock, run, status, until};
 
 /// The only node of its cluster. The storage flag is missing.
 const ALONE: [&str; 4] = [
@@ -155,7 +155,7 @@ fn a_node_prints_when_it_is_ready_and_its_members() {
             .expect("the line contains an address");
         assert!(rest.ends_with("; Ctrl-C stops it"), "{line}");
         let addr = format!("127.0.0.1:{}", rest.split(';').next().expect("a port"));
-        let page = run(&["status", &addr]);
+        let page = status(&[&addr]);
         page.succeeded();
         node.signal(Signal::INT);
         let ended = node.ended();
@@ -213,7 +213,7 @@ fn status_prints_the_state_of_a_node() {
     let (node, addr) = lonely(&["--cluster=9"]);
     node.line(&["leadership", "\"leader\":1"]);
 
-    let page = run(&["status", &addr, "--cluster=9"]);
+    let page = status(&[&addr, "--cluster=9"]);
     page.succeeded();
     for words in [
         "role",
@@ -229,7 +229,7 @@ fn status_prints_the_state_of_a_node() {
         assert!(page.stdout.contains(words), "{words:?} is not in {page:?}");
     }
 
-    let json = run(&["status", &addr, "--cluster=9", "--json"]);
+    let json = status(&[&addr, "--cluster=9", "--json"]);
     json.succeeded();
     let report: Value = serde_json::from_str(&json.stdout).expect("JSON");
     assert_eq!(report["status"]["leader"], 1);
@@ -237,7 +237,7 @@ fn status_prints_the_state_of_a_node() {
     assert!(report["details"]["log_bytes"].as_u64() > Some(0));
     assert_eq!(report["metrics"]["elections_won"], 1);
 
-    let metrics = run(&["status", &addr, "--cluster=9", "--metrics"]);
+    let metrics = status(&[&addr, "--cluster=9", "--metrics"]);
     metrics.succeeded();
     for line in [
         "# TYPE biglock_elections_won_total counter\nbiglock_elections_won_total{node=\"1\"} 1\n",
@@ -289,7 +289,7 @@ fn sigquit_prints_what_every_thread_waits_for_and_changes_nothing() {
         answers += u32::from(idle());
         answers >= 100
     });
-    run(&["status", &addr]).succeeded();
+    status(&[&addr]).succeeded();
     node.signal(Signal::TERM);
     node.ended().succeeded();
 }

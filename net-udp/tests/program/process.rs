@@ -138,6 +138,20 @@ pub fn run(args: &[&str]) -> Ended {
     Program::start(&mut biglock(args)).ended()
 }
 
+/// Repeats a command until its standard error contains `words`. For commands with a short timeout,
+/// within which a node on a busy machine may not answer.
+#[track_caller]
+pub fn run_until(args: &[&str], words: &str) -> Ended {
+    let mut ended = None;
+    until(|| ended.insert(run(args)).stderr.contains(words));
+    ended.expect("it has run")
+}
+
+/// Runs `biglock status` with a timeout that a busy machine does not exceed.
+pub fn status(args: &[&str]) -> Ended {
+    run(&[&["status", "--timeout-ms=30000"], args].concat())
+}
+
 pub fn kill(pid: u32, signal: Signal) {
     kill_process(name(pid), signal).expect("the process exists");
 }

@@ -130,8 +130,8 @@ fn no_old_block_counts_as_received() {
 }
 
 /// Programs for backups create hard links instead of copies.
-#[cfg(unix)]
 #[test]
+#[cfg_attr(not(unix), ignore = "needs a Unix")]
 fn a_file_with_a_hard_link_is_not_overwritten() {
     let (temporary, shared) = real();
     let folder = &shared.folder;
@@ -219,8 +219,8 @@ fn real() -> (tempfile::TempDir, Shared) {
 }
 
 /// Programs for backups create hard links instead of copies.
-#[cfg(unix)]
 #[test]
+#[cfg_attr(not(unix), ignore = "needs a Unix")]
 fn a_hard_link_to_a_deleted_file_keeps_its_content() {
     let (temporary, shared) = real();
     let (file, link) = (shared.folder.path("log"), temporary.path().join("copy"));
