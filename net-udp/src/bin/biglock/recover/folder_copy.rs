@@ -19,8 +19,18 @@ const SECTOR: u64 = 4096;
 /// The files of a folder. They stay locked, so that no node starts until everything is copied.
 pub struct Source {
     folder: PathBuf,
-    files: Vec<(PathBuf, File)>,
-    _lock: Option<File>,
+    files: Vec<(PathBuf, Locked)>,
+    _lock: Option<Locked>,
+}
+
+/// A file with a shared lock.
+struct Locked(File);
+
+/// Closing the file would leave the lock to each copy of its descriptor, as in a child process.
+impl Drop for Locked {
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
 }
 
 impl Source {
@@ -43,7 +53,7 @@ impl Source {
             let path = folder.join(name);
             let file = File::open(&path).with_context(|| cannot(&path))?;
             match file.try_lock_shared() {
-                Ok(()) => Ok(file),
+                Ok(()) => Ok(Locked(file)),
                 Err(TryLockError::WouldBlock) => {
                     bail!("{} is in use: stop its node first", folder.display())
                 }
@@ -64,7 +74,7 @@ impl Source {
     /// Copies the files durably. With `salvage`, what the disk cannot read is replaced by zeros,
     /// and so counts as damaged.
     pub fn copy(mut self, to: &NewFolder, salvage: bool) -> anyhow::Result<()> {
-        for (name, file) in &mut self.files {
+        for (name, Locked(file)) in &mut self.files {
             let copied = to.create(name).and_then(|mut new| {
                 match salvage {
                     true => copy_readable(file, &mut new)?,
