@@ -5,53 +5,48 @@
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
 
-use biglock::{Applied, Config, MemoryStorage, Node, NodeId, RestoreError, StateMachine};
-use biglock_udp::{Client, ClientConfig, UdpConfig, UdpTransport};
-use bytes::Bytes;
+use biglock::typed::{Command, Queryable, State, Typed, TypedNode};
+use biglock::{Applied, Config, MemoryStorage, NodeId};
+use biglock_udp::{ClientConfig, TypedClient, UdpConfig, UdpTransport, typed_reader};
+use serde::{Deserialize, Serialize};
 
 /// The cluster number, which separates clusters that share a network.
 const CLUSTER: u64 = 1;
 
-/// The state: the number of votes for each name. A command is a name, and its reply is the new
-/// number.
-#[derive(Clone, Default)]
-struct Votes(Arc<Mutex<BTreeMap<String, u64>>>);
+/// The state: the number of votes for each name.
+#[derive(Default, Serialize, Deserialize)]
+struct Votes(BTreeMap<String, u64>);
 
-impl Votes {
-    fn with<R>(&self, body: impl FnOnce(&mut BTreeMap<String, u64>) -> R) -> R {
-        body(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
+/// The command: a vote for this name.
+#[derive(Serialize, Deserialize)]
+struct Vote(String);
 
-    /// Answers the reads of clients.
-    fn count(&self, name: &[u8]) -> Bytes {
-        let name = String::from_utf8_lossy(name);
-        let votes = self.with(|votes| votes.get(&*name).copied().unwrap_or(0));
-        votes.to_string().into()
+impl Command for Vote {
+    /// The new number of votes.
+    type Reply = u64;
+}
+
+impl State for Votes {
+    type Command = Vote;
+
+    fn apply(&mut self, _: Applied, Vote(name): Vote) -> u64 {
+        let count = self.0.entry(name).or_default();
+        *count += 1;
+        *count
     }
 }
 
-impl StateMachine for Votes {
-    fn apply(&mut self, _: Applied, name: &[u8]) -> Bytes {
-        let name = String::from_utf8_lossy(name).into_owned();
-        let votes = self.with(|votes| {
-            let count = votes.entry(name).or_insert(0);
-            *count += 1;
-            *count
-        });
-        votes.to_string().into()
-    }
+/// The query: the number of votes for this name.
+#[derive(Serialize, Deserialize)]
+struct Count(String);
 
-    fn snapshot(&mut self) -> Bytes {
-        self.with(|votes| biglock::codec::encode(votes).into())
-    }
+impl Queryable for Votes {
+    type Query = Count;
+    type Answer = u64;
 
-    fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
-        let votes = biglock::codec::decode(snapshot)
-            .map_err(|why| RestoreError::new("not a snapshot of votes").caused_by(why))?;
-        self.with(|all| *all = votes);
-        Ok(())
+    fn query(&self, Count(name): Count) -> u64 {
+        self.0.get(&name).copied().unwrap_or(0)
     }
 }
 
@@ -72,13 +67,12 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let mut nodes = BTreeMap::new();
     for (id, transport) in bound {
-        let votes = Votes::default();
-        let reads = votes.clone();
+        let votes = Typed::new(Votes::default());
         let transport = transport
             .with_peers(addresses.clone())
-            .with_reader(move |name| reads.count(name));
+            .with_reader(typed_reader(votes.clone()));
         // In memory, for this example only. `biglock::DiskStorage` survives a crash.
-        let node = Node::start(
+        let node = TypedNode::start(
             Config::new(id, 1..=3),
             MemoryStorage::new(),
             transport,
@@ -88,21 +82,18 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
 
     // Each call runs exactly once, even if datagrams are lost or the leader stops.
-    let mut client = Client::connect(ClientConfig::new(CLUSTER, addresses))?;
+    let mut client = TypedClient::<Votes>::connect(ClientConfig::new(CLUSTER, addresses))?;
+    let vote = Vote("Ada".into());
     for _ in 0..3 {
-        let votes = client.call("Ada")?;
-        println!("Ada has {}", String::from_utf8_lossy(&votes));
+        println!("Ada has {}", client.call(&vote)?);
     }
-    let (_, leader) = client.members()?;
-    if let Some(node) = leader.and_then(|id| nodes.remove(&id)) {
-        println!("stopping the leader: {}", node.status());
-        node.shutdown()?;
+    let (_, leader) = client.client().members()?;
+    if let Some(leader) = leader.and_then(|id| nodes.remove(&id)) {
+        println!("stopping the leader: {}", leader.node().status());
+        leader.node().shutdown()?;
     }
-    println!("Ada has {}", String::from_utf8_lossy(&client.call("Ada")?));
+    println!("Ada has {}", client.call(&vote)?);
     // A linearizable read, which any node can answer.
-    println!(
-        "result of a read: {}",
-        String::from_utf8_lossy(&client.read("Ada")?)
-    );
+    println!("result of a read: {}", client.query(Count("Ada".into()))?);
     Ok(())
 }

@@ -18,6 +18,7 @@ mod search;
 mod servers;
 pub(crate) mod socket;
 pub(crate) mod status_query;
+mod typed;
 
 pub use backup::RemoteBackup;
 pub use calls::Client;
@@ -27,3 +28,4 @@ pub use find_node::find_node;
 pub use kv::{KvClient, Swapped, kv_reader};
 pub use pool::{ClientPool, PoolCall};
 pub use status_query::QueryError;
+pub use typed::{TypedClient, TypedClientError, typed_reader};

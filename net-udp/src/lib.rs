@@ -3,7 +3,8 @@
 //! | to | use |
 //! |---|---|
 //! | connect the nodes | [`UdpTransport`], [`UdpConfig`] |
-//! | send commands and reads | [`Client`], [`KvClient`]; [`ClientPool`] in async code |
+//! | send commands and reads | [`TypedClient`], [`KvClient`], [`Client`] for bytes |
+//! | do that in async code | [`ClientPool`] |
 //! | take a backup | [`Client::backup`] |
 //! | inspect a node | [`query_status`], [`query_details`]; [`find_node`] by a host name |
 //! | authenticate datagrams | [`Keys`] |
@@ -111,7 +112,7 @@ pub use client::status_query::{
 };
 pub use client::{
     Client, ClientConfig, ClientError, ClientPool, KvClient, LastResponse, PoolCall, RemoteBackup,
-    Swapped, find_node, kv_reader,
+    Swapped, TypedClient, TypedClientError, find_node, kv_reader, typed_reader,
 };
 pub use codec::{Counters, Details, Report};
 pub use peers::{InvalidAddress, NodeAddress};

@@ -18,6 +18,7 @@ mod protocol;
 mod reaching;
 mod refused_changes;
 mod several_addresses;
+mod typed;
 #[path = "../../../core/tests/common/watchdog.rs"]
 mod watchdog;
 
