@@ -1,0 +1,15 @@
+//! The state and its bookmarks fit each other after every crash.
+
+use std::path::Path;
+
+use biglock::StateMachine;
+use biglock::contract::check_state_on_disk;
+use notes::Notes;
+
+#[test]
+fn the_notes_follow_the_rules_for_a_state_on_disk() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = |folder: &Path| Ok(Notes::open(&folder.join("notes.sqlite"))?);
+    let note = |number| format!("note {number}");
+    check_state_on_disk(folder.path(), open, note, Notes::snapshot).unwrap();
+}
