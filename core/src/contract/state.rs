@@ -4,7 +4,6 @@
 mod files;
 mod history;
 
-use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -97,7 +96,7 @@ const ALL: &str = "`bookmarks` is not cut off: it returns a list of any length";
 ///
 /// # Errors
 /// The first rule that the state breaks.
-pub fn check_state_on_disk<M: StateMachine, C: Into<Bytes>, T: PartialEq + Debug>(
+pub fn check_state_on_disk<M: StateMachine, C: Into<Bytes>, T: PartialEq>(
     folder: impl AsRef<Path>,
     mut open: impl FnMut(&Path) -> Result<M, BoxError>,
     mut command: impl FnMut(u64) -> C,
@@ -188,7 +187,7 @@ struct Check<'a, 'b, M, T> {
 
 type Step<C> = fn(&mut C) -> Checked;
 
-impl<'a, 'b, M: StateMachine, T: PartialEq + Debug> Check<'a, 'b, M, T> {
+impl<'a, 'b, M: StateMachine, T: PartialEq> Check<'a, 'b, M, T> {
     fn steps() -> [(&'static str, Step<Self>); 13] {
         [
             ("a batch, and a restart", |it| {
@@ -298,7 +297,9 @@ impl<'a, 'b, M: StateMachine, T: PartialEq + Debug> Check<'a, 'b, M, T> {
     fn record(&mut self, bookmark: Bookmark, commands: u64) -> Checked {
         let contents = (commands > 0).then(|| self.contents());
         if contents.as_ref() == Some(self.history.contents()) {
-            return Err(Violation::new(CHANGES, "they are the same as before"));
+            let why = "they stay the same: `end_batch` does not commit, the commands have no \
+                       effect, or `contents` does not show it";
+            return Err(Violation::new(CHANGES, why));
         }
         let total = self.history.commands() + commands;
         self.history.push(bookmark, total, contents);
@@ -430,7 +431,10 @@ impl<'a, 'b, M: StateMachine, T: PartialEq + Debug> Check<'a, 'b, M, T> {
         let bookmark = self.bookmark(50, SHORT);
         let ended = self.state().machine.end_batch(&bookmark);
         ended.map_err(failed(WORKS))?;
-        same(RESTORES, &expected, &self.contents())?;
+        if self.contents() != expected {
+            let why = "the contents differ from those of the state that took the snapshot";
+            return Err(Violation::new(RESTORES, why));
+        }
         self.history.push(bookmark, commands, Some(expected));
         self.crash(WITH_RESTORE)
     }

@@ -1,7 +1,6 @@
 //! The batches that a state has ended, and what is wrong with a state that fits none of them.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
 
 use bytes::Bytes;
 
@@ -27,7 +26,7 @@ struct Batch<T> {
     contents: Option<T>,
 }
 
-impl<T: PartialEq + Debug> History<T> {
+impl<T: PartialEq> History<T> {
     pub(super) fn new(initial: T) -> History<T> {
         let batches = Vec::new();
         History { initial, batches }
@@ -75,8 +74,7 @@ impl<T: PartialEq + Debug> History<T> {
         rule: &'static str,
     ) -> Checked<usize> {
         let batches = self.end_of(bookmarks)?;
-        let expected = self.contents_after(batches);
-        if contents == expected {
+        if contents == self.contents_after(batches) {
             return Ok(batches);
         }
         let end = |batches: usize| match batches {
@@ -98,11 +96,7 @@ impl<T: PartialEq + Debug> History<T> {
                 "{marked}, but the contents are those after entry {}: a node would lose commands",
                 end(data)
             ),
-            None => format!(
-                "{marked}, but the contents are those of no finished batch: expected {}, found {}",
-                brief(expected),
-                brief(contents)
-            ),
+            None => format!("{marked}, but the contents are those of no finished batch"),
         };
         Err(Violation::new(rule, observed))
     }
