@@ -13,8 +13,9 @@
 //! `UdpTransport` is in the package `biglock-udp`.
 //!
 //! [`Node`] has the methods that a program calls. The page of each trait has an example, and links
-//! the types that an implementation needs. [`typed`] encodes commands and replies with serde, and
-//! [`contract`] tests a storage or a transport of your own.
+//! the types that an implementation needs. With [`typed`], the state and its commands are serde
+//! types, and the compiler checks each call. [`contract`] tests a storage, a transport or a state
+//! on disk of your own.
 //!
 //! # Reading the source
 //!
