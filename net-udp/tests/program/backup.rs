@@ -7,10 +7,11 @@ use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Child, Output, Stdio};
 
+use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
-use crate::process::{biglock, run};
+use crate::process::{Program, biglock, run, until};
 
 #[test]
 fn a_backup_becomes_a_new_cluster_with_the_former_numbers() {
@@ -133,6 +134,16 @@ fn a_piped_backup_that_breaks_off_fails_and_is_refused() {
     let stream = [&first[..], &orphan.stdout].concat();
     let checked = with_input(&["restore", "-", "--check"], &stream);
     assert_failed(&checked, "is truncated");
+}
+
+#[test]
+fn a_signal_ends_a_restore_whose_pipe_is_silent() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let into = format!("--into={}", folder.path().display());
+    let restore = Program::start(&mut biglock(&["restore", "-", "--id=1", &into]));
+    until(|| folder.path().join("biglock.unfinished").exists());
+    restore.signal(Signal::TERM);
+    restore.ended().failed_with(&[]);
 }
 
 #[test]

@@ -6,12 +6,16 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use biglock::{Clock, Time};
+use crossbeam_channel::{RecvTimeoutError, Sender};
 use indicatif::{DecimalBytes, ProgressBar, ProgressStyle};
 
 use crate::signals::{self, Signal, StopSignals};
 
 /// The time between two lines if standard error is no terminal.
 const INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a signal to stop waits for a pipe, whose other end may never continue.
+const PIPE_PATIENCE: Duration = Duration::from_secs(3);
 
 /// An input whose progress appears on standard error. It fails after a signal to stop, so that its
 /// reader deletes what it has written.
@@ -22,11 +26,15 @@ pub struct Progress<R> {
     /// When the next line is due. `None` on a terminal, which shows the bar.
     next_line: Option<Time>,
     is_stopped: Arc<AtomicBool>,
+    /// Its end shows the thread for signals that the reader has returned.
+    _reading: Sender<()>,
 }
 
 impl<R> Progress<R> {
-    /// For an input of this length, if that is known.
-    pub fn of(input: R, length: Option<u64>) -> anyhow::Result<Progress<R>> {
+    /// For an input of this length, if that is known. If it comes from a pipe or goes to one, a
+    /// signal ends the process that is blocked there.
+    pub fn of(input: R, length: Option<u64>, is_piped: bool) -> anyhow::Result<Progress<R>> {
+        let (_reading, returned) = crossbeam_channel::bounded(0);
         let is_stopped = Arc::<AtomicBool>::default();
         let (flag, clock, mut stops) = (
             is_stopped.clone(),
@@ -36,7 +44,9 @@ impl<R> Progress<R> {
         signals::listen(move |signal| {
             if let Signal::Stop(_) = signal {
                 flag.store(true, Relaxed);
-                if stops.is_later(clock.now()) {
+                let is_blocked =
+                    || returned.recv_timeout(PIPE_PATIENCE) == Err(RecvTimeoutError::Timeout);
+                if stops.is_later(clock.now()) || (is_piped && is_blocked()) {
                     signal_hook::low_level::exit(1);
                 }
             }
@@ -51,6 +61,7 @@ impl<R> Progress<R> {
             next_line: (!io::stderr().is_terminal()).then(|| clock.now() + INTERVAL),
             clock,
             is_stopped,
+            _reading,
         })
     }
 }

@@ -89,7 +89,7 @@ fn open(input: impl Read + IsTerminal + 'static, length: Option<u64>) -> anyhow:
         !input.is_terminal(),
         "it is a terminal: name a file, or pipe the backup into the command"
     );
-    Progress::of(Box::new(input), length)
+    Progress::of(Box::new(input), length, length.is_none())
 }
 
 fn restore(input: Input, id: NodeId, into: &Path, args: &Args) -> anyhow::Result<BackupInfo> {

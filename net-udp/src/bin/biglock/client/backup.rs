@@ -80,7 +80,7 @@ fn take(args: &Backup) -> anyhow::Result<(NodeId, BackupInfo)> {
     let patience = Duration::from_millis(args.snapshot_timeout_ms);
     let remote = client.client().backup(patience)?;
     let (node, length) = (remote.node(), remote.length());
-    let input = Progress::of(remote, Some(length))?;
+    let input = Progress::of(remote, Some(length), args.is_piped())?;
     let saved = match args.is_piped() {
         true => pipe(input.take(length)),
         false => backup::save(input, &args.file),
