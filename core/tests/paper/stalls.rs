@@ -16,6 +16,10 @@ fn gives_way(n: u64, stuck: u64, down: &[u64]) -> Option<(GaveUp, u32)> {
     cluster.elect(1);
     cluster.stuck = Some(stuck);
     cluster.propose(1, b"x");
+    end_of_leadership(cluster, down)
+}
+
+fn end_of_leadership(mut cluster: Cluster, down: &[u64]) -> Option<(GaveUp, u32)> {
     let begin = cluster.now;
     while cluster.now < begin + MAX * 30 {
         cluster.run(Duration::from_millis(1), cluster.now + HEARTBEAT, down);
@@ -36,6 +40,24 @@ fn a_leader_whose_disk_hangs_gives_way_to_voters_that_write() {
 #[test]
 fn a_leader_whose_disk_hangs_gives_way_although_a_voter_is_silent() {
     assert_eq!(gives_way(3, 1, &[3]), Some((GaveUp::StuckDisk, 3)));
+}
+
+/// Otherwise a node with a slow disk and short timeouts wins each election, and gives way before
+/// its first write ends.
+#[test]
+fn a_leader_waits_longer_for_its_first_write_after_failed_elections() {
+    let mut cluster = Cluster::of(3);
+    cluster.with_raft(1, |raft, _| raft.order_succession());
+    for _ in 0..3 {
+        cluster.lose(|_| true);
+        cluster.time_out(1);
+    }
+    cluster.deliver(1, 2);
+    cluster.stuck = Some(1);
+    cluster.deliver(2, 1);
+    assert_eq!(cluster.leaders(), [1]);
+    let end = end_of_leadership(cluster, &[3]);
+    assert_eq!(end, Some((GaveUp::StuckDisk, 6)));
 }
 
 /// The followers may wait for entries that only this disk has.

@@ -122,7 +122,8 @@ impl Raft {
             Some((it, _)) => self.log.bytes_between(it.matched, it.next - 1) as u64 / LINK_RATE,
             None => {
                 let overtaken = stall.overtaken.unwrap_or(Time::NEVER);
-                deadline = deadline.min(overtaken + self.settings.patience());
+                // After failed elections the faster voters may never win one.
+                deadline = deadline.min(overtaken + self.lengthened(self.settings.patience()));
                 (self.bytes_being_written() + self.durability.snapshot_being_written()) / DISK_RATE
             }
         };
