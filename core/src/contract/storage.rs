@@ -44,8 +44,8 @@ const RUNS: &str = "the check can start a thread";
 /// a snapshot four billion entries beyond the log, and a log of over 100,000 entries and 20 MiB.
 ///
 /// At last it calls `open` before it drops the storage, to find writes that happen only on drop. If
-/// a lock makes that call fail, panic or wait, the check leaves this step out. A storage with a lock
-/// gets the step by implementing [`Storage::release_locks`].
+/// a lock makes that call fail, panic or wait, the check leaves this step out. A storage with a
+/// lock gets the step by implementing [`Storage::release_locks`].
 ///
 /// It cannot cut the power. So it finds neither a missing sync nor a batch that is not atomic.
 ///
