@@ -1,7 +1,7 @@
 //! The storage of a node: everything that must survive a crash.
 
 pub(crate) mod disk;
-mod error;
+pub(crate) mod error;
 mod memory;
 mod traits;
 

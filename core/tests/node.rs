@@ -36,6 +36,8 @@ mod machine_failures;
 mod measures;
 #[path = "node/member_changes.rs"]
 mod member_changes;
+#[path = "node/no_room.rs"]
+mod no_room;
 #[path = "node/proposals.rs"]
 mod proposals;
 #[path = "node/reasons.rs"]

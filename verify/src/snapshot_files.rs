@@ -18,6 +18,16 @@ struct Files {
     partial: Option<(PartialSnapshot, Vec<u8>)>,
     /// The snapshots up to this index cannot be read.
     damaged: u64,
+    /// The length of the longest snapshot for which the disk has room.
+    room: Option<usize>,
+}
+
+/// Fails if a snapshot of this length does not fit.
+pub(crate) fn check_room(room: Option<usize>, length: usize) -> Result<(), StorageError> {
+    match room.is_some_and(|room| room < length) {
+        true => Err(StorageError::no_room("the simulated disk is full")),
+        false => Ok(()),
+    }
 }
 
 impl SnapshotFiles {
@@ -35,6 +45,11 @@ impl SnapshotFiles {
     /// check of the files fails, too.
     pub fn damage_up_to(&self, index: u64) {
         self.files().damaged = index;
+    }
+
+    /// From now on a longer snapshot finds no room, and is deleted. `None` removes the limit.
+    pub(crate) fn limit(&self, room: Option<usize>) {
+        self.files().room = room;
     }
 
     /// Whether the snapshot that ends here cannot be read because of damage.
@@ -80,6 +95,7 @@ impl SnapshotStore for SnapshotFiles {
     ) -> Result<u64, StorageError> {
         let mut data = Vec::new();
         state(&mut data).map_err(|_| StorageError::new("the state could not be written"))?;
+        check_room(self.files().room, data.len())?;
         let length = data.len() as u64;
         self.add(head.last, data.into());
         Ok(length)
@@ -105,6 +121,7 @@ impl SnapshotStore for SnapshotFiles {
         );
         let mut data = before.map_or(Vec::new(), |(_, data)| data);
         data.extend_from_slice(piece);
+        check_room(files.room, data.len())?;
         let received = data.len() as u64;
         let so_far = PartialSnapshot {
             received,

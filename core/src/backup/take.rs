@@ -16,8 +16,9 @@ impl Node {
     /// meanwhile, and returns when that can be read.
     ///
     /// # Errors
-    /// As [`read_barrier`](Node::read_barrier), or if the snapshot is damaged. The node replaces it
-    /// then: a leader at once, and a follower when it has applied the next entry.
+    /// As [`read_barrier`](Node::read_barrier), if the disk has no room for the snapshot, or if
+    /// that is damaged. The node replaces a damaged one: a leader at once, and a follower when it
+    /// has applied the next entry.
     pub fn backup(&self) -> Result<Backup, BackupError> {
         self.internals().backup(&mut Outside::caller())
     }
@@ -35,8 +36,11 @@ impl NodeThreads {
 
         let (caller, taken) = Responder::promise();
         self.snapshot(outside, caller).map_err(ReadError::from)?;
-        let taken = taken.wait(outside).unwrap_or(Err(Stopped::Shutdown));
-        taken.map_err(ReadError::from)?;
+        match taken.wait(outside).unwrap_or(Err(Stopped::Shutdown)) {
+            Ok(_) => {}
+            Err(Stopped::SnapshotAbandoned(why)) => return Err(why.into()),
+            Err(why) => return Err(ReadError::from(why).into()),
+        }
 
         let mut snapshot = self.latest_snapshot(outside, None)?;
         loop {

@@ -34,7 +34,7 @@ pub enum StartError {
     Resume(#[from] ResumeError),
 }
 
-/// The reason why a node stopped.
+/// The reason why a node stopped, or why it [abandoned](Stopped::SnapshotAbandoned) a snapshot.
 #[derive(Clone, Debug, Error)]
 #[non_exhaustive]
 pub enum Stopped {
@@ -70,6 +70,10 @@ pub enum Stopped {
     /// the cause and start the node again: it continues with that batch.
     #[error("the node stopped because its state machine {0}")]
     StateMachineFailed(#[source] StateMachineError),
+    /// A requested snapshot found no room. **The node still runs**, and tries again later. Only
+    /// [`Node::snapshot`](crate::Node::snapshot) returns this.
+    #[error("the node abandoned the snapshot, and continues: {0}")]
+    SnapshotAbandoned(StorageError),
 }
 
 /// The error of a wait.

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+use crate::StorageError;
 use crate::raft::{ClusterId, Position};
+use crate::storage::error::means_no_room;
 
 /// Any error. The operator `?` converts other errors and strings into it.
 pub type BoxError = Box<dyn StdError + Send + Sync>;
@@ -43,6 +45,17 @@ pub enum StateMachineError {
         /// The error of the state machine.
         source: Cause,
     },
+}
+
+impl StateMachineError {
+    /// The error for the callers, if this is a snapshot that has found no room.
+    pub(crate) fn lack_of_room(&self) -> Option<StorageError> {
+        let lacks_room = matches!(self, Self::Snapshot { source, .. } if means_no_room(&**source));
+        lacks_room.then(|| {
+            let remedy = "check that the disk of the state machine has room";
+            StorageError::with_remedy(format!("the state machine {self}"), remedy).into_refusal()
+        })
+    }
 }
 
 const REMEDY: &str = "start the node with the state that belongs to its storage, or with an empty \

@@ -9,6 +9,7 @@ mod apply;
 mod apply_pause;
 mod disk;
 mod lost_data;
+mod no_room;
 mod pending;
 mod protocol;
 mod reports;
@@ -30,7 +31,9 @@ use super::observe::log::EventLog;
 use super::observe::measures::Measures;
 use super::{Applier, Completion, FrozenSnapshot, Leadership, StateMachine, Stopped};
 use crate::lock::opaque_debug;
-use crate::raft::{Ballot, Mismatch, NodeId, Position, ProcessCheck, Raft, StepContext, Term};
+use crate::raft::{
+    Ballot, Entry, Mismatch, NodeId, Position, ProcessCheck, Raft, StepContext, Term, Write,
+};
 use crate::{Storage, StorageError, Time};
 
 /// Identifies a campaign: its term, and the attempt if it is a pre-vote.
@@ -68,6 +71,7 @@ pub struct NodeState {
     apply_pause: ApplyPause,
     /// The snapshot that is being taken, if the storage keeps snapshots in files.
     taking: Taking,
+    shortage: Shortage,
     pending: PendingRequests,
     /// Set once, when the node stops. From then on the node decides, writes and sends nothing.
     stopped: Option<Stopped>,
@@ -114,6 +118,23 @@ enum Taking {
     Writing,
 }
 
+/// What this node needs to continue after a snapshot that finds no room.
+#[derive(Default)]
+struct Shortage {
+    /// How many snapshots in a row have found none.
+    failures: u32,
+    /// When the latest of them failed, and when the pause after it ends.
+    pause: Option<(Time, Time)>,
+    /// The end of this node's snapshot for the next write, and the covered entries that no write
+    /// has had.
+    covered: Option<(Position, Vec<Entry>)>,
+    /// A copy of the write in progress, if it has the data of a snapshot. Also the entries that can
+    /// take the place of that snapshot, unless it was received.
+    attempt: Option<(Write, Option<Vec<Entry>>)>,
+    /// The write that follows a refused one.
+    repeated: Option<Write>,
+}
+
 /// What the log and the transport have received, so that they receive each change once.
 #[derive(Default)]
 struct Reported {
@@ -151,6 +172,7 @@ impl NodeState {
             commit_in_durable_term: 0,
             apply_pause: ApplyPause::default(),
             taking: Taking::default(),
+            shortage: Shortage::default(),
             pending: PendingRequests::default(),
             stopped: None,
             reported: Reported {

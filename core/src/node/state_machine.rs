@@ -62,6 +62,10 @@ use crate::Time;
 /// failure of this machine, such as a full disk. A command that is invalid on every node needs a
 /// reply instead, or it stops them all.
 ///
+/// The exception is a snapshot that finds no room: its error is, or is caused by, an [`io::Error`]
+/// of the kind `StorageFull`, `QuotaExceeded` or `FileTooLarge`. The node abandons that snapshot,
+/// and tries again later. So such a failure must leave the state as it was, and no file behind.
+///
 /// # A state on disk
 ///
 /// A state machine that keeps its state across restarts makes each batch one transaction. In that
@@ -213,7 +217,8 @@ pub trait StateMachine: Send {
     /// node and the default of [`freeze`](StateMachine::freeze) call only this method.
     ///
     /// # Errors
-    /// If the state cannot be read. The node stops, and keeps its log and its earlier snapshot.
+    /// If the state cannot be read. The node keeps its log and its earlier snapshot. It stops,
+    /// unless the cause is a [full disk](StateMachine#batches-and-failures).
     fn try_snapshot(&mut self) -> Result<Bytes, BoxError> {
         Ok(self.snapshot())
     }
@@ -281,7 +286,8 @@ pub trait FrozenState: Send {
     ///
     /// # Errors
     /// Those of `output`, or if the state cannot be read. The node stops, and reports a failure of
-    /// the storage in the first case, and one of the state machine in the second.
+    /// the storage in the first case, and one of the state machine in the second. After a
+    /// [full disk](StateMachine#batches-and-failures) it continues without this snapshot.
     fn write_to(&mut self, output: &mut dyn Write) -> io::Result<()>;
 }
 

@@ -5,6 +5,7 @@
 //! result.
 
 mod compact;
+mod pause;
 mod receive;
 mod send;
 pub(super) mod state;

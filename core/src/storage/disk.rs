@@ -35,6 +35,8 @@
 //! After a failed read of the log, the next write begins a new segment. So a snapshot that covers
 //! this write lets the storage delete the damaged one. [`presence`] finds a deleted folder.
 //!
+//! On a full disk, [the log comes first](space::shortage).
+//!
 //! The disk must write a sector of 512 bytes completely or not at all.
 
 mod background;

@@ -8,7 +8,8 @@ use thiserror::Error;
 
 /// The error of a [`Storage`](crate::Storage). After a failed write the node stops and retries
 /// nothing, because the contents of the disk are unknown. After a failed read it replaces the data
-/// with a new snapshot if it can, and stops otherwise.
+/// with a new snapshot if it can, and stops otherwise. A snapshot that finds
+/// [no room](StorageError::no_room) is abandoned, and the node continues.
 #[derive(Clone, Debug, Error)]
 #[error("storage: {message}")]
 pub struct StorageError {
@@ -17,6 +18,8 @@ pub struct StorageError {
     problem: usize,
     /// Whether stored data is lost. Otherwise a write has failed.
     is_loss: bool,
+    /// Whether the storage had no room, and has changed nothing.
+    is_refusal: bool,
     #[source]
     source: Option<Arc<dyn StdError + Send + Sync>>,
 }
@@ -29,8 +32,35 @@ impl StorageError {
             problem: message.len(),
             message,
             is_loss: false,
+            is_refusal: false,
             source: None,
         }
+    }
+
+    /// The error of a storage that has no room for the data, **has kept nothing of it, and accepts
+    /// further calls**. The message names the disk. Never return it after a failed sync of the log.
+    ///
+    /// If the data includes a snapshot, the node abandons that, and tries it again later. An error
+    /// of a [`SnapshotStore`](crate::SnapshotStore) has the same effect if it is
+    /// [caused by](StorageError::caused_by) an [`io::Error`] for a full disk or an exceeded quota.
+    pub fn no_room(message: impl Into<String>) -> StorageError {
+        StorageError::new(message).into_refusal()
+    }
+
+    /// The same error, as if it came from [`no_room`](StorageError::no_room).
+    pub(crate) fn into_refusal(mut self) -> StorageError {
+        self.is_refusal = true;
+        self
+    }
+
+    /// Whether it comes from [`no_room`](StorageError::no_room).
+    pub(crate) fn is_refusal(&self) -> bool {
+        self.is_refusal
+    }
+
+    /// Whether a full disk is its cause. The storage may have kept a part of the data.
+    pub(crate) fn lacks_room(&self) -> bool {
+        self.is_refusal || self.source.as_deref().is_some_and(|it| means_no_room(it))
     }
 
     /// An error whose remedy is left out where the node solves the problem itself.
@@ -71,5 +101,19 @@ impl StorageError {
     pub fn caused_by(mut self, source: impl StdError + Send + Sync + 'static) -> StorageError {
         self.source = Some(Arc::new(source));
         self
+    }
+}
+
+/// Whether this error, or one of its causes, is that of a full disk, an exceeded quota, or a limit
+/// on the length of files.
+pub(crate) fn means_no_room(error: &(dyn StdError + 'static)) -> bool {
+    use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+    match error.downcast_ref::<io::Error>() {
+        // Its `source` skips the error that it wraps.
+        Some(error) => {
+            matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
+                || error.get_ref().is_some_and(|inner| means_no_room(inner))
+        }
+        None => error.source().is_some_and(means_no_room),
     }
 }

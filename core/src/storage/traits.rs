@@ -62,6 +62,7 @@ pub trait Storage: Send {
     ///
     /// # Errors
     /// If the batch may not be durable. The node stops, and does not call the storage again.
+    /// The exception is [`StorageError::no_room`] for a batch with the data of a snapshot.
     fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError>;
 
     /// The identity of this storage: a random number that it keeps from its creation on, and the
@@ -177,7 +178,8 @@ pub trait SnapshotStore: Send + Sync {
     /// writes the data. Call it once. `head.length` is not known yet, and is 0.
     ///
     /// # Errors
-    /// If it may not be durable. Nothing is left of it then, and an earlier snapshot stays.
+    /// If it may not be durable. Nothing is left of it then, and an earlier snapshot stays. The
+    /// node stops, unless the cause is [a lack of room](StorageError::no_room).
     fn save(
         &self,
         head: &SnapshotHead,
@@ -195,7 +197,8 @@ pub trait SnapshotStore: Send + Sync {
     /// The first chunk replaces every other partial snapshot. It need not be durable yet.
     ///
     /// # Errors
-    /// If it cannot be written.
+    /// If it cannot be written. After [a lack of room](StorageError::no_room), here or in
+    /// `complete`, delete the partial snapshot. The node begins again later, with the first chunk.
     fn receive(&self, so_far: &PartialSnapshot, chunk: &[u8]) -> Result<(), StorageError>;
 
     /// Completes the snapshot whose last chunk was received, and returns when it is durable.

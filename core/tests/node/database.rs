@@ -31,6 +31,8 @@ pub struct File {
     /// The number of restored snapshots.
     pub restores: usize,
     pub failing: Option<Step>,
+    /// The kind of that failure, if it has one.
+    pub kind: Option<io::ErrorKind>,
 }
 
 /// Keeps each command. The reply is their number, followed by the command.
@@ -59,8 +61,10 @@ impl Database {
     }
 
     fn take(&self, step: Step) -> io::Result<()> {
-        match self.file().failing == Some(step) {
-            true => Err(io::Error::other("the database is full")),
+        let file = self.file();
+        let kind = file.kind.unwrap_or(io::ErrorKind::Other);
+        match file.failing == Some(step) {
+            true => Err(io::Error::new(kind, "the database is full")),
             false => Ok(()),
         }
     }

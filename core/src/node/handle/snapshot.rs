@@ -27,7 +27,8 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// If the node stops.
+    /// If the node stops. [`Stopped::SnapshotAbandoned`] if the disk has no room for the snapshot;
+    /// the node continues then. The next attempt begins one election timeout later at the earliest.
     pub fn snapshot(&self) -> Result<Position, Stopped> {
         let mut outside = Outside::caller();
         self.begin_snapshot(&mut outside).wait(&outside)

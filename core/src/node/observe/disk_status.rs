@@ -28,6 +28,14 @@ pub struct DiskStatus {
     /// On a leader: the members that reply, but have confirmed nothing new for three seconds and
     /// have not caught up since.
     pub stalled_followers: BTreeSet<NodeId>,
+    /// Whether the latest attempt at a snapshot has found no room. The log grows until one
+    /// succeeds. The serialized form does not have it.
+    #[serde(skip)]
+    pub lacks_room: bool,
+    /// The number of snapshots that have found no room since the node started. The serialized form
+    /// does not have it.
+    #[serde(skip)]
+    pub abandoned_snapshots: u64,
 }
 
 /// Whether a disk keeps up. The limits grow by a second for each 10 MB in a write.

@@ -1,4 +1,4 @@
-//! Finds hung and slow disks. Each problem is news twice: when it begins, and when it has ended.
+//! Finds hung, slow and full disks. Each problem is news when it begins, and when it has ended.
 
 #[cfg(test)]
 mod tests;
@@ -34,6 +34,9 @@ pub(crate) enum DiskNews {
     /// The problem, as the storage describes it.
     Damaged(String),
     Replaced,
+    /// The problem, as the storage describes it.
+    LacksRoom(String),
+    HasRoom,
     FollowerStalls(NodeId),
     FollowerRecovered(NodeId),
 }
@@ -73,6 +76,8 @@ pub(crate) struct DiskWatch {
     slow_writes: u64,
     failed_reads: u64,
     is_replacing: bool,
+    lacks_room: bool,
+    abandoned_snapshots: u64,
     /// The followers that have stalled, and have not caught up since.
     stalled: BTreeSet<NodeId>,
     news: Vec<DiskNews>,
@@ -130,6 +135,19 @@ impl DiskWatch {
     pub(crate) fn replacement_begins(&mut self, error: &StorageError) {
         self.is_replacing = true;
         self.news.push(DiskNews::Damaged(error.problem().into()));
+    }
+
+    pub(crate) fn snapshot_abandoned(&mut self, error: &StorageError) {
+        self.abandoned_snapshots += 1;
+        if !std::mem::replace(&mut self.lacks_room, true) {
+            self.news.push(DiskNews::LacksRoom(error.problem().into()));
+        }
+    }
+
+    pub(crate) fn snapshot_stored(&mut self) {
+        if std::mem::take(&mut self.lacks_room) {
+            self.news.push(DiskNews::HasRoom);
+        }
     }
 
     /// The access in progress that hangs first.
@@ -209,6 +227,8 @@ impl DiskWatch {
             failed_reads: self.failed_reads,
             damaged: raft.has_damage(),
             stalled_followers: self.stalled.clone(),
+            lacks_room: self.lacks_room,
+            abandoned_snapshots: self.abandoned_snapshots,
         }
     }
 }

@@ -142,6 +142,11 @@ fn log_disk(NodeId(node): NodeId, news: &DiskNews) {
              running until then, and check the disk"
         ),
         DiskNews::Replaced => "a new snapshot has replaced the damaged data".into(),
+        DiskNews::LacksRoom(problem) => format!(
+            "no room for a snapshot: {problem}; this node continues and tries again later: free or \
+             enlarge the disk before the log fills it"
+        ),
+        DiskNews::HasRoom => "the disk has room for snapshots again".into(),
         DiskNews::FollowerStalls(id) => format!(
             "{id} replies, but confirms no new entries: its disk may hang; check its status, its \
              state machine and the link to it"

@@ -181,6 +181,12 @@ metrics! {
     /// Reads of the log or of a snapshot that have found damaged data.
     #[serde(skip)]
     Counter disk_failed_reads: u64 = "biglock_disk_failed_reads_total",
+    /// 1 if the latest attempt at a snapshot has found no room on the disk, otherwise 0.
+    #[serde(skip)]
+    Gauge disk_lacks_room: u64 = "biglock_disk_lacks_room",
+    /// Snapshots that were abandoned, because they found no room on the disk.
+    #[serde(skip)]
+    Counter disk_abandoned_snapshots: u64 = "biglock_disk_abandoned_snapshots_total",
 }
 
 impl Metrics {
@@ -192,6 +198,8 @@ impl Metrics {
             disk_stalled_followers: disk.stalled_followers.len() as u64,
             disk_slow_writes: disk.slow_writes,
             disk_failed_reads: disk.failed_reads,
+            disk_lacks_room: u64::from(disk.lacks_room),
+            disk_abandoned_snapshots: disk.abandoned_snapshots,
             ..self
         }
     }

@@ -81,7 +81,7 @@ impl NodeState {
 
     fn is_snapshot_due(&self) -> bool {
         let wanted = self.pending.has_snapshot_request() || self.raft.wants_snapshot();
-        wanted && !self.takes_snapshot()
+        (wanted || self.owes_snapshot()) && !self.takes_snapshot() && !self.raft.pauses_snapshots()
     }
 
     pub(super) fn has_entries(&self) -> bool {
@@ -157,14 +157,18 @@ impl NodeState {
                 self.begin_apply_pause(now);
             }
             ApplyResult::Taken(snapshot) => {
+                self.keep_covered_entries(snapshot.last);
                 self.raft.compact(snapshot);
             }
             ApplyResult::Frozen(frozen) => self.taking = Taking::Frozen(frozen),
             ApplyResult::Unreadable(error) => self.stop(Stopped::Storage(error.into_loss())),
-            ApplyResult::Failed(error) => self.stop(match error.failed_step() {
-                Some(step) => Stopped::StateMachineFailed(step),
-                None => Stopped::StateMachine(error),
-            }),
+            ApplyResult::Failed(error) => match error.failed_step() {
+                Some(step) => match step.lack_of_room() {
+                    Some(error) => self.abandon_snapshot(error),
+                    None => self.stop(Stopped::StateMachineFailed(step)),
+                },
+                None => self.stop(Stopped::StateMachine(error)),
+            },
         }
         if wants_later_rules && self.stopped().is_none() {
             let at = self.at(now);

@@ -8,7 +8,8 @@ use crate::{Storage, StorageError, Time};
 impl NodeState {
     /// Whether there is work for the disk thread.
     pub fn has_write(&self) -> bool {
-        self.stopped.is_none() && self.storage.is_some() && !self.raft.is_durable()
+        let is_free = self.stopped.is_none() && self.storage.is_some();
+        is_free && !self.raft.is_durable() && !self.holds_write()
     }
 
     /// Takes what the disk thread does next.
@@ -21,10 +22,10 @@ impl NodeState {
 
     /// Takes everything that is to be written, and the storage.
     pub fn take_write(&mut self) -> Option<(Box<dyn Storage>, Write)> {
-        if self.stopped.is_some() || self.storage.is_none() {
+        if self.stopped.is_some() || self.storage.is_none() || self.holds_write() {
             return None;
         }
-        let write = self.raft.take_write()?;
+        let write = self.next_write()?;
         self.measures.write_begins(&self.raft, &write, self.now);
         if !self.instant_disk {
             let snapshot = write.batch.snapshot.as_ref().map_or(0, |it| it.data.len());
@@ -35,7 +36,7 @@ impl NodeState {
     }
 
     /// Returns the storage after a write, with the number of the write and its result. After an
-    /// error the node stops and retries nothing.
+    /// error the node stops and retries nothing, unless the storage has refused a snapshot.
     pub fn finish_write(
         &mut self,
         now: Time,
@@ -45,9 +46,18 @@ impl NodeState {
     ) {
         self.now = now;
         self.storage = Some(storage);
-        match result {
-            Ok(()) => self.raft.written(id),
-            Err(error) => self.stop(Stopped::Storage(error)),
+        match (result, self.shortage.attempt.take()) {
+            (Ok(()), attempt) => {
+                self.raft.written(id);
+                if attempt.is_some() {
+                    self.snapshot_stored();
+                }
+            }
+            (Err(error), Some((write, covered))) if error.is_refusal() => {
+                self.repeat_write(write, covered);
+                self.abandon_snapshot(error);
+            }
+            (Err(error), _) => self.stop(Stopped::Storage(error)),
         }
         self.measures.write_ends(now);
         self.measures.disk.write_ends(now);

@@ -299,6 +299,11 @@ impl PendingRequests {
         for caller in reads.chain(ready.map(|(_, caller)| caller)) {
             self.add_result(Completion::Read(caller, Err(why.clone().into())));
         }
+        self.fail_snapshots(why);
+    }
+
+    /// Ends the wait of all callers that wait for a snapshot.
+    pub(super) fn fail_snapshots(&mut self, why: &Stopped) {
         let taken = self.taken.drain(..).map(|(.., caller)| caller);
         let asked = self.snapshots.drain(..).map(|(_, caller)| caller);
         let stopped = |caller| Completion::Snapshot(caller, Err(why.clone()));

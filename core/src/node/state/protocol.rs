@@ -68,6 +68,7 @@ impl NodeState {
             raft.process_check_due(),
             self.watches.due(raft),
             self.measures.disk.due(),
+            self.snapshot_pause_end(),
             raft.heartbeat_due(),
             raft.retry_due(),
             self.pending.abandon_at(),
@@ -94,6 +95,7 @@ impl NodeState {
             self.raft.retry(at);
         }
         self.unblock_followers(at);
+        self.end_snapshot_pause(now);
         self.measures.disk.check(&self.raft, now);
         if self.pending.abandon_at().is_some_and(|at| at <= now) {
             // Its caller would propose a long command again while the first copy is on its way.

@@ -175,7 +175,8 @@ impl NodeState {
     pub(super) fn settle_snapshots(&mut self) {
         let taken = self.raft.snapshot().map_or(Position::default(), |s| s.last);
         // After a start, or when another node sent it, it must be restored first.
-        if self.pending.has_snapshot_request() && taken.index <= self.raft.applied() {
+        let counts = taken.index <= self.raft.applied() && !self.raft.has_unstored_snapshot();
+        if self.pending.has_snapshot_request() && counts {
             let covered = match self.raft.knows_members() {
                 true => taken.index,
                 false => u64::MAX,

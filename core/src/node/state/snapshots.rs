@@ -47,8 +47,8 @@ impl NodeState {
         }
     }
 
-    /// Records that a snapshot was written, and is durable. After an error the node stops, because
-    /// its log could only grow from now on.
+    /// Records that a snapshot was written, and is durable. After an error the node stops, unless
+    /// the disk only lacks room.
     pub fn finish_snapshot(
         &mut self,
         now: Time,
@@ -61,7 +61,9 @@ impl NodeState {
             Ok(length) => {
                 head.length = length;
                 self.raft.compact_stored(head);
+                self.snapshot_stored();
             }
+            Err(error) if error.lacks_room() => self.abandon_snapshot(error),
             Err(error) => self.stop(Stopped::Storage(error)),
         }
     }
@@ -94,7 +96,7 @@ impl NodeState {
         pieces
     }
 
-    /// Records that a received chunk was written.
+    /// Records that a received chunk was written. After an error the thread drops its other chunks.
     pub fn finish_piece(
         &mut self,
         now: Time,
@@ -103,9 +105,19 @@ impl NodeState {
         written: Result<(), StorageError>,
     ) {
         self.now = now;
-        self.measures.disk.transfers_end(now, 1);
+        let ended = if written.is_ok() { 1 } else { usize::MAX };
+        self.measures.disk.transfers_end(now, ended);
         match written {
-            Ok(()) => self.raft.piece_stored(so_far, length),
+            Ok(()) => {
+                self.raft.piece_stored(so_far, length);
+                if so_far.received + length as u64 >= so_far.head.length {
+                    self.snapshot_stored();
+                }
+            }
+            Err(error) if error.lacks_room() => {
+                self.raft.abandon_reception();
+                self.abandon_snapshot(error);
+            }
             Err(error) => self.stop(Stopped::Storage(error)),
         }
     }

@@ -142,6 +142,8 @@ impl Guarded for NodeState {
             self.pending
                 .check(self.raft.applied(), self.stopped.is_some())?;
             let pending = self.stopped.is_none() && self.storage.is_some();
+            // The disk thread repeats a refused write.
+            let pending = pending && self.shortage.repeated.is_none();
             if pending && !self.raft.is_hard_state_durable() {
                 return Err("term or vote must be written, and no thread took the storage".into());
             }

@@ -45,7 +45,7 @@ impl NodeThreads {
                 unchecked: 0,
             })
         });
-        let failure = frozen.failure();
+        let (written, failure) = (written.map_err(|why| frozen.explain(why)), frozen.failure());
         // Freeing a large state takes time, and no other thread waits for this one.
         drop(frozen);
         guard.disarm();

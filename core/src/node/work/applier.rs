@@ -216,6 +216,7 @@ impl<M: StateMachine> Applier<M> {
             head,
             sessions: (*self.sessions).clone(),
             failure: None,
+            lacks_room: false,
         })))
     }
 

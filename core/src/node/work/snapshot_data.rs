@@ -5,9 +5,10 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use super::watched_file::WatchedFile;
-use crate::codec;
 use crate::node::{FrozenState, RestoreError, StateMachineError};
 use crate::raft::{RegistryAt, Sessions, SnapshotHead, StateVersion};
+use crate::storage::error::means_no_room;
+use crate::{StorageError, codec};
 
 /// The length of the head of the sessions in a snapshot, in bytes: the version of the replicated
 /// state, counted from 0, and the length of the encoded table. Release 0.1.0 reads both as one
@@ -27,6 +28,8 @@ pub struct FrozenSnapshot {
     pub(super) state: Box<dyn FrozenState>,
     /// Why that state could not be written, if the output was not the cause.
     pub(super) failure: Option<StateMachineError>,
+    /// Whether the output had no room.
+    pub(super) lacks_room: bool,
 }
 
 impl FrozenSnapshot {
@@ -35,10 +38,11 @@ impl FrozenSnapshot {
     /// # Errors
     /// Those of `output`, and those of the state: see [`failure`](FrozenSnapshot::failure).
     pub fn write_to(&mut self, output: &mut dyn Write) -> io::Result<()> {
-        output.write_all(&encode_sessions(&self.sessions))?;
         let mut output = WatchedFile::new(output);
-        let written = self.state.write_to(&mut output);
+        let written = output.write_all(&encode_sessions(&self.sessions));
+        let written = written.and_then(|()| self.state.write_to(&mut output));
         if let Some(error) = output.error {
+            self.lacks_room = means_no_room(&error);
             return Err(error);
         }
         written.map_err(|why| {
@@ -49,9 +53,21 @@ impl FrozenSnapshot {
     }
 
     /// The error of the state machine, if [`write_to`](FrozenSnapshot::write_to) failed although
-    /// its output worked.
+    /// its output worked. A lack of room is no failure.
     pub fn failure(&self) -> Option<StateMachineError> {
-        self.failure.clone()
+        self.failure
+            .clone()
+            .filter(|it| it.lack_of_room().is_none())
+    }
+
+    /// The error of a store that could not save this snapshot. It shows a lack of room, also if the
+    /// store has kept only the text of the cause.
+    pub fn explain(&self, error: StorageError) -> StorageError {
+        match &self.failure {
+            Some(failure) => failure.lack_of_room().unwrap_or(error),
+            None if self.lacks_room => error.into_refusal(),
+            None => error,
+        }
     }
 }
 

@@ -39,11 +39,11 @@ pub(in crate::raft) struct Durability {
     /// The write in progress.
     pub(super) writing: Option<Writing>,
     /// The index of the first entry that is not in any write yet.
-    pub(super) unwritten: Option<u64>,
+    pub(in crate::raft) unwritten: Option<u64>,
     /// The change that installed the latest snapshot.
     pub(super) snapshot: WriteId,
     /// Whether the latest snapshot is not in any write yet.
-    pub(super) snapshot_unwritten: bool,
+    pub(in crate::raft) snapshot_unwritten: bool,
     /// The index up to which the current log is durable.
     pub(in crate::raft) log: u64,
     pub(in crate::raft) outbox: VecDeque<Outgoing>,

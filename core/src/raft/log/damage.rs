@@ -109,16 +109,17 @@ impl Raft {
 
     /// Acts if the entry for the replacement is not committed in time: the commit may need the very
     /// followers that wait for the replacement. Then a snapshot of the present state helps them. If
-    /// that would have the position of the damaged one, another node must lead. If none can, the
-    /// leader reads the snapshot again, because the error may have been transient, and may step
-    /// down.
+    /// that would have the position of the damaged one, or finds no room, another node must lead.
+    /// If none can, the leader reads the snapshot again, because the error may have been transient,
+    /// and may step down.
     pub(crate) fn hasten_replacement(&mut self, at: StepContext) {
         let Some(damage) = self.damage.as_mut().filter(|it| it.deadline <= at.now) else {
             return;
         };
         damage.is_overdue = true;
         damage.deadline = at.now + self.settings.patience();
-        if self.commit >= damage.needed() || self.transfer_to_any(at) {
+        let can_replace = self.commit >= damage.needed() && !self.snapshots.is_paused;
+        if can_replace || self.transfer_to_any(at) {
             return;
         }
         self.damage = self.damage.map(|damage| Damage {

@@ -177,6 +177,7 @@ impl Raft {
         self.damage
             .take_if(|it| is_received && it.replaced_at <= snapshot.last.index);
         self.snapshots.latest = Some(snapshot);
+        self.snapshots.is_unstored = false;
         self.durability.snapshot_changed();
     }
 }

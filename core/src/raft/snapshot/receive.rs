@@ -43,6 +43,10 @@ impl Raft {
             self.record_log_match(last.index);
             return self.acknowledge(from, true);
         }
+        if self.snapshots.refuses_chunks {
+            // Any reply would make the leader send more. It repeats a loss probe instead.
+            return;
+        }
         if let Some(reception) = self.snapshots.accept(self.term(), chunk) {
             self.answer_chunk(last, reception, beat);
         }

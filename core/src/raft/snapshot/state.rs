@@ -47,6 +47,12 @@ pub(in crate::raft) struct Snapshots {
     /// The chunks that wait for the disk. Both are empty unless snapshots are in files.
     pub(in crate::raft) to_send: Vec<OutgoingChunk>,
     pub(in crate::raft) to_store: Vec<IncomingChunk>,
+    /// Whether a snapshot has lately found no room, so that the node takes none.
+    pub(in crate::raft) is_paused: bool,
+    /// Whether that was a received one, so that the node receives none either.
+    pub(in crate::raft) refuses_chunks: bool,
+    /// Whether the storage has the entries that the latest snapshot covers, in place of it.
+    pub(in crate::raft) is_unstored: bool,
 }
 
 /// A snapshot that is being received.

@@ -4,7 +4,7 @@
 //! writes the log must not wait for that, because votes wait for that thread. A large file is freed
 //! in many jobs, so the next segment does not wait for it either.
 
-use std::io::{self, SeekFrom};
+use std::io;
 use std::time::Duration;
 
 use super::log::spare::{self, Prepared, Spare};
@@ -12,16 +12,13 @@ use super::shared::{DiskState, Retired, Shared, WaiterKind};
 use super::snapshot::format;
 use super::space::pace::Growth;
 use super::space::recycled_files::{Kind, RecycledFile};
-use super::space::recycling;
 use super::space::removal::{self, Shrinking};
+use super::space::{recycling, zeros};
 use crate::Time;
 use crate::lock::WaitState;
 
 /// While there are old files, the thread checks so often whether the log is idle.
 const IDLE_CHECK: Duration = Duration::from_millis(250);
-
-/// So many zeros are written at once, and are durable before the next ones.
-static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
 
 /// The last segment has room for half of the next one. It must not be full before that is prepared.
 const GROWTH: Growth = Growth { min: 0, divisor: 2 };
@@ -51,6 +48,7 @@ fn next_job(shared: &Shared, is_shrinking: bool, waits: bool) -> Option<Job> {
         loop {
             let now = section.now();
             let job = take_job(section, now, is_shrinking);
+            section.has_job = job.is_some();
             if job.is_some() || section.closed || !waits {
                 return job;
             }
@@ -69,6 +67,10 @@ fn next_job(shared: &Shared, is_shrinking: bool, waits: bool) -> Option<Job> {
 }
 
 fn take_job(state: &mut DiskState, now: Time, is_shrinking: bool) -> Option<Job> {
+    if state.log_lacks_room {
+        // This frees a file at once now. The thread that writes the log deletes all others.
+        return is_shrinking.then_some(Job::Shrink);
+    }
     // Freeing is a whole snapshot behind. It comes first, or a busy log could fill the disk.
     if is_shrinking && state.retired.is_some() {
         return Some(Job::Shrink);
@@ -114,7 +116,7 @@ fn run_job(shared: &Shared, job: Job, unlinked: &mut Vec<Shrinking>) -> io::Resu
 fn prepare_spare(shared: &Shared, length: u64) {
     let spare = match create_spare(shared, length) {
         Ok(prepared) => Spare::Ready(prepared),
-        // A write of the log will fail too, and has a caller that can report it.
+        // The log does without it. If its write fails too, that has a caller to report it.
         Err(error) => {
             // Users filter by this target.
             const TARGET: &str = "biglock::storage::disk::spare";
@@ -128,18 +130,9 @@ fn prepare_spare(shared: &Shared, length: u64) {
 
 fn create_spare(shared: &Shared, length: u64) -> io::Result<Prepared> {
     let mut file = recycling::recycle_or_create(shared, Kind::Segment, spare::NAME)?;
-    // The zeros follow what it has.
-    let used = file.length()?;
-    file.seek(SeekFrom::Start(used))?;
     let mut pacer = shared.pacer();
     pacer.growth = GROWTH;
-    for offset in (used..length).step_by(ZEROS.len()) {
-        let part = (length - offset).min(ZEROS.len() as u64);
-        shared.run_paced(&mut pacer, part, || {
-            file.write_all(&ZEROS[..part as usize])?;
-            file.sync()
-        })?;
-    }
+    let used = zeros::extend(shared, &mut *file, length, &mut pacer)?;
     Ok(Prepared {
         file,
         length: length.max(used),

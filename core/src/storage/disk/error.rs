@@ -7,6 +7,7 @@ use std::path::Path;
 
 use crate::StorageError;
 use crate::raft::NodeId;
+use crate::storage::error::means_no_room;
 
 /// The remedy for a node that lost its storage.
 pub(crate) const REPLACE: &str = "remove this node from the cluster and let it join under a new id, with a new folder: its vote is lost";
@@ -21,6 +22,15 @@ pub(crate) fn failed(action: &str, file: &Path, cause: impl Display, remedy: &st
 pub(crate) fn unwritable<E: Display>(file: &Path) -> impl Fn(E) -> StorageError {
     let remedy = "check that the disk has room and is sound, then start the node again";
     move |cause| failed("write", file, cause, remedy)
+}
+
+/// The error for a snapshot that cannot be written, and whose file is deleted.
+pub(super) fn unsaved(file: &Path) -> impl Fn(io::Error) -> StorageError {
+    let remedy = "check that the disk has room for a further snapshot";
+    move |cause| match means_no_room(&cause) {
+        true => failed("write", file, cause, remedy).into_refusal(),
+        false => unwritable(file)(cause),
+    }
 }
 
 /// The error for a file that cannot be read.

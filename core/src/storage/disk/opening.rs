@@ -16,6 +16,7 @@ use super::shared::Shared;
 use super::sizes::Sizes;
 use super::snapshot::format;
 use super::snapshot::store::Snapshots;
+use super::space::shortage::with_room;
 use super::space::{recycling, removal};
 use super::storage::{DiskStorage, take_unneeded};
 use crate::raft::{NodeId, Position};
@@ -175,12 +176,12 @@ fn continue_log(
         let mut before = log.state.clone();
         before.now = doubtful.before;
         let changes = [doubtful.change];
-        let (segment, offset) = Segment::create(folder, &before, &changes)?;
+        let (segment, offset) = with_room(shared, || Segment::create(folder, &before, &changes))?;
         let stride = shared.sizes.stride;
         log.index.add(&changes[0], segment.first, offset, stride);
         Ok(segment)
     } else if is_torn || is_empty {
-        Ok(Segment::create(folder, &log.state, &[])?.0)
+        Ok(with_room(shared, || Segment::create(folder, &log.state, &[]))?.0)
     } else {
         let file = folder.open(&segment::name(log.segment.first))?;
         Segment::resume(file, &log.segment, log.end)

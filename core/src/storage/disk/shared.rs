@@ -1,20 +1,22 @@
 //! The one lock of the storage, and the state that it guards.
 //!
 //! No section uses or closes a file. A thread takes what it needs out of the state, works without
-//! the lock, and puts the result back. A write of the log never waits for another thread.
+//! the lock, and puts the result back. A write of the log waits for another thread only if it finds
+//! [no room](super::space::shortage).
 //!
 //! | thread | waits for | woken by |
 //! |---|---|---|
 //! | the [background](super::background) thread | a job | a write, closing, its timer |
-//! | one with a large file | the end of a [pause](Shared::run_paced) | closing, its timer |
+//! | one with a large file | the end of a [pause](Shared::run_paced) | closing, a full disk, its timer |
 //! | the one that closes the storage | the end of all [changes](Shared::change) | the last change |
+//! | the one that writes the log | the same, and the end of the job | the last change, the job |
 
 use std::sync::Arc;
 use std::{fmt, io};
 
 use super::files::Folder;
 use super::log::index::{Index, Place};
-use super::log::spare::Spare;
+use super::log::spare::{Prepared, Spare};
 use super::sizes::Sizes;
 use super::snapshot::blocks::Receiving;
 use super::space::pace::{Load, Pacer};
@@ -42,6 +44,11 @@ pub struct DiskState {
     pub(super) receiving: Option<Receiving>,
     /// The number of [changes](Shared::change) in progress.
     changes: usize,
+    /// Whether the background thread runs a job.
+    pub(super) has_job: bool,
+    /// Whether the log has [priority](Shared::take_priority), and how often it has had it.
+    pub(super) log_lacks_room: bool,
+    shortages: u64,
     pub(super) closed: bool,
 }
 
@@ -58,6 +65,7 @@ pub(super) struct Retired {
 pub enum WaiterKind {
     Background,
     Pausing,
+    /// The thread that owns the storage, when it closes it or makes room.
     Closing,
 }
 
@@ -68,12 +76,27 @@ pub struct Digest {
     is_preparing: bool,
     closed: bool,
     is_changing: bool,
+    log_lacks_room: bool,
+    is_quiet: bool,
 }
 
 impl DiskState {
     /// Whether a write has left work for the background thread.
     pub(super) fn has_request(&self) -> bool {
-        self.retired.is_some() || self.spare.requested().is_some()
+        (self.retired.is_some() || self.spare.requested().is_some()) && !self.log_lacks_room
+    }
+
+    /// Whether no thread changes files, except for the one that writes the log.
+    fn is_quiet(&self) -> bool {
+        self.changes == 0 && !self.has_job
+    }
+
+    /// Fails while the log needs all room.
+    fn check_room(&self) -> io::Result<()> {
+        match self.log_lacks_room {
+            true => Err(log_needs_room()),
+            false => Ok(()),
+        }
     }
 }
 
@@ -92,6 +115,8 @@ impl Guarded for DiskState {
             is_preparing: self.spare.requested().is_some(),
             closed: self.closed,
             is_changing: self.changes > 0,
+            log_lacks_room: self.log_lacks_room,
+            is_quiet: self.is_quiet(),
         }
     }
 
@@ -99,7 +124,8 @@ impl Guarded for DiskState {
         let closes = now.closed && !before.closed;
         match audience {
             WaiterKind::Background => closes || (now.has_request && !before.has_request),
-            WaiterKind::Pausing => closes,
+            WaiterKind::Pausing => closes || (now.log_lacks_room && !before.log_lacks_room),
+            WaiterKind::Closing if now.log_lacks_room => now.is_quiet && !before.is_quiet,
             WaiterKind::Closing => now.closed && before.is_changing && !now.is_changing,
         }
     }
@@ -165,16 +191,37 @@ impl Shared {
     /// Closing waits for that, so no code of the user may run meanwhile.
     ///
     /// # Errors
-    /// If the storage is closed. Another node may use the folder then.
+    /// If the storage is closed. Another node may use the folder then. Also while the log needs all
+    /// room.
     pub(super) fn change(&self) -> io::Result<ChangeGuard> {
-        self.enter("begin a change of files", |state| {
+        let shortages = self.enter("begin a change of files", |state| {
             if state.closed {
                 return Err(io::Error::other("the storage is closed"));
             }
+            state.check_room()?;
             state.changes += 1;
-            Ok(())
+            Ok(state.shortages)
         })?;
-        Ok(ChangeGuard(self.clone()))
+        let shared = self.clone();
+        Ok(ChangeGuard { shared, shortages })
+    }
+
+    /// Refuses further changes and jobs while the result exists, and waits for those in progress.
+    /// They end with their current part. Hands over all files that are kept for later.
+    pub(super) fn take_priority(&self) -> (Priority, Option<Prepared>, Retired) {
+        let (prepared, retired) = self.enter("make room for the log", |section| {
+            section.log_lacks_room = true;
+            section.shortages += 1;
+            let ended = |state: &DiskState, _| match state.is_quiet() || state.closed {
+                true => WaitState::Ready(()),
+                false => WaitState::NotBefore(None),
+            };
+            section.wait_checked(WaiterKind::Closing, "the end of other work on files", ended);
+            section.recycled.take_all();
+            (section.spare.take(), section.retired.take())
+        });
+        let priority = Priority(self.clone());
+        (priority, prepared, retired.unwrap_or_default())
     }
 
     /// The bytes that were written to the log so far.
@@ -188,6 +235,9 @@ impl Shared {
     }
 
     /// Writes or frees a `part` of so many bytes, and leaves the disk to the log after that.
+    ///
+    /// # Errors
+    /// Those of `part`, and if the log needs all room.
     pub(super) fn run_paced(
         &self,
         pacer: &mut Pacer,
@@ -198,16 +248,17 @@ impl Shared {
         part()?;
         self.enter("leave the disk to the log", |section| {
             if !pacer.pauses_after(bytes, section.load.bytes) {
-                return;
+                return section.check_room();
             }
             let end = section.now() + section.now().since(begin) * pacer.pause;
-            let ended = move |state: &DiskState, now| match state.closed || end <= now {
+            let is_cut_short = |state: &DiskState| state.closed || state.log_lacks_room;
+            let ended = move |state: &DiskState, now| match is_cut_short(state) || end <= now {
                 true => WaitState::Ready(()),
                 false => WaitState::NotBefore(Some(end)),
             };
             section.wait_checked(WaiterKind::Pausing, "the end of a pause for the log", ended);
-        });
-        Ok(())
+            section.check_room()
+        })
     }
 
     /// Refuses further changes, ends all pauses, and waits for the changes in progress.
@@ -235,11 +286,41 @@ impl fmt::Debug for Shared {
 
 /// A [change](Shared::change) in progress.
 #[must_use]
-pub(super) struct ChangeGuard(Shared);
+pub(super) struct ChangeGuard {
+    shared: Shared,
+    /// How often the log has had priority before. Each time it has deleted all unfinished files.
+    pub(super) shortages: u64,
+}
+
+impl ChangeGuard {
+    /// Fails if an unfinished file that began after so many shortages is deleted.
+    pub(super) fn continues(&self, shortages: u64) -> io::Result<()> {
+        match self.shortages == shortages {
+            true => Ok(()),
+            false => Err(log_needs_room()),
+        }
+    }
+}
 
 impl Drop for ChangeGuard {
     fn drop(&mut self) {
-        self.0
+        self.shared
             .enter("end a change of files", |state| state.changes -= 1);
     }
+}
+
+/// The [priority](Shared::take_priority) of the log.
+#[must_use]
+pub(super) struct Priority(Shared);
+
+impl Drop for Priority {
+    fn drop(&mut self) {
+        self.0
+            .enter("share the disk again", |state| state.log_lacks_room = false);
+    }
+}
+
+fn log_needs_room() -> io::Error {
+    let why = "the disk is full, and the log needs the room";
+    io::Error::new(io::ErrorKind::StorageFull, why)
 }

@@ -21,6 +21,8 @@ pub struct Sizes {
     pub freed: u64,
     /// The same while the log is idle.
     pub freed_when_idle: u64,
+    /// A snapshot must leave this much room for the log, or its own length if that is less.
+    pub headroom: u64,
     /// The minimum distance between two places of the index in the same segment. A reader skips the
     /// records in between.
     pub stride: u64,
@@ -38,6 +40,7 @@ impl Default for Sizes {
             longest_recycled: 16 << 20,
             freed: 1 << 20,
             freed_when_idle: 32 << 20,
+            headroom: 2 << 20,
             stride: 64 << 10,
             piece: BLOCK,
         }

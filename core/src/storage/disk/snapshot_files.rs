@@ -13,7 +13,7 @@ use super::shared::{DiskState, Shared};
 use super::sizes::Sizes;
 use super::snapshot::format;
 use super::snapshot::store::Snapshots;
-use super::space::{recycling, removal};
+use super::space::{recycling, removal, shortage};
 use crate::lock::Monitor;
 use crate::lock::sync::{JoinHandle, spawn};
 use crate::raft::{Batch, Entry, Identity, Stored};
@@ -35,6 +35,9 @@ use crate::{Clock, LogReader, Outside, SnapshotStore, Storage, StorageError};
 ///
 /// A storage that already has a snapshot with data may be wrapped, too. From the next snapshot on,
 /// the folder is a part of the storage, and the node does not start without it.
+///
+/// If both share a disk, a snapshot can take the last room. Let your storage return
+/// [`StorageError::no_room`] then: unfinished snapshots are deleted, and it gets the batch again.
 pub struct WithSnapshotFiles<S> {
     storage: S,
     shared: Shared,
@@ -157,7 +160,13 @@ impl<S: Storage> Storage for WithSnapshotFiles<S> {
         let named = batch.snapshot.as_ref().map(|snapshot| snapshot.last);
         let entries = batch.log.iter().flat_map(|suffix| &suffix.entries);
         let bytes = entries.map(Entry::size).sum();
-        self.storage.write(outside, batch)?;
+        match self.storage.write(outside, batch.clone()) {
+            Err(error) if error.is_refusal() => {
+                let _priority = shortage::make_room(&self.shared);
+                self.storage.write(outside, batch)?;
+            }
+            written => written?,
+        }
         self.shared.enter("record a write of the log", |state| {
             // While the log is busy, the writer of a snapshot pauses for it.
             let now = state.now();

@@ -9,15 +9,18 @@ use super::log::index::Index;
 use super::log::reader::Reader;
 use super::log::recovery;
 use super::log::segment::{self, Segment};
+use super::log::spare::Prepared;
 use super::log::state::{Change, Progress, State};
 use super::log::write_numbers::WriteNumbers;
 use super::shared::{DiskState, Shared};
 use super::snapshot::store::Snapshots;
 use super::space::recycling;
+use super::space::shortage::with_room;
 use super::{background, identity};
 use crate::lock::Monitor;
 use crate::lock::sync::{JoinHandle, spawn};
 use crate::raft::{Batch, Identity, Stored};
+use crate::storage::error::means_no_room;
 use crate::{LogReader, Outside, SnapshotStore, Storage, StorageError};
 
 /// The largest buffer that is kept for the next write, in bytes.
@@ -40,7 +43,8 @@ const MAX_KEPT_BUFFER: usize = 1 << 20;
 /// ```
 ///
 /// A write appends one record to a log, and syncs it with one `fdatasync`. After an error every
-/// further write fails too. Opening the folder again reads what reached the disk.
+/// further write fails too. Opening the folder again reads what reached the disk. On a full disk,
+/// snapshots give way to the log: they fail with [`StorageError::no_room`], which harms nothing.
 ///
 /// On Unix, only the owner may use the folders and files that the storage creates. Existing ones
 /// keep their permissions. Durability is tested on Linux.
@@ -119,9 +123,8 @@ impl DiskStorage {
 
     /// Writes a record, and returns its offset when it is durable.
     fn append(&mut self, change: &Change) -> io::Result<u64> {
-        let folder = &*self.shared.folder;
         let number = self.state.now.writes + 1;
-        self.numbers.begin(number, change)?;
+        with_room(&self.shared, || self.numbers.begin(number, change))?;
         self.segment.encode(&mut self.buffer, number, change);
         let is_long = self.segment.end > self.limit();
         let is_full = is_long || !self.segment.has_room(&self.buffer);
@@ -134,23 +137,47 @@ impl DiskStorage {
         });
         // The next file comes soon, and an unprepared one makes writes slower.
         let waits = is_requested && self.segment.end <= self.shared.sizes.long;
-        let offset;
+        let mut begun = None;
         // The last segment is never deleted, so a damaged one must not stay the last.
         if prepared.is_some() || (is_long && !waits) || has_damage {
-            let mut next = Segment::begin(folder, prepared, &self.state)?;
-            next.encode(&mut self.buffer, number, change);
-            offset = next.put(&mut self.buffer)?;
-            next.finish(folder)?;
+            match self.begin_segment(prepared, number, change) {
+                // The last segment may still have room.
+                Err(error) if means_no_room(&error) && !has_damage => {
+                    let _ = self.shared.folder.remove(segment::UNFINISHED);
+                    self.segment.encode(&mut self.buffer, number, change);
+                }
+                next => begun = Some(next?),
+            }
+        }
+        let offset = if let Some((mut next, offset)) = begun {
+            next.finish(&*self.shared.folder)?;
             self.segments.push(next.first);
             self.segment = next;
+            offset
         } else {
-            offset = self.segment.put(&mut self.buffer)?;
+            let offset = with_room(&self.shared, || self.segment.put(&mut self.buffer))?;
             self.segment.sync()?;
-        }
+            offset
+        };
         self.buffer.clear();
         self.buffer.shrink_to(MAX_KEPT_BUFFER);
         self.numbers.acknowledge(number)?;
         Ok(offset)
+    }
+
+    /// Begins the next segment with a record, without a sync. Also returns the record's offset.
+    fn begin_segment(
+        &mut self,
+        mut prepared: Option<Prepared>,
+        number: u64,
+        change: &Change,
+    ) -> io::Result<(Segment, u64)> {
+        with_room(&self.shared, || {
+            let mut next = Segment::begin(&*self.shared.folder, prepared.take(), &self.state)?;
+            next.encode(&mut self.buffer, number, change);
+            let offset = next.put(&mut self.buffer)?;
+            Ok((next, offset))
+        })
     }
 
     /// Shows a durable record to readers, and requests the background work that follows from it.
@@ -250,15 +277,18 @@ impl Storage for DiskStorage {
         self.failed = true;
         match &snapshot {
             Some(snapshot) if stored.is_some() => drop(self.snapshots.head(snapshot.last)?),
-            Some(snapshot) => self.snapshots.put(snapshot)?,
+            Some(snapshot) => {
+                let put = self.snapshots.put(snapshot);
+                put.inspect_err(|error| self.failed = !error.is_refusal())?;
+            }
             None => {}
         }
         if let Some(identity) = &mut self.identity
             && registry.is_some()
         {
             identity.registry = registry;
-            identity::write(&*self.shared.folder, self.state.node, identity)
-                .map_err(unwritable(&path))?;
+            let write = || identity::write(&*self.shared.folder, self.state.node, identity);
+            with_room(&self.shared, write).map_err(unwritable(&path))?;
         }
         let offset = self.append(&change).map_err(unwritable(&path))?;
         self.state.advance(&change, next);

@@ -136,6 +136,26 @@ pub const MODELS: &[Model] = &[
         ..GATED
     },
     Model {
+        name: "storage-room-of-snapshot",
+        property: "a snapshot that takes the last room gives it up to the log, and is stored whole or not at all",
+        threads: 2,
+        goals: &[
+            "a snapshot is stored",
+            "a snapshot is abandoned",
+            "the end of other work on files",
+        ],
+        body: races::room_of_snapshot,
+        ..GATED
+    },
+    Model {
+        name: "storage-room-of-spare",
+        property: "no write of the log fails because the storage thread has taken the last room",
+        threads: 1,
+        goals: &["the end of other work on files"],
+        body: races::room_of_spare,
+        ..GATED
+    },
+    Model {
         name: "storage-beside-another-log",
         property: "beside the log of another storage, a replaced snapshot stays readable while it is open, and is freed",
         threads: 1,

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use biglock::node::{NodeThreads, Responder, SnapshotTaken};
-use biglock::{Outside, Stopped};
+use biglock::{Outside, Stopped, Time};
 
 use super::leading::leader;
 use super::votes::{pass_time_and_stop, receive};
 use crate::loom::harness::{GATED, Model};
-use crate::loom::world::{NodeSpec, World, at, command, heartbeat, noop};
+use crate::loom::world::{NodeSpec, TIMEOUT, World, at, command, heartbeat, noop};
 use crate::snapshot_files::SnapshotFiles;
 
 pub const MODELS: &[Model] = &[
@@ -30,6 +30,14 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["a frozen state"],
         body: taken,
+        ..GATED
+    },
+    Model {
+        name: "files-without-room",
+        property: "a snapshot without room fails its caller and not its node, and the next one follows after a pause",
+        threads: 3,
+        goals: &["a frozen state", "the next heartbeat"],
+        body: without_room,
         ..GATED
     },
     Model {
@@ -121,6 +129,37 @@ fn taken(world: &World) {
         node.monitor().disturb(outside);
         let taken = awaited.wait(outside).expect("the caller gets a result");
         assert_eq!(taken.expect("the node runs").index, 2);
+    });
+}
+
+fn without_room(world: &World) {
+    let (files, (who, first)) = (SnapshotFiles::default(), Responder::promise());
+    files.limit(Some(0));
+    let node = frozen(world, &files, who);
+    let (saves, resumes) = (node.clone(), node.clone());
+    world.thread("snapshot", move |outside| {
+        for _ in 0..2 {
+            saves.snapshot_turn(outside).expect("the node runs");
+        }
+    });
+    // Loom has no room for a further thread, and the apply thread has nothing to do before.
+    world.thread("leader", move |outside| {
+        resumes.leader_turn(outside).expect("the node runs");
+        resumes.apply_turn(outside).expect("the node runs");
+    });
+    world.thread("caller", move |outside| {
+        node.monitor().disturb(outside);
+        let refused = first.wait(outside).expect("the caller gets a result");
+        assert!(
+            matches!(refused, Err(Stopped::SnapshotAbandoned(_))),
+            "a snapshot without room ends with {refused:?}"
+        );
+        files.limit(None);
+        let (who, second) = Responder::promise();
+        node.snapshot(outside, who).expect("the node runs");
+        node.monitor().tick(outside, Time::ZERO + TIMEOUT);
+        let taken = second.wait(outside).expect("the caller gets a result");
+        assert_eq!(taken.expect("the disk has room").index, 2);
     });
 }
 

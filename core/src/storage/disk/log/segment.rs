@@ -25,6 +25,7 @@ use crate::storage::disk::error::{
     damaged, other_owner, refused, truncated, unknown_format, unreadable,
 };
 use crate::storage::disk::files::{File, Folder};
+use crate::storage::error::means_no_room;
 use crate::{StorageError, codec};
 
 /// The version of all files. The versions 1 to 3 are databases of redb.
@@ -162,24 +163,36 @@ impl Segment {
     }
 
     /// Writes a record. It is durable after the next [`sync`](Segment::sync). Returns its offset.
+    /// After an error, another call overwrites what this one has written.
     pub(crate) fn put(&mut self, record: &mut Vec<u8>) -> io::Result<u64> {
-        let offset = self.end;
-        let end = offset + record.len() as u64;
-        record.resize(record.len() + self.padding(end), 0);
-        self.file.write_at(offset, record)?;
-        self.end = end;
-        if self.end > self.length {
-            let length = self.end + self.length.clamp(*GROWTH.start(), *GROWTH.end());
-            let length = length / PAGE * PAGE;
-            let mut left = usize::try_from(length - self.end).unwrap_or(0);
-            while left > 0 {
-                let part = &ZEROS[..left.min(ZEROS.len())];
-                self.file.write_all(part)?;
-                left -= part.len();
-            }
-            self.length = length;
+        let (offset, size) = (self.end, record.len());
+        let end = offset + size as u64;
+        record.resize(size + self.padding(end), 0);
+        let written = self.file.write_at(offset, record);
+        record.truncate(size);
+        written?;
+        if end > self.length {
+            self.length = self.grow(end)?;
         }
+        self.end = end;
         Ok(offset)
+    }
+
+    /// Writes zeros behind a record that ends the file at `end`, as far as the disk has room.
+    /// Returns the new length.
+    fn grow(&mut self, end: u64) -> io::Result<u64> {
+        let length = end + self.length.clamp(*GROWTH.start(), *GROWTH.end());
+        let length = length / PAGE * PAGE;
+        let mut left = usize::try_from(length - end).unwrap_or(0);
+        while left > 0 {
+            let part = &ZEROS[..left.min(ZEROS.len())];
+            match self.file.write_all(part) {
+                Err(error) if means_no_room(&error) => return self.file.length(),
+                written => written?,
+            }
+            left -= part.len();
+        }
+        Ok(length)
     }
 
     pub(crate) fn sync(&mut self) -> io::Result<()> {

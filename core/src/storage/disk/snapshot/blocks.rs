@@ -75,20 +75,23 @@ pub(super) struct Unfinished {
     /// The data that does not fill a block yet.
     pub(super) rest: Vec<u8>,
     pub(super) pacer: Pacer,
-    /// Whether a block could not be written. A buffer before the writer may try again.
-    pub(super) failed: bool,
+    /// Why a block could not be written. A buffer before the writer may try again.
+    pub(super) failure: Option<io::ErrorKind>,
+    /// How often the log had lacked room when the file began. The next time, it deletes the file.
+    pub(super) shortages: u64,
 }
 
 impl Unfinished {
     /// Continues after this many whole blocks.
-    pub(super) fn new(blocks: BlockFile, written: u64, pacer: Pacer) -> Unfinished {
+    pub(super) fn new(blocks: BlockFile, written: u64, pacer: Pacer, shortages: u64) -> Unfinished {
         Unfinished {
             rest: Vec::with_capacity(blocks.size + CHECKSUM),
             blocks,
             written,
             synced: written,
             pacer,
-            failed: false,
+            failure: None,
+            shortages,
         }
     }
 

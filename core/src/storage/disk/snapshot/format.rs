@@ -48,6 +48,11 @@ pub(crate) fn is_complete(name: &str) -> bool {
     position(name, COMPLETE).is_some()
 }
 
+/// Whether a file with this name is a snapshot that is being taken or received.
+pub(crate) fn is_unfinished(name: &str) -> bool {
+    position(name, UNFINISHED).is_some() || partial_position(name).is_some()
+}
+
 /// The names of the complete snapshots before `last`.
 pub(crate) fn complete_before(folder: &dyn Folder, last: Position) -> io::Result<Vec<String>> {
     let mut names = folder.names()?;

@@ -9,13 +9,14 @@ use super::format::{
 use super::reader::Reader;
 use super::writer::Writer;
 use crate::raft::{PartialSnapshot, Position, Snapshot, SnapshotHead};
-use crate::storage::disk::error::{damaged, misused, unreadable, unwritable};
+use crate::storage::disk::error::{damaged, misused, unreadable, unsaved};
 use crate::storage::disk::files::File;
 use crate::storage::disk::presence;
-use crate::storage::disk::shared::Shared;
+use crate::storage::disk::shared::{ChangeGuard, Shared};
 use crate::storage::disk::space::recycled_files::Kind;
 use crate::storage::disk::space::recycling::{self, ReadGuard};
-use crate::storage::disk::space::removal;
+use crate::storage::disk::space::{removal, zeros};
+use crate::storage::error::means_no_room;
 use crate::{SnapshotData, SnapshotStore, StorageError};
 
 /// The pauses while this node writes its own snapshot, in multiples of the time before them.
@@ -111,23 +112,43 @@ impl Snapshots {
         Ok(self.blocks(file, bytes.len() as u64))
     }
 
-    /// Writes the last block.
-    fn finish(&self, mut data: Unfinished) -> io::Result<Box<dyn File>> {
-        Writer::new(&self.shared, &mut data).finish()?;
-        Ok(data.blocks.file)
+    /// Writes the last block, and checks that room is left behind it. The log needs that room until
+    /// it has named this snapshot, and the files that this one replaces are freed.
+    fn finish(&self, changing: &ChangeGuard, mut data: Unfinished) -> io::Result<Box<dyn File>> {
+        changing.continues(data.shortages)?;
+        let (shared, length) = (&self.shared, data.length());
+        let end = data.blocks.end(length);
+        Writer::new(shared, &mut data).finish()?;
+        let mut file = data.blocks.file;
+        if length >= shared.sizes.piece as u64 {
+            let headroom = length.min(shared.sizes.headroom);
+            zeros::extend(shared, &mut *file, end + headroom, &mut data.pacer)?;
+        }
+        // A recycled file may have old bytes behind the data, too.
+        removal::shorten(shared, file, end)
     }
 
     /// Makes a written file durable, and gives it its final name.
     fn publish(&self, mut file: Box<dyn File>, from: &str, last: Position) -> io::Result<()> {
         file.sync()?;
         self.shared.folder.rename(from, &name(last, COMPLETE))?;
-        self.shared.folder.sync()
+        // The names of the log share this sync, so no cause makes its failure harmless.
+        let synced = self.shared.folder.sync();
+        synced.map_err(|error| io::Error::other(error.to_string()))
     }
 
     /// Removes a failed file. After a failed sync, the cache may have bytes that the disk does
     /// not have, and the next sync succeeds. So no later start may continue the file.
-    fn discard(&self, name: &str) {
-        let _ = self.shared.folder.remove(name);
+    ///
+    /// After a lack of room the node continues. So the file is freed in parts, and the old files
+    /// make room for the next attempt.
+    fn discard(&self, name: &str, why: &io::Error) {
+        if means_no_room(why) {
+            let _ = removal::remove(&self.shared, name);
+            let _ = recycling::free_all(&self.shared);
+        } else {
+            let _ = self.shared.folder.remove(name);
+        }
     }
 
     fn write_new(
@@ -140,16 +161,15 @@ impl Snapshots {
         let changing = shared.change()?;
         let file = recycling::recycle_or_create(shared, Kind::Snapshot, name)?;
         let blocks = self.write_head(file, head)?;
+        let shortages = changing.shortages;
         drop(changing);
-        let mut data = Unfinished::new(blocks, 0, shared.pacer());
+        let mut data = Unfinished::new(blocks, 0, shared.pacer(), shortages);
         data.pacer.pause = PAUSE;
         state(&mut Writer::new(shared, &mut data))?;
-        let _changing = shared.change()?;
+        let changing = shared.change()?;
         let mut head = head.clone();
         head.length = data.length();
-        let end = data.blocks.end(head.length);
-        // A recycled file may have old bytes behind the data.
-        let mut file = removal::shorten(shared, self.finish(data)?, end)?;
+        let mut file = self.finish(&changing, data)?;
         // The length has a fixed width.
         file.write_at(0, &encode_head(&head))?;
         self.publish(file, name, head.last)?;
@@ -157,14 +177,19 @@ impl Snapshots {
     }
 
     /// Replaces all partial snapshots by an empty one.
-    fn begin_receiving(&self, name: &str, new: &PartialSnapshot) -> io::Result<Receiving> {
+    fn begin_receiving(
+        &self,
+        changing: &ChangeGuard,
+        name: &str,
+        new: &PartialSnapshot,
+    ) -> io::Result<Receiving> {
         self.delete(|name| partial_position(name).is_some())?;
         // No recycled file: its blocks must be those of this snapshot, also after a crash.
         let blocks = self.write_head(self.shared.folder.create(name)?, &new.head)?;
         Ok(Receiving {
             term: new.term,
             head: new.head.clone(),
-            data: Unfinished::new(blocks, 0, self.shared.pacer()),
+            data: Unfinished::new(blocks, 0, self.shared.pacer(), changing.shortages),
         })
     }
 
@@ -186,10 +211,11 @@ impl SnapshotStore for Snapshots {
         let unfinished = name(head.last, UNFINISHED);
         let own = Snapshots::new(&self.shared.for_thread("snapshot"));
         own.write_new(&unfinished, head, state).map_err(|error| {
+            // Otherwise the log deletes the file, or the next start.
             if let Ok(_changing) = own.shared.change() {
-                self.discard(&unfinished);
+                own.discard(&unfinished, &error);
             }
-            unwritable(&self.shared.folder.path(&unfinished))(error)
+            unsaved(&self.shared.folder.path(&unfinished))(error)
         })
     }
 
@@ -202,12 +228,13 @@ impl SnapshotStore for Snapshots {
         let (term, head, received) = (so_far.term, &so_far.head, so_far.received);
         let partial = partial_name(head.last, term);
         let path = self.shared.folder.path(&partial);
-        let _changing = self.shared.change().map_err(unwritable(&path))?;
+        let changing = self.shared.change().map_err(unsaved(&path))?;
         let mut receiving = self.swap_receiving(None);
         if received == 0 {
             drop(receiving);
-            let begun = self.begin_receiving(&partial, so_far);
-            receiving = Some(begun.map_err(unwritable(&path))?);
+            let begun = self.begin_receiving(&changing, &partial, so_far);
+            let begun = begun.inspect_err(|why| self.discard(&partial, why));
+            receiving = Some(begun.map_err(unsaved(&path))?);
         }
         let continues = |known: &&mut Receiving| {
             (known.term, &known.head, known.data.length()) == (term, head, received)
@@ -215,29 +242,30 @@ impl SnapshotStore for Snapshots {
         let written = match receiving.as_mut().filter(continues) {
             Some(known) => Writer::new(&self.shared, &mut known.data)
                 .write_all(chunk)
-                .inspect_err(|_| self.discard(&partial))
-                .map_err(unwritable(&path)),
+                .inspect_err(|why| self.discard(&partial, why))
+                .map_err(unsaved(&path)),
             None => {
                 let what = format!("the piece at {received} does not continue it");
                 Err(misused(&path, what))
             }
         };
-        self.swap_receiving(receiving);
+        // A deleted file keeps its room until it is closed.
+        self.swap_receiving(receiving.filter(|known| known.data.failure.is_none()));
         written
     }
 
     fn complete(&self, head: &SnapshotHead) -> Result<(), StorageError> {
         let path = self.shared.folder.path(&name(head.last, COMPLETE));
-        let _changing = self.shared.change().map_err(unwritable(&path))?;
+        let changing = self.shared.change().map_err(unsaved(&path))?;
         let whole = |known: &Receiving| (&known.head, known.data.length()) == (head, head.length);
         let Some(received) = self.swap_receiving(None).filter(whole) else {
             return Err(misused(&path, "it has not been received"));
         };
         let partial = partial_name(head.last, received.term);
-        self.finish(received.data)
+        self.finish(&changing, received.data)
             .and_then(|file| self.publish(file, &partial, head.last))
-            .inspect_err(|_| self.discard(&partial))
-            .map_err(unwritable(&self.shared.folder.path(&partial)))
+            .inspect_err(|why| self.discard(&partial, why))
+            .map_err(unsaved(&self.shared.folder.path(&partial)))
     }
 
     fn check_files(&self) -> Result<(), StorageError> {
@@ -245,7 +273,7 @@ impl SnapshotStore for Snapshots {
     }
 
     fn partial(&self) -> Option<PartialSnapshot> {
-        let _changing = self.shared.change().ok()?;
+        let changing = self.shared.change().ok()?;
         let (folder, size) = (&self.shared.folder, self.shared.sizes.piece as u64);
         let names = folder.names().ok()?;
         let (name, (_, term)) = names
@@ -255,7 +283,9 @@ impl SnapshotStore for Snapshots {
         let mut file = folder.open(name).ok()?;
         // This fails if the system could not write the file earlier. Its cache may still have the
         // bytes.
-        file.sync().inspect_err(|_| self.discard(name)).ok()?;
+        file.sync()
+            .inspect_err(|why| self.discard(name, why))
+            .ok()?;
         let length = file.length().ok()?;
         let (head, begin) = read_head(&mut *file, &path).ok()?;
         let blocks = self.blocks(file, begin);
@@ -273,7 +303,7 @@ impl SnapshotStore for Snapshots {
         self.swap_receiving(Some(Receiving {
             term,
             head: head.clone(),
-            data: Unfinished::new(blocks, sound, self.shared.pacer()),
+            data: Unfinished::new(blocks, sound, self.shared.pacer(), changing.shortages),
         }));
         Some(PartialSnapshot {
             term,

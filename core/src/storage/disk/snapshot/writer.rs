@@ -34,15 +34,14 @@ impl<'a> Writer<'a> {
 
     /// Fails if a block is missing in the file.
     fn check(&self) -> io::Result<()> {
-        match self.data.failed {
-            true => Err(io::Error::other("an earlier write has failed")),
-            false => Ok(()),
+        match self.data.failure {
+            Some(kind) => Err(io::Error::new(kind, "an earlier write has failed")),
+            None => Ok(()),
         }
     }
 
     fn write_block(&mut self) -> io::Result<()> {
         let Writer { shared, data } = self;
-        data.failed = true;
         data.blocks.write(data.written, &mut data.rest)?;
         data.written += 1;
         let unsynced = data.written - data.synced;
@@ -53,7 +52,6 @@ impl<'a> Writer<'a> {
             let bytes = unsynced * data.blocks.size as u64;
             shared.run_paced(&mut data.pacer, bytes, || data.blocks.file.sync())?;
         }
-        data.failed = false;
         Ok(())
     }
 }
@@ -65,8 +63,12 @@ impl Write for Writer<'_> {
         let part = &bytes[..bytes.len().min(room)];
         self.data.rest.extend_from_slice(part);
         if part.len() == room {
-            let _changing = self.shared.change()?;
-            self.write_block()?;
+            let written = self.shared.change().and_then(|changing| {
+                changing.continues(self.data.shortages)?;
+                self.write_block()
+            });
+            self.data.failure = written.as_ref().err().map(io::Error::kind);
+            written?;
         }
         Ok(part.len())
     }

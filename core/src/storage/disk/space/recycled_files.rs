@@ -67,6 +67,10 @@ impl RecycledFiles {
         Some(self.take_at(at))
     }
 
+    pub(crate) fn take_all(&mut self) -> Vec<RecycledFile> {
+        std::mem::take(&mut self.held)
+    }
+
     fn take_at(&mut self, at: usize) -> RecycledFile {
         let old = self.held.remove(at);
         let is_read = self.is_read(&old.name);

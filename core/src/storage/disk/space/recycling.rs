@@ -12,6 +12,7 @@
 use std::io;
 
 use super::recycled_files::{Kind, RecycledFile, stem};
+use super::removal;
 use crate::storage::disk::files::{File, Folder};
 use crate::storage::disk::shared::Shared;
 
@@ -111,6 +112,13 @@ pub(crate) fn recycle(shared: &Shared, kind: Kind, name: &str) -> Option<Box<dyn
     }
     shared.folder.rename(&old.name, name).ok()?;
     Some(file)
+}
+
+/// Frees all files that wait to be recycled.
+pub(crate) fn free_all(shared: &Shared) -> io::Result<()> {
+    let all = shared.enter("take all old files", |state| state.recycled.take_all());
+    all.iter()
+        .try_for_each(|old| removal::remove(shared, &old.name))
 }
 
 /// Frees the end of a file, and keeps the rest.

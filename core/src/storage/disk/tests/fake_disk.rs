@@ -3,10 +3,11 @@
 //! - Until a sync, any part of the written data may reach the disk, in any order, sector by sector.
 //!   The same is true for names.
 //! - A failed sync discards the data on its way to the disk. The cache still returns it.
+//! - A file takes room until it has no name and is closed.
 //!
 //! The models `storage-*` compile this file, too.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -158,8 +159,18 @@ struct Disk {
     tape: Option<Vec<State>>,
     /// How many more syncs succeed.
     syncs: Option<usize>,
-    /// How many more bytes have room.
-    room: Option<usize>,
+    /// How many bytes have room.
+    capacity: Option<usize>,
+    /// The files that are open, once for each handle.
+    open: Vec<usize>,
+}
+
+impl Disk {
+    fn used(&self) -> usize {
+        let files = self.state.names.values().chain(&self.open);
+        let length = |file: &usize| self.state.files[*file].len();
+        BTreeSet::from_iter(files).into_iter().map(length).sum()
+    }
 }
 
 /// The folder. Clones are the same folder.
@@ -193,9 +204,16 @@ impl FakeDisk {
         self.disk().syncs = syncs;
     }
 
-    /// Files can grow by this many bytes in total. `None` removes the limit.
+    /// From now on the disk has this many free bytes. `None` removes the limit.
     pub fn limit(&self, room: Option<usize>) {
-        self.disk().room = room;
+        let mut disk = self.disk();
+        disk.capacity = room.map(|room| disk.used() + room);
+    }
+
+    /// The free bytes, if there is a limit.
+    pub fn room(&self) -> Option<usize> {
+        let disk = self.disk();
+        disk.capacity.map(|capacity| capacity - disk.used())
     }
 
     /// The number of the file with this name. It stays when the file is renamed.
@@ -226,6 +244,8 @@ impl FakeDisk {
         let (synced, rest) = pending.into_iter().partition(which);
         disk.state.pending = rest;
         match &mut disk.syncs {
+            // Some file systems notice only in a sync that they are full.
+            Some(0) if disk.capacity.is_some() => return Err(io::ErrorKind::StorageFull.into()),
             Some(0) => return Err(io::Error::other("the disk is gone")),
             Some(left) => *left -= 1,
             None => {}
@@ -256,6 +276,7 @@ impl FakeDisk {
     }
 
     fn opened(&self, file: usize) -> Box<dyn File> {
+        self.disk().open.push(file);
         Box::new(Open {
             disk: self.clone(),
             file,
@@ -319,6 +340,16 @@ struct Open {
     position: usize,
 }
 
+impl Drop for Open {
+    fn drop(&mut self) {
+        if let Ok(mut disk) = self.disk.0.lock()
+            && let Some(at) = disk.open.iter().position(|file| *file == self.file)
+        {
+            disk.open.swap_remove(at);
+        }
+    }
+}
+
 impl File for Open {
     fn shorten(&mut self, length: u64) -> io::Result<()> {
         let (file, length) = (self.file, length as usize);
@@ -352,8 +383,8 @@ impl Write for Open {
         let mut disk = self.disk.disk();
         let (file, offset) = (self.file, self.position);
         let grows = (offset + data.len()).saturating_sub(disk.state.files[file].len());
-        if let Some(room) = &mut disk.room {
-            *room = room.checked_sub(grows).ok_or(io::ErrorKind::StorageFull)?;
+        if disk.capacity.is_some_and(|it| disk.used() + grows > it) {
+            return Err(io::ErrorKind::StorageFull.into());
         }
         write(&mut disk.state.files[file], offset, data);
         disk.state.pending.push(Change::Write {

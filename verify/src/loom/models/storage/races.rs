@@ -40,6 +40,11 @@ fn race(world: &World, driver: Driver, steps: &'static [Step]) {
             driver.run(&[Idle, Jobs]);
             checker::yield_now();
             driver.check_freed();
+            let left = driver.folder.list("", ".new");
+            assert!(
+                left.is_empty(),
+                "an unfinished file keeps its room: {left:?}"
+            );
             driver.check_readers();
         }
         driver.check_durable();
@@ -168,6 +173,53 @@ pub fn snapshots(world: &World) {
         folder.world.reached("a snapshot is stored");
     });
     race(world, driver, if closes { &[Close] } else { &[Jobs] });
+}
+
+/// Leaves the last segment full, and the disk with so much room.
+fn fill(driver: &mut Driver, room: usize) {
+    driver.folder.disk.limit(Some(6000));
+    driver.run(&[Append(1, 5000)]);
+    driver.folder.disk.limit(Some(room));
+}
+
+/// The disk has room for a snapshot with its headroom, or for a write of the log beside less of it.
+pub fn room_of_snapshot(world: &World) {
+    let mut driver = used(world, Layout::Tight);
+    fill(&mut driver, 4 * PIECE + 150);
+    let (new, saves) = (snapshot(at(2, 30), 2 * PIECE), world.choose([true, false]));
+    let (store, there) = (driver.opened().store.clone(), world.clone());
+    world.thread(if saves { "snapshot" } else { "transfer" }, move |_| {
+        let stored = match saves {
+            true => save(&*store, &new),
+            false => {
+                receive(&*store, &new, 0, new.data.len()).and_then(|()| store.complete(&head(&new)))
+            }
+        };
+        match stored {
+            Ok(()) => {
+                check_data(&mut *store.open(new.last).expect("it is stored"), &new);
+                there.reached("a snapshot is stored");
+            }
+            Err(error) => {
+                let is_refusal = error.to_string().contains("room for a further snapshot");
+                assert!(is_refusal, "a full disk counts as a failure: {error}");
+                there.reached("a snapshot is abandoned");
+            }
+        }
+    });
+    race(world, driver, &[Append(1, 20)]);
+}
+
+/// The disk has room for the next segment, or for a write of the log.
+pub fn room_of_spare(world: &World) {
+    let mut driver = used(world, Layout::Recycled);
+    // It uses up the prepared file.
+    driver.run(&[Idle, Jobs, Append(1, 900), Append(1, 20)]);
+    let storage = driver.storage().disk().expect("it is one");
+    storage.start_thread().expect("loom gives threads");
+    checker::yield_now();
+    fill(&mut driver, 4096 + 30);
+    race(world, driver, &[Append(1, 20)]);
 }
 
 /// The files are checked while the storage begins a segment, retires the one before, or closes.

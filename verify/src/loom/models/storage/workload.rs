@@ -32,6 +32,8 @@ pub enum Layout {
     Filled,
     /// They are short, each is a new file, and old ones are freed.
     Created,
+    /// The same, and a snapshot must leave room.
+    Tight,
     /// It has none: it is a `WithSnapshotFiles` around another log.
     OtherLog,
 }
@@ -42,12 +44,15 @@ impl Layout {
         (sizes.long, sizes.shortest_spare, sizes.longest_recycled) = match self {
             Layout::Recycled | Layout::OtherLog => (900, 4096, 8192),
             Layout::Filled => (20_000, 4096, 20_000),
-            Layout::Created => (900, u64::MAX, 0),
+            Layout::Created | Layout::Tight => (900, u64::MAX, 0),
         };
         sizes.long_after_snapshot = sizes.long / 8;
         sizes.longest_spare = 4096;
         sizes.freed = 1500;
         sizes.freed_when_idle = 1500;
+        if !matches!(self, Layout::Tight) {
+            sizes.headroom = 0;
+        }
         sizes.stride = 400;
         sizes.piece = PIECE;
         sizes

@@ -1,0 +1,65 @@
+//! On a full disk, the log comes first.
+//!
+//! A snapshot or the next segment can take the last room just before the log needs it. The thread
+//! that writes the log then stops all other work on files, deletes each file that the storage can
+//! do without, and writes once more.
+//!
+//! A complete snapshot is not among these files, because the node may already rely on it. So a
+//! snapshot is complete only if it has left some [room](crate::storage::disk::sizes::Sizes).
+
+use std::io;
+
+use super::recycling;
+use crate::storage::disk::files::Folder;
+use crate::storage::disk::log::spare;
+use crate::storage::disk::shared::{Priority, Shared};
+use crate::storage::disk::snapshot::format;
+use crate::storage::error::means_no_room;
+
+/// Runs a write for the log. If it finds no room, makes room and runs it once more.
+///
+/// `write` must write all its bytes again. It must not sync what was written before it: a second
+/// sync succeeds although the first one has lost the data.
+pub(crate) fn with_room<T>(
+    shared: &Shared,
+    mut write: impl FnMut() -> io::Result<T>,
+) -> io::Result<T> {
+    match write() {
+        Err(error) if means_no_room(&error) => {
+            let _priority = make_room(shared);
+            write()
+        }
+        written => written,
+    }
+}
+
+/// Deletes unfinished snapshots, the prepared segment and old files. No other thread takes room
+/// while the result exists. A file that stays is no error: the write may succeed all the same.
+pub(in crate::storage::disk) fn make_room(shared: &Shared) -> Priority {
+    let folder = &*shared.folder;
+    let (priority, prepared, retired) = shared.take_priority();
+    drop(prepared);
+    let mut old = retired.segments;
+    old.extend(format::complete_before(folder, retired.before).unwrap_or_default());
+    for name in old.iter().map(String::as_str).chain([spare::NAME]) {
+        let _ = folder.remove(name);
+    }
+    let _ = recycling::delete_all(folder);
+    let names = folder.names().unwrap_or_default();
+    for name in names.iter().filter(|name| format::is_unfinished(name)) {
+        let _ = delete_open(folder, name);
+    }
+    priority
+}
+
+/// Frees a file that another thread has open. That thread may be in the code of the user, so the
+/// log cannot wait until it closes the file.
+fn delete_open(folder: &dyn Folder, name: &str) -> io::Result<()> {
+    let mut file = folder.open(name)?;
+    folder.remove(name)?;
+    // A copy of the folder may consist of hard links to its files.
+    match file.names() {
+        0 => file.shorten(0),
+        _ => Ok(()),
+    }
+}
