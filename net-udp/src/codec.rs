@@ -46,7 +46,8 @@
 //! also sends that for each request without a reply, with the number of its query.
 //!
 //! If the first byte of the padding is 1, too, the [`DiskStatus`](biglock::DiskStatus) follows the
-//! details. Releases before 0.3.0 ignore that byte, and send the details alone.
+//! details. Releases before 0.3.0 ignore that byte, and send the details alone. If the second byte
+//! is 1 as well, and a snapshot has found no room, `abandoned_snapshots` and `lacks_room` follow.
 //!
 //! # Long messages
 //! A message that is longer than a datagram is sent as a *transfer* of fragments.

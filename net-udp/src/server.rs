@@ -17,7 +17,7 @@ mod tests;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use biglock::node::{Decided, Reply, Served, SnapshotTaken};
+use biglock::node::{Decided, Reply, Served};
 use biglock::raft::{Change, ChangeRefused, Payload};
 use biglock::{Inbox, NoLeader, NodeId, Outside, ProposeError, SessionRequest, Time};
 use bytes::Bytes;
@@ -128,8 +128,8 @@ impl Server {
             AnyAsk::Transfer(to) => Err(self.transfer(outside, &open, to, false)),
             AnyAsk::ForceTransfer(to) => Err(self.transfer(outside, &open, to, true)),
             AnyAsk::Snapshot => {
-                let taken = |last: SnapshotTaken| last.map_or(not_leader(None), Outcome::Snapshot);
-                let started = self.inbox.node().snapshot(outside, open.responder(taken));
+                let caller = open.responder(outcomes::snapshot_ended);
+                let started = self.inbox.node().snapshot(outside, caller);
                 started.map_err(|_| not_leader(None))
             }
             AnyAsk::Backup {
@@ -304,7 +304,7 @@ impl Server {
             let encoded = probe_port::encode_answer(buffer, link.cluster, link.id, port);
             (encoded, "probe port")
         } else if codec::asks_for_details(request) {
-            let disk = codec::asks_for_disk(request).then_some(status.disk);
+            let disk = codec::requested_part(request, status.disk);
             let (status, metrics) = (status.details, self.inbox.node().metrics(outside));
             let details = Details {
                 status,

@@ -15,6 +15,10 @@ const FOR_DETAILS: u8 = 1;
 /// ignore it.
 const WITH_DISK: u8 = 1;
 
+/// The second byte of the padding, if the fields about room may follow the [`DiskStatus`]. Its
+/// serialized form lacks them. Release 0.3.0 ignores the byte.
+const WITH_ROOM: u8 = 1;
+
 /// The part of a node's status that is not in its [`Report`](super::Report): the answer to
 /// [`query_details`](crate::query_details).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,13 +44,16 @@ pub fn encode_details_request(buffer: &mut [u8; STATUS_DATAGRAM], cluster: u64) 
 /// Encodes the question for details, and for the condition of the disk.
 pub(crate) fn encode_disk_request(buffer: &mut [u8; STATUS_DATAGRAM], cluster: u64) -> &[u8] {
     encode_details_request(buffer, cluster);
-    buffer[HEADER] = WITH_DISK;
+    buffer[HEADER..][..2].copy_from_slice(&[WITH_DISK, WITH_ROOM]);
     buffer
 }
 
-/// Whether this request for details also asks for the condition of the disk.
-pub(crate) fn asks_for_disk(request: &[u8]) -> bool {
-    request.get(HEADER) == Some(&WITH_DISK)
+/// The part of the condition of the disk that this request for details asks for.
+pub(crate) fn requested_part(request: &[u8], mut disk: DiskStatus) -> Option<DiskStatus> {
+    if request.get(HEADER + 1) != Some(&WITH_ROOM) {
+        (disk.abandoned_snapshots, disk.lacks_room) = (0, false);
+    }
+    (request.get(HEADER) == Some(&WITH_DISK)).then_some(disk)
 }
 
 /// Whether this status request asks for details.
@@ -65,6 +72,10 @@ pub fn encode_details<'a>(
     details: &Details,
 ) -> Result<&'a [u8], TooLong> {
     match &details.disk {
+        Some(disk) if disk.abandoned_snapshots > 0 => {
+            let all = (details, disk, disk.abandoned_snapshots, disk.lacks_room);
+            encode(buffer, cluster, from, STATUS_DETAILS, &all)
+        }
         Some(disk) => encode(buffer, cluster, from, STATUS_DETAILS, &(details, disk)),
         None => encode(buffer, cluster, from, STATUS_DETAILS, details),
     }
@@ -86,7 +97,11 @@ pub fn decode_details(bytes: &[u8], cluster: u64) -> Result<Option<Details>, Inv
 }
 
 fn decode_with_disk(payload: &[u8]) -> Result<Details, Invalid> {
-    let (details, disk): (Details, DiskStatus) = decode(payload).map_err(|_| Invalid::Trailing)?;
+    let without_room = decode(payload).map(|(details, disk)| (details, disk, 0, false));
+    let all = without_room.or_else(|_| decode(payload));
+    let (details, mut disk, abandoned, lacks_room): (Details, DiskStatus, u64, bool) =
+        all.map_err(|_| Invalid::Trailing)?;
+    (disk.abandoned_snapshots, disk.lacks_room) = (abandoned, lacks_room);
     Ok(Details {
         metrics: details.metrics.with_disk(&disk),
         disk: Some(disk),
@@ -122,7 +137,9 @@ mod tests {
         let status = serde_json::from_value(status).unwrap();
         let mut disk = DiskStatus::default();
         disk.stalled_followers = (1..=9).map(NodeId).collect();
-        for disk in [None, Some(disk)] {
+        let mut full = disk.clone();
+        (full.abandoned_snapshots, full.lacks_room) = (2, true);
+        for disk in [None, Some(disk), Some(full)] {
             let metrics = Metrics::default().with_disk(&disk.clone().unwrap_or_default());
             let status = StatusDetails::clone(&status);
             let details = Details {
@@ -142,9 +159,15 @@ mod tests {
     #[test]
     fn only_the_new_question_asks_for_the_disk() {
         let mut buffer = [0xff; STATUS_DATAGRAM];
+        let mut disk = DiskStatus::default();
+        (disk.abandoned_snapshots, disk.lacks_room) = (2, true);
+        let part = |request: &[u8]| requested_part(request, disk.clone());
         let request = encode_disk_request(&mut buffer, 1);
-        assert!(asks_for_details(request) && asks_for_disk(request));
-        assert!(!asks_for_disk(encode_details_request(&mut buffer, 1)));
+        assert!(asks_for_details(request));
+        assert_eq!(part(request).as_ref(), Some(&disk));
+        buffer[HEADER + 1] = 0;
+        assert_eq!(part(&buffer), Some(DiskStatus::default()));
+        assert_eq!(part(encode_details_request(&mut buffer, 1)), None);
     }
 
     #[test]

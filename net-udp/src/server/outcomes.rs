@@ -1,7 +1,8 @@
 //! The outcome that a client gets for each refusal of the node.
 
+use biglock::node::SnapshotTaken;
 use biglock::raft::{ChangeRefused, ProposalRefused, TransferRefused};
-use biglock::{NodeId, ProposeError, ReadError, TransferError};
+use biglock::{NodeId, ProposeError, ReadError, Stopped, TransferError};
 
 use crate::codec::{Outcome, Refused};
 
@@ -25,6 +26,17 @@ pub(super) fn read_failed(why: &ReadError) -> Outcome {
     match why {
         ReadError::Busy => Outcome::Busy,
         _ => not_leader(None),
+    }
+}
+
+pub(super) fn snapshot_ended(taken: SnapshotTaken) -> Outcome {
+    match taken {
+        Ok(last) => Outcome::Snapshot(last),
+        Err(why @ Stopped::SnapshotAbandoned(_)) => {
+            let why = why.to_string();
+            Outcome::Refused(Refused::NoRoom { why })
+        }
+        Err(_) => not_leader(None),
     }
 }
 

@@ -33,6 +33,9 @@ pub fn disk(disk: &DiskStatus) -> String {
     } else if disk.failed_reads > 0 {
         lines.push("had damaged data, which a snapshot has replaced: check it".into());
     }
+    if disk.lacks_room {
+        lines.push("has no room for a snapshot, so the log grows: free or enlarge it".into());
+    }
     for id in &disk.stalled_followers {
         lines.push(format!("{id} confirms no new entries: check its disk"));
     }
@@ -133,6 +136,9 @@ mod tests {
     fn only_problems_with_disks_have_a_line() {
         let mut status = DiskStatus::default();
         assert_eq!(disk(&status), "");
+        status.lacks_room = true;
+        assert!(disk(&status).starts_with("has no room for a snapshot"));
+        status.lacks_room = false;
         (status.condition, status.delay) = (DiskCondition::Slow, Duration::from_millis(210));
         assert_eq!(disk(&status), "slow, a write took 210 ms: check it");
         (status.condition, status.delay) = (DiskCondition::Hung, Duration::from_secs(12));
