@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use biglock::node::{Decided, NodeState, Responder, Seen, Served, SnapshotTaken, WaitCondition};
 use biglock::raft::{Change, Payload, Raft};
-use biglock::{ConfirmError, NodeId, Position, ProposeError, ReadError, Term, Time, Undecided};
+use biglock::{
+    ConfirmError, NodeId, Position, ProposeError, ReadError, Stopped, Term, Time, Undecided,
+};
 
 use super::backup::BackupStep;
 use super::goals::Reached;
@@ -355,6 +357,9 @@ impl Callers {
                         Some(Reached::SnapshotOnRequest),
                     )
                 }
+                (_, Returned::Snapshot(Err(Stopped::SnapshotAbandoned(_)))) => {
+                    (may_fail && disk.was_full(), Some(Reached::NoRoomForCaller))
+                }
                 (Awaits::Goal(goal), Returned::Seen(Ok(seen))) => {
                     let is_reached = match goal {
                         WaitCondition::Leader => seen.leader.is_some(),
@@ -408,7 +413,10 @@ impl Callers {
         for &(awaits, since) in self.waiting.values() {
             let may_wait = match awaits {
                 Awaits::Entry(at) => at.index > raft.commit() && in_time(since.max(self.commit.1)),
-                Awaits::Snapshot(_) | Awaits::SnapshotForBackup(_) => false,
+                Awaits::Snapshot(_) | Awaits::SnapshotForBackup(_) => {
+                    let timeout = raft.settings().election_timeout_max;
+                    raft.pauses_snapshots() && now < since + timeout
+                }
                 Awaits::Goal(WaitCondition::Leader) => raft.leader().is_none(),
                 Awaits::Goal(WaitCondition::Change(seen)) => node.leadership() == seen,
                 Awaits::Goal(WaitCondition::Applied(index)) => index > raft.commit(),

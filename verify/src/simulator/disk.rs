@@ -9,7 +9,7 @@ use biglock::raft::{Identity, StorageId};
 use biglock::{Batch, Entries, Entry, LogReader, Outside, Storage, StorageError, Stored, Time};
 use fastrand::Rng;
 
-use crate::snapshot_files::SnapshotFiles;
+use crate::snapshot_files::{SnapshotFiles, check_room};
 use crate::state_disk::StateDisk;
 
 /// The behaviour of a disk from now on.
@@ -62,6 +62,11 @@ struct Platters {
     is_closed: bool,
     /// The entries up to this index cannot be read.
     damaged: u64,
+    /// The length of the longest snapshot for which there is room. The log always has room, because
+    /// it takes that of unfinished snapshots. A disk without any is one that fails.
+    room: Option<usize>,
+    /// Whether there was such a limit since the last start.
+    was_full: bool,
 }
 
 impl Disk {
@@ -119,6 +124,30 @@ impl Disk {
         self.files.iter().for_each(|it| it.damage_up_to(snapshots));
     }
 
+    /// From now on a longer snapshot finds no room, also after a restart. `None` removes the limit.
+    pub(super) fn limit(&self, room: Option<usize>) {
+        self.files.iter().for_each(|it| it.limit(room));
+        let mut platters = self.platters();
+        platters.room = room;
+        platters.was_full |= room.is_some();
+    }
+
+    /// Whether the room for snapshots is limited.
+    pub(super) fn is_full(&self) -> bool {
+        self.platters().room.is_some()
+    }
+
+    /// Whether it was limited at any time since the last start.
+    pub(super) fn was_full(&self) -> bool {
+        self.platters().was_full
+    }
+
+    /// Fails if this batch has the data of a snapshot, and that does not fit.
+    pub(super) fn check_room(&self, batch: &Batch) -> Result<(), StorageError> {
+        let length = batch.snapshot.as_ref().map_or(0, |it| it.data.len());
+        check_room(self.platters().room, length)
+    }
+
     /// Ends failures and damage, while the node is down.
     pub(super) fn repair(&self) {
         self.damage_up_to(0, 0);
@@ -130,6 +159,7 @@ impl Disk {
     /// its end, which was not synced.
     pub(super) fn reopen(&self, random: &mut Rng) {
         self.platters().is_closed = false;
+        self.platters().was_full = self.is_full();
         if let Some(files) = &self.files {
             let last = self.look(|stored| stored.log.before());
             files.reopen(last, |length| length.min(random.usize(..=4 * length)));
@@ -267,6 +297,7 @@ impl Storage for Disk {
         }
         self.works()
             .inspect_err(|_| self.platters().is_closed = true)?;
+        self.check_room(&batch)?;
         self.land(batch);
         Ok(())
     }

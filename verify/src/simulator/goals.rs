@@ -37,6 +37,10 @@ goals! {
     Lease,
     LongCommand,
     MembersChangeDuringRestore,
+    NoRoomForCaller,
+    NoRoomInWrite,
+    NoRoomToReceive,
+    NoRoomToSave,
     PartialSnapshotAfterRestart,
     Preemption,
     Promotion,
@@ -99,6 +103,7 @@ impl Context {
     pub(super) fn note_state(&mut self, node: &NodeState) {
         let raft = &node.raft;
         self.reaches(Reached::ApplyPause, node.apply_pause_end().is_some());
+        self.reaches(Reached::NoRoomInWrite, raft.has_unstored_snapshot());
         let before = raft.log().before().index;
         let changes = raft.applied() < before && before < raft.members_since();
         self.reaches(Reached::MembersChangeDuringRestore, changes);

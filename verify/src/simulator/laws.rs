@@ -152,8 +152,11 @@ impl Laws {
                 self.configurations.check_registry(raft, disk);
             }
             let on_disk = |it: &Stored| (it.snapshot.as_ref().map(|it| it.last), it.log.last());
+            let (snapshot, end) = disk.look(on_disk);
+            // The disk has the entries in place of a snapshot that has found no room.
+            let has_snapshot = snapshot == last || raft.has_unstored_snapshot();
             law!(
-                !raft.is_durable() || disk.look(on_disk) == (last, raft.log().last()),
+                !raft.is_durable() || (has_snapshot && end == raft.log().last()),
                 "{} has nothing to write, and its disk has another snapshot or log",
                 raft.id()
             );

@@ -233,6 +233,7 @@ impl Machine {
         if let Some(life) = self.life.take()
             && let Some(writing) = life.writing
             && random.bool()
+            && self.disk.check_room(&writing.write.batch).is_ok()
         {
             self.disk.land(writing.write.batch);
         }
@@ -366,7 +367,10 @@ impl Machine {
             job,
         } = writing;
         let result = storage.write(&context.outside, write.batch);
-        context.note(Ingredient::FailedWrite, result.is_err());
+        context.note(
+            Ingredient::FailedWrite,
+            result.is_err() && self.disk.has_failed(),
+        );
         self.report(context, thread, move |shared, now| {
             shared.finish_write(now, storage, write.id, result);
             let mut work = shared.take_work();
@@ -414,6 +418,7 @@ impl Machine {
         let life = self.life.as_mut().expect("a node that runs");
         let before = life.shared.digest();
         let awaited = Awaited::of(&life.shared);
+        let was_paused = life.shared.raft.pauses_snapshots();
         let result = body(&mut life.shared, self.clock.at(context.now));
         context
             .recording
@@ -427,6 +432,8 @@ impl Machine {
         let woken = |who| NodeState::concerns(who, &before, &after);
         awaited.check_wake_ups(&life.shared, woken);
         context.note_state(&life.shared);
+        let abandons = !was_paused && life.shared.raft.pauses_snapshots();
+        context.note(Ingredient::FullDisk, abandons);
         if context.occurrences.is_some() && (life.is_writing() || life.files.is_busy()) {
             let habits = self.disk.habits();
             context.note(Ingredient::HungDisk, context.now < habits.stalled_until);

@@ -46,6 +46,7 @@ ingredients! {
     FailedWrite "a failed write",
     ForeignFolder "a folder of another cluster",
     ForeignMessage "a message of another cluster",
+    FullDisk "a full disk",
     HungDisk "a hung disk",
     LostMessage "a lost message",
     PartialPartition "a partial partition",

@@ -105,7 +105,11 @@ impl Machine {
         let head = frozen.head.clone();
         let written = self.usable(files);
         let written = written.and_then(|files| files.save(&head, &mut |to| frozen.write_to(to)));
-        let failure = frozen.failure();
+        context.reaches(
+            Reached::NoRoomToSave,
+            written.is_err() && !self.disk.has_failed(),
+        );
+        let (written, failure) = (written.map_err(|why| frozen.explain(why)), frozen.failure());
         self.report(context, Thread::Snapshot, move |shared, now| {
             if let Some(failure) = failure {
                 shared.stop(biglock::Stopped::StateMachineFailed(failure));
@@ -195,6 +199,12 @@ impl Machine {
                     }
                 });
                 context.reaches(Reached::SnapshotInPieces, so_far.received > 0);
+                if written.is_err() {
+                    context.reaches(Reached::NoRoomToReceive, !self.disk.has_failed());
+                    // The next chunks would follow a gap.
+                    let life = self.life.as_mut().expect("a node that runs");
+                    life.files.transfers.clear();
+                }
                 self.report(context, Thread::Transfer, move |shared, now| {
                     shared.finish_piece(now, &so_far, bytes.len(), written);
                     shared.take_work()

@@ -181,6 +181,7 @@ impl Machine {
             return;
         };
         if life.is_writing()
+            || (life.shared.holds_write() && life.shared.stopped().is_none())
             || life.is_applying()
             || life.files.is_busy()
             || !life.preempted.is_empty()

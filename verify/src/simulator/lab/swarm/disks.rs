@@ -5,7 +5,8 @@ use std::time::Duration;
 use biglock::raft::{GaveUp, Role};
 use biglock::{NodeId, StorageError};
 
-use super::{HEARTBEAT, Swarm};
+use super::{HEARTBEAT, Swarm, TIMEOUT};
+use crate::simulator::callers::Call;
 use crate::simulator::machine::SLOW;
 
 /// Longer than any test.
@@ -48,6 +49,59 @@ impl Swarm {
                 self.sim.disk(id).change(|disk| disk.latency = latency);
             }
         }
+    }
+
+    /// Leaves this disk, or all, little or no room for snapshots. Often one is requested next.
+    pub(super) fn fill_disks(&mut self, id: NodeId) {
+        let (all, room) = (self.ids(), self.choose(&[0, 0, 150, 300, 600]));
+        for id in self.choose(&[vec![id], all]) {
+            (self.sim).act(format!("server {} has room for {room} bytes", id.0));
+            self.sim.disk(id).limit(Some(room));
+            match self.sim.random().u8(..4) {
+                0 => drop(self.call(id, Call::Snapshot)),
+                1 => drop(self.call(id, Call::Backup)),
+                _ => {}
+            }
+        }
+    }
+
+    pub(super) fn free_disks(&mut self) {
+        for id in self.ids() {
+            if self.sim.disk(id).is_full() {
+                self.sim.act(format!("server {} has room again", id.0));
+                self.sim.disk(id).limit(None);
+            }
+        }
+    }
+
+    /// Whether a node cannot continue its log before a snapshot of another one finds room.
+    pub(super) fn awaits_room(&self, id: NodeId) -> bool {
+        let machine = &self.sim.machines[&id];
+        let Some(node) = machine.life.as_ref().map(|life| &life.shared) else {
+            return false;
+        };
+        let others = self
+            .sim
+            .ids()
+            .filter_map(|id| self.sim.raft(id)?.snapshot());
+        let latest = others.map(|snapshot| snapshot.last.index).max();
+        (machine.disk.is_full() || node.raft.pauses_snapshots())
+            && (latest > Some(node.raft.commit()) || node.holds_write())
+    }
+
+    /// Waits until each node has made up for the snapshots that it has abandoned, without a request.
+    pub(super) fn expect_snapshots(&mut self) {
+        // The longest pause, and an attempt.
+        self.expect(TIMEOUT * 70, "snapshots do not resume", |sim| {
+            let mut running = sim.machines.values().flat_map(|machine| &machine.life);
+            running.all(|life| {
+                let raft = &life.shared.raft;
+                let covered = raft.snapshot().map_or(0, |it| it.last.index);
+                let is_due = covered < raft.applied() && raft.knows_members();
+                let owes = is_due && life.shared.metrics().disk_lacks_room > 0;
+                !raft.pauses_snapshots() && !owes
+            })
+        });
     }
 
     /// Gives a node a fault that its machine does not report to the others. A hung disk works
@@ -93,6 +147,14 @@ impl Swarm {
                 machine.disk.has_failed()
                     || (seen.disk_failed_reads == 0 && !node.raft.has_damage()),
                 "{id} reports damaged data, and its disk has none"
+            );
+            assert!(
+                machine.disk.was_full() || seen.disk_abandoned_snapshots == 0,
+                "{id} reports a full disk, and its disk has room"
+            );
+            assert!(
+                seen.disk_lacks_room == 1 || !node.raft.pauses_snapshots(),
+                "{id} takes no snapshots, and does not report it"
             );
             let is_stuck = matches!(
                 node.raft.role(),

@@ -21,6 +21,7 @@ pub(super) enum Fault {
     Weather,
     StallDisk,
     FailDisk,
+    FillDisks,
     Degrade,
     Snapshot,
     Transfer,
@@ -58,6 +59,7 @@ impl Swarm {
             Weather,
             StallDisk,
             FailDisk,
+            FillDisks,
             Degrade,
             Snapshot,
             Transfer,
@@ -156,6 +158,7 @@ impl Swarm {
                 self.stall(id, time);
             }
             Fault::FailDisk => self.sim.disk(id).change(|disk| disk.fails = true),
+            Fault::FillDisks => self.fill_disks(id),
             Fault::Degrade => self.degrade(id, TIMEOUT * 6),
             Fault::Snapshot => drop(self.call(id, Call::Snapshot)),
             Fault::Transfer => {
@@ -185,10 +188,13 @@ impl Swarm {
         }
     }
 
-    /// Ends the faults that would last, and starts all nodes.
+    /// Ends the faults that would last, and starts all nodes. Disks may stay full.
     pub(super) fn repair(&mut self) {
         self.sim.heal();
         self.speed_up_disks(TIMEOUT * 6);
+        if self.one_in(2) {
+            self.free_disks();
+        }
         self.sim.context.wrong_checks.always_at.clear();
         self.ids().into_iter().for_each(|id| self.start(id));
     }

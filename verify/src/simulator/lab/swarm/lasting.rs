@@ -13,9 +13,10 @@ use crate::simulator::goals::Reached;
 use crate::simulator::{Event, LinkFaults, Sim};
 
 /// The faults that can last, each with the chance of one in so many.
-const LASTING: [(Fault, u32); 8] = [
+const LASTING: [(Fault, u32); 9] = [
     (Fault::PartialPartition, 2),
     (Fault::HangDisk, 2),
+    (Fault::FillDisks, 5),
     (Fault::WrongChecks, 6),
     (Fault::CutLink, 6),
     (Fault::Crash, 6),

@@ -10,12 +10,12 @@ use super::Swarm;
 use super::disks::FOR_EVER;
 
 impl Swarm {
-    /// The rules of a node that runs, and whose disk neither hangs nor fails.
+    /// The rules of a node that runs, and whose disk neither hangs nor fails. It may be full.
     fn working(&self, id: NodeId) -> Option<&Raft> {
         let (raft, disk) = (self.sim.raft(id)?, self.sim.disk(id));
         let habits = disk.habits();
         let works = habits.stalled_until <= self.sim.now() && !habits.fails && !disk.has_failed();
-        works.then_some(raft)
+        (works && !self.awaits_room(id)).then_some(raft)
     }
 
     /// The working nodes that exchange messages with this one in both directions, and that it knows

@@ -46,6 +46,7 @@ impl Swarm {
     /// Ends all faults, and waits until the cluster has recovered. Returns the leader.
     pub(super) fn recover(&mut self) -> NodeId {
         self.end_faults();
+        self.expect_snapshots();
         // A node that was told of its removal may be needed again, and asks after a long pause.
         self.expect(TIMEOUT * 150, "no leader commits its log", |sim| {
             let leader = sim.leader().and_then(|id| sim.raft(id));
@@ -89,6 +90,7 @@ impl Swarm {
         let planned = &mut self.sim.context.planned;
         planned.retain(|Reverse(it)| !matches!(it.event, Event::Deliver(_) | Event::Foreign(_)));
         self.speed_up_disks(Duration::ZERO);
+        self.free_disks();
         self.sim.context.wrong_checks.always_at.clear();
         for id in self.ids() {
             self.sim.disk(id).change(|disk| disk.fails = false);
