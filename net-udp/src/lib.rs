@@ -41,17 +41,19 @@
 //!
 //! # Threads
 //! Unless it listens on loopback, a transport also opens a [TCP port](UdpConfig::probe_port) that
-//! carries no data. It has one UDP socket and three threads, which receive, send long messages and
-//! [check the leader's process](UdpConfig::check_processes). A lookup of a host name or of the key
-//! file has a thread while it runs, and so has a backup. They share their state under one lock,
-//! with the same [rules](biglock::locking) as those of a node.
+//! carries no data, with a thread that closes each connection. It has one UDP socket and three
+//! further threads, which receive, send long messages and [check the leader's
+//! process](UdpConfig::check_processes). A lookup of a host name or of the key file has a thread
+//! while it runs, and so has a backup. They share their state under one lock, with the same
+//! [rules](biglock::locking) as those of a node.
 //!
 //! # Guarantees and limits
 //! UDP may lose, delay, duplicate and reorder datagrams. Raft tolerates that, so a message that
 //! fits into 1,200 bytes is sent once, and messages that leave together for the same node share a
 //! datagram. A longer message, with a command of up to 16 MiB, is sent in fragments of at most
 //! [`UdpConfig::max_datagram`] bytes, or in longer ones over loopback. The receiver acknowledges
-//! them, and the sender retransmits lost ones until the receiver has been silent for two seconds.
+//! them, and the sender retransmits lost ones until the receiver has been silent for two seconds,
+//! or for four round trips if they take longer.
 //!
 //! The transport validates every datagram before the node processes it. It drops a datagram of
 //! another format version, of another cluster or for another node, and [counts](Counters) it by
@@ -137,6 +139,7 @@ mod manual {
 /// For the models of `cargo verify`, and for the program.
 #[doc(hidden)]
 pub mod internals {
+    pub use crate::link::probe::{Finding, OpenProbe, Probe, Question};
     pub use crate::link::system::System;
     pub use crate::locked_state::{TransportState, WaiterKind};
     pub use crate::small_file::read_small_file;

@@ -2,10 +2,11 @@
 //! the lock, except for the closures that it passes to [`Link::enter`].
 
 pub(crate) mod counters;
+pub(crate) mod probe;
 pub(crate) mod system;
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use biglock::codec::TooLong;
@@ -20,7 +21,7 @@ use crate::fragment::{LOOPBACK_DATAGRAM, Source};
 use crate::locked_state::TransportState;
 use crate::locked_state::long_messages::Packets;
 use crate::peers::Sending;
-use crate::socket::{Datagrams, with_buffer};
+use crate::socket::{Datagrams, own_address, with_buffer};
 use counters::LiveCounters;
 use system::System;
 
@@ -224,14 +225,6 @@ impl Link {
     /// buffer is full, but then another datagram wakes the receiver; or because of a firewall or a
     /// changed address.
     pub(crate) fn wake_receiver(&self) {
-        let mut to = self.local;
-        // A datagram cannot be sent to the unspecified address, but a socket that listens there
-        // receives datagrams to the loopback address.
-        match to.ip() {
-            IpAddr::V4(ip) if ip.is_unspecified() => to.set_ip(Ipv4Addr::LOCALHOST.into()),
-            IpAddr::V6(ip) if ip.is_unspecified() => to.set_ip(Ipv6Addr::LOCALHOST.into()),
-            _ => {}
-        }
-        let _ = self.socket.send(&[], to, None);
+        let _ = self.socket.send(&[], own_address(self.local), None);
     }
 }

@@ -12,6 +12,7 @@ mod reply_address;
     path = "socket/no_delivery.rs"
 )]
 mod delivery;
+mod own_address;
 pub(crate) mod probe_port;
 
 use std::cell::Cell;
@@ -22,6 +23,7 @@ use std::time::Duration;
 use biglock::lock::spin_wait;
 use socket2::{Domain, Protocol, SockRef, Type};
 
+pub(crate) use own_address::own_address;
 use probe_port::ProbePort;
 use reply_address::ReplyAddresses;
 
@@ -48,8 +50,7 @@ pub trait Datagrams: Send + Sync {
         false
     }
 
-    /// The TCP port that is open for as long as this socket, if there is one. Closes the
-    /// connections that were made to it.
+    /// The TCP port that is open for as long as this socket, if there is one.
     fn probe_port(&self) -> Option<u16> {
         None
     }
@@ -114,11 +115,6 @@ impl Socket {
     /// Takes the next of these reports.
     pub(crate) fn next_closed_port(&self) -> Option<SocketAddr> {
         delivery::next_closed_port(&self.udp).map(without_mapping)
-    }
-
-    /// Whether this socket can send to this address.
-    pub(crate) fn reaches(&self, address: SocketAddr) -> bool {
-        self.is_ipv6 || address.is_ipv4()
     }
 
     /// The form of an address for the system.
@@ -193,7 +189,7 @@ impl Datagrams for Socket {
     }
 
     fn probe_port(&self) -> Option<u16> {
-        self.probe_port.as_ref().map(ProbePort::clear)
+        self.probe_port.as_ref().map(ProbePort::port)
     }
 }
 

@@ -53,7 +53,7 @@ impl ClientSocket {
 
     /// From now on, the system accepts only datagrams from this address, and reports an error if no
     /// process listens there.
-    pub(super) fn connect(&mut self, to: SocketAddr) -> io::Result<()> {
+    pub(crate) fn connect(&mut self, to: SocketAddr) -> io::Result<()> {
         self.state.is_connected = true;
         self.plain.udp.connect(to)
     }

@@ -3,16 +3,12 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
 
+use super::probe::{Finding, OpenProbe, Probe, Question};
 use crate::authentication::Keys;
-use crate::client::status_query::{Query, QueryError};
+use crate::client::QueryError;
+use crate::compat::blocking_probes;
 use crate::peers::NodeAddress;
-use crate::socket::probe_port;
-
-/// The time to wait for the answer to a probe. A few of them limit the time to stop the
-/// transport.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The calls that models replace. Each may block. The defaults are those of the operating system.
 pub trait System: Send + Sync {
@@ -31,6 +27,21 @@ pub trait System: Send + Sync {
         Keys::read_again(file)
     }
 
+    /// Begins a probe, and must not wait for its result. The default is for implementations that
+    /// were written against release 0.3.0: it calls one of the three methods below, which wait.
+    fn begin_probe(&self, probe: &Probe<'_>) -> OpenProbe {
+        let (way, cluster, keys) = ((probe.from, probe.to), probe.cluster, probe.keys);
+        let found = match probe.question {
+            Question::Elections => self.probe(way, cluster, keys).map(Finding::Elections),
+            Question::Port => self.probe_port(way, cluster, keys).map(Finding::Port),
+            Question::Connection => Ok(Finding::of_connection(self.connect(way))),
+        };
+        match found {
+            Err(QueryError::Refused { .. }) => Finding::Refused.at_once(),
+            found => found.unwrap_or_else(Finding::failed).at_once(),
+        }
+    }
+
     /// Asks the process at `to` once how many elections it has won. `None` if its release does not
     /// report that.
     fn probe(
@@ -39,8 +50,7 @@ pub trait System: Send + Sync {
         cluster: u64,
         keys: Option<&Keys>,
     ) -> Result<Option<u64>, QueryError> {
-        let query = Query::new(to, cluster, PROBE_TIMEOUT, keys);
-        let details = query.once_from(from).details()?;
+        let details = blocking_probes::query((from, to), cluster, keys).details()?;
         Ok(details.map(|details| details.metrics.elections_won))
     }
 
@@ -51,16 +61,19 @@ pub trait System: Send + Sync {
         cluster: u64,
         keys: Option<&Keys>,
     ) -> Result<Option<u16>, QueryError> {
-        let query = Query::new(to, cluster, PROBE_TIMEOUT, keys);
-        query.once_from(from).probe_port()
+        blocking_probes::query((from, to), cluster, keys).probe_port()
     }
 
     /// Connects to this TCP port, and closes the connection.
     fn connect(&self, (from, to): (SocketAddr, SocketAddr)) -> io::Result<()> {
-        probe_port::connect(from, to, PROBE_TIMEOUT)
+        blocking_probes::connect((from, to))
     }
 }
 
 pub(crate) struct OperatingSystem;
 
-impl System for OperatingSystem {}
+impl System for OperatingSystem {
+    fn begin_probe(&self, probe: &Probe<'_>) -> OpenProbe {
+        probe.begin()
+    }
+}

@@ -1,18 +1,33 @@
 //! A TCP port that shows other machines whether this process runs: the system accepts connections
-//! while it does, and refuses them afterwards. No byte is read or written.
+//! while it does, and refuses them afterwards. No data is sent.
 
 use std::io;
-use std::net::SocketAddr;
+use std::io::ErrorKind::{ConnectionAborted, ConnectionReset, NotConnected, TimedOut};
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::sync::{Arc, Weak};
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-/// The maximum number of connections that wait until they are closed.
-const BACKLOG: i32 = 128;
+use super::own_address::own_address;
 
+/// The maximum number of connections that wait until they are closed.
+const BACKLOG: i32 = 1024;
+
+/// The pause after an error of `accept`, such as too many open files.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The limit for a connection within this machine.
+const LOCAL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The port, and the thread "probe port", which closes each connection. That thread shares no state
+/// with the others, so the port also works before the node starts, and while its disk hangs.
 pub(crate) struct ProbePort {
-    listener: Socket,
-    port: u16,
+    listener: Arc<Socket>,
+    address: SocketAddr,
+    /// The thread ends once the first value is dropped.
+    thread: Option<(Arc<()>, JoinHandle<()>)>,
 }
 
 impl ProbePort {
@@ -26,30 +41,101 @@ impl ProbePort {
         }
         // Connections of an earlier process must not prevent a restart.
         listener.set_reuse_address(cfg!(unix))?;
-        listener.set_nonblocking(true)?;
         listener.bind(&address.into())?;
         listener.listen(BACKLOG)?;
-        let bound = listener.local_addr()?.as_socket();
-        let port = bound.map_or(port, |address| address.port());
-        Ok(ProbePort { listener, port })
+        let address = listener.local_addr()?.as_socket().unwrap_or(address);
+        let (listener, in_use) = (Arc::new(listener), Arc::new(()));
+        let (its_listener, its_in_use) = (listener.clone(), Arc::downgrade(&in_use));
+        let thread = thread::Builder::new().name("probe port".into());
+        let thread = thread.spawn(move || close_connections(&its_listener, &its_in_use))?;
+        Ok(ProbePort {
+            listener,
+            address,
+            thread: Some((in_use, thread)),
+        })
     }
 
-    /// Closes the connections that were made, and returns the port.
-    pub(super) fn clear(&self) -> u16 {
-        for _ in 0..BACKLOG {
-            if self.listener.accept().is_err() {
-                break;
-            }
-        }
-        self.port
+    pub(super) fn port(&self) -> u16 {
+        self.address.port()
     }
 }
 
-/// Connects to the port of another node, and resets the connection, so that neither machine keeps
+fn close_connections(listener: &Socket, in_use: &Weak<()>) {
+    while in_use.strong_count() > 0 {
+        if let Err(error) = listener.accept()
+            && !matches!(error.kind(), ConnectionAborted | ConnectionReset)
+        {
+            thread::park_timeout(PAUSE);
+        }
+    }
+}
+
+impl Drop for ProbePort {
+    fn drop(&mut self) {
+        let Some((in_use, thread)) = self.thread.take() else {
+            return;
+        };
+        drop(in_use);
+        // On Linux, a shutdown ends `accept`. Other systems refuse it, and need a connection.
+        let is_woken = self.listener.shutdown(Shutdown::Read).is_ok()
+            || TcpStream::connect_timeout(&own_address(self.address), LOCAL_TIMEOUT).is_ok();
+        thread.thread().unpark();
+        if is_woken {
+            let _ = thread.join();
+        }
+    }
+}
+
+/// A connection to the port of another node. Dropping it resets it, so that neither machine keeps
 /// any state of it.
-pub(crate) fn connect(from: SocketAddr, to: SocketAddr, timeout: Duration) -> io::Result<()> {
-    let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
-    socket.set_linger(Some(Duration::ZERO))?;
-    socket.bind(&from.into())?;
-    socket.connect_timeout(&to.into(), timeout)
+pub(crate) struct Connection(TcpStream);
+
+impl Connection {
+    /// Begins to connect, without waiting.
+    pub(crate) fn begin(from: SocketAddr, to: SocketAddr) -> io::Result<Connection> {
+        let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
+        socket.set_linger(Some(Duration::ZERO))?;
+        socket.bind(&from.into())?;
+        // The system continues after this timeout.
+        match socket.connect_timeout(&to.into(), Duration::ZERO) {
+            Err(error) if error.kind() != TimedOut => return Err(error),
+            _ => socket.set_nonblocking(true)?,
+        }
+        Ok(Connection(socket.into()))
+    }
+
+    /// Whether the connection was made. `None` while there is no answer.
+    pub(crate) fn result(&self) -> Option<io::Result<()>> {
+        if let Ok(Some(error)) | Err(error) = self.0.take_error() {
+            return Some(Err(error));
+        }
+        self.0.peer_addr().ok()?;
+        // Windows also names the peer of a connection that is still being made.
+        let peeked = self.0.peek(&mut [0]);
+        let is_open = !peeked.is_err_and(|error| error.kind() == NotConnected);
+        is_open.then_some(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Read;
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    /// No node runs, and no status request arrives.
+    #[test]
+    fn each_connection_is_accepted_and_closed_until_the_port_is_dropped() {
+        let port = ProbePort::open((Ipv4Addr::LOCALHOST, 0).into(), 0).expect("a port");
+        let (address, patience) = (port.address, Duration::from_secs(60));
+        for _ in 0..200 {
+            let mut stream = TcpStream::connect_timeout(&address, patience).expect("it is open");
+            stream.set_read_timeout(Some(patience)).expect("a timeout");
+            assert_eq!(stream.read(&mut [0]).expect("it is closed"), 0);
+        }
+        let listener = Arc::downgrade(&port.listener);
+        drop(port);
+        assert_eq!(listener.strong_count(), 0, "the thread keeps the socket");
+    }
 }

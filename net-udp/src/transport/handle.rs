@@ -254,8 +254,11 @@ impl Transport for UdpTransport {
     fn check_process(&self, outside: &Outside, check: ProcessCheck) {
         let outside = &mut outside.again();
         self.link.enter(outside, "ask about a process", |state| {
+            // Without keys, a forged message can make any address seem to lead.
+            let (addresses, id) = (&state.addresses, check.node);
+            let is_known = addresses.is_listed(id) || addresses.members().get(id).is_some();
             // The address that the node sends to now.
-            if let Some(address) = state.addresses.current(check.node) {
+            if let Some(address) = addresses.current(id).filter(|_| is_known) {
                 state.process_check = Some((address, check));
             }
         });

@@ -12,58 +12,90 @@
 //! Linux sends one ICMP message a second to another machine, after the first six, and clients on
 //! that machine use them up. It does not limit the refusals of TCP. So while the leader runs, this
 //! node asks for its [TCP port](crate::socket::probe_port) and tries it. If that works, later
-//! checks in the same term begin there.
+//! checks in the same term ask there, too.
+//!
+//! No probe blocks, and an answer counts however late it is. The thread looks for answers at once,
+//! and then after pauses that grow with the age of the latest probe. It waits only in the monitor,
+//! so a probe without an answer delays neither the next one nor a stop.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::fmt;
-use std::io::ErrorKind::ConnectionRefused;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use biglock::lock::WaitState;
+use biglock::raft::ProcessCheck;
 use biglock::{Inbox, Outside, Term, Time};
 
-use crate::authentication::Keys;
-use crate::client::QueryError;
 use crate::link::Link;
-use crate::link::system::System;
+use crate::link::probe::{Finding, OpenProbe, Probe, Question};
 use crate::locked_state::WaiterKind;
 use crate::socket::any_address;
 
-/// How often a node tries the TCP port of a leader, and the time between two attempts.
+/// How often a node asks a leader for its TCP port, and the time between two attempts.
 const ATTEMPTS: u32 = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The TCP port of a leader. Another process has another one, so it is valid for one term.
-#[derive(Clone, Copy)]
-pub(super) struct KnownPort {
-    leader: (SocketAddr, Term),
-    /// `None` until a connection has succeeded.
-    port: Option<SocketAddr>,
-    attempts: u32,
-    next_attempt: Option<Time>,
-}
+/// The pause between two looks for answers is this part of the age of the latest probe, but not
+/// shorter than this time.
+const LOOKS_PER_AGE: u32 = 4;
+const SHORTEST_PAUSE: Duration = Duration::from_micros(100);
+
+/// The socket of a probe without an answer is closed after this time, which no round trip takes.
+const LIFETIME: Duration = Duration::from_secs(120);
 
 /// The thread "process checks".
 pub struct ProcessChecks {
     pub(super) link: Arc<Link>,
     pub(super) inbox: Inbox,
-    pub(super) known: Cell<Option<KnownPort>>,
+    pub(super) known: RefCell<Option<Leader>>,
+}
+
+/// The probes of one leader. Another process has another TCP port, so this is valid for one term.
+pub(super) struct Leader {
+    address: SocketAddr,
+    term: Term,
+    /// The TCP port. `None` until a connection has succeeded.
+    port: Option<SocketAddr>,
+    attempts: u32,
+    next_attempt: Option<Time>,
+    /// The latest check, and the number of all.
+    latest: Option<ProcessCheck>,
+    checks: u16,
+    /// The probes without a result, in the order in which they began.
+    open: Vec<Sent>,
+    next_look: Option<Time>,
+}
+
+struct Sent {
+    purpose: Purpose,
+    to: SocketAddr,
+    begun: Time,
+    result: OpenProbe,
+}
+
+#[derive(Clone, Copy)]
+enum Purpose {
+    /// The next check with the same [slot](Leader::next_slot) replaces it.
+    Check { check: ProcessCheck, slot: u32 },
+    /// It asks for the TCP port, or tries it.
+    FindPort,
 }
 
 impl ProcessChecks {
-    /// Waits for a question, and answers it. Returns false when the transport stops.
+    /// Waits for a question or for the time to look for answers, and reports a process that has
+    /// ended. Returns false when the transport stops.
     pub fn turn(&self, outside: &mut Outside) -> bool {
-        let link = &*self.link;
-        let attempt = self.known.get().and_then(|known| known.next_attempt);
+        let (link, known) = (&*self.link, &mut *self.known.borrow_mut());
+        let due = known.as_ref().and_then(Leader::due);
         let asked = link.enter(outside, "take a process to check", |state| {
             let what = "a process to check";
             state.wait_checked(WaiterKind::ProcessChecks, what, move |state, now| {
-                let is_due = attempt.is_some_and(|attempt| attempt <= now);
+                let is_due = due.is_some_and(|due| due <= now);
                 match state.stopping || state.process_check.is_some() || is_due {
                     true => WaitState::Ready(()),
-                    false => WaitState::NotBefore(attempt),
+                    false => WaitState::NotBefore(due),
                 }
             });
             let asked = state.process_check.take();
@@ -72,66 +104,122 @@ impl ProcessChecks {
         let Some(asked) = asked else {
             return false;
         };
-        let Some((address, check)) = asked else {
-            self.try_port();
-            return true;
-        };
-        let leader = (address, self.inbox.status(outside).term);
-        match self.check(leader) {
-            Ok(true) => self.inbox.process_ended(outside, check),
-            Ok(false) => {}
-            Err(error) => {
-                tracing::debug!(node = link.id.0, %address, %error, "cannot check a process");
-            }
+        if let Some((address, check)) = asked {
+            let term = self.inbox.status(outside).term;
+            known.take_if(|known| (known.address, known.term) != (address, term));
+            let leader = known.get_or_insert_with(|| Leader::new(address, term));
+            leader.begin_check(link, check);
+        }
+        if let Some(leader) = known {
+            leader.look(link, |check| self.inbox.process_ended(outside, check));
         }
         true
     }
+}
 
-    /// Whether the leader of this term has ended.
-    fn check(&self, leader: (SocketAddr, Term)) -> Result<bool, QueryError> {
-        let (link, address) = (&*self.link, leader.0);
-        let (system, keys) = (&*link.system, link.keys.as_ref());
-        let known = self.known.get().filter(|known| known.leader == leader);
-        if let Some(port) = known.and_then(|known| known.port)
-            && let Err(error) = system.connect((source(link.local, address), port))
-            && error.kind() == ConnectionRefused
-        {
-            return Ok(true);
+impl Leader {
+    fn new(address: SocketAddr, term: Term) -> Leader {
+        Leader {
+            address,
+            term,
+            port: None,
+            attempts: 0,
+            next_attempt: (!address.ip().is_loopback()).then_some(Time::ZERO),
+            latest: None,
+            checks: 0,
+            open: Vec::new(),
+            next_look: None,
         }
-        // This question also makes the leader close the connection.
-        let has_ended = has_ended(system, link.local, address, link.cluster, keys)?;
-        if has_ended == Some(true) {
-            self.known.set(None);
-        } else if known.is_none() && !address.ip().is_loopback() {
-            self.known.set(Some(KnownPort {
-                leader,
-                port: None,
-                attempts: 0,
-                next_attempt: Some(link.now() + PAUSE),
-            }));
-            if has_ended.is_some() {
-                self.try_port();
-            }
-        }
-        Ok(has_ended == Some(true))
     }
 
-    /// Asks the latest leader for its TCP port, and connects to it.
-    fn try_port(&self) {
-        let Some(mut known) = self.known.get() else {
-            return;
-        };
-        let (link, address) = (&*self.link, known.leader.0);
-        let (from, keys) = (source(link.local, address), link.keys.as_ref());
-        let named = link.system.probe_port((from, address), link.cluster, keys);
-        if let Ok(Some(port)) = named {
-            let port = with_port(address, port);
-            known.port = link.system.connect((from, port)).ok().map(|()| port);
+    /// When to call [`look`](Leader::look) again.
+    fn due(&self) -> Option<Time> {
+        self.next_look.into_iter().chain(self.next_attempt).min()
+    }
+
+    fn begin_check(&mut self, link: &Link, check: ProcessCheck) {
+        let slot = self.next_slot(check);
+        self.open
+            .retain(|it| !matches!(it.purpose, Purpose::Check { slot: of, .. } if of == slot));
+        let purpose = Purpose::Check { check, slot };
+        if let Some(port) = self.port {
+            self.send(link, purpose, Question::Connection, port);
         }
-        known.attempts += 1;
-        let is_open = known.port.is_none() && !matches!(named, Ok(None));
-        known.next_attempt = (is_open && known.attempts < ATTEMPTS).then(|| link.now() + PAUSE);
-        self.known.set(Some(known));
+        // A node of release 0.3.0 closes the connection only at a status request.
+        self.send(link, purpose, Question::Elections, self.address);
+    }
+
+    /// Limits the number of sockets, however many checks a round trip spans. The first check of a
+    /// silence has a slot of its own. Of the others, every second one stays open for two checks,
+    /// every fourth for four, and so on.
+    fn next_slot(&mut self, check: ProcessCheck) -> u32 {
+        self.checks = self.checks.wrapping_add(1);
+        match self.latest.replace(check) == Some(check) {
+            true => self.checks.trailing_zeros(),
+            false => u32::MAX,
+        }
+    }
+
+    fn send(&mut self, link: &Link, purpose: Purpose, question: Question, to: SocketAddr) {
+        let result = link.system.begin_probe(&Probe {
+            question,
+            from: source(link.local, to),
+            to,
+            cluster: link.cluster,
+            keys: link.keys.as_ref(),
+        });
+        self.open.push(Sent {
+            purpose,
+            to,
+            begun: link.now(),
+            result,
+        });
+    }
+
+    /// Handles the results that have arrived, and asks for the TCP port if that is due.
+    fn look(&mut self, link: &Link, mut report_end: impl FnMut(ProcessCheck)) {
+        self.take_results(link, &mut report_end);
+        let now = link.now();
+        if self.next_attempt.is_some_and(|attempt| attempt <= now) {
+            self.attempts += 1;
+            self.next_attempt = (self.attempts < ATTEMPTS).then(|| now + PAUSE);
+            self.send(link, Purpose::FindPort, Question::Port, self.address);
+            self.take_results(link, &mut report_end);
+        }
+        self.open.retain(|it| now < it.begun + LIFETIME);
+        let pause = |latest: &Sent| SHORTEST_PAUSE.max(now.since(latest.begun) / LOOKS_PER_AGE);
+        self.next_look = self.open.last().map(|latest| now + pause(latest));
+    }
+
+    fn take_results(&mut self, link: &Link, report_end: &mut impl FnMut(ProcessCheck)) {
+        let finding = |(at, it): (usize, &mut Sent)| Some((at, (it.result)()?));
+        while let Some((at, finding)) = self.open.iter_mut().enumerate().find_map(finding) {
+            // Closing the socket can wait until the node knows the result.
+            let sent = self.open.remove(at);
+            match (sent.purpose, finding) {
+                // No process listens there, or one that never led.
+                (Purpose::Check { check, .. }, Finding::Refused | Finding::Elections(Some(0))) => {
+                    report_end(check);
+                    self.next_attempt = None;
+                    self.open.retain(
+                        |it| matches!(it.purpose, Purpose::Check { check: of, .. } if of != check),
+                    );
+                }
+                (Purpose::FindPort, Finding::Port(Some(port))) if self.port.is_none() => {
+                    let port = with_port(self.address, port);
+                    self.send(link, Purpose::FindPort, Question::Connection, port);
+                }
+                (Purpose::FindPort, Finding::Port(None)) => self.next_attempt = None,
+                (Purpose::FindPort, Finding::Connected) => {
+                    (self.port, self.next_attempt) = (Some(sent.to), None);
+                }
+                (_, Finding::Failed(error)) => {
+                    let (node, address) = (link.id.0, sent.to);
+                    tracing::debug!(node, %address, %error, "cannot check a process");
+                }
+                _ => {}
+            }
+        }
     }
 }
 
@@ -148,23 +236,6 @@ fn with_port(mut address: SocketAddr, port: u16) -> SocketAddr {
     address
 }
 
-/// Whether the leader at this address has ended: no process listens there, or one that never led.
-/// `None` if there is no answer.
-fn has_ended(
-    system: &dyn System,
-    local: SocketAddr,
-    address: SocketAddr,
-    cluster: u64,
-    keys: Option<&Keys>,
-) -> Result<Option<bool>, QueryError> {
-    match system.probe((source(local, address), address), cluster, keys) {
-        Ok(elections_won) => Ok(Some(elections_won == Some(0))),
-        Err(QueryError::Refused { .. }) => Ok(Some(true)),
-        Err(QueryError::TimedOut { .. }) => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
 impl fmt::Debug for ProcessChecks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ProcessChecks").finish_non_exhaustive()
@@ -172,129 +243,4 @@ impl fmt::Debug for ProcessChecks {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::net::{Ipv4Addr, UdpSocket};
-    use std::time::Duration;
-
-    use biglock::raft::{Body, VoteResult};
-    use biglock::{Clock, Config, MemoryStorage, Message, Node, NodeId, Term, Time};
-
-    use super::*;
-    use crate::codec::{Request, STATUS_DATAGRAM, decode_request};
-    use crate::link::system::OperatingSystem;
-    use crate::{UdpConfig, UdpTransport};
-
-    const CLUSTER: u64 = 7;
-
-    /// Asks from sockets of all kinds about a port on which no process listens.
-    #[test]
-    fn a_port_without_a_process_is_refused() {
-        let keys = Keys::new(["46f1c5a3d2b07e98c4416a0be5d92f73"]).expect("a long key");
-        for (ip, locals) in [
-            ("127.0.0.1", ["127.0.0.1:1", "0.0.0.0:1", "[::]:1"]),
-            ("::1", ["[::1]:1", "[::]:1", "0.0.0.0:1"]),
-        ] {
-            let Ok(socket) = UdpSocket::bind((ip, 0)) else {
-                // This machine has no IPv6.
-                continue;
-            };
-            let address = socket.local_addr().expect("it has an address");
-            drop(socket);
-            for local in locals.map(|local| local.parse().expect("an address")) {
-                for keys in [None, Some(&keys)] {
-                    let refused = has_ended(&OperatingSystem, local, address, CLUSTER, keys);
-                    let refused = refused.expect("it can ask");
-                    assert_eq!(refused, Some(true), "{address} from {local}");
-                }
-            }
-        }
-    }
-
-    /// The process does not answer, like one that is stopped by a debugger.
-    #[test]
-    fn a_port_with_a_process_gets_a_status_request_and_is_not_refused() {
-        let process = UdpSocket::bind("127.0.0.1:0").expect("a socket");
-        let address = process.local_addr().expect("it has an address");
-        let refused = has_ended(&OperatingSystem, address, address, CLUSTER, None);
-        assert_eq!(refused.expect("it can ask"), None);
-        let mut datagram = [0; STATUS_DATAGRAM + 1];
-        let length = process.recv(&mut datagram).expect("the question arrived");
-        let request = decode_request(&datagram[..length], CLUSTER);
-        assert_eq!(request, Ok(Request::Status));
-    }
-
-    /// The TCP port answers like the UDP port, also after more probes than its backlog holds.
-    #[test]
-    fn the_probe_port_is_open_for_as_long_as_the_transport() {
-        let keys = Keys::new(["46f1c5a3d2b07e98c4416a0be5d92f73"]).expect("a long key");
-        let mut udp = UdpConfig::new(NodeId(1), CLUSTER, (Ipv4Addr::UNSPECIFIED, 0).into());
-        udp.keys = Some(keys.clone());
-        let transport = UdpTransport::bind(udp.clone()).expect("a socket");
-        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, transport.local_addr().port()));
-        let mut config = Config::new(1, [1, 2]);
-        config.clock = Clock::manual();
-        let node = Node::start(config, MemoryStorage::new(), transport, ()).expect("it starts");
-        let (system, from) = (OperatingSystem, source(address, address));
-        // On a busy machine an answer may be late.
-        let ask = |_| {
-            system
-                .probe_port((from, address), CLUSTER, Some(&keys))
-                .ok()
-        };
-        let port = (0..100).find_map(ask).flatten().expect("it has a port");
-        let connect = || system.connect((from, with_port(address, port)));
-        for _ in 0..150 {
-            connect().expect("the port is open");
-            let probe = |_| system.probe((from, address), CLUSTER, Some(&keys)).is_ok();
-            assert!((0..100).any(probe));
-        }
-        udp.probe_port = port;
-        let error = UdpTransport::bind(udp).expect_err("the port is in use");
-        assert!(error.to_string().contains("another probe port"), "{error}");
-        drop(node);
-        assert_eq!(connect().map_err(|why| why.kind()), Err(ConnectionRefused));
-    }
-
-    /// A restarted leader is such a process. One that has only stepped down is not.
-    #[test]
-    fn a_process_that_never_led_has_replaced_the_leader() {
-        let keys = Keys::new(["46f1c5a3d2b07e98c4416a0be5d92f73"]).expect("a long key");
-        for keys in [None, Some(keys)] {
-            let mut udp = UdpConfig::new(NodeId(1), CLUSTER, (Ipv4Addr::LOCALHOST, 0).into());
-            udp.keys = keys.clone();
-            let transport = UdpTransport::bind(udp).expect("a socket");
-            let address = transport.local_addr();
-            let mut config = Config::new(1, [1, 2]);
-            (config.clock, config.pre_vote) = (Clock::manual(), false);
-            let node = Node::start(config, MemoryStorage::new(), transport, ()).expect("it starts");
-            let ask = || {
-                has_ended(&OperatingSystem, address, address, CLUSTER, keys.as_ref())
-                    .expect("it can ask")
-                    == Some(true)
-            };
-            // On a busy machine an answer may be late.
-            assert!((0..100).any(|_| ask()), "it has never led");
-
-            let (threads, mut outside) = (node.internals(), Outside::claim("test"));
-            let (before, patience) = (node.leadership(), Duration::from_secs(60));
-            threads.monitor().tick(&mut outside, Time::from_millis(300));
-            node.wait_for_change(before, Some(patience))
-                .expect("it campaigns");
-            let vote = Message {
-                from: NodeId(2),
-                to: NodeId(1),
-                term: Term(1),
-                body: Body::VoteReply {
-                    answer: VoteResult::Granted,
-                },
-            };
-            threads.receive(&mut outside, vote);
-            let leading = node.wait_for_leader(patience).expect("it wins");
-            assert!(!ask(), "it leads");
-            threads.monitor().tick(&mut outside, Time::from_millis(900));
-            node.wait_for_change(leading, Some(patience))
-                .expect("it lacks a quorum");
-            assert!(!ask(), "it has led");
-        }
-    }
-}
+mod tests;

@@ -1,15 +1,19 @@
 //! What a transport does for a short outage: it holds requests, checks the leader over TCP, and
 //! treats silent nodes apart.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use biglock::lock::{Guarded, Section};
 use biglock::raft::{Change, StepContext};
 use biglock::{NodeId, Outside, Stopped, Time, Transport};
 use biglock_udp::codec::{AnyAsk, Outcome};
+use biglock_udp::internals::{TransportState, WaiterKind};
 
 use super::clients::{Client, command};
 use super::network::{Network, Peer, bytes};
-use super::process::{Port, Process, address, config};
+use super::process::{Datagram, Port, Process, address, config};
+use super::single::encode_message;
 use super::{CHECKED, HOST, PLAIN, Shared};
 use crate::loom::harness::{GATED, Model};
 use crate::loom::world::{World, heartbeat};
@@ -39,6 +43,12 @@ pub(in crate::loom) const MODELS: &[Model] = &[
         name: "udp-probe-port",
         property: "a refusal over TCP counts only for a port that worked in the same term",
         body: probe_port,
+        ..PLAIN
+    },
+    Model {
+        name: "udp-late-refusals",
+        property: "a refusal counts at any round trip, and probes without an answer delay nothing",
+        body: late_refusals,
         ..PLAIN
     },
     Model {
@@ -198,6 +208,7 @@ fn probe_port(world: &World) {
         assert!(checks.turn(outside));
         if is_lost && millis == 60 {
             // The thread tries the port again without a question.
+            process.record().port = Port::Open(Some(1));
             process.tick(Duration::from_secs(1));
             assert!(checks.turn(outside));
         }
@@ -208,6 +219,72 @@ fn probe_port(world: &World) {
         u64::from(has_ended),
         "a refusal counts exactly if the port has worked: {before:?}, {after:?}, term {term}"
     );
+    world.reached(CHECKED);
+}
+
+/// The leader hangs for some checks, and is then killed. The checks may go on meanwhile.
+fn late_refusals(world: &World) {
+    const CHECKS_PER_ROUND_TRIP: u32 = 20;
+    let process = Process::new(world, config(1, false), 2, 1);
+    let mut peer = Peer::new(process.clone());
+    let checks = peer.checks.take().expect("no thread has it");
+    world.explore();
+    let round_trip = Duration::from_millis(world.choose([1, 110, 3000]));
+    let (unanswered, goes_on) = world.choose([(0, false), (0, true), (1, false), (45, true)]);
+    // Node 3 is no member, so its heartbeat may be forged.
+    let leader = world.choose([2, 3]);
+    let (outside, now) = (&mut Outside::claim("leader"), Time::from_millis(60));
+    let (from, to) = (address(leader), address(1));
+    let bytes = encode_message(&heartbeat(leader, 1, 1));
+    (process.record().arrived).push_back(Datagram { from, to, bytes });
+    peer.receive();
+    let monitor = process.node.monitor();
+    monitor.tick(outside, now);
+    let check = monitor.enter(outside, "send heartbeats", |section| {
+        section.raft.check_process(StepContext { now, random: 0 })
+    });
+    let check = check.expect("a heartbeat is missing");
+    if leader == 3 {
+        process.udp.check_process(outside, check);
+        let alarm =
+            |state: &mut Section<'_, TransportState>| state.alarm(WaiterKind::ProcessChecks);
+        let alarm = process
+            .udp
+            .monitor()
+            .enter(outside, "read the timer", alarm);
+        assert_eq!(alarm, None, "a stranger is probed");
+        return world.reached(CHECKED);
+    }
+    let ask = |outside: &mut Outside| {
+        process.udp.check_process(outside, check);
+        assert!(checks.turn(outside));
+        process.tick(round_trip / CHECKS_PER_ROUND_TRIP);
+        let open = Arc::strong_count(&process.record().open_probes) - 1;
+        assert!(open <= 13, "{open} probes are open");
+    };
+    let reports = |outside: &mut Outside| process.node.metrics(outside).leader_ends_reported;
+    process.record().round_trip = round_trip;
+    process.record().port = Port::Silent;
+    (0..unanswered).for_each(|_| ask(outside));
+    process.record().port = Port::Closed;
+    ask(outside);
+    if goes_on {
+        // Only the first check of a silence is certain to stay open.
+        let checks = CHECKS_PER_ROUND_TRIP * if unanswered == 0 { 1 } else { 2 };
+        for _ in 0..checks {
+            if reports(outside) == 0 {
+                ask(outside);
+            }
+        }
+    } else {
+        process.tick(round_trip);
+        assert!(checks.turn(outside), "the thread looks without a question");
+    }
+    assert_eq!(reports(outside), 1, "the refusal after {round_trip:?}");
+    process.record().port = Port::Silent;
+    ask(outside);
+    process.udp.stop(outside);
+    assert!(!checks.turn(outside), "an open probe delays a stop");
     world.reached(CHECKED);
 }
 

@@ -16,8 +16,10 @@ use biglock::{
     StateMachine, Time, Transport, TransportError,
 };
 use biglock_udp::codec::MAX_DATAGRAM;
-use biglock_udp::internals::{Datagrams, Received, System, WaiterKind};
-use biglock_udp::{Keys, NodeAddress, QueryError, UdpConfig, UdpTransport};
+use biglock_udp::internals::{
+    Datagrams, Finding, OpenProbe, Probe, Question, Received, System, WaiterKind,
+};
+use biglock_udp::{Keys, NodeAddress, UdpConfig, UdpTransport};
 use bytes::Bytes;
 
 use super::network::bytes;
@@ -84,6 +86,9 @@ pub(super) struct Record {
     /// The TCP port that the probed process names, and what a connection finds there.
     pub(super) probe_port: Option<u16>,
     pub(super) tcp: Port,
+    /// The time until a probe has its result. Each open probe has a clone of the other value.
+    pub(super) round_trip: Duration,
+    pub(super) open_probes: Arc<()>,
     /// The addresses of every host name, and the key file. The calls fail without them.
     pub(super) host: Option<Vec<SocketAddr>>,
     pub(super) key_file: Option<String>,
@@ -107,6 +112,8 @@ struct Fake {
     world: World,
     config: UdpConfig,
     record: Mutex<Record>,
+    /// That of the transport.
+    clock: Clock,
     /// Whether the socket has sent a datagram to itself.
     is_woken: sync::Mutex<bool>,
     woken: sync::Condvar,
@@ -130,11 +137,12 @@ impl Process {
             world: world.clone(),
             config: config.clone(),
             record: Mutex::default(),
+            clock: Clock::manual(),
             is_woken: sync::Mutex::new(false),
             woken: sync::Condvar::new(),
         });
         fake.record().random = seed << 8;
-        let udp = UdpTransport::over(config, fake.clone(), fake.clone(), Clock::manual());
+        let udp = UdpTransport::over(config, fake.clone(), fake.clone(), fake.clock.clone());
         let udp = Arc::new(udp.expect("it has random numbers").with_reader(answer));
         let (wire, state) = (Wire(fake.clone(), udp.clone()), Commands(fake.clone()));
         let node = Node::assemble(node, MemoryStorage::new(), wire, state, Some(fake.clone()));
@@ -305,14 +313,10 @@ impl System for Fake {
         text.map(Vec::from).ok_or(io::ErrorKind::NotFound.into())
     }
 
-    fn probe(
-        &self,
-        (from, addr): (SocketAddr, SocketAddr),
-        cluster: u64,
-        keys: Option<&Keys>,
-    ) -> Result<Option<u64>, QueryError> {
+    fn begin_probe(&self, probe: &Probe<'_>) -> OpenProbe {
+        let Probe { from, to, .. } = *probe;
         assert_eq!(
-            (from.ip(), from.port(), cluster, keys.is_some()),
+            (from.ip(), from.port(), probe.cluster, probe.keys.is_some()),
             (
                 self.config.listen.ip(),
                 0,
@@ -322,39 +326,29 @@ impl System for Fake {
             "a probe has the settings of its node, and a port of its own"
         );
         let mut record = self.call("probes a port");
-        record.probed.push(addr);
-        let (timeout, source) = (TIMEOUT, io::ErrorKind::HostUnreachable.into());
-        match record.port {
-            Port::Closed => Err(QueryError::Refused { addr }),
-            Port::Silent => Err(QueryError::TimedOut {
-                addr,
-                cluster,
-                timeout,
-            }),
-            Port::Unreachable => Err(QueryError::Socket { addr, source }),
-            Port::Open(elections_won) => Ok(elections_won),
+        let mut port = record.port;
+        if probe.question == Question::Connection {
+            let named = record.probe_port;
+            assert_eq!(Some(to.port()), named, "only a named port is probed");
+            port = record.tcp;
+        } else if probe.question == Question::Elections {
+            record.probed.push(to);
         }
-    }
-
-    fn probe_port(
-        &self,
-        _: (SocketAddr, SocketAddr),
-        _: u64,
-        _: Option<&Keys>,
-    ) -> Result<Option<u16>, QueryError> {
-        Ok(self.call("asks for a port").probe_port)
-    }
-
-    fn connect(&self, (_, to): (SocketAddr, SocketAddr)) -> io::Result<()> {
-        let record = self.call("connects");
-        let named = record.probe_port;
-        assert_eq!(Some(to.port()), named, "only a named port is probed");
-        match record.tcp {
-            Port::Closed => Err(io::ErrorKind::ConnectionRefused.into()),
-            Port::Silent => Err(io::ErrorKind::TimedOut.into()),
-            Port::Unreachable => Err(io::ErrorKind::HostUnreachable.into()),
-            Port::Open(_) => Ok(()),
-        }
+        let finding = match (port, probe.question) {
+            (Port::Closed, _) => Some(Finding::Refused),
+            (Port::Silent, _) => None,
+            (Port::Unreachable, _) => Some(Finding::Failed("no route".into())),
+            (Port::Open(won), Question::Elections) => Some(Finding::Elections(won)),
+            (Port::Open(_), Question::Port) => Some(Finding::Port(record.probe_port)),
+            (Port::Open(_), _) => Some(Finding::Connected),
+        };
+        let (clock, open) = (self.clock.clone(), record.open_probes.clone());
+        let arrival = clock.now() + record.round_trip;
+        Box::new(move || {
+            let _ = &open;
+            assert_unlocked("looks for the result of a probe");
+            finding.clone().filter(|_| arrival <= clock.now())
+        })
     }
 }
 

@@ -1,0 +1,28 @@
+//! The probes of release 0.3.0, which wait for their answer. They remain as the defaults for the
+//! implementations of `System` that were written against it. `UdpTransport::bind` uses none.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use socket2::{Domain, Socket, Type};
+
+use crate::authentication::Keys;
+use crate::client::status_query::Query;
+
+const TIMEOUT: Duration = Duration::from_millis(100);
+
+pub(crate) fn query(
+    (from, to): (SocketAddr, SocketAddr),
+    cluster: u64,
+    keys: Option<&Keys>,
+) -> Query<'_> {
+    Query::new(to, cluster, TIMEOUT, keys).once_from(from)
+}
+
+pub(crate) fn connect((from, to): (SocketAddr, SocketAddr)) -> io::Result<()> {
+    let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
+    socket.set_linger(Some(Duration::ZERO))?;
+    socket.bind(&from.into())?;
+    socket.connect_timeout(&to.into(), TIMEOUT)
+}
