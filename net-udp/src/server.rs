@@ -81,6 +81,9 @@ impl Server {
         let id = (client, xid);
         let subject = leader_query::subject(xid, &ask);
         let (is_full, is_new, has_subject) = self.link.enter(outside, "begin a request", |state| {
+            if subject.is_some() {
+                state.long.permit_greeting(from);
+            }
             let pending = &mut state.requests.pending;
             let has_subject = subject.is_some_and(|xid| pending.contains(&(client, xid)));
             (
@@ -298,9 +301,8 @@ impl Server {
         let (link, buffer) = (&*self.link, &mut [0; STATUS_DATAGRAM]);
         link.counts.status_requests.add(1);
         let status = self.inbox.status(outside);
-        // A status request follows each connection to this port.
-        let port = link.socket.probe_port();
         let (encoded, what) = if probe_port::is_request(request) {
+            let port = link.socket.probe_port();
             let encoded = probe_port::encode_answer(buffer, link.cluster, link.id, port);
             (encoded, "probe port")
         } else if codec::asks_for_details(request) {

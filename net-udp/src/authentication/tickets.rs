@@ -19,7 +19,8 @@ const WINDOW: u64 = 2048;
 /// The maximum number of processes that are remembered, and of addresses.
 const MAX_PEERS: usize = 8192;
 
-/// A datagram waits this long for a ticket of its receiver.
+/// A datagram waits this long for a ticket of its receiver. The answer to its own question may be
+/// later, if no other datagram has followed.
 const MAX_WAIT: Duration = Duration::from_secs(1);
 
 /// The maximum number of datagrams that wait for a ticket of one receiver.
@@ -176,9 +177,12 @@ impl Tickets {
         }
         let process = Some(header.from.process);
         let mut found = vec![from];
-        if let (Kind::Answer, Some(number)) = (header.kind, content.first_chunk()) {
+        let answered = content
+            .first_chunk()
+            .filter(|_| header.kind == Kind::Answer);
+        let answered = answered.map(|number| u64::from_be_bytes(*number));
+        if let Some(number) = answered {
             // The answer may come from another address of the same host.
-            let number = u64::from_be_bytes(*number);
             let has_asked = |route: &Route| route.waiting.iter().any(|(of, ..)| *of == number);
             let asked = self.routes.iter().find(|(_, route)| has_asked(route));
             found.extend(asked.map(|(to, _)| *to).filter(|to| *to != from));
@@ -188,7 +192,8 @@ impl Tickets {
             let route = self.routes.entry(address).or_default();
             route.process = process;
             let waiting = route.waiting.drain(..);
-            let waiting = waiting.filter(|(_, since, _)| now < *since + MAX_WAIT);
+            let waiting =
+                waiting.filter(|(of, since, _)| now < *since + MAX_WAIT || answered == Some(*of));
             let waiting = waiting.map(|(_, _, datagram)| (datagram, address));
             taken.waiting.extend(waiting);
         }

@@ -65,13 +65,15 @@ impl LongRequests {
         }
     }
 
-    /// Begins to send a request to this address.
+    /// Begins to send the request to this address, unless it is still on its way there.
     pub(super) fn begin(&mut self, now: Time, to: SocketAddr, content: Bytes) {
         self.old = false;
         self.to.take_if(|(address, _)| *address != to);
         let (_, sender) = self.to.get_or_insert_with(|| (to, self.senders.to(to)));
-        sender.begin(now, content);
-        self.begun = now.max(self.next_copy);
+        if !sender.is_busy() {
+            sender.begin(now, content);
+            self.begun = now.max(self.next_copy);
+        }
     }
 
     /// Ends the previous request. A copy of it that arrived later would be replicated again.
@@ -227,6 +229,19 @@ mod tests {
         assert_eq!(long.send(at(3), &mut socket), Some(at(4)));
         long.cancel();
         assert_eq!(long.send(at(5), &mut socket), None);
+    }
+
+    /// The client's timeout may be shorter than the round trip.
+    #[test]
+    fn a_repetition_does_not_restart_a_request_that_is_on_its_way() {
+        let socket = ClientSocket::bind("127.0.0.1:0".parse().unwrap(), None).unwrap();
+        let address = socket.plain.udp.local_addr().unwrap();
+        let mut long = LongRequests::new(1, SAFE_DATAGRAM, &socket, 1);
+        let mut begin = |millis| {
+            long.begin(Time::from_millis(millis), address, vec![7; 2000].into());
+            format!("{:?}", long.to)
+        };
+        assert_eq!(begin(1), begin(300));
     }
 
     /// A node fails in the middle of a long answer. The next one sends all of it.

@@ -29,7 +29,8 @@ const FIRST_RATE: f64 = 62_500.0;
 const MIN_LIMIT: usize = 16 << 10;
 const MAX_LIMIT: usize = 1 << 20;
 
-/// The limits of the time without an ack after which the sender repeats fragments.
+/// The limits of the time without an ack after which the sender repeats fragments. The upper one is
+/// higher if two round trips take longer.
 const MIN_TIMEOUT: Duration = Duration::from_millis(4);
 const MAX_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -38,6 +39,9 @@ const FIRST_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The delay that the sender's own fragments may add.
 const QUEUE: Duration = Duration::from_millis(20);
+
+/// A longer delay shows a queue, on a short path. Many buffers hold less than the permitted one.
+const SHORT_QUEUE: Duration = Duration::from_millis(1);
 
 /// The fragments that are due within this time may leave together, because timers are not exact.
 const BURST: Duration = Duration::from_millis(5);
@@ -164,7 +168,12 @@ impl Path {
     pub(super) fn timeout(&self) -> Duration {
         let (average, deviation) = self.round_trip.unwrap_or_default();
         let least = self.measured.map_or(FIRST_TIMEOUT, |_| MIN_TIMEOUT);
-        (average * 2 + deviation * 4).clamp(least, MAX_TIMEOUT)
+        (average * 2 + deviation * 4).clamp(least, self.longest_timeout())
+    }
+
+    /// The limit of that time, also after it has doubled.
+    pub(super) fn longest_timeout(&self) -> Duration {
+        MAX_TIMEOUT.max(self.shortest * 2)
     }
 
     /// Adapts the window to the latest round trip, of a fragment that left as the last of
@@ -194,10 +203,16 @@ impl Path {
     }
 
     /// Adapts the limit after a round. Random loss does not reduce it, only the loss of a
-    /// considerable part: then a buffer was full, and what has arrived shows its size.
+    /// considerable part, or loss while fragments wait in a queue: then a buffer was full, and what
+    /// has arrived shows its size.
     pub(super) fn adapt_to_loss(&mut self, round: &Round, fragment: usize) {
-        let limit = match round.lost >= 4 && round.lost * 5 > round.arrived + round.lost {
+        let queued = self.shortest + SHORT_QUEUE.max(self.shortest / 8);
+        let has_queue = self.recent.iter().all(|time| *time > queued);
+        let is_full = has_queue || round.lost * 5 > round.arrived + round.lost;
+        let limit = match round.lost >= 4 && is_full {
             true => self.bytes().min(round.arrived * fragment) / 8 * 7,
+            // The link is in full use, so more would only fill the buffer again.
+            false if has_queue => self.limit + fragment / 4,
             false => self.limit + self.limit / 16,
         };
         self.limit = limit.clamp(MIN_LIMIT, self.max_limit);

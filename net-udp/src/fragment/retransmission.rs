@@ -2,7 +2,6 @@
 //! must be sent again.
 
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use biglock::Time;
 use bytes::Bytes;
@@ -225,7 +224,7 @@ impl Transfer {
     pub(super) fn on_timeout(&mut self, now: Time, path: &Path) {
         self.timeouts += 1;
         let doubled = path.timeout() * (1 << self.timeouts.min(8));
-        self.timer = now + doubled.min(Duration::from_secs(1));
+        self.timer = now + doubled.min(path.longest_timeout());
         self.urgent = 2;
         let is_missing = |it: &&mut Flight| !it.is_repeated && !self.arrived[it.index];
         for flight in self.in_flight.iter_mut().filter(is_missing).take(2) {

@@ -23,6 +23,10 @@ const FIRST_GREETING: Duration = Duration::from_millis(20);
 /// up to this limit.
 const LAST_GREETING: Duration = Duration::from_millis(160);
 
+/// A message may be given up after this many of the longest timeouts without an ack: two seconds,
+/// or four round trips if they take longer.
+const TIMEOUTS_UNTIL_GIVEN_UP: u32 = 2;
+
 /// A reply to an older greeting is ignored.
 const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(10);
 
@@ -58,6 +62,8 @@ pub(crate) struct FragmentSender {
     greeting: Option<usize>,
     /// Whether the next greeting without an answer is a short one.
     short_next: bool,
+    /// Whether a greeting is permitted, if each needs that until the receiver has answered one.
+    permit: Option<bool>,
     transfer: Option<Transfer>,
 }
 
@@ -108,6 +114,7 @@ impl FragmentSender {
             contact: Contact::Unknown,
             greeting: None,
             short_next: false,
+            permit: None,
             transfer: None,
         }
     }
@@ -149,6 +156,15 @@ impl FragmentSender {
         };
     }
 
+    /// Permits one greeting to a receiver that has answered none. From now on, each needs this call.
+    pub(crate) fn permit_greeting(&mut self) {
+        self.permit = Some(true);
+    }
+
+    fn lacks_permit(&self) -> bool {
+        self.permit == Some(false) && !self.is_known()
+    }
+
     /// Whether a message is being sent.
     pub(crate) fn is_busy(&self) -> bool {
         self.transfer.is_some()
@@ -168,10 +184,10 @@ impl FragmentSender {
         self.path.bytes()
     }
 
-    /// The time without any sign of the receiver since the current message began.
-    pub(crate) fn silence(&self, now: Time) -> Duration {
-        let transfer = self.transfer.as_ref();
-        transfer.map_or(Duration::ZERO, |transfer| now.since(transfer.last_ack))
+    /// From when on the receiver of the current message counts as gone, unless it sends an ack.
+    pub(crate) fn end_of_patience(&self) -> Option<Time> {
+        let patience = self.path.longest_timeout() * TIMEOUTS_UNTIL_GIVEN_UP;
+        Some(self.transfer.as_ref()?.last_ack + patience)
     }
 
     /// Ends the current message, which is no longer needed.
@@ -189,6 +205,9 @@ impl FragmentSender {
 
     /// When to call [`poll`](FragmentSender::poll) again although nothing has arrived.
     pub(crate) fn due(&self) -> Option<Time> {
+        if self.lacks_permit() {
+            return self.end_of_patience();
+        }
         let transfer = self.transfer.as_ref()?;
         Some(match self.contact {
             Contact::Greeting { until, .. } => until,
@@ -198,7 +217,9 @@ impl FragmentSender {
 
     /// The next datagram to send now.
     pub(crate) fn poll(&mut self, now: Time) -> Option<Packet> {
-        self.transfer.as_ref()?;
+        if !self.is_busy() || self.lacks_permit() {
+            return None;
+        }
         if let Contact::Greeting {
             until,
             pause,
@@ -213,6 +234,7 @@ impl FragmentSender {
         }
         if matches!(self.contact, Contact::Greeting { .. }) {
             let (number, length) = (greeting_number(now), self.greeting.take()? as u32);
+            self.permit = self.permit.map(|_| false);
             return Some(Packet::Greeting { number, length });
         }
         if self.transfer.as_ref()?.timer <= now {
@@ -251,18 +273,18 @@ impl FragmentSender {
     }
 
     fn on_greeting_reply(&mut self, now: Time, number: u32, length: usize, buffer: usize) {
-        let Contact::Greeting {
-            until, answered, ..
-        } = &mut self.contact
-        else {
-            return;
-        };
         // Other greetings may have been sent since this one.
         let round_trip = greeting_number(now).wrapping_sub(number);
         let round_trip = Duration::from_micros(round_trip.into());
-        if round_trip > LONGEST_ROUND_TRIP {
-            return;
-        }
+        let (until, answered) = match &mut self.contact {
+            _ if round_trip > LONGEST_ROUND_TRIP => return,
+            Contact::Greeting {
+                until, answered, ..
+            } => (until, answered),
+            // The message was given up too early. The next one gets more time.
+            Contact::Unknown => return self.path.measured(now, round_trip),
+            Contact::Known(_) => return,
+        };
         if !*answered && (length == STATUS_DATAGRAM || length == self.path.least) {
             *answered = true;
             self.path.measured(now, round_trip);

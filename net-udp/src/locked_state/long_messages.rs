@@ -5,11 +5,13 @@
 //!
 //! Only this layer sends lost data again. The leader does that if the reply to a *loss probe* shows
 //! a gap, so a queue drops the probes for data that it still has.
+//!
+//! The source address of a request may be forged. So until a client has answered a greeting, it
+//! gets one for each of its requests, and nothing else of a long reply.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use biglock::raft::Body;
 use biglock::{Message, NodeId, Term, Time};
@@ -26,9 +28,6 @@ const WINDOWS_TOGETHER: usize = 8;
 
 /// The number of datagrams that are taken from a queue at once.
 const AT_ONCE: usize = 16;
-
-/// A message is abandoned after this time without an ack. Raft and clients repeat what matters.
-const UNTIL_GIVEN_UP: Duration = Duration::from_secs(2);
 
 /// The maximum size of the replies that are being sent to clients, in bytes.
 const MAX_REPLIES: usize = 128 << 20;
@@ -206,6 +205,7 @@ impl LongMessages {
         let queue = self.to.entry(client);
         let queue = queue.or_insert_with(|| Queue::new(self.senders.to(address), address, now));
         queue.used = now;
+        queue.sender.permit_greeting();
         if queue.reply != Some(xid) {
             queue.end_current(&mut self.discarded);
             queue.reply = Some(xid);
@@ -213,6 +213,14 @@ impl LongMessages {
         }
         self.alarm = self.due();
         true
+    }
+
+    /// A client asks about its request, so it may have missed the greeting.
+    pub(crate) fn permit_greeting(&mut self, address: SocketAddr) {
+        if let Some(queue) = self.to.get_mut(&To::Client(address)) {
+            queue.sender.permit_greeting();
+            self.alarm = self.due();
+        }
     }
 
     /// Begins to send the messages of a [`Step::Begin`], unless they were discarded meanwhile.
@@ -409,9 +417,9 @@ impl Queue {
         }
     }
 
-    /// Abandons a message whose receiver is silent.
+    /// Abandons a message whose receiver is silent. Raft and clients repeat what matters.
     fn give_up(&mut self, now: Time, discarded: &mut Discarded) {
-        if self.sender.silence(now) >= UNTIL_GIVEN_UP {
+        if self.sender.end_of_patience().is_some_and(|end| end <= now) {
             self.sender.abandon();
             self.clear(discarded);
         }

@@ -75,6 +75,16 @@ fn a_long_command_crosses_each_link_once() {
     }
 }
 
+/// The buffers overflow before the delay limits the window.
+#[test]
+fn a_long_command_crosses_links_with_short_queues_once() {
+    for (queue, size) in [(20, 15_000_000), (5, 4_000_000)] {
+        let mut cluster = Cluster::new(link(100.0, queue * MILLISECOND, 1));
+        propose(&mut cluster, size);
+        catch_up(&mut cluster, &[1, 2], size);
+    }
+}
+
 #[test]
 fn a_snapshot_crosses_the_link_once() {
     for link in grid() {

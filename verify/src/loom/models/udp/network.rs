@@ -386,8 +386,9 @@ impl Network {
         let Some(next) = busy.map(|peer| peer.due.0).min() else {
             return false;
         };
+        // A sender gives up after two seconds or four round trips. A late datagram shows a long one.
         assert!(
-            next <= Duration::from_secs(1),
+            next <= Duration::from_secs(2).max(4 * self.elapsed),
             "a message or a request is stuck in a queue (faults: {:?})",
             self.faults
         );

@@ -20,6 +20,12 @@ pub(in crate::loom) const MODELS: &[Model] = &[
         ..SEQUENTIAL
     },
     Model {
+        name: "udp-distant-paths",
+        property: "a long message arrives although a round trip takes seconds",
+        body: distant_paths,
+        ..SEQUENTIAL
+    },
+    Model {
         name: "udp-wrong-acks",
         property: "an ack of another transfer or node, or an impossible one, confirms nothing",
         body: wrong_acks,
@@ -75,6 +81,34 @@ fn slow_paths(world: &World) {
     assert!(
         sent <= most && delays <= longest,
         "{FRAGMENTS} fragments take {sent} datagrams and {delays} times {delay:?}"
+    );
+    net.finish();
+}
+
+/// The first attempt may be given up before any answer arrives. A leader then repeats the message.
+fn distant_paths(world: &World) {
+    const STEP: Duration = Duration::from_millis(250);
+    world.explore();
+    let mut net = Network::pair(world, world.choose([false, true]));
+    let steps = world.choose([3, 6]);
+    let mut path: VecDeque<Vec<Datagram>> = vec![Vec::new(); steps - 1].into();
+    let (sender, mut attempts) = (net.process(1), 0);
+    for step in 0..20 * steps {
+        let has_arrived = sender.udp.counters().sent > 0;
+        if !has_arrived && step % (2 * steps) == 0 && sender.due().1 {
+            attempts += 1;
+            net.send(&[entry(1, 1, 2 * LONG)]);
+        }
+        path.push_back(std::mem::take(&mut net.in_flight).into());
+        net.steps = 0;
+        net.pass(STEP);
+        let arrived = path.pop_front().into_iter().flatten();
+        arrived.for_each(|it| net.deliver(it, false));
+        net.receive();
+    }
+    assert!(
+        sender.udp.counters().sent == 1 && attempts <= 3,
+        "a message is not confirmed in time: {attempts} attempts"
     );
     net.finish();
 }

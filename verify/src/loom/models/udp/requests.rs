@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use biglock::raft::{BadChange, Body, Change};
 use biglock::{Members, NodeId, Outside, Payload, Stopped};
-use biglock_udp::codec::{AnyAsk, Outcome, Refused};
+use biglock_udp::codec::{AnyAsk, Outcome, Refused, SAFE_DATAGRAM};
 
 use super::SEQUENTIAL;
 use super::clients::{Client, command, done};
@@ -24,6 +24,12 @@ pub(in crate::loom) const MODELS: &[Model] = &[
         name: "udp-request-limits",
         property: "requests and replies are served up to each limit, and refused beyond it",
         body: limits,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "udp-silent-client",
+        property: "an address that never answers gets one datagram of a reply for each request",
+        body: silent_client,
         ..SEQUENTIAL
     },
 ];
@@ -167,6 +173,38 @@ fn refusals_of_leader(world: &World) {
         "the outcomes of open requests at a stop"
     );
     client.finish(&[]);
+}
+
+/// The source address of the requests may be forged. Or a client has missed the greetings.
+fn silent_client(world: &World) {
+    let (mut client, session) = Client::of_leader(world, config(1, false));
+    world.explore();
+    let question = asking_for(world.choose([10, 2000, 100_000]));
+    let is_read = world.choose([true, false]);
+    let ask = match is_read {
+        true => AnyAsk::Read(question.clone()),
+        false => command(session, 1, &question),
+    };
+    let (copies, queries) = world.choose([(1, 0), (3, 0), (1, 2)]);
+    for number in 0..copies + queries {
+        match number < copies {
+            true => client.request(10, &ask),
+            false => client.request(10 | 1 << 63, &AnyAsk::Transfer(NodeId(0))),
+        }
+        while client.net.step() {}
+        client.net.pass(Duration::from_millis(200));
+    }
+    client.net.settle();
+    let sent = Vec::from_iter(client.net.elsewhere.drain(..).map(|it| it.bytes.len()));
+    // A query has a short answer of its own.
+    let greetings = copies + queries * usize::from(answer(&question).len() > SAFE_DATAGRAM);
+    assert!(
+        sent.len() == greetings + queries && sent.iter().all(|it| *it <= SAFE_DATAGRAM),
+        "{copies} requests and {queries} queries cause datagrams of {sent:?} bytes"
+    );
+    client.request(10, &ask);
+    assert!(client.outcome(10).is_some(), "it is served once it answers");
+    client.finish(&Vec::from_iter((!is_read).then_some(question)));
 }
 
 fn limits(world: &World) {

@@ -144,7 +144,9 @@ fn waits(world: &World) {
             let delay = world.choose([0, 999, 1000]);
             let questions = (0..count).map(|n| sender.outgoing(at(0), address(NODE), &[n]));
             let question = Vec::from_iter(questions)[usize::from(count) - 1];
-            let latest = (count.saturating_sub(WAITING)..count).filter(|_| delay < 1000);
+            let latest = count.saturating_sub(WAITING)..count;
+            // The answer to its own question is never too late.
+            let latest = latest.filter(|n| delay < 1000 || *n == count - 1);
             assert_eq!(
                 answer(at(delay), question, &mut sender, &mut node),
                 Vec::from_iter(latest),
