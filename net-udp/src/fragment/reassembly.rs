@@ -1,6 +1,8 @@
 //! The receiver's side of transfers. It stores what has arrived, and reserves nothing for what is
-//! announced. The sum is limited.
+//! announced. The sum is limited. The last part of it is kept for the transfer that began first, so
+//! that not all of them wait for memory.
 
+use std::cmp::Ordering;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -54,13 +56,13 @@ struct Incoming {
 }
 
 impl Reassembler {
-    /// Uses up to `limit` bytes, and always enough for one message. `random` distinguishes the
-    /// copies from those before a restart.
+    /// Uses up to `limit` bytes, or twice the longest message if that is more. `random`
+    /// distinguishes the copies from those before a restart.
     pub(crate) fn new(limit: usize, random: u32) -> Reassembler {
         Reassembler {
             from: BTreeMap::new(),
             held: 0,
-            limit: limit.max(MAX_CONTENT),
+            limit: limit.max(2 * MAX_CONTENT),
             copy: random,
             unacked: Vec::new(),
         }
@@ -93,10 +95,7 @@ impl Reassembler {
     }
 
     fn store(&mut self, now: Time, from: Source, fragment: &Fragment<&[u8]>) -> Option<Vec<u8>> {
-        // The transfer that began first may always continue, so that not all of them wait for
-        // memory.
-        let full = self.held + fragment.bytes.len() + BESIDE > self.limit;
-        if full && self.first() != Some(from) {
+        if !self.has_room(from, fragment) {
             self.forget_idle(now);
             return None;
         }
@@ -116,18 +115,41 @@ impl Reassembler {
             }
             return None;
         }
+        self.held -= arrival.content.capacity();
+        let capacity = arrival.capacity_for(fragment);
+        (arrival.content).reserve_exact(capacity - arrival.content.len());
+        self.held += arrival.content.capacity();
         arrival.append(fragment.bytes);
-        self.held += fragment.bytes.len();
         while let Some(bytes) = arrival.later.remove(&arrival.next) {
             arrival.append(&bytes);
-            self.held -= BESIDE;
+            self.held -= bytes.len() + BESIDE;
         }
         if arrival.content.len() < arrival.total as usize {
             return None;
         }
         arrival.complete = true;
-        self.held -= arrival.content.len();
+        self.held -= arrival.content.capacity();
         Some(std::mem::take(&mut arrival.content))
+    }
+
+    /// Whether the memory that a fragment adds leaves enough to complete the first transfer.
+    fn has_room(&self, from: Source, fragment: &Fragment<&[u8]>) -> bool {
+        let Some(arrival) = self.from.get(&from).filter(|arrival| !arrival.complete) else {
+            return true;
+        };
+        let (capacity, index) = (arrival.content.capacity(), fragment.index);
+        let (growth, apart) = match index.cmp(&arrival.next) {
+            Ordering::Equal => (arrival.capacity_for(fragment) - capacity, 0),
+            Ordering::Greater if !arrival.later.contains_key(&index) => {
+                (0, fragment.bytes.len() + BESIDE)
+            }
+            _ => (0, 0),
+        };
+        let free = self.limit.saturating_sub(self.held);
+        let rest = (arrival.total as usize).saturating_sub(capacity);
+        growth + apart == 0
+            || growth + apart + MAX_CONTENT <= free
+            || rest + apart <= free && self.first() == Some(from)
     }
 
     /// Begins a transfer, in place of an earlier one of the same sender.
@@ -172,7 +194,7 @@ impl Reassembler {
     fn forget(&mut self, from: Source) {
         if let Some(arrival) = self.from.remove(&from) {
             let later = arrival.later.values().map(|bytes| bytes.len() + BESIDE);
-            self.held -= arrival.content.len() + later.sum::<usize>();
+            self.held -= arrival.content.capacity() + later.sum::<usize>();
         }
     }
 
@@ -200,15 +222,20 @@ impl Reassembler {
 }
 
 impl Incoming {
-    fn append(&mut self, bytes: &[u8]) {
-        let content = &mut self.content;
-        if content.len() + bytes.len() > content.capacity() {
-            // At most twice of what has arrived, and not more than the whole.
-            let capacity = (2 * content.capacity()).clamp(bytes.len(), self.total as usize);
-            let capacity = capacity.max(content.len() + bytes.len());
-            content.reserve_exact(capacity - content.len());
+    /// The capacity of the content with the next fragment, and the stored ones that follow it: at
+    /// most twice of what has arrived, and not more than the whole.
+    fn capacity_for(&self, next: &Fragment<&[u8]>) -> usize {
+        let following = self.later.iter().zip(self.next + 1..);
+        let following = following.map_while(|((at, it), due)| (*at == due).then_some(it.len()));
+        let length = self.content.len() + next.bytes.len() + following.sum::<usize>();
+        match self.content.capacity() {
+            capacity if length <= capacity => capacity,
+            capacity => (2 * capacity).min(self.total as usize).max(length),
         }
-        content.extend_from_slice(bytes);
+    }
+
+    fn append(&mut self, bytes: &[u8]) {
+        self.content.extend_from_slice(bytes);
         self.next += 1;
     }
 

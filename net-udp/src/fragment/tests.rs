@@ -325,6 +325,18 @@ fn messages_arrive_over_long_distances() {
     }
 }
 
+/// A timeout that is shorter than the round trip would repeat fragments that are on their way.
+#[test]
+fn no_fragment_is_repeated_at_a_round_trip_of_seconds() {
+    let delay = 1500 * MILLISECOND;
+    let mut world = World::new(1, SAFE_DATAGRAM, Network { delay, ..FAST });
+    world.transfer(&[7]);
+    let before = world.sent;
+    world.transfer(&[7; 10 * (SAFE_DATAGRAM - BESIDE_FRAGMENT)]);
+    // Late replies to the greetings were sent before, and each fragment may have its own ack.
+    assert!(world.sent - before <= 20, "{}", world.sent - before);
+}
+
 fn fragment(transfer: u64, index: u32, bytes: &[u8]) -> Fragment<&[u8]> {
     Fragment {
         transfer,
@@ -340,7 +352,7 @@ fn fragment(transfer: u64, index: u32, bytes: &[u8]) -> Fragment<&[u8]> {
 #[test]
 fn memory_depends_on_what_arrived_and_is_limited() {
     let bytes = [7; SAFE_DATAGRAM - BESIDE_FRAGMENT];
-    let (now, most) = (Time::ZERO, 20 << 20);
+    let (now, most) = (Time::ZERO, 40 << 20);
     let mut reassembler = Reassembler::new(most, 0);
     let heap = allocation_counter::measure(|| {
         for sender in 0..100 {
@@ -355,18 +367,20 @@ fn memory_depends_on_what_arrived_and_is_limited() {
     // Many senders fill the memory. The first one can still complete its message.
     let count = MAX_CONTENT.div_ceil(bytes.len()) as u32;
     let mut complete = false;
-    for index in 0..count {
-        for sender in (0..100).rev() {
-            let end = (MAX_CONTENT - index as usize * bytes.len()).min(bytes.len());
-            let mut next = fragment(1, index, &bytes[..end]);
-            next.size = bytes.len() as u16;
-            complete |= reassembler
-                .add(now, source(sender), &next)
-                .unwrap()
-                .is_some();
-            assert!(reassembler.held() <= most + MAX_CONTENT);
+    let heap = allocation_counter::measure(|| {
+        for index in 0..count {
+            for sender in (0..100).rev() {
+                let end = (MAX_CONTENT - index as usize * bytes.len()).min(bytes.len());
+                let mut next = fragment(1, index, &bytes[..end]);
+                next.size = bytes.len() as u16;
+                let whole = reassembler.add(now, source(sender), &next).unwrap();
+                complete |= whole.is_some();
+                assert!(reassembler.held() <= most);
+            }
         }
-    }
+    });
+    // The counter sees the old and the new buffer of a message that grows.
+    assert!(heap.bytes_max <= (most + MAX_CONTENT) as u64, "{heap:?}");
     assert!(complete, "the first sender must not wait for the others");
     // The others are silent from now on, so their memory becomes free.
     reassembler.forget_idle(now + Duration::from_secs(60));

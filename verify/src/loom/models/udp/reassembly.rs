@@ -118,24 +118,29 @@ fn limits(world: &World) {
     world.reached(CHECKED);
 }
 
-/// Five senders take turns until the memory is full. The last fragment fills it exactly.
+/// Senders fill the memory one after the other, with ever shorter messages that lack their end. The
+/// one that began first is the last to continue.
 fn fill_memory(node: &mut Single, id: u64) {
     const SIZE: usize = 60_000;
-    let (content, mut held) = (vec![0; 16 << 20], 0);
-    let mut send = |node: &mut Single, port: u16, size: usize, index: u32| {
-        let fragment = fragment(1, &content, size as u16, index);
-        // The first sender has not the lowest address.
-        let is_stored = node.fragment(source(id, 9 - port), fragment).is_some();
-        let has_room = port == 0 || held + size + BESIDE <= MEMORY;
-        assert_eq!(is_stored, has_room, "sender {port}, with {held} bytes held");
-        held += if is_stored { size } else { 0 };
-        assert_eq!(node.memory, held, "the memory");
+    let content = vec![0; 16 << 20];
+    // The first sender has not the lowest address.
+    let mut send = |port: u16, length: usize, size: usize, index: usize| {
+        let fragment = fragment(1, &content[..length], size as u16, index as u32);
+        let is_stored = node.fragment(source(id, 999 - port), fragment).is_some();
+        assert!(node.memory <= MEMORY, "{} bytes are held", node.memory);
+        is_stored
     };
-    let count = MEMORY / SIZE;
-    for turn in 0..count {
-        send(node, turn as u16 % 5, SIZE, turn as u32 / 5);
+    let last = content.len() / SIZE;
+    assert!(send(0, content.len(), SIZE, 0));
+    for port in 1..=10 {
+        let stored = (0..last).take_while(|index| send(port, content.len(), SIZE, *index));
+        assert_eq!(stored.count() == last, port <= 2, "room for sender {port}");
     }
-    send(node, 5, MEMORY % SIZE - BESIDE + 1, 0);
-    send(node, 6, MEMORY % SIZE - BESIDE, 0);
-    send(node, 0, SIZE, count.div_ceil(5) as u32);
+    for (port, size) in (11..).zip([SIZE, 4000, 256].map(|size| [size; 20]).concat()) {
+        send(port, content.len(), size, 0);
+    }
+    assert!(
+        (1..last).all(|index| send(0, content.len(), SIZE, index)),
+        "the first sender waits for memory"
+    );
 }
