@@ -13,6 +13,6 @@ mod tickets;
 
 #[cfg(test)]
 pub(crate) use envelope::OVERHEAD;
-pub(crate) use envelope::{Refused, check, is_max_datagram, room, seal};
+pub(crate) use envelope::{Refused, check, is_max_datagram, is_sealed, room, seal};
 pub use keys::{KeyError, Keys};
 pub(crate) use tickets::{RENEW, Tickets};

@@ -103,11 +103,16 @@ pub(crate) fn seal(
     sent
 }
 
+/// Whether a datagram looks like an authenticated one, whatever its key is.
+pub(crate) fn is_sealed(datagram: &[u8]) -> bool {
+    datagram.len() >= OVERHEAD && datagram[0] == SEALED
+}
+
 /// Checks the hash. Returns the header and what follows it.
 pub(crate) fn check<'b>(keys: &Keys, sealed: &'b [u8]) -> Result<(Header, &'b [u8]), Refused> {
     let (signed, hash) = sealed
         .split_last_chunk::<HASH>()
-        .filter(|(signed, _)| signed.len() >= BEFORE && signed[0] == SEALED)
+        .filter(|_| is_sealed(sealed))
         .ok_or(Refused::Unauthenticated)?;
     if !keys.verify(signed, *hash) {
         return Err(Refused::Unauthenticated);

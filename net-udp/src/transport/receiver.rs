@@ -1,6 +1,8 @@
 //! The receiver thread. It also processes what it receives, as far as the node does not use other
 //! threads.
 
+mod wrong_keys;
+
 use std::io::ErrorKind::{ConnectionRefused, ConnectionReset, Interrupted};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -20,6 +22,7 @@ use crate::locked_state::long_messages::To;
 use crate::locked_state::{TransportState, WaiterKind};
 use crate::server::{Reader, Server};
 use crate::socket::{Received, is_timeout};
+use wrong_keys::{Mismatch, WrongKeys};
 
 /// The maximum memory for incomplete messages of nodes, and for those of clients, in bytes.
 const MAX_INCOMPLETE: usize = 64 << 20;
@@ -63,6 +66,7 @@ pub struct Receiver {
     renewal: Time,
     /// Whether the warning about a contradictory message has been logged.
     contradicted: bool,
+    wrong_keys: WrongKeys,
 }
 
 impl Receiver {
@@ -83,6 +87,7 @@ impl Receiver {
             failures: 0,
             renewal: Time::ZERO,
             contradicted: false,
+            wrong_keys: WrongKeys::default(),
         }
     }
 
@@ -192,17 +197,26 @@ impl Receiver {
         let (link, keys) = (&*self.link, self.link.keys.as_ref());
         let sealed = keys.map(|keys| authentication::check(keys, &buffer[..length]));
         let authentic = sealed.and_then(Result::ok);
-        let taken = link.enter(outside, "admit a datagram", |state| {
+        let mismatch = Mismatch::of(&buffer[..length], keys.is_some());
+        let mismatch = mismatch.filter(|_| authentic.is_none());
+        let (taken, is_node) = link.enter(outside, "admit a datagram", |state| {
             if state.stopping {
                 return Err(Stopping);
             }
             if let Some(own) = own {
                 state.set_reply_address(from, own);
             }
+            let is_sender = |(id, _)| state.addresses.current(id) == Some(from);
+            let is_node = mismatch.is_some() && state.addresses.members().iter().any(is_sender);
             let (now, tickets) = (state.now(), &mut state.tickets);
             let take = |(header, content)| (header, tickets.incoming(now, from, header, content));
-            Ok(authentic.map(take))
+            Ok((authentic.map(take), is_node))
         })?;
+        if let Some(mismatch) = mismatch
+            && self.wrong_keys.is_new(link.now(), from, is_node)
+        {
+            mismatch.warn(link.id, from);
+        }
         let content = match (keys, taken) {
             (None, _) => Ok(Some(&buffer[..length])),
             (Some(_), None) => Err(Refused::Unauthenticated),

@@ -1,6 +1,9 @@
-//! Nodes whose data folders do not belong together.
+//! Nodes whose data folders or keys do not belong together.
 
 use std::fs;
+use std::time::Duration;
+
+use biglock_udp::{Keys, query_status_with_keys};
 
 use crate::cluster::Cluster;
 use crate::process::{Program, run, until};
@@ -59,6 +62,35 @@ fn a_node_without_its_folder_is_refused_until_it_is_added_again() {
     assert!(added.stdout.lines().last().unwrap().contains("voter"));
     let ended = run(&["get", "a", &servers, "--timeout-ms=30000"]);
     assert_eq!(ended.stdout, "1\n");
+}
+
+#[test]
+fn a_peer_with_another_key_or_none_is_logged_once() {
+    let cluster = Cluster::reserve(3);
+    let key = |name: &str| {
+        let path = cluster.folder.path().join(name);
+        fs::write(&path, name.repeat(32)).unwrap();
+        format!("--key-file={}", path.display())
+    };
+    let (right, wrong) = (key("a"), key("b"));
+    let first = start(&cluster, 1, &[&right]);
+    let from = |id: usize| cluster.addresses[id - 1].as_str();
+    let second = start(&cluster, 2, &[&wrong]);
+    first.error_line(&["a key that this node does not have", from(2)]);
+    // The second node asks for votes again and again.
+    let dropped = || {
+        let keys = Keys::new(["a".repeat(32)]).unwrap();
+        let (at, timeout) = (from(1).parse().unwrap(), Duration::from_secs(1));
+        let report = query_status_with_keys(at, 1, timeout, Some(&keys));
+        report.map_or(0, |report| report.counters.unauthenticated)
+    };
+    until(|| dropped() > 5);
+    drop(second);
+    let third = start(&cluster, 3, &[]);
+    let between = first.error_lines_until(&["has no key, but this node has", from(3)]);
+    let is_repeated = |line: &String| line.contains("key file");
+    assert!(!between.iter().any(is_repeated), "{between:#?}");
+    third.error_line(&["has a key, but this node has none", from(1)]);
 }
 
 #[test]

@@ -1,0 +1,114 @@
+//! Warns about the senders whose keys differ from those of this node, once for each.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use biglock::{NodeId, Time};
+
+use crate::authentication::is_sealed;
+use crate::codec::VERSION;
+
+/// The maximum number of addresses that are remembered, besides as many of nodes. Further senders
+/// are only counted.
+const MAX_ADDRESSES: usize = 512;
+
+/// A sender is forgotten after this time without such a datagram, so its next mistake is news.
+const QUIET: Duration = Duration::from_secs(600);
+
+/// How the keys of a sender differ.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mismatch {
+    OtherKey,
+    NoKeyThere,
+    NoKeyHere,
+}
+
+impl Mismatch {
+    /// What a datagram shows that is not authentic. `None` if it is not of this protocol, or if
+    /// neither side has keys.
+    pub(super) fn of(datagram: &[u8], has_keys: bool) -> Option<Mismatch> {
+        match (has_keys, is_sealed(datagram)) {
+            (true, true) => Some(Mismatch::OtherKey),
+            (true, false) => (datagram.first() == Some(&VERSION)).then_some(Mismatch::NoKeyThere),
+            (false, true) => Some(Mismatch::NoKeyHere),
+            (false, false) => None,
+        }
+    }
+
+    pub(super) fn warn(self, node: NodeId, from: SocketAddr) {
+        let cause = match self {
+            Mismatch::OtherKey => "signs with a key that this node does not have",
+            Mismatch::NoKeyThere => "has no key, but this node has",
+            Mismatch::NoKeyHere => "has a key, but this node has none",
+        };
+        tracing::warn!(
+            node = node.0,
+            %from,
+            "a sender {cause}, so its datagrams are dropped: give all nodes and clients the same \
+             key file"
+        );
+    }
+}
+
+/// The senders that were logged, with the time of their latest datagram.
+#[derive(Default)]
+pub(super) struct WrongKeys {
+    logged: BTreeMap<SocketAddr, Time>,
+    /// When to remove the senders that have been quiet.
+    sweep_at: Time,
+}
+
+impl WrongKeys {
+    /// Records a datagram, and returns whether to log its sender. A client has another port in each
+    /// run, so only the port of a node counts.
+    pub(super) fn is_new(&mut self, now: Time, from: SocketAddr, is_node: bool) -> bool {
+        if now >= self.sweep_at {
+            self.logged.retain(|_, latest| now < *latest + QUIET);
+            self.sweep_at = now + QUIET / 10;
+        }
+        let sender = if is_node { from } else { (from.ip(), 0).into() };
+        if let Some(latest) = self.logged.get_mut(&sender) {
+            *latest = now;
+            return false;
+        }
+        // Other senders must not hide a node.
+        let has_room = self.logged.len() + 2 <= MAX_ADDRESSES * (1 + usize::from(is_node));
+        if has_room {
+            // It may turn out to be a node when the members are known.
+            self.logged.extend([(sender, now), (from, now)]);
+        }
+        has_room
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(host: u16, port: u16) -> SocketAddr {
+        ([127, 0, (host >> 8) as u8, host as u8], port).into()
+    }
+
+    #[test]
+    fn a_sender_is_logged_once_until_it_has_been_quiet() {
+        let (mut senders, mut now) = (WrongKeys::default(), Time::ZERO);
+        for round in 0..5 {
+            let all = [(1, true), (2, true), (100 + round, false)];
+            let news = all.map(|(port, is_node)| senders.is_new(now, at(1, port), is_node));
+            assert_eq!(news, [round == 0; 3]);
+            now = now + QUIET / 2;
+        }
+        assert!(senders.is_new(now + QUIET, at(1, 1), true));
+    }
+
+    #[test]
+    fn many_senders_neither_fill_the_memory_nor_hide_a_node() {
+        let (mut senders, now) = (WrongKeys::default(), Time::ZERO);
+        let logged = (0..5000).filter(|host| senders.is_new(now, at(host % 1000, 1), false));
+        assert_eq!(logged.count(), MAX_ADDRESSES / 2);
+        assert_eq!(senders.logged.len(), MAX_ADDRESSES);
+        assert!(!senders.is_new(now, at(1, 1), true), "it was logged");
+        assert!(senders.is_new(now, at(1, 2), true));
+    }
+}
