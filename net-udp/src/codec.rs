@@ -112,8 +112,9 @@
 //!
 //! A status request with a forged source address makes a node send its answer to that address. The
 //! request is as long as the longest answer, so an attacker gains no amplification. A client
-//! request is not padded, and its answer may be longer. But an attacker who can send one can also
-//! send messages that make it the leader.
+//! request is not padded, and its answer may be longer. An address that has answered no greeting
+//! gets one greeting for each request or query, and no fragment. An attacker who can send a request
+//! can also send messages that make it the leader.
 
 pub(crate) mod backup;
 mod client_messages;
