@@ -10,8 +10,8 @@ use biglock::kv::KvStore;
 use biglock::{
     Batch, Config, MemoryStorage, NodeId, Outside, Storage, StorageError, Stored, backup,
 };
-use biglock_udp::codec::{self, AnyAsk, ClientReply, MemberInfo, Outcome};
-use biglock_udp::{Client, ClientConfig, ClientError, UdpTransport};
+use biglock_udp::codec::{self, AnyAsk, ClientReply, MemberInfo, Outcome, Refused};
+use biglock_udp::{Client, ClientConfig, ClientError, UdpTransport, query_details};
 
 use crate::cluster::{CLUSTER, Cluster, Server, bind};
 use crate::common::{TIMEOUT, addresses, loopback};
@@ -50,6 +50,48 @@ fn a_node_stops_during_a_backup_and_its_client_fails() {
     cluster.stop(1);
     let error = backup::verify(remote).unwrap_err().to_string();
     assert!(error.contains("no answer within"), "{error}");
+}
+
+/// A storage that has room only for its log.
+struct Small(MemoryStorage);
+
+impl Storage for Small {
+    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+        self.0.load(outside)
+    }
+
+    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
+        match batch.snapshot {
+            Some(_) => Err(StorageError::no_room("/data is full")),
+            None => self.0.write(outside, batch),
+        }
+    }
+}
+
+#[test]
+fn a_node_without_room_names_its_disk_and_serves_on() {
+    let bound = [bind(1, loopback())];
+    let addresses = addresses(&bound);
+    let [transport] = bound;
+    let (config, storage) = (Config::new(1, [1]), Small(MemoryStorage::new()));
+    let node = start_node(config, storage, transport, KvStore::new()).unwrap();
+    node.wait_for_leader(TIMEOUT).unwrap();
+    let mut config = ClientConfig::new(CLUSTER, addresses.clone());
+    config.timeout = TIMEOUT;
+    let mut client = Client::connect(config).unwrap();
+
+    let error = client.backup(TIMEOUT).unwrap_err();
+    assert!(error.to_string().contains("/data is full"), "{error}");
+    let error = client.snapshot(1).unwrap_err();
+    assert!(matches!(
+        error,
+        ClientError::Refused(Refused::NoRoom { .. })
+    ));
+    assert!(error.to_string().contains("/data is full"), "{error}");
+    let details = query_details(addresses[&NodeId(1)], CLUSTER, TIMEOUT);
+    let metrics = details.unwrap().unwrap().metrics;
+    assert!(metrics.disk_lacks_room == 1 && metrics.disk_abandoned_snapshots >= 2);
+    node.propose("afterwards").unwrap().wait().unwrap();
 }
 
 /// A storage whose writes wait for a lock.

@@ -4,6 +4,7 @@ pub(crate) mod crashes;
 mod damage;
 mod failures;
 mod fake_disk;
+mod full_disk;
 mod numbers;
 mod pace;
 mod recycling;
