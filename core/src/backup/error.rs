@@ -34,7 +34,7 @@ pub enum BackupError {
     },
     /// All bytes were written, and a later step failed. The file was kept.
     #[error(
-        "{source}; all bytes of the backup were written to {}, which stays: check it, and copy it",
+        "check and copy {}, which has all bytes of the backup; the next step failed: {source}",
         path.display()
     )]
     #[non_exhaustive]

@@ -306,7 +306,11 @@ fn a_complete_backup_is_never_deleted() {
     let BackupError::Kept { path, .. } = &error else {
         panic!("{error}");
     };
-    assert!(error.to_string().contains("exists already"), "{error}");
+    let (text, name) = (error.to_string(), path.to_str().unwrap());
+    assert!(
+        text.contains(name) && text.contains("exists already"),
+        "{text}"
+    );
     assert!(fs::read(path).unwrap() == bytes);
     assert_eq!(fs::read(&taken).unwrap(), b"another backup");
 }
