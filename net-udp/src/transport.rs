@@ -9,7 +9,6 @@ mod receiver;
 mod sender;
 #[cfg(test)]
 mod tests;
-mod validate;
 
 pub use config::UdpConfig;
 pub use handle::UdpTransport;

@@ -13,7 +13,6 @@ use biglock::lock::{Section, WaitState};
 use biglock::raft::Body;
 use biglock::{Inbox, Message, NodeId, Outside, Time};
 
-use super::validate::term_is_possible;
 use crate::authentication::{self, RENEW, Refused};
 use crate::codec::{self, Content, Fragment, Invalid, MAX_DATAGRAM, NO_NODE, Part, Request};
 use crate::fragment::{Reassembler, Source};
@@ -373,7 +372,7 @@ impl Receiver {
         }
         for (position, message) in messages.enumerate() {
             let message = message?;
-            if !term_is_possible(message.term) {
+            if !message.term.is_possible() {
                 return Err(Invalid::Malformed);
             }
             // Only after a valid message.
