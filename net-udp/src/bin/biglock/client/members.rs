@@ -194,7 +194,8 @@ fn add(cluster: &Cluster, client: &mut Client, node: &Peer, force: bool) -> anyh
     if let Some(listed) = known.and_then(|member| member.address) {
         // For a member, this changes nothing, and succeeds if it has this address.
         match client.change_members(learner.clone()) {
-            Err(ClientError::Refused(_)) => bail!(
+            Err(ClientError::Refused(_)) => ensure!(
+                is_own_name(addr, listed),
                 "it is already a member, at {listed}, which is not {addr}{}: correct the address, \
                  or move the node with `biglock members move {}={addr}`",
                 as_resolved_here(addr),
@@ -269,6 +270,15 @@ pub(super) fn pause() {
     let _ = crossbeam_channel::after(POLL_INTERVAL).recv();
 }
 
+/// Whether this is a name of this machine, which the members resolve to `listed`, and this machine
+/// to a loopback address.
+fn is_own_name(addr: &NodeAddress, listed: SocketAddr) -> bool {
+    let is_alias = |at: &SocketAddr| at.ip().is_loopback() && at.port() == listed.port();
+    addr.ip().is_none()
+        && this_machine::has(listed.ip())
+        && (addr.resolve_within(PROMPT)).is_ok_and(|found| found.iter().any(is_alias))
+}
+
 /// Marks a statement that the members need not share.
 fn as_resolved_here(addr: &NodeAddress) -> &'static str {
     addr.ip().map_or(", as this machine resolves it", |_| "")
@@ -283,13 +293,13 @@ fn status_at(
     wait: Duration,
 ) -> anyhow::Result<Status> {
     cluster.status(addr, wait).or_else(|why| {
-        let is_own_name = match why.downcast_ref() {
+        let may_be_own = match why.downcast_ref() {
             Some(QueryError::Refused { addr: at }) => addr.ip().is_none() && at.ip().is_loopback(),
             _ => false,
         };
         let mut others = members.values().filter_map(|member| member.address);
         match others.find_map(this_machine::address_towards) {
-            Some(ip) if is_own_name => {
+            Some(ip) if may_be_own => {
                 let own = SocketAddr::new(ip, addr.port()).into();
                 cluster.status(&own, wait.min(PROMPT)).map_err(|_| why)
             }
