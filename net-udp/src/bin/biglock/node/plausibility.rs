@@ -14,6 +14,9 @@ use crate::this_machine;
 /// A longer election timeout is probably meant in another unit.
 const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// How long the start of a node waits for the resolver.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Returns what the user should check.
 ///
 /// Compares the entry of this node in `peers` with the address that it listens on, if this is its
@@ -75,7 +78,7 @@ pub fn check(settings: &Settings, is_first_start: bool) -> anyhow::Result<Vec<St
     let where_it_is = match is_here(entry, *listen) {
         Ok(true) => return Ok(doubts),
         Ok(false) => format!("but this node listens on {listen}"),
-        Err(why) => format!("which cannot be resolved ({why})"),
+        Err(why) => format!("which this machine cannot resolve ({why})"),
     };
     ensure!(
         !settings.is_alone(),
@@ -84,9 +87,12 @@ pub fn check(settings: &Settings, is_first_start: bool) -> anyhow::Result<Vec<St
          --peers {}={listen}",
         id.0
     );
+    let unless = match entry.ip() {
+        Some(_) => "the network redirects that address to this node",
+        None => "the other nodes reach this node by that name",
+    };
     doubts.push(format!(
-        "`peers` lists {id} at {entry}, {where_it_is}: correct the entry, unless the network \
-         redirects that address to this node"
+        "`peers` lists {id} at {entry}, {where_it_is}: correct the entry, unless {unless}"
     ));
     Ok(doubts)
 }
@@ -119,7 +125,7 @@ fn is_here(entry: &NodeAddress, listen: SocketAddr) -> io::Result<bool> {
     if !same_port {
         return Ok(false);
     }
-    let found = entry.resolve()?;
+    let found = entry.resolve_within(LOOKUP_TIMEOUT)?;
     Ok(found.iter().any(|address| same_host(address.ip())))
 }
 
