@@ -38,8 +38,8 @@ pub(super) struct Servers {
     hosts: Hosts,
     lookups: Lookups,
     resolver: Resolver,
-    /// Why the latest lookup of a name has failed.
-    failures: BTreeMap<NodeAddress, io::Error>,
+    /// Why a lookup of a name has failed. An `io::Error` is not unwind safe.
+    failures: BTreeMap<NodeAddress, (io::ErrorKind, String)>,
     /// Each node with an IP address. It follows from the fields above.
     routes: BTreeMap<NodeId, Route>,
 }
@@ -108,9 +108,9 @@ impl Servers {
     /// Why no node has an IP address.
     fn failure(&self) -> ClientError {
         match self.failures.first_key_value() {
-            Some((name, why)) => ClientError::Unresolved {
+            Some((name, (kind, why))) => ClientError::Unresolved {
                 name: name.clone(),
-                source: io::Error::new(why.kind(), why.to_string()),
+                source: io::Error::new(*kind, why.as_str()),
             },
             None => ClientError::Config("no server has an address".into()),
         }
@@ -129,7 +129,7 @@ impl Servers {
             match found {
                 Ok(found) if self.hosts.insert(&name, &found) => self.merge(),
                 Ok(_) => {}
-                Err(why) => drop(self.failures.insert(name, why)),
+                Err(why) => drop(self.failures.insert(name, (why.kind(), why.to_string()))),
             }
         }
     }
