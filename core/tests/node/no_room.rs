@@ -10,7 +10,7 @@ use biglock::{
 };
 
 use crate::database::{Database, Step};
-use crate::harness::{config, ends, leader, tick};
+use crate::harness::{bench_with, config, empty_snapshot, ends, leader, tick};
 use crate::watchdog::start_node;
 
 /// The only node of a cluster, once it leads. Its clock is at one second.
@@ -139,6 +139,20 @@ fn a_refused_snapshot_inside_a_write_is_tried_again_after_growing_pauses() {
     storage.0.lock().unwrap().1 = None;
     pass_until(&node, 4600, |node| node.metrics().disk_lacks_room == 0);
     assert!(storage.0.lock().unwrap().0.snapshot.is_some());
+}
+
+#[test]
+fn a_received_snapshot_inside_a_write_waits_for_room() {
+    let storage = Small::full();
+    let bench = bench_with(3, storage.clone(), |_| {});
+    bench.deliver(2, 1, empty_snapshot(5, 1));
+    pass_until(&bench.node, 0, |node| node.status().disk.lacks_room);
+    assert_eq!(bench.node.status().durable_index, 0);
+
+    storage.0.lock().unwrap().1 = None;
+    pass_until(&bench.node, 1200, |node| node.status().durable_index == 5);
+    assert_eq!(storage.0.lock().unwrap().0.log.before().index, 5);
+    bench.shutdown().unwrap();
 }
 
 #[test]

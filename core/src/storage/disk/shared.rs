@@ -7,7 +7,7 @@
 //! | thread | waits for | woken by |
 //! |---|---|---|
 //! | the [background](super::background) thread | a job | a write, closing, its timer |
-//! | one with a large file | the end of a [pause](Shared::run_paced) | closing, a full disk, its timer |
+//! | one with a large file | the end of a [pause](Shared::run_paced) | closing, no room, timer |
 //! | the one that closes the storage | the end of all [changes](Shared::change) | the last change |
 //! | the one that writes the log | the same, and the end of the job | the last change, the job |
 

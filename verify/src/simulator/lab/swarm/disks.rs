@@ -89,7 +89,7 @@ impl Swarm {
             && (latest > Some(node.raft.commit()) || node.holds_write())
     }
 
-    /// Waits until each node has made up for the snapshots that it has abandoned, without a request.
+    /// Waits until each node has made up for its abandoned snapshots, without a request.
     pub(super) fn expect_snapshots(&mut self) {
         // The longest pause, and an attempt.
         self.expect(TIMEOUT * 70, "snapshots do not resume", |sim| {
