@@ -5,9 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
-use biglock::{
-    Change, Clock, Config, DiskStorage, LocalNetwork, Node, NodeId, Outside, Stopped, Storage, Time,
-};
+use biglock::{Change, Clock, Config, LocalNetwork, Node, NodeId, Outside, Stopped, Storage, Time};
 
 use crate::harness::open;
 use crate::watchdog::start_node;
@@ -121,8 +119,8 @@ fn a_snapshot_that_cannot_be_restored_stops_the_node_with_file_and_remedy() {
     assert_eq!(state.get("0"), None);
 }
 
-#[cfg(unix)]
 #[test]
+#[cfg_attr(not(unix), ignore = "needs a Unix")]
 fn an_idle_node_stops_if_its_folder_is_deleted() {
     let folder = folder();
     let mut config = Config::joining(1);
@@ -141,8 +139,8 @@ fn an_idle_node_stops_if_its_folder_is_deleted() {
     }
 }
 
-#[cfg(unix)]
 #[test]
+#[cfg_attr(not(unix), ignore = "needs a Unix")]
 fn only_the_loss_of_what_a_start_needs_fails_the_check() {
     let moves = |data: &Path| fs::rename(data, data.with_file_name("moved")).unwrap();
     let replaces = |data: &Path| {
@@ -181,7 +179,7 @@ fn a_dropped_storage_frees_its_folder_beside_child_processes_and_its_readers() {
     let (folder, is_done) = (folder(), AtomicBool::new(false));
     let mut readers = None;
     let mut reopen = || {
-        let mut disk = DiskStorage::open(folder.path().join("disk"), 1)?;
+        let mut disk = biglock::DiskStorage::open(folder.path().join("disk"), 1)?;
         let mut files = WithSnapshotFiles::open(MemoryStorage::new(), folder.path().join("files"))?;
         let stores = [disk.snapshot_store(), files.snapshot_store()];
         drop(readers.replace((stores, disk.log_reader())));
@@ -223,6 +221,6 @@ fn new_folders_and_files_are_private_and_existing_ones_stay() {
     let numbers = data.join(crate::harness::WRITES);
     set_mode(&data, 0o750).unwrap();
     set_mode(&numbers, 0o640).unwrap();
-    DiskStorage::open(&data, 1).unwrap();
+    biglock::DiskStorage::open(&data, 1).unwrap();
     assert_eq!((mode(&data), mode(&numbers)), (0o750, 0o640));
 }

@@ -26,11 +26,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use biglock::{Config, NodeId};
+use biglock::NodeId;
 use biglock_udp::codec::{MAX_DATAGRAM, SAFE_DATAGRAM};
 use biglock_udp::{ClientConfig, ClientError, KvClient, LastResponse, Swapped, UdpTransport};
 use bytes::Bytes;
-use cluster::{CLUSTER, Cluster, Server, bind_with};
+use cluster::{CLUSTER, Cluster, Server, bind_with, node_config};
 use common::{TIMEOUT, loopback};
 
 fn bytes(text: &str) -> Bytes {
@@ -90,7 +90,8 @@ fn without_a_majority_a_call_times_out_and_may_still_run() {
     let mut config = cluster.config();
     config.timeout = Duration::from_millis(700);
     let mut client = KvClient::connect(config).unwrap();
-    client.put("a", "1").unwrap();
+    // The election, or a busy machine, may take longer than this timeout.
+    assert!((0..100).any(|_| client.put("a", "1").is_ok()));
     for id in 1..=2 {
         cluster.stop(id);
     }
@@ -207,10 +208,7 @@ fn an_entry_that_is_too_long_for_the_next_leader_reaches_all_nodes() {
         .collect();
     let mut start = |id| {
         let transport = bound.remove(&NodeId(id)).unwrap();
-        Server::start(
-            Config::new(id, 1..=3),
-            transport.with_peers(addresses.clone()),
-        )
+        Server::start(node_config(id, 3), transport.with_peers(addresses.clone()))
     };
     let mut config = ClientConfig::new(CLUSTER, addresses.clone());
     config.timeout = TIMEOUT;

@@ -1,7 +1,7 @@
 //! Host names in place of IP addresses.
 
 use crate::cluster::Cluster;
-use crate::process::{Program, biglock, run};
+use crate::process::{Program, biglock, run, status};
 
 /// The address with the name of its host.
 fn named(address: &str) -> String {
@@ -40,7 +40,7 @@ fn nodes_and_clients_accept_host_names() {
     };
     ask(&["put", "a", "1"]);
     assert_eq!(ask(&["get", "a"]), "1\n");
-    run(&["status", &named(&addresses[0])]).succeeded();
+    status(&[&named(&addresses[0])]).succeeded();
 
     let _joined = start(4, &["--join"]);
     let four = format!("4={}", named(&addresses[3]));

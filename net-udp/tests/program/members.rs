@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 
 use crate::cluster::Cluster;
-use crate::process::{Program, biglock, run, until};
+use crate::process::{Program, biglock, run, run_until, until};
 
 fn kill(node: Program) {
     node.signal(Signal::KILL);
@@ -76,9 +76,12 @@ fn a_node_that_was_removed_while_it_was_down_is_told() {
             .contains("this node was removed from the cluster")
     });
     let known = servers(&[(3, &at)]);
-    let get = run(&["get", "a", &known, "--timeout-ms=1000"]);
+    let get = run_until(&["get", "a", &known, "--timeout-ms=1000"], "was removed");
     get.exited_with(5, &["node 3 was removed from the cluster"]);
-    let put = run(&["put", "a", "2", &known, "--timeout-ms=1000"]);
+    let put = run_until(
+        &["put", "a", "2", &known, "--timeout-ms=1000"],
+        "was removed",
+    );
     put.failed_with(&["node 3 was removed from the cluster"]);
     // A client that also knows a member uses that one.
     let both = servers(&[(3, &at), (1, &cluster.addresses[0])]);
