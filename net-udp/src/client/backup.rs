@@ -58,6 +58,7 @@ impl Client {
             total: 0,
             received: 0,
             chunk_length: MIN_CHUNK,
+            fastest: Duration::MAX,
             unread: Bytes::new(),
         };
         backup.begin(nodes, patience)?;
@@ -79,6 +80,8 @@ pub struct RemoteBackup<'a> {
     received: u64,
     /// The length of the next chunk. It follows the speed of the link.
     chunk_length: u32,
+    /// The shortest time that a chunk has taken, which is about a round trip.
+    fastest: Duration,
     unread: Bytes,
 }
 
@@ -177,14 +180,25 @@ impl RemoteBackup<'_> {
             BackupReply::Chunk { total, bytes } => (self.total, self.unread) = (total, bytes),
         }
         self.received += self.unread.len() as u64;
-        // A chunk should take a small part of the timeout, and far less than the node's patience.
-        let goal = (self.requester.config.timeout / 20).min(Duration::from_secs(1));
-        self.chunk_length = match self.requester.now().since(begun) {
-            took if took < goal => MAX_CHUNK.min(self.chunk_length * 2),
-            took if took > goal * 3 => MIN_CHUNK.max(self.chunk_length / 2),
-            _ => self.chunk_length,
-        };
+        let (took, timeout) = (
+            self.requester.now().since(begun),
+            self.requester.config.timeout,
+        );
+        self.fastest = self.fastest.min(took);
+        self.chunk_length = next_length(self.chunk_length, took, self.fastest, timeout);
         Ok(())
+    }
+}
+
+/// The length of the chunk after one that took this time. A chunk should take a small part of the
+/// timeout and far less than the node's patience, but several round trips if both permit that.
+fn next_length(length: u32, took: Duration, fastest: Duration, timeout: Duration) -> u32 {
+    let part = timeout.min(Duration::from_secs(20));
+    let goal = (fastest * 4).clamp(part / 20, part / 5);
+    match took {
+        took if took < goal => MAX_CHUNK.min(length * 2),
+        took if took > goal * 3 => MIN_CHUNK.max(length / 2),
+        _ => length,
     }
 }
 
@@ -211,5 +225,19 @@ impl fmt::Debug for RemoteBackup<'_> {
             .field("node", &self.node)
             .field("length", &self.total)
             .finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunks_grow_on_a_distant_link_and_shrink_on_a_slow_one() {
+        let ms = Duration::from_millis;
+        let next = |took, fastest| next_length(4096, ms(took), ms(fastest), ms(10_000));
+        assert_eq!([next(400, 1), next(700, 600)], [8192; 2]);
+        assert_eq!([next(700, 1), next(2500, 600)], [4096; 2]);
+        assert_eq!([next(1600, 1), next(6500, 600)], [2048; 2]);
     }
 }
