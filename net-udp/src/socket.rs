@@ -75,6 +75,10 @@ impl Socket {
             let _ = socket.set_only_v6(false);
         }
         permit_fragments(&socket);
+        if cfg!(target_vendor = "apple") {
+            // There, no datagram may be longer than this buffer, which has 9,216 bytes by default.
+            let _ = socket.set_send_buffer_size(1 << 17);
+        }
         socket.bind(&address.into())?;
         Ok(Socket {
             udp: socket.into(),
