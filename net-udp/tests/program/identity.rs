@@ -6,7 +6,7 @@ use std::time::Duration;
 use biglock_udp::{Keys, query_status_with_keys};
 
 use crate::cluster::Cluster;
-use crate::process::{Program, run, until};
+use crate::process::{Program, run, run_until, until};
 
 /// Waits until all nodes know the folders of the others.
 fn registered(cluster: &Cluster, count: usize) {
@@ -50,7 +50,7 @@ fn a_node_without_its_folder_is_refused_until_it_is_added_again() {
     status_says(first, &["refuses", "node 3 has another data folder"]);
     // Its clients learn the reason, too.
     let servers = format!("--servers=3={third}");
-    let ended = run(&["get", "a", &servers, "--timeout-ms=1500"]);
+    let ended = run_until(&["get", "a", &servers, "--timeout-ms=1500"], remedy);
     ended.exited_with(5, &["node 3 has no leader", "another data folder", remedy]);
 
     cluster.run(&["members", "remove", "3"]).succeeded();
