@@ -92,7 +92,9 @@ pub(super) async fn backup(it: &Caller) -> Outcome {
     let mut storage = Restored::default();
     let restored = backup::restore(backup, &mut storage, 1).expect("a backup can be restored");
     assert_eq!(restored, info, "a backup describes its content");
-    let snapshot = storage.0.snapshot.expect("a backup has a snapshot");
+    let mut snapshot = storage.0.snapshot.expect("a backup has a snapshot");
+    assert!(snapshot.last > info.last, "a new cluster skips indexes");
+    snapshot.last = info.last;
     it.scene.world.check_commands(&snapshot);
     Ok(())
 }
