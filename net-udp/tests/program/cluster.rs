@@ -1,29 +1,49 @@
 //! A cluster of processes.
 
-use std::net::UdpSocket;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::ops::Range;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tempfile::TempDir;
 
 use crate::process::{Ended, Program, biglock, run};
+
+/// The ports of the nodes. No system assigns them to a socket that asks for any port, so they stay
+/// free until their node starts, and while it restarts.
+const PORTS: Range<u16> = 20_000..30_000;
+
+/// Finds a free UDP port. A listener on the TCP port with the same number keeps other tests from
+/// choosing it, also those of another process.
+fn reserve_port() -> TcpListener {
+    static TRIED: AtomicUsize = AtomicUsize::new(0);
+    let reserve = |_| {
+        let next = std::process::id() as usize * 499 + TRIED.fetch_add(1, Ordering::Relaxed);
+        let port = PORTS.start + (next % PORTS.len()) as u16;
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
+        UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
+        Some(listener)
+    };
+    PORTS.into_iter().find_map(reserve).expect("a free port")
+}
 
 /// Nodes with durable storage, in a temporary folder.
 pub struct Cluster {
     pub nodes: Vec<Program>,
     pub addresses: Vec<String>,
     pub folder: TempDir,
+    _reserved: Vec<TcpListener>,
 }
 
 impl Cluster {
     /// Reserves addresses for this number of nodes.
     pub fn reserve(count: usize) -> Cluster {
-        let sockets: Vec<UdpSocket> = (0..count)
-            .map(|_| UdpSocket::bind("127.0.0.1:0").expect("a socket"))
-            .collect();
-        let address = |socket: &UdpSocket| socket.local_addr().expect("an address").to_string();
+        let reserved = Vec::from_iter((0..count).map(|_| reserve_port()));
+        let address = |port: &TcpListener| port.local_addr().expect("an address").to_string();
         Cluster {
             nodes: Vec::new(),
-            addresses: sockets.iter().map(address).collect(),
+            addresses: reserved.iter().map(address).collect(),
             folder: tempfile::tempdir().expect("a folder"),
+            _reserved: reserved,
         }
     }
 

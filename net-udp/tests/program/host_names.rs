@@ -10,9 +10,8 @@ fn named(address: &str) -> String {
 
 #[test]
 fn nodes_and_clients_accept_host_names() {
-    let Cluster {
-        addresses, folder, ..
-    } = Cluster::reserve(4);
+    let reserved = Cluster::reserve(4);
+    let (addresses, folder) = (&reserved.addresses, &reserved.folder);
     let list = || {
         let entries = (1..).zip(&addresses[..3]);
         let entries = entries.map(|(id, at)| format!("{id}={}", named(at)));
