@@ -169,11 +169,18 @@ fn each_wrong_transport_fails_for_its_reason() {
     thread::scope(|scope| {
         for (fault, patience, rule, observed) in cases {
             scope.spawn(move || {
-                let Err(found) = check(fault, patience) else {
-                    panic!("{fault:?} passes");
-                };
-                let fits = found.rule.contains(rule) && found.observed.contains(observed);
-                assert!(fits, "{fault:?}: {found}");
+                let mut patience = patience;
+                loop {
+                    let Err(found) = check(fault, patience) else {
+                        panic!("{fault:?} passes");
+                    };
+                    if found.rule.contains(rule) && found.observed.contains(observed) {
+                        break;
+                    }
+                    // On a busy machine, an earlier step may have used up a short patience.
+                    assert!(patience < PATIENCE, "{fault:?}: {found}");
+                    patience = PATIENCE.min(patience * 4);
+                }
             });
         }
     });

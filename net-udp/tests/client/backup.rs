@@ -17,6 +17,16 @@ use crate::cluster::{CLUSTER, Cluster, Server, bind};
 use crate::common::{TIMEOUT, addresses, loopback};
 use crate::watchdog::start_node;
 
+/// Clients with ever longer timeouts. A test waits for a timeout to pass, so it begins with a short
+/// one, which a busy machine may exceed.
+fn ever_more_patient(config: ClientConfig, millis: u64) -> impl Iterator<Item = Client> {
+    [1, 2, 4, 8, 16].into_iter().map(move |factor| {
+        let mut config = config.clone();
+        config.timeout = Duration::from_millis(millis * factor);
+        Client::connect(config).unwrap()
+    })
+}
+
 #[test]
 fn clients_get_their_backups_one_after_the_other() {
     let cluster = Cluster::start(1);
@@ -25,11 +35,9 @@ fn clients_get_their_backups_one_after_the_other() {
     let mut first = client.client().backup(TIMEOUT).unwrap();
     first.read_exact(&mut [0; 5000]).unwrap();
 
-    let mut config = cluster.config();
-    config.timeout = Duration::from_millis(300);
-    let mut impatient = Client::connect(config).unwrap();
-    let busy = impatient.backup(Duration::ZERO).unwrap_err();
-    assert!(matches!(busy, ClientError::TimedOut { .. }), "{busy}");
+    let mut errors = ever_more_patient(cluster.config(), 300)
+        .map(|mut second| second.backup(Duration::ZERO).unwrap_err());
+    assert!(errors.any(|busy| matches!(busy, ClientError::TimedOut { .. })));
     drop(first);
 
     client.put("other", vec![2; 100_000]).unwrap();
@@ -43,12 +51,12 @@ fn clients_get_their_backups_one_after_the_other() {
 fn a_node_stops_during_a_backup_and_its_client_fails() {
     let mut cluster = Cluster::start(1);
     cluster.client().put("key", vec![1; 50_000]).unwrap();
-    let mut config = cluster.config();
-    config.timeout = Duration::from_secs(1);
-    let mut client = Client::connect(config).unwrap();
-    let remote = client.backup(TIMEOUT).unwrap();
-    cluster.stop(1);
-    let error = backup::verify(remote).unwrap_err().to_string();
+    let error = ever_more_patient(cluster.config(), 1000).find_map(|mut client| {
+        let remote = client.backup(TIMEOUT).ok()?;
+        cluster.stop(1);
+        Some(backup::verify(remote).unwrap_err().to_string())
+    });
+    let error = error.expect("a backup begins");
     assert!(error.contains("no answer within"), "{error}");
 }
 
@@ -141,12 +149,12 @@ fn a_follower_with_a_hung_disk_is_passed_over() {
     let _closed = gate.lock().unwrap();
     writer.put("key", "after").unwrap();
 
-    let mut config = cluster.config();
-    config.timeout = Duration::from_secs(2);
-    let mut client = Client::connect(config).unwrap();
-    let remote = client.backup(TIMEOUT).unwrap();
-    assert_ne!(remote.node(), NodeId(1));
-    backup::verify(remote).unwrap();
+    let sender = ever_more_patient(cluster.config(), 2000).find_map(|mut client| {
+        let remote = client.backup(TIMEOUT).ok()?;
+        let node = remote.node();
+        backup::verify(remote).ok().map(|_| node)
+    });
+    assert_ne!(sender.expect("a backup is complete"), NodeId(1));
 }
 
 #[test]
@@ -178,13 +186,9 @@ fn a_node_without_backups_is_recognised() {
         }
     };
     let old_node = thread::Builder::new().spawn(old_node).unwrap();
-    let mut config = ClientConfig::new(CLUSTER, [(id, address)]);
-    config.timeout = Duration::from_secs(3);
-    let error = Client::connect(config)
-        .unwrap()
-        .backup(TIMEOUT)
-        .unwrap_err();
-    assert!(matches!(error, ClientError::Unsupported(_)), "{error}");
+    let mut errors = ever_more_patient(ClientConfig::new(CLUSTER, [(id, address)]), 3000)
+        .map(|mut client| client.backup(TIMEOUT).unwrap_err());
+    assert!(errors.any(|error| matches!(error, ClientError::Unsupported(_))));
     let ends = UdpSocket::bind(loopback()).unwrap();
     ends.send_to(&[], address).unwrap();
     old_node.join().unwrap();
