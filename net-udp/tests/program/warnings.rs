@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
-use crate::process::{Program, biglock};
+use crate::process::{Program, biglock, run, status};
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 
@@ -20,11 +20,11 @@ fn doubtful_keys(cluster: &Cluster) -> String {
 }
 
 #[test]
-fn a_node_warns_with_events_and_with_any_log_filter() {
+fn a_node_warns_with_events_and_with_a_filter_for_other_targets() {
     let modes = [
         None,
         Some(""),
-        Some("off"),
+        Some("other=off,"),
         Some("other=debug"),
         Some("warn"),
     ];
@@ -60,6 +60,32 @@ fn a_node_warns_with_events_and_with_any_log_filter() {
         for line in events.lines() {
             serde_json::from_str::<Value>(line).expect("an event");
         }
+    }
+}
+
+#[test]
+fn a_level_in_the_filter_turns_the_warnings_of_a_running_node_off() {
+    for (filter, warns) in [
+        ("off", false),
+        ("error", false),
+        ("other=debug,ERROR", false),
+        ("biglock=off", false),
+        ("biglock_udp=error", false),
+        ("biglock::identity=off", true),
+        ("other=off", true),
+    ] {
+        let cluster = Cluster::reserve(1);
+        let (keys, address) = (doubtful_keys(&cluster), &cluster.addresses[0]);
+        let mut command = biglock(&["node", "--events", "--memory", "--id=1", &keys]);
+        command.args(["--listen", address, "--peers", &cluster.servers(1)]);
+        let node = Program::start(command.env("RUST_LOG", filter));
+        node.line(&["started"]);
+        // The node handles the request without a key before the one that it answers.
+        run(&["status", address, "--timeout-ms=100"]).failed_with(&["no answer"]);
+        status(&[address, &keys]).succeeded();
+        node.signal(Signal::TERM);
+        let log = node.ended().stderr;
+        assert_eq!(log.contains("has no key"), warns, "{filter}: {log}");
     }
 }
 

@@ -1,5 +1,5 @@
-//! Warnings and the log. Both go to standard error, so they never mix with the results, and no
-//! setting turns the warnings off.
+//! Warnings and the log. Both go to standard error, so they never mix with the results. Only
+//! a level in `RUST_LOG` turns the warnings of a running node off.
 
 pub mod line_queue;
 pub mod stderr;
@@ -10,7 +10,7 @@ use std::io::{self, IsTerminal};
 
 use anyhow::Context;
 use tracing::Subscriber;
-use tracing_subscriber::filter::{EnvFilter, FilterExt, LevelFilter, Targets};
+use tracing_subscriber::filter::{EnvFilter, FilterExt, LevelFilter, Targets, filter_fn};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::registry::LookupSpan;
 
@@ -34,7 +34,16 @@ pub fn only_warnings(prefix: &'static str) -> impl Subscriber + Send + Sync {
     tracing_subscriber::registry().with(printer)
 }
 
-/// The log of a node: the warnings, and what `RUST_LOG` selects.
+/// Whether a filter has a level for this target, or for all targets.
+fn has_level(filter: &str, target: &str) -> bool {
+    let mut directives = filter.split(',').map(str::trim).filter(|it| !it.is_empty());
+    directives.any(|directive| match directive.split_once('=') {
+        Some((start, _)) => target.starts_with(start),
+        None => directive.parse::<LevelFilter>().is_ok(),
+    })
+}
+
+/// The log of a node: what `RUST_LOG` selects, and the warnings for which it has no level.
 ///
 /// # Errors
 /// If `RUST_LOG` is not a filter.
@@ -51,10 +60,11 @@ pub fn of_node() -> anyhow::Result<impl Subscriber + for<'a> LookupSpan<'a> + Se
                  write for example RUST_LOG=biglock=debug"
             )
         })?;
+        let others = warnings().and(filter_fn(move |it| !has_level(&filter, it.target())));
         tracing_subscriber::fmt::layer()
             .with_writer(|| Stderr)
             .with_ansi(io::stderr().is_terminal())
-            .with_filter(selected.or(warnings()).and(WarningLimit::new()))
+            .with_filter(selected.or(others).and(WarningLimit::new()))
             .boxed()
     };
     Ok(tracing_subscriber::registry().with(layer))
