@@ -1,5 +1,9 @@
 //! Members that move, that were removed while they were down, and changes by force.
 
+use std::net::UdpSocket;
+use std::time::Duration;
+use std::{io, thread};
+
 use rustix::process::Signal;
 
 use crate::cluster::Cluster;
@@ -138,4 +142,29 @@ fn a_needed_voter_is_removed_by_force() {
     let three = cluster.node(3, 3, &[]);
     cluster.nodes.push(three);
     cluster.expect(&["put", "a", "3"], "");
+}
+
+#[test]
+fn a_move_recognises_a_distant_node() {
+    let cluster = Cluster::start(1);
+    let [near, far] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").expect("a socket"));
+    far.connect(&cluster.addresses[0]).expect("an address");
+    let moved = format!("1={}", near.local_addr().expect("an address"));
+    // It passes on one request, and delays the answer.
+    let relay = move || -> io::Result<usize> {
+        let (buffer, patience) = (&mut [0; 2000], Some(Duration::from_secs(60)));
+        near.set_read_timeout(patience)?;
+        far.set_read_timeout(patience)?;
+        let (length, from) = near.recv_from(buffer)?;
+        far.send(&buffer[..length])?;
+        let length = far.recv(buffer)?;
+        let _ = crossbeam_channel::after(Duration::from_millis(700)).recv();
+        near.send_to(&buffer[..length], from)
+    };
+    let relay = thread::Builder::new().spawn(relay).expect("a thread");
+    let servers = format!("--servers={}", cluster.servers(1));
+    let ended = run(&["members", "move", &moved, &servers, "--timeout-ms=300000"]);
+    ended.succeeded();
+    assert_eq!(ended.stderr, "");
+    relay.join().expect("no panic").expect("an answer");
 }

@@ -46,6 +46,12 @@ impl Cluster {
         Duration::from_millis(self.timeout_ms)
     }
 
+    /// The limit for a status request that only improves a message. It follows the timeout, which
+    /// the user raises for a distant network.
+    pub fn short_timeout(&self) -> Duration {
+        (self.timeout() / 5).max(Duration::from_millis(500))
+    }
+
     /// The keys. Only the first call reads the file, because it may be a pipe.
     pub fn keys(&self) -> anyhow::Result<Option<Keys>> {
         let Some(file) = &self.key_file else {

@@ -76,9 +76,6 @@ enum Action {
 /// The pause between two checks whether a node responds or has caught up.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The time in which a running node answers.
-const PROMPT: Duration = Duration::from_millis(500);
-
 /// Runs `biglock members`.
 pub fn members(args: &Members) -> anyhow::Result<ExitCode> {
     let mut kv = args.cluster.connect()?;
@@ -155,7 +152,8 @@ fn relocate(cluster: &Cluster, client: &mut Client, node: &Peer) -> anyhow::Resu
     check_not_hidden(addr, &members)?;
     let address = addr.to_string();
     or_force(client.move_member(id.0, address))?;
-    if !matches!(status_at(cluster, addr, &members, PROMPT), Ok(status) if status.id == id) {
+    let status = status_at(cluster, addr, &members, cluster.short_timeout());
+    if !status.is_ok_and(|status| status.id == id) {
         note(format_args!(
             "{id} does not listen on {addr} yet{}: stop it, and start it there with its data folder",
             as_resolved_here(addr)
@@ -195,7 +193,7 @@ fn add(cluster: &Cluster, client: &mut Client, node: &Peer, force: bool) -> anyh
         // For a member, this changes nothing, and succeeds if it has this address.
         match client.change_members(learner.clone()) {
             Err(ClientError::Refused(_)) => ensure!(
-                is_own_name(addr, listed),
+                is_own_name(addr, listed, cluster.timeout()),
                 "it is already a member, at {listed}, which is not {addr}{}: correct the address, \
                  or move the node with `biglock members move {}={addr}`",
                 as_resolved_here(addr),
@@ -272,11 +270,11 @@ pub(super) fn pause() {
 
 /// Whether this is a name of this machine, which the members resolve to `listed`, and this machine
 /// to a loopback address.
-fn is_own_name(addr: &NodeAddress, listed: SocketAddr) -> bool {
+fn is_own_name(addr: &NodeAddress, listed: SocketAddr, wait: Duration) -> bool {
     let is_alias = |at: &SocketAddr| at.ip().is_loopback() && at.port() == listed.port();
     addr.ip().is_none()
         && this_machine::has(listed.ip())
-        && (addr.resolve_within(PROMPT)).is_ok_and(|found| found.iter().any(is_alias))
+        && (addr.resolve_within(wait)).is_ok_and(|found| found.iter().any(is_alias))
 }
 
 /// Marks a statement that the members need not share.
@@ -301,7 +299,8 @@ fn status_at(
         match others.find_map(this_machine::address_towards) {
             Some(ip) if may_be_own => {
                 let own = SocketAddr::new(ip, addr.port()).into();
-                cluster.status(&own, wait.min(PROMPT)).map_err(|_| why)
+                let wait = wait.min(cluster.short_timeout());
+                cluster.status(&own, wait).map_err(|_| why)
             }
             _ => Err(why),
         }

@@ -9,14 +9,12 @@ use biglock_udp::{ClientError, Keys, LastResponse, find_node};
 use super::cluster::Cluster;
 use crate::value_parsers::Server;
 
-/// How long to wait for the status of the node.
-const TIMEOUT: Duration = Duration::from_millis(500);
-
 /// The nodes that can be asked.
 pub struct Reasons {
     servers: Vec<Server>,
     cluster: u64,
     keys: Option<Keys>,
+    timeout: Duration,
 }
 
 impl Reasons {
@@ -27,6 +25,7 @@ impl Reasons {
             cluster: cluster.cluster,
             // The command itself reports an invalid file.
             keys: cluster.keys().ok().flatten(),
+            timeout: cluster.short_timeout(),
         }
     }
 
@@ -49,7 +48,7 @@ impl Reasons {
     fn ask(&self, id: NodeId) -> Option<(NodeId, NoLeader)> {
         let server = self.servers.iter().find(|server| server.id == Some(id));
         let addr = &server.or(self.servers.first())?.addr;
-        let (_, report) = find_node(addr, self.cluster, TIMEOUT, self.keys.as_ref()).ok()?;
+        let (_, report) = find_node(addr, self.cluster, self.timeout, self.keys.as_ref()).ok()?;
         let why = report.status.no_leader;
         let why = why.filter(|why| matches!(why, NoLeader::Mismatched(_)))?;
         Some((report.status.id, why))
