@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use biglock::{Clock, NodeId, Time};
@@ -35,6 +35,8 @@ pub(super) struct Servers {
     answered: BTreeMap<SocketAddr, NodeId>,
     /// The interface of link-local addresses, which a reply cannot name.
     scope: u32,
+    /// Where the latest reply came from.
+    source: Option<SocketAddr>,
     hosts: Hosts,
     lookups: Lookups,
     resolver: Resolver,
@@ -52,6 +54,7 @@ impl Servers {
             learned: BTreeMap::new(),
             answered: BTreeMap::new(),
             scope: 0,
+            source: None,
             hosts: Hosts::default(),
             lookups: Lookups::default(),
             resolver: Resolver::new(resolve),
@@ -150,6 +153,7 @@ impl Servers {
 
     /// Records a reply of this node from this address.
     pub(super) fn on_reply(&mut self, id: NodeId, from: SocketAddr) {
+        self.source = Some(from);
         if let SocketAddr::V6(from) = from
             && from.scope_id() != 0
         {
@@ -204,6 +208,10 @@ impl Servers {
             address.set_scope_id(self.scope);
         }
         let address = canonical(address);
+        // It means the loopback of the node's machine. Here, another cluster may listen there.
+        if address.ip().is_loopback() && self.source.is_some_and(is_of_another_machine) {
+            return;
+        }
         if self.learned.len() < MAX_LEARNED || self.learned.contains_key(&id) {
             self.learned.insert(id, address);
             self.answered.retain(|at, it| *at != address || *it == id);
@@ -238,6 +246,13 @@ impl Servers {
             self.routes.entry(id).or_default().set(ips);
         }
     }
+}
+
+/// Whether this machine lacks that IP address. Nothing is sent.
+fn is_of_another_machine(mut address: SocketAddr) -> bool {
+    address.set_port(0);
+    !address.ip().is_loopback()
+        && UdpSocket::bind(address).is_err_and(|why| why.kind() == io::ErrorKind::AddrNotAvailable)
 }
 
 #[cfg(test)]

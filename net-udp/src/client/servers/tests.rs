@@ -103,6 +103,24 @@ fn a_link_local_member_is_on_the_link_of_the_node_that_names_it() {
     let [one, two] = ["[fe80::1%7]:1", "[fe80::2%7]:1"].map(|text| text.parse().unwrap());
     servers.on_reply(NodeId(1), one);
     servers.learn(NodeId(2), "[fe80::2]:1".parse().ok());
-    servers.learn(NodeId(3), Some(v6(3)));
-    assert_eq!(all(&servers), [one, two, v6(3)]);
+    let global = "[2001:db8::3]:1".parse().unwrap();
+    servers.learn(NodeId(3), Some(global));
+    assert_eq!(all(&servers), [one, two, global]);
+}
+
+#[test]
+fn the_loopback_of_another_machine_is_not_learned() {
+    // Reserved for documentation, so no machine has it.
+    let far = "192.0.2.1:1".parse().unwrap();
+    for (source, expected) in [(far, vec![far]), (at(1), vec![at(1), at(2)])] {
+        let mut servers = servers(&[&source.to_string()]);
+        servers.on_reply(NodeId(1), source);
+        let member = |id: u16| {
+            let (voter, address) = (true, Some(at(id)));
+            (NodeId(id.into()), MemberInfo { voter, address })
+        };
+        servers.set_members(&[1, 2].map(member).into());
+        servers.on_closed(source);
+        assert_eq!(all(&servers), expected);
+    }
 }
