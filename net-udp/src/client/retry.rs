@@ -148,7 +148,12 @@ impl Requester {
             self.current = known;
         }
         let writes = !matches!(ask, AnyAsk::Read(_) | AnyAsk::Members);
+        let lists_members = matches!(ask, AnyAsk::Members);
         let mut pending = self.prepare(ask)?;
+        // Now, so that this call receives the list. With keys, it may expire before the next one.
+        if self.members_due.is_some() {
+            self.ask_for_members(lists_members);
+        }
         let work = Duration::from_nanos(pending.size as u64 * TIME_PER_BYTE);
         let sought = Sought {
             target,
@@ -178,7 +183,7 @@ impl Requester {
                         1 => round_trip.measure(time),
                         _ => round_trip.back_off(),
                     }
-                    self.ask_for_members(&outcome);
+                    self.ask_for_members(lists_members);
                     return Ok(outcome);
                 }
                 None => {}
@@ -199,15 +204,15 @@ impl Requester {
         })
     }
 
-    /// Asks the node that has just answered for the members, unless it was asked a moment ago. So
-    /// the client knows the nodes that replace this one. A later turn receives the reply.
-    fn ask_for_members(&mut self, answer: &Outcome) {
+    /// Asks the current node for the members, unless it was asked a moment ago or the call itself
+    /// does so. So the client knows the nodes that replace this one. A later turn gets the reply.
+    fn ask_for_members(&mut self, call_does_so: bool) {
         let (now, node) = (self.now(), self.current);
         if (self.members_due).is_some_and(|(asked, due)| asked == node && now < due) {
             return;
         }
         self.members_due = Some((node, now + MEMBERS_INTERVAL));
-        if !matches!(answer, Outcome::Members { .. }) {
+        if !call_does_so {
             let (client, xid, ask) = (self.client, MEMBERS_XID, AnyAsk::Members);
             self.send_short(node, &ClientRequest { client, xid, ask });
         }
