@@ -193,8 +193,10 @@ impl Requester {
                 return Err(ClientError::UnknownServer(id));
             }
         }
+        // The timeout may be shorter than the time after which a search leaves a node or address.
+        self.servers.on_timeout(self.current);
+        self.servers.hurry();
         if target == Target::Any && self.current == first {
-            // The timeout may be shorter than the time after which a search leaves a node.
             self.current = search.after(first);
         }
         Err(ClientError::TimedOut {

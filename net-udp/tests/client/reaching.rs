@@ -129,6 +129,18 @@ fn after_a_pause_a_client_asks_for_the_members_before_its_request() {
     assert_eq!(node.join().unwrap(), 2);
 }
 
+/// The timeout is shorter than the time after which a call tries another address.
+#[test]
+fn short_calls_leave_a_silent_address() {
+    let cluster = Cluster::start(1);
+    let (id, silent) = (NodeId(1), UdpSocket::bind(loopback()).unwrap());
+    let mut config = ClientConfig::new(CLUSTER, [(id, silent.local_addr().unwrap())]);
+    config.hosts.insert(id, cluster.addresses[&id].into());
+    config.timeout = Duration::from_millis(50);
+    let mut client = KvClient::connect(config).unwrap();
+    assert!((0..400).any(|_| client.get("a").is_ok()));
+}
+
 #[test]
 fn a_change_by_a_host_name_can_be_repeated() {
     let cluster = Cluster::start(1);
