@@ -2,7 +2,7 @@
 //!
 //! The thread "backup" takes the snapshot and reads it, so that the receiver never waits for the
 //! disk. It exists as long as the backup. Its open file stays readable when the node takes later
-//! snapshots.
+//! snapshots, unless the log needs its room.
 
 use std::io::Read;
 use std::sync::Arc;

@@ -217,7 +217,7 @@ impl Shared {
                 false => WaitState::NotBefore(None),
             };
             section.wait_checked(WaiterKind::Closing, "the end of other work on files", ended);
-            section.recycled.take_all();
+            section.recycled.clear();
             (section.spare.take(), section.retired.take())
         });
         let priority = Priority(self.clone());

@@ -4,6 +4,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::PathBuf;
 
 use super::blocks::BlockFile;
+use crate::StorageError;
 use crate::storage::disk::error::{damaged, unreadable};
 use crate::storage::disk::space::recycling::ReadGuard;
 
@@ -42,6 +43,12 @@ impl Reader {
         let size = self.blocks.size as u64;
         let length = (self.length - number * size).min(size) as usize;
         let read = self.blocks.read(number, length, &mut self.block);
+        if read.is_err() && self.has_given_way() {
+            let path = self.path.display();
+            let what = format!("{path} was deleted, because the log needs the room on its disk");
+            let error = StorageError::with_remedy(what, "free or enlarge the disk, and try again");
+            return Err(io::Error::other(error));
+        }
         let name_file = |why: io::Error| io::Error::new(why.kind(), unreadable(&self.path)(&why));
         if !read.map_err(name_file)? {
             let what = format!("the checksum of piece {number} does not match");
@@ -50,6 +57,12 @@ impl Reader {
         }
         self.number = Some(number);
         Ok(())
+    }
+
+    /// Whether the log has [emptied](crate::storage::disk::space::shortage) the file.
+    fn has_given_way(&mut self) -> bool {
+        let file = &mut self.blocks.file;
+        file.names() == 0 && file.length().is_ok_and(|length| length == 0)
     }
 }
 

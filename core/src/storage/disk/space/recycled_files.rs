@@ -1,4 +1,7 @@
 //! The list of the old files that wait to be [recycled](super::recycling), and of their readers.
+//!
+//! A file stays in the list, and keeps its name, for as long as it is read. So the log can find it
+//! on a [full disk](super::shortage).
 
 /// Files are kept if the log will grow by more than their length in so many seconds.
 const KEEP_SECONDS: f64 = 300.0;
@@ -29,8 +32,6 @@ impl Kind {
 pub(crate) struct RecycledFile {
     pub(super) name: String,
     pub(super) length: u64,
-    /// Whether a reader may have it open. Set when it is taken from the list.
-    pub(super) is_read: bool,
 }
 
 /// The old files in a node's folder.
@@ -53,28 +54,36 @@ impl RecycledFiles {
         self.readers.iter().any(|read| read == stem(name))
     }
 
+    /// The files without a reader, and their places in the list.
+    fn unread(&self) -> impl Iterator<Item = (usize, &RecycledFile)> {
+        let all = self.held.iter().enumerate();
+        all.filter(|(_, old)| !self.is_read(&old.name))
+    }
+
     /// Takes a file, unless a log that grows by `rate` bytes a second will need all of them soon.
     pub(crate) fn take_unneeded(&mut self, rate: f64) -> Option<RecycledFile> {
-        let length: u64 = self.held.iter().map(|old| old.length).sum();
-        let last = self.held.len().checked_sub(1)?;
+        let length: u64 = self.unread().map(|(_, old)| old.length).sum();
+        let (last, _) = self.unread().last()?;
         let is_needed = length > 0 && rate * KEEP_SECONDS > length as f64;
-        (!is_needed).then(|| self.take_at(last))
+        (!is_needed).then(|| self.held.remove(last))
     }
 
     pub(super) fn take(&mut self, kind: Kind) -> Option<RecycledFile> {
-        let fits = |old: &RecycledFile| Kind::of(&old.name) == kind;
-        let at = self.held.iter().position(fits)?;
-        Some(self.take_at(at))
+        let (at, _) = self.unread().find(|(_, old)| Kind::of(&old.name) == kind)?;
+        Some(self.held.remove(at))
     }
 
-    pub(crate) fn take_all(&mut self) -> Vec<RecycledFile> {
-        std::mem::take(&mut self.held)
+    /// Takes all files without a reader.
+    pub(super) fn take_all(&mut self) -> Vec<RecycledFile> {
+        let held = std::mem::take(&mut self.held).into_iter();
+        let (read, unread) = held.partition(|old| self.is_read(&old.name));
+        self.held = read;
+        unread
     }
 
-    fn take_at(&mut self, at: usize) -> RecycledFile {
-        let old = self.held.remove(at);
-        let is_read = self.is_read(&old.name);
-        RecycledFile { is_read, ..old }
+    /// Forgets all files, because the log deletes them.
+    pub(crate) fn clear(&mut self) {
+        self.held.clear();
     }
 
     /// Adds a file. One snapshot is enough, so this returns the name of the one before.
@@ -83,11 +92,7 @@ impl RecycledFiles {
             Kind::Snapshot => self.take(Kind::Snapshot),
             Kind::Segment => None,
         };
-        self.held.push(RecycledFile {
-            name,
-            length,
-            is_read: false,
-        });
+        self.held.push(RecycledFile { name, length });
         surplus.map(|old| old.name)
     }
 }

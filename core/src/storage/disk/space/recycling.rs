@@ -25,13 +25,17 @@ const USED: &str = ".biglock";
 /// a crash, such a file could be a segment again. So it must not be overwritten.
 pub(crate) fn delete_all(folder: &dyn Folder) -> io::Result<()> {
     let names = folder.names()?;
-    let mut old = names.iter().filter(|name| {
-        name.ends_with(OLD) && (name.starts_with("log-") || name.starts_with("snapshot-"))
-    });
+    let mut old = names.iter().filter(|name| is_old(name));
     old.try_for_each(|name| folder.remove(name))
 }
 
-/// As long as this value exists, the file of a snapshot is not changed.
+/// Whether this is the name of an old file.
+pub(super) fn is_old(name: &str) -> bool {
+    name.ends_with(OLD) && (name.starts_with("log-") || name.starts_with("snapshot-"))
+}
+
+/// As long as this value exists, the file of a snapshot is not changed. Only a log without room
+/// empties it, if a later snapshot has replaced it.
 #[derive(Debug)]
 pub(crate) struct ReadGuard {
     shared: Shared,
@@ -105,7 +109,7 @@ pub(crate) fn recycle(shared: &Shared, kind: Kind, name: &str) -> Option<Box<dyn
     let old = shared.enter("take an old file", |state| state.recycled.take(kind))?;
     let file = shared.folder.open(&old.name).ok()?;
     // A copy of the folder may consist of hard links to its files.
-    if old.is_read || file.names() > 1 {
+    if file.names() > 1 {
         // The system frees it when nothing uses it any more.
         let _ = shared.folder.remove(&old.name);
         return None;
@@ -114,7 +118,7 @@ pub(crate) fn recycle(shared: &Shared, kind: Kind, name: &str) -> Option<Box<dyn
     Some(file)
 }
 
-/// Frees all files that wait to be recycled.
+/// Frees all files that wait to be recycled, and have no reader.
 pub(crate) fn free_all(shared: &Shared) -> io::Result<()> {
     let all = shared.enter("take all old files", |state| state.recycled.take_all());
     all.iter()
@@ -125,7 +129,7 @@ pub(crate) fn free_all(shared: &Shared) -> io::Result<()> {
 pub(crate) fn free_part(shared: &Shared, mut old: RecycledFile) -> io::Result<()> {
     let part = shared.sizes.freed_when_idle;
     let mut file = shared.folder.open(&old.name)?;
-    if old.length <= part || old.is_read || file.names() > 1 {
+    if old.length <= part || file.names() > 1 {
         return shared.folder.remove(&old.name);
     }
     old.length -= part;

@@ -4,11 +4,13 @@
 //! that writes the log then stops all other work on files, deletes each file that the storage can
 //! do without, and writes once more.
 //!
-//! A complete snapshot is not among these files, because the node may already rely on it. So a
-//! snapshot is complete only if it has left some [room](crate::storage::disk::sizes::Sizes).
+//! A replaced snapshot is among these files, even if a backup or a transfer still reads it. A new
+//! one is not, because the node may already rely on it. So a snapshot is complete only if it has
+//! left some [room](crate::storage::disk::sizes::Sizes).
 
 use std::io;
 
+use super::recycled_files::Kind;
 use super::recycling;
 use crate::storage::disk::files::Folder;
 use crate::storage::disk::log::spare;
@@ -39,21 +41,23 @@ pub(in crate::storage::disk) fn make_room(shared: &Shared) -> Priority {
     let folder = &*shared.folder;
     let (priority, prepared, retired) = shared.take_priority();
     drop(prepared);
-    let mut old = retired.segments;
-    old.extend(format::complete_before(folder, retired.before).unwrap_or_default());
-    for name in old.iter().map(String::as_str).chain([spare::NAME]) {
+    let segments = retired.segments.iter().map(String::as_str);
+    for name in segments.chain([spare::NAME]) {
         let _ = folder.remove(name);
     }
-    let _ = recycling::delete_all(folder);
-    let names = folder.names().unwrap_or_default();
-    for name in names.iter().filter(|name| format::is_unfinished(name)) {
+    let is_replaced = |name: &str| recycling::is_old(name) && Kind::of(name) == Kind::Snapshot;
+    let mut snapshots = folder.names().unwrap_or_default();
+    snapshots.retain(|name| format::is_unfinished(name) || is_replaced(name));
+    snapshots.extend(format::complete_before(folder, retired.before).unwrap_or_default());
+    for name in &snapshots {
         let _ = delete_open(folder, name);
     }
+    let _ = recycling::delete_all(folder);
     priority
 }
 
-/// Frees a file that another thread has open. That thread may be in the code of the user, so the
-/// log cannot wait until it closes the file.
+/// Frees a file that another thread may have open. That thread may be in the code of the user, so
+/// the log cannot wait until it closes the file.
 fn delete_open(folder: &dyn Folder, name: &str) -> io::Result<()> {
     let mut file = folder.open(name)?;
     folder.remove(name)?;

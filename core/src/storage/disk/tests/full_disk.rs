@@ -1,6 +1,6 @@
 //! A full disk: snapshots and prepared files give way, and the log continues.
 
-use std::io::Write;
+use std::io::{Read, Write};
 
 use super::*;
 use crate::raft::{PartialSnapshot, SnapshotHead};
@@ -72,6 +72,33 @@ fn the_log_takes_the_room_of_a_snapshot_that_is_being_received() {
         store.receive(&received(blocks), &half).unwrap();
     }
     store.complete(&head(8 * BLOCK)).unwrap();
+}
+
+/// A slow backup keeps its snapshot open while later ones replace it.
+#[test]
+fn the_log_takes_the_room_of_a_replaced_snapshot_that_is_read() {
+    for later in 1..4 {
+        let (disk, mut storage) = lived(ONE, 2);
+        let mut take = |index, length| {
+            let next = vote(1).with_snapshot(snapshot(1, index, length));
+            storage.write(&outside(), next).unwrap();
+            storage.snapshots.open(snapshot(1, index, 0).last).unwrap()
+        };
+        let mut backup = take(1, 4 * BLOCK);
+        let mut latest = (0..later).map(|at| take(2 + at, 10)).last().unwrap();
+        disk.limit(Some(1000));
+        // This frees only the old files that have no reader.
+        let mut state = |output: &mut dyn Write| output.write_all(&vec![7; 2 * BLOCK]);
+        storage.snapshots.save(&head(0), &mut state).unwrap_err();
+        backup.read_exact(&mut [0]).unwrap();
+
+        let entry = vote(1).with_log(later + 2, entries(1, 1, 2 * BLOCK));
+        storage.write(&outside(), entry).unwrap();
+        assert_eq!(last_index_after_a_crash(&disk), later + 2);
+        let error = backup.read_to_end(&mut Vec::new()).unwrap_err();
+        assert!(error.to_string().contains("needs the room"), "{error}");
+        assert_eq!(latest.read_to_end(&mut Vec::new()).unwrap(), 10);
+    }
 }
 
 #[test]
