@@ -9,7 +9,7 @@ use crate::cluster::Cluster;
 use crate::process::{Program, run, run_until, until};
 
 /// Waits until all nodes know the folders of the others.
-fn registered(cluster: &Cluster, count: usize) {
+pub fn registered(cluster: &Cluster, count: usize) {
     let folder = |id: usize| cluster.folder.path().join(id.to_string());
     // With the folders of all members, the file is longer.
     let knows = |id| fs::read(folder(id).join("identity.biglock")).is_ok_and(|it| it.len() > 60);

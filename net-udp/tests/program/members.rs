@@ -7,6 +7,7 @@ use std::{io, thread};
 use rustix::process::Signal;
 
 use crate::cluster::Cluster;
+use crate::identity::registered;
 use crate::process::{Program, biglock, run, run_until, until};
 
 fn kill(node: Program) {
@@ -69,6 +70,8 @@ fn a_founder_moves_to_another_address() {
 fn a_node_that_was_removed_while_it_was_down_is_told() {
     let mut cluster = Cluster::start(3);
     cluster.expect(&["put", "a", "1"], "");
+    // Otherwise node 3 may not know its cluster yet, and then reports that it is no member.
+    registered(&cluster, 3);
     kill(cluster.nodes.remove(2));
     cluster.run(&["members", "remove", "3"]).succeeded();
     let three = cluster.node(3, 3, &[]);
