@@ -352,3 +352,26 @@ fn a_campaign_of_another_thread_wakes_the_election_thread() {
     assert_eq!(state.verdict(&first, now), Some(Verdict::Superseded));
     assert!(NodeState::concerns(Election, &before, &state.digest()));
 }
+
+#[test]
+fn a_leader_with_a_full_backlog_probes_the_target_of_a_transfer() {
+    let mut state = one_of_three();
+    let (now, answer) = (state.raft.election_deadline().unwrap(), VoteResult::Granted);
+    let ballot = state.campaign(now);
+    let (term, attempt) = (ballot.campaign().0, ballot.campaign().1.unwrap());
+    let granted = from_leader(Body::PreVoteReply { attempt, answer });
+    state.receive(now, Message { term, ..granted });
+    let (storage, write) = state.take_write().unwrap();
+    state.finish_write(now, storage, write.id, Ok(()));
+    state.receive(now, from_leader(Body::VoteReply { answer }));
+    assert!(state.count_votes(now, ballot).is_none());
+
+    let at = state.at(now);
+    for size in [state.raft.max_command(), 0] {
+        let command = Payload::Command(vec![0; size].into());
+        while state.raft.push(at, command.clone()).is_ok() {}
+    }
+    let last = state.raft.log().last().index;
+    state.raft.probe_target(at, NodeId(2));
+    assert_eq!(state.raft.log().last().index, last + 1);
+}

@@ -59,9 +59,12 @@ impl Raft {
     /// Gives the target of a transfer something to write. With a hung disk and the complete log, it
     /// would depose this leader and never win its election.
     pub(crate) fn probe_target(&mut self, at: StepContext, to: NodeId) {
-        if to != self.id() && self.members().votes(to) && self.replies(to, at.now) {
-            // It is refused during another transfer, which then refuses this one, too.
-            let _ = self.propose(at, Payload::Noop);
+        let is_free = self.role.leading().is_some_and(|it| it.transfer.is_none());
+        let is_valid = to != self.id() && self.members().votes(to) && !self.is_leaving();
+        if is_free && is_valid && self.replies(to, at.now) {
+            // No proposal, which a full backlog would refuse.
+            self.append_entry(at, Payload::Noop);
+            self.send_entries();
         }
     }
 }
