@@ -84,7 +84,9 @@ pub(super) fn command(term: Term, index: u64, length: usize) -> Entry {
 }
 
 fn time_of(index: u64) -> Time {
-    Time::from_nanos(index * 1_000_000_007)
+    // Beyond 2^32, the factor would overflow.
+    let seconds = index.min(1 << 32);
+    Time::from_nanos(seconds * 1_000_000_007 + (index - seconds))
 }
 
 pub(super) fn head(last: Position, length: usize) -> SnapshotHead {

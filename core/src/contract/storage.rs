@@ -155,6 +155,10 @@ const LARGE_STEPS: &[(&str, &str, Step)] = &[
         it.replace(2, 1)?;
         it.register()
     }),
+    // A restored backup begins up to 2^48 further on.
+    (WIDTH, "entries on both sides of index 2^56", |it| {
+        it.install((1 << 56) - KINDS, 2 * KINDS)
+    }),
     (WHOLE, "1,100 writes", |it| {
         (0..1100).try_for_each(|_| it.append_commands(1, 8))
     }),
