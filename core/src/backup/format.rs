@@ -72,10 +72,9 @@ impl Head {
 }
 
 /// A backup of a node, as a stream of bytes. It stays the same while the node continues.
-/// A read fails if a later snapshot has replaced its file, and the log needs the room.
 ///
-/// It keeps the file of a snapshot open, so that its space is not freed before this is dropped.
-/// Reading fails if that file is damaged.
+/// It keeps the file of a snapshot, also after a later one has replaced it. Reading fails if that
+/// file is damaged, or if the log has needed its room.
 pub struct Backup {
     head: Head,
     data: Box<dyn SnapshotData>,
