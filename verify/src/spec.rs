@@ -98,6 +98,8 @@ struct Node {
     log_durable: u64,
     /// The voters from each of these entries on. The last item counts.
     members: Vec<(u64, Vec<NodeId>)>,
+    /// The earliest entry from which it has known voters. A crash may undo the snapshots after it.
+    voters_since: u64,
     stopped: bool,
     /// Whether it is known to run without leases.
     forgets_promises: bool,
@@ -106,6 +108,11 @@ struct Node {
 impl Node {
     fn voters(&self) -> &[NodeId] {
         self.members.last().map_or(&[], |(_, voters)| voters)
+    }
+
+    fn record_first_voters(&mut self) {
+        let first = self.members.iter().find(|(_, voters)| !voters.is_empty());
+        self.voters_since = first.map_or(u64::MAX, |(since, _)| self.voters_since.min(*since));
     }
 
     /// Section 6: "a server always uses the latest configuration in its log". A snapshot contains
@@ -226,8 +233,8 @@ impl Cluster {
         let old = self.nodes.get(&id).map(|node| &node.members);
         let old = old.and_then(|old| old.iter().rfind(|(since, _)| *since <= now.before.index));
         // A node that joins knows no voters before the entry that adds it.
-        let earliest = self.nodes.get(&id).and_then(|node| node.members.first());
-        let joins = old.or(earliest).is_some_and(|old| old.1.is_empty());
+        let voters_since = self.nodes.get(&id).map(|node| node.voters_since);
+        let joins = voters_since.is_some_and(|since| now.before.index < since);
         let logged = self.voters_at(now.before).filter(|_| !joins);
         let first = match (logged, old, named.is_empty()) {
             (Some(voters), ..) => (now.before.index, voters.to_vec()),
@@ -240,7 +247,7 @@ impl Cluster {
         }
         let members: Vec<_> = [first].into_iter().chain(named).collect();
         let hard_state = now.hard_state;
-        let node = Node {
+        let mut node = Node {
             term: hard_state.term,
             vote: hard_state.voted_for,
             role: RoleKind::Follower,
@@ -250,9 +257,11 @@ impl Cluster {
             durable: (hard_state.term, hard_state.voted_for),
             log_durable: now.log_durable,
             members,
+            voters_since: voters_since.filter(|_| !joins).unwrap_or(u64::MAX),
             stopped: false,
             forgets_promises: false,
         };
+        node.record_first_voters();
         node.check_voters(id, now)?;
         self.tell(id, &node)?;
         if let Some((_, until @ None)) = self.silent.get_mut(&id).and_then(|gaps| gaps.last_mut()) {

@@ -132,6 +132,7 @@ impl Step<'_> {
             // incomplete history were unknown until now.
             self.node.members = vec![(now.before.index, now.voters.clone())];
         }
+        self.node.record_first_voters();
         self.node.check_voters(self.id, now)?;
         self.node.stopped = now.stopped;
         self.cluster.nodes.insert(self.id, self.node);
