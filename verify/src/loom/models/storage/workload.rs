@@ -412,7 +412,12 @@ impl Driver {
     pub fn check_freed(&self) {
         if !self.folder.controls().has_failed {
             self.expected.check_retired(&self.folder, self.needed);
-            let old = self.folder.list("", ".old");
+            let mut old = self.folder.list("", ".old");
+            // A file keeps its name while it is read, so that a log without room finds it.
+            for Held { expected, .. } in &self.held {
+                let (index, term) = (expected.last.index, expected.last.term.0);
+                old.retain(|name| *name != format!("snapshot-{index:012}-{term}.old"));
+            }
             assert!(old.is_empty(), "old files are not freed: {old:?}");
         }
     }
