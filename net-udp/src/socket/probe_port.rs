@@ -4,6 +4,7 @@
 use std::io;
 use std::io::ErrorKind::{ConnectionAborted, ConnectionReset, NotConnected, TimedOut};
 use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -26,8 +27,9 @@ const LOCAL_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct ProbePort {
     listener: Arc<Socket>,
     address: SocketAddr,
-    /// The thread ends once the first value is dropped.
-    thread: Option<(Arc<()>, JoinHandle<()>)>,
+    /// The thread ends once the first value is dropped. Only `drop` uses the handle, which must not
+    /// take unwind safety from `Client`.
+    thread: Option<(Arc<()>, AssertUnwindSafe<JoinHandle<()>>)>,
 }
 
 impl ProbePort {
@@ -51,7 +53,7 @@ impl ProbePort {
         Ok(ProbePort {
             listener,
             address,
-            thread: Some((in_use, thread)),
+            thread: Some((in_use, AssertUnwindSafe(thread))),
         })
     }
 
@@ -72,7 +74,7 @@ fn close_connections(listener: &Socket, in_use: &Weak<()>) {
 
 impl Drop for ProbePort {
     fn drop(&mut self) {
-        let Some((in_use, thread)) = self.thread.take() else {
+        let Some((in_use, AssertUnwindSafe(thread))) = self.thread.take() else {
             return;
         };
         drop(in_use);
