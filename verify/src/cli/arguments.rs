@@ -24,7 +24,7 @@ use crate::explore::laws::GOALS;
 pub struct Arguments {
     /// Run every check whose name contains this, the larger ones included.
     name: Option<String>,
-    /// Also run the larger models and explorations: about 15 minutes on two cores.
+    /// Also run the larger models and explorations: about 18 minutes of processor time.
     #[arg(long)]
     all: bool,
     /// Also run the searches whose names end in `-deep`: a night.
