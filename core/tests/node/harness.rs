@@ -436,6 +436,17 @@ pub fn tick(node: &Node, millis: u64) {
         .tick(&mut Outside::claim("time"), to);
 }
 
+/// Sets the clock, and waits until the node has acted on it.
+pub fn pass_until(node: &Arc<Node>, millis: u64, done: fn(&Node) -> bool) {
+    tick(node, millis);
+    let node = node.clone();
+    ends("wait for a state", move || {
+        while !done(&node) {
+            std::thread::yield_now();
+        }
+    });
+}
+
 impl Bench {
     pub fn tick(&self, millis: u64) {
         tick(&self.node, millis);

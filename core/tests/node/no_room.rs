@@ -10,7 +10,7 @@ use biglock::{
 };
 
 use crate::database::{Database, Step};
-use crate::harness::{bench_with, config, empty_snapshot, ends, leader, tick};
+use crate::harness::{bench_with, config, empty_snapshot, ends, leader, pass_until, tick};
 use crate::watchdog::start_node;
 
 /// The only node of a cluster, once it leads. Its clock is at one second.
@@ -35,17 +35,6 @@ fn abandoned(node: &Arc<Node>) -> String {
         Err(Stopped::SnapshotAbandoned(why)) => why.to_string(),
         other => panic!("{other:?}"),
     }
-}
-
-/// Sets the clock, and waits until the node has acted on it.
-fn pass_until(node: &Arc<Node>, millis: u64, done: fn(&Node) -> bool) {
-    tick(node, millis);
-    let node = node.clone();
-    ends("the next attempt", move || {
-        while !done(&node) {
-            std::thread::yield_now();
-        }
-    });
 }
 
 #[test]

@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use crate::harness::{
     Bench, Keeper, PATIENCE, append, begin, bench, bench_of, empty_snapshot, ends, granted,
-    heartbeat, leader_of_three, matched, request_vote,
+    heartbeat, leader_of_three, matched, pass_until, request_vote,
 };
 
 fn bench_that_leads() -> Bench {
@@ -153,6 +153,8 @@ fn the_winner_of_an_index_gets_its_reply() {
     }
     let new = propose(&bench, b"new");
     assert_eq!(bench.node.status().last_log.index, 4);
+    // Another thread may still write. An earlier commit would decide the old proposals first.
+    pass_until(&bench.node, 1000, |node| node.status().durable_index == 4);
     bench.deliver(2, 3, matched(4));
     let won = end(new).expect("the committed proposal gets its reply");
     assert_eq!(won, b"new".as_slice());
@@ -191,6 +193,9 @@ fn it_is_unknown_after_a_while_in_which_its_leader_commits_nothing() {
     let bench = bench_that_leads();
     let proposal = propose(&bench, b"x");
     let waiting = begin("wait for a reply", move || proposal.wait());
+    bench.tick(700);
+    // A later proposal does not prolong the wait.
+    let _later = propose(&bench, b"y");
     bench.tick(1300);
     assert!(matches!(waiting.result(), Err(Undecided::Unknown)));
     let leader = bench.node.status().leader;
