@@ -10,7 +10,10 @@ use crate::process::{Program, until};
 fn the_documented_export_shows_a_dead_node_as_dead() {
     let cluster = Cluster::reserve(1);
     let at = &cluster.addresses[0];
-    let page = include_str!("../../../docs/monitoring.md").replace("\r\n", "\n");
+    // Not at compile time: the copy in which known bugs are planted has no pages.
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/monitoring.md");
+    let page = fs::read_to_string(page).expect("the page");
+    let page = page.replace("\r\n", "\n");
     let mut blocks = page.split("```").filter_map(|it| it.strip_prefix("sh"));
     let script = blocks.find(|block| block.contains(".prom"));
     let script = script.expect("the page has the commands");
