@@ -241,7 +241,7 @@ macro_rules! lab_suite {
                 leases 3,
                 snapshots 3,
                 replacements 3,
-                states_on_disk 25,
+                states_on_disk 70,
                 two_clusters 2,
                 a_faulty_minority 3,
                 an_old_copy_is_expelled 1,
