@@ -24,8 +24,13 @@ use crate::table::places::Place;
 /// The source of the libraries.
 const SHIPPED: [&str; 2] = ["core/src", "net-udp/src"];
 
-/// The program, and the facade, which reports the places of its callers.
-const EXCLUDED: [&str; 2] = ["net-udp/src/bin", "core/src/lock/sync"];
+/// The program; the facade, which reports the places of its callers; and a step of `check_storage`,
+/// which waits in real time and runs no node.
+const EXCLUDED: [&str; 3] = [
+    "net-udp/src/bin",
+    "core/src/lock/sync",
+    "core/src/contract/late_drop",
+];
 
 const PROPERTY: &str = "a model reaches every critical section and wait of the shipped source";
 
