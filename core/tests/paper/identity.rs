@@ -383,6 +383,24 @@ fn an_objection_that_the_leader_has_refuted_is_not_reported_in_the_next_election
     assert_eq!(mismatches(&cluster, 2), [(3, Mismatch::ThisFolder)]);
 }
 
+/// Server 2 has appended its removal, which was never committed.
+#[test]
+fn a_founder_without_a_registry_takes_its_cluster_from_its_leader() {
+    let mut cluster = new_cluster();
+    cluster.tell(3, 1, 1, addressed(10, 30, heartbeat()));
+    for (number, reported) in [(10, 0), (7, 1)] {
+        let objection = Body::Introduction(Introduction {
+            cluster: Some(ClusterId(number)),
+            folder: Some(StorageId(20)),
+            member: false,
+            yours: None,
+            asks: false,
+        });
+        cluster.tell(3, 2, 0, objection);
+        assert_eq!(mismatches(&cluster, 3).len(), reported);
+    }
+}
+
 /// Release 0.1.0 answers the question like a read index request, and can decode neither an address
 /// nor the registry.
 #[test]

@@ -44,7 +44,10 @@ impl Raft {
     fn may_share_cluster(&self, its: &Introduction) -> bool {
         let is_same = |known: &Registry| !differ(its.cluster, Some(known.cluster));
         let joins = self.settings.members.is_empty();
-        self.registry().map_or(joins, is_same)
+        // Without a registry, only the requests of its leader name the cluster of this node.
+        let named = self.leader().and_then(|id| self.identities.asked.get(&id));
+        let is_named = named.is_some_and(|named| its.cluster == Some(*named));
+        self.registry().map_or(joins || is_named, is_same)
     }
 
     /// Forgets what lagging members have objected to this node, which its leader accepts. Otherwise
