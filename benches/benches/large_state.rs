@@ -20,9 +20,10 @@ fn main() {
         return;
     }
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let mut extent = match arguments.iter().any(|argument| argument == "--full") {
-        true => Extent::FULL,
-        false => Extent::SHORT,
+    let mut extent = if arguments.iter().any(|argument| argument == "--full") {
+        Extent::FULL
+    } else {
+        Extent::SHORT
     };
     if let Some(flag) = arguments.iter().position(|argument| argument == "--mib") {
         let mib = arguments

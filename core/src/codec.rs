@@ -107,12 +107,15 @@ pub fn encode_into<T: Serialize>(value: &T, buffer: &mut [u8]) -> Result<usize, 
 /// If the bytes are not exactly one value.
 pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Malformed> {
     let read = || all_of(bytes, borrow_decode_from_slice(bytes, CONFIG));
-    with_either_layout(read, || match bytes.len() < MAX_CLAIM {
-        true => all_of(
-            bytes,
-            borrow_decode_from_slice(bytes, limited::<MAX_CLAIM>()),
-        ),
-        false => read(),
+    with_either_layout(read, || {
+        if bytes.len() < MAX_CLAIM {
+            all_of(
+                bytes,
+                borrow_decode_from_slice(bytes, limited::<MAX_CLAIM>()),
+            )
+        } else {
+            read()
+        }
     })
 }
 

@@ -274,9 +274,10 @@ fn a_lost_wake_up_fails_in_the_section_that_loses_it() {
                 entered.send(()).expect("the test waits");
                 section.wait_checked(Side::Left, "round 9", move |two, now| {
                     let by = two.alarm.unwrap_or(timeout);
-                    match two.round == 9 || by <= now {
-                        true => WaitState::Ready(()),
-                        false => WaitState::NotBefore(Some(by)),
+                    if two.round == 9 || by <= now {
+                        WaitState::Ready(())
+                    } else {
+                        WaitState::NotBefore(Some(by))
                     }
                 });
             });

@@ -240,12 +240,13 @@ fn others_act(shared: &mut NodeState, now: Time, random: &mut fastrand::Rng) {
         }
         52..55 => {
             let id = NodeId(6);
-            let change = match random.bool() {
-                true => Change::AddLearner {
+            let change = if random.bool() {
+                Change::AddLearner {
                     id,
                     address: String::new(),
-                },
-                false => Change::Remove(id),
+                }
+            } else {
+                Change::Remove(id)
             };
             drop(shared.change_members(now, &change, Responder::call(|_, _| {})));
         }

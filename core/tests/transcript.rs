@@ -126,9 +126,10 @@ impl View {
             number("last applied", self.applied, new.applied),
         ];
         let changes: Vec<String> = changes.into_iter().flatten().collect();
-        match changes.is_empty() {
-            true => "nothing".into(),
-            false => changes.join(", "),
+        if changes.is_empty() {
+            "nothing".into()
+        } else {
+            changes.join(", ")
         }
     }
 }

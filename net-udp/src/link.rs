@@ -127,9 +127,10 @@ impl Link {
             return;
         }
         // A longer datagram may not arrive, and only the fragments of a message are confirmed.
-        let longest = match is_old {
-            true => self.max_datagram,
-            false => self.max_datagram.min(self.safe_datagram),
+        let longest = if is_old {
+            self.max_datagram
+        } else {
+            self.max_datagram.min(self.safe_datagram)
         };
         let Ok(mut frame) = Frame::new(&mut buffer[..longest], self.cluster, self.id, to) else {
             return;

@@ -178,9 +178,10 @@ impl Server {
     fn answer_query(&mut self, outside: &mut Outside, open: &OpenRequest, has_subject: bool) {
         let leader = self.leader(outside);
         self.is_leader_missed |= leader != Some(self.link.id);
-        let outcome = match has_subject && leader.is_some() {
-            true => Outcome::Busy,
-            false => not_leader(leader),
+        let outcome = if has_subject && leader.is_some() {
+            Outcome::Busy
+        } else {
+            not_leader(leader)
         };
         self.reply_now(outside, open, outcome);
         self.held.refuse(open.id, leader);
@@ -260,11 +261,14 @@ impl Server {
         if status.leader == Some(to) {
             return Outcome::Leads(to);
         }
-        let begun = match force && status.leader == Some(status.id) {
-            true if self.first_copy(outside, open).1 => node.force_transfer(outside, to),
-            true if status.transferring_to.is_some() => return Outcome::Busy,
-            true => return Outcome::Refused(Refused::NotTransferred(to)),
-            false => node.begin_transfer(outside, to),
+        let begun = if !force || status.leader != Some(status.id) {
+            node.begin_transfer(outside, to)
+        } else if self.first_copy(outside, open).1 {
+            node.force_transfer(outside, to)
+        } else if status.transferring_to.is_some() {
+            return Outcome::Busy;
+        } else {
+            return Outcome::Refused(Refused::NotTransferred(to));
         };
         begun.map_or_else(|why| transfer_failed(why, status.leader), |_| Outcome::Busy)
     }

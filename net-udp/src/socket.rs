@@ -147,9 +147,12 @@ impl Datagrams for Socket {
     fn receive(&self, buffer: &mut [u8], soon: bool) -> io::Result<Received> {
         // The caller has just polled, so the threads that it has woken run first.
         let mut is_first = true;
-        let poll = || match std::mem::take(&mut is_first) {
-            true => None,
-            false => self.receive_now(buffer),
+        let poll = || {
+            if std::mem::take(&mut is_first) {
+                None
+            } else {
+                self.receive_now(buffer)
+            }
         };
         if soon
             && cfg!(unix)
@@ -212,9 +215,10 @@ pub(crate) fn with_buffer(length: usize, body: impl FnOnce(&mut [u8])) {
 
 /// Any local address and port from which an IPv4 or an IPv6 address can be reached.
 pub(crate) fn any_address(is_ipv4: bool) -> SocketAddr {
-    match is_ipv4 {
-        true => (Ipv4Addr::UNSPECIFIED, 0).into(),
-        false => (Ipv6Addr::UNSPECIFIED, 0).into(),
+    if is_ipv4 {
+        (Ipv4Addr::UNSPECIFIED, 0).into()
+    } else {
+        (Ipv6Addr::UNSPECIFIED, 0).into()
     }
 }
 

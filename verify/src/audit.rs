@@ -364,9 +364,10 @@ impl Worker {
             .map_err(|e| wrong("the process did not reply", &e))?;
         let verdict: Verdict = serde_json::from_str(&answer)
             .map_err(|e| wrong("the process ended without a result", &e))?;
-        match verdict.gone {
-            true => end(running),
-            false => self.running = Some(running),
+        if verdict.gone {
+            end(running)
+        } else {
+            self.running = Some(running)
         }
         Ok(verdict)
     }

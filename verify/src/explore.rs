@@ -268,12 +268,15 @@ impl Order {
         settings.lease = None;
         // A snapshot carries the table of sessions in one message.
         let whole = self.bounds.calls > 0;
-        settings.max_payload = match self.one_entry {
-            true => 33,
-            false if whole => 4096,
+        settings.max_payload = if self.one_entry {
+            33
+        } else if whole {
+            4096
+        } else if self.small_messages {
             // Beside the members, the first message has room for one byte of a snapshot.
-            false if self.small_messages => 144,
-            false => 200,
+            144
+        } else {
+            200
         };
         settings.keep_entries = 0;
     }

@@ -341,10 +341,10 @@ impl Sim {
     /// Stalls a disk: no write ends for this long.
     pub fn stall_disk(&mut self, id: NodeId, time: Duration) {
         let until = self.context.now + time;
-        match time.is_zero() {
-            false => self.act(format!("the disk of server {} stalls for {time:?}", id.0)),
-            true if self.disk(id).habits().stalled_until <= until => {}
-            true => self.act(format!("the disk of server {} works again", id.0)),
+        if !time.is_zero() {
+            self.act(format!("the disk of server {} stalls for {time:?}", id.0));
+        } else if self.disk(id).habits().stalled_until > until {
+            self.act(format!("the disk of server {} works again", id.0));
         }
         let former_end = self.disk(id).habits().stalled_until;
         self.disk(id).change(|disk| disk.stalled_until = until);

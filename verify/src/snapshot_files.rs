@@ -24,9 +24,10 @@ struct Files {
 
 /// Fails if a snapshot of this length does not fit.
 pub(crate) fn check_room(room: Option<usize>, length: usize) -> Result<(), StorageError> {
-    match room.is_some_and(|room| room < length) {
-        true => Err(StorageError::no_room("the simulated disk is full")),
-        false => Ok(()),
+    if room.is_some_and(|room| room < length) {
+        Err(StorageError::no_room("the simulated disk is full"))
+    } else {
+        Ok(())
     }
 }
 
@@ -144,9 +145,10 @@ impl SnapshotStore for SnapshotFiles {
     }
 
     fn check_files(&self) -> Result<(), StorageError> {
-        match self.files().damaged == u64::MAX {
-            true => Err(StorageError::new("the files are lost")),
-            false => Ok(()),
+        if self.files().damaged == u64::MAX {
+            Err(StorageError::new("the files are lost"))
+        } else {
+            Ok(())
         }
     }
 

@@ -195,9 +195,10 @@ impl Cluster {
             node, now, entries, ..
         } = record;
         let before = Before::of(self, record);
-        let result = match record.section == START {
-            true => self.start(*node, now, entries),
-            false => self.step(*node, now, entries),
+        let result = if record.section == START {
+            self.start(*node, now, entries)
+        } else {
+            self.step(*node, now, entries)
         };
         if result.is_err() {
             before.restore(self);
@@ -215,12 +216,11 @@ impl Cluster {
         now: &TracedState,
         entries: &[Mark],
     ) -> Result<Vec<Action>, Refused> {
-        let done = match self.nodes.contains_key(&id) {
-            true => {
-                self.restart(id, now)?;
-                vec![Action::Restart]
-            }
-            false => Vec::new(),
+        let done = if self.nodes.contains_key(&id) {
+            self.restart(id, now)?;
+            vec![Action::Restart]
+        } else {
+            Vec::new()
         };
         let log = Log::of(now);
         self.exist(id, &log, entries)?;

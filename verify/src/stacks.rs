@@ -170,10 +170,11 @@ mod kept {
             return 0;
         }
         let result = protect();
-        match is_guard && result == 0 && slot.guard == 0 {
-            true => slot.guard = length,
+        if is_guard && result == 0 && slot.guard == 0 {
+            slot.guard = length
+        } else {
             // Not a call of `generator`.
-            false => *slot = Slot::EMPTY,
+            *slot = Slot::EMPTY
         }
         result
     }

@@ -278,9 +278,10 @@ fn compare(
     }
     let new = kept.new_names(rows);
     kept.compare(rows);
-    let gone = match all_ran {
-        true => kept.missing(rows),
-        false => Vec::new(),
+    let gone = if all_ran {
+        kept.missing(rows)
+    } else {
+        Vec::new()
     };
     let note = kept.note(rows);
     Ok(Compared { gone, new, note })
@@ -303,8 +304,9 @@ fn print(rows: &[ModelRow], show: bool) {
 /// The arguments, without the path of the program.
 fn command() -> String {
     let words: Vec<String> = std::env::args().skip(1).collect();
-    match words.is_empty() {
-        true => "the checks".into(),
-        false => format!("the checks, {}", words.join(" ")),
+    if words.is_empty() {
+        "the checks".into()
+    } else {
+        format!("the checks, {}", words.join(" "))
     }
 }

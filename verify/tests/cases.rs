@@ -17,9 +17,10 @@ const ORDINARY_SEEDS: u64 = 100;
 
 fn main() -> io::Result<()> {
     let args = Arguments::from_args();
-    let cases = match cfg!(biglock_loom) {
-        true => [models()?, drawings(), seeds()].concat(),
-        false => Vec::new(),
+    let cases = if cfg!(biglock_loom) {
+        [models()?, drawings(), seeds()].concat()
+    } else {
+        Vec::new()
     };
     let trials = cases.into_iter().map(Case::trial).collect();
     libtest_mimic::run(&args, trials).exit();
@@ -51,9 +52,10 @@ impl Case {
     /// Uses a separate process, because a failed execution leaves threads behind.
     fn check(&self) -> Result<(), Failed> {
         let output = program().args(&self.args).output()?;
-        match output.status.success() {
-            true => Ok(()),
-            false => Err(Failed::from(text(&output))),
+        if output.status.success() {
+            Ok(())
+        } else {
+            Err(Failed::from(text(&output)))
         }
     }
 }

@@ -112,9 +112,10 @@ impl Member {
         let Some(Order::Start(peers)) = orders.next() else {
             return;
         };
-        let mut config = match joins {
-            true => Config::joining(self.id.0),
-            false => Config::new(self.id.0, 1..=NODES as u64),
+        let mut config = if joins {
+            Config::joining(self.id.0)
+        } else {
+            Config::new(self.id.0, 1..=NODES as u64)
         };
         config.snapshot_after_bytes = self.log_limit;
         let storage = DiskStorage::open(node_folder(&self.folder, self.node), self.id);

@@ -36,9 +36,10 @@ pub(super) fn measure(extent: Extent, scratch: &Path) {
         extent.state / MIB,
         cluster.longest_stall()
     );
-    match done {
-        true => print(&what, cluster.term() - term),
-        false => print(&what, "too slow"),
+    if done {
+        print(&what, cluster.term() - term)
+    } else {
+        print(&what, "too slow")
     }
 }
 

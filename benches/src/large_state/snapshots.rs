@@ -60,9 +60,10 @@ fn steady_writes(cluster: &mut Cluster, extent: Extent) {
 
     let stall = cluster.longest_stall();
     let changed = format!("leader changes, {taken} snapshots a node (machine stalled {stall} ms)");
-    match taken >= extent.snapshots {
-        true => print(&changed, changes),
-        false => print(&changed, format!("{changes} (too few snapshots)")),
+    if taken >= extent.snapshots {
+        print(&changed, changes)
+    } else {
+        print(&changed, format!("{changes} (too few snapshots)"))
     }
     commits_during_snapshots(cluster);
 }
@@ -143,8 +144,9 @@ fn catch_up(cluster: &mut Cluster, state: u64, fastest: f64) {
         "follower catches up at {:.0} % writes, in undisturbed transfers",
         reached * 100.0
     );
-    match done {
-        true => print_ratio(&what, took.div_duration_f64(idle)),
-        false => print(&what, "never"),
+    if done {
+        print_ratio(&what, took.div_duration_f64(idle))
+    } else {
+        print(&what, "never")
     }
 }

@@ -111,9 +111,10 @@ impl Arguments {
 
     /// The seconds without a failure, and the number of failures.
     pub(super) fn extent(&self) -> (u64, usize) {
-        match self.quick {
-            true => (self.seconds.min(1), self.rounds.min(5)),
-            false => (self.seconds, self.rounds),
+        if self.quick {
+            (self.seconds.min(1), self.rounds.min(5))
+        } else {
+            (self.seconds, self.rounds)
         }
     }
 
@@ -152,11 +153,12 @@ impl Arguments {
 }
 
 fn time(flag: &str, millis: f64) -> Result<Duration, String> {
-    match (0.0..=MAX_MILLIS).contains(&millis) {
-        true => Ok(Duration::from_secs_f64(millis / 1e3)),
-        false => Err(format!(
+    if (0.0..=MAX_MILLIS).contains(&millis) {
+        Ok(Duration::from_secs_f64(millis / 1e3))
+    } else {
+        Err(format!(
             "{flag} is {millis}: give 0 to {MAX_MILLIS} milliseconds"
-        )),
+        ))
     }
 }
 

@@ -140,9 +140,10 @@ impl Results {
             max,
             heartbeat,
         } = self.scenario.timeouts;
-        let failure = match self.samples.outages.is_empty() {
-            true => "no failure".into(),
-            false => format!("leader {}", self.scenario.failure),
+        let failure = if self.samples.outages.is_empty() {
+            "no failure".into()
+        } else {
+            format!("leader {}", self.scenario.failure)
         };
         let nodes = self.scenario.nodes;
         format!("{nodes} nodes, {failure}, timeouts {min}-{max} ms, heartbeat {heartbeat} ms")

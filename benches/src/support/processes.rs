@@ -26,9 +26,10 @@ pub(crate) enum Signal {
 
 /// Fails on a system without these signals.
 pub(crate) fn check_signals() -> Result<(), String> {
-    match cfg!(unix) {
-        true => Ok(()),
-        false => Err("failovers need the signals of Unix".into()),
+    if cfg!(unix) {
+        Ok(())
+    } else {
+        Err("failovers need the signals of Unix".into())
     }
 }
 
@@ -167,9 +168,10 @@ pub(crate) fn free_addresses(many: usize) -> Result<Vec<SocketAddr>, String> {
     let addresses = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     let is_free = |at: &SocketAddr| UdpSocket::bind(at).is_ok() && TcpListener::bind(at).is_ok();
     let free: Vec<SocketAddr> = addresses.filter(is_free).take(many).collect();
-    match free.len() == many {
-        true => Ok(free),
-        false => Err("too few ports of 127.0.0.1 are free".into()),
+    if free.len() == many {
+        Ok(free)
+    } else {
+        Err("too few ports of 127.0.0.1 are free".into())
     }
 }
 

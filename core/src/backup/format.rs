@@ -211,9 +211,10 @@ impl<R: Read> Blocks<R> {
         if data == 0 {
             let mut more = Vec::new();
             read_up_to(&mut self.input, 1, &mut more)?;
-            return match more.is_empty() {
-                true => Ok(false),
-                false => invalid(format!("is damaged, it has more than {total} bytes")),
+            return if more.is_empty() {
+                Ok(false)
+            } else {
+                invalid(format!("is damaged, it has more than {total} bytes"))
             };
         }
         self.offset += self.block.len() as u64;

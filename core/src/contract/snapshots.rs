@@ -48,9 +48,10 @@ pub(super) fn receive(
         };
         store.receive(&so_far, chunk).map_err(failed(RECEIVES))?;
     }
-    match data.len() as u64 == head.length {
-        true => store.complete(head).map_err(failed(RECEIVES)),
-        false => Ok(()),
+    if data.len() as u64 == head.length {
+        store.complete(head).map_err(failed(RECEIVES))
+    } else {
+        Ok(())
     }
 }
 

@@ -417,9 +417,10 @@ impl<'a, 'b, M: StateMachine, T: PartialEq> Check<'a, 'b, M, T> {
         self.batch(COMMANDS)?;
         self.batch(1)?;
         let state = self.state();
-        let restored = match as_stream {
-            true => state.machine.restore_from(&mut &snapshot[..]),
-            false => state.machine.restore(&snapshot),
+        let restored = if as_stream {
+            state.machine.restore_from(&mut &snapshot[..])
+        } else {
+            state.machine.restore(&snapshot)
         };
         restored.map_err(failed(WORKS))?;
         let unfinished = state.files()?;
@@ -444,9 +445,10 @@ impl<'a, 'b, M: StateMachine, T: PartialEq> Check<'a, 'b, M, T> {
         (0..1099).try_for_each(|_| self.batch(0))?;
         self.batch(1)?;
         self.crash(ALL)?;
-        match self.history.len() > before {
-            true => Ok(()),
-            false => Err(Violation::new(NO_DROP, "none of the batches is stored")),
+        if self.history.len() > before {
+            Ok(())
+        } else {
+            Err(Violation::new(NO_DROP, "none of the batches is stored"))
         }
     }
 }

@@ -268,10 +268,12 @@ impl Check {
     fn judge(&self, rule: &'static str, (node, message): Arrival) -> Checked<Message> {
         let panicked = || Violation::new(rule, format!("a receiving thread of {node} panicked"));
         let message = message.ok_or_else(panicked)?;
-        let broken = match self.sent.contains(&message) {
-            true if message.to == node => return Ok(message),
-            true => ADDRESSED,
-            false => UNCHANGED,
+        let broken = if !self.sent.contains(&message) {
+            UNCHANGED
+        } else if message.to != node {
+            ADDRESSED
+        } else {
+            return Ok(message);
         };
         let observed = format!("{node} received {}", brief(&message));
         Err(Violation::new(broken, observed))

@@ -139,9 +139,10 @@ impl Reply {
         let claimed = reply.get(5..).and_then(<[u8]>::split_first_chunk);
         let is_whole =
             |(length, value): (&[u8; 8], &[u8])| u64::from_be_bytes(*length) == value.len() as u64;
-        let decoded = match claimed.is_some_and(is_whole) {
-            true => codec::decode(reply),
-            false => codec::decode_within::<_, MAX_LENGTH>(reply),
+        let decoded = if claimed.is_some_and(is_whole) {
+            codec::decode(reply)
+        } else {
+            codec::decode_within::<_, MAX_LENGTH>(reply)
         };
         decoded.map_err(NotAReply)
     }

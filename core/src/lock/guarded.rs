@@ -64,9 +64,10 @@ pub enum WaitState<R> {
 impl WaitState<()> {
     /// Ready if the condition holds. Otherwise the thread checks again at `recheck` at the latest.
     pub(crate) fn ready_if(condition: bool, recheck: Option<Time>) -> WaitState<()> {
-        match condition {
-            true => WaitState::Ready(()),
-            false => WaitState::NotBefore(recheck),
+        if condition {
+            WaitState::Ready(())
+        } else {
+            WaitState::NotBefore(recheck)
         }
     }
 }

@@ -333,9 +333,10 @@ impl<S: Guarded> Section<'_, S> {
             });
             self.check_sleepers();
             let timeout = monitor.clock.timeout(by);
-            match self.guard.state.is_due_soon(audience) {
-                true => changed.wait_soon(&mut self.guard, timeout),
-                false => changed.wait(&mut self.guard, timeout),
+            if self.guard.state.is_due_soon(audience) {
+                changed.wait_soon(&mut self.guard, timeout)
+            } else {
+                changed.wait(&mut self.guard, timeout)
             }
             self.guard.asleep.retain(|sleeper| sleeper.token != token);
             self.publish(Activity::Inside(self.name));

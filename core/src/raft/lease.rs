@@ -93,9 +93,10 @@ impl Raft {
     /// Whether this node leads, or has received a message from a leader "within the minimum
     /// election timeout" (dissertation, 4.2.3) or within its promise.
     pub(super) fn has_leader_contact(&self, now: Time) -> bool {
-        let refuses = match self.leader_has_ended() {
-            true => self.promise.length,
-            false => self.settings.election_timeout_min.max(self.promise.length),
+        let refuses = if self.leader_has_ended() {
+            self.promise.length
+        } else {
+            self.settings.election_timeout_min.max(self.promise.length)
         };
         let is_recent = |contact: Time| now < contact + refuses;
         self.role.leading().is_some() || self.promise.last_contact.is_some_and(is_recent)

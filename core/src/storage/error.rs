@@ -91,9 +91,10 @@ impl StorageError {
 
     /// Why a node stops because of this error.
     pub(crate) fn reason(&self) -> &'static str {
-        match self.is_loss {
-            true => "it cannot read its data",
-            false => "a write failed",
+        if self.is_loss {
+            "it cannot read its data"
+        } else {
+            "a write failed"
         }
     }
 

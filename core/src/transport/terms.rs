@@ -37,12 +37,13 @@ impl Term {
     /// If its nodes would refuse the next one. The text has the remedy.
     #[doc(hidden)]
     pub fn check_next(self) -> Result<(), String> {
-        match Term(self.0.saturating_add(1)).is_possible() {
-            true => Ok(()),
-            false => Err(format!(
+        if Term(self.0.saturating_add(1)).is_possible() {
+            Ok(())
+        } else {
+            Err(format!(
                 "nodes accept no term above {}: name the highest fencing token that was given out",
                 self.0
-            )),
+            ))
         }
     }
 }

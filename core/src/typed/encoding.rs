@@ -138,8 +138,9 @@ pub fn decode_reply<C: Command>(reply: &[u8]) -> Result<C::Reply, TypedError> {
 /// Decodes bytes that may be of another type. Any eight of them may be taken for a length, and a
 /// failed allocation would end the process.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Malformed> {
-    match bytes.len() <= MAX_CLAIM / 2 {
-        true => codec::decode_within::<T, MAX_CLAIM>(bytes),
-        false => codec::decode_within::<T, { isize::MAX as usize }>(bytes),
+    if bytes.len() <= MAX_CLAIM / 2 {
+        codec::decode_within::<T, MAX_CLAIM>(bytes)
+    } else {
+        codec::decode_within::<T, { isize::MAX as usize }>(bytes)
     }
 }

@@ -409,9 +409,10 @@ fn a_correct_storage_with_a_lock_passes_whether_it_refuses_or_waits() {
         let (folder, memory) = (folder(), Kept::default());
         let checked = check_storage(|| {
             let lock = File::create(folder.path().join("lock")).unwrap();
-            match waits {
-                true => lock.lock().unwrap(),
-                false => lock.try_lock().map_err(|_| StorageError::new("in use"))?,
+            if waits {
+                lock.lock().unwrap()
+            } else {
+                lock.try_lock().map_err(|_| StorageError::new("in use"))?
             }
             Ok(Locked(memory.clone(), lock))
         });

@@ -85,11 +85,12 @@ fn a_truncated_batch_is_refused() {
     for (batch, bytes) in of_both_releases() {
         let common = encode(&(&batch.founders, batch.hard_state, &batch.snapshot)).len();
         let is_former = bytes != encode(&batch);
-        let ambiguous = match is_former {
+        let ambiguous = if is_former {
             // The index of the first entry and three zeros look like a `snapshot_length`.
-            true => Some(common + 12),
+            Some(common + 12)
+        } else {
             // No `snapshot_length` looks like no `log`.
-            false => batch.snapshot_length.is_none().then_some(common + 1),
+            batch.snapshot_length.is_none().then_some(common + 1)
         };
         for length in (0..bytes.len()).filter(|&length| Some(length) != ambiguous) {
             let read = decode::<Batch>(&bytes[..length]);

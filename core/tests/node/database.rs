@@ -63,9 +63,10 @@ impl Database {
     fn take(&self, step: Step) -> io::Result<()> {
         let file = self.file();
         let kind = file.kind.unwrap_or(io::ErrorKind::Other);
-        match file.failing == Some(step) {
-            true => Err(io::Error::new(kind, "the database is full")),
-            false => Ok(()),
+        if file.failing == Some(step) {
+            Err(io::Error::new(kind, "the database is full"))
+        } else {
+            Ok(())
         }
     }
 }

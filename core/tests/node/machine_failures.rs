@@ -92,9 +92,10 @@ fn a_snapshot_that_the_state_machine_cannot_take_is_no_failure_of_the_storage() 
         (Step::WriteFrozen, in_files),
     ] {
         let (folder, database) = (tempfile::tempdir().unwrap(), Database::default());
-        let node = match has_files {
-            true => start(on_disk(folder.path()), &database),
-            false => start(MemoryStorage::new(), &database),
+        let node = if has_files {
+            start(on_disk(folder.path()), &database)
+        } else {
+            start(MemoryStorage::new(), &database)
         };
         database.file().failing = Some(step);
         let why = failure(node.snapshot().unwrap_err());

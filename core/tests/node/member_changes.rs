@@ -159,9 +159,10 @@ impl Transport for Dotted {
     }
 
     fn check_address(&self, node: NodeId, address: &str) -> Result<(), String> {
-        match address.contains('.') {
-            true => Ok(()),
-            false => Err(format!("{address} of {node} has no dot")),
+        if address.contains('.') {
+            Ok(())
+        } else {
+            Err(format!("{address} of {node} has no dot"))
         }
     }
 

@@ -46,9 +46,10 @@ fn a_state_machine_without_room_for_a_snapshot_continues() {
         (Step::WriteFrozen, true, FileTooLarge),
     ] {
         let (folder, database) = (tempfile::tempdir().unwrap(), Database::default());
-        let node = match has_files {
-            true => start(DiskStorage::open(folder.path(), 1).unwrap(), &database),
-            false => start(MemoryStorage::new(), &database),
+        let node = if has_files {
+            start(DiskStorage::open(folder.path(), 1).unwrap(), &database)
+        } else {
+            start(MemoryStorage::new(), &database)
         };
         database.file().failing = Some(step);
         database.file().kind = Some(kind);

@@ -212,12 +212,11 @@ fn a_learner_that_lacks_a_little_may_vote() {
         let led = cluster.raft(1).learners_led();
         assert_eq!(led.into_iter().collect::<Vec<_>>(), [(id, may)]);
         let promoted = change(&mut cluster, &Change::Promote(id));
-        match may {
-            true => assert!(promoted.is_ok(), "{promoted:?}"),
-            false => {
-                let entries = lacks;
-                assert_eq!(promoted, Err(ChangeRefused::CatchingUp { entries }));
-            }
+        if may {
+            assert!(promoted.is_ok(), "{promoted:?}")
+        } else {
+            let entries = lacks;
+            assert_eq!(promoted, Err(ChangeRefused::CatchingUp { entries }));
         }
     }
 }

@@ -26,9 +26,10 @@ fn cluster(n: u64, more: u64) -> Cluster {
 
 fn cluster_with(n: u64, more: u64, change: impl Fn(&mut Settings)) -> Cluster {
     Cluster::with(n + more, |settings| {
-        settings.members = match settings.id.0 <= n {
-            true => Members::voting((1..=n).map(NodeId)),
-            false => Members::default(),
+        settings.members = if settings.id.0 <= n {
+            Members::voting((1..=n).map(NodeId))
+        } else {
+            Members::default()
         };
         change(settings);
     })

@@ -83,9 +83,10 @@ pub(crate) fn seal(
     datagram: &[u8],
     send: impl FnOnce(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    let content = match header.kind == Kind::Question || datagram.is_empty() {
-        true => [&NOTHING[..], &[]],
-        false => without_padding(datagram),
+    let content = if header.kind == Kind::Question || datagram.is_empty() {
+        [&NOTHING[..], &[]]
+    } else {
+        without_padding(datagram)
     };
     let mut buffer = BUFFER.take();
     buffer.clear();
@@ -140,12 +141,13 @@ pub(crate) fn check<'b>(keys: &Keys, sealed: &'b [u8]) -> Result<(Header, &'b [u
 /// A status request is as long as the longest datagram that no network fragments. A part of its
 /// padding, before the last byte, makes room for the hash.
 fn without_padding(datagram: &[u8]) -> [&[u8]; 2] {
-    match is_status_request(datagram) && datagram.len() == STATUS_DATAGRAM {
-        true => [
+    if is_status_request(datagram) && datagram.len() == STATUS_DATAGRAM {
+        [
             &datagram[..STATUS_DATAGRAM - OVERHEAD - 1],
             &datagram[STATUS_DATAGRAM - 1..],
-        ],
-        false => [datagram, &[]],
+        ]
+    } else {
+        [datagram, &[]]
     }
 }
 

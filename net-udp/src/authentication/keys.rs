@@ -183,9 +183,10 @@ impl Keys {
 
     /// The current content of a key file. It does not wait for a pipe that has replaced the file.
     pub(crate) fn read_again(file: &Path) -> io::Result<Vec<u8>> {
-        match is_stream(file) {
-            true => Err(io::Error::other("it is no longer a regular file")),
-            false => read_small_file(file),
+        if is_stream(file) {
+            Err(io::Error::other("it is no longer a regular file"))
+        } else {
+            read_small_file(file)
         }
     }
 

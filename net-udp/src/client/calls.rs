@@ -253,12 +253,13 @@ impl Client {
     /// Takes the address of a member from the list of members.
     fn find_member(&mut self, id: NodeId, until: Time) -> Result<(), ClientError> {
         let (members, _) = self.list(until)?;
-        match members.contains_key(&id) {
-            true => Ok(()),
-            false => Err(ClientError::NotAMember {
+        if members.contains_key(&id) {
+            Ok(())
+        } else {
+            Err(ClientError::NotAMember {
                 node: id,
                 members: members.into_keys().collect(),
-            }),
+            })
         }
     }
 

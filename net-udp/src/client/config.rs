@@ -104,9 +104,10 @@ impl ClientConfig {
                 "patience is {patience:?}: it must be longer than the timeout, {timeout:?}"
             ));
         }
-        match self.listed().is_empty() {
-            true => Err("there are no servers: add at least one node with its address".into()),
-            false => Ok(()),
+        if self.listed().is_empty() {
+            Err("there are no servers: add at least one node with its address".into())
+        } else {
+            Ok(())
         }
     }
 }

@@ -151,11 +151,10 @@ impl From<Malformed> for ClientError {
 /// What to do about a length that the latest release accepts or does not accept. The limit of a
 /// command is slightly lower for users of [`KvClient`](crate::KvClient).
 fn remedy(length: u64, otherwise: &'static str) -> &'static str {
-    match length + 1024 < MAX_LONG as u64 {
-        true => {
-            "start every node, upgrade it, and raise max_command_bytes of the client (up to 16 MiB)"
-        }
-        false => otherwise,
+    if length + 1024 < MAX_LONG as u64 {
+        "start every node, upgrade it, and raise max_command_bytes of the client (up to 16 MiB)"
+    } else {
+        otherwise
     }
 }
 

@@ -95,9 +95,10 @@ fn open_socket(config: &ClientConfig) -> io::Result<(ClientSocket, SocketAddr)> 
     };
     let is_ipv6 = |(_, at): &(NodeId, NodeAddress)| at.ip().is_some_and(|ip| ip.is_ipv6());
     let ipv6 = bind(any_address(false));
-    match ipv6.as_ref().is_ok_and(has_both) || config.listed().iter().any(is_ipv6) {
-        true => ipv6,
-        false => bind(any_address(true)),
+    if ipv6.as_ref().is_ok_and(has_both) || config.listed().iter().any(is_ipv6) {
+        ipv6
+    } else {
+        bind(any_address(true))
     }
 }
 
@@ -400,9 +401,10 @@ impl Requester {
         if !to_query && reply.xid != self.xid || !search.accepts(from) {
             return None;
         }
-        let outcome = match to_query {
-            true => leader_query::answer(from, reply.outcome),
-            false => reply.outcome,
+        let outcome = if to_query {
+            leader_query::answer(from, reply.outcome)
+        } else {
+            reply.outcome
         };
         if is_final(&outcome) {
             if !to_query && self.knows(from) {

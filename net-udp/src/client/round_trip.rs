@@ -52,9 +52,10 @@ mod tests {
     fn repeated(round_trip: &mut RoundTrip, time: Duration) -> usize {
         let is_repeated = |_: &u32| {
             let is_late = time > round_trip.timeout();
-            match is_late {
-                true => round_trip.back_off(),
-                false => round_trip.measure(time),
+            if is_late {
+                round_trip.back_off()
+            } else {
+                round_trip.measure(time)
             }
             is_late
         };

@@ -28,14 +28,15 @@ struct SocketState {
 
 impl SocketState {
     fn send(&mut self, socket: &Socket, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
-        match self.is_connected {
+        if self.is_connected {
             // Some systems refuse an address on a connected socket.
-            true => socket.udp.send(bytes).map(drop),
+            socket.udp.send(bytes).map(drop)
+        } else {
             // The error may concern an earlier datagram. This one was not sent then.
-            false => socket.send(bytes, to, None).or_else(|_| {
+            socket.send(bytes, to, None).or_else(|_| {
                 self.has_failed = true;
                 socket.send(bytes, to, None)
-            }),
+            })
         }
     }
 }

@@ -8,15 +8,17 @@ pub(crate) fn is_zero(count: &u64) -> bool {
 }
 
 pub(crate) fn serialize<S: Serializer>(count: &u64, to: S) -> Result<S::Ok, S::Error> {
-    match to.is_human_readable() {
-        true => count.serialize(to),
-        false => ().serialize(to),
+    if to.is_human_readable() {
+        count.serialize(to)
+    } else {
+        ().serialize(to)
     }
 }
 
 pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
-    match from.is_human_readable() {
-        true => u64::deserialize(from),
-        false => Ok(0),
+    if from.is_human_readable() {
+        u64::deserialize(from)
+    } else {
+        Ok(0)
     }
 }

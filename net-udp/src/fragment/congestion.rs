@@ -187,9 +187,10 @@ impl Path {
         // A single late ack shows a busy machine, not a queue.
         let time = latest.min(first).min(second);
         if latest <= permitted {
-            let grown = match self.doubling {
-                true => 2 * bytes,
-                false => fitting(latest.max(permitted / 2)),
+            let grown = if self.doubling {
+                2 * bytes
+            } else {
+                fitting(latest.max(permitted / 2))
             };
             self.window = self.window.max(grown);
         } else if time > permitted {
@@ -209,11 +210,13 @@ impl Path {
         let queued = self.shortest + SHORT_QUEUE.max(self.shortest / 8);
         let has_queue = self.recent.iter().all(|time| *time > queued);
         let is_full = has_queue || round.lost * 5 > round.arrived + round.lost;
-        let limit = match round.lost >= 4 && is_full {
-            true => self.bytes().min(round.arrived * fragment) / 8 * 7,
+        let limit = if round.lost >= 4 && is_full {
+            self.bytes().min(round.arrived * fragment) / 8 * 7
+        } else if has_queue {
             // The link is in full use, so more would only fill the buffer again.
-            false if has_queue => self.limit + fragment / 4,
-            false => self.limit + self.limit / 16,
+            self.limit + fragment / 4
+        } else {
+            self.limit + self.limit / 16
         };
         self.limit = limit.clamp(MIN_LIMIT, self.max_limit);
     }

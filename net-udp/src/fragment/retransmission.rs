@@ -76,9 +76,10 @@ impl Transfer {
     /// When the next fragment leaves unless an ack arrives.
     pub(super) fn due(&self, path: &Path) -> Time {
         let has_more = !self.lost.is_empty() || self.unsent < self.arrived.len();
-        match has_more && self.has_room(path) {
-            true => self.timer.min(path.next_departure()),
-            false => self.timer,
+        if has_more && self.has_room(path) {
+            self.timer.min(path.next_departure())
+        } else {
+            self.timer
         }
     }
 

@@ -43,9 +43,10 @@ pub(crate) struct SenderFactory {
 
 impl SenderFactory {
     pub(crate) fn to(&mut self, address: SocketAddr) -> FragmentSender {
-        let longest = match address.ip().is_loopback() {
-            true => self.max_datagram.max(LOOPBACK_DATAGRAM),
-            false => self.max_datagram,
+        let longest = if address.ip().is_loopback() {
+            self.max_datagram.max(LOOPBACK_DATAGRAM)
+        } else {
+            self.max_datagram
         };
         FragmentSender::new(longest, self.safe_datagram, self.random.u32(..))
     }
@@ -145,9 +146,10 @@ impl FragmentSender {
         // Every release can decode a greeting of the first length. If there is no answer, the
         // network may not carry it.
         self.short_next = pause == LAST_GREETING && !self.short_next;
-        self.greeting = Some(match self.short_next {
-            true => self.path.least,
-            false => STATUS_DATAGRAM,
+        self.greeting = Some(if self.short_next {
+            self.path.least
+        } else {
+            STATUS_DATAGRAM
         });
         self.contact = Contact::Greeting {
             until: now + pause,
@@ -227,9 +229,10 @@ impl FragmentSender {
         } = self.contact
             && until <= now
         {
-            match answered {
-                true => self.settle(now),
-                false => self.greet(now, LAST_GREETING.min(pause * 2)),
+            if answered {
+                self.settle(now)
+            } else {
+                self.greet(now, LAST_GREETING.min(pause * 2))
             }
         }
         if matches!(self.contact, Contact::Greeting { .. }) {
@@ -314,9 +317,10 @@ impl FragmentSender {
             return;
         };
         transfer.on_timeout(now, &self.path);
-        let (limit, shorter) = match self.path.datagram > self.path.safe {
-            true => (TIMEOUTS_UNTIL_SHORTER, self.path.safe),
-            false => (TIMEOUTS_UNTIL_LEAST, self.path.least),
+        let (limit, shorter) = if self.path.datagram > self.path.safe {
+            (TIMEOUTS_UNTIL_SHORTER, self.path.safe)
+        } else {
+            (TIMEOUTS_UNTIL_LEAST, self.path.least)
         };
         if transfer.timeouts >= limit && self.path.datagram > shorter {
             self.path.datagram = shorter;

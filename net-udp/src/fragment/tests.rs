@@ -82,9 +82,10 @@ impl World {
 
     fn put(&mut self, to_receiver: bool, part: &Part<'_>) {
         let mut buffer = vec![0; 70_000];
-        let (from, to) = match to_receiver {
-            true => (SENDER, RECEIVER),
-            false => (RECEIVER, SENDER),
+        let (from, to) = if to_receiver {
+            (SENDER, RECEIVER)
+        } else {
+            (RECEIVER, SENDER)
         };
         let datagram = part.encode(&mut buffer, 9, from, to).unwrap().to_vec();
         let Network {

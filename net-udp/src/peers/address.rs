@@ -71,9 +71,10 @@ impl NodeAddress {
                 look_up(host, ask)?.map(canonical).collect()
             }
         };
-        match found.is_empty() {
-            true => Err(io::Error::new(io::ErrorKind::NotFound, "it has no address")),
-            false => Ok(found),
+        if found.is_empty() {
+            Err(io::Error::new(io::ErrorKind::NotFound, "it has no address"))
+        } else {
+            Ok(found)
         }
     }
 
@@ -95,11 +96,12 @@ impl NodeAddress {
             },
             Kind::Name { .. } => true,
         };
-        match one_machine && self.port() != 0 {
-            true => Ok(()),
-            false => Err(InvalidAddress(format!(
+        if one_machine && self.port() != 0 {
+            Ok(())
+        } else {
+            Err(InvalidAddress(format!(
                 "other nodes cannot send to {self}: write the node's own IP address and port"
-            ))),
+            )))
         }
     }
 }

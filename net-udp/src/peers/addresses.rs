@@ -77,9 +77,10 @@ impl Addresses {
     }
 
     pub(crate) fn check_limits(&self) -> Result<(), &'static str> {
-        match self.sources.len().max(self.strangers.len()) <= MAX_SOURCES {
-            true => Ok(()),
-            false => Err("the number of source addresses is limited"),
+        if self.sources.len().max(self.strangers.len()) <= MAX_SOURCES {
+            Ok(())
+        } else {
+            Err("the number of source addresses is limited")
         }
     }
 
@@ -116,18 +117,22 @@ impl Addresses {
     /// knows another one. `local` is the address of this node.
     pub(crate) fn check(&self, id: NodeId, address: &str, local: SocketAddr) -> Result<(), String> {
         if address.is_empty() {
-            return match id == self.me || self.current(id).is_some() {
-                true => Ok(()),
-                false => Err(format!(
+            return if id == self.me || self.current(id).is_some() {
+                Ok(())
+            } else {
+                Err(format!(
                     "the address of {id} is missing: write its IP address or host name and port"
-                )),
+                ))
             };
         }
         let parsed = NodeAddress::parse_reachable(address).map_err(|why| why.to_string())?;
         let mut members = self.members.ids();
-        let other = members.find(|other| match *other == self.me {
-            true => parsed.ip() == Some(local),
-            false => self.addresses(*other).next() == Some(&parsed),
+        let other = members.find(|other| {
+            if *other == self.me {
+                parsed.ip() == Some(local)
+            } else {
+                self.addresses(*other).next() == Some(&parsed)
+            }
         });
         match other.filter(|other| *other != id) {
             Some(other) => Err(format!("{other} has the address {address}: correct it")),

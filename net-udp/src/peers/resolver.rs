@@ -49,9 +49,10 @@ impl Resolver {
 
     /// The next result, if there is one within this time.
     pub(crate) fn next(&self, wait: Duration) -> Option<Found> {
-        match wait.is_zero() {
-            true => self.results.try_recv().ok(),
-            false => self.results.recv_timeout(wait).ok(),
+        if wait.is_zero() {
+            self.results.try_recv().ok()
+        } else {
+            self.results.recv_timeout(wait).ok()
         }
     }
 

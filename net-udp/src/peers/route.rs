@@ -47,9 +47,10 @@ impl Route {
     /// Records a try. After too many without an answer, the next address is in use. The first limit
     /// applies until the node has answered once, and the second one from then on.
     pub(crate) fn tried(&mut self, (at_first, later): (u32, u32)) {
-        match self.unanswered < if self.is_proven { later } else { at_first } {
-            true => self.unanswered += 1,
-            false => self.advance(),
+        if self.unanswered < if self.is_proven { later } else { at_first } {
+            self.unanswered += 1
+        } else {
+            self.advance()
         }
     }
 

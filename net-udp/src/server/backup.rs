@@ -119,9 +119,10 @@ fn next_request(outside: &mut Outside, link: &Link) -> Option<ChunkRequest> {
         let what = "a request for a backup";
         state.wait_checked(WaiterKind::Backup, what, move |state, now| {
             let is_due = state.backup.as_ref().is_some_and(OpenBackup::is_due);
-            match is_due || state.stopping || until <= now {
-                true => WaitState::Ready(()),
-                false => WaitState::NotBefore(Some(until)),
+            if is_due || state.stopping || until <= now {
+                WaitState::Ready(())
+            } else {
+                WaitState::NotBefore(Some(until))
             }
         });
         state.backup.as_mut()?.request.take()

@@ -104,11 +104,13 @@ pub(super) fn send_notices(
 ) {
     let replies = link.enter(outside, "answer held requests", |state| {
         let reply = |Notice { id, to, is_refused }| {
-            let xid = match is_refused {
-                true => id.1,
+            let xid = if is_refused {
+                id.1
+            } else if state.requests.pending.contains(&id) {
                 // This copy may still take effect, so it must not be reported as refused.
-                false if state.requests.pending.contains(&id) => leader_query::query_number(id.1),
-                false => return None,
+                leader_query::query_number(id.1)
+            } else {
+                return None;
             };
             let leader = leader.map(|id| (id, address_for(link, state, to, id)));
             let (client, outcome) = (id.0, Outcome::NotLeader { leader });
@@ -137,12 +139,12 @@ fn address_for(
     client: SocketAddr,
     id: NodeId,
 ) -> Option<SocketAddr> {
-    match id == link.id {
-        true if link.local.ip().is_unspecified() => {
-            let own = state.reply_addresses.get(&client)?;
-            Some((own.to_canonical(), link.local.port()).into())
-        }
-        true => Some(link.local),
-        false => state.addresses.current(id),
+    if id != link.id {
+        state.addresses.current(id)
+    } else if link.local.ip().is_unspecified() {
+        let own = state.reply_addresses.get(&client)?;
+        Some((own.to_canonical(), link.local.port()).into())
+    } else {
+        Some(link.local)
     }
 }

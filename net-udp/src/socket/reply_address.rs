@@ -19,9 +19,10 @@ impl ReplyAddresses {
     /// `None` if the system does not tell the address.
     pub(super) fn of(socket: &UdpSocket) -> Option<ReplyAddresses> {
         let is_ipv6 = socket.local_addr().ok()?.is_ipv6();
-        let set = match is_ipv6 {
-            true => setsockopt(socket, sockopt::Ipv6RecvPacketInfo, &true),
-            false => setsockopt(socket, sockopt::Ipv4PacketInfo, &true),
+        let set = if is_ipv6 {
+            setsockopt(socket, sockopt::Ipv6RecvPacketInfo, &true)
+        } else {
+            setsockopt(socket, sockopt::Ipv4PacketInfo, &true)
         };
         set.ok().map(|()| ReplyAddresses(()))
     }
@@ -35,9 +36,10 @@ impl ReplyAddresses {
     ) -> io::Result<((usize, SocketAddr), Option<IpAddr>)> {
         let mut control = cmsg_space!(in6_pktinfo);
         let mut parts = [IoSliceMut::new(buffer)];
-        let flags = match wait {
-            true => MsgFlags::empty(),
-            false => MsgFlags::MSG_DONTWAIT,
+        let flags = if wait {
+            MsgFlags::empty()
+        } else {
+            MsgFlags::MSG_DONTWAIT
         };
         let fd = socket.as_raw_fd();
         let message = recvmsg::<SockaddrStorage>(fd, &mut parts, Some(&mut control), flags)?;

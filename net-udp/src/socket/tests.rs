@@ -36,11 +36,12 @@ fn a_reply_leaves_from_the_address_that_was_asked() {
                 let to = SocketAddr::from((*ip, port(&server)));
                 client.send(b"question", to, None).unwrap();
                 let mut buffer = [0; 100];
-                let (length, source, own) = match wait {
-                    true => server.receive(&mut buffer, false).unwrap(),
-                    false => (0..100_000_000)
+                let (length, source, own) = if wait {
+                    server.receive(&mut buffer, false).unwrap()
+                } else {
+                    (0..100_000_000)
                         .find_map(|_| server.receive_now(&mut buffer))
-                        .unwrap(),
+                        .unwrap()
                 };
                 let from = client.udp.local_addr().unwrap();
                 assert_eq!((length, source), (8, from), "{listen} at {ip}");

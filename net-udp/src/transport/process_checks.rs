@@ -93,9 +93,10 @@ impl ProcessChecks {
             let what = "a process to check";
             state.wait_checked(WaiterKind::ProcessChecks, what, move |state, now| {
                 let is_due = due.is_some_and(|due| due <= now);
-                match state.stopping || state.process_check.is_some() || is_due {
-                    true => WaitState::Ready(()),
-                    false => WaitState::NotBefore(due),
+                if state.stopping || state.process_check.is_some() || is_due {
+                    WaitState::Ready(())
+                } else {
+                    WaitState::NotBefore(due)
                 }
             });
             let asked = state.process_check.take();
@@ -154,9 +155,10 @@ impl Leader {
     /// every fourth for four, and so on.
     fn next_slot(&mut self, check: ProcessCheck) -> u32 {
         self.checks = self.checks.wrapping_add(1);
-        match self.latest.replace(check) == Some(check) {
-            true => self.checks.trailing_zeros(),
-            false => u32::MAX,
+        if self.latest.replace(check) == Some(check) {
+            self.checks.trailing_zeros()
+        } else {
+            u32::MAX
         }
     }
 
@@ -225,9 +227,10 @@ impl Leader {
 
 /// The address of the node, so that the same rules of firewalls apply, with any port.
 fn source(local: SocketAddr, to: SocketAddr) -> SocketAddr {
-    match local.is_ipv4() == to.is_ipv4() {
-        true => with_port(local, 0),
-        false => any_address(to.is_ipv4()),
+    if local.is_ipv4() == to.is_ipv4() {
+        with_port(local, 0)
+    } else {
+        any_address(to.is_ipv4())
     }
 }
 

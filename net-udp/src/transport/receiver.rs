@@ -138,10 +138,12 @@ impl Receiver {
             let until = state.now() + pause;
             let what = "the next attempt to receive";
             state.wait_checked(WaiterKind::Receiver, what, move |state, now| {
-                match state.stopping {
-                    true => WaitState::Ready(Err(Stopping)),
-                    false if until <= now => WaitState::Ready(Ok(now)),
-                    false => WaitState::NotBefore(Some(until)),
+                if state.stopping {
+                    WaitState::Ready(Err(Stopping))
+                } else if until <= now {
+                    WaitState::Ready(Ok(now))
+                } else {
+                    WaitState::NotBefore(Some(until))
                 }
             })
         })?;

@@ -28,9 +28,10 @@ impl Sender {
         let work = link.enter(outside, "take what to send", |state| {
             state.wait_checked(WaiterKind::Sender, "something to send", |state, now| {
                 let due = state.long.due().min(state.lookups.due());
-                match state.stopping || due <= now {
-                    true => WaitState::Ready(()),
-                    false => WaitState::NotBefore(Some(due)),
+                if state.stopping || due <= now {
+                    WaitState::Ready(())
+                } else {
+                    WaitState::NotBefore(Some(due))
                 }
             });
             if let Some(section) = state.broken {

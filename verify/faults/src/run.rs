@@ -50,10 +50,12 @@ pub fn main() -> ExitCode {
     // A short number, which is easy to type again.
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
     let seeds = (0..args.jobs).map(|job| seed.wrapping_add(job.into()));
-    let result = match args.inside {
-        true => test(&args, seed),
-        false if args.jobs > 1 => jobs::run(seeds, &args.logs),
-        false => sandbox::enter(),
+    let result = if args.inside {
+        test(&args, seed)
+    } else if args.jobs > 1 {
+        jobs::run(seeds, &args.logs)
+    } else {
+        sandbox::enter()
     };
     match result.map_err(|error| (error.is::<Interrupted>(), error)) {
         Ok(()) => ExitCode::SUCCESS,

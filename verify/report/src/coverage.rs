@@ -169,9 +169,10 @@ impl Coverage {
     pub fn listing(&self) -> String {
         let entry = |(site, models): &(Site, BTreeSet<String>)| {
             let models: Vec<&str> = models.iter().map(String::as_str).collect();
-            let models = match models.is_empty() {
-                true => "NOT REACHED in this run".into(),
-                false => models.join(", "),
+            let models = if models.is_empty() {
+                "NOT REACHED in this run".into()
+            } else {
+                models.join(", ")
             };
             format!("{}\n{}\n", wrap(&site.to_string()), indented(&models))
         };

@@ -44,9 +44,10 @@ pub fn nothing_is_called(wrong: &str, exact: bool, names: &[&str]) -> String {
         };
         return format!(" has the exact name {wrong:?}; without --exact it matches {first}{more}.");
     }
-    let has_it = match exact {
-        true => format!(" has the exact name {wrong:?}"),
-        false => format!(" has {wrong:?} in its name"),
+    let has_it = if exact {
+        format!(" has the exact name {wrong:?}")
+    } else {
+        format!(" has {wrong:?} in its name")
     };
     match near(wrong, names.iter().copied()).join(", or ") {
         none if none.is_empty() => has_it + ".",

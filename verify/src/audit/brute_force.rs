@@ -120,12 +120,11 @@ impl Search<'_> {
         for t in 0..state.threads.len() {
             next.extend(self.step(&state, t));
         }
-        let interleavings = match next.is_empty() {
-            true => {
-                self.outcomes.insert(self.outcome(&state));
-                1
-            }
-            false => next.into_iter().map(|state| self.from(state)).sum(),
+        let interleavings = if next.is_empty() {
+            self.outcomes.insert(self.outcome(&state));
+            1
+        } else {
+            next.into_iter().map(|state| self.from(state)).sum()
         };
         self.seen.insert(state, interleavings);
         interleavings

@@ -125,9 +125,10 @@ fn judge(program: Arc<Program>, check: &Check) -> Verdict {
     for (way, wait) in waits.into_iter().flat_map(both) {
         let is_complete = search(&searched, check.bound, (way, wait), can_stick);
         verdict = searched.verdict();
-        verdict.difference = match is_complete {
-            true => differ(&locked(&searched.outcomes), &searched.expected.outcomes),
-            false => Some("loom did not complete its search".into()),
+        verdict.difference = if is_complete {
+            differ(&locked(&searched.outcomes), &searched.expected.outcomes)
+        } else {
+            Some("loom did not complete its search".into())
         };
         if verdict.difference.is_some() {
             break;

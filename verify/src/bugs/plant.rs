@@ -127,11 +127,12 @@ impl SourceCopy {
             (Check::Compiler(code), Some(errors)) => {
                 let expected = format!("error[{code}]");
                 row.found = errors.contains(&expected) && errors.contains(&bug.says);
-                row.message = match row.found {
-                    true => format!("{expected}: {}", bug.says),
-                    false => format!(
+                row.message = if row.found {
+                    format!("{expected}: {}", bug.says)
+                } else {
+                    format!(
                         "it does not compile, but {expected} is not among the errors:\n{errors}"
-                    ),
+                    )
                 };
                 row.diagram = row.found.then_some(errors);
             }
@@ -224,9 +225,10 @@ impl SourceCopy {
                 row.goals = goals;
                 // The diagram ends with the message, and with what each thread waits for.
                 row.found = diagram.says(&bug.says);
-                row.message = match row.found {
-                    true => format!("{model}: {}", first_line(&message)),
-                    false => format!("{model} fails for another reason: {message}"),
+                row.message = if row.found {
+                    format!("{model}: {}", first_line(&message))
+                } else {
+                    format!("{model} fails for another reason: {message}")
                 };
                 row.diagram = Some(diagram.text());
                 // A comparison of programs has a message but no diagram.
@@ -391,9 +393,10 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     for entry in fs::read_dir(to)? {
         let entry = entry?;
         if !from.join(entry.file_name()).exists() {
-            match entry.file_type()?.is_dir() {
-                true => fs::remove_dir_all(entry.path())?,
-                false => fs::remove_file(entry.path())?,
+            if entry.file_type()?.is_dir() {
+                fs::remove_dir_all(entry.path())?
+            } else {
+                fs::remove_file(entry.path())?
             }
         }
     }

@@ -84,9 +84,10 @@ pub(super) fn run(options: &Options, flags: BugFlags) -> Result<bool, String> {
         };
         let note = format!("The changes since {revision} {concern}.");
         // A list has only its items on standard output.
-        match options.list {
-            true => eprintln!("{}", layout::wrap(&note)),
-            false => layout::print(&note),
+        if options.list {
+            eprintln!("{}", layout::wrap(&note))
+        } else {
+            layout::print(&note)
         }
     }
     if options.list {
@@ -218,11 +219,10 @@ fn print_picture(bug: &Bug, row: &BugRow) {
 fn print_failure(bug: &Bug, row: &BugRow, also: bool) {
     print_picture(bug, row);
     let (id, check, message) = (&bug.id, &row.check, row.message.trim());
-    layout::print(&match row.finds {
-        true => format!("\n{id} was not found: {message}"),
-        false => {
-            format!("\n{id}: {check} found it, but its page states that it does not: {message}")
-        }
+    layout::print(&if row.finds {
+        format!("\n{id} was not found: {message}")
+    } else {
+        format!("\n{id}: {check} found it, but its page states that it does not: {message}")
     });
     let also = if also { " --also" } else { "" };
     layout::print(&format!(

@@ -27,9 +27,10 @@ fn line(lesson: &Lesson, row: &ModelRow) -> String {
         Some(verdict) => verdict.to_string(),
         None => "no verdict".into(),
     };
-    let searched = match row.passed() {
-        true => many(row.searched.count(), "execution"),
-        false => "FAILED".into(),
+    let searched = if row.passed() {
+        many(row.searched.count(), "execution")
+    } else {
+        "FAILED".into()
     };
     format!("{name:32} {verdict:20} {searched:>20}\n    {conclusion}")
 }

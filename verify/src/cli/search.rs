@@ -105,9 +105,10 @@ pub(super) fn run(
     let planned = |job: &Job| Planned::new(job.row(), run(job.name()), job.finds());
     let (mut small, mut large): (Vec<_>, Vec<_>) = (jobs.iter().map(planned).collect(), Vec::new());
     for order in orders {
-        let (list, cores) = match is_larger(order.name) || rules::is_deep(order.name) {
-            true => (&mut large, options.at_once()),
-            false => (&mut small, 1),
+        let (list, cores) = if is_larger(order.name) || rules::is_deep(order.name) {
+            (&mut large, options.at_once())
+        } else {
+            (&mut small, 1)
         };
         list.push(Planned::new(
             order.row(),

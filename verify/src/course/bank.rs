@@ -46,23 +46,28 @@ impl State for Bank {
 type Transfer = fn(&Lock<Bank>, &mut Outside, to_bob: bool);
 
 fn in_two_sections(bank: &Lock<Bank>, outside: &mut Outside, to_bob: bool) {
-    bank.enter(outside, "withdraw", |bank| match to_bob {
-        true => bank.alice -= 1,
-        false => bank.bob -= 1,
+    bank.enter(outside, "withdraw", |bank| {
+        if to_bob {
+            bank.alice -= 1
+        } else {
+            bank.bob -= 1
+        }
     });
-    bank.enter(outside, "deposit", |bank| match to_bob {
-        true => bank.bob += 1,
-        false => bank.alice += 1,
+    bank.enter(outside, "deposit", |bank| {
+        if to_bob {
+            bank.bob += 1
+        } else {
+            bank.alice += 1
+        }
     });
 }
 
 fn in_one_section(bank: &Lock<Bank>, outside: &mut Outside, to_bob: bool) {
-    bank.enter(outside, "transfer", |bank| match to_bob {
-        true => {
+    bank.enter(outside, "transfer", |bank| {
+        if to_bob {
             bank.alice -= 1;
             bank.bob += 1;
-        }
-        false => {
+        } else {
             bank.bob -= 1;
             bank.alice += 1;
         }

@@ -111,9 +111,10 @@ impl Server {
     }
 
     fn refuse_earlier(&mut self, connected: u8) -> Result<u8, Refused> {
-        match connected == self.disk.restarts {
-            true => self.remember_in_memory(connected),
-            false => Err(Refused),
+        if connected == self.disk.restarts {
+            self.remember_in_memory(connected)
+        } else {
+            Err(Refused)
         }
     }
 }

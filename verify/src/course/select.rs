@@ -115,9 +115,10 @@ fn combine(world: &World, receive: Receive) {
         let joe = at("hello from Joe");
         let (hello, bye) = (at("hello from Ann"), at("bye from Ann"));
         assert!(joe.is_some() && hello < bye, "a word is lost: {words:?}");
-        there.reached(match joe < hello {
-            true => "Joe is first",
-            false => "Ann is first",
+        there.reached(if joe < hello {
+            "Joe is first"
+        } else {
+            "Ann is first"
         });
     });
 }

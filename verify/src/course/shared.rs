@@ -72,9 +72,12 @@ impl<S: State> Wait<S> for Section<'_, Held<S>> {
     }
 
     fn wait_until_time(&mut self, what: &'static str, by: Time, ready: impl Fn(&S) -> bool) {
-        self.wait_until((), what, |held, _| match held.time >= by || ready(held) {
-            true => WaitState::Ready(()),
-            false => WaitState::NotBefore(None),
+        self.wait_until((), what, |held, _| {
+            if held.time >= by || ready(held) {
+                WaitState::Ready(())
+            } else {
+                WaitState::NotBefore(None)
+            }
         });
     }
 }

@@ -300,9 +300,10 @@ impl<'a> Cache<'a> {
                         now,
                         entries,
                     } = section;
-                    let allowed = match starts {
-                        true => next.start(*node, now, entries),
-                        false => next.step(*node, now, entries),
+                    let allowed = if starts {
+                        next.start(*node, now, entries)
+                    } else {
+                        next.step(*node, now, entries)
                     };
                     allowed.map_err(|refused| refused.to_string())?;
                     let next = self.add_cluster(next);

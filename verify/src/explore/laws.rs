@@ -241,9 +241,10 @@ impl Look<'_> {
         let id = self.id();
         for index in self.history.committed.len() as u64 + 1..=new.commit {
             let known = &history.as_ref().unwrap_or(self.history).committed;
-            let log = match index > new.gone {
-                true => new.machine.raft.log(),
-                false => &new.machine.disk.log,
+            let log = if index > new.gone {
+                new.machine.raft.log()
+            } else {
+                &new.machine.disk.log
             };
             let entry = log
                 .get(index)

@@ -145,9 +145,10 @@ impl Cluster<'_, '_> {
         };
         // Give up a transfer that failed.
         let transfers = node(nth).transfers;
-        let beat = match transfers && !self.cache.interner.order.check_quorum {
-            true => Event::GiveUp,
-            false => Event::Beat,
+        let beat = if transfers && !self.cache.interner.order.check_quorum {
+            Event::GiveUp
+        } else {
+            Event::Beat
         };
         for event in [beat, Event::Propose, Event::Beat] {
             self.act(nth, event)?;

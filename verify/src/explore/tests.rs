@@ -304,17 +304,16 @@ fn the_specification_is_told_of_each_section() {
             entries,
         } in &stepped.sections
         {
-            let allowed = match starts {
-                true => cluster.start(id, now, entries),
-                false => {
-                    // A candidate becomes leader without a majority, and a node forgets its vote.
-                    let mut usurped = now.clone();
-                    usurped.role = RoleKind::Leader;
-                    usurped.hard_state.term.0 += 1;
-                    let refused = cluster.clone().step(id, &usurped, entries);
-                    assert!(refused.is_err(), "{usurped:?}");
-                    cluster.step(id, now, entries)
-                }
+            let allowed = if starts {
+                cluster.start(id, now, entries)
+            } else {
+                // A candidate becomes leader without a majority, and a node forgets its vote.
+                let mut usurped = now.clone();
+                usurped.role = RoleKind::Leader;
+                usurped.hard_state.term.0 += 1;
+                let refused = cluster.clone().step(id, &usurped, entries);
+                assert!(refused.is_err(), "{usurped:?}");
+                cluster.step(id, now, entries)
             };
             actions.extend(allowed.expect("it is allowed"));
         }

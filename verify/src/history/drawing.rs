@@ -132,9 +132,10 @@ impl Teller {
         if let Some(Row::Did(of, Act::Enters(_, section))) = self.rows.last_mut()
             && *of == lane
         {
-            match section.starts_with(HANDLES) {
-                true => *section = message.into(),
-                false => *section += &format!("; {message}"),
+            if section.starts_with(HANDLES) {
+                *section = message.into()
+            } else {
+                *section += &format!("; {message}")
             }
         }
     }

@@ -101,9 +101,10 @@ fn report_failures(model: &'static Model) {
         let message = panic_message(info.payload());
         // Loom's message names its own thread numbers, and the location in loom's source does not
         // help.
-        let message = match message.starts_with("deadlock") {
-            true => diagram::DEADLOCK,
-            false => message,
+        let message = if message.starts_with("deadlock") {
+            diagram::DEADLOCK
+        } else {
+            message
         };
         // Source files of this workspace have a relative path. Locations in dependencies do not
         // help.

@@ -65,9 +65,10 @@ impl Sim {
             news.push(weather(&network.weather).into());
         }
         if network.loses_acks != self.known.loses_acks {
-            news.push(match network.loses_acks {
-                true => "the network loses replies to AppendEntries".into(),
-                false => "replies to AppendEntries arrive again".into(),
+            news.push(if network.loses_acks {
+                "the network loses replies to AppendEntries".into()
+            } else {
+                "replies to AppendEntries arrive again".into()
             });
         }
         if !news.is_empty() {

@@ -110,9 +110,10 @@ impl Disk {
     pub(super) fn works(&self) -> Result<(), StorageError> {
         let mut platters = self.platters();
         platters.has_failed |= platters.habits.fails;
-        match platters.habits.fails {
-            true => Err(StorageError::new("the simulated disk fails")),
-            false => Ok(()),
+        if platters.habits.fails {
+            Err(StorageError::new("the simulated disk fails"))
+        } else {
+            Ok(())
         }
     }
 

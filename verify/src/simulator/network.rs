@@ -73,9 +73,10 @@ impl LinkFaults {
 
     /// The times at which a message that leaves at `now` arrives: none, one or two.
     fn arrivals(&self, random: &mut Rng, now: Time, reply: bool) -> Vec<Time> {
-        let lost = match reply {
-            true => self.lost_replies,
-            false => self.lost_requests,
+        let lost = if reply {
+            self.lost_replies
+        } else {
+            self.lost_requests
         };
         let mut arrivals = Vec::with_capacity(1);
         if random.f64() >= lost {
@@ -89,9 +90,10 @@ impl LinkFaults {
 
     fn arrival(&self, random: &mut Rng, now: Time, reply: bool) -> Time {
         let arrival = now + between(random, &self.delay);
-        match reply && self.late_replies > 0.0 && random.f64() < self.late_replies {
-            true => arrival + between(random, &self.late),
-            false => arrival,
+        if reply && self.late_replies > 0.0 && random.f64() < self.late_replies {
+            arrival + between(random, &self.late)
+        } else {
+            arrival
         }
     }
 }

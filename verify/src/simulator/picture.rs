@@ -27,9 +27,10 @@ pub fn draw(recording: &Recording, failed: &str) -> String {
     let mut last = String::new();
     for row in rows {
         let mut time = seconds(row.at);
-        match time == last {
-            true => time.clear(),
-            false => last.clone_from(&time),
+        if time == last {
+            time.clear()
+        } else {
+            last.clone_from(&time)
         }
         text += &match row.event {
             Ok((id, what)) => columns.event(&time, id, &what),
@@ -120,9 +121,12 @@ impl Columns {
     /// An event of one server.
     fn event(&self, time: &str, id: NodeId, what: &str) -> String {
         match self.width {
-            Some(_) => self.row(time, |other| match other == id {
-                true => what.into(),
-                false => String::new(),
+            Some(_) => self.row(time, |other| {
+                if other == id {
+                    what.into()
+                } else {
+                    String::new()
+                }
             }),
             None => {
                 let lines = wrap(&format!("server {}: {what}", id.0), WIDTH - TIME - 1);
@@ -266,9 +270,10 @@ fn did(event: &Event) -> String {
 }
 
 fn entries(first: u64, last: u64) -> String {
-    match first == last {
-        true => format!("entry {last}"),
-        false => format!("entries {first}-{last}"),
+    if first == last {
+        format!("entry {last}")
+    } else {
+        format!("entries {first}-{last}")
     }
 }
 

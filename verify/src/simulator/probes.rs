@@ -39,9 +39,10 @@ impl Sim {
                 altered::check_earlier_reads(receiver, at);
             }
         }
-        match is_reply(message.body.request()) {
-            true => self.check_lease(message.to),
-            false => self.check_wrong_folder(message),
+        if is_reply(message.body.request()) {
+            self.check_lease(message.to)
+        } else {
+            self.check_wrong_folder(message)
         }
     }
 

@@ -151,9 +151,10 @@ impl SessionModel {
                         .replies
                         .entry(sequence)
                         .or_insert_with(|| reply.clone());
-                    match sequence < session.seen {
-                        true => *reply == SessionReply::Forgotten,
-                        false => matches!(reply, SessionReply::Done(_)) && reply == first,
+                    if sequence < session.seen {
+                        *reply == SessionReply::Forgotten
+                    } else {
+                        matches!(reply, SessionReply::Done(_)) && reply == first
                     }
                 }
                 None => *reply == SessionReply::Expired,

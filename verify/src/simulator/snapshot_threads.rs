@@ -144,9 +144,10 @@ impl Machine {
         let life = self.life.as_mut().expect("a node that runs");
         life.files.open.retain(|last, _| sending.contains(last));
         life.files.transfers = all.collect();
-        match life.files.transfers.is_empty() {
-            true => life.woken.transfer = true,
-            false => self.later(context, Event::Transferred(self.id, self.boot)),
+        if life.files.transfers.is_empty() {
+            life.woken.transfer = true
+        } else {
+            self.later(context, Event::Transferred(self.id, self.boot))
         }
         true
     }
@@ -193,9 +194,10 @@ impl Machine {
             Transfer::Store(IncomingChunk { so_far, bytes }) => {
                 let written = self.usable(files).and_then(|files| {
                     files.receive(&so_far, &bytes)?;
-                    match so_far.received + bytes.len() as u64 >= so_far.head.length {
-                        true => files.complete(&so_far.head),
-                        false => Ok(()),
+                    if so_far.received + bytes.len() as u64 >= so_far.head.length {
+                        files.complete(&so_far.head)
+                    } else {
+                        Ok(())
                     }
                 });
                 context.reaches(Reached::SnapshotInPieces, so_far.received > 0);
@@ -222,9 +224,10 @@ impl Machine {
         let Some(life) = &mut self.life else {
             return;
         };
-        match life.files.transfers.is_empty() {
-            true => life.woken.transfer = true,
-            false => self.later(context, Event::Transferred(self.id, self.boot)),
+        if life.files.transfers.is_empty() {
+            life.woken.transfer = true
+        } else {
+            self.later(context, Event::Transferred(self.id, self.boot))
         }
     }
 

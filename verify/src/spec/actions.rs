@@ -43,9 +43,10 @@ pub(super) fn explain(
     }
     let stands = matches!(role, RoleKind::Candidate | RoleKind::Leader);
     if term > step.node.term {
-        match stands && vote == Some(id) {
-            true => step.timeout(term)?,
-            false => step.update_term(term)?,
+        if stands && vote == Some(id) {
+            step.timeout(term)?
+        } else {
+            step.update_term(term)?
         }
     }
     if vote != step.node.vote {

@@ -129,9 +129,10 @@ impl Cluster {
     /// of `term`, in that term.
     fn matches(&self, id: NodeId, node: &Node, term: Term) -> u64 {
         let before = self.acked.get(&(term, id)).copied().unwrap_or(0);
-        match node.term == term {
-            true => before.max(self.matches_now(node)),
-            false => before,
+        if node.term == term {
+            before.max(self.matches_now(node))
+        } else {
+            before
         }
     }
 

@@ -48,9 +48,10 @@ impl Cluster {
             ),
             _ => return Ok(()),
         };
-        match may_receive {
-            true => Ok(()),
-            false => Err(refused(from, format!("sends {message}: {rule}"))),
+        if may_receive {
+            Ok(())
+        } else {
+            Err(refused(from, format!("sends {message}: {rule}")))
         }
     }
 }

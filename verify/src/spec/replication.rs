@@ -80,13 +80,16 @@ impl Step<'_> {
         let differs = log.differs_at(&self.node.log);
         let same = last == self.node.log.last() && differs > last.index;
         let leader = self.leader_heard().map_or_else(
-            || match same {
-                true => self.lacks(format!(
-                    "gives up its candidacy of {term}, which has no leader (5.2)"
-                )),
-                false => self.lacks(format!(
-                    "takes entries in {term}, which has no leader (5.3)"
-                )),
+            || {
+                if same {
+                    self.lacks(format!(
+                        "gives up its candidacy of {term}, which has no leader (5.2)"
+                    ))
+                } else {
+                    self.lacks(format!(
+                        "takes entries in {term}, which has no leader (5.3)"
+                    ))
+                }
             },
             Ok,
         )?;

@@ -300,9 +300,10 @@ impl Merge {
             Err(why) if why.missing => Ok(Next::Refused(why)),
             Err(why) => {
                 // A run without a trace looks the same as a disk that returns wrong data.
-                let or = match record.section == START {
-                    true => format!(". Or it ran without a trace in between. {EACH_RUN}"),
-                    false => String::new(),
+                let or = if record.section == START {
+                    format!(". Or it ran without a trace in between. {EACH_RUN}")
+                } else {
+                    String::new()
                 };
                 Err(format!("{}:{line}: {why}{or}", stream.file.display()))
             }

@@ -75,9 +75,10 @@ impl Watched {
         }
         let starts = self.recorder.is_new();
         let note = self.recorder.note("", "", raft, stopped);
-        match starts {
-            true => cluster.start(raft.id(), &note.now, &note.marks()),
-            false => cluster.step(raft.id(), &note.now, &note.marks()),
+        if starts {
+            cluster.start(raft.id(), &note.now, &note.marks())
+        } else {
+            cluster.step(raft.id(), &note.now, &note.marks())
         }
     }
 }

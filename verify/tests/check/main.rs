@@ -131,9 +131,10 @@ mod trials {
         let folder = tempfile::tempdir()?;
         let golden = folder.path().join("golden");
         let (code, out, _) = ran("missed", &golden, &["--bless"]);
-        match code == Some(1) && out.contains("never reached: paid") {
-            true => Ok(()),
-            false => Err(format!("{code:?}\n{out}").into()),
+        if code == Some(1) && out.contains("never reached: paid") {
+            Ok(())
+        } else {
+            Err(format!("{code:?}\n{out}").into())
         }
     }
 
@@ -155,13 +156,14 @@ mod trials {
         let page = fs::read_to_string(report.join("index.html")).unwrap_or_default();
         let told = err.contains("these checks no longer exist")
             && err.contains("gone; `--bless` removes their counts");
-        match code == Some(2)
+        if code == Some(2)
             && told
             && rows.contains("\"sound\"")
             && page.contains("an expected count: gone.")
         {
-            true => Ok(()),
-            false => Err(format!("{code:?}\n{out}{err}{rows}{page}").into()),
+            Ok(())
+        } else {
+            Err(format!("{code:?}\n{out}{err}{rows}{page}").into())
         }
     }
 

@@ -62,9 +62,10 @@ impl Measurement {
         }
         let written = fs::write(self.scratch.join(OUTPUT), &self.output);
         written.map_err(|error| format!("{OUTPUT} can't be written: {error}"))?;
-        match ended.status.success() {
-            true => Ok(now().since(begin)),
-            false => Err(reason(&errors).map_or_else(|| ended.status.to_string(), str::to_string)),
+        if ended.status.success() {
+            Ok(now().since(begin))
+        } else {
+            Err(reason(&errors).map_or_else(|| ended.status.to_string(), str::to_string))
         }
     }
 }

@@ -67,9 +67,10 @@ pub(super) fn read_state(database: &Database, id: NodeId) -> Result<State, Probl
         return Err(Problem::Refused(why.into()));
     };
     let state = decode_state(record.value())?;
-    match state.node == id {
-        true => Ok(state),
-        false => Err(Problem::Refused(other_owner(state.node, id))),
+    if state.node == id {
+        Ok(state)
+    } else {
+        Err(Problem::Refused(other_owner(state.node, id)))
     }
 }
 

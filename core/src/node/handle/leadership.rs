@@ -262,8 +262,9 @@ impl NodeThreads {
 
 /// The result of a transfer of the leadership to this node that ended with this leadership.
 pub(super) fn transferred(to: NodeId, seen: Leadership) -> Result<Leadership, TransferError> {
-    match seen.leader == Some(to) {
-        true => Ok(seen),
-        false => Err(TransferError::Failed(seen)),
+    if seen.leader == Some(to) {
+        Ok(seen)
+    } else {
+        Err(TransferError::Failed(seen))
     }
 }

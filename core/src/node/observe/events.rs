@@ -119,9 +119,10 @@ impl Observed {
     /// The snapshot that was taken or received since `old`.
     pub(super) fn snapshot_since(&self, old: &Observed) -> Option<Event> {
         // A node takes snapshots of committed entries.
-        (self.snapshot > old.snapshot).then_some(match self.snapshot > old.commit {
-            true => Event::ReceivesSnapshot(self.snapshot),
-            false => Event::TakesSnapshot(self.snapshot),
+        (self.snapshot > old.snapshot).then_some(if self.snapshot > old.commit {
+            Event::ReceivesSnapshot(self.snapshot)
+        } else {
+            Event::TakesSnapshot(self.snapshot)
         })
     }
 }

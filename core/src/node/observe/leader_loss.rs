@@ -71,10 +71,13 @@ impl LeaderLoss {
     /// considered crashed before that section.
     pub(super) fn of(raft: &Raft, raised: Option<RaisedBy>, has_ended: bool) -> LeaderLoss {
         match (raised, raft.role()) {
-            (Some(RaisedBy { from, transferred }), _) => match transferred {
-                true => LeaderLoss::Transferred(from),
-                false => LeaderLoss::HigherTerm(from),
-            },
+            (Some(RaisedBy { from, transferred }), _) => {
+                if transferred {
+                    LeaderLoss::Transferred(from)
+                } else {
+                    LeaderLoss::HigherTerm(from)
+                }
+            }
             (None, Role::Follower(following)) => match following.gave_up {
                 Some(GaveUp::NoQuorum) => LeaderLoss::NoQuorum,
                 Some(GaveUp::StuckDisk) => LeaderLoss::StuckDisk,

@@ -192,12 +192,13 @@ pub(crate) fn log_mismatch(_: &Outside, NodeId(node): NodeId, other: NodeId, why
 /// Logs that a node was removed from its cluster, or belongs to it again.
 pub(crate) fn log_removal(_: &Outside, node: NodeId, removed: bool) {
     let node = node.0;
-    match removed {
-        true => tracing::warn!(
+    if removed {
+        tracing::warn!(
             target: LOG_TARGET, node,
             "this node was removed from the cluster: stop it; to add it again, start it with an \
              empty data folder"
-        ),
-        false => tracing::info!(target: LOG_TARGET, node, "this node belongs to the cluster again"),
+        )
+    } else {
+        tracing::info!(target: LOG_TARGET, node, "this node belongs to the cluster again")
     }
 }

@@ -36,23 +36,26 @@ impl NodeState {
         if !self.state_on_disk {
             return self.raft.commit();
         }
-        let commit = match self.raft.is_hard_state_durable() {
-            true => self.raft.commit(),
-            false => self.commit_in_durable_term,
+        let commit = if self.raft.is_hard_state_durable() {
+            self.raft.commit()
+        } else {
+            self.commit_in_durable_term
         };
         let durable = commit.min(self.raft.durable_log());
-        match durable < self.raft.log().before().index {
+        if durable < self.raft.log().before().index {
             // A received snapshot has replaced the next entries, and the log does not name it yet.
-            true => self.raft.applied(),
-            false => durable,
+            self.raft.applied()
+        } else {
+            durable
         }
     }
 
     /// Whether there is work for the apply thread.
     pub fn has_job(&self) -> bool {
-        let has = match self.instant_state {
-            true => self.needs_apply_thread(),
-            false => self.needs_apply_thread() || (self.has_entries() && !self.is_apply_paused()),
+        let has = if self.instant_state {
+            self.needs_apply_thread()
+        } else {
+            self.needs_apply_thread() || (self.has_entries() && !self.is_apply_paused())
         };
         has && self.stopped.is_none() && self.applier.is_some()
     }
@@ -73,9 +76,10 @@ impl NodeState {
     /// Whether there is work that takes time with any state machine: restoring or taking a
     /// snapshot.
     pub(super) fn needs_apply_thread(&self) -> bool {
-        match self.raft.applied() < self.raft.log().before().index {
-            true => self.has_entries(),
-            false => self.is_snapshot_due(),
+        if self.raft.applied() < self.raft.log().before().index {
+            self.has_entries()
+        } else {
+            self.is_snapshot_due()
         }
     }
 
@@ -96,20 +100,20 @@ impl NodeState {
             // Entries that are no longer in the log are in the snapshot.
             let snapshot = self.raft.snapshot().filter(|_| self.has_entries())?;
             self.applier.as_mut()?.expect_snapshot(snapshot.time);
-            match self.raft.stores_snapshots() {
-                true => Job::RestoreStored(snapshot.last),
-                false => Job::Restore(snapshot.clone()),
+            if self.raft.stores_snapshots() {
+                Job::RestoreStored(snapshot.last)
+            } else {
+                Job::Restore(snapshot.clone())
             }
         } else if self.is_snapshot_due() {
-            match self.raft.stores_snapshots() {
-                true => Job::Freeze(self.raft.begin_snapshot()?),
-                false => {
-                    let (last, time, members) = self.raft.snapshot_head(applied)?;
-                    Job::Snapshot {
-                        last,
-                        time,
-                        members,
-                    }
+            if self.raft.stores_snapshots() {
+                Job::Freeze(self.raft.begin_snapshot()?)
+            } else {
+                let (last, time, members) = self.raft.snapshot_head(applied)?;
+                Job::Snapshot {
+                    last,
+                    time,
+                    members,
                 }
             }
         } else {

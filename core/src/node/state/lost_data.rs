@@ -62,9 +62,10 @@ impl NodeState {
             0
         };
         self.replacements = (recent + 1, now);
-        match recent < MAX_REPLACEMENTS {
-            true => self.measures.disk.replacement_begins(&error),
-            false => self.data_lost(now, error),
+        if recent < MAX_REPLACEMENTS {
+            self.measures.disk.replacement_begins(&error)
+        } else {
+            self.data_lost(now, error)
         }
     }
 

@@ -46,9 +46,10 @@ impl NodeState {
     /// When the pause ends. A caller shortens it, because its operator may have made room.
     pub(super) fn snapshot_pause_end(&self) -> Option<Time> {
         let (began, end) = self.shortage.pause?;
-        Some(match self.pending.awaits_snapshots() {
-            true => began + self.raft.settings().election_timeout_max,
-            false => end,
+        Some(if self.pending.awaits_snapshots() {
+            began + self.raft.settings().election_timeout_max
+        } else {
+            end
         })
     }
 

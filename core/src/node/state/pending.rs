@@ -163,9 +163,10 @@ impl PendingRequests {
             self.applied_term = newest;
             // All remaining proposals have a higher index than the applied entries.
             for later in take(&mut self.proposals) {
-                match later.at.term < newest {
-                    true => self.results.push(later.fail(Undecided::Lost)),
-                    false => self.proposals.push_back(later),
+                if later.at.term < newest {
+                    self.results.push(later.fail(Undecided::Lost))
+                } else {
+                    self.proposals.push_back(later)
                 }
             }
         }

@@ -177,9 +177,10 @@ impl NodeState {
         // After a start, or when another node sent it, it must be restored first.
         let counts = taken.index <= self.raft.applied() && !self.raft.has_unstored_snapshot();
         if self.pending.has_snapshot_request() && counts {
-            let covered = match self.raft.knows_members() {
-                true => taken.index,
-                false => u64::MAX,
+            let covered = if self.raft.knows_members() {
+                taken.index
+            } else {
+                u64::MAX
             };
             self.pending
                 .snapshot_taken(covered, taken, self.raft.snapshot_write());

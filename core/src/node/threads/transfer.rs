@@ -216,9 +216,10 @@ pub fn try_read_entries(
             Position { term, index }
         }
     };
-    let entries = match wanted.only_term {
-        true => Entries::default(),
-        false => reader.entries(wanted.first, wanted.last, bytes)?,
+    let entries = if wanted.only_term {
+        Entries::default()
+    } else {
+        reader.entries(wanted.first, wanted.last, bytes)?
     };
     Ok((prev, entries))
 }

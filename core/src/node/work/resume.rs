@@ -85,8 +85,9 @@ fn check_fit(place: &Place, sessions: &Sessions, raft: &Raft) -> Result<(), Resu
     let precedes_log = last.index < log.before().index
         && last.term <= log.before().term
         && Some(place.time) <= time;
-    match is_in_log || precedes_log {
-        true => Ok(()),
-        false => Err(ResumeError::OtherLog { state: last }),
+    if is_in_log || precedes_log {
+        Ok(())
+    } else {
+        Err(ResumeError::OtherLog { state: last })
     }
 }

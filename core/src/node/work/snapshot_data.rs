@@ -81,9 +81,10 @@ impl fmt::Debug for FrozenSnapshot {
 
 /// The encoded sessions, with their head.
 pub(crate) fn encode_sessions(sessions: &Sessions) -> Vec<u8> {
-    let table = match sessions.version() >= StateVersion::REGISTRY {
-        true => codec::encode(&(sessions, sessions.registry())),
-        false => codec::encode(sessions),
+    let table = if sessions.version() >= StateVersion::REGISTRY {
+        codec::encode(&(sessions, sessions.registry()))
+    } else {
+        codec::encode(sessions)
     };
     let mut head = (table.len() as u64).to_be_bytes();
     head[0] = sessions.version().0 - StateVersion::FIRST.0;
@@ -117,9 +118,10 @@ fn read_head(mut head: [u8; HEAD]) -> Result<(StateVersion, usize), RestoreError
     check_version(version)?;
     head[0] = 0;
     let length = usize::try_from(u64::from_be_bytes(head)).map_err(|_| damaged())?;
-    match length > MAX_TABLE {
-        true => Err(damaged()),
-        false => Ok((version, length)),
+    if length > MAX_TABLE {
+        Err(damaged())
+    } else {
+        Ok((version, length))
     }
 }
 
@@ -136,14 +138,15 @@ fn decode_sessions(version: StateVersion, table: &[u8]) -> Result<Sessions, Rest
 
 /// A node that applied later entries by earlier rules would have another state than the others.
 pub(super) fn check_version(version: StateVersion) -> Result<(), RestoreError> {
-    match version <= StateVersion::LATEST {
-        true => Ok(()),
-        false => Err(RestoreError::new(format!(
+    if version <= StateVersion::LATEST {
+        Ok(())
+    } else {
+        Err(RestoreError::new(format!(
             "the replicated state has version {} and this release of Biglock knows versions up \
              to {}: install the release that the other nodes run",
             version.0,
             StateVersion::LATEST.0
-        ))),
+        )))
     }
 }
 

@@ -161,10 +161,13 @@ impl Sessions {
                 }
                 reply.unwrap_or(SessionReply::Expired)
             }
-            SessionRequest::Close { session } => match self.end(*session) {
-                true => SessionReply::Closed,
-                false => SessionReply::Expired,
-            },
+            SessionRequest::Close { session } => {
+                if self.end(*session) {
+                    SessionReply::Closed
+                } else {
+                    SessionReply::Expired
+                }
+            }
         }
     }
 
@@ -231,9 +234,10 @@ impl Sessions {
 
     /// Ends a session because the replies exceed their limit.
     fn drop_replies(&mut self) {
-        let ends = match self.version.ends_idlest_session() {
-            true => self.open.idlest(),
-            false => self.open.largest(),
+        let ends = if self.version.ends_idlest_session() {
+            self.open.idlest()
+        } else {
+            self.open.largest()
         };
         if let Some(session) = ends {
             self.end(session);

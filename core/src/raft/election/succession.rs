@@ -47,9 +47,10 @@ impl Raft {
             );
             // Later than the first of two random timeouts on average, and not in the turn of a
             // follower that has seen no pause.
-            let first = match at.now < self.succession.expects_pauses_until {
-                true => min + (max - min) / 5 * 3,
-                false => min,
+            let first = if at.now < self.succession.expects_pauses_until {
+                min + (max - min) / 5 * 3
+            } else {
+                min
             };
             let turn = (max - first) / self.successors(leader).count().max(1) as u32;
             self.deadline = at.now + self.lengthened(first + turn * self.turn_after(leader));

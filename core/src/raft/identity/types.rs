@@ -58,9 +58,10 @@ impl Registry {
     /// has a random offset. The log and the table have the plain index. So the offset is no rule of
     /// the replicated state, and a release without it derives the same state.
     pub(in crate::raft) fn session_offset(&self) -> u64 {
-        match self.cluster.0 as u32 == ClusterId::RECOVERED {
-            true => ((self.cluster.0 >> 32) + 1) << 20,
-            false => 0,
+        if self.cluster.0 as u32 == ClusterId::RECOVERED {
+            ((self.cluster.0 >> 32) + 1) << 20
+        } else {
+            0
         }
     }
 

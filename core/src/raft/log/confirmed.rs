@@ -9,9 +9,10 @@ use crate::raft::{LeaderState, NodeId, Payload, Raft, StepContext};
 impl Raft {
     /// The index up to which the log of this leader is durable on a member, which may be itself.
     pub(in crate::raft) fn confirmed_by(&self, id: NodeId) -> u64 {
-        match id == self.id() {
-            true => self.durability.log,
-            false => self.follower(id).map_or(0, |follower| follower.matched),
+        if id == self.id() {
+            self.durability.log
+        } else {
+            self.follower(id).map_or(0, |follower| follower.matched)
         }
     }
 

@@ -28,9 +28,10 @@ impl Raft {
     /// snapshot has replaced this one: the followers get that one then.
     pub(crate) fn snapshot_unreadable(&mut self, at: StepContext, last: Position) -> bool {
         let is_damage = last == self.snapshots.last();
-        match is_damage {
-            true => self.record_damage(at, 0, last.index),
-            false => self.resend_snapshots_up_to(last.index),
+        if is_damage {
+            self.record_damage(at, 0, last.index)
+        } else {
+            self.resend_snapshots_up_to(last.index)
         }
         is_damage
     }

@@ -36,12 +36,13 @@ impl Entries {
     pub fn part(&self, range: Range<usize>) -> Entries {
         assert!(range.end <= self.len(), "the range is out of bounds");
         let (from, until) = (self.part.start + range.start, self.part.start + range.end);
-        match range.is_empty() {
-            true => Entries::default(),
-            false => Entries {
+        if range.is_empty() {
+            Entries::default()
+        } else {
+            Entries {
                 all: self.all.clone(),
                 part: from..until,
-            },
+            }
         }
     }
 

@@ -128,9 +128,12 @@ impl Log {
         let (first, last) = (self.run_of(after + 1).unwrap_or(0), last.max(after));
         let covered = self.runs.range(first..);
         let covered = covered.take_while(|run| run.first <= last);
-        let sizes = covered.map(|run| match run.first > after && run.last() <= last {
-            true => run.bytes,
-            false => size(&run.entries[run.before(after + 1)..run.before(last + 1)]),
+        let sizes = covered.map(|run| {
+            if run.first > after && run.last() <= last {
+                run.bytes
+            } else {
+                size(&run.entries[run.before(after + 1)..run.before(last + 1)])
+            }
         });
         sizes.sum()
     }

@@ -208,9 +208,10 @@ impl Members {
 }
 
 fn check_length(address: &str) -> Result<(), BadChange> {
-    match address.len() > MAX_ADDRESS {
-        true => Err(BadChange::AddressTooLong),
-        false => Ok(()),
+    if address.len() > MAX_ADDRESS {
+        Err(BadChange::AddressTooLong)
+    } else {
+        Ok(())
     }
 }
 

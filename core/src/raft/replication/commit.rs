@@ -51,9 +51,10 @@ impl Raft {
         let mut values = [own; MAX_MEMBERS];
         let mut many = 0;
         for id in members.voters() {
-            let value = match id == me {
-                true => own,
-                false => value(leading.followers.get(&id)?),
+            let value = if id == me {
+                own
+            } else {
+                value(leading.followers.get(&id)?)
             };
             *values.get_mut(many)? = value;
             many += 1;

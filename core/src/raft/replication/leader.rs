@@ -62,9 +62,10 @@ impl Raft {
         let Some(term) = self.log.term_at(index) else {
             return self.send_older(to, next, empty);
         };
-        let entries = match empty {
-            true => Entries::default(),
-            false => self.log.share(next, self.message_payload()),
+        let entries = if empty {
+            Entries::default()
+        } else {
+            self.log.share(next, self.message_payload())
         };
         self.send_entries_after(to, Position { term, index }, entries);
     }
@@ -189,9 +190,10 @@ impl Raft {
             return conflict.first;
         };
         let ours = self.log.last_of(term);
-        match ours.term == term && ours.index < conflict.prev {
-            true => ours.index + 1,
-            false => conflict.first,
+        if ours.term == term && ours.index < conflict.prev {
+            ours.index + 1
+        } else {
+            conflict.first
         }
     }
 }

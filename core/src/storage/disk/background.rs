@@ -54,12 +54,12 @@ fn next_job(shared: &Shared, is_shrinking: bool, waits: bool) -> Option<Job> {
             }
             // Only this thread adds old files.
             let check = (!section.recycled.is_empty()).then(|| now + IDLE_CHECK);
-            let due = move |state: &DiskState, now| match state.closed
-                || state.has_request()
-                || check.is_some_and(|at| at <= now)
-            {
-                true => WaitState::Ready(()),
-                false => WaitState::NotBefore(check),
+            let due = move |state: &DiskState, now| {
+                if state.closed || state.has_request() || check.is_some_and(|at| at <= now) {
+                    WaitState::Ready(())
+                } else {
+                    WaitState::NotBefore(check)
+                }
             };
             section.wait_checked(WaiterKind::Background, "a job of the storage", due);
         }

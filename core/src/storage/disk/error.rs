@@ -27,9 +27,12 @@ pub(crate) fn unwritable<E: Display>(file: &Path) -> impl Fn(E) -> StorageError 
 /// The error for a snapshot that cannot be written, and whose file is deleted.
 pub(super) fn unsaved(file: &Path) -> impl Fn(io::Error) -> StorageError {
     let remedy = "check that the disk has room for a further snapshot";
-    move |cause| match means_no_room(&cause) {
-        true => failed("write", file, cause, remedy).into_refusal(),
-        false => unwritable(file)(cause),
+    move |cause| {
+        if means_no_room(&cause) {
+            failed("write", file, cause, remedy).into_refusal()
+        } else {
+            unwritable(file)(cause)
+        }
     }
 }
 

@@ -119,9 +119,10 @@ impl DiskStorage {
 /// from a crash. So the lock applies to a file of the storage, too.
 fn lock_folder(folder: &Path) -> Result<Vec<FileLock>, StorageError> {
     // Windows would refuse the writes of the storage itself to a file that is locked here.
-    let names: &[&str] = match cfg!(windows) {
-        true => &[LOCK],
-        false => &[LOCK, write_numbers::FILE],
+    let names: &[&str] = if cfg!(windows) {
+        &[LOCK]
+    } else {
+        &[LOCK, write_numbers::FILE]
     };
     names
         .iter()

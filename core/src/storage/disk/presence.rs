@@ -32,8 +32,9 @@ pub(super) fn check(shared: &Shared) -> Result<(), StorageError> {
     let opened = folder.open(&name);
     let is_missing = opened.is_err_and(|error| error.kind() == ErrorKind::NotFound);
     // The storage itself may have begun another segment meanwhile, and deleted this one.
-    match is_missing && last_segment() == Some(first) {
-        true => Err(vanished(&folder.path(&name))),
-        false => Ok(()),
+    if is_missing && last_segment() == Some(first) {
+        Err(vanished(&folder.path(&name)))
+    } else {
+        Ok(())
     }
 }

@@ -146,9 +146,10 @@ impl Scan {
         let end = next.unwrap_or(first + (bytes.len() / HEADER) as u64);
         while let Some((number, payload)) = next_record(&mut rest, salt, expected..end) {
             if number > expected {
-                match expected < first && number == first {
-                    true => self.damage.push(format!("{name}: its first record")),
-                    false => self.record_gap(&name, expected.max(first), number - 1),
+                if expected < first && number == first {
+                    self.damage.push(format!("{name}: its first record"))
+                } else {
+                    self.record_gap(&name, expected.max(first), number - 1)
                 }
             }
             (expected, self.writes) = (number + 1, number);
@@ -173,9 +174,10 @@ impl Scan {
 
     fn record_gap(&mut self, place: &str, first: u64, last: u64) {
         self.close_run();
-        self.damage.push(match first == last {
-            true => format!("{place}: write {first}"),
-            false => format!("{place}: writes {first} to {last}"),
+        self.damage.push(if first == last {
+            format!("{place}: write {first}")
+        } else {
+            format!("{place}: writes {first} to {last}")
         });
     }
 

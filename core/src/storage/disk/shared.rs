@@ -93,9 +93,10 @@ impl DiskState {
 
     /// Fails while the log needs all room.
     fn check_room(&self) -> io::Result<()> {
-        match self.log_lacks_room {
-            true => Err(log_needs_room()),
-            false => Ok(()),
+        if self.log_lacks_room {
+            Err(log_needs_room())
+        } else {
+            Ok(())
         }
     }
 }
@@ -135,9 +136,10 @@ impl Guarded for DiskState {
             return Err("a request for the next segment ends without a result".into());
         }
         let resumes = !self.closed || (self.changes > 0 && !before.is_changing);
-        match before.closed && resumes {
-            true => Err("a closed storage is used again".into()),
-            false => Ok(()),
+        if before.closed && resumes {
+            Err("a closed storage is used again".into())
+        } else {
+            Ok(())
         }
     }
 
@@ -212,9 +214,12 @@ impl Shared {
         let (prepared, retired) = self.enter("make room for the log", |section| {
             section.log_lacks_room = true;
             section.shortages += 1;
-            let ended = |state: &DiskState, _| match state.is_quiet() || state.closed {
-                true => WaitState::Ready(()),
-                false => WaitState::NotBefore(None),
+            let ended = |state: &DiskState, _| {
+                if state.is_quiet() || state.closed {
+                    WaitState::Ready(())
+                } else {
+                    WaitState::NotBefore(None)
+                }
             };
             section.wait_checked(WaiterKind::Closing, "the end of other work on files", ended);
             section.recycled.clear();
@@ -252,9 +257,12 @@ impl Shared {
             }
             let end = section.now() + section.now().since(begin) * pacer.pause;
             let is_cut_short = |state: &DiskState| state.closed || state.log_lacks_room;
-            let ended = move |state: &DiskState, now| match is_cut_short(state) || end <= now {
-                true => WaitState::Ready(()),
-                false => WaitState::NotBefore(Some(end)),
+            let ended = move |state: &DiskState, now| {
+                if is_cut_short(state) || end <= now {
+                    WaitState::Ready(())
+                } else {
+                    WaitState::NotBefore(Some(end))
+                }
             };
             section.wait_checked(WaiterKind::Pausing, "the end of a pause for the log", ended);
             section.check_room()
@@ -295,9 +303,10 @@ pub(super) struct ChangeGuard {
 impl ChangeGuard {
     /// Fails if an unfinished file that began after so many shortages is deleted.
     pub(super) fn continues(&self, shortages: u64) -> io::Result<()> {
-        match self.shortages == shortages {
-            true => Ok(()),
-            false => Err(log_needs_room()),
+        if self.shortages == shortages {
+            Ok(())
+        } else {
+            Err(log_needs_room())
         }
     }
 }

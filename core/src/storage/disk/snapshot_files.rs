@@ -133,9 +133,10 @@ impl<S: Storage> Storage for WithSnapshotFiles<S> {
                 files.put(snapshot)?;
             }
             snapshot.data = Default::default();
-            match self.stores_snapshots {
-                true => stored.snapshot_length = Some(files.head(snapshot.last)?.length),
-                false => snapshot.data = files.data(snapshot.last)?.into(),
+            if self.stores_snapshots {
+                stored.snapshot_length = Some(files.head(snapshot.last)?.length)
+            } else {
+                snapshot.data = files.data(snapshot.last)?.into()
             }
         }
         // A node refuses a storage that is not whole, so such a storage decides nothing here.

@@ -204,9 +204,10 @@ impl DiskStorage {
 
     /// The last segment is not continued if it is longer.
     fn limit(&self) -> u64 {
-        match self.segment.snapshot == self.state.now.snapshot {
-            true => self.shared.sizes.long,
-            false => self.shared.sizes.long_after_snapshot,
+        if self.segment.snapshot == self.state.now.snapshot {
+            self.shared.sizes.long
+        } else {
+            self.shared.sizes.long_after_snapshot
         }
     }
 }

@@ -139,8 +139,9 @@ pub fn is_of_storage(name: &OsStr) -> bool {
 
 fn sync(folder: &Path) -> io::Result<()> {
     // Windows cannot open a folder like a file.
-    match cfg!(unix) {
-        true => File::open(folder)?.sync_all(),
-        false => Ok(()),
+    if cfg!(unix) {
+        File::open(folder)?.sync_all()
+    } else {
+        Ok(())
     }
 }

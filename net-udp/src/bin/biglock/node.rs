@@ -97,9 +97,10 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     }
     // The demo has just created its folder.
     if is_new && settings.scratch.is_none() {
-        let check = match node.status().members.is_empty() {
-            true => "is already a member, remove it from the cluster before you add it.",
-            false => "ran before, stop it now: its vote and log are missing.",
+        let check = if node.status().members.is_empty() {
+            "is already a member, remove it from the cluster before you add it."
+        } else {
+            "ran before, stop it now: its vote and log are missing."
         };
         print_stderr(format_args!(
             "the data folder was empty: starting as a new node. If {id} {check}"

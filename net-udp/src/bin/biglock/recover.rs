@@ -144,9 +144,10 @@ fn explain(error: anyhow::Error, copy: &Path, args: &Args) -> anyhow::Error {
         return anyhow!(text);
     };
     let what = rest.split_once(" (").map_or(rest, |(what, _)| what);
-    let salvage = match args.salvage {
-        true => "",
-        false => "; or add --salvage to keep what precedes the damage",
+    let salvage = if args.salvage {
+        ""
+    } else {
+        "; or add --salvage to keep what precedes the damage"
     };
     anyhow!("{file}: it is damaged: {what} (use another folder or a backup{salvage})")
 }
@@ -154,9 +155,10 @@ fn explain(error: anyhow::Error, copy: &Path, args: &Args) -> anyhow::Error {
 /// Checks the folder, and makes the node the only member, by an entry at the end of its log.
 fn make_single(folder: &Path, id: NodeId, args: &Args) -> anyhow::Result<Found> {
     let outside = Outside::claim("main");
-    let salvaged = match args.salvage {
-        true => disk_parts::salvage(folder, id)?,
-        false => None,
+    let salvaged = if args.salvage {
+        disk_parts::salvage(folder, id)?
+    } else {
+        None
     };
     // This checks the whole log.
     let mut storage = DiskStorage::open(folder, id)?;

@@ -46,14 +46,16 @@ pub struct Args {
 /// Runs `biglock restore`.
 pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let is_piped = args.file.as_os_str() == "-";
-    let name = match is_piped {
-        true => "standard input".into(),
-        false => args.file.to_string_lossy(),
+    let name = if is_piped {
+        "standard input".into()
+    } else {
+        args.file.to_string_lossy()
     };
     let cannot = |verb| format!("cannot {verb} {name}");
-    let input = match is_piped {
-        true => open(io::stdin(), None),
-        false => open_file(&args.file),
+    let input = if is_piped {
+        open(io::stdin(), None)
+    } else {
+        open_file(&args.file)
     };
     let input = input.with_context(|| cannot("read"))?;
     let mut out = io::stdout();

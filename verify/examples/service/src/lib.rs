@@ -49,9 +49,10 @@ impl Guarded for Known {
     }
 
     fn check(&self, before: &Known) -> Result<(), String> {
-        match self.number < before.number {
-            true => Err("what is known of the balance went back".into()),
-            false => Ok(()),
+        if self.number < before.number {
+            Err("what is known of the balance went back".into())
+        } else {
+            Ok(())
         }
     }
 
@@ -177,10 +178,14 @@ impl Account {
     /// before.
     pub fn wait_for(&self, outside: &mut Outside, amount: u64) -> bool {
         self.known.enter(outside, "wait for money", |section| {
-            section.wait_until((), "money", |known, _| match known.balance >= amount {
-                true => Look::Ready(true),
-                false if known.closed => Look::Ready(false),
-                false => Look::NotBefore(None),
+            section.wait_until((), "money", |known, _| {
+                if known.balance >= amount {
+                    Look::Ready(true)
+                } else if known.closed {
+                    Look::Ready(false)
+                } else {
+                    Look::NotBefore(None)
+                }
             })
         })
     }

@@ -149,9 +149,10 @@ fn wait(scenario: &Scenario) {
     let (_, _, account) = open(scenario);
     let (there, waits) = (scenario.clone(), account.clone());
     scenario.thread("ann", move |outside| {
-        there.reached(match waits.wait_for(outside, 20) {
-            true => "the money came",
-            false => "closed before",
+        there.reached(if waits.wait_for(outside, 20) {
+            "the money came"
+        } else {
+            "closed before"
         });
     });
     let closes = account.clone();

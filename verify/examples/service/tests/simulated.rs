@@ -7,9 +7,10 @@ use biglock_verify::simulator::ServiceTest;
 fn the_vault_survives_faults() {
     ServiceTest::new(Vault::default, |client| {
         let amount = 5 * client.random.u64(1..10);
-        match client.random.bool() {
-            true => Command::Deposit(amount).encode(),
-            false => Command::Withdraw(amount).encode(),
+        if client.random.bool() {
+            Command::Deposit(amount).encode()
+        } else {
+            Command::Withdraw(amount).encode()
         }
     })
     .invariant(|vault| assert_eq!(vault.balance() % 5, 0))

@@ -180,15 +180,14 @@ impl Cluster {
         let node = self.nodes.get_mut(&id).context("no such node")?;
         node.may_end = false;
         node.damaged.clear();
-        let mut command = match self.has_clocks {
+        let mut command = if self.has_clocks {
             // A process that is started again continues with another clock, as after a reboot.
-            true => {
-                let mut command = Command::new("unshare");
-                command.args(["--time", "--monotonic", &offset, "--boottime", &offset]);
-                command.arg("setpriv");
-                command
-            }
-            false => Command::new("setpriv"),
+            let mut command = Command::new("unshare");
+            command.args(["--time", "--monotonic", &offset, "--boottime", &offset]);
+            command.arg("setpriv");
+            command
+        } else {
+            Command::new("setpriv")
         };
         // If this program is killed, even a stopped node ends.
         command.args(["--pdeathsig", "KILL"]).arg(&self.program);

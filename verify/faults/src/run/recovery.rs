@@ -31,9 +31,10 @@ impl Run {
             self.cluster.check_processes()?;
             self.cluster.start_missing()?;
             if let Some(replacement) = self.replacement.take() {
-                match replacement.has_ended() {
-                    true => replacement.finish(&mut self.cluster)?,
-                    false => self.replacement = Some(replacement),
+                if replacement.has_ended() {
+                    replacement.finish(&mut self.cluster)?
+                } else {
+                    self.replacement = Some(replacement)
                 }
                 start = self.clock.now();
             }

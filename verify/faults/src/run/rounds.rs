@@ -156,9 +156,10 @@ impl Run {
             }
             let nodes = self.cluster.running().count();
             let minority = plan::minority_round(self.seed, number, &self.only, nodes);
-            match number % 2 == 0 && !minority.is_empty() {
-                true => self.carry_out(minority, Run::disturb_minority)?,
-                false => self.round(number, &self.only.clone())?,
+            if number % 2 == 0 && !minority.is_empty() {
+                self.carry_out(minority, Run::disturb_minority)?
+            } else {
+                self.round(number, &self.only.clone())?
             }
         }
         Ok(())
@@ -207,9 +208,10 @@ impl Run {
         for (time, at, begins) in events {
             self.wait((start + time).since(self.clock.now()))?;
             self.cluster.check_processes()?;
-            match begins {
-                true => drop(self.begin(first + at, &faults[at])?),
-                false => self.end_fault(first + at, &faults[at])?,
+            if begins {
+                drop(self.begin(first + at, &faults[at])?)
+            } else {
+                self.end_fault(first + at, &faults[at])?
             }
         }
         Ok(())
@@ -475,9 +477,10 @@ impl Run {
             "{:9} operations with a reply, {faults} faults",
             counts.answered
         );
-        match failed {
-            true => println!("Logs and data of the nodes: {}", logs.display()),
-            false => fs::remove_dir_all(&logs)?,
+        if failed {
+            println!("Logs and data of the nodes: {}", logs.display())
+        } else {
+            fs::remove_dir_all(&logs)?
         }
         result?;
         println!("All replies are linearizable, and all nodes have the same state.");

@@ -78,9 +78,10 @@ fn edited(mut edits: Vec<(Place<'_>, &Edit)>) -> Result<String, String> {
 
 /// The only place of an edit.
 fn place<'a>(edit: &Edit, source: &'a Source) -> Result<Place<'a>, String> {
-    let mut places = match edit.removed.is_empty() {
-        true => gaps(edit, source),
-        false => source.find(&edit.removed),
+    let mut places = if edit.removed.is_empty() {
+        gaps(edit, source)
+    } else {
+        source.find(&edit.removed)
     };
     // A context of mere brackets decides only if all of it fits.
     let all = edit.above.len() + edit.below.len();
@@ -94,9 +95,10 @@ fn place<'a>(edit: &Edit, source: &'a Source) -> Result<Place<'a>, String> {
             "no longer applies: {} fits nowhere, because {} changed. Make the mistake in the \
              present source, and copy the output of `git diff` into the page",
             edit.name,
-            match edit.removed.is_empty() {
-                true => "the lines around it have",
-                false => "the removed lines have",
+            if edit.removed.is_empty() {
+                "the lines around it have"
+            } else {
+                "the removed lines have"
             }
         )),
         _ => {

@@ -60,15 +60,16 @@ impl Changes {
             Check::Test { target, name, .. } => self.files_of_test(target, name),
         };
         let mut changed = self.files.iter().filter(|path| is_rust(path));
-        match defined_in.is_empty() {
+        if defined_in.is_empty() {
             // The name is generated, so any check may be the one.
-            true => changed.any(|path| path.starts_with("verify") || is_test(path)),
+            changed.any(|path| path.starts_with("verify") || is_test(path))
+        } else {
             // The modules in `a/` are parts of `a.rs`.
-            false => changed.any(|path| {
+            changed.any(|path| {
                 let is_part =
                     |file: &&Path| path == file || path.starts_with(file.with_extension(""));
                 defined_in.iter().any(is_part)
-            }),
+            })
         }
     }
 
@@ -79,9 +80,10 @@ impl Changes {
             files
         };
         let defining = with(format!("name: \"{name}\""));
-        match defining.is_empty() {
-            true => with(format!("\"{name}\"")),
-            false => defining,
+        if defining.is_empty() {
+            with(format!("\"{name}\""))
+        } else {
+            defining
         }
     }
 
@@ -136,15 +138,16 @@ impl Git<'_> {
     /// The output of a command that must succeed.
     fn read(&self, arguments: &[&str]) -> Result<String, String> {
         let output = self.run(arguments)?;
-        match output.status.success() {
-            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            false => Err(format!(
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        } else {
+            Err(format!(
                 "--changed needs a git repository, but `git {}` failed in {}: {}. Use a clone, or \
                  select bugs by name in place of --changed",
                 arguments[0],
                 self.root.display(),
                 String::from_utf8_lossy(&output.stderr).trim()
-            )),
+            ))
         }
     }
 

@@ -45,12 +45,13 @@ pub(super) fn without_picture(page: &str) -> &str {
 /// The page with this diagram in place of the old one.
 pub(super) fn with_picture(page: &str, new: &Picture, cheapest: &Check) -> String {
     let above = without_picture(page);
-    let by = match new.by == *cheapest {
-        true => String::new(),
-        false => format!(
+    let by = if new.by == *cheapest {
+        String::new()
+    } else {
+        format!(
             "{DRAWN}{}, which also finds it. The cheapest check draws no diagram.\n\n",
             new.by.words()
-        ),
+        )
     };
     let text = new.text.trim_end();
     format!("{above}\n\n{HEADING}\n\n{by}```text\n{text}\n```\n")

@@ -162,9 +162,10 @@ impl<'a> Place<'a> {
             return number(0)..number(0);
         };
         let end = number(last) + 1;
-        match self.lines.is_empty() {
-            true => end..end,
-            false => number(self.lines.start)..end,
+        if self.lines.is_empty() {
+            end..end
+        } else {
+            number(self.lines.start)..end
         }
     }
 

@@ -76,9 +76,10 @@ fn only_the_pages_of_the_course_have_a_picture_and_its_data() {
         let mut drawn = bug.checks().filter(|check| check.is_drawn());
         let by = drawn.next().unwrap_or(&bug.check);
         assert_eq!(picture.by, *by, "{}: {again}", bug.id);
-        let says = match *by == bug.check {
-            true => &bug.says,
-            false => &bug.also.iter().find(|(check, _)| check == by).unwrap().1,
+        let says = if *by == bug.check {
+            &bug.says
+        } else {
+            &bug.also.iter().find(|(check, _)| check == by).unwrap().1
         };
         let says_so = match &picture.drawing {
             Some(drawing) => drawing.says(says),

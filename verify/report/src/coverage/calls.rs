@@ -162,9 +162,10 @@ impl Tokens {
     fn end_of_item(&self, at: usize) -> usize {
         let end = self.find(at, &[";", "{", ","]);
         let keyword = self.find(at, &["fn", "impl", ":"]);
-        match keyword < end && self.text(keyword) != ":" {
-            true => self.find(at, &[";", "{"]),
-            false => end,
+        if keyword < end && self.text(keyword) != ":" {
+            self.find(at, &[";", "{"])
+        } else {
+            end
         }
     }
 }
@@ -271,9 +272,10 @@ impl File {
                     closure_end = closure_end.max(tokens.end_of_element(at, false));
                 }
                 (name, TokenTree::Ident(_)) => {
-                    path = match tokens.follows_colons(at) {
-                        true => format!("{path}::{name}"),
-                        false => [context.prefix, name].concat(),
+                    path = if tokens.follows_colons(at) {
+                        format!("{path}::{name}")
+                    } else {
+                        [context.prefix, name].concat()
                     };
                     if path.len() > name.len() {
                         self.names.insert(path.clone());
@@ -315,9 +317,10 @@ impl File {
     fn call(&self, tokens: &Tokens, at: usize, context: Context<'_>) -> Option<Call> {
         let name = tokens.text(at);
         let has_receiver = tokens.before(at, 1) == "." && tokens.before(at, 2) != ".";
-        let next = match tokens.follows_colons(at + 3) {
-            true => tokens.after_generics(at + 3),
-            false => at + 1,
+        let next = if tokens.follows_colons(at + 3) {
+            tokens.after_generics(at + 3)
+        } else {
+            at + 1
         };
         let inside = tokens.inside(next);
         let (name, arguments) = match (tokens.text(next), tokens.text(next + 1)) {

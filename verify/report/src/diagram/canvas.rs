@@ -271,9 +271,10 @@ impl<'a> Canvas<'a> {
         self.y += PAD;
         // Proportional fonts whose average letter is narrower than an eighth and a seventh of this.
         let columns = (self.right() - MARGIN - 30) as usize;
-        let sentence = match is_good {
-            true => format!("Reached: {}", ending.sentence),
-            false => ending.sentence,
+        let sentence = if is_good {
+            format!("Reached: {}", ending.sentence)
+        } else {
+            ending.sentence
         };
         if !is_good && !sentence.is_empty() {
             self.cross("bad", MARGIN + 9, self.y + LINE - 3, 5);

@@ -41,14 +41,16 @@ impl Diagram {
         let Some(first) = message.first() else {
             return Ending::default();
         };
-        let sentence = match first.starts_with(DEADLOCK) {
-            true => self.deadlock(),
-            false => self.actor().and_then(|who| sentences::plain(&message, who)),
+        let sentence = if first.starts_with(DEADLOCK) {
+            self.deadlock()
+        } else {
+            self.actor().and_then(|who| sentences::plain(&message, who))
         };
         let sentence = sentence.unwrap_or_else(|| sentences::without_technical_parts(&message));
-        let message = match message == [sentence.as_str()] {
-            true => Vec::new(),
-            false => message,
+        let message = if message == [sentence.as_str()] {
+            Vec::new()
+        } else {
+            message
         };
         Ending { message, sentence }
     }

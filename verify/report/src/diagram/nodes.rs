@@ -126,8 +126,9 @@ fn arrow(canvas: &mut Canvas<'_>, under: &Under, to: (i32, i32), rightwards: boo
     } else {
         to.0 + GUTTER - 2
     };
-    match (beside - x).abs() > GUTTER {
-        true => canvas.arrow(class, &[(x, y), (beside, y), to]),
-        false => canvas.arrow(class, &[(x, y), to]),
+    if (beside - x).abs() > GUTTER {
+        canvas.arrow(class, &[(x, y), (beside, y), to])
+    } else {
+        canvas.arrow(class, &[(x, y), to])
     }
 }

@@ -174,9 +174,10 @@ pub(super) fn without_technical_parts(message: &[String]) -> String {
     }
     let sentence = without_prefix(without_place(first));
     // The name of the thread is at the end of a broken invariant. The picture shows that thread.
-    let end = match first.starts_with("invariant broken: ") {
-        true => sentence.rfind(" (thread "),
-        false => None,
+    let end = if first.starts_with("invariant broken: ") {
+        sentence.rfind(" (thread ")
+    } else {
+        None
     };
     values_in_words(&sentence[..end.unwrap_or(sentence.len())])
 }

@@ -379,10 +379,7 @@ impl<'a> Drawing<'a> {
                 (None, Some((_, what))) => format!("last seen waiting for {what}"),
                 (None, None) => continue,
             };
-            let class = match deadlock {
-                true => "stuck",
-                false => "rest",
-            };
+            let class = if deadlock { "stuck" } else { "rest" };
             self.canvas.y = top;
             let depth = thread.inside.len();
             if let Some((since, _)) = thread.asleep {

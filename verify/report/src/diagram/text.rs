@@ -55,9 +55,10 @@ impl Diagram {
         }
         let ending = self.ending();
         lines.extend(ending.message.iter().map(|line| format!("     {line}")));
-        let mark = match self.goal.is_empty() {
-            true => "X ",
-            false => "= reached:",
+        let mark = if self.goal.is_empty() {
+            "X "
+        } else {
+            "= reached:"
         };
         if !ending.sentence.is_empty() {
             lines.push(format!("  {mark} {}", ending.sentence));
@@ -201,16 +202,18 @@ impl Picture {
         if self.stride <= NODE || end > self.width {
             // The text would move the tip into another lane, so it follows below.
             let shaft = "-".repeat(length.saturating_sub(1));
-            match from < to {
-                true => self.row(number, from, &format!("o{shaft}>")),
-                false => self.row(number, to, &format!("<{shaft}o")),
+            if from < to {
+                self.row(number, from, &format!("o{shaft}>"))
+            } else {
+                self.row(number, to, &format!("<{shaft}o"))
             }
             return self.lane("", to, text);
         }
         let shaft = "-".repeat(length.saturating_sub(text.chars().count() + 6));
-        match from < to {
-            true => self.row(number, from, &format!("o-- {text} {shaft}>")),
-            false => self.row(number, to, &format!("<-- {text} {shaft}o")),
+        if from < to {
+            self.row(number, from, &format!("o-- {text} {shaft}>"))
+        } else {
+            self.row(number, to, &format!("<-- {text} {shaft}o"))
         }
     }
 }

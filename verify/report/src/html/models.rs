@@ -170,9 +170,10 @@ fn failure(row: &ModelRow) -> Markup {
 
 fn model_table(rows: &[&ModelRow]) -> Markup {
     let threads = matches!(rows[0].searched, Searched::Executions { .. });
-    let (sizes, unit) = match threads {
-        true => ("threads", "executions"),
-        false => ("nodes", "states"),
+    let (sizes, unit) = if threads {
+        ("threads", "executions")
+    } else {
+        ("nodes", "states")
     };
     html! {
         div.box { table {

@@ -48,9 +48,10 @@ pub fn command(text: &str) -> String {
 
 /// One line of at most [`COLUMNS`], without the words that do not fit.
 pub fn shortened(line: &str) -> String {
-    match line.chars().count() <= COLUMNS {
-        true => line.into(),
-        false => format!("{} ...", fold(line, COLUMNS - 4, 0)[0]),
+    if line.chars().count() <= COLUMNS {
+        line.into()
+    } else {
+        format!("{} ...", fold(line, COLUMNS - 4, 0)[0])
     }
 }
 

@@ -319,10 +319,11 @@ pub struct BugRow {
 impl BugRow {
     /// Whether the result is the one that the page states.
     pub fn passed(&self) -> bool {
-        match self.finds {
-            true => self.found,
+        if self.finds {
+            self.found
+        } else {
             // A check that could not run has not passed.
-            false => !self.found && self.message.ends_with(PASSES),
+            !self.found && self.message.ends_with(PASSES)
         }
     }
 }

@@ -45,9 +45,10 @@ impl Planned {
             Ok(ended) => ended?,
             Err(e) => return Some(row_of(blank, Err(e)).into()),
         };
-        let mut row = match blank.is_sample() {
-            true => sampled(blank, ended, done.get()),
-            false => row_of(blank, Ok(ended)),
+        let mut row = if blank.is_sample() {
+            sampled(blank, ended, done.get())
+        } else {
+            row_of(blank, Ok(ended))
         };
         if let Some(threads) = places.threads {
             // What ran replaces what the model declares.
@@ -107,9 +108,12 @@ impl Batch {
     /// The outcomes in the order of `checks`, without those that an early end has left out.
     pub fn run(&self, checks: &[Planned], at_once: usize) -> Vec<Outcome> {
         let names: Vec<&str> = checks.iter().map(|check| &check.row.name[..]).collect();
-        let priority = |at: usize| match self.fail_fast {
-            true => u64::MAX - checks[at].cost,
-            false => checks[at].cost,
+        let priority = |at: usize| {
+            if self.fail_fast {
+                u64::MAX - checks[at].cost
+            } else {
+                checks[at].cost
+            }
         };
         let job = |_, at: usize, progress: &dyn Fn(u64)| {
             let outcome = checks[at].run(progress, &self.stop)?;

@@ -126,9 +126,10 @@ impl Run {
 
     /// Sets whether each execution gets new stacks instead of reused ones.
     pub fn fresh_stacks(self, fresh: bool) -> Run {
-        match fresh {
-            true => self.with(&["--fresh-stacks"]),
-            false => self,
+        if fresh {
+            self.with(&["--fresh-stacks"])
+        } else {
+            self
         }
     }
 

@@ -61,9 +61,10 @@ impl SourceCopy {
             Some(1) => true,
             _ => return Err(format!("{name} with the seeds {seeds} ended with {status}")),
         };
-        row.message = match row.found {
-            true => format!("{name} fails with one of the seeds {seeds}"),
-            false => format!("{name}, with the seeds {seeds},{PASSES}"),
+        row.message = if row.found {
+            format!("{name} fails with one of the seeds {seeds}")
+        } else {
+            format!("{name}, with the seeds {seeds},{PASSES}")
         };
         Ok(())
     }

@@ -32,9 +32,10 @@ impl Machine {
         lives: u8,
     ) -> Machine {
         let id = NodeId(FIRST_NODE + nth as u64);
-        let members = match nth < order.voters {
-            true => founders(order),
-            false => Members::default(),
+        let members = if nth < order.voters {
+            founders(order)
+        } else {
+            Members::default()
         };
         let mut settings = Settings::new(id, members);
         order.settle(&mut settings);

@@ -85,9 +85,10 @@ fn reply(world: &World) {
     });
     world.thread("keeper", move |outside| {
         node.stop(outside, Stopped::Shutdown);
-        match kept {
-            true => ours.fulfill(outside, 1),
-            false => drop(ours),
+        if kept {
+            ours.fulfill(outside, 1)
+        } else {
+            drop(ours)
         }
     });
 }

@@ -122,9 +122,10 @@ fn monitor(world: &World) -> Arc<Monitor<Shared>> {
 
 fn await_turn(section: &mut Section<'_, Shared>, audience: u8, turn: u8) {
     section.wait_checked(audience, "its turn", move |shared, _| {
-        match shared.turn == turn {
-            true => WaitState::Ready(()),
-            false => WaitState::NotBefore(None),
+        if shared.turn == turn {
+            WaitState::Ready(())
+        } else {
+            WaitState::NotBefore(None)
         }
     });
     assert_eq!(

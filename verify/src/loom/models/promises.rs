@@ -52,8 +52,9 @@ fn answer_or_drop(
     answer: &'static str,
     outside: &Outside,
 ) {
-    match kept {
-        true => half.fulfill(outside, answer),
-        false => drop(half),
+    if kept {
+        half.fulfill(outside, answer)
+    } else {
+        drop(half)
     }
 }

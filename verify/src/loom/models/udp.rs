@@ -198,12 +198,13 @@ fn start(world: &World) {
     world.finally(move || {
         let (udp, outside) = (&process.udp, &mut Outside::caller());
         // A stop before the start has no effect.
-        match udp
+        if udp
             .monitor()
             .enter(outside, "read the state", |state| state.digest())
         {
-            true => there.reached("stopped"),
-            false => udp.stop(outside),
+            there.reached("stopped")
+        } else {
+            udp.stop(outside)
         }
         assert_stopped(&process, holders);
     });

@@ -52,9 +52,10 @@ fn snapshot_of(applier: &mut Applier<impl StateMachine>) -> Snapshot {
 
 /// Restores a snapshot, from a file or from memory. Returns whether it is accepted.
 fn restore(applier: &mut Applier<impl StateMachine>, snapshot: Snapshot, is_file: bool) -> bool {
-    let result = match is_file {
-        true => applier.restore_stored(snapshot.last, &mut &snapshot.data[..]),
-        false => run(applier, Job::Restore(snapshot)),
+    let result = if is_file {
+        applier.restore_stored(snapshot.last, &mut &snapshot.data[..])
+    } else {
+        run(applier, Job::Restore(snapshot))
     };
     matches!(result, ApplyResult::Restored(_))
 }

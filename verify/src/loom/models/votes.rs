@@ -189,9 +189,12 @@ fn votes_5(world: &World) {
     // One thread receives two replies: a model has at most four threads, and a real node has only
     // one receiver.
     let [a, b, c, d]: [Message; 4] = answers
-        .map(|(voter, grant)| match grant {
-            true => world.vote(voter, 1, 1),
-            false => refusal(voter, Refusal::VotedForAnother, 1),
+        .map(|(voter, grant)| {
+            if grant {
+                world.vote(voter, 1, 1)
+            } else {
+                refusal(voter, Refusal::VotedForAnother, 1)
+            }
         })
         .collect::<Vec<_>>()
         .try_into()

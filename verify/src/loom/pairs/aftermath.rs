@@ -140,9 +140,10 @@ impl Aftermath<'_> {
 
     /// Every call ends, unless it may wait for more than `limit`.
     fn calls_end(&mut self, limit: Ends) {
-        let limit = match self.scene.member.host.is_hung() {
-            true => limit,
-            false => Ends::WithDisk,
+        let limit = if self.scene.member.host.is_hung() {
+            limit
+        } else {
+            Ends::WithDisk
         };
         for side in self.sides.iter().filter(|side| side.ends <= limit) {
             let failure = format!("the call {} never ends", side.name);

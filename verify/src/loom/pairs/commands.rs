@@ -15,9 +15,10 @@ use crate::loom::probe;
 /// The state machine replies with the command.
 async fn reply_to(it: &Caller, command: &'static str, proposal: Proposal) -> Outcome {
     let (index, bytes) = (proposal.index(), Bytes::from(command));
-    let reply = match it.blocks {
-        true => proposal.wait(),
-        false => proposal.await,
+    let reply = if it.blocks {
+        proposal.wait()
+    } else {
+        proposal.await
     };
     let reply = reply.map_err(|why| it.undecided(Some(&bytes), &why))?;
     assert_eq!(reply, bytes, "the reply is not that of the command");
@@ -97,9 +98,10 @@ pub(super) async fn propose_typed(it: &Caller) -> Outcome {
     };
     let proposal = it.node().propose_typed(&command).map_err(failed)?;
     let index = proposal.index();
-    let reply = match it.blocks {
-        true => proposal.wait(),
-        false => proposal.await,
+    let reply = if it.blocks {
+        proposal.wait()
+    } else {
+        proposal.await
     };
     assert_eq!(
         reply.map_err(failed)?,
@@ -115,10 +117,7 @@ async fn call(it: &Caller, request: SessionRequest) -> Result<(u64, SessionReply
     let call = it.node().call(request.clone());
     let call = call.map_err(|why| it.not_proposed(None, &why))?;
     let index = call.index();
-    let reply = match it.blocks {
-        true => call.wait(),
-        false => call.await,
-    };
+    let reply = if it.blocks { call.wait() } else { call.await };
     let reply = reply.map_err(|why| it.undecided(None, &why))?;
     it.assert_applied(index, &Payload::Session(request.into()));
     Ok((index, reply))
@@ -170,9 +169,10 @@ async fn run_once(it: &Caller, sequence: u64, command: &'static str) -> Outcome 
 pub(super) async fn close_session(it: &Caller) -> Outcome {
     let session = it.scene.session;
     let (index, reply) = call(it, SessionRequest::Close { session }).await?;
-    let expected = match is_closed(it, index) {
-        true => SessionReply::Expired,
-        false => SessionReply::Closed,
+    let expected = if is_closed(it, index) {
+        SessionReply::Expired
+    } else {
+        SessionReply::Closed
     };
     assert_eq!(reply, expected, "the reply to the end of a session");
     Ok(())

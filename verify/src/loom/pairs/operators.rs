@@ -101,9 +101,10 @@ pub(super) async fn force_removal(it: &Caller) -> Outcome {
 
 pub(super) async fn move_member(it: &Caller) -> Outcome {
     let (id, address) = (it.scene.peer, it.own(["first", "second"]));
-    let result = match it.blocks {
-        true => it.node().move_member(id, address),
-        false => it.node().move_member_async(id, address).await,
+    let result = if it.blocks {
+        it.node().move_member(id, address)
+    } else {
+        it.node().move_member_async(id, address).await
     };
     changed(it, result, &|members| {
         let moved = members.get(NodeId(id));
@@ -175,8 +176,9 @@ pub(super) async fn shutdown(it: &Caller) -> Outcome {
     // A leader has a successor only when a voter has confirmed an entry of its term.
     let committed = it.scene.world.committed_from(it.begin().view.commit);
     let is_new = committed.first().is_some_and(|(_, entry)| entry.term < led);
-    match is_handed_over || is_new {
-        true => Ok(()),
-        false => Err("no other node has taken over".into()),
+    if is_handed_over || is_new {
+        Ok(())
+    } else {
+        Err("no other node has taken over".into())
     }
 }

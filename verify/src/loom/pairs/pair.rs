@@ -200,9 +200,10 @@ pub(super) fn run(world: &World, state: &'static State, part: Part) {
     let loses = |it: &Operation| matches!(it, Operation::Event(event) if event.needs_losses());
     let losses = [first, second].into_iter().filter(loses).count() + scene.record().isolated.len();
     // A thread has not run for a while, or the leader may have missed a majority.
-    let effect = match has_stood_still || losses > 1 {
-        true => Effect::Fault,
-        false => state.effect,
+    let effect = if has_stood_still || losses > 1 {
+        Effect::Fault
+    } else {
+        state.effect
     };
     scene.record().may_lose_term = effect >= Effect::Leadership;
     if part == Part::StalledReads {

@@ -24,9 +24,10 @@ pub(super) async fn read_barrier(it: &Caller) -> Outcome {
 }
 
 pub(super) async fn confirm_leadership(it: &Caller) -> Outcome {
-    let confirmed = match it.blocks {
-        true => it.node().confirm_leadership(),
-        false => it.node().confirm_leadership_async().await,
+    let confirmed = if it.blocks {
+        it.node().confirm_leadership()
+    } else {
+        it.node().confirm_leadership_async().await
     };
     let term = confirmed.map_err(|why| {
         match &why {
@@ -46,9 +47,10 @@ pub(super) async fn confirm_leadership(it: &Caller) -> Outcome {
 }
 
 pub(super) async fn snapshot(it: &Caller) -> Outcome {
-    let taken = match it.blocks {
-        true => it.node().snapshot(),
-        false => it.node().snapshot_async().await,
+    let taken = if it.blocks {
+        it.node().snapshot()
+    } else {
+        it.node().snapshot_async().await
     };
     let taken = taken.map_err(|why| it.stopped(&why))?;
     assert!(
@@ -128,9 +130,10 @@ fn assert_true(it: &Caller, Leadership { term, leader }: Leadership) {
 /// Waits for the next entry.
 pub(super) async fn wait_for_applied(it: &Caller) -> Outcome {
     let index = it.scene.world.commit_index() + 1;
-    let applied = match it.blocks {
-        true => it.node().wait_for_applied(index, Duration::MAX),
-        false => (it.node().wait_for_applied_async(index).await).map_err(Into::into),
+    let applied = if it.blocks {
+        it.node().wait_for_applied(index, Duration::MAX)
+    } else {
+        (it.node().wait_for_applied_async(index).await).map_err(Into::into)
     };
     let is_reached = |view: View| view.applied >= index;
     match applied {
@@ -141,9 +144,10 @@ pub(super) async fn wait_for_applied(it: &Caller) -> Outcome {
 }
 
 pub(super) async fn wait_for_leader(it: &Caller) -> Outcome {
-    let found = match it.blocks {
-        true => it.node().wait_for_leader(Duration::MAX),
-        false => it.node().wait_for_leader_async().await.map_err(Into::into),
+    let found = if it.blocks {
+        it.node().wait_for_leader(Duration::MAX)
+    } else {
+        it.node().wait_for_leader_async().await.map_err(Into::into)
     };
     match found {
         Ok(found) => {
@@ -160,9 +164,10 @@ pub(super) async fn wait_for_leader(it: &Caller) -> Outcome {
 
 pub(super) async fn wait_for_change(it: &Caller) -> Outcome {
     let seen = leadership_of(it.view());
-    let next = match it.blocks {
-        true => it.node().wait_for_change(seen, None),
-        false => (it.node().wait_for_change_async(seen).await).map_err(Into::into),
+    let next = if it.blocks {
+        it.node().wait_for_change(seen, None)
+    } else {
+        (it.node().wait_for_change_async(seen).await).map_err(Into::into)
     };
     match next {
         Ok(next) => {
@@ -175,9 +180,10 @@ pub(super) async fn wait_for_change(it: &Caller) -> Outcome {
 }
 
 pub(super) async fn wait_until_stopped(it: &Caller) -> Outcome {
-    let why: Stopped = match it.blocks {
-        true => it.node().wait_until_stopped(),
-        false => it.node().wait_until_stopped_async().await,
+    let why: Stopped = if it.blocks {
+        it.node().wait_until_stopped()
+    } else {
+        it.node().wait_until_stopped_async().await
     };
     it.stopped(&why);
     Ok(())
@@ -203,9 +209,10 @@ pub(super) async fn reports(it: &Caller) -> Outcome {
     if it.blocks {
         assert_eq!(node.is_leader(), reportable(it).0, "{WRONG}");
         assert_eq!(node.leadership(), reportable(it).1, "{WRONG}");
-        let limit = match it.is_second {
-            true => node.max_command_bytes(),
-            false => node.max_command(),
+        let limit = if it.is_second {
+            node.max_command_bytes()
+        } else {
+            node.max_command()
         };
         assert!((3000..5000).contains(&limit), "{WRONG}");
         return Ok(());

@@ -202,9 +202,10 @@ impl Host {
         state: Box<dyn StateMachine>,
     ) -> Arc<NodeThreads> {
         let (node, timeout) = (self.id, self.election_timeout());
-        let mut config = match node.0 <= members {
-            true => Config::new(node.0, 1..=members),
-            false => Config::joining(node.0),
+        let mut config = if node.0 <= members {
+            Config::new(node.0, 1..=members)
+        } else {
+            Config::joining(node.0)
         };
         (config.election_timeout_min, config.election_timeout_max) = (timeout, timeout);
         config.heartbeat_interval = HEARTBEAT;
@@ -421,9 +422,10 @@ impl Host {
 
     fn access(&self, what: &'static str, failure: Failure) -> Result<(), StorageError> {
         self.call(what);
-        match self.is_due(failure) {
-            true => Err(StorageError::new("the disk is broken")),
-            false => Ok(()),
+        if self.is_due(failure) {
+            Err(StorageError::new("the disk is broken"))
+        } else {
+            Ok(())
         }
     }
 }
@@ -448,9 +450,10 @@ impl World {
     /// Drops the messages in one direction, or delivers them again. Returns the former setting.
     pub(crate) fn set_cut(&self, from: u64, to: u64, is_cut: bool) -> bool {
         let (link, cut) = ((NodeId(from), NodeId(to)), &mut self.ledger().cut);
-        match is_cut {
-            true => !cut.insert(link),
-            false => cut.remove(&link),
+        if is_cut {
+            !cut.insert(link)
+        } else {
+            cut.remove(&link)
         }
     }
 }
@@ -541,9 +544,12 @@ impl LogReader for Host {
         let ledger = self.world.ledger();
         let (log, kept) = (&ledger.disks[&self.id].log, ledger.kept.get(&self.id));
         let kept = kept.copied().flatten().unwrap_or(u64::MAX)..log.first();
-        let entry = |index| match kept.contains(&index) {
-            true => ledger.committed.entry(index),
-            false => log.get(index),
+        let entry = |index| {
+            if kept.contains(&index) {
+                ledger.committed.entry(index)
+            } else {
+                log.get(index)
+            }
         };
         let entries: Option<Vec<_>> = (first..=last).map(|at| entry(at).cloned()).collect();
         entries

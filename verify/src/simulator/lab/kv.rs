@@ -54,17 +54,19 @@ impl Test {
         for _ in 0..3 {
             let clients: Vec<ClientId> = (0..self.clients)
                 .map(|number| {
-                    let plan = match self.shared_keys {
-                        true => anything(),
-                        false => appends(next + number),
+                    let plan = if self.shared_keys {
+                        anything()
+                    } else {
+                        appends(next + number)
                     };
                     cluster.sim.add_client(plan)
                 })
                 .collect();
             next += self.clients;
-            match self.partitions {
-                true => self.partition_again_and_again(&mut cluster),
-                false => cluster.sleep(self.round),
+            if self.partitions {
+                self.partition_again_and_again(&mut cluster)
+            } else {
+                cluster.sleep(self.round)
             }
             cluster.connect_all();
             stop_clients(&mut cluster);
@@ -94,9 +96,10 @@ impl Test {
         while cluster.sim.now() < end {
             let (mut left, mut right) = (Vec::new(), Vec::new());
             for id in cluster.ids() {
-                match cluster.sim.random().bool() {
-                    true => left.push(id),
-                    false => right.push(id),
+                if cluster.sim.random().bool() {
+                    left.push(id)
+                } else {
+                    right.push(id)
                 }
             }
             cluster.sim.partition(&[&left, &right]);

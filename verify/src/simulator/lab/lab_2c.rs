@@ -267,9 +267,10 @@ fn propose_everywhere(cluster: &mut Cluster) -> Option<NodeId> {
 
 /// Usually up to 13 ms, sometimes up to half a second.
 fn pause(cluster: &mut Cluster) {
-    match chance(cluster, 10) {
-        true => cluster.sleep_up_to(500),
-        false => cluster.sleep_up_to(13),
+    if chance(cluster, 10) {
+        cluster.sleep_up_to(500)
+    } else {
+        cluster.sleep_up_to(13)
     }
 }
 

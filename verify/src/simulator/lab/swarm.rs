@@ -212,9 +212,10 @@ impl Swarm {
     /// A leader of any term, or else any node.
     fn any_leader(&mut self) -> NodeId {
         let leaders: Vec<NodeId> = self.sim.ids().filter(|&id| self.sim.leads(id)).collect();
-        match leaders.is_empty() {
-            true => self.any_node(),
-            false => self.choose(&leaders),
+        if leaders.is_empty() {
+            self.any_node()
+        } else {
+            self.choose(&leaders)
         }
     }
 

@@ -64,9 +64,10 @@ pub(super) fn draw_rows<C, R>(
             Outcome::Completed(..) => format!("|{}|", "-".repeat(end - begin - 1)),
             _ => format!("|{}?", "-".repeat(width - begin - 2)),
         };
-        let mark = match record.invoked.order == from {
-            true => "  <-",
-            false => "",
+        let mark = if record.invoked.order == from {
+            "  <-"
+        } else {
+            ""
         };
         let _ = writeln!(
             picture,

@@ -83,9 +83,10 @@ impl<M: StateMachine> Service<M> {
     ) -> Result<(), String> {
         let at = a.applied;
         if let Some(are_same) = &self.same_state {
-            return match are_same(a.applier.machine(), b.applier.machine()) {
-                true => Ok(()),
-                false => Err(format!("`same_state` is false after entry {at}")),
+            return if are_same(a.applier.machine(), b.applier.machine()) {
+                Ok(())
+            } else {
+                Err(format!("`same_state` is false after entry {at}"))
             };
         }
         let (a, b) = (a.snapshot(), b.snapshot());

@@ -37,9 +37,10 @@ impl Progress {
         self.shown = Instant::now();
         let line = line(passed, self.all, self.start.elapsed());
         // If standard error is closed, the runs continue.
-        let _ = match self.terminal {
-            true => write!(io::stderr(), "\r\x1b[K{line}"),
-            false => writeln!(io::stderr(), "{line}"),
+        let _ = if self.terminal {
+            write!(io::stderr(), "\r\x1b[K{line}")
+        } else {
+            writeln!(io::stderr(), "{line}")
         };
     }
 

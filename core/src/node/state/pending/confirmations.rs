@@ -59,9 +59,10 @@ impl Confirmations {
     pub(super) fn take_decided(&mut self, led: Option<Term>, applied: u64) -> Option<Completion> {
         let first = self.0.first_entry()?;
         let still_leads = led == Some(first.get().term);
-        let index = match still_leads {
-            true => first.get().answer?.index,
-            false => None,
+        let index = if still_leads {
+            first.get().answer?.index
+        } else {
+            None
         };
         let outcome = match index {
             Some(index) if applied < index => return None,

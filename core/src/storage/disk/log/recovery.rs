@@ -145,9 +145,10 @@ impl Recovered {
     /// Returns the contents of the storage, once. The snapshot has no data.
     pub(crate) fn stored(&mut self, shared: &Shared) -> Result<Stored, StorageError> {
         let now = &self.state.now;
-        let head = match now.snapshot == Position::default() {
-            true => None,
-            false => Some(Snapshots::new(shared).head(now.snapshot)?),
+        let head = if now.snapshot == Position::default() {
+            None
+        } else {
+            Some(Snapshots::new(shared).head(now.snapshot)?)
         };
         let length = head.as_ref().map(|head| head.length);
         let mut stored = Stored::new(now.hard_state)

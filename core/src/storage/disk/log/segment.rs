@@ -156,9 +156,10 @@ impl Segment {
     /// they complete that page. Otherwise the system would have to read it first.
     fn padding(&self, end: u64) -> usize {
         let begins_page = self.end.div_ceil(PAGE) * PAGE < end;
-        match was_used(self.salt) && begins_page && end < self.length {
-            true => (end.next_multiple_of(PAGE).min(self.length) - end) as usize,
-            false => 0,
+        if was_used(self.salt) && begins_page && end < self.length {
+            (end.next_multiple_of(PAGE).min(self.length) - end) as usize
+        } else {
+            0
         }
     }
 

@@ -26,9 +26,10 @@ impl<'a> Writer<'a> {
     /// Writes the last block.
     pub(super) fn finish(mut self) -> io::Result<()> {
         self.check()?;
-        match self.data.rest.is_empty() {
-            true => Ok(()),
-            false => self.write_block(),
+        if self.data.rest.is_empty() {
+            Ok(())
+        } else {
+            self.write_block()
         }
     }
 

@@ -20,9 +20,10 @@ pub(crate) enum Kind {
 
 impl Kind {
     pub(super) fn of(name: &str) -> Kind {
-        match name.starts_with("log-") {
-            true => Kind::Segment,
-            false => Kind::Snapshot,
+        if name.starts_with("log-") {
+            Kind::Segment
+        } else {
+            Kind::Snapshot
         }
     }
 }

@@ -197,9 +197,10 @@ impl Storage for Beside {
     }
 
     fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
-        match self.0.room() < Some(BLOCK) {
-            true => Err(StorageError::no_room("the disk is full")),
-            false => self.1.write(outside, batch),
+        if self.0.room() < Some(BLOCK) {
+            Err(StorageError::no_room("the disk is full"))
+        } else {
+            self.1.write(outside, batch)
         }
     }
 }

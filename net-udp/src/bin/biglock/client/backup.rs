@@ -68,12 +68,13 @@ pub fn backup(args: &Backup) -> anyhow::Result<ExitCode> {
 }
 
 fn take(args: &Backup) -> anyhow::Result<(NodeId, BackupInfo)> {
-    match args.is_piped() {
-        true => ensure!(
+    if args.is_piped() {
+        ensure!(
             !io::stdout().is_terminal(),
             "standard output is a terminal: redirect it, or name a file"
-        ),
-        false => check_target(&args.file)?,
+        )
+    } else {
+        check_target(&args.file)?
     }
     let mut client = args.cluster.connect()?;
     note(format_args!("waiting for a snapshot"));
@@ -81,9 +82,10 @@ fn take(args: &Backup) -> anyhow::Result<(NodeId, BackupInfo)> {
     let remote = client.client().backup(patience)?;
     let (node, length) = (remote.node(), remote.length());
     let input = Progress::of(remote, Some(length), args.is_piped())?;
-    let saved = match args.is_piped() {
-        true => pipe(input.take(length)),
-        false => backup::save(input, &args.file),
+    let saved = if args.is_piped() {
+        pipe(input.take(length))
+    } else {
+        backup::save(input, &args.file)
     };
     match saved {
         Ok(info) => Ok((node, info)),

@@ -86,9 +86,10 @@ fn explain<T>(
         } => anyhow!(
             "{counted} {size} bytes, but at most {limit} are accepted: shorten them; \
              the limit is 16 MiB if every node runs and has the latest release{}",
-            match may_have_run {
-                true => " (the command may have run on a node with a higher limit)",
-                false => "",
+            if may_have_run {
+                " (the command may have run on a node with a higher limit)"
+            } else {
+                ""
             }
         ),
         ClientError::AnswerTooLarge { size } => anyhow!(

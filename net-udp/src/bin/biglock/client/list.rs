@@ -38,9 +38,10 @@ pub fn list(args: List) -> anyhow::Result<ExitCode> {
         let page = client.keys(&prefix, after.as_deref(), left.min(PAGE));
         let page = page.context("cannot list the keys")?;
         for key in &page.keys {
-            match args.cluster.json {
-                true => writeln!(out, "{}", json!({ "key": key }))?,
-                false => writeln!(out, "{key}")?,
+            if args.cluster.json {
+                writeln!(out, "{}", json!({ "key": key }))?
+            } else {
+                writeln!(out, "{key}")?
             }
         }
         out.flush()?;

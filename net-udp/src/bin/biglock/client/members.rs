@@ -135,9 +135,10 @@ fn remove(client: &mut Client, id: NodeId, force: bool) -> anyhow::Result<()> {
 }
 
 fn change(client: &mut Client, change: Change, force: bool) -> anyhow::Result<()> {
-    or_force(match force {
-        true => client.force_change_members(change),
-        false => client.change_members(change),
+    or_force(if force {
+        client.force_change_members(change)
+    } else {
+        client.change_members(change)
     })
 }
 

@@ -56,9 +56,10 @@ pub fn snapshot(args: &Snapshot) -> anyhow::Result<ExitCode> {
             }
         };
         let (index, term) = (last.index, last.term);
-        match args.cluster.json {
-            true => print_json(&json!({ "node": id, "index": index, "term": term }))?,
-            false => writeln!(io::stdout(), "node {id}: to entry {index} of {term}")?,
+        if args.cluster.json {
+            print_json(&json!({ "node": id, "index": index, "term": term }))?
+        } else {
+            writeln!(io::stdout(), "node {id}: to entry {index} of {term}")?
         }
     }
     failed.map_or(Ok(ExitCode::SUCCESS), Err)

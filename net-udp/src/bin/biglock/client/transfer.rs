@@ -31,9 +31,10 @@ pub struct Transfer {
 pub fn transfer(args: &Transfer) -> anyhow::Result<ExitCode> {
     let mut client = args.cluster.connect()?;
     let to = NodeId(args.id);
-    let mut done = match args.force {
-        true => client.client().force_transfer_leadership(to.0),
-        false => client.client().transfer_leadership(to.0),
+    let mut done = if args.force {
+        client.client().force_transfer_leadership(to.0)
+    } else {
+        client.client().transfer_leadership(to.0)
     };
     if let Err(ClientError::Refused(Refused::NotAVoter(_))) = done {
         let (members, _) = client.client().members()?;
@@ -43,9 +44,10 @@ pub fn transfer(args: &Transfer) -> anyhow::Result<ExitCode> {
         }
     }
     or_force(done).with_context(|| format!("cannot transfer the leadership to {to}"))?;
-    match args.cluster.json {
-        true => print_json(&json!({ "leader": to }))?,
-        false => writeln!(io::stdout(), "{to} leads")?,
+    if args.cluster.json {
+        print_json(&json!({ "leader": to }))?
+    } else {
+        writeln!(io::stdout(), "{to} leads")?
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -72,9 +72,10 @@ impl<S> Filter<S> for WarningLimit {
     }
 
     fn callsite_enabled(&self, metadata: &'static Metadata<'static>) -> Interest {
-        match is_warning(metadata) {
-            true => Interest::sometimes(),
-            false => Interest::always(),
+        if is_warning(metadata) {
+            Interest::sometimes()
+        } else {
+            Interest::always()
         }
     }
 

@@ -179,9 +179,10 @@ impl NodeOptions {
         );
         let others = peers.keys().chain(hosts.keys());
         let members = others.map(|id| id.0).chain([id]);
-        let mut config = match self.join {
-            true => Config::joining(id),
-            false => Config::new(id, members),
+        let mut config = if self.join {
+            Config::joining(id)
+        } else {
+            Config::new(id, members)
         };
         config.seed = self.seed;
         elections.apply(&mut config);

@@ -76,9 +76,10 @@ impl Source {
     pub fn copy(mut self, to: &NewFolder, salvage: bool) -> anyhow::Result<()> {
         for (name, Locked(file)) in &mut self.files {
             let copied = to.create(name).and_then(|mut new| {
-                match salvage {
-                    true => copy_readable(file, &mut new)?,
-                    false => drop(io::copy(file, &mut new)?),
+                if salvage {
+                    copy_readable(file, &mut new)?
+                } else {
+                    drop(io::copy(file, &mut new)?)
                 }
                 new.sync_all()
             });

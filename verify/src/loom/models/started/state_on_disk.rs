@@ -85,15 +85,16 @@ fn batch(world: &World) {
     world.thread("caller", move |_| {
         // The first step of each thread takes the lock.
         let is_leader = node.is_leader();
-        let stopped = match reads {
-            true => node.read_barrier().map_err(|why| match why {
+        let stopped = if reads {
+            node.read_barrier().map_err(|why| match why {
                 ReadError::Stopped(why) => why,
                 why => panic!("{why}"),
-            }),
-            false => proposal.wait().map(drop).map_err(|why| match why {
+            })
+        } else {
+            proposal.wait().map(drop).map_err(|why| match why {
                 Undecided::Stopped(why) => why,
                 why => panic!("{why}"),
-            }),
+            })
         };
         match stopped {
             Ok(()) if is_leader && state.index() == index => there.reached("ended"),

@@ -94,9 +94,10 @@ pub fn crashes(world: &World) {
     let mut driver = Driver::new(world, Layout::OtherLog, crash.state.clone(), expected);
     driver.run(&[Reopen]);
     if crash.expected.attempted.is_some() {
-        world.reached(match driver.expected.writes > crash.expected.writes {
-            true => "an interrupted write is kept",
-            false => "an interrupted write is lost",
+        world.reached(if driver.expected.writes > crash.expected.writes {
+            "an interrupted write is kept"
+        } else {
+            "an interrupted write is lost"
         });
     }
     resume(world, driver);

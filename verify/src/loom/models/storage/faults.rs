@@ -50,17 +50,16 @@ pub fn choose<'a, T>(world: &World, cases: &'a [T]) -> &'a T {
 }
 
 pub fn workloads(world: &World) {
-    let (layout, mut steps, operations) = match world.choose([true, false]) {
-        true => {
-            let mut life = LIFE[..world.choose(1..=LIFE.len())].concat();
-            life.extend(world.choose([&[][..], &[Link, Put(1600), Jobs]]));
-            (world.choose(LAYOUTS), life, 1)
-        }
-        false => (
+    let (layout, mut steps, operations) = if world.choose([true, false]) {
+        let mut life = LIFE[..world.choose(1..=LIFE.len())].concat();
+        life.extend(world.choose([&[][..], &[Link, Put(1600), Jobs]]));
+        (world.choose(LAYOUTS), life, 1)
+    } else {
+        (
             world.choose([Layout::Recycled, Layout::Created]),
             vec![Reopen, Put(1600), Append(3, 150), Jobs],
             3,
-        ),
+        )
     };
     let known = steps.len();
     for _ in 0..operations {

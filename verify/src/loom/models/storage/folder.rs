@@ -183,9 +183,10 @@ impl Folder for ModelFolder {
         if from.ends_with(".old") {
             self.world
                 .run
-                .reached_by_threads(match from.starts_with("log") {
-                    true => "a segment is recycled",
-                    false => "a snapshot is recycled",
+                .reached_by_threads(if from.starts_with("log") {
+                    "a segment is recycled"
+                } else {
+                    "a snapshot is recycled"
                 });
         }
         self.disk.rename(from, to)?;

@@ -154,11 +154,10 @@ pub fn snapshots(world: &World) {
     let new = snapshot(at(2, 30), if closes { PIECE + 1 } else { 1 });
     let (store, folder) = (driver.opened().store.clone(), driver.folder.clone());
     world.thread(if saves { "snapshot" } else { "transfer" }, move |_| {
-        let stored = match saves {
-            true => save(&*store, &new),
-            false => {
-                receive(&*store, &new, 0, new.data.len()).and_then(|()| store.complete(&head(&new)))
-            }
+        let stored = if saves {
+            save(&*store, &new)
+        } else {
+            receive(&*store, &new, 0, new.data.len()).and_then(|()| store.complete(&head(&new)))
         };
         if let Err(error) = stored {
             assert!(closes, "the storage fails on a sound disk: {error}");
@@ -189,11 +188,10 @@ pub fn room_of_snapshot(world: &World) {
     let (new, saves) = (snapshot(at(2, 30), 2 * PIECE), world.choose([true, false]));
     let (store, there) = (driver.opened().store.clone(), world.clone());
     world.thread(if saves { "snapshot" } else { "transfer" }, move |_| {
-        let stored = match saves {
-            true => save(&*store, &new),
-            false => {
-                receive(&*store, &new, 0, new.data.len()).and_then(|()| store.complete(&head(&new)))
-            }
+        let stored = if saves {
+            save(&*store, &new)
+        } else {
+            receive(&*store, &new, 0, new.data.len()).and_then(|()| store.complete(&head(&new)))
         };
         match stored {
             Ok(()) => {

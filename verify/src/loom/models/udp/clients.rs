@@ -309,9 +309,10 @@ fn race(world: &World) {
             "a request gets its reply"
         );
         let replies = client.replies.iter().filter(|reply| reply.xid == 2);
-        there.reached(match replies.count() == 1 {
-            true => "the copy is dropped",
-            false => "the copy is answered",
+        there.reached(if replies.count() == 1 {
+            "the copy is dropped"
+        } else {
+            "the copy is answered"
         });
         client.finish(&[text]);
     });

@@ -192,9 +192,10 @@ fn status(world: &World) {
         process.node.stop(outside, Stopped::Panicked { thread });
     }
     let buffer = &mut [0; STATUS_DATAGRAM];
-    let mut request = Vec::from(match details {
-        true => codec::encode_details_request(buffer, CLUSTER),
-        false => codec::encode_status_request(buffer, CLUSTER),
+    let mut request = Vec::from(if details {
+        codec::encode_details_request(buffer, CLUSTER)
+    } else {
+        codec::encode_status_request(buffer, CLUSTER)
     });
     if has_key {
         assert!(node.receive(asker, &request).is_empty(), "no key is needed");
@@ -208,9 +209,10 @@ fn status(world: &World) {
         panic!("a status request does not get one answer");
     };
     assert!(answer.to == asker && answer.bytes.len() <= request.len());
-    let bytes = match has_key {
-        true => &answer.bytes[34..answer.bytes.len() - 32],
-        false => &answer.bytes,
+    let bytes = if has_key {
+        &answer.bytes[34..answer.bytes.len() - 32]
+    } else {
+        &answer.bytes
     };
     let (status, counters) = (process.node.status(outside), process.udp.counters());
     assert_eq!(

@@ -152,9 +152,10 @@ fn held(world: &World) {
     if case == "expired" {
         client.net.pass(Duration::from_secs(2));
     }
-    match stops {
-        true => drop(node.stop(outside, Stopped::Shutdown)),
-        false => node.receive(outside, heartbeat(2, 1, 2)),
+    if stops {
+        drop(node.stop(outside, Stopped::Shutdown))
+    } else {
+        node.receive(outside, heartbeat(2, 1, 2))
     }
     let mut notices = replies(&mut client);
     notices.retain(|(_, outcome)| *outcome != Outcome::Undecided);

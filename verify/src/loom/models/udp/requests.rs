@@ -93,9 +93,10 @@ fn refusals_of_other(world: &World, role: &str) {
         use AnyAsk::{Change, ForceChange, Move};
         // A stopped node ends a change like one that was open at the stop.
         let is_change = matches!(ask, Change(_) | ForceChange(_) | Move { .. });
-        let expected = match role == "stopped" && is_change {
-            true => &Outcome::Undecided,
-            false => &expected,
+        let expected = if role == "stopped" && is_change {
+            &Outcome::Undecided
+        } else {
+            &expected
         };
         assert_eq!(&client.call(ask.clone()), expected, "{role}: {ask:?}");
     }
@@ -181,15 +182,17 @@ fn silent_client(world: &World) {
     world.explore();
     let question = asking_for(world.choose([10, 2000, 100_000]));
     let is_read = world.choose([true, false]);
-    let ask = match is_read {
-        true => AnyAsk::Read(question.clone()),
-        false => command(session, 1, &question),
+    let ask = if is_read {
+        AnyAsk::Read(question.clone())
+    } else {
+        command(session, 1, &question)
     };
     let (copies, queries) = world.choose([(1, 0), (3, 0), (1, 2)]);
     for number in 0..copies + queries {
-        match number < copies {
-            true => client.request(10, &ask),
-            false => client.request(10 | 1 << 63, &AnyAsk::Transfer(NodeId(0))),
+        if number < copies {
+            client.request(10, &ask)
+        } else {
+            client.request(10 | 1 << 63, &AnyAsk::Transfer(NodeId(0)))
         }
         while client.net.step() {}
         client.net.pass(Duration::from_millis(200));

@@ -160,9 +160,10 @@ fn starts(world: &World) {
     }));
     let (before, latest) = (stored.clone(), changes.last().copied());
     let may_start = latest == Some(told)
-        || match has_founders {
-            true => told == first || told.len() > 2 && latest.is_some_and(|ids| ids.len() > 2),
-            false => told.is_empty() || latest.is_none(),
+        || if has_founders {
+            told == first || told.len() > 2 && latest.is_some_and(|ids| ids.len() > 2)
+        } else {
+            told.is_empty() || latest.is_none()
         };
     let founders = if has_founders { first } else { told };
     match start(&mut stored, told, 1025) {

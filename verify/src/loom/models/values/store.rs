@@ -47,10 +47,13 @@ impl Compared {
                 (Some(joined), Reply::Done)
             }
             Command::Delete { .. } => (None, Reply::Done),
-            Command::CompareAndSwap { expected, new, .. } => match expected == old {
-                true => (Some(new), Reply::Done),
-                false => (old.clone(), Reply::Mismatch(old)),
-            },
+            Command::CompareAndSwap { expected, new, .. } => {
+                if expected == old {
+                    (Some(new), Reply::Done)
+                } else {
+                    (old.clone(), Reply::Mismatch(old))
+                }
+            }
             Command::Get { .. } => (old.clone(), Reply::Value(old)),
         };
         match new.clone() {

@@ -275,9 +275,10 @@ fn shutdown_asked(world: &World) {
     let mut outside = Outside::claim("caller");
     let (who, reply) = Responder::promise();
     let (reads, read) = Responder::promise();
-    let asked = match proposes {
-        true => world.propose_then(&engine, &mut outside, "a", who).is_ok(),
-        false => engine.read(&mut outside, reads).is_ok(),
+    let asked = if proposes {
+        world.propose_then(&engine, &mut outside, "a", who).is_ok()
+    } else {
+        engine.read(&mut outside, reads).is_ok()
     };
     assert!(asked, "it leads");
     assert!(node.shutdown().is_ok());

@@ -278,13 +278,12 @@ impl Swarm {
             self.any_node(),
             format!("host {}", self.sim.random().u8(..)),
         );
-        match self.one_in(2) {
-            true => drop(self.with_raft(leader, |raft, at| raft.move_member(at, id, &address))),
-            false => {
-                let changes = [Change::AddLearner { id, address }, Change::Demote(id)];
-                let change = self.choose(&changes);
-                self.call(leader, Call::Change(change));
-            }
+        if self.one_in(2) {
+            drop(self.with_raft(leader, |raft, at| raft.move_member(at, id, &address)))
+        } else {
+            let changes = [Change::AddLearner { id, address }, Change::Demote(id)];
+            let change = self.choose(&changes);
+            self.call(leader, Call::Change(change));
         }
     }
 

@@ -105,9 +105,10 @@ impl Swarm {
         if self.shared.states_on_disk && !self.one_in(4) {
             disk.state = Some(Default::default());
         }
-        match self.shared.identities {
-            true => disk.with_identity(StorageId(self.sim.random().u64(1..u64::MAX))),
-            false => disk,
+        if self.shared.identities {
+            disk.with_identity(StorageId(self.sim.random().u64(1..u64::MAX)))
+        } else {
+            disk
         }
     }
 

@@ -65,9 +65,10 @@ fn history(load: Load, seed: u64) -> History {
         clients[client] = match clients[client].take() {
             None if history.len() < load.operations => {
                 let key = format!("key {}", random.usize(..load.keys));
-                let value = match load.distinct {
-                    true => format!("<{}>", history.len()),
-                    false => random.u8(..3).to_string(),
+                let value = if load.distinct {
+                    format!("<{}>", history.len())
+                } else {
+                    random.u8(..3).to_string()
                 };
                 let command = match load.mix[random.usize(..load.mix.len())] {
                     Put => Command::put(key, value),

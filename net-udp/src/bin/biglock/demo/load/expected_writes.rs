@@ -125,9 +125,10 @@ impl KeyWrites {
             ));
         }
         found.retain(|number| self.acknowledged.contains(number));
-        match found.is_sorted() {
-            true => Ok(()),
-            false => Err(format!("the writes to {key} are out of order: {found:?}")),
+        if found.is_sorted() {
+            Ok(())
+        } else {
+            Err(format!("the writes to {key} are out of order: {found:?}"))
         }
     }
 }

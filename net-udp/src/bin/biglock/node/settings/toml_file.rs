@@ -60,9 +60,10 @@ fn describe(text: &str, error: &Error) -> String {
     let (start, end) = (before.rsplit('\n').next(), after.split('\n').next());
     let wrong: String = start.into_iter().chain(end).collect();
     let may_be_secret = wrong.trim().len() >= MIN_SECRET && !wrong.trim().contains(' ');
-    match may_be_secret || wrong.len() > MAX_LINE {
-        true => format!("{}: {}", line(text, &span), error.message()),
-        false => error.to_string().trim_end().into(),
+    if may_be_secret || wrong.len() > MAX_LINE {
+        format!("{}: {}", line(text, &span), error.message())
+    } else {
+        error.to_string().trim_end().into()
     }
 }
 

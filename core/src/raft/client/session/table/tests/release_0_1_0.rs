@@ -79,10 +79,13 @@ impl Release010 {
                 }
                 SessionReply::Done(reply)
             }
-            SessionRequest::Close { session } => match self.end(*session) {
-                true => SessionReply::Closed,
-                false => SessionReply::Expired,
-            },
+            SessionRequest::Close { session } => {
+                if self.end(*session) {
+                    SessionReply::Closed
+                } else {
+                    SessionReply::Expired
+                }
+            }
         }
     }
 
