@@ -25,27 +25,27 @@
 
 #![forbid(unsafe_code)]
 
-// The unit tests share a harness with the tests in `tests/`, which names the crate.
-#[cfg(all(test, feature = "redb"))]
-extern crate self as biglock;
-
 pub mod backup;
-pub mod codec;
 mod compat;
 pub mod contract;
-mod cow_map;
 pub mod kv;
-pub mod lock;
 pub mod node;
-pub mod raft;
-mod storage;
-mod time;
 mod transport;
 pub mod typed;
+
+#[doc(inline)]
+pub use {biglock_base::codec, biglock_lock as lock, biglock_raft as raft};
 
 #[doc(no_inline)]
 pub use bytes::Bytes;
 
+#[doc(inline)]
+pub use biglock_base::Time;
+#[doc(inline)]
+pub use biglock_storage::{
+    DiskStorage, LogReader, MemoryStorage, SnapshotData, SnapshotStore, Storage, StorageError,
+    WithSnapshotFiles,
+};
 #[doc(inline)]
 pub use lock::Clock;
 #[doc(inline)]
@@ -63,11 +63,6 @@ pub use raft::{
     Change, FollowerProgress, NodeId, Position, RoleKind, SessionReply, SessionRequest,
     SnapshotProgress, Term,
 };
-pub use storage::{
-    DiskStorage, LogReader, MemoryStorage, SnapshotData, SnapshotStore, Storage, StorageError,
-    WithSnapshotFiles,
-};
-pub use time::Time;
 pub use transport::{Inbox, LocalNetwork, LocalTransport, Transport, TransportError};
 
 // What an implementation of `Storage` or `Transport` needs. Documented in `lock` and `raft`.
@@ -81,15 +76,19 @@ pub use raft::{
 
 // For the models.
 #[doc(hidden)]
-pub use {storage::disk_parts, transport::Receive};
+pub use {biglock_storage::disk_parts, transport::Receive};
 
+// For `biglock-udp`.
 #[doc(hidden)]
-#[allow(deprecated, reason = "users of the former name still need it")]
-pub use compat::rules;
+pub use transport::{check_next_term, term_is_possible};
+
 #[cfg(feature = "redb")]
 #[doc(hidden)]
 #[allow(deprecated, reason = "users of the former name still need it")]
-pub use compat::storage::RedbStorage;
+pub use biglock_storage::RedbStorage;
+#[doc(hidden)]
+#[allow(deprecated, reason = "users of the former name still need it")]
+pub use compat::rules;
 
 /// Which thread waits for what, and which thread wakes it.
 #[doc = include_str!("../LOCKING.md")]

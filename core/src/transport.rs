@@ -9,4 +9,5 @@ mod traits;
 pub use error::TransportError;
 pub use inbox::{Inbox, Receive};
 pub use local::{LocalNetwork, LocalTransport};
+pub use terms::{check_next_term, term_is_possible};
 pub use traits::Transport;

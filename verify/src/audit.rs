@@ -1,7 +1,7 @@
 //! Checks the model checker: compares loom with a brute-force search.
 //!
 //! Every model relies on loom to run every interleaving of the primitives in
-//! `core/src/lock/sync.rs`. Therefore random small programs run both under loom, with these
+//! `core/lock/src/sync.rs`. Therefore random small programs run both under loom, with these
 //! primitives, and in a [brute-force search](brute_force), which shares no code with loom and omits
 //! nothing. Both must reach the same final states: the guarded values, what each thread read, and
 //! which threads wait for ever. Loom must report a deadlock exactly if there is one.

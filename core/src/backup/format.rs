@@ -61,7 +61,7 @@ impl Head {
     /// Applies the limits of messages. The nodes of a cluster that began beyond them would drop the
     /// messages of each other.
     pub(super) fn check(&self) -> Result<(), BackupError> {
-        let term = (!self.last.term.is_possible()).then_some("its term is too high");
+        let term = (!crate::term_is_possible(self.last.term)).then_some("its term is too high");
         match term.or_else(|| check_limits(self.last.index, self.time)) {
             None => Ok(()),
             Some(why) => Err(BackupError::Invalid(format!(

@@ -77,7 +77,7 @@ pub fn restore_with(
     options: &RestoreOptions,
 ) -> Result<BackupInfo, BackupError> {
     let above = options.above_term;
-    above.check_next().map_err(BackupError::Invalid)?;
+    crate::check_next_term(above).map_err(BackupError::Invalid)?;
     let mut data = Data::of(Blocks::open(input)?);
     let start = after_gap(data.blocks.head, options.random)?;
     let restored = write_storage(&mut data, storage, id.into(), start, above);

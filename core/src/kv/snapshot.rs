@@ -6,10 +6,10 @@
 use std::io::{self, BufReader, BufWriter, Read, Write};
 use std::sync::Arc;
 
+use biglock_base::cow_map::CowMap;
 use bytes::Bytes;
 
 use crate::codec::Malformed;
-use crate::cow_map::CowMap;
 use crate::{FrozenState, RestoreError};
 
 /// The first field of a snapshot: its owner and version.

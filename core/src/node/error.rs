@@ -131,6 +131,7 @@ impl ProposeError {
             ProposalRefused::Transferring => ProposeError::Transferring,
             ProposalRefused::Busy => ProposeError::Busy,
             ProposalRefused::TooLarge { size, limit } => ProposeError::TooLarge { size, limit },
+            _ => unreachable!("this release of the protocol has no other refusal"),
         }
     }
 }

@@ -3,11 +3,11 @@
 use std::error::Error as StdError;
 use std::sync::Arc;
 
+use biglock_storage::means_no_room;
 use thiserror::Error;
 
 use crate::StorageError;
 use crate::raft::{ClusterId, Position};
-use crate::storage::error::means_no_room;
 
 /// Any error. The operator `?` converts other errors and strings into it.
 pub type BoxError = Box<dyn StdError + Send + Sync>;

@@ -114,10 +114,20 @@ impl NodeThreads {
     }
 }
 
-impl Section<'_, NodeState> {
+/// The wait of a node's threads.
+trait WaitOrStop {
     /// Waits until `predicate` is ready or the node stops.
+    fn wait_or_stop(
+        &mut self,
+        waiter: WaiterKind,
+        what: &'static str,
+        predicate: impl Fn(&NodeState, Time) -> WaitState<()> + Clone + Send + Sync + 'static,
+    ) -> Result<(), Stopped>;
+}
+
+impl WaitOrStop for Section<'_, NodeState> {
     #[track_caller]
-    pub(super) fn wait_or_stop(
+    fn wait_or_stop(
         &mut self,
         waiter: WaiterKind,
         what: &'static str,

@@ -23,28 +23,24 @@ const PER_SECOND: u64 = 1 << 24;
 /// The beginning of 2026, since 1970.
 const START: Duration = Duration::from_secs(1_767_225_600);
 
-impl Term {
-    /// Whether a message or a backup may have this term now.
-    #[doc(hidden)]
-    pub fn is_possible(self) -> bool {
-        // Usually, the clock is not needed.
-        self.0 <= ANY_TIME || self.0 <= limit(Clock::since_1970())
-    }
+/// Whether a message or a backup may have this term now.
+pub fn term_is_possible(term: Term) -> bool {
+    // Usually, the clock is not needed.
+    term.0 <= ANY_TIME || term.0 <= limit(Clock::since_1970())
+}
 
-    /// Checks that a new cluster can begin above this term, which an operator has named.
-    ///
-    /// # Errors
-    /// If its nodes would refuse the next one. The text has the remedy.
-    #[doc(hidden)]
-    pub fn check_next(self) -> Result<(), String> {
-        if Term(self.0.saturating_add(1)).is_possible() {
-            Ok(())
-        } else {
-            Err(format!(
-                "nodes accept no term above {}: name the highest fencing token that was given out",
-                self.0
-            ))
-        }
+/// Checks that a new cluster can begin above this term, which an operator has named.
+///
+/// # Errors
+/// If its nodes would refuse the next one. The text has the remedy.
+pub fn check_next_term(term: Term) -> Result<(), String> {
+    if term_is_possible(Term(term.0.saturating_add(1))) {
+        Ok(())
+    } else {
+        Err(format!(
+            "nodes accept no term above {}: name the highest fencing token that was given out",
+            term.0
+        ))
     }
 }
 
@@ -71,9 +67,9 @@ mod tests {
 
     #[test]
     fn a_term_near_the_end_is_impossible() {
-        assert!(Term(0).is_possible());
-        assert!(Term(1 << 48).is_possible());
-        assert!(!Term(1 << 62).is_possible());
-        assert!(!Term(u64::MAX).is_possible());
+        assert!(term_is_possible(Term(0)));
+        assert!(term_is_possible(Term(1 << 48)));
+        assert!(!term_is_possible(Term(1 << 62)));
+        assert!(!term_is_possible(Term(u64::MAX)));
     }
 }

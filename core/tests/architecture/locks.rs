@@ -8,10 +8,10 @@ use crate::source::{code_of, sources_of, text_of};
 
 /// The facade, and the monitor that is built on it.
 const FACADE: [&str; 4] = [
-    "core/src/lock/sync.rs",
-    "core/src/lock/sync/parking.rs",
-    "core/src/lock/sync/scheduled.rs",
-    "core/src/lock/monitor.rs",
+    "core/lock/src/sync.rs",
+    "core/lock/src/sync/parking.rs",
+    "core/lock/src/sync/scheduled.rs",
+    "core/lock/src/monitor.rs",
 ];
 
 /// The ways to synchronise that this source uses besides a monitor, without its unit tests.

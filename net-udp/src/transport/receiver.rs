@@ -374,7 +374,7 @@ impl Receiver {
         }
         for (position, message) in messages.enumerate() {
             let message = message?;
-            if !message.term.is_possible() {
+            if !biglock::term_is_possible(message.term) {
                 return Err(Invalid::Malformed);
             }
             // Only after a valid message.

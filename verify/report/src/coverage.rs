@@ -22,13 +22,20 @@ use crate::table::ModelRow;
 use crate::table::places::Place;
 
 /// The source of the libraries.
-const SHIPPED: [&str; 2] = ["core/src", "net-udp/src"];
+const SHIPPED: [&str; 6] = [
+    "core/src",
+    "core/base/src",
+    "core/lock/src",
+    "core/raft/src",
+    "core/storage/src",
+    "net-udp/src",
+];
 
 /// The program; the facade, which reports the places of its callers; and a step of `check_storage`,
 /// which waits in real time and runs no node.
 const EXCLUDED: [&str; 3] = [
     "net-udp/src/bin",
-    "core/src/lock/sync",
+    "core/lock/src/sync",
     "core/src/contract/late_drop",
 ];
 

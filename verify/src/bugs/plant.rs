@@ -419,9 +419,9 @@ mod tests {
 
     #[test]
     fn what_a_test_said_is_the_same_on_each_machine() {
-        let said = "\nrunning 1 test\n---- a::b stdout ----\n\nthread 'a::b' (4711) panicked at /somewhere/lib/rust/library/core/src/time.rs:1:2:\n\
+        let said = "\nrunning 1 test\n---- a::b stdout ----\n\nthread 'a::b' (4711) panicked at /somewhere/lib/rust/library/core/base/src/time.rs:1:2:\n\
                     overflow\nnote: run with `RUST_BACKTRACE=1`\n\nthread 'a::b' (4711) panicked at core/tests/a.rs:3:4:\nworse\nwatchdog: node 1: disk waits\n\nfailures:\n    a::b\n";
-        let text = "thread 'a::b' panicked at library/core/src/time.rs:1:2:\noverflow\n\n\
+        let text = "thread 'a::b' panicked at library/core/base/src/time.rs:1:2:\noverflow\n\n\
                     thread 'a::b' panicked at core/tests/a.rs:3:4:\nworse";
         assert_eq!(failure(said, "a::b").as_deref(), Some(text));
         assert_eq!(failure(said, "a::c"), None);

@@ -300,7 +300,7 @@ impl<'a> Cache<'a> {
                         now,
                         entries,
                     } = section;
-                    let allowed = if starts {
+                    let allowed = if *starts {
                         next.start(*node, now, entries)
                     } else {
                         next.step(*node, now, entries)

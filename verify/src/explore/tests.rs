@@ -304,7 +304,7 @@ fn the_specification_is_told_of_each_section() {
             entries,
         } in &stepped.sections
         {
-            let allowed = if starts {
+            let allowed = if *starts {
                 cluster.start(id, now, entries)
             } else {
                 // A candidate becomes leader without a majority, and a node forgets its vote.

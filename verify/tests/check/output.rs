@@ -102,7 +102,7 @@ fn deadlock() {
             "0 of 1 check",
             "misused.rs:",
             "ann: add",
-            "Still waiting: ann, at core/src/lock/",
+            "Still waiting: ann, at core/lock/src/",
             "Property: ann gets a reply",
             "deadlock",
         ],

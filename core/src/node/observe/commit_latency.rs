@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use biglock_base::time::micros;
 use serde::{Deserialize, Serialize};
 
 use crate::Time;
 use crate::raft::Raft;
-use crate::time::micros;
 
 /// The time from the proposal of an entry on a leader until the leader knows that it is committed,
 /// for the latest 512 proposals. Commands that were proposed together count once.

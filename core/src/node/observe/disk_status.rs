@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use biglock_base::time::micros;
 use serde::{Deserialize, Serialize};
 
 use crate::raft::NodeId;
-use crate::time::micros;
 
 /// How well the disk of a node works, and which followers do not write.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -3,10 +3,10 @@
 use std::fmt;
 use std::time::Duration;
 
+use biglock_base::time::micros;
 use serde::{Deserialize, Serialize};
 
 use crate::raft::{GaveUp, NodeId, Raft, Role, Term};
-use crate::time::micros;
 
 /// The leader that a node lost last, and the reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,10 +3,10 @@
 use std::fmt;
 use std::time::Duration;
 
+use biglock_base::time::micros;
 use serde::{Deserialize, Serialize};
 
 use super::disk_status::{DiskCondition, DiskStatus};
-use crate::time::micros;
 
 /// A number of a node, with all that a metrics system wants to know about it.
 #[derive(Clone, Copy, Debug, PartialEq)]

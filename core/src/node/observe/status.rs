@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use biglock_base::time::optional_micros;
 use serde::{Deserialize, Serialize};
 
 use super::commit_latency::CommitLatency;
@@ -17,7 +18,6 @@ use crate::compat::node_fields::Original;
 use crate::raft::{
     FollowerProgress, Mismatch, NodeId, Position, Raft, RoleKind, SnapshotProgress, Term,
 };
-use crate::time::optional_micros;
 
 /// The current term and its leader, as known to one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]

@@ -11,6 +11,7 @@ use crate::{Config, Entry, MemoryStorage, Message, Outside, Stored};
 /// A state that stays broken is detected once. Later sections read the reason, and must not panic
 /// too.
 #[test]
+#[cfg(debug_assertions)]
 fn a_broken_state_is_found_once() {
     let settings = Config::new(1, [1]).validate().unwrap();
     let at = StepContext {

@@ -1,6 +1,6 @@
 //! The apply thread.
 
-use super::NodeThreads;
+use super::{NodeThreads, WaitOrStop};
 use crate::Outside;
 use crate::lock::{Section, WaitState};
 use crate::node::{Applier, ApplyResult, Job, NodeState, Stopped, WaiterKind};

@@ -1,6 +1,6 @@
 //! The disk thread.
 
-use super::NodeThreads;
+use super::{NodeThreads, WaitOrStop};
 use crate::Outside;
 use crate::lock::WaitState;
 use crate::node::{Stopped, WaiterKind};

@@ -1,6 +1,6 @@
 //! The election thread.
 
-use super::NodeThreads;
+use super::{NodeThreads, WaitOrStop};
 use crate::Outside;
 use crate::lock::{Section, WaitState};
 use crate::node::{NodeState, Stopped, WaiterKind::Election};

@@ -1,6 +1,6 @@
 //! The leader thread.
 
-use super::NodeThreads;
+use super::{NodeThreads, WaitOrStop};
 use crate::Outside;
 use crate::lock::WaitState;
 use crate::node::{Stopped, WaiterKind::Leader};

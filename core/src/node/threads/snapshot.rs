@@ -2,8 +2,8 @@
 
 use std::io::{self, Write};
 
-use super::NodeThreads;
 use super::stop::StopOnPanic;
+use super::{NodeThreads, WaitOrStop};
 use crate::Outside;
 use crate::lock::WaitState;
 use crate::node::{Stopped, WaiterKind};

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::NodeThreads;
 use super::stop::StopOnPanic;
+use super::{NodeThreads, WaitOrStop};
 use crate::lock::{WaitState, opaque_debug};
 use crate::node::{Stopped, WaiterKind::Transfer, Work};
 use crate::raft::{

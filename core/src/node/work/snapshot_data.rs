@@ -4,10 +4,11 @@ use std::fmt;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
+use biglock_storage::means_no_room;
+
 use super::watched_file::WatchedFile;
 use crate::node::{FrozenState, RestoreError, StateMachineError};
 use crate::raft::{RegistryAt, Sessions, SnapshotHead, StateVersion};
-use crate::storage::error::means_no_room;
 use crate::{StorageError, codec};
 
 /// The length of the head of the sessions in a snapshot, in bytes: the version of the replicated

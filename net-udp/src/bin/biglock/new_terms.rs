@@ -21,5 +21,5 @@ impl NewTerms {
 fn term(text: &str) -> Result<Term, String> {
     let term = text.parse().map(Term);
     let term = term.map_err(|_| "a term is expected: write for example 5000")?;
-    term.check_next().map(|()| term)
+    biglock::check_next_term(term).map(|()| term)
 }

@@ -209,9 +209,9 @@ impl Run {
             self.wait((start + time).since(self.clock.now()))?;
             self.cluster.check_processes()?;
             if begins {
-                drop(self.begin(first + at, &faults[at])?)
+                self.begin(first + at, &faults[at])?;
             } else {
-                self.end_fault(first + at, &faults[at])?
+                self.end_fault(first + at, &faults[at])?;
             }
         }
         Ok(())

@@ -155,8 +155,8 @@ mod tests {
     fn the_present_texts_are_current() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let files = [
-            "core/src/lock/monitor.rs",
-            "core/src/lock/sync/scheduled.rs",
+            "core/lock/src/monitor.rs",
+            "core/lock/src/sync/scheduled.rs",
             "verify/report/src/diagram/data.rs",
             "verify/src/loom/harness.rs",
             "verify/src/loom/world.rs",

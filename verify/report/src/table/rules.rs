@@ -96,7 +96,7 @@ pub struct Limit {
 pub struct Limits {
     /// What no check of this package covers.
     pub no_check_covers: Vec<Limit>,
-    /// Parts of loom that are not compared with the brute-force search. `core/src/lock/sync.rs`
+    /// Parts of loom that are not compared with the brute-force search. `core/lock/src/sync.rs`
     /// does not offer them.
     pub loom_not_compared: Vec<Limit>,
 }

@@ -6,7 +6,7 @@
 
 mod beside;
 #[allow(dead_code, reason = "the unit tests of the storage use the rest")]
-#[path = "../../../../core/src/storage/disk/tests/fake_disk.rs"]
+#[path = "../../../../core/storage/src/disk/tests/fake_disk.rs"]
 mod fake_disk;
 mod faults;
 mod folder;

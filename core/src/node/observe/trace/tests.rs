@@ -1,8 +1,9 @@
+use biglock_base::time::Time;
+
 use super::*;
 use crate::raft::{
     Body, Entry, HeartbeatRound, Members, Message, Settings, StepContext, Stored, Term,
 };
-use crate::time::Time;
 
 fn at(term: u64, index: u64) -> Position {
     let term = Term(term);

@@ -77,9 +77,9 @@ impl Source {
         for (name, Locked(file)) in &mut self.files {
             let copied = to.create(name).and_then(|mut new| {
                 if salvage {
-                    copy_readable(file, &mut new)?
+                    copy_readable(file, &mut new)?;
                 } else {
-                    drop(io::copy(file, &mut new)?)
+                    io::copy(file, &mut new)?;
                 }
                 new.sync_all()
             });

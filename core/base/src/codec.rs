@@ -1,0 +1,238 @@
+//! The binary encoding of plain data. Only this module uses bincode.
+//!
+//! The format is that of bincode 2 for serde types, with the fields in the order of their
+//! declaration:
+//!
+//! - numbers have a fixed width and network byte order,
+//! - an enum is the number of the variant (4 bytes) and its fields,
+//! - an option is one byte, 0 or 1, and the value,
+//! - a list, map, string or byte string is its length (8 bytes) and its elements.
+//!
+//! So a change to a type changes the format. Code that stores or sends data must write a version
+//! number first. The public types of Biglock keep their bytes, and later releases decode them.
+//!
+//! # Batches of release 0.1.0
+//!
+//! A `Batch` of release 0.1.0 has fewer fields. The functions here decode it, also
+//! within another value: they try the current layout first, then the former one. A current batch
+//! that is cut off one byte after its `snapshot` field equals a former batch without entries, so a
+//! storage must detect an incomplete write by a length or a checksum of its own.
+//!
+//! # bincode
+//!
+//! bincode 2.0.1 is complete and pinned. The project is unmaintained, and version 3.0.0 contains no
+//! code. Only the serde front end is used, and the format is simple enough to implement by hand if
+//! bincode has to be replaced.
+
+use std::cell::{Cell, RefCell};
+
+use bincode::config::{BigEndian, Configuration, Fixint, Limit, NoLimit};
+use bincode::error::DecodeError;
+use bincode::serde::{
+    borrow_decode_from_slice, decode_from_slice, encode_into_slice, encode_into_std_write,
+    encode_to_vec,
+};
+use bytes::Bytes;
+use serde::de::{DeserializeOwned, Deserializer, Error, SeqAccess, Visitor};
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use self::layout::with_either_layout;
+
+#[doc(hidden)]
+pub mod layout;
+#[cfg(test)]
+mod tests;
+
+const CONFIG: Configuration<BigEndian, Fixint, NoLimit> = bincode::config::standard()
+    .with_big_endian()
+    .with_fixed_int_encoding();
+
+/// The most that [`decode`] allocates for a shorter input with a batch, in bytes.
+const MAX_CLAIM: usize = 1 << 30;
+
+/// Why bytes could not be decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Error)]
+pub enum Malformed {
+    /// The input ends too early.
+    #[error("it is truncated")]
+    Truncated,
+    /// There are bytes after the value.
+    #[error("it has trailing bytes")]
+    Trailing,
+    /// The input is invalid, or announces more data than the limit.
+    #[error("it is malformed")]
+    Nonsense,
+}
+
+/// The encoded value does not fit into the buffer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[error("it does not fit")]
+pub struct TooLong;
+
+/// Encodes a value.
+///
+/// # Panics
+/// If the type cannot be encoded. This depends only on the type, not on the value, and does not
+/// happen for plain data.
+pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+    encode_to_vec(value, CONFIG).expect("plain data can be encoded")
+}
+
+/// Encodes a value of a user's type, or returns why that is not possible.
+#[doc(hidden)]
+pub fn try_encode<T: Serialize>(value: &T) -> Result<Vec<u8>, String> {
+    encode_to_vec(value, CONFIG).map_err(|why| why.to_string())
+}
+
+/// Encodes a value and appends it to `buffer`.
+///
+/// # Panics
+/// Like [`encode`].
+#[doc(hidden)]
+pub fn append<T: Serialize>(buffer: &mut Vec<u8>, value: &T) {
+    encode_into_std_write(value, buffer, CONFIG).expect("plain data can be encoded");
+}
+
+/// Encodes a value at the beginning of `buffer`, and returns the encoded length.
+///
+/// # Errors
+/// If the buffer is too small.
+pub fn encode_into<T: Serialize>(value: &T, buffer: &mut [u8]) -> Result<usize, TooLong> {
+    // For plain data, the end of the buffer is the only possible error.
+    encode_into_slice(value, buffer, CONFIG).map_err(|_| TooLong)
+}
+
+/// Decodes a value from all of `bytes`. The source must be trusted not to announce more data than
+/// it contains, such as a record on disk with a valid checksum, or a log entry. Types that borrow
+/// (`&str`, `&[u8]`) allocate nothing, so for them the source need not be trusted.
+///
+/// # Errors
+/// If the bytes are not exactly one value.
+pub fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Result<T, Malformed> {
+    let read = || all_of(bytes, borrow_decode_from_slice(bytes, CONFIG));
+    with_either_layout(read, || {
+        if bytes.len() < MAX_CLAIM {
+            all_of(
+                bytes,
+                borrow_decode_from_slice(bytes, limited::<MAX_CLAIM>()),
+            )
+        } else {
+            read()
+        }
+    })
+}
+
+/// Decodes a value from an untrusted source. If the data announces more than `LIMIT` bytes, this
+/// fails before it allocates memory for them.
+///
+/// # Errors
+/// If the bytes are not exactly one value.
+pub fn decode_within<T: DeserializeOwned, const LIMIT: usize>(
+    bytes: &[u8],
+) -> Result<T, Malformed> {
+    let read = || all_of(bytes, decode_from_slice(bytes, limited::<LIMIT>()));
+    with_either_layout(read, read)
+}
+
+/// Like [`decode_within`], but the decoded commands share the memory of `bytes` instead of being
+/// copied. Each command keeps all of `bytes` in memory. This avoids many allocations for commands
+/// that arrive together and are dropped together.
+///
+/// # Errors
+/// If the bytes are not exactly one value.
+pub fn decode_shared<T: DeserializeOwned, const LIMIT: usize>(
+    bytes: &Bytes,
+) -> Result<T, Malformed> {
+    WHOLE.set(bytes.clone());
+    let read = || all_of(bytes, borrow_decode_from_slice(bytes, limited::<LIMIT>()));
+    let value = with_either_layout(read, read);
+    WHOLE.set(Bytes::new());
+    value
+}
+
+thread_local! {
+    /// The input of [`decode_shared`]. serde passes a field only its own bytes, not the buffer that
+    /// contains them.
+    static WHOLE: RefCell<Bytes> = const { RefCell::new(Bytes::new()) };
+}
+
+/// Decodes a byte string. Within [`decode_shared`], the result shares the memory of the input.
+#[doc(hidden)]
+pub fn read_bytes<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
+    from.deserialize_bytes(Part)
+}
+
+thread_local! {
+    /// Whether [`read_once`] reads a value.
+    static READING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Decodes a value of a type that could contain itself, but never does. So a malicious message
+/// cannot use up the stack.
+#[doc(hidden)]
+pub fn read_once<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    from: D,
+) -> Result<Box<T>, D::Error> {
+    if READING.replace(true) {
+        return Err(D::Error::custom("a value within itself"));
+    }
+    let value = Box::<T>::deserialize(from);
+    READING.set(false);
+    value
+}
+
+struct Part;
+
+impl<'de> Visitor<'de> for Part {
+    type Value = Bytes;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("bytes")
+    }
+
+    fn visit_borrowed_bytes<E>(self, part: &'de [u8]) -> Result<Bytes, E> {
+        WHOLE.with_borrow(|whole| {
+            let begin = part.as_ptr().addr().wrapping_sub(whole.as_ptr().addr());
+            let within = begin
+                .checked_add(part.len())
+                .filter(|end| *end <= whole.len());
+            Ok(within.map_or_else(
+                || Bytes::copy_from_slice(part),
+                |end| whole.slice(begin..end),
+            ))
+        })
+    }
+
+    fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Bytes, E> {
+        Ok(Bytes::copy_from_slice(bytes))
+    }
+
+    fn visit_byte_buf<E>(self, bytes: Vec<u8>) -> Result<Bytes, E> {
+        Ok(bytes.into())
+    }
+
+    /// Some formats have no byte strings and use a list.
+    fn visit_seq<A: SeqAccess<'de>>(self, mut all: A) -> Result<Bytes, A::Error> {
+        let mut bytes = Vec::new();
+        while let Some(byte) = all.next_element()? {
+            bytes.push(byte);
+        }
+        Ok(bytes.into())
+    }
+}
+
+const fn limited<const LIMIT: usize>() -> Configuration<BigEndian, Fixint, Limit<LIMIT>> {
+    CONFIG.with_limit::<LIMIT>()
+}
+
+fn all_of<T>(bytes: &[u8], read: Result<(T, usize), DecodeError>) -> Result<T, Malformed> {
+    let (value, length) = read.map_err(|why| match why {
+        DecodeError::UnexpectedEnd { .. } => Malformed::Truncated,
+        _ => Malformed::Nonsense,
+    })?;
+    if length < bytes.len() {
+        return Err(Malformed::Trailing);
+    }
+    Ok(value)
+}

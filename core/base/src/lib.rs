@@ -1,0 +1,11 @@
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+
+pub mod codec;
+#[doc(hidden)]
+pub mod cow_map;
+#[doc(hidden)]
+pub mod time;
+
+#[doc(inline)]
+pub use time::Time;

@@ -1,0 +1,137 @@
+//! The one place that reads the system clock.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+use biglock_base::Time;
+
+/// The source of a node's time: the monotonic clock of the machine, or a clock that a test sets.
+#[derive(Clone, Debug)]
+pub struct Clock(Source);
+
+#[derive(Clone, Debug)]
+enum Source {
+    Monotonic(machine::Start),
+    Manual(Arc<AtomicU64>),
+}
+
+/// The clock of the machine, including the time in which it was suspended. A leader that was
+/// suspended must not take its lease for valid.
+#[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
+mod machine {
+    use std::time::Duration;
+
+    use rustix::time::{ClockId, clock_gettime};
+
+    pub(super) const COUNTS_SUSPENSION: bool = true;
+
+    #[cfg(any(target_os = "linux", target_os = "android"))]
+    const CLOCK: ClockId = ClockId::Boottime;
+    // There, this clock counts while the machine sleeps, unlike that of the standard library.
+    #[cfg(target_vendor = "apple")]
+    const CLOCK: ClockId = ClockId::Monotonic;
+
+    #[derive(Clone, Debug)]
+    pub(super) struct Start(Duration);
+
+    impl Start {
+        pub(super) fn now() -> Start {
+            Start(since_boot())
+        }
+
+        pub(super) fn elapsed(&self) -> Duration {
+            since_boot().saturating_sub(self.0)
+        }
+    }
+
+    fn since_boot() -> Duration {
+        let now = clock_gettime(CLOCK);
+        // Both are positive, and the second one is below a billion.
+        Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
+    }
+}
+
+/// Other systems do not promise to count the time in which the machine was suspended.
+#[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
+mod machine {
+    use std::time::{Duration, Instant};
+
+    pub(super) const COUNTS_SUSPENSION: bool = false;
+
+    #[derive(Clone, Debug)]
+    pub(super) struct Start(Instant);
+
+    impl Start {
+        #[allow(
+            clippy::disallowed_methods,
+            reason = "this is the place where the clock is read"
+        )]
+        pub(super) fn now() -> Start {
+            Start(Instant::now())
+        }
+
+        pub(super) fn elapsed(&self) -> Duration {
+            self.0.elapsed()
+        }
+    }
+}
+
+impl Clock {
+    /// The monotonic clock of the machine, starting at [`Time::ZERO`] now.
+    pub fn monotonic() -> Clock {
+        Clock(Source::Monotonic(machine::Start::now()))
+    }
+
+    /// A clock that stays at [`Time::ZERO`] until [`Monitor::tick`](super::Monitor::tick) moves it,
+    /// for tests and models. Clones share the time.
+    pub fn manual() -> Clock {
+        Clock(Source::Manual(Arc::new(AtomicU64::new(0))))
+    }
+
+    /// The current time. Never decreases.
+    pub fn now(&self) -> Time {
+        match &self.0 {
+            Source::Monotonic(start) => Time::ZERO + start.elapsed(),
+            // Set and read under the monitor's lock, which orders both. So the checker need not see
+            // it.
+            Source::Manual(nanos) => Time::from_nanos(nanos.load(Ordering::Relaxed)),
+        }
+    }
+
+    /// Whether the clock counts while the machine is suspended. That of Linux, Android and the
+    /// systems of Apple does. A lease needs it.
+    pub fn counts_suspension(&self) -> bool {
+        self.is_manual() || machine::COUNTS_SUSPENSION
+    }
+
+    /// Whether this is a manual clock.
+    pub fn is_manual(&self) -> bool {
+        matches!(self.0, Source::Manual(_))
+    }
+
+    /// The wall-clock time. It may jump, but is about the same on all machines and after a restart.
+    #[doc(hidden)]
+    pub fn since_1970() -> Duration {
+        UNIX_EPOCH.elapsed().unwrap_or_default()
+    }
+
+    /// Moves a manual clock forward to `to`. Does nothing if it is already later.
+    pub(super) fn set(&self, to: Time) {
+        match &self.0 {
+            Source::Monotonic(_) => panic!("the machine's own clock cannot be set"),
+            Source::Manual(nanos) => {
+                nanos.fetch_max(to.as_nanos(), Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// How long a thread may sleep that must wake at `by`; `None` means until the next broadcast. A
+    /// manual clock needs no timer, because it is moved together with a broadcast.
+    pub(super) fn timeout(&self, by: Option<Time>) -> Option<Duration> {
+        match (&self.0, by) {
+            (Source::Monotonic(_), Some(by)) if by != Time::NEVER => Some(by.since(self.now())),
+            _ => None,
+        }
+    }
+}

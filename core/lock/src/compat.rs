@@ -1,0 +1,16 @@
+//! The former names of public items. Each name is hidden here, because rustdoc ignores that
+//! attribute on a glob import.
+
+#![allow(missing_docs, reason = "the documentation is at the current name")]
+
+use crate::{Outside, Promise};
+
+#[doc(hidden)]
+pub use crate::{OneshotReceiver as Awaited, WaitState as Look, spin_wait as look_briefly};
+
+impl<T> Promise<T> {
+    #[doc(hidden)]
+    pub fn keep(self, outside: &Outside, value: T) {
+        self.fulfill(outside, value);
+    }
+}

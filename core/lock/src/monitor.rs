@@ -1,0 +1,447 @@
+//! The monitor: one lock, its condition variables, and the rules for using both.
+
+use std::any::{Any, type_name};
+use std::ops::{Deref, DerefMut};
+use std::panic::{AssertUnwindSafe, Location, catch_unwind, resume_unwind};
+use std::sync::Arc;
+
+use biglock_base::Time;
+
+use super::sync::{self, Board, CHECKED, Condvar, Mutex, MutexGuard};
+use super::{
+    Activity, Clock, Guarded, Observer, Outside, Step, ThreadActivity, WaitState, opaque_debug,
+};
+
+/// One lock, its condition variables, and the state that they guard. [`Monitor::enter`] is the only
+/// access to the state.
+pub struct Monitor<S: Guarded> {
+    guarded: Mutex<Held<S>>,
+    /// One condition variable for each audience. They only broadcast.
+    changed: Vec<(S::Audience, Condvar)>,
+    clock: Clock,
+    board: Board,
+    observer: Option<Arc<dyn Observer<S>>>,
+}
+
+opaque_debug!(Monitor<S> where S: Guarded);
+
+/// The data behind the lock.
+struct Held<S: Guarded> {
+    state: S,
+    /// The threads that sleep and were not woken yet.
+    asleep: Vec<Sleeper<S>>,
+}
+
+/// A copy of a sleeping thread's predicate, which other threads can evaluate.
+type Predicate<S> = Box<dyn Fn(&S, Time) -> bool + Send + Sync>;
+
+struct Sleeper<S: Guarded> {
+    audience: S::Audience,
+    thread: &'static str,
+    token: u64,
+    /// The time at which the thread wakes without a broadcast.
+    until: Time,
+    what: &'static str,
+    /// Only in checked builds.
+    predicate: Option<Predicate<S>>,
+}
+
+impl<S: Guarded> Sleeper<S> {
+    /// Whether it would sleep past the alarm of its audience.
+    fn oversleeps(&self, state: &S) -> bool {
+        let alarm = state.alarm(self.audience);
+        alarm.is_some_and(|alarm| alarm < self.until)
+    }
+
+    /// Whether its predicate is true, or becomes true before its timer wakes it.
+    fn misses_its_event(&self, state: &S, now: Time) -> bool {
+        let Some(predicate) = self.predicate.as_ref().filter(|_| now < self.until) else {
+            return false;
+        };
+        let last_moment = Time::from_nanos(self.until.as_nanos() - 1);
+        predicate(state, now) || predicate(state, last_moment)
+    }
+}
+
+impl<S: Guarded> Monitor<S> {
+    /// A monitor that uses the monotonic clock of the machine.
+    pub fn new(state: S) -> Monitor<S> {
+        Monitor::with_clock(state, Clock::monotonic())
+    }
+
+    /// A monitor that uses this clock.
+    pub fn with_clock(state: S, clock: Clock) -> Monitor<S> {
+        Monitor {
+            guarded: Mutex::new(Held {
+                state,
+                asleep: Vec::new(),
+            }),
+            changed: S::AUDIENCES
+                .iter()
+                .map(|&audience| (audience, Condvar::new()))
+                .collect(),
+            clock,
+            board: Board::new(),
+            observer: None,
+        }
+    }
+
+    /// The same monitor with an observer.
+    #[doc(hidden)]
+    pub fn observed_by(mut self, observer: Arc<dyn Observer<S>>) -> Monitor<S> {
+        self.observer = Some(observer);
+        self
+    }
+
+    /// Runs one critical section: takes the lock, runs `body`, checks the invariants, broadcasts if
+    /// a waiting thread could observe a difference, and releases the lock. `name` completes the
+    /// sentence "the thread holds the lock to ...".
+    ///
+    /// # Panics
+    /// If an invariant is broken. The monitor gives up first, and wakes every waiting thread.
+    #[track_caller]
+    pub fn enter<R>(
+        &self,
+        outside: &mut Outside,
+        name: &'static str,
+        body: impl FnOnce(&mut Section<'_, S>) -> R,
+    ) -> R {
+        let (thread, token) = (outside.thread, outside.token);
+        self.board.set(thread, token, Activity::WantsLock(name));
+        let place = Location::caller();
+        self.observe(thread, name, place, Step::Wants, None);
+        // Declared first and therefore dropped last: if the section panics on leaving, the result
+        // of `body` is dropped without the lock.
+        let mut result = None;
+        let guard = self.guarded.lock();
+        self.board.set(thread, token, Activity::Inside(name));
+        let mut section = Section {
+            now: self.clock.now(),
+            before: guard.state.digest(),
+            guard,
+            monitor: self,
+            name,
+            place,
+            thread,
+            token,
+        };
+        // Not a drop guard: loom cannot switch threads while one of them unwinds.
+        let ended = catch_unwind(AssertUnwindSafe(|| {
+            section.observe(Step::Entered);
+            result = Some(body(&mut section));
+            let broadcast = section.settle();
+            section.check_sleepers();
+            section.observe(Step::Left(broadcast));
+        }));
+        if let Err(panic) = ended {
+            section.give_up();
+            resume_unwind(panic);
+        }
+        drop(section);
+        self.publish_outside(outside, name);
+        result.expect("the body has returned")
+    }
+
+    /// Shows in [`threads`](Monitor::threads) that this thread waits for `what` while `wait` runs:
+    /// in a cell, after the section `name`.
+    #[doc(hidden)]
+    pub fn while_waiting<R>(
+        &self,
+        outside: &Outside,
+        (name, what): (&'static str, &'static str),
+        wait: impl FnOnce() -> R,
+    ) -> R {
+        self.board
+            .set(outside.thread, outside.token, Activity::WaitsFor(what));
+        let result = wait();
+        self.publish_outside(outside, name);
+        result
+    }
+
+    fn publish_outside(&self, outside: &Outside, section: &'static str) {
+        let (thread, token) = (outside.thread, outside.token);
+        if outside.lasting {
+            self.board
+                .set(thread, token, Activity::OutsideAfter(section));
+        } else {
+            self.board.clear(thread, token);
+        }
+    }
+
+    /// Moves a manual clock forward to `to`, and wakes the threads whose time has come, as a timer
+    /// would.
+    ///
+    /// # Panics
+    /// If the clock is the machine's own.
+    pub fn tick(&self, outside: &mut Outside, to: Time) {
+        assert!(
+            self.clock.is_manual(),
+            "the machine's own clock cannot be set"
+        );
+        self.enter(outside, "let time pass", |section| {
+            self.clock.set(to);
+            for &audience in S::AUDIENCES {
+                let due = |s: &Sleeper<S>| s.audience == audience && s.until <= to;
+                if section.guard.asleep.iter().any(due) {
+                    section.wake(audience);
+                }
+            }
+        });
+    }
+
+    /// Wakes every waiting thread without a reason. Each of them must tolerate it: the system may
+    /// cause spurious wake-ups too.
+    #[doc(hidden)]
+    pub fn disturb(&self, outside: &mut Outside) {
+        self.enter(outside, "disturb the others", |section| {
+            for &audience in S::AUDIENCES {
+                section.wake(audience);
+            }
+        });
+    }
+
+    /// Reports a step to the model checker and to the observer.
+    fn observe(
+        &self,
+        thread: &'static str,
+        section: &'static str,
+        place: &'static Location<'static>,
+        step: Step,
+        state: Option<&S>,
+    ) {
+        let address = std::ptr::from_ref(self).addr();
+        let unobserved = self.observer.is_none().then(|| (address, type_name::<S>()));
+        sync::report_step(unobserved, thread, section, place, step);
+        if let Some(observer) = &self.observer {
+            observer.observe(thread, section, step, state);
+        }
+    }
+
+    fn condvar(&self, audience: S::Audience) -> &Condvar {
+        let mut all = self.changed.iter();
+        let (_, condvar) = all
+            .find(|(other, _)| *other == audience)
+            .expect("AUDIENCES has all");
+        condvar
+    }
+
+    /// The clock.
+    pub fn clock(&self) -> &Clock {
+        &self.clock
+    }
+
+    /// The activity of each thread. Does not take the big lock, so it returns even if a thread
+    /// never releases it.
+    pub fn threads(&self) -> Vec<ThreadActivity> {
+        self.board.read()
+    }
+}
+
+/// The state while the lock is held. Threads can wait only from here.
+pub struct Section<'a, S: Guarded> {
+    guard: MutexGuard<'a, Held<S>>,
+    monitor: &'a Monitor<S>,
+    /// The digest from the time at which the lock was taken.
+    before: S::Digest,
+    now: Time,
+    name: &'static str,
+    place: &'static Location<'static>,
+    thread: &'static str,
+    token: u64,
+}
+
+opaque_debug!(Section<'_, S> where S: Guarded);
+
+impl<S: Guarded> Section<'_, S> {
+    /// The time at which the lock was taken, or taken again after a wait.
+    pub fn now(&self) -> Time {
+        self.now
+    }
+
+    /// Reports to the observer what this section handles. Does nothing in the shipped build.
+    #[doc(hidden)]
+    pub fn handles(&self, input: &dyn Any) {
+        if CHECKED && let Some(observer) = &self.monitor.observer {
+            observer.handles(self.thread, input);
+        }
+    }
+
+    /// Releases the lock and sleeps, as one of this `audience`, until `predicate` returns
+    /// [`WaitState::Ready`]. Calls it again after every broadcast to the audience. `what` completes
+    /// the sentence "the thread waits for ...".
+    ///
+    /// Everything that was known before the wait may be outdated after it: `predicate` receives
+    /// the current state and time.
+    #[track_caller]
+    pub fn wait_until<R>(
+        &mut self,
+        audience: S::Audience,
+        what: &'static str,
+        predicate: impl FnMut(&mut S, Time) -> WaitState<R>,
+    ) -> R {
+        self.wait_in_loop(audience, what, predicate, || None)
+    }
+
+    /// As [`wait_until`](Section::wait_until), for a predicate that only reads the state and the
+    /// time. In debug builds and models, every thread that releases the lock evaluates it too, and
+    /// panics if this thread would sleep while it is true. So a lost wake-up fails in the section
+    /// that loses it, even if a timeout or a later broadcast would end the wait.
+    #[track_caller]
+    pub fn wait_checked<R>(
+        &mut self,
+        audience: S::Audience,
+        what: &'static str,
+        predicate: impl Fn(&S, Time) -> WaitState<R> + Clone + Send + Sync + 'static,
+    ) -> R {
+        let copy = || -> Predicate<S> {
+            let predicate = predicate.clone();
+            Box::new(move |state, now| matches!(predicate(state, now), WaitState::Ready(_)))
+        };
+        let check = |state: &mut S, now| predicate(state, now);
+        self.wait_in_loop(audience, what, check, || CHECKED.then(copy))
+    }
+
+    #[track_caller]
+    fn wait_in_loop<R>(
+        &mut self,
+        audience: S::Audience,
+        what: &'static str,
+        mut predicate: impl FnMut(&mut S, Time) -> WaitState<R>,
+        copy: impl Fn() -> Option<Predicate<S>>,
+    ) -> R {
+        let monitor = self.monitor;
+        let changed = monitor.condvar(audience);
+        loop {
+            let by = match predicate(&mut self.guard.state, self.now) {
+                WaitState::Ready(result) => return result,
+                WaitState::NotBefore(by) => by,
+            };
+            self.settle();
+            self.observe(Step::Waits(what));
+            self.publish(Activity::WaitsFor(what));
+            let (thread, token) = (self.thread, self.token);
+            let until = by.unwrap_or(Time::NEVER);
+            let alarm = self.guard.state.alarm(audience).unwrap_or(Time::NEVER);
+            assert!(
+                !CHECKED || until <= alarm,
+                "a thread that waits for {what} until {until:?} would sleep past {alarm:?}"
+            );
+            self.guard.asleep.push(Sleeper {
+                audience,
+                thread,
+                token,
+                until,
+                what,
+                predicate: copy(),
+            });
+            self.check_sleepers();
+            let timeout = monitor.clock.timeout(by);
+            if self.guard.state.is_due_soon(audience) {
+                changed.wait_soon(&mut self.guard, timeout)
+            } else {
+                changed.wait(&mut self.guard, timeout)
+            }
+            self.guard.asleep.retain(|sleeper| sleeper.token != token);
+            self.publish(Activity::Inside(self.name));
+            self.now = monitor.clock.now();
+            self.before = self.guard.state.digest();
+            self.observe(Step::Woke);
+        }
+    }
+
+    /// Checks the invariants. Broadcasts, with the lock held, to each audience that can observe a
+    /// difference or would sleep too long.
+    fn settle(&mut self) -> bool {
+        if let Err(broken) = self.guard.state.check(&self.before) {
+            panic!(
+                "invariant broken: {broken} (thread {}, which held the lock to {})",
+                self.thread, self.name
+            );
+        }
+        let now = self.guard.state.digest();
+        let changed = now != self.before;
+        // Usually no thread oversleeps, and one pass over them shows that.
+        let Held { state, asleep } = &*self.guard;
+        let any_oversleeps = asleep.iter().any(|sleeper| sleeper.oversleeps(state));
+        let mut broadcast = false;
+        for &audience in S::AUDIENCES {
+            let is_concerned = changed && S::concerns(audience, &self.before, &now);
+            if is_concerned || any_oversleeps && self.oversleeps(audience) {
+                self.wake(audience);
+                broadcast = true;
+            }
+        }
+        broadcast
+    }
+
+    /// Ends a section that has panicked. It does not call the observer, which may be the cause.
+    fn give_up(mut self) {
+        self.guard.state.give_up(self.name);
+        self.guard.asleep.clear();
+        let changed = self.monitor.changed.iter();
+        changed.for_each(|(_, condvar)| condvar.notify_all());
+        self.monitor.board.clear(self.thread, self.token);
+        sync::report_step(None, self.thread, self.name, self.place, Step::Left(true));
+    }
+
+    /// Checks, before the lock is released, that no wake-up is lost.
+    fn check_sleepers(&self) {
+        if !CHECKED {
+            return;
+        }
+        let Held { state, asleep } = &*self.guard;
+        for sleeper in asleep {
+            assert!(
+                !sleeper.misses_its_event(state, self.now),
+                "lost wake-up: {} still waits for {} when its predicate is true (thread {}, which \
+                 held the lock to {})",
+                sleeper.thread,
+                sleeper.what,
+                self.thread,
+                self.name
+            );
+        }
+    }
+
+    /// Whether a thread of this audience would sleep past the audience's alarm.
+    fn oversleeps(&self, audience: S::Audience) -> bool {
+        let Held { state, asleep } = &*self.guard;
+        let mut sleepers = asleep.iter().filter(|sleeper| sleeper.audience == audience);
+        sleepers.any(|sleeper| sleeper.oversleeps(state))
+    }
+
+    /// Broadcasts to this audience.
+    fn wake(&mut self, audience: S::Audience) {
+        let (monitor, thread, name, place) = (self.monitor, self.thread, self.name, self.place);
+        monitor.condvar(audience).notify_all();
+        self.guard.asleep.retain(|sleeper| {
+            if sleeper.audience == audience {
+                monitor.observe(thread, name, place, Step::Wakes(sleeper.thread), None);
+            }
+            sleeper.audience != audience
+        });
+    }
+
+    fn publish(&self, activity: Activity) {
+        self.monitor.board.set(self.thread, self.token, activity);
+    }
+
+    fn observe(&self, step: Step) {
+        let state = Some(&self.guard.state);
+        self.monitor
+            .observe(self.thread, self.name, self.place, step, state);
+    }
+}
+
+impl<S: Guarded> Deref for Section<'_, S> {
+    type Target = S;
+    fn deref(&self) -> &S {
+        &self.guard.state
+    }
+}
+
+impl<S: Guarded> DerefMut for Section<'_, S> {
+    fn deref_mut(&mut self) -> &mut S {
+        &mut self.guard.state
+    }
+}

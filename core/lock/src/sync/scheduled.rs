@@ -1,0 +1,280 @@
+//! The primitives of the checked build: those of loom, with the interface of parking_lot.
+
+use std::cell::Cell;
+use std::io;
+use std::ops::{Deref, DerefMut};
+use std::panic::Location;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use loom::{sync as checked, thread};
+
+use super::parking::{Holding, MutexId, Parked};
+use crate::{Activity, Step, ThreadActivity};
+
+/// In words. Loom's default is 32 kB, which an assertion that formats a message overflows.
+const STACK: usize = 0x8000;
+
+const POISONED: &str = "a panic ends the whole execution";
+
+// All threads of an execution are coroutines on one thread of the system.
+std::thread_local! {
+    static TAKEN: Cell<u64> = const { Cell::new(0) };
+    static SPINS: Cell<bool> = const { Cell::new(false) };
+    static PROBE: Cell<Option<Probe>> = const { Cell::new(None) };
+}
+
+/// Receives each operation of the current thread, with its place in the source.
+pub type Probe = fn(&'static Location<'static>, Operation);
+
+/// What a thread does with the facade.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Operation {
+    /// It requests a mutex.
+    Lock,
+    /// It sleeps on a condition variable.
+    Wait,
+    /// It waits for the end of another thread.
+    Join,
+    /// It continues after a `Wait` or a `Join`.
+    Resume,
+    /// It makes a step in a critical section of a monitor.
+    Section {
+        /// For a monitor without an observer: its address, and the type of its state.
+        unobserved: Option<(usize, &'static str)>,
+        /// The name of the thread.
+        thread: &'static str,
+        /// The name of the section.
+        section: &'static str,
+        /// The step.
+        step: Step,
+    },
+}
+
+/// Installs the probe of the test harness.
+pub fn set_probe(probe: Option<Probe>) {
+    PROBE.set(probe);
+}
+
+fn report(place: &'static Location<'static>, operation: Operation) {
+    if let Some(probe) = PROBE.get() {
+        probe(place, operation);
+    }
+}
+
+pub(crate) fn report_step(
+    unobserved: Option<(usize, &'static str)>,
+    thread: &'static str,
+    section: &'static str,
+    place: &'static Location<'static>,
+    step: Step,
+) {
+    report(
+        place,
+        Operation::Section {
+            unobserved,
+            thread,
+            section,
+            step,
+        },
+    );
+}
+
+/// The number of locks taken so far, in this execution and in earlier ones. A test harness that
+/// starts its threads on a lock checks with it that they take no other lock before.
+pub fn locks_taken() -> u64 {
+    TAKEN.get()
+}
+
+/// Lets `Condvar::wait_soon` spin as it does when shipped. Call it before a condition variable is
+/// created. Spinning multiplies the executions, so some models show that it behaves like a plain
+/// wait, and the others use the plain wait.
+pub fn set_spinning(spins: bool) {
+    SPINS.set(spins);
+}
+
+pub(super) fn spins() -> bool {
+    SPINS.get()
+}
+
+/// Only the last iteration of a spin has an effect, and the checker runs it at every moment.
+pub(super) fn spin_wait<T>(mut event: impl FnMut() -> Option<T>) -> Option<T> {
+    event()
+}
+
+/// The counter on which a thread spins. It is a mutex, because loom misses some orders of atomic
+/// operations. A stale load of the shipped counter equals an earlier load of this one.
+pub(super) struct AtomicU32(Option<Mutex<u32>>);
+
+impl Default for AtomicU32 {
+    fn default() -> AtomicU32 {
+        AtomicU32(spins().then(|| Mutex::new(0)))
+    }
+}
+
+impl AtomicU32 {
+    pub(super) fn load(&self, _: Ordering) -> u32 {
+        let counter = self.0.as_ref().expect("spinning is set first");
+        *counter.acquire().0
+    }
+
+    pub(super) fn fetch_add(&self, more: u32, _: Ordering) {
+        if let Some(counter) = &self.0 {
+            *counter.acquire().0 += more;
+        }
+    }
+}
+
+/// A mutex that the checker schedules.
+pub struct Mutex<T>(checked::Mutex<T>, MutexId);
+
+/// Loom's guard, and the record of its holder.
+type Held<'a, T> = (checked::MutexGuard<'a, T>, Holding);
+
+/// Loom's guard moves through a wait, parking_lot's is borrowed. The `Option` gives both the same
+/// interface.
+pub struct MutexGuard<'a, T>(Option<Held<'a, T>>, &'a Mutex<T>);
+
+impl<T> Mutex<T> {
+    /// An unlocked mutex.
+    pub fn new(value: T) -> Mutex<T> {
+        Mutex(checked::Mutex::new(value), MutexId::new())
+    }
+
+    /// Waits for the lock and takes it.
+    #[track_caller]
+    pub fn lock(&self) -> MutexGuard<'_, T> {
+        report(Location::caller(), Operation::Lock);
+        let held = self.acquire();
+        TAKEN.set(TAKEN.get() + 1);
+        MutexGuard(Some(held), self)
+    }
+
+    fn acquire(&self) -> Held<'_, T> {
+        (self.0.lock().expect(POISONED), self.1.hold())
+    }
+
+    /// The answer only delays a request for the lock, and the checker explores every delay.
+    pub(super) fn is_locked(&self) -> bool {
+        false
+    }
+}
+
+impl<'a, T> MutexGuard<'a, T> {
+    pub(super) fn mutex(guard: &Self) -> &'a Mutex<T> {
+        guard.1
+    }
+
+    pub(super) fn unlocked<R>(guard: &mut Self, body: impl FnOnce() -> R) -> R {
+        guard.0 = None;
+        let result = body();
+        guard.0 = Some(guard.1.acquire());
+        result
+    }
+}
+
+impl<T> Deref for MutexGuard<'_, T> {
+    type Target = T;
+    fn deref(&self) -> &T {
+        &self.0.as_ref().expect("held except inside a wait").0
+    }
+}
+
+impl<T> DerefMut for MutexGuard<'_, T> {
+    fn deref_mut(&mut self) -> &mut T {
+        &mut self.0.as_mut().expect("held except inside a wait").0
+    }
+}
+
+/// A condition variable that the checker schedules.
+pub(super) struct Sleepers(Kind);
+
+enum Kind {
+    Looms(checked::Condvar),
+    Parked(Parked),
+}
+
+impl Default for Sleepers {
+    fn default() -> Sleepers {
+        let looms = || Kind::Looms(checked::Condvar::new());
+        Sleepers(Parked::if_selected().map_or_else(looms, Kind::Parked))
+    }
+}
+
+impl Sleepers {
+    #[track_caller]
+    pub(super) fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
+        report(Location::caller(), Operation::Wait);
+        let held = guard.0.take().expect("held when a wait begins");
+        let mutex = guard.1;
+        guard.0 = Some(match &self.0 {
+            Kind::Looms(condvar) => {
+                drop(held.1);
+                (condvar.wait(held.0).expect(POISONED), mutex.1.hold())
+            }
+            Kind::Parked(parked) => parked.wait(mutex.1, held, || mutex.acquire()),
+        });
+        report(Location::caller(), Operation::Resume);
+    }
+
+    pub(super) fn wait_for<T>(&self, _: &mut MutexGuard<'_, T>, _: Duration) {
+        panic!("a model has a manual clock: a thread that broadcasts replaces the timer");
+    }
+
+    /// Wakes all threads that wait.
+    pub(super) fn notify_all(&self) {
+        match &self.0 {
+            Kind::Looms(condvar) => condvar.notify_all(),
+            Kind::Parked(parked) => parked.notify_all(),
+        }
+    }
+}
+
+/// A spawned thread that must be joined.
+pub struct JoinHandle(thread::JoinHandle<()>);
+
+impl JoinHandle {
+    /// Waits until the thread has ended.
+    #[track_caller]
+    pub fn join(self) -> bool {
+        report(Location::caller(), Operation::Join);
+        let ended = self.0.join();
+        report(Location::caller(), Operation::Resume);
+        ended.is_ok()
+    }
+
+    /// Whether this is the current thread, which cannot join itself.
+    pub fn is_current(&self) -> bool {
+        self.0.thread().id() == thread::current().id()
+    }
+}
+
+/// Starts a named thread.
+///
+/// # Errors
+/// None: the checker provides a thread or panics.
+pub fn spawn(name: &str, body: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle> {
+    let thread = thread::Builder::new()
+        .name(name.into())
+        .stack_size(STACK)
+        .spawn(body)?;
+    Ok(JoinHandle(thread))
+}
+
+/// Records nothing: the checker records the steps itself, and no logic reads the board.
+pub(crate) struct Board;
+
+impl Board {
+    pub(crate) fn new() -> Board {
+        Board
+    }
+
+    pub(crate) fn set(&self, _: &'static str, _: u64, _: Activity) {}
+
+    pub(crate) fn clear(&self, _: &'static str, _: u64) {}
+
+    pub(crate) fn read(&self) -> Vec<ThreadActivity> {
+        Vec::new()
+    }
+}

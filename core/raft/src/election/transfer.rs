@@ -1,0 +1,217 @@
+//! Leadership transfer to a chosen node (dissertation, 3.10).
+
+use biglock_base::Time;
+use thiserror::Error;
+
+use super::state::Transfer;
+use crate::{Body, GaveUp, NodeId, Progress, ProgressState, Raft, Role, StepContext};
+
+/// Why a leader refused a transfer. Its state is unchanged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum TransferRefused {
+    /// This node is not the leader.
+    #[error("this node does not lead")]
+    NotLeader,
+    /// The target is not a voter, or it is this node itself.
+    #[error("{0} is not another voter")]
+    NotAVoter(NodeId),
+    /// Another transfer is in progress.
+    #[error("another transfer is under way")]
+    Pending,
+    /// The target has not replied for the longest election timeout.
+    #[error("{0} does not reply: start it, check the network, or force the transfer")]
+    Silent(NodeId),
+    /// The target lacks so many entries that it cannot receive them within an election timeout,
+    /// or has not written one that is older than that.
+    #[error("{to} lacks {entries} entries: wait until it has caught up, or force the transfer")]
+    Behind {
+        /// The target.
+        to: NodeId,
+        /// The number of missing entries.
+        entries: u64,
+    },
+}
+
+/// The maximum number of entries that the target of a transfer may lack.
+const MAX_TARGET_LAG: u64 = 10_000;
+
+impl Raft {
+    /// Starts a leadership transfer to `to`. From now on the leader refuses proposals. When the
+    /// target has the complete log, the leader asks it to start an election immediately. If the
+    /// target has not won after the longest election timeout, this node continues to lead.
+    ///
+    /// # Errors
+    /// If this node refuses the transfer. Its state is unchanged.
+    pub fn transfer(&mut self, at: StepContext, to: NodeId) -> Result<(), TransferRefused> {
+        self.check_target(at.now, to)?;
+        self.force_transfer(at, to)
+    }
+
+    /// As [`transfer`](Raft::transfer), but also to a node that is silent or lacks many entries.
+    /// The leader refuses proposals until it gives up.
+    ///
+    /// # Errors
+    /// If the transfer is invalid now. The state of this node is unchanged.
+    pub fn force_transfer(&mut self, at: StepContext, to: NodeId) -> Result<(), TransferRefused> {
+        let votes = to != self.id() && self.members().votes(to);
+        let Role::Leader(leading) = &mut self.role else {
+            return Err(TransferRefused::NotLeader);
+        };
+        if leading.transfer.is_some() {
+            return Err(TransferRefused::Pending);
+        }
+        if !votes {
+            return Err(TransferRefused::NotAVoter(to));
+        }
+        leading.now = at.now;
+        self.begin_transfer(at, to, false);
+        self.send_to(to);
+        self.send_timeout_now_if_ready(to);
+        Ok(())
+    }
+
+    /// Starts a transfer to the first voter that confirms the complete log from now on. An earlier
+    /// reply does not count, because its sender may have stopped since. As in every transfer, only
+    /// one node receives TimeoutNow. Until then, the [successor](Raft::successor) is the target.
+    ///
+    /// Returns whether a transfer is in progress now, which may be an earlier one.
+    pub fn transfer_to_any(&mut self, at: StepContext) -> bool {
+        let successor = self.successor(at.now);
+        if let Some(to) = successor.filter(|&to| self.check_target(at.now, to).is_ok())
+            && self.transferring_to().is_none()
+        {
+            self.begin_transfer(at, to, true);
+            self.send_heartbeats(at);
+        }
+        self.transferring_to().is_some()
+    }
+
+    fn begin_transfer(&mut self, at: StepContext, to: NodeId, to_any: bool) {
+        if let Role::Leader(leading) = &mut self.role {
+            leading.transfer = Some(Transfer {
+                to,
+                until: at.now + self.settings.election_timeout_max,
+                timeout_now_sent: false,
+                to_any,
+            });
+        }
+    }
+
+    /// Whether the target can probably take over. Invalid transfers pass.
+    fn check_target(&self, now: Time, to: NodeId) -> Result<(), TransferRefused> {
+        let is_first = self.transferring_to().is_none();
+        let target = self.follower(to).filter(|_| is_first);
+        let Some(target) = target.filter(|_| self.members().votes(to)) else {
+            return Ok(());
+        };
+        if now >= target.heard + self.settings.election_timeout_max {
+            return Err(TransferRefused::Silent(to));
+        }
+        // A new leader does not know yet which entries the others have.
+        let is_known = !matches!(target.sending, ProgressState::Probing { .. });
+        let entries = self.log.last().index - target.matched;
+        if (is_known && entries > MAX_TARGET_LAG) || !self.keeps_up(to, now) {
+            return Err(TransferRefused::Behind { to, entries });
+        }
+        Ok(())
+    }
+
+    /// The node that should lead after this one: of the voters that reply, the one with the most
+    /// complete log. `None` if this node does not lead, or no other voter has confirmed an entry of
+    /// its term and replied within the shortest election timeout.
+    pub fn successor(&self, now: Time) -> Option<NodeId> {
+        let leading = self.role.leading()?;
+        let replies = |follower: &Progress| {
+            follower.matched >= leading.noop_index
+                && now < follower.heard + self.settings.election_timeout_min
+        };
+        let fits = |&(id, follower): &(NodeId, _)| self.members().votes(id) && replies(follower);
+        let voters = self.role.followers().filter(fits);
+        let best = voters.max_by_key(|(_, follower)| (follower.matched, follower.heard));
+        best.map(|(id, _)| id)
+    }
+
+    /// The target of the leadership transfer in progress.
+    pub fn transferring_to(&self) -> Option<NodeId> {
+        Some(self.role.leading()?.transfer?.to)
+    }
+
+    /// Sends TimeoutNow to the target once it has the complete log.
+    pub(crate) fn send_timeout_now_if_ready(&mut self, id: NodeId) {
+        if self.transferring_to().is_none() {
+            return;
+        }
+        let (last, votes) = (self.log.last().index, self.members().votes(id));
+        let is_complete = self.follower(id).is_some_and(|f| f.matched == last);
+        if let Role::Leader(leading) = &mut self.role
+            && let Some(transfer) = &mut leading.transfer
+            && (transfer.to == id || transfer.to_any && votes)
+            && !transfer.timeout_now_sent
+            && is_complete
+        {
+            transfer.to = id;
+            transfer.timeout_now_sent = true;
+            // The voters may now elect the target before this leader's lease ends (dissertation,
+            // 6.4.1).
+            leading.lease_void = true;
+            self.send(id, Body::TimeoutNow);
+        }
+    }
+
+    /// Repeats TimeoutNow, because the message may be lost.
+    pub(crate) fn resend_timeout_now(&mut self, id: NodeId) {
+        let transfer = self.role.leading().and_then(|leading| leading.transfer);
+        if transfer.is_some_and(|transfer| transfer.to == id && transfer.timeout_now_sent) {
+            self.send(id, Body::TimeoutNow);
+        }
+    }
+
+    pub(crate) fn give_up_transfer(&mut self, at: StepContext) {
+        if let Role::Leader(leading) = &mut self.role {
+            leading.transfer = leading.transfer.filter(|transfer| at.now < transfer.until);
+        }
+    }
+
+    /// Steps down after the removal of this leader is committed (dissertation, 4.2.2). It first
+    /// commits the rest of its log, so that its callers get their replies and a voter can take over
+    /// at once. Meanwhile it refuses proposals.
+    pub(crate) fn leave_leadership(&mut self, at: StepContext) {
+        let last = self.log.last().index;
+        if self.commit < last {
+            return;
+        }
+        // The last heartbeats inform the followers of the commit index.
+        self.send_heartbeats(at);
+        let fits = |&(id, it): &(NodeId, &Progress)| self.members().votes(id) && it.matched == last;
+        let latest = self
+            .role
+            .followers()
+            .filter(fits)
+            .max_by_key(|(_, it)| it.heard);
+        let successor = latest.map(|(id, _)| id);
+        let is_sent = self
+            .role
+            .leading()
+            .is_some_and(|it| it.transfer.is_some_and(|it| it.timeout_now_sent));
+        self.step_down(at, GaveUp::Removed);
+        if let Some(successor) = successor.filter(|_| !is_sent) {
+            self.send(successor, Body::TimeoutNow);
+        }
+    }
+
+    /// Whether the committed members do not include this node as a voter.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.members_since() <= self.commit && !self.members().votes(self.id())
+    }
+
+    /// If the leader transfers its leadership to this node, the election deadline is now.
+    pub(crate) fn on_timeout_now(&mut self, at: StepContext, from: NodeId) {
+        if self.leader() == Some(from) && self.may_campaign() {
+            self.deadline = at.now;
+            self.handed_over = true;
+        } else if self.members().votes(from) && self.may_campaign() {
+            self.on_turn_offered(at);
+        }
+    }
+}

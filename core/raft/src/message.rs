@@ -1,0 +1,287 @@
+//! The messages between nodes.
+
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+
+use biglock_base::Time;
+use serde::{Deserialize, Serialize};
+
+use super::{Chunk, Entries, ExpectedIdentity, Introduction, NodeId, Position, Term};
+
+/// A message from one node to another. All messages are one-way. A reply is a separate message. The
+/// network may lose, delay, duplicate or reorder messages.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Message {
+    /// The sender.
+    pub from: NodeId,
+    /// The receiver.
+    pub to: NodeId,
+    /// The sender's current term. Every message carries it, so one rule covers all of them: "if one
+    /// server's current term is smaller than the other's, then it updates its current term to the
+    /// larger value" (5.1).
+    pub term: Term,
+    /// The content.
+    pub body: Body,
+}
+
+/// The content of a message.
+///
+/// A node that knows its cluster wraps requests and replies in [`Body::Addressed`]. A transport
+/// that treats kinds of messages differently matches on [`Body::inner`].
+///
+/// This enum gets no further variants, so a `match` on it stays complete. The protocol grows by
+/// [state versions](crate::StateVersion#how-the-protocol-grows).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Body {
+    /// Asks whether the receiver would vote for the sender in the next term (dissertation, 9.6).
+    /// The receiver neither votes nor resets its election deadline.
+    PreVote {
+        /// Identifies this pre-vote. Replies to an earlier one of the same term may still arrive.
+        attempt: u64,
+        /// The position of the last entry in the candidate's log.
+        last: Position,
+    },
+    /// The answer to [`Body::PreVote`].
+    PreVoteReply {
+        /// The attempt from the request.
+        attempt: u64,
+        /// The vote.
+        answer: VoteResult,
+    },
+    /// RequestVote (5.2, figure 2).
+    RequestVote {
+        /// The position of the last entry in the candidate's log.
+        last: Position,
+        /// Whether the leader requested this election. If so, the receiver may vote although it is
+        /// in contact with a leader (dissertation, 3.10 and 4.2.3).
+        handed_over: bool,
+    },
+    /// The answer to [`Body::RequestVote`]. Its term identifies the election.
+    VoteReply {
+        /// The vote.
+        answer: VoteResult,
+    },
+    /// AppendEntries (5.3, figure 2). Without entries it is a heartbeat.
+    AppendEntries {
+        /// The position of the entry before the new ones (figure 2: prevLogIndex and prevLogTerm).
+        prev: Position,
+        /// The new entries, ordered by index.
+        entries: Entries,
+        /// The leader's commit index.
+        commit: u64,
+        /// The leader's heartbeat round.
+        beat: HeartbeatRound,
+    },
+    /// The answer to [`Body::AppendEntries`].
+    AppendReply {
+        /// The latest beat received from the leader. The default value if the leader's term is
+        /// over.
+        beat: HeartbeatRound,
+        /// The result.
+        answer: AppendResult,
+    },
+    /// InstallSnapshot (section 7): one chunk of a snapshot.
+    InstallSnapshot {
+        /// The chunk.
+        chunk: Chunk,
+        /// The leader's heartbeat round.
+        beat: HeartbeatRound,
+    },
+    /// The answer to [`Body::InstallSnapshot`] while chunks are missing. When the complete snapshot
+    /// is durable, a [`Body::AppendReply`] follows.
+    SnapshotReply {
+        /// Identifies the snapshot: the position of its last entry.
+        last: Position,
+        /// The number of bytes received. The next chunk begins there.
+        received: u64,
+        /// The latest beat received from the leader.
+        beat: HeartbeatRound,
+    },
+    /// Asks the receiver to start an election immediately, for a leadership transfer (dissertation,
+    /// 3.10). From a node that does not lead, it offers the receiver the turn to succeed a leader
+    /// that has failed.
+    TimeoutNow,
+    /// Asks the leader for a read index (dissertation, 6.4).
+    ReadIndex {
+        /// The number of the read. Later reads of the same node have higher numbers. The highest
+        /// numbers are [questions of a leader](crate::StateVersion#how-the-protocol-grows).
+        read: u64,
+    },
+    /// The answer to [`Body::ReadIndex`].
+    ReadIndexReply {
+        /// The number of the read.
+        read: u64,
+        /// The read index for this read and all earlier ones: a state that includes this entry is
+        /// recent enough. `None` if the sender does not lead.
+        index: Option<u64>,
+    },
+    /// A request for the node with this data folder, or a reply for a node of this cluster. Other
+    /// nodes refuse it.
+    Addressed {
+        /// The cluster and the folder.
+        to: ExpectedIdentity,
+        /// The request or reply, which has no address of its own.
+        #[serde(deserialize_with = "biglock_base::codec::read_once")]
+        request: Box<Body>,
+    },
+    /// Tells the cluster and the data folder of the sender: the answer to a question, and to a
+    /// request for another folder.
+    Introduction(Introduction),
+}
+
+/// Identifies a round of heartbeats. A reply is always sent after its request. So if a majority
+/// answered a round, the sender was still the leader when the round began (dissertation, 6.4).
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
+pub struct HeartbeatRound {
+    /// The number of the round, unique within the term.
+    pub round: u64,
+    /// When this message was sent, by the leader's clock. The reply returns it; if the leader
+    /// relies on a promise that ends with a restart of the follower, the highest bit is set.
+    pub sent: Time,
+}
+
+/// The result of AppendEntries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum AppendResult {
+    /// The follower's log durably matches the leader's up to this index.
+    Matched(u64),
+    /// The follower's log has no matching entry before the new ones.
+    Conflict(Conflict),
+    /// The leader's term is over. The reply carries the later term.
+    Stale,
+}
+
+/// Where a follower's log differs from the leader's (5.3: "the follower can include the term of the
+/// conflicting entry and the first index it stores for that term").
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Conflict {
+    /// The index that was compared: prevLogIndex of the request.
+    pub prev: u64,
+    /// The term of the follower's entry at that index. `None` if its log is shorter.
+    pub term: Option<Term>,
+    /// The first index of that term in the follower's log. If the log is shorter, the index after
+    /// its last entry.
+    pub first: u64,
+}
+
+impl Body {
+    /// The name of the message, as in the paper.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Body::PreVote { .. } => "PreVote",
+            Body::PreVoteReply { .. } => "PreVoteReply",
+            Body::RequestVote { .. } => "RequestVote",
+            Body::VoteReply { .. } => "VoteReply",
+            Body::AppendEntries { .. } => "AppendEntries",
+            Body::AppendReply { .. } => "AppendReply",
+            Body::InstallSnapshot { .. } => "InstallSnapshot",
+            Body::SnapshotReply { .. } => "SnapshotReply",
+            Body::TimeoutNow => "TimeoutNow",
+            Body::ReadIndex { .. } => "ReadIndex",
+            Body::ReadIndexReply { .. } => "ReadIndexReply",
+            Body::Addressed { request, .. } => request.name(),
+            Body::Introduction(_) => "Introduction",
+        }
+    }
+
+    /// The request or reply within [`Body::Addressed`]. Any other body is its own inner message.
+    ///
+    /// ```
+    /// use biglock::raft::{Body, ClusterId, ExpectedIdentity};
+    ///
+    /// let to = ExpectedIdentity { cluster: Some(ClusterId(7)), folder: None };
+    /// let addressed = Body::Addressed { to, request: Box::new(Body::TimeoutNow) };
+    /// assert_eq!(addressed.inner(), &Body::TimeoutNow);
+    /// assert_eq!(Body::TimeoutNow.inner(), &Body::TimeoutNow);
+    /// ```
+    pub fn inner(&self) -> &Body {
+        match self {
+            Body::Addressed { request, .. } => request,
+            body => body,
+        }
+    }
+
+    /// As [`inner`](Body::inner), to change it.
+    pub fn inner_mut(&mut self) -> &mut Body {
+        match self {
+            Body::Addressed { request, .. } => request,
+            body => body,
+        }
+    }
+}
+
+impl fmt::Display for Message {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} to {}", self.body.name(), self.term, self.to)?;
+        match self.body.inner() {
+            Body::PreVoteReply { answer, .. } | Body::VoteReply { answer } => {
+                write!(f, ": {answer}")
+            }
+            Body::AppendEntries { prev, entries, .. } if !entries.is_empty() => {
+                let first = prev.index + 1;
+                let last = prev.index + entries.len() as u64;
+                write!(f, ": {first} to {last}")
+            }
+            Body::AppendReply { answer, .. } => match answer {
+                AppendResult::Matched(index) => write!(f, ": equal up to {index}"),
+                AppendResult::Conflict(at) => write!(f, ": conflict at {}", at.prev),
+                AppendResult::Stale => f.write_str(": the term has passed"),
+            },
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A vote, or the refusal to vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum VoteResult {
+    /// The vote is granted.
+    Granted,
+    /// The vote is refused. The reason helps to explain why a cluster has no leader.
+    Refused(Refusal),
+    /// The vote is refused, and the candidate is no longer a member of the cluster. Nodes of
+    /// release 0.1.0 cannot decode this answer. They ask again, as if it was lost.
+    Removed {
+        /// The index from which on the committed members do not include the candidate.
+        since: u64,
+    },
+}
+
+impl fmt::Display for VoteResult {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            VoteResult::Granted => f.write_str("granted"),
+            VoteResult::Refused(why) => write!(f, "refused, {why}"),
+            VoteResult::Removed { .. } => f.write_str("refused, the candidate was removed"),
+        }
+    }
+}
+
+/// Why a node refused its vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Refusal {
+    /// The candidate's term is over (5.1).
+    StaleTerm,
+    /// The voter has voted for another candidate in this term (5.2: first-come-first-served).
+    VotedForAnother,
+    /// The candidate's log is less up to date than the voter's (5.4.1).
+    LogBehind,
+    /// The voter is in contact with a leader (dissertation, 4.2.3 and 9.6), or has just voted for
+    /// one.
+    LeaderAlive,
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Refusal::StaleTerm => "the term has passed",
+            Refusal::VotedForAnother => "it voted for another",
+            Refusal::LogBehind => "the candidate's log is behind",
+            Refusal::LeaderAlive => "it is in contact with a leader",
+        })
+    }
+}

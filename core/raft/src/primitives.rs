@@ -1,0 +1,66 @@
+//! The small values that every part of the protocol uses.
+
+use std::fmt;
+
+use biglock_base::Time;
+use serde::{Deserialize, Serialize};
+
+/// The number that identifies a node in its cluster.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
+pub struct NodeId(pub u64);
+
+impl From<u64> for NodeId {
+    fn from(id: u64) -> NodeId {
+        NodeId(id)
+    }
+}
+
+impl From<NodeId> for u64 {
+    fn from(id: NodeId) -> u64 {
+        id.0
+    }
+}
+
+impl fmt::Display for NodeId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "node {}", self.0)
+    }
+}
+
+/// A term (5.1): Raft's logical clock.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
+pub struct Term(pub u64);
+
+impl fmt::Display for Term {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "term {}", self.0)
+    }
+}
+
+/// The size of a majority of `members` nodes.
+pub const fn majority(members: usize) -> usize {
+    members / 2 + 1
+}
+
+/// The persistent term and vote (figure 2). They are **one** record, so that a crash cannot store
+/// one without the other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub struct HardState {
+    /// The latest term this node has seen.
+    pub term: Term,
+    /// The node that received this node's vote in that term.
+    pub voted_for: Option<NodeId>,
+}
+
+/// The time and the randomness that accompany every input.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StepContext {
+    /// The current time.
+    pub now: Time,
+    /// A new random number that uses all 64 bits.
+    pub random: u64,
+}

@@ -1,0 +1,279 @@
+//! The persistent state, and the changes to it: plain data between the protocol and the storage.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::{
+    Entries, Entry, HardState, Identity, Log, Members, Payload, Position, RegistryAt, Snapshot,
+};
+
+/// The content of a storage when it is opened. [`Stored::default`] is the state of a new node.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct Stored {
+    /// The members with which this node started for the first time. Empty if it waited to be added
+    /// to a cluster. `None` if it has never started.
+    pub founders: Option<Members>,
+    /// The term and the vote.
+    pub hard_state: HardState,
+    /// The latest snapshot.
+    pub snapshot: Option<Snapshot>,
+    /// The length of its data, if that is in the `SnapshotStore` and not in
+    /// `snapshot`.
+    pub snapshot_length: Option<u64>,
+    /// The entries after the snapshot. The first one directly follows it, or has index 1.
+    pub log: Log,
+    /// The identity of the storage. A node gets it from
+    /// `Storage::identity`.
+    pub identity: Option<Identity>,
+}
+
+impl Stored {
+    /// Creates the state of a node with this term and vote, and an empty log.
+    pub fn new(hard_state: HardState) -> Stored {
+        Stored {
+            hard_state,
+            ..Stored::default()
+        }
+    }
+
+    /// Sets the members with which the node started for the first time.
+    pub fn with_founders(mut self, founders: Option<Members>) -> Stored {
+        self.founders = founders;
+        self
+    }
+
+    /// Sets the identity of the storage.
+    pub fn with_identity(mut self, identity: Option<Identity>) -> Stored {
+        self.identity = identity;
+        self
+    }
+
+    /// Sets the snapshot. Call it before adding entries.
+    ///
+    /// # Panics
+    /// If the log already has entries.
+    pub fn with_snapshot(mut self, snapshot: Option<Snapshot>) -> Stored {
+        assert!(
+            self.log.last() == self.log.before(),
+            "the snapshot must be set before the entries"
+        );
+        self.log = snapshot
+            .as_ref()
+            .map_or_else(Log::new, |held| Log::after(held.last, held.time));
+        self.snapshot = snapshot;
+        self
+    }
+
+    /// Appends entries to the log.
+    ///
+    /// # Panics
+    /// If a term is lower than the one before it.
+    pub fn with_entries(mut self, entries: impl IntoIterator<Item = Entry>) -> Stored {
+        self.log.extend(entries);
+        self
+    }
+
+    /// Whether the log directly follows the snapshot.
+    pub fn is_whole(&self) -> bool {
+        let held = self.snapshot.as_ref().map(|snapshot| snapshot.last);
+        self.log.before() == held.unwrap_or_default()
+    }
+
+    /// The members with which this node starts, if its configuration names `told`.
+    ///
+    /// A server "always uses the latest configuration in its log" (section 6). While the log has
+    /// none, the configured members define the majority. Therefore the first configuration is
+    /// stored permanently. Otherwise a node that restarts with only itself as a member could elect
+    /// itself in a term that the other nodes share, and commit entries that they never receive.
+    /// `told` may also name the current members, even if this node has missed the change to them.
+    /// The result is the same then, so `told` never decides the majority.
+    ///
+    /// # Errors
+    /// If the node first started with other members, and cannot have missed a change to `told`.
+    pub fn founded_by(&self, told: &Members) -> Result<Members, OtherMembers> {
+        let same = |members: &Members| members.ids().eq(told.ids());
+        let now = self.members();
+        match &self.founders {
+            Some(founders) if same(founders) || now.is_some_and(same) => Ok(founders.clone()),
+            Some(founders) if self.may_have_missed(founders, told) => Ok(founders.clone()),
+            // The node is new, or its storage is from a version that did not store the first
+            // members. In that case `told` must match the members in the log, if there are any.
+            None if told.is_empty() || now.is_none_or(same) => Ok(told.clone()),
+            founders => Err(OtherMembers {
+                began: founders.clone(),
+                now: now.cloned(),
+                told: told.clone(),
+                has_promised: self.hard_state != HardState::default()
+                    || self.log.last() != Position::default(),
+            }),
+        }
+    }
+
+    /// Whether the others can have changed the members to `told` without this node. It must have
+    /// been part of a cluster, in which the others were a majority before and after the change.
+    fn may_have_missed(&self, founders: &Members, told: &Members) -> bool {
+        let known = self.members().unwrap_or(founders);
+        let could_be_absent = known.len() > 2 || known.learners().next().is_some();
+        self.log.last() != Position::default() && could_be_absent && told.len() > 2
+    }
+
+    /// The latest members in the log or the snapshot. `None` if they never changed.
+    pub fn members(&self) -> Option<&Members> {
+        let logged = self
+            .log
+            .iter()
+            .filter_map(|(_, entry)| match &entry.payload {
+                Payload::Members(members) => Some(members),
+                _ => None,
+            });
+        let logged = logged.last();
+        logged.or(self.snapshot.as_ref().map(|snapshot| &snapshot.members))
+    }
+
+    /// Applies a batch to this state. In-memory storages use this function, and it defines what
+    /// every storage must do.
+    pub fn apply(&mut self, batch: Batch) {
+        self.hard_state = batch.hard_state;
+        if batch.founders.is_some() {
+            self.founders = batch.founders;
+        }
+        if let Some(identity) = &mut self.identity
+            && batch.registry.is_some()
+        {
+            identity.registry = batch.registry;
+        }
+        if let Some(snapshot) = batch.snapshot {
+            self.log.begin_after(snapshot.last, snapshot.time);
+            self.snapshot = Some(snapshot);
+            self.snapshot_length = batch.snapshot_length;
+        }
+        if let Some(Suffix { first, entries }) = batch.log {
+            self.log.truncate_from(first);
+            // The snapshot covers the entries before this index.
+            let held = self.log.first().saturating_sub(first);
+            let held = usize::try_from(held).map_or(entries.len(), |held| held.min(entries.len()));
+            self.log.append(entries.part(held..entries.len()));
+        }
+    }
+}
+
+/// The configuration names other members than those with which the node first started.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub struct OtherMembers {
+    /// The members with which it first started. Empty if it waited to be added to a cluster. `None`
+    /// if an older version did not store them.
+    pub began: Option<Members>,
+    /// The latest members in its log or snapshot, if there are any.
+    pub now: Option<Members>,
+    /// The members in the configuration.
+    pub told: Members,
+    /// Whether the node has a vote, an entry or a term in its storage. Other nodes may rely on
+    /// these.
+    pub has_promised: bool,
+}
+
+impl fmt::Display for OtherMembers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let OtherMembers {
+            began,
+            now,
+            told,
+            has_promised,
+        } = self;
+        match began {
+            Some(began) if began.is_empty() => {
+                f.write_str("this node first started to join a cluster")?;
+            }
+            Some(began) => write!(f, "this node first started with the members {began}")?,
+            None => f.write_str("the members with which this node first started are unknown")?,
+        }
+        if let Some(now) = now {
+            write!(f, ", its log names {now}")?;
+        }
+        if told.is_empty() {
+            f.write_str(", and its configuration is to join a cluster")?;
+        } else {
+            write!(f, ", and its configuration names {told}")?;
+        }
+        f.write_str(match began {
+            Some(began) if began.is_empty() => ": configure it to join again",
+            Some(_) => {
+                ": configure the members it first started with; the log has all later changes"
+            }
+            None => ": configure the members that its log names",
+        })?;
+        f.write_str(if *has_promised {
+            "; to start a new node instead, use a new storage and a number \
+             that no node of this cluster has had"
+        } else {
+            "; if the first members were wrong, remove its storage: it contains no vote and no \
+             entry, so no other node relies on it"
+        })
+    }
+}
+
+/// A set of changes that the storage must make durable atomically. They apply in this order: the
+/// first members, the term and vote, the snapshot, the log.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Default, Serialize)]
+#[non_exhaustive]
+pub struct Batch {
+    /// The members with which the node first started. Only its first batch has them.
+    pub founders: Option<Members>,
+    /// The term and the vote, as one record that replaces the previous one.
+    pub hard_state: HardState,
+    /// A new snapshot. It replaces the previous one and all entries that it covers.
+    pub snapshot: Option<Snapshot>,
+    /// The length of its data, if that is in the `SnapshotStore` and not in
+    /// `snapshot`.
+    pub snapshot_length: Option<u64>,
+    /// Only together with a snapshot: a follower may still need the entries from this index on,
+    /// although the snapshot covers them. The `LogReader` of the storage keeps
+    /// them until the next snapshot. [`Stored`] does not contain them.
+    pub keep_from: Option<u64>,
+    /// The changed end of the log.
+    pub log: Option<Suffix>,
+    /// The identity of the cluster, if it has changed. Only a storage with an
+    /// identity gets it, and must return it from there.
+    pub registry: Option<RegistryAt>,
+}
+
+impl Batch {
+    /// Creates a batch that only sets the term and the vote.
+    pub fn new(hard_state: HardState) -> Batch {
+        Batch {
+            hard_state,
+            ..Batch::default()
+        }
+    }
+
+    /// Sets the members with which the node first started.
+    pub fn with_founders(mut self, founders: Members) -> Batch {
+        self.founders = Some(founders);
+        self
+    }
+
+    /// Sets the snapshot.
+    pub fn with_snapshot(mut self, snapshot: Snapshot) -> Batch {
+        self.snapshot = Some(snapshot);
+        self
+    }
+
+    /// Sets the new end of the log. The first entry has index `first`.
+    pub fn with_log(mut self, first: u64, entries: impl Into<Entries>) -> Batch {
+        let entries = entries.into();
+        self.log = Some(Suffix { first, entries });
+        self
+    }
+}
+
+/// A new end of the log. It replaces all stored entries from `first` on. It may be empty.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Suffix {
+    /// The index of the first entry.
+    pub first: u64,
+    /// The entries. Cloning them does not copy the data.
+    pub entries: Entries,
+}

@@ -1,0 +1,115 @@
+//! Reads and checks a database without changing it.
+//!
+//! After a crash, redb checks by checksum whether the last transaction is complete, and returns to
+//! the one before if it is not. It cannot distinguish a last write that a crash interrupted from
+//! one that the disk damaged later; the second would be a forgotten vote. `biglock.writes`
+//! distinguishes the two.
+
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+
+use biglock_raft::NodeId;
+use redb::backends::FileBackend;
+use redb::{Builder, StorageBackend};
+
+use super::migration::OldContents;
+use super::overlay::Overlay;
+use super::tables::{self, Problem};
+use crate::StorageError;
+use crate::disk::error::{REPLACE, damaged, failed, refused};
+use crate::disk::files::read_write;
+use crate::disk::log::write_numbers::{self, LastWrites};
+
+/// The cache of the database, in bytes. The default is a gigabyte.
+pub(super) const CACHE: usize = 4 << 20;
+
+/// Reads and checks the whole database in the state in which redb would open it. After a crash this
+/// includes a repair.
+///
+/// `last` has the numbers of the last writes, if they are known.
+pub(super) fn read(
+    path: &Path,
+    id: NodeId,
+    last: Option<&LastWrites>,
+) -> Result<OldContents, StorageError> {
+    // On damage that no checksum covers, redb may panic instead of returning an error. The database
+    // is not used after that.
+    let contents = catch_unwind(AssertUnwindSafe(|| contents(path, id, last)))
+        .map_err(|_| damaged(path, "reading it failed; the cause is in the message above"))?;
+    contents.map_err(|problem| match problem {
+        Problem::Refused(why) => refused(path, why),
+        Problem::Damaged(what) => damaged(path, what),
+        Problem::Unreadable(cause) => {
+            let remedy =
+                format!("is it a database of Biglock? Check the disk; if it is damaged, {REPLACE}");
+            failed("read", path, cause, &remedy)
+        }
+    })
+}
+
+fn contents(path: &Path, id: NodeId, last: Option<&LastWrites>) -> Result<OldContents, Problem> {
+    // Nothing is written to the file, but redb can lock only a file that is open for writing.
+    let file = read_write().open(path)?;
+    let length = file.metadata()?.len();
+    // Redb would create a new database in a shorter file, or refuse it with a less helpful error.
+    if length < Header::LENGTH as u64 {
+        return Err(redb::Error::Corrupted(format!("it has only {length} bytes")).into());
+    }
+    let overlay = Overlay::new(FileBackend::new(file)?, length);
+    let before = Header::read(&overlay)?;
+    let mut database = Builder::new()
+        .set_cache_size(CACHE)
+        .create_with_backend(overlay.clone())?;
+    if !database.check_integrity()? {
+        return Err(Problem::Damaged("a checksum does not match".into()));
+    }
+    let state = tables::read_state(&database, id)?;
+    let stored = tables::read_stored(&database, &state)?;
+    drop(database);
+
+    let went_back = before.root() != Header::read(&overlay)?.root();
+    let dropped = write_numbers::check(path, &state.now, last, went_back);
+    let dropped = dropped.map_err(Problem::Damaged)?;
+    if went_back && !before.in_use() {
+        let what = "its last write is not whole, though it was closed properly";
+        return Err(Problem::Damaged(what.into()));
+    }
+    Ok(OldContents {
+        writes: state.now.writes,
+        stored,
+        dropped,
+    })
+}
+
+/// The first bytes of a database, as described in redb's design document: which of the two last
+/// commits is the valid one, and the root of its tree of tables. Only a repair that returns to the
+/// other commit changes them on opening.
+struct Header([u8; Header::LENGTH]);
+
+impl Header {
+    const LENGTH: usize = 320;
+    /// Bit 0: the second commit is the valid one. Bit 1: a process has the database open, or had it
+    /// open when it crashed.
+    const FLAGS: usize = 9;
+    const COMMITS: usize = 64;
+    const COMMIT: usize = 128;
+    /// The root of a commit: page, checksum, length.
+    const ROOT: std::ops::Range<usize> = 8..40;
+
+    fn read(overlay: &Overlay) -> io::Result<Header> {
+        let mut bytes = [0; Header::LENGTH];
+        overlay.read(0, &mut bytes)?;
+        Ok(Header(bytes))
+    }
+
+    fn in_use(&self) -> bool {
+        self.0[Header::FLAGS] & 2 != 0
+    }
+
+    fn root(&self) -> &[u8] {
+        let second = usize::from(self.0[Header::FLAGS] & 1);
+        let commit = &self.0[Header::COMMITS + second * Header::COMMIT..];
+        &commit[Header::ROOT]
+    }
+}

@@ -1,0 +1,65 @@
+//! The move of a whole folder.
+
+use biglock::Storage;
+use biglock_lock::Outside;
+use biglock_raft::{Members, Stored};
+
+use super::crashes::life;
+use super::harness::{filled, load, open, snapshot, state};
+use super::{FILE, old};
+
+use crate::disk::tests::{NODE, entries, vote};
+
+#[test]
+fn everything_in_the_database_moves() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut storage = old(folder.path(), 1);
+    let mut expected = Stored::default();
+    let mut batches = life();
+    batches[0] = vote(1).with_founders(Members::voting([NODE]));
+    for batch in batches.into_iter().take(7) {
+        storage.write(&batch).unwrap();
+        expected.apply(batch);
+    }
+    drop(storage);
+    let mut storage = open(folder.path(), 1);
+    assert_eq!(load(&mut storage), expected);
+    assert!(!folder.path().join(FILE).exists());
+    for number in 7..20 {
+        let next = expected.log.last().index + 1;
+        let mut batch = vote(number).with_log(next, entries(number, 2, 10));
+        if number % 5 == 0 {
+            batch = batch.with_snapshot(snapshot(number, next - 1, "the state"));
+        }
+        storage
+            .write(&Outside::claim("test"), batch.clone())
+            .unwrap();
+        expected.apply(batch);
+        drop(storage);
+        storage = open(folder.path(), 1);
+        assert_eq!(load(&mut storage), expected, "after write {number}");
+    }
+}
+
+#[test]
+fn a_new_node_stays_new() {
+    let folder = tempfile::tempdir().unwrap();
+    drop(old(folder.path(), 1));
+    assert!(open(folder.path(), 1).is_new());
+    assert!(open(folder.path(), 1).is_new());
+    assert!(!open(filled().path(), 1).is_new());
+}
+
+/// `NodeId` in the signature lets callers write `1.into()`.
+#[test]
+#[allow(deprecated, reason = "the former name still works")]
+fn the_former_name_opens_the_same_folders() {
+    let folder = filled();
+    let mut storage = biglock::RedbStorage::open(folder.path(), 1.into()).unwrap();
+    assert_eq!(storage.dropped(), None);
+    assert!(!storage.is_new());
+    let found = storage.load(&Outside::claim("test")).unwrap();
+    assert_eq!(found.hard_state, state(2, Some(1)));
+    drop(storage);
+    assert_eq!(load(&mut open(folder.path(), 1)), found);
+}

@@ -1,0 +1,95 @@
+//! The errors of the storage. Each names the file, the cause and the remedy in one text, because
+//! errors are also sent over the network.
+
+use std::fmt::Display;
+use std::io;
+use std::path::Path;
+
+use biglock_raft::NodeId;
+
+use crate::StorageError;
+use crate::error::means_no_room;
+
+/// The remedy for a node that lost its storage.
+pub(crate) const REPLACE: &str = "remove this node from the cluster and let it join under a new id, with a new folder: its vote is lost";
+
+/// An error with the failed operation, the cause and the remedy.
+pub(crate) fn failed(action: &str, file: &Path, cause: impl Display, remedy: &str) -> StorageError {
+    let file = file.display();
+    StorageError::with_remedy(format!("can't {action} {file}: {cause}"), remedy)
+}
+
+/// The error for a file that cannot be written.
+pub(crate) fn unwritable<E: Display>(file: &Path) -> impl Fn(E) -> StorageError {
+    let remedy = "check that the disk has room and is sound, then start the node again";
+    move |cause| failed("write", file, cause, remedy)
+}
+
+/// The error for a snapshot that cannot be written, and whose file is deleted.
+pub(super) fn unsaved(file: &Path) -> impl Fn(io::Error) -> StorageError {
+    let remedy = "check that the disk has room for a further snapshot";
+    move |cause| {
+        if means_no_room(&cause) {
+            failed("write", file, cause, remedy).into_refusal()
+        } else {
+            unwritable(file)(cause)
+        }
+    }
+}
+
+/// The error for a file that cannot be read.
+pub(crate) fn unreadable<E: Display>(file: &Path) -> impl Fn(E) -> StorageError {
+    move |cause| {
+        let remedy = format!(
+            "check the disk, and that this user may read and write the file; if it is damaged, {REPLACE}"
+        );
+        failed("read", file, cause, &remedy)
+    }
+}
+
+/// The error for a file that this node cannot use. `why` includes the remedy.
+pub(crate) fn refused(file: &Path, why: impl Display) -> StorageError {
+    StorageError::new(format!("{}: {why}", file.display()))
+}
+
+/// The error for a file whose content is damaged or lost.
+pub(crate) fn damaged(file: &Path, what: impl Display) -> StorageError {
+    let problem = format!("{}: it is damaged: {what}", file.display());
+    StorageError::with_remedy(problem, &format!("check the disk; {REPLACE}"))
+}
+
+/// The error for a folder or a file that has disappeared while the storage uses it.
+pub(super) fn vanished(path: &Path) -> StorageError {
+    let path = path.display();
+    let problem = format!("{path} was deleted, moved or replaced while the node used it");
+    let remedy = format!("if it was only moved, start the node with it; otherwise {REPLACE}");
+    StorageError::with_remedy(problem, &remedy)
+}
+
+/// As [`unreadable`], but a file that ends too early is damaged: this `part` of it is missing.
+pub(super) fn truncated(file: &Path, part: &str) -> impl Fn(io::Error) -> StorageError {
+    move |error| match error.kind() {
+        io::ErrorKind::UnexpectedEof => damaged(file, format!("its {part} is missing")),
+        _ => unreadable(file)(error),
+    }
+}
+
+/// The error for a call that breaks the contract of the storage.
+pub(super) fn misused(file: &Path, what: impl Display) -> StorageError {
+    let why = format!("{what} (this is a bug in Biglock; please report it)");
+    refused(file, why)
+}
+
+/// Why a node refuses a format. `known` names the formats that it reads.
+pub(crate) fn unknown_format(version: u8, known: &str) -> String {
+    format!(
+        "it is of format {version}, and this version of Biglock knows {known}; use the version that wrote it"
+    )
+}
+
+/// Why the node `id` refuses the log of `owner`.
+pub(crate) fn other_owner(owner: NodeId, id: NodeId) -> String {
+    format!(
+        "it belongs to {owner}, and this is {id}; correct the id, or give this node a folder of its own"
+    )
+}

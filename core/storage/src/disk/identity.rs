@@ -1,0 +1,84 @@
+//! The identity of the folder, in a file of its own.
+//!
+//! | bytes | content |
+//! |---|---|
+//! | 16 | `biglock-identity` |
+//! | 1 | the version of the format |
+//! | 4 | the checksum of the rest |
+//! | | the node and the [`Identity`], encoded by [`codec`] |
+//!
+//! The file is replaced as a whole. A folder of an earlier version has none, and gets one.
+
+use std::io::{self, ErrorKind, Read};
+
+use biglock_base::codec;
+use biglock_raft::{Identity, NodeId, StorageId};
+
+use super::error::{damaged, refused, unreadable, unwritable};
+use super::files::Folder;
+use super::log::record::checksum_of;
+use crate::StorageError;
+
+const FILE: &str = "identity.biglock";
+/// The name of the file until it is durable.
+const UNFINISHED: &str = "identity.new";
+
+const MAGIC: &[u8; 16] = b"biglock-identity";
+const VERSION: u8 = 1;
+
+/// Reads the identity. Creates one if the folder has none.
+pub(super) fn open(folder: &dyn Folder, node: NodeId) -> Result<Identity, StorageError> {
+    let path = folder.path(FILE);
+    let mut file = match folder.open(FILE) {
+        Ok(file) => file,
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let random = folder.random().map_err(unwritable(&path))?;
+            let identity = Identity {
+                // Zero is `StorageId::LOST`.
+                folder: StorageId(random.max(1)),
+                registry: None,
+            };
+            write(folder, node, &identity).map_err(unwritable(&path))?;
+            return Ok(identity);
+        }
+        Err(error) => return Err(unreadable(&path)(error)),
+    };
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes).map_err(unreadable(&path))?;
+    let Some((version, checksum, payload)) = split(&bytes) else {
+        return Err(damaged(&path, "it does not begin like an identity"));
+    };
+    if version != VERSION {
+        let why = format!("it is of format {version}; use the version of Biglock that wrote it");
+        return Err(refused(&path, why));
+    }
+    if checksum != checksum_of(0, payload) {
+        return Err(damaged(&path, "its checksum does not match"));
+    }
+    let (owner, identity): (NodeId, Identity) =
+        codec::decode(payload).map_err(|why| damaged(&path, why))?;
+    if owner != node {
+        let why = format!("it belongs to {owner}, and this is {node}; move only whole folders");
+        return Err(refused(&path, why));
+    }
+    Ok(identity)
+}
+
+/// Replaces the identity, and returns when it is durable.
+pub(super) fn write(folder: &dyn Folder, node: NodeId, identity: &Identity) -> io::Result<()> {
+    let payload = codec::encode(&(node, identity));
+    let checksum = checksum_of(0, &payload).to_be_bytes();
+    let bytes = [MAGIC.as_slice(), &[VERSION], &checksum, &payload].concat();
+    let mut file = folder.create(UNFINISHED)?;
+    file.write_at(0, &bytes)?;
+    file.sync()?;
+    folder.rename(UNFINISHED, FILE)?;
+    folder.sync()
+}
+
+fn split(bytes: &[u8]) -> Option<(u8, u32, &[u8])> {
+    let rest = bytes.strip_prefix(MAGIC)?;
+    let (version, rest) = rest.split_first()?;
+    let (checksum, payload) = rest.split_first_chunk()?;
+    Some((*version, u32::from_be_bytes(*checksum), payload))
+}

@@ -1,0 +1,113 @@
+//! The records of the log.
+//!
+//! | bytes | content |
+//! |---|---|
+//! | 8 | the number of the write, from 1 |
+//! | 8 | the length of the payload |
+//! | 4 | the checksum of the payload |
+//! | 4 | the checksum of the fields above |
+//! | length | the payload, encoded by [`codec`] |
+//!
+//! Numbers are in network byte order. The checksums are CRC-32, and begin with the salt of the
+//! segment, a random number. So a copy of a record in a command never looks like a record of this
+//! segment, and neither does an old block of the disk.
+
+use std::io::{self, Read};
+
+use biglock_base::codec;
+use serde::Serialize;
+
+/// The length of a record without its payload.
+pub(crate) const HEADER: usize = 24;
+
+/// The first part of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Header {
+    pub(crate) number: u64,
+    pub(crate) length: u64,
+    checksum: u32,
+}
+
+impl Header {
+    /// Decodes a header. Returns `None` if its checksum does not match.
+    pub(crate) fn read(salt: u32, bytes: &[u8; HEADER]) -> Option<Header> {
+        let (fields, checksum) = bytes.split_last_chunk::<4>()?;
+        if checksum_of(salt, fields) != u32::from_be_bytes(*checksum) {
+            return None;
+        }
+        let (number, rest) = fields.split_first_chunk::<8>()?;
+        let (length, rest) = rest.split_first_chunk::<8>()?;
+        Some(Header {
+            number: u64::from_be_bytes(*number),
+            length: u64::from_be_bytes(*length),
+            checksum: u32::from_be_bytes(*rest.first_chunk()?),
+        })
+    }
+
+    /// Whether this is the payload that belongs to the header.
+    pub(crate) fn fits(&self, salt: u32, payload: &[u8]) -> bool {
+        payload.len() as u64 == self.length && checksum_of(salt, payload) == self.checksum
+    }
+}
+
+/// Appends a record to `buffer`. The payload is encoded in place.
+pub(crate) fn append(buffer: &mut Vec<u8>, salt: u32, number: u64, payload: &impl Serialize) {
+    let start = buffer.len();
+    buffer.resize(start + HEADER, 0);
+    codec::append(buffer, payload);
+    let (header, payload) = buffer[start..].split_at_mut(HEADER);
+    header[..8].copy_from_slice(&number.to_be_bytes());
+    header[8..16].copy_from_slice(&(payload.len() as u64).to_be_bytes());
+    header[16..20].copy_from_slice(&checksum_of(salt, payload).to_be_bytes());
+    let checksum = checksum_of(salt, &header[..20]);
+    header[20..].copy_from_slice(&checksum.to_be_bytes());
+}
+
+/// Reads the next record. Returns `None` if there is no complete record.
+pub(crate) fn read(file: &mut impl Read, salt: u32) -> io::Result<Option<(Header, Vec<u8>)>> {
+    let mut header = [0; HEADER];
+    match file.read_exact(&mut header) {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
+        read => read?,
+    }
+    let Some(header) = Header::read(salt, &header) else {
+        return Ok(None);
+    };
+    let mut payload = Vec::new();
+    // The checksum covers the length, so it is what was written.
+    payload.reserve_exact(usize::try_from(header.length).unwrap_or(0));
+    file.take(header.length).read_to_end(&mut payload)?;
+    Ok(header.fits(salt, &payload).then_some((header, payload)))
+}
+
+/// The number of a sound record after `number` that begins anywhere in `bytes`, if there is one.
+/// The numbers of a segment have no gaps.
+pub(crate) fn find_after(number: u64, salt: u32, bytes: &[u8]) -> Option<u64> {
+    let last = number + (bytes.len() / HEADER) as u64;
+    let mut from = 0;
+    loop {
+        // Most bytes are zeros. The number of a record is greater than zero, so a record begins at
+        // most 7 bytes before the first byte that is not zero.
+        let zeros = bytes[from..].iter().position(|byte| *byte != 0)?;
+        from += zeros.saturating_sub(7);
+        let rest = &bytes[from..];
+        let header: &[u8; HEADER] = rest.first_chunk()?;
+        let found = u64::from_be_bytes(*header.first_chunk()?);
+        // Checksums take longer, so they come last.
+        if (number + 1..=last).contains(&found)
+            && let Some(header) = Header::read(salt, header)
+            && let Ok(length) = usize::try_from(header.length)
+            && let Some(payload) = rest[HEADER..].get(..length)
+            && header.fits(salt, payload)
+        {
+            return Some(found);
+        }
+        from += 1;
+    }
+}
+
+pub(crate) fn checksum_of(begin: u32, bytes: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new_with_initial(begin);
+    hasher.update(bytes);
+    hasher.finalize()
+}

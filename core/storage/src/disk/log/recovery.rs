@@ -1,0 +1,168 @@
+//! Reads the log from the disk, without changing it.
+
+use std::io::{BufReader, Read, Seek, SeekFrom};
+
+use biglock_raft::{NodeId, Position, Snapshot, Stored};
+use bytes::Bytes;
+
+use super::index::Index;
+use super::record::{self, Header};
+use super::replay::Replayed;
+use super::segment::{self, SegmentStart};
+use super::state::{Change, Progress, State};
+use crate::StorageError;
+use crate::disk::error::{damaged, unreadable};
+use crate::disk::shared::Shared;
+use crate::disk::snapshot::store::Snapshots;
+
+/// The log as it was read.
+#[derive(Debug)]
+pub(crate) struct Recovered {
+    pub(crate) state: State,
+    pub(crate) entries: Replayed,
+    pub(crate) index: Index,
+    /// The last segment.
+    pub(crate) segment: SegmentStart,
+    /// The end of its last record.
+    pub(crate) end: u64,
+    /// The last record, if the last segment has one.
+    pub(crate) last: Option<LastRecord>,
+    /// Whether anything but zeros follows the last record: a write that a crash interrupted,
+    /// or what an [earlier segment](segment::was_used) left.
+    pub(crate) torn: bool,
+    /// Whether that is certainly a part of a write to this segment.
+    pub(crate) has_partial_write: bool,
+}
+
+/// The last record of the log.
+#[derive(Debug)]
+pub(crate) struct LastRecord {
+    /// The state before it.
+    pub(crate) before: Progress,
+    pub(crate) change: Change,
+}
+
+/// Reads these segments, which are in order.
+pub(crate) fn read(
+    shared: &Shared,
+    segments: &[u64],
+    id: NodeId,
+) -> Result<Recovered, StorageError> {
+    let folder = &*shared.folder;
+    let mut whole: Option<Recovered> = None;
+    for (at, &first) in segments.iter().enumerate() {
+        let name = segment::name(first);
+        let file = folder
+            .open(&name)
+            .map_err(unreadable(&folder.path(&name)))?;
+        let mut file = BufReader::with_capacity(64 << 10, file);
+        let opened = segment::read_start(folder, &mut file, first, id)?;
+        let mut read = match whole.take() {
+            Some(before) if before.state.now == opened.state.now => Recovered {
+                end: opened.begin,
+                segment: opened,
+                last: None,
+                ..before
+            },
+            // Segments in between were deleted, because a snapshot covers their entries. The same
+            // is true for those before. If it were not, entries would be missing at the end.
+            _ => Recovered {
+                state: opened.state.clone(),
+                entries: Replayed::default(),
+                index: Index::default(),
+                end: opened.begin,
+                segment: opened,
+                last: None,
+                torn: false,
+                has_partial_write: false,
+            },
+        };
+        let next = segments.get(at + 1).copied();
+        read.records(shared, &mut file, next)?;
+        whole = Some(read);
+    }
+    Ok(whole.expect("there is a segment"))
+}
+
+impl Recovered {
+    /// Reads the records of the last segment, up to the write with which the `next` one begins.
+    fn records(
+        &mut self,
+        shared: &Shared,
+        file: &mut (impl Read + Seek),
+        next: Option<u64>,
+    ) -> Result<(), StorageError> {
+        let (first, salt) = (self.segment.first, self.segment.salt);
+        let path = shared.folder.path(&segment::name(first));
+        let stride = shared.sizes.stride;
+        loop {
+            let number = self.state.now.writes + 1;
+            if next == Some(number) {
+                return Ok(());
+            }
+            let record = record::read(file, salt).map_err(unreadable(&path))?;
+            let Some((header, payload)) = record else {
+                break;
+            };
+            if header.number != number {
+                let what = format!("write {} is in the place of write {number}", header.number);
+                return Err(damaged(&path, what));
+            }
+            let change = Change::decode(payload)
+                .map_err(|why| damaged(&path, format!("write {number}: {why}")))?;
+            let before = self.state.now;
+            let after = before
+                .after(&change)
+                .map_err(|why| damaged(&path, format!("write {number}: {why}")))?;
+            self.state.advance(&change, after);
+            self.index.add(&change, first, self.end, stride);
+            self.index.drop_to(after.snapshot.index);
+            self.end += record::HEADER as u64 + header.length;
+            self.entries.apply(change.clone(), after.snapshot);
+            self.last = Some(LastRecord { before, change });
+        }
+        // The next write is missing, or is not whole.
+        let number = self.state.now.writes + 1;
+        let mut rest = Vec::new();
+        file.seek(SeekFrom::Start(self.end))
+            .and_then(|_| file.read_to_end(&mut rest))
+            .map_err(unreadable(&path))?;
+        let torn = rest.iter().any(|byte| *byte != 0);
+        // Each write was durable before the next one began. A segment that follows proves nothing:
+        // it may be a later one, and the one that replaced the torn write is no longer needed.
+        if let Some(later) = record::find_after(number, salt, &rest) {
+            let what = format!("write {number} is not whole, and write {later} follows");
+            return Err(damaged(&path, what));
+        }
+        self.torn = torn;
+        let header = rest
+            .first_chunk()
+            .and_then(|bytes| Header::read(salt, bytes));
+        self.has_partial_write = torn && (header.is_some() || !segment::was_used(salt));
+        Ok(())
+    }
+
+    /// Returns the contents of the storage, once. The snapshot has no data.
+    pub(crate) fn stored(&mut self, shared: &Shared) -> Result<Stored, StorageError> {
+        let now = &self.state.now;
+        let head = if now.snapshot == Position::default() {
+            None
+        } else {
+            Some(Snapshots::new(shared).head(now.snapshot)?)
+        };
+        let length = head.as_ref().map(|head| head.length);
+        let mut stored = Stored::new(now.hard_state)
+            .with_founders(self.state.founders.clone())
+            .with_snapshot(head.map(|head| Snapshot {
+                last: head.last,
+                time: head.time,
+                members: head.members,
+                data: Bytes::new(),
+            }));
+        stored.snapshot_length = length;
+        std::mem::take(&mut self.entries)
+            .append_to(&mut stored.log, now)
+            .map_err(|why| damaged(&shared.folder.path(&segment::name(self.segment.first)), why))?;
+        Ok(stored)
+    }
+}

@@ -1,0 +1,209 @@
+//! Opens a folder: locks it, creates or checks its log, and replaces a doubtful end.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use biglock_lock::Clock;
+use biglock_raft::{NodeId, Position};
+
+use super::error::{REPLACE, damaged, failed, unreadable, unwritable};
+use super::files::lock::{FileLock, LOCK};
+use super::files::{Folder, RealFolder};
+use super::log::recovery::{self, Recovered};
+use super::log::segment::{self, Segment};
+use super::log::spare;
+use super::log::state::State;
+use super::log::write_numbers::{self, LastWrites, WriteNumbers};
+use super::shared::Shared;
+use super::sizes::Sizes;
+use super::snapshot::format;
+use super::snapshot::store::Snapshots;
+use super::space::shortage::with_room;
+use super::space::{recycling, removal};
+use super::storage::{DiskStorage, take_unneeded};
+use crate::{StorageError, compat};
+
+impl DiskStorage {
+    /// Opens the folder of a node. If the folder does not exist or is empty, creates the storage of
+    /// a new node, which is durable when this returns.
+    ///
+    /// Reads and checks the whole log. If a crash interrupted the last write, that write is
+    /// [dropped](DiskStorage::dropped).
+    ///
+    /// Earlier versions wrote a database, `biglock.redb`. With the feature `redb`, its contents are
+    /// moved into the files of this storage, and it is deleted. Earlier versions cannot use the
+    /// folder after that.
+    ///
+    /// # Errors
+    /// If the folder cannot be created, read or written; if this or another process uses it; if it
+    /// belongs to another node; if another version wrote it; if anything in it is damaged, missing,
+    /// or older than what was acknowledged. Nothing in the folder is changed then. Also if the
+    /// folder has a database of an earlier version, and the feature `redb` is off.
+    pub fn open(
+        path: impl AsRef<Path>,
+        id: impl Into<NodeId>,
+    ) -> Result<DiskStorage, StorageError> {
+        let path = path.as_ref();
+        let remedy = "choose a path where this user may create files";
+        let mut folder = RealFolder::make(path)
+            .map_err(|cause| failed("make the folder", path, cause, remedy))?;
+        let locks = lock_folder(path)?;
+        folder.recognize_by(write_numbers::FILE);
+        let (sizes, clock) = (Sizes::default(), Clock::monotonic());
+        let mut storage = DiskStorage::open_in(Arc::new(folder), id.into(), sizes, clock)?;
+        storage._locks = locks;
+        storage.start_thread()?;
+        Ok(storage)
+    }
+
+    /// Opens any folder, without locking it and without the background thread.
+    #[doc(hidden)]
+    pub fn open_in(
+        folder: Arc<dyn Folder>,
+        id: NodeId,
+        sizes: Sizes,
+        clock: Clock,
+    ) -> Result<DiskStorage, StorageError> {
+        let shared = Shared::new(folder.clone(), sizes, clock);
+        let path = folder.path(write_numbers::FILE);
+        let (mut numbers, last) = WriteNumbers::open(folder.clone()).map_err(unreadable(&path))?;
+        let last = last.as_ref();
+        let dropped_in_migration = compat::redb::migrate(&shared, id, last)?;
+        let mut segments = segment::list(&*folder)?;
+        let created = segments.is_empty();
+        if created {
+            segments.push(create_log(&*folder, id, last)?);
+        }
+        let mut log = recovery::read(&shared, &segments, id)?;
+        let path = folder.path(&segment::name(log.segment.first));
+        let checked = write_numbers::check(&path, &log.state.now, last, log.has_partial_write);
+        let dropped = dropped_in_migration.or(checked.map_err(|what| damaged(&path, what))?);
+        let found = log.stored(&shared)?;
+
+        // Nothing was changed so far.
+        if let Some(dropped) = &dropped {
+            // Users filter by this target.
+            tracing::warn!(target: "biglock::node::storage::redb", "{dropped}");
+        }
+        let segment = continue_log(&shared, &mut log, last, created).map_err(unwritable(&path))?;
+        let Recovered { state, index, .. } = log;
+        numbers
+            .acknowledge(state.now.writes)
+            .map_err(unwritable(&path))?;
+        segments.retain(|first| *first < segment.first);
+        segments.push(segment.first);
+        let old = take_unneeded(&mut segments, &index);
+        shared.enter("set the index", |state| {
+            (state.index, state.last_segment) = (index, segment.first);
+        });
+        delete_leftovers(&shared, old, state.now.snapshot);
+        Ok(DiskStorage {
+            snapshots: Snapshots::new(&shared),
+            shared,
+            numbers,
+            state,
+            segment,
+            segments,
+            stores_snapshots: false,
+            found: Some(found),
+            dropped,
+            identity: None,
+            failed: false,
+            buffer: Vec::new(),
+            thread: None,
+            _locks: Vec::new(),
+        })
+    }
+}
+
+/// Locks the folder for this process. Users may delete the lock file, because it seems to be left
+/// from a crash. So the lock applies to a file of the storage, too.
+fn lock_folder(folder: &Path) -> Result<Vec<FileLock>, StorageError> {
+    // Windows would refuse the writes of the storage itself to a file that is locked here.
+    let names: &[&str] = if cfg!(windows) {
+        &[LOCK]
+    } else {
+        &[LOCK, write_numbers::FILE]
+    };
+    names
+        .iter()
+        .map(|name| FileLock::take(folder, name))
+        .collect()
+}
+
+/// Creates the log of a new node. Returns the number of its first write.
+fn create_log(
+    folder: &dyn Folder,
+    id: NodeId,
+    last: Option<&LastWrites>,
+) -> Result<u64, StorageError> {
+    let path = folder.path(&segment::name(1));
+    let names = folder.names().map_err(unreadable(&folder.path("")))?;
+    let evidence = match last {
+        Some(last) if last.acknowledged > 0 => Some(write_numbers::FILE),
+        // A snapshot is written after the log was created.
+        _ => (names.iter().map(String::as_str)).find(|name| format::is_complete(name)),
+    };
+    if let Some(evidence) = evidence {
+        return Err(StorageError::new(format!(
+            "{} is missing, but {evidence} shows that this node has written to it ({REPLACE})",
+            path.display(),
+        )));
+    }
+    let remedy = "check that the disk has room and that this user may write to the folder";
+    Segment::create(folder, &State::new(id), &[])
+        .map_err(|cause| failed("make", &path, cause, remedy))?;
+    Ok(1)
+}
+
+/// Returns the segment for the next write. If the end of the last one may not be durable, a new
+/// segment takes its place, and repeats the doubtful record.
+fn continue_log(
+    shared: &Shared,
+    log: &mut Recovered,
+    last: Option<&LastWrites>,
+    created: bool,
+) -> io::Result<Segment> {
+    let (folder, writes) = (&*shared.folder, log.state.now.writes);
+    // The process that created the latest file may have been killed before this.
+    folder.sync()?;
+    // If no write has begun since the last record, an earlier segment left what follows it. Then
+    // the segment can be continued, which needs no room for another one.
+    let is_left_over = !log.has_partial_write && last.is_some_and(|last| last.begun == writes);
+    let is_torn = log.torn && !is_left_over;
+    // No write relies on an empty segment, so its name may be in doubt, too.
+    let is_empty = log.last.is_none() && !created;
+    let acknowledged = last.map_or(0, |last| last.acknowledged);
+    if let Some(doubtful) = log.last.take().filter(|_| acknowledged < writes) {
+        let mut before = log.state.clone();
+        before.now = doubtful.before;
+        let changes = [doubtful.change];
+        let (segment, offset) = with_room(shared, || Segment::create(folder, &before, &changes))?;
+        let stride = shared.sizes.stride;
+        log.index.add(&changes[0], segment.first, offset, stride);
+        Ok(segment)
+    } else if is_torn || is_empty {
+        Ok(with_room(shared, || Segment::create(folder, &log.state, &[]))?.0)
+    } else {
+        let file = folder.open(&segment::name(log.segment.first))?;
+        Segment::resume(file, &log.segment, log.end)
+    }
+}
+
+/// Deletes or recycles the unfinished and old files of an earlier process: among them these
+/// `segments`, and all snapshots but the `latest`.
+fn delete_leftovers(shared: &Shared, segments: Vec<String>, latest: Position) {
+    let folder = &*shared.folder;
+    let _ = folder.remove(segment::UNFINISHED);
+    let _ = folder.remove(spare::NAME);
+    let remove = |name: &String| removal::remove(shared, name);
+    let results = [
+        recycling::delete_all(folder),
+        recycling::keep(shared, segments).and_then(|surplus| surplus.iter().try_for_each(remove)),
+        Snapshots::new(shared).delete_others(latest),
+    ];
+    for error in results.into_iter().filter_map(Result::err) {
+        removal::report(folder, &error);
+    }
+}

@@ -1,0 +1,305 @@
+//! Rewrites a damaged folder, so that it has only what precedes the damage.
+//!
+//! A damaged record may have replaced any entries, so later records do not continue the log before
+//! it. They begin a new *run* of entries. The result is the latest sound snapshot, and the latest
+//! run that continues it.
+
+use std::io::{self, Read};
+use std::path::Path;
+use std::sync::Arc;
+
+use biglock_base::codec;
+use biglock_lock::Clock;
+use biglock_raft::{Entry, HardState, Members, NodeId, Position, Suffix, Term};
+
+use super::error::{other_owner, refused, unknown_format, unreadable, unwritable};
+use super::files::{Folder, RealFolder};
+use super::log::record::{HEADER, Header};
+use super::log::segment::{self, Segment};
+use super::log::state::{Change, State};
+use super::log::write_numbers::{self, WriteNumbers};
+use super::shared::Shared;
+use super::sizes::Sizes;
+use super::snapshot::format;
+use super::snapshot::store::Snapshots;
+use crate::{SnapshotStore, StorageError};
+
+/// The number of entries in a record of the new log.
+const ENTRIES_PER_RECORD: usize = 256;
+
+/// What [`salvage`] found.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Salvaged {
+    /// A description of each damaged part.
+    pub damage: Vec<String>,
+    /// The index of the last entry that is kept.
+    pub kept: u64,
+    /// The highest index that the sound parts name. Damaged parts may have had later entries.
+    pub known: u64,
+}
+
+/// If the folder of this node is damaged, deletes all that depends on the damaged parts. Use it on
+/// a copy that no process has open, and only to begin a new cluster: the node forgets its vote and
+/// entries that it has acknowledged. Returns `None`, and changes nothing, if there is no damage.
+///
+/// # Errors
+/// If the folder belongs to another node or release, has nothing to keep, or the disk fails.
+pub fn salvage(path: &Path, id: NodeId) -> Result<Option<Salvaged>, StorageError> {
+    let folder = Arc::new(RealFolder::make(path).map_err(unreadable(path))?);
+    let mut log = Scan::default();
+    let segments = segment::list(&*folder)?;
+    for (at, &first) in segments.iter().enumerate() {
+        log.read_segment(&*folder, first, segments.get(at + 1).copied(), id)?;
+    }
+    // A database of formats 1 to 3 has no records.
+    if folder.path("biglock.redb").exists() {
+        return Ok(None);
+    }
+    let (_, last) = WriteNumbers::open(folder.clone()).map_err(unreadable(path))?;
+    let acknowledged = last.map_or(0, |last| last.acknowledged);
+    if log.writes < acknowledged {
+        log.record_gap("the end of the log", log.writes + 1, acknowledged);
+    }
+    let base = log.choose_snapshot(folder.clone())?;
+    let entries = log.runs.iter().rev().find_map(|run| run.after(base));
+    let entries = entries.unwrap_or_default();
+    let kept = base.index + entries.len() as u64;
+    if log.damage.is_empty() && kept >= log.last {
+        return Ok(None);
+    }
+    if kept == 0 {
+        let why = "it has no sound snapshot, and its log lacks the first entry: use a backup";
+        return Err(refused(path, why));
+    }
+    log.rewrite(&*folder, &segments, id, base, entries)
+        .map_err(unwritable(path))?;
+    if log.damage.is_empty() {
+        log.damage.push("a file of the log, or its end".into());
+    }
+    Ok(Some(Salvaged {
+        damage: log.damage,
+        kept,
+        known: log.last.max(kept),
+    }))
+}
+
+/// Consecutive entries that the log once had.
+struct Run {
+    first: u64,
+    entries: Vec<Entry>,
+    /// Whether the next record continues it.
+    is_open: bool,
+}
+
+impl Run {
+    /// Its entries after a snapshot, if it continues that.
+    fn after(&self, snapshot: Position) -> Option<&[Entry]> {
+        let covered = usize::try_from((snapshot.index + 1).checked_sub(self.first)?).ok()?;
+        let (before, after) = self.entries.split_at_checked(covered)?;
+        let fits = before.last().is_none_or(|last| last.term == snapshot.term)
+            && after.first().is_none_or(|next| next.term >= snapshot.term);
+        fits.then_some(after)
+    }
+}
+
+/// The sum of the sound records.
+#[derive(Default)]
+struct Scan {
+    runs: Vec<Run>,
+    /// The number of the latest sound write.
+    writes: u64,
+    term: Term,
+    founders: Option<Members>,
+    /// The latest snapshot that the log names, and the index of its last entry.
+    snapshot: Position,
+    last: u64,
+    damage: Vec<String>,
+}
+
+impl Scan {
+    /// Reads the sound records of a segment, up to the write with which the `next` one begins.
+    fn read_segment(
+        &mut self,
+        folder: &dyn Folder,
+        first: u64,
+        next: Option<u64>,
+        id: NodeId,
+    ) -> Result<(), StorageError> {
+        let name = segment::name(first);
+        let (path, mut bytes) = (folder.path(&name), Vec::new());
+        let file = folder.open(&name);
+        file.and_then(|mut file| file.read_to_end(&mut bytes))
+            .map_err(unreadable(&path))?;
+        match bytes.strip_prefix(b"biglock-log").and_then(<[u8]>::first) {
+            Some(&later) if later > segment::VERSION => {
+                let known = format!("formats 1 to {}", segment::VERSION);
+                return Err(refused(&path, unknown_format(later, &known)));
+            }
+            Some(&segment::VERSION) => {}
+            _ => self.damage.push(format!("{name}: its beginning")),
+        }
+        if self.writes + 1 != first {
+            self.close_run();
+        }
+        let mut rest = bytes.as_slice();
+        let salt = segment::read_salt(&mut rest).unwrap_or_default();
+        // The record with the state has the number of the write before the first.
+        let mut expected = first.saturating_sub(1);
+        let end = next.unwrap_or(first + (bytes.len() / HEADER) as u64);
+        while let Some((number, payload)) = next_record(&mut rest, salt, expected..end) {
+            if number > expected {
+                if expected < first && number == first {
+                    self.damage.push(format!("{name}: its first record"))
+                } else {
+                    self.record_gap(&name, expected.max(first), number - 1)
+                }
+            }
+            (expected, self.writes) = (number + 1, number);
+            if number >= first {
+                match Change::decode(payload.to_vec()) {
+                    Ok(change) => self.add_change(change),
+                    Err(_) => self.record_gap(&name, number, number),
+                }
+            } else if let Ok(state) = codec::decode::<State>(payload) {
+                if state.node != id {
+                    return Err(refused(&path, other_owner(state.node, id)));
+                }
+                self.add_state(state);
+            }
+        }
+        if expected < first {
+            self.damage.push(format!("{name}: all of it"));
+            self.close_run();
+        }
+        Ok(())
+    }
+
+    fn record_gap(&mut self, place: &str, first: u64, last: u64) {
+        self.close_run();
+        self.damage.push(if first == last {
+            format!("{place}: write {first}")
+        } else {
+            format!("{place}: writes {first} to {last}")
+        });
+    }
+
+    fn close_run(&mut self) {
+        if let Some(run) = self.runs.last_mut() {
+            run.is_open = false;
+        }
+    }
+
+    fn add_state(&mut self, state: State) {
+        self.term = self.term.max(state.now.hard_state.term);
+        self.founders = state.founders.or(self.founders.take());
+        (self.snapshot, self.last) = (state.now.snapshot, state.now.last);
+    }
+
+    fn add_change(&mut self, change: Change) {
+        self.term = self.term.max(change.hard_state.term);
+        self.founders = change.founders.or(self.founders.take());
+        self.snapshot = change.snapshot.unwrap_or(self.snapshot);
+        self.last = self.last.max(self.snapshot.index);
+        let Some(Suffix { first, entries }) = change.log else {
+            return;
+        };
+        let last = (first + entries.len() as u64).saturating_sub(1);
+        self.last = last.max(self.snapshot.index);
+        let entries = entries.iter().cloned();
+        match self.runs.last_mut().filter(|run| run.is_open) {
+            Some(run) if first <= run.first + run.entries.len() as u64 => {
+                run.first = run.first.min(first);
+                run.entries.truncate((first - run.first) as usize);
+                run.entries.extend(entries);
+            }
+            _ => self.runs.push(Run {
+                first,
+                entries: entries.collect(),
+                is_open: true,
+            }),
+        }
+    }
+
+    /// The latest snapshot that can be read completely. All zero if there is none.
+    fn choose_snapshot(&mut self, folder: Arc<dyn Folder>) -> Result<Position, StorageError> {
+        let names = folder.names().map_err(unreadable(&folder.path("")))?;
+        let stored = |name: &String| format::position(name, format::COMPLETE);
+        let mut candidates: Vec<Position> = names.iter().filter_map(stored).collect();
+        candidates.extend(Some(self.snapshot).filter(|named| named.index > 0));
+        candidates.sort_by_key(|last| (last.index, last.term));
+        candidates.dedup();
+        let store = Snapshots::new(&Shared::new(folder, Sizes::default(), Clock::monotonic()));
+        for last in candidates.into_iter().rev() {
+            let data = store.open(last).map_err(io::Error::other);
+            if data
+                .and_then(|mut data| io::copy(&mut data, &mut io::sink()))
+                .is_ok()
+            {
+                return Ok(last);
+            }
+            self.last = self.last.max(last.index);
+            self.damage.push(format::name(last, format::COMPLETE));
+        }
+        Ok(Position::default())
+    }
+
+    /// Replaces the log. Opening the folder deletes the other snapshots.
+    fn rewrite(
+        &self,
+        folder: &dyn Folder,
+        segments: &[u64],
+        id: NodeId,
+        snapshot: Position,
+        entries: &[Entry],
+    ) -> io::Result<()> {
+        let (term, voted_for) = (self.term.max(snapshot.term), None);
+        let hard_state = HardState { term, voted_for };
+        let mut changes = vec![Change {
+            hard_state,
+            founders: self.founders.clone(),
+            snapshot: Some(snapshot).filter(|last| last.index > 0),
+            log: None,
+        }];
+        let firsts = (snapshot.index + 1..).step_by(ENTRIES_PER_RECORD);
+        for (part, first) in entries.chunks(ENTRIES_PER_RECORD).zip(firsts) {
+            let entries = part.to_vec().into();
+            changes.push(Change {
+                hard_state,
+                founders: None,
+                snapshot: None,
+                log: Some(Suffix { first, entries }),
+            });
+        }
+        for &first in segments {
+            folder.remove(&segment::name(first))?;
+        }
+        // An empty file states nothing.
+        folder.create(write_numbers::FILE)?;
+        Segment::create(folder, &State::new(id), &changes).map(drop)
+    }
+}
+
+/// The next sound record with one of these numbers that begins anywhere in `rest`. Removes it from
+/// `rest`, with all that precedes it.
+fn next_record<'a>(
+    rest: &mut &'a [u8],
+    salt: u32,
+    numbers: std::ops::Range<u64>,
+) -> Option<(u64, &'a [u8])> {
+    while let Some((header, after)) = rest.split_first_chunk::<HEADER>() {
+        // Checksums take longer, so they come last. No payload is empty, and most bytes are zeros.
+        if numbers.contains(&u64::from_be_bytes(*header.first_chunk()?))
+            && header[8..16] != [0; 8]
+            && let Some(header) = Header::read(salt, header)
+            && let Ok(length) = usize::try_from(header.length)
+            && let Some((payload, after)) = after.split_at_checked(length)
+            && header.fits(salt, payload)
+        {
+            *rest = after;
+            return Some((header.number, payload));
+        }
+        *rest = &rest[1..];
+    }
+    None
+}

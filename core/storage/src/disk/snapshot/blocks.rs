@@ -1,0 +1,111 @@
+//! The data of a snapshot in a file: blocks of 64 KiB, each followed by its checksum. Only the last
+//! block is shorter.
+//!
+//! The checksum begins with the number of the block, so a block in the place of another one is
+//! detected, too.
+
+use std::io::{self, SeekFrom};
+
+use biglock_raft::{SnapshotHead, Term};
+
+use crate::disk::files::File;
+use crate::disk::log::record::checksum_of;
+use crate::disk::space::pace::Pacer;
+
+const CHECKSUM: usize = 4;
+
+/// A file that consists of blocks, after its head.
+#[derive(Debug)]
+pub(super) struct BlockFile {
+    pub(super) file: Box<dyn File>,
+    /// The offset of the first block.
+    pub(super) begin: u64,
+    /// The data in a whole block.
+    pub(super) size: usize,
+}
+
+impl BlockFile {
+    /// The length of the file if it has this much data.
+    pub(super) fn end(&self, data: u64) -> u64 {
+        self.begin + data + data.div_ceil(self.size as u64) * CHECKSUM as u64
+    }
+
+    /// The number of whole blocks in a file of this length.
+    pub(super) fn whole_blocks(&self, length: u64) -> u64 {
+        length.saturating_sub(self.begin) / (self.size + CHECKSUM) as u64
+    }
+
+    /// Writes `block`, and empties it.
+    pub(super) fn write(&mut self, number: u64, block: &mut Vec<u8>) -> io::Result<()> {
+        block.extend(checksum(number, block));
+        self.file.write_at(self.offset(number), block)?;
+        block.clear();
+        Ok(())
+    }
+
+    /// Reads a block of this `length`. Returns whether its checksum matches.
+    pub(super) fn read(
+        &mut self,
+        number: u64,
+        length: usize,
+        block: &mut Vec<u8>,
+    ) -> io::Result<bool> {
+        block.resize(length + CHECKSUM, 0);
+        self.file.seek(SeekFrom::Start(self.offset(number)))?;
+        self.file.read_exact(block)?;
+        Ok(block.split_off(length) == checksum(number, block))
+    }
+
+    fn offset(&self, number: u64) -> u64 {
+        self.end(number * self.size as u64)
+    }
+}
+
+fn checksum(number: u64, block: &[u8]) -> [u8; CHECKSUM] {
+    checksum_of(number as u32, block).to_be_bytes()
+}
+
+/// A file that does not have all its blocks yet. A [writer](super::writer) continues it.
+#[derive(Debug)]
+pub(super) struct Unfinished {
+    pub(super) blocks: BlockFile,
+    /// The number of blocks in the file.
+    pub(super) written: u64,
+    /// How many of them are durable.
+    pub(super) synced: u64,
+    /// The data that does not fill a block yet.
+    pub(super) rest: Vec<u8>,
+    pub(super) pacer: Pacer,
+    /// Why a block could not be written. A buffer before the writer may try again.
+    pub(super) failure: Option<io::ErrorKind>,
+    /// How often the log had lacked room when the file began. The next time, it deletes the file.
+    pub(super) shortages: u64,
+}
+
+impl Unfinished {
+    /// Continues after this many whole blocks.
+    pub(super) fn new(blocks: BlockFile, written: u64, pacer: Pacer, shortages: u64) -> Unfinished {
+        Unfinished {
+            rest: Vec::with_capacity(blocks.size + CHECKSUM),
+            blocks,
+            written,
+            synced: written,
+            pacer,
+            failure: None,
+            shortages,
+        }
+    }
+
+    /// The length of the data so far.
+    pub(super) fn length(&self) -> u64 {
+        self.written * self.blocks.size as u64 + self.rest.len() as u64
+    }
+}
+
+/// A snapshot that another node sends.
+#[derive(Debug)]
+pub(crate) struct Receiving {
+    pub(super) term: Term,
+    pub(super) head: SnapshotHead,
+    pub(super) data: Unfinished,
+}

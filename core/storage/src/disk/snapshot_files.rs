@@ -1,0 +1,235 @@
+//! [`WithSnapshotFiles`]: the snapshot files of a `DiskStorage` beside the log of another storage.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::{fmt, mem};
+
+use biglock_lock::Monitor;
+use biglock_lock::sync::{JoinHandle, spawn};
+use biglock_lock::{Clock, Outside};
+use biglock_raft::{Batch, Entry, Identity, Stored};
+
+use super::background;
+use super::error::{failed, refused, unreadable};
+use super::files::lock::{FileLock, LOCK};
+use super::files::{Folder, RealFolder};
+use super::log::segment;
+use super::shared::{DiskState, Shared};
+use super::sizes::Sizes;
+use super::snapshot::format;
+use super::snapshot::store::Snapshots;
+use super::space::{recycling, removal, shortage};
+use crate::{LogReader, SnapshotStore, Storage, StorageError};
+
+/// Adds the snapshot files of [`DiskStorage`](crate::DiskStorage) to a storage of your own.
+///
+/// Without files, a snapshot is part of a [`Batch`], and no entry or vote is written until that
+/// batch is durable. With them, other threads write the snapshot, and your storage gets it without
+/// its data. It must return that snapshot from `load`, like any other.
+///
+/// ```
+/// use biglock::{MemoryStorage, WithSnapshotFiles};
+/// # let temporary = tempfile::tempdir()?;
+/// # let (data, my_storage) = (temporary.path(), MemoryStorage::new());
+/// let storage = WithSnapshotFiles::open(my_storage, data.join("snapshots"))?;
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+///
+/// A storage that already has a snapshot with data may be wrapped, too. From the next snapshot on,
+/// the folder is a part of the storage, and the node does not start without it.
+///
+/// If both share a disk, a snapshot can take the last room. Let your storage return
+/// [`StorageError::no_room`] then: unfinished snapshots are deleted, and it gets the batch again.
+pub struct WithSnapshotFiles<S> {
+    storage: S,
+    shared: Shared,
+    /// Whether snapshots pass through the [`SnapshotStore`].
+    stores_snapshots: bool,
+    /// The thread that frees old files. `None` after the folder was closed.
+    thread: Option<JoinHandle>,
+    /// Held while the folder is in use.
+    lock: Option<FileLock>,
+}
+
+impl<S: Storage> WithSnapshotFiles<S> {
+    /// Keeps the snapshots of `storage` in the folder at `path`, which it creates if necessary.
+    /// Each node needs a folder of its own.
+    ///
+    /// # Errors
+    /// If the folder cannot be created, is in use, or is that of a `DiskStorage`.
+    pub fn open(storage: S, path: impl AsRef<Path>) -> Result<Self, StorageError> {
+        let path = path.as_ref();
+        let remedy = "choose a path where this user may create files";
+        let folder = RealFolder::make(path)
+            .map_err(|cause| failed("make the folder", path, cause, remedy))?;
+        let lock = FileLock::take(path, LOCK)?;
+        let (sizes, clock) = (Sizes::default(), Clock::monotonic());
+        let mut files = Self::open_in(storage, Arc::new(folder), sizes, clock)?;
+        files.lock = Some(lock);
+        Ok(files)
+    }
+
+    /// Opens any folder, without locking it.
+    #[doc(hidden)]
+    pub fn open_in(
+        storage: S,
+        folder: Arc<dyn Folder>,
+        sizes: Sizes,
+        clock: Clock,
+    ) -> Result<Self, StorageError> {
+        if !segment::list(&*folder)?.is_empty() {
+            let why =
+                "it is the folder of a `DiskStorage`; give the snapshots a folder of their own";
+            return Err(refused(&folder.path(""), why));
+        }
+        // Before the thread could overwrite one of them.
+        if let Err(error) = recycling::delete_all(&*folder) {
+            removal::report(&*folder, &error);
+        }
+        let shared = Shared::new(folder, sizes, clock);
+        let own = shared.for_thread("storage");
+        let thread = spawn("storage", move || background::run(&own, true)).map_err(|cause| {
+            let remedy = "raise the limit on threads for this user";
+            StorageError::new(format!("can't start a thread: {cause} ({remedy})"))
+        })?;
+        Ok(WithSnapshotFiles {
+            storage,
+            shared,
+            stores_snapshots: false,
+            thread: Some(thread),
+            lock: None,
+        })
+    }
+
+    /// The lock, for models.
+    #[doc(hidden)]
+    pub fn monitor(&self) -> Arc<Monitor<DiskState>> {
+        self.shared.monitor.clone()
+    }
+
+    /// A node writes its first batch before any snapshot. So a new storage beside a snapshot is the
+    /// wrong one, and must not cause its deletion.
+    fn check_unused(&self) -> Result<(), StorageError> {
+        let (folder, path) = (&self.shared.folder, self.shared.folder.path(""));
+        let names = folder.names().map_err(unreadable(&path))?;
+        if names.iter().any(|name| format::is_complete(name)) {
+            let why = "it has a snapshot, but the storage is new; open the storage that belongs to \
+                       it, or give a new node a new folder";
+            return Err(refused(&path, why));
+        }
+        Ok(())
+    }
+}
+
+impl<S: Storage> Storage for WithSnapshotFiles<S> {
+    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+        let mut stored = self.storage.load(outside)?;
+        if stored == Stored::default() {
+            self.check_unused()?;
+        }
+        let (files, latest) = (Snapshots::new(&self.shared), stored.log.before());
+        stored.snapshot_length = None;
+        if let Some(snapshot) = &mut stored.snapshot {
+            if !snapshot.data.is_empty() {
+                // It was written before the storage had files.
+                files.put(snapshot)?;
+            }
+            snapshot.data = Default::default();
+            if self.stores_snapshots {
+                stored.snapshot_length = Some(files.head(snapshot.last)?.length)
+            } else {
+                snapshot.data = files.data(snapshot.last)?.into()
+            }
+        }
+        // A node refuses a storage that is not whole, so such a storage decides nothing here.
+        if stored.is_whole()
+            && let Err(error) = files.delete_others(latest)
+        {
+            removal::report(&*self.shared.folder, &error);
+        }
+        Ok(stored)
+    }
+
+    fn write(&mut self, outside: &Outside, mut batch: Batch) -> Result<(), StorageError> {
+        if let Some(snapshot) = &mut batch.snapshot {
+            let files = Snapshots::new(&self.shared);
+            if batch.snapshot_length.is_none() {
+                files.put(snapshot)?;
+                snapshot.data = Default::default();
+            }
+            // The storage must not name a file that is missing.
+            batch.snapshot_length = Some(files.head(snapshot.last)?.length);
+        }
+        let named = batch.snapshot.as_ref().map(|snapshot| snapshot.last);
+        let entries = batch.log.iter().flat_map(|suffix| &suffix.entries);
+        let bytes = entries.map(Entry::size).sum();
+        match self.storage.write(outside, batch.clone()) {
+            Err(error) if error.is_refusal() => {
+                let _priority = shortage::make_room(&self.shared);
+                self.storage.write(outside, batch)?;
+            }
+            written => written?,
+        }
+        self.shared.enter("record a write of the log", |state| {
+            // While the log is busy, the writer of a snapshot pauses for it.
+            let now = state.now();
+            state.load.add(now, bytes);
+            if let Some(last) = named {
+                state.retired.get_or_insert_default().before = last;
+            }
+        });
+        Ok(())
+    }
+
+    fn identity(&mut self, outside: &Outside) -> Result<Option<Identity>, StorageError> {
+        self.storage.identity(outside)
+    }
+
+    fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
+        self.stores_snapshots = true;
+        let shared = self.shared.for_thread("transfer");
+        Some(Arc::new(Snapshots::new(&shared)))
+    }
+
+    fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
+        self.storage.log_reader()
+    }
+
+    fn release_locks(&mut self) {
+        self.close();
+        self.lock = None;
+        self.storage.release_locks();
+    }
+}
+
+impl<S> WithSnapshotFiles<S> {
+    /// Nothing changes the folder after this, so another storage can open it.
+    fn close(&mut self) {
+        let Some(thread) = self.thread.take() else {
+            return;
+        };
+        self.shared.close();
+        thread.join();
+        // The file is closed without the lock.
+        let shared = &self.shared;
+        drop(shared.enter("release the partial snapshot", |state| {
+            mem::take(&mut state.receiving)
+        }));
+        // The next process deletes those that are left.
+        let _ = recycling::delete_all(&*shared.folder);
+    }
+}
+
+impl<S> Drop for WithSnapshotFiles<S> {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+impl<S> fmt::Debug for WithSnapshotFiles<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WithSnapshotFiles")
+            .field("folder", &self.shared.folder)
+            .finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,321 @@
+//! [`DiskStorage`], and the path of a write: record, sync, publish.
+
+use std::sync::Arc;
+use std::{fmt, io, mem};
+
+use biglock_lock::Monitor;
+use biglock_lock::Outside;
+use biglock_lock::sync::{JoinHandle, spawn};
+use biglock_raft::{Batch, Identity, Stored};
+
+use super::error::{misused, unwritable};
+use super::files::lock::FileLock;
+use super::log::index::Index;
+use super::log::reader::Reader;
+use super::log::recovery;
+use super::log::segment::{self, Segment};
+use super::log::spare::Prepared;
+use super::log::state::{Change, Progress, State};
+use super::log::write_numbers::WriteNumbers;
+use super::shared::{DiskState, Shared};
+use super::snapshot::store::Snapshots;
+use super::space::recycling;
+use super::space::shortage::with_room;
+use super::{background, identity};
+use crate::error::means_no_room;
+use crate::{LogReader, SnapshotStore, Storage, StorageError};
+
+/// The largest buffer that is kept for the next write, in bytes.
+const MAX_KEPT_BUFFER: usize = 1 << 20;
+
+/// A storage on disk, in a folder of its own. It keeps the term, the vote, the log and the latest
+/// snapshot. What it has written survives a crash of the machine.
+///
+/// ```
+/// use biglock::DiskStorage;
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let temporary = tempfile::tempdir()?;
+/// # let data = temporary.path();
+/// let storage = DiskStorage::open(data.join("node-1"), 1)?;
+/// if let Some(dropped) = storage.dropped() {
+///     println!("{dropped}");
+/// }
+/// # Ok(())
+/// # }
+/// ```
+///
+/// A write appends one record to a log, and syncs it with one `fdatasync`. After an error every
+/// further write fails too. Opening the folder again reads what reached the disk. On a full disk,
+/// snapshots give way to the log: they fail with [`StorageError::no_room`], which harms nothing.
+///
+/// On Unix, only the owner may use the folders and files that the storage creates. Existing ones
+/// keep their permissions. Durability is tested on Linux.
+///
+/// **The folder is the node's memory.** A node that returns without its folder, or with an old
+/// copy, may vote twice in a term and forget what it acknowledged. Its cluster refuses it if it can
+/// [recognise](Storage::identity) it. Remove the node, and let it join with an empty folder.
+pub struct DiskStorage {
+    pub(super) shared: Shared,
+    pub(super) numbers: WriteNumbers,
+    /// The durable state.
+    pub(super) state: State,
+    pub(super) segment: Segment,
+    /// The first writes of all segments, in order.
+    pub(super) segments: Vec<u64>,
+    pub(super) snapshots: Snapshots,
+    /// Whether snapshots pass through the [`SnapshotStore`].
+    pub(super) stores_snapshots: bool,
+    /// The contents that were read on opening, until they are requested or outdated.
+    pub(super) found: Option<Stored>,
+    pub(super) dropped: Option<String>,
+    /// The identity, once it was requested.
+    pub(super) identity: Option<Identity>,
+    /// Whether a write has failed.
+    pub(super) failed: bool,
+    /// The record that is being written.
+    pub(super) buffer: Vec<u8>,
+    /// The background thread.
+    pub(super) thread: Option<JoinHandle>,
+    /// Held while the storage is open. The last field, so all other files are closed before.
+    pub(super) _locks: Vec<FileLock>,
+}
+
+impl DiskStorage {
+    /// Starts the background thread. Call it once.
+    #[doc(hidden)]
+    pub fn start_thread(&mut self) -> Result<(), StorageError> {
+        let shared = self.shared.for_thread("storage");
+        let thread = spawn("storage", move || background::run(&shared, true));
+        self.thread = Some(thread.map_err(|cause| {
+            let remedy = "raise the limit on threads for this user";
+            StorageError::new(format!("can't start a thread: {cause} ({remedy})"))
+        })?);
+        Ok(())
+    }
+
+    /// Runs the jobs that are due, if there is no background thread.
+    #[doc(hidden)]
+    pub fn run_jobs(&self) {
+        if self.thread.is_none() {
+            background::run(&self.shared, false);
+        }
+    }
+
+    /// The lock, with which a model moves the clock.
+    #[doc(hidden)]
+    pub fn monitor(&self) -> Arc<Monitor<DiskState>> {
+        self.shared.monitor.clone()
+    }
+
+    /// Whether the folder belongs to a new node: it was created or empty when it was opened, and
+    /// nothing was written since.
+    pub fn is_new(&self) -> bool {
+        self.state.now == Progress::default()
+    }
+
+    /// A sentence about the write that [`open`](DiskStorage::open) dropped because a crash had
+    /// interrupted it, if there was one. The sentence is also logged as a warning.
+    ///
+    /// An interrupted write was not acknowledged. But after a power failure, the storage cannot
+    /// distinguish it from an acknowledged last write that the disk has damaged. There may also be
+    /// no trace of such a write.
+    pub fn dropped(&self) -> Option<&str> {
+        self.dropped.as_deref()
+    }
+
+    /// Writes a record, and returns its offset when it is durable.
+    fn append(&mut self, change: &Change) -> io::Result<u64> {
+        let number = self.state.now.writes + 1;
+        with_room(&self.shared, || self.numbers.begin(number, change))?;
+        self.segment.encode(&mut self.buffer, number, change);
+        let is_long = self.segment.end > self.limit();
+        let is_full = is_long || !self.segment.has_room(&self.buffer);
+        let (prepared, is_requested, has_damage) = self.shared.enter("begin a record", |state| {
+            let now = state.now();
+            state.load.add(now, self.buffer.len());
+            let prepared = if is_full { state.spare.take() } else { None };
+            let has_damage = mem::take(&mut state.has_damage);
+            (prepared, state.spare.requested().is_some(), has_damage)
+        });
+        // The next file comes soon, and an unprepared one makes writes slower.
+        let waits = is_requested && self.segment.end <= self.shared.sizes.long;
+        let mut begun = None;
+        // The last segment is never deleted, so a damaged one must not stay the last.
+        if prepared.is_some() || (is_long && !waits) || has_damage {
+            match self.begin_segment(prepared, number, change) {
+                // The last segment may still have room.
+                Err(error) if means_no_room(&error) && !has_damage => {
+                    let _ = self.shared.folder.remove(segment::UNFINISHED);
+                    self.segment.encode(&mut self.buffer, number, change);
+                }
+                next => begun = Some(next?),
+            }
+        }
+        let offset = if let Some((mut next, offset)) = begun {
+            next.finish(&*self.shared.folder)?;
+            self.segments.push(next.first);
+            self.segment = next;
+            offset
+        } else {
+            let offset = with_room(&self.shared, || self.segment.put(&mut self.buffer))?;
+            self.segment.sync()?;
+            offset
+        };
+        self.buffer.clear();
+        self.buffer.shrink_to(MAX_KEPT_BUFFER);
+        self.numbers.acknowledge(number)?;
+        Ok(offset)
+    }
+
+    /// Begins the next segment with a record, without a sync. Also returns the record's offset.
+    fn begin_segment(
+        &mut self,
+        mut prepared: Option<Prepared>,
+        number: u64,
+        change: &Change,
+    ) -> io::Result<(Segment, u64)> {
+        with_room(&self.shared, || {
+            let mut next = Segment::begin(&*self.shared.folder, prepared.take(), &self.state)?;
+            next.encode(&mut self.buffer, number, change);
+            let offset = next.put(&mut self.buffer)?;
+            Ok((next, offset))
+        })
+    }
+
+    /// Shows a durable record to readers, and requests the background work that follows from it.
+    fn publish(&mut self, change: &Change, offset: u64, keep_from: Option<u64>) {
+        let (first, length) = (self.segment.first, self.segment.length);
+        let sizes = &self.shared.sizes;
+        let is_half_full = self.segment.end >= length.min(self.limit()) / 2;
+        self.shared.enter("publish a record", |state| {
+            state.index.add(change, first, offset, sizes.stride);
+            state.last_segment = first;
+            if is_half_full && length >= sizes.shortest_spare {
+                state.spare.request((2 * length).min(sizes.longest_spare));
+            }
+            if let Some(last) = change.snapshot {
+                let kept = keep_from.map_or(u64::MAX, |first| first.saturating_sub(1));
+                state.index.drop_to(last.index.min(kept));
+                let old = take_unneeded(&mut self.segments, &state.index);
+                let retired = state.retired.get_or_insert_default();
+                retired.segments.extend(old);
+                retired.before = last;
+            }
+        });
+    }
+
+    /// The last segment is not continued if it is longer.
+    fn limit(&self) -> u64 {
+        if self.segment.snapshot == self.state.now.snapshot {
+            self.shared.sizes.long
+        } else {
+            self.shared.sizes.long_after_snapshot
+        }
+    }
+}
+
+/// Takes the segments before the first entry of the log, but never the last. Returns their names.
+pub(super) fn take_unneeded(segments: &mut Vec<u64>, index: &Index) -> Vec<String> {
+    let oldest = index.oldest_segment().or(segments.last().copied());
+    let unneeded = segments.partition_point(|first| Some(*first) < oldest);
+    segments.drain(..unneeded).map(segment::name).collect()
+}
+
+impl fmt::Debug for DiskStorage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DiskStorage")
+            .field("folder", &self.shared.folder)
+            .field("state", &self.state)
+            .field("failed", &self.failed)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Nothing changes the folder after this, so another storage can open it.
+impl Drop for DiskStorage {
+    fn drop(&mut self) {
+        self.shared.close();
+        self.run_jobs();
+        if let Some(thread) = self.thread.take() {
+            thread.join();
+        }
+        // The files are closed without the lock.
+        drop(self.shared.enter("release the files", |state| {
+            let log = (mem::take(&mut state.index), state.long_record.take());
+            (log, state.spare.take(), state.receiving.take())
+        }));
+        // The next process deletes those that are left.
+        let _ = recycling::delete_all(&*self.shared.folder);
+    }
+}
+
+impl Storage for DiskStorage {
+    fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
+        let mut stored = match self.found.take() {
+            Some(stored) => stored,
+            None => recovery::read(&self.shared, &self.segments, self.state.node)?
+                .stored(&self.shared)?,
+        };
+        if let Some(snapshot) = &mut stored.snapshot
+            && !self.stores_snapshots
+        {
+            snapshot.data = self.snapshots.data(snapshot.last)?.into();
+            stored.snapshot_length = None;
+        }
+        Ok(stored)
+    }
+
+    fn write(&mut self, _: &Outside, mut batch: Batch) -> Result<(), StorageError> {
+        let path = self.shared.folder.path(&segment::name(self.segment.first));
+        if self.failed {
+            return Err(unwritable(&path)("an earlier write has failed"));
+        }
+        let (snapshot, stored) = (batch.snapshot.take(), batch.snapshot_length);
+        let (keep_from, registry) = (batch.keep_from, batch.registry.take());
+        let mut change = Change::from(batch);
+        change.snapshot = snapshot.as_ref().map(|snapshot| snapshot.last);
+        let next = self.state.now.after(&change);
+        let next = next.map_err(|what| misused(&path, what))?;
+        self.found = None;
+        self.failed = true;
+        match &snapshot {
+            Some(snapshot) if stored.is_some() => drop(self.snapshots.head(snapshot.last)?),
+            Some(snapshot) => {
+                let put = self.snapshots.put(snapshot);
+                put.inspect_err(|error| self.failed = !error.is_refusal())?;
+            }
+            None => {}
+        }
+        if let Some(identity) = &mut self.identity
+            && registry.is_some()
+        {
+            identity.registry = registry;
+            let write = || identity::write(&*self.shared.folder, self.state.node, identity);
+            with_room(&self.shared, write).map_err(unwritable(&path))?;
+        }
+        let offset = self.append(&change).map_err(unwritable(&path))?;
+        self.state.advance(&change, next);
+        self.publish(&change, offset, keep_from);
+        self.failed = false;
+        #[cfg(test)]
+        self.run_jobs();
+        Ok(())
+    }
+
+    fn identity(&mut self, _: &Outside) -> Result<Option<Identity>, StorageError> {
+        let identity = identity::open(&*self.shared.folder, self.state.node)?;
+        self.identity = Some(identity.clone());
+        Ok(Some(identity))
+    }
+
+    fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
+        self.stores_snapshots = true;
+        let shared = self.shared.for_thread("transfer");
+        Some(Arc::new(Snapshots::new(&shared)))
+    }
+
+    fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
+        let shared = self.shared.for_thread("reader");
+        Some(Arc::new(Reader { shared }))
+    }
+}

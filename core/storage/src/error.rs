@@ -1,0 +1,128 @@
+//! The error of a storage.
+
+use std::error::Error as StdError;
+use std::io;
+use std::sync::Arc;
+
+use thiserror::Error;
+
+/// The error of a [`Storage`](crate::Storage). After a failed write the node stops and retries
+/// nothing, because the contents of the disk are unknown. After a failed read it replaces the data
+/// with a new snapshot if it can, and stops otherwise. A snapshot that finds
+/// [no room](StorageError::no_room) is abandoned, and the node continues.
+#[derive(Clone, Debug, Error)]
+#[error("storage: {message}")]
+pub struct StorageError {
+    message: String,
+    /// The length of the message without its remedy.
+    problem: usize,
+    /// Whether stored data is lost. Otherwise a write has failed.
+    is_loss: bool,
+    /// Whether the storage had no room, and has changed nothing.
+    is_refusal: bool,
+    #[source]
+    source: Option<Arc<dyn StdError + Send + Sync>>,
+}
+
+impl StorageError {
+    /// An error whose message names what failed, where, and the remedy.
+    pub fn new(message: impl Into<String>) -> StorageError {
+        let message = message.into();
+        StorageError {
+            problem: message.len(),
+            message,
+            is_loss: false,
+            is_refusal: false,
+            source: None,
+        }
+    }
+
+    /// The error of a storage that has no room for the data, **has kept nothing of it, and accepts
+    /// further calls**. The message names the disk. Never return it after a failed sync of the log.
+    ///
+    /// If the data includes a snapshot, the node abandons that, and tries it again later. An error
+    /// of a [`SnapshotStore`](crate::SnapshotStore) has the same effect if it is
+    /// [caused by](StorageError::caused_by) an [`io::Error`] for a full disk or an exceeded quota.
+    pub fn no_room(message: impl Into<String>) -> StorageError {
+        StorageError::new(message).into_refusal()
+    }
+
+    /// The same error, as if it came from [`no_room`](StorageError::no_room).
+    #[doc(hidden)]
+    pub fn into_refusal(mut self) -> StorageError {
+        self.is_refusal = true;
+        self
+    }
+
+    /// Whether it comes from [`no_room`](StorageError::no_room).
+    #[doc(hidden)]
+    pub fn is_refusal(&self) -> bool {
+        self.is_refusal
+    }
+
+    /// Whether a full disk is its cause. The storage may have kept a part of the data.
+    #[doc(hidden)]
+    pub fn lacks_room(&self) -> bool {
+        self.is_refusal || self.source.as_deref().is_some_and(|it| means_no_room(it))
+    }
+
+    /// An error whose remedy is left out where the node solves the problem itself.
+    #[doc(hidden)]
+    pub fn with_remedy(problem: String, remedy: &str) -> StorageError {
+        StorageError {
+            problem: problem.len(),
+            ..StorageError::new(format!("{problem} ({remedy})"))
+        }
+    }
+
+    /// The error behind a failed read of [`SnapshotData`](crate::SnapshotData).
+    #[doc(hidden)]
+    pub fn of_read(error: &io::Error) -> StorageError {
+        let inner = error.get_ref().and_then(|inner| inner.downcast_ref());
+        let other = || StorageError::new(format!("a snapshot cannot be read: {error}"));
+        inner.cloned().unwrap_or_else(other)
+    }
+
+    /// What failed and where, without the remedy.
+    #[doc(hidden)]
+    pub fn problem(&self) -> &str {
+        &self.message[..self.problem]
+    }
+
+    /// The same error, for data that was stored and cannot be read.
+    #[doc(hidden)]
+    pub fn into_loss(mut self) -> StorageError {
+        self.is_loss = true;
+        self
+    }
+
+    /// Why a node stops because of this error.
+    #[doc(hidden)]
+    pub fn reason(&self) -> &'static str {
+        if self.is_loss {
+            "it cannot read its data"
+        } else {
+            "a write failed"
+        }
+    }
+
+    /// The same error with its cause.
+    pub fn caused_by(mut self, source: impl StdError + Send + Sync + 'static) -> StorageError {
+        self.source = Some(Arc::new(source));
+        self
+    }
+}
+
+/// Whether this error, or one of its causes, is that of a full disk, an exceeded quota, or a limit
+/// on the length of files.
+pub fn means_no_room(error: &(dyn StdError + 'static)) -> bool {
+    use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
+    match error.downcast_ref::<io::Error>() {
+        // Its `source` skips the error that it wraps.
+        Some(error) => {
+            matches!(error.kind(), StorageFull | QuotaExceeded | FileTooLarge)
+                || error.get_ref().is_some_and(|inner| means_no_room(inner))
+        }
+        None => error.source().is_some_and(means_no_room),
+    }
+}

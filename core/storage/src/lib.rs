@@ -1,0 +1,31 @@
+//! The storage of a node: everything that must survive a crash.
+
+#![forbid(unsafe_code)]
+
+mod compat;
+mod disk;
+mod error;
+mod memory;
+mod traits;
+
+pub use disk::{DiskStorage, WithSnapshotFiles};
+pub use error::StorageError;
+pub use memory::MemoryStorage;
+pub use traits::{LogReader, SnapshotData, SnapshotStore, Storage};
+
+#[cfg(feature = "redb")]
+#[doc(hidden)]
+#[allow(deprecated, reason = "users of the former name still need it")]
+pub use compat::redb_storage::RedbStorage;
+#[doc(hidden)]
+pub use error::means_no_room;
+
+/// What the models need to run a [`DiskStorage`] over a fake file system, and what `biglock
+/// recover` needs. It may change.
+#[doc(hidden)]
+pub mod disk_parts {
+    pub use super::disk::files::{File, Folder};
+    pub use super::disk::salvage::{Salvaged, salvage};
+    pub use super::disk::shared::DiskState;
+    pub use super::disk::sizes::Sizes;
+}

@@ -1,0 +1,35 @@
+//! The storage in memory.
+
+use biglock_lock::Outside;
+use biglock_raft::{Batch, Stored};
+
+use super::{Storage, StorageError};
+
+/// A storage in memory, for tests, benchmarks and models. **A node that restarts with an empty
+/// storage may vote twice in a term**, so it must not return under the same id.
+#[derive(Clone, Debug, Default)]
+pub struct MemoryStorage {
+    stored: Stored,
+}
+
+impl MemoryStorage {
+    /// An empty storage.
+    pub fn new() -> MemoryStorage {
+        MemoryStorage::default()
+    }
+}
+
+impl Storage for MemoryStorage {
+    fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
+        Ok(self.stored.clone())
+    }
+
+    fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {
+        self.stored.apply(batch);
+        Ok(())
+    }
+
+    fn is_instant(&self) -> bool {
+        true
+    }
+}
