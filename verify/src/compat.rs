@@ -63,35 +63,3 @@ former! {
     #[cfg(biglock_loom)]
     world => loom::world, "renamed to `loom::world`";
 }
-
-/// Former modules of [`crate::explore`].
-pub(crate) mod explore_modules {
-    former! {
-        known => explore::interner, "renamed to `explore::interner`" {
-            pub use crate::explore::event::*;
-            pub use crate::explore::summary::MessageSummary as Told;
-            pub use crate::explore::summary::NodeSummary as Node;
-            pub type Known = Interner;
-            pub type Library<'a> = Cache<'a>;
-            pub type Named<T> = Interned<T>;
-        };
-        tape => explore::canonical_name, "renamed to `explore::canonical_name`" {
-            pub type Tape = Recording;
-        };
-        trace => explore::counterexample, "renamed to `explore::counterexample`";
-    }
-}
-
-/// Former names in [`crate::simulator`].
-pub(crate) mod simulator_names {
-    #[doc(hidden)]
-    pub use crate::simulator::{DiskFaults as DiskHabits, LinkFaults as Weather};
-}
-
-#[cfg(biglock_loom)]
-impl crate::user_checks::Scenario {
-    #[doc(hidden)]
-    pub fn law(&self, law: impl Fn() + Send + 'static) {
-        self.invariant(law);
-    }
-}

@@ -7,31 +7,23 @@
 //! Without that cfg there is no model checker. The explorer, the simulator, the specification, the
 //! known bugs and the report need no cfg, and ordinary tests cover them.
 //!
-//! | folder | content |
-//! |---|---|
-//! | `loom` | models of a node's threads, and the harness that runs every interleaving |
-//! | `course` | programs from the course's lectures as models, with and without their bugs |
-//! | [`explore`] | every order of the messages between several nodes, within bounds |
-//! | [`simulator`] | clusters in virtual time; the lab suite; linearizability checker |
-//! | [`spec`] | the specification of Raft, which checks every step of every node; trace checker |
-//! | [`history`] | what happened in one execution, and its diagram |
-//! | [`bugs`] | known bugs: their pages, and planting them |
-//! | [`audit`] | checks of the checkers: loom against a brute-force search |
-//! | [`report`], [`html_report`] | tables, JSON, rules and diagrams; the HTML page |
-//! | [`workers`] | runs searches as processes, several at a time |
-//! | [`cli`] | the command line |
-//! | `user_checks` | checks for programs that link Biglock |
-//!
-//! No two folders import each other: `core/tests/architecture` checks it.
+//! | module | content | package |
+//! |---|---|---|
+//! | `loom` | models of a node's threads, in every interleaving | `biglock-models` |
+//! | [`course`] | programs from the course's lectures, as models | `biglock-models` |
+//! | [`history`] | what happened in one execution, and its diagram | `biglock-models` |
+//! | [`audit`] | loom against a brute-force search | `biglock-models` |
+//! | [`explore`] | every order of the messages between nodes | `biglock-explorer` |
+//! | [`simulator`] | clusters in virtual time; the lab suite | `biglock-simulator` |
+//! | [`spec`] | the specification of Raft; the check of traces | `biglock-spec` |
+//! | [`report`], [`html_report`] | tables, JSON, diagrams, HTML | `biglock-verify-report` |
+//! | [`workers`] | runs searches as processes | `biglock-verify-report` |
+//! | [`bugs`] | known bugs: their pages, and planting them | this one |
+//! | [`cli`] | the command line | this one |
+//! | `user_checks` | checks for programs that link Biglock | this one |
 
 #![forbid(unsafe_code)]
-#![cfg_attr(
-    not(feature = "checks"),
-    allow(dead_code, reason = "the simulator has parts that only the checks use")
-)]
 
-#[cfg(feature = "checks")]
-pub mod audit;
 #[cfg(feature = "checks")]
 pub mod bugs;
 #[cfg(feature = "checks")]
@@ -39,25 +31,27 @@ pub mod cli;
 #[cfg(feature = "checks")]
 mod compat;
 #[cfg(all(feature = "checks", biglock_loom))]
-pub mod course;
-/// The lesson that needs no model checker: its examples are tests of the documentation.
-#[cfg(all(feature = "checks", not(biglock_loom)))]
-pub mod course {
-    pub mod data_race;
-}
-#[cfg(feature = "checks")]
-pub mod explore;
-#[cfg(feature = "checks")]
-pub mod history;
-#[cfg(all(feature = "checks", biglock_loom))]
-pub mod loom;
-pub mod simulator;
-mod snapshot_files;
-pub mod spec;
-mod state_disk;
-#[cfg(all(feature = "checks", biglock_loom))]
 pub mod user_checks;
 
+/// Models of the node's own threads, and the harness that runs them through every interleaving.
+#[cfg(all(feature = "checks", biglock_loom))]
+pub mod loom {
+    #[doc(inline)]
+    pub use biglock_models::{harness, in_process, models, stack_reuse, world};
+}
+
+#[cfg(feature = "checks")]
+#[doc(inline)]
+pub use biglock_explorer as explore;
+#[cfg(feature = "checks")]
+#[doc(inline)]
+pub use biglock_models::{audit, course, history};
+#[doc(inline)]
+pub use biglock_simulator as simulator;
+#[cfg(feature = "checks")]
+pub use biglock_simulator::lab_suite;
+#[doc(inline)]
+pub use biglock_spec as spec;
 #[cfg(feature = "checks")]
 pub use biglock_verify_report::{html_report, report, workers};
 

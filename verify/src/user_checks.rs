@@ -7,7 +7,7 @@
 //! - a [`Check`] has a name, a property, the number of threads, and a function over a [`Scenario`];
 //! - the function creates a [leader](Scenario::leader) and [monitors](Scenario::monitor), builds
 //!   the unchanged program on them, and adds [threads](Scenario::thread),
-//!   [invariants](Scenario::law) and a [final check](Scenario::finally);
+//!   [invariants](Scenario::invariant) and a [final check](Scenario::finally);
 //! - [`main`] runs all checks as `cargo verify` does, each in a separate process.
 //!
 //! Some properties are always checked. No thread waits for ever. The invariants of the node and of
@@ -21,7 +21,6 @@
 //! threads, real time, disks, networks, and nodes other than the leader.
 
 mod counts;
-mod scenario;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -29,11 +28,11 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
+pub use biglock_models::scenario::{Scenario, Setup};
 use biglock_verify_report::goal_pictures::{self, Drawn};
 use clap::Parser;
 
 use self::counts::Counts;
-pub use self::scenario::{Scenario, Setup};
 use crate::cli::options::Options;
 use crate::html_report::Scope;
 use crate::loom::harness::{GATED, Model};

@@ -41,7 +41,7 @@ const EXCLUDED: [&str; 3] = [
 
 const PROPERTY: &str = "a model reaches every critical section and wait of the shipped source";
 
-const UNREACHED: &str = "Add or extend a model in verify/src/loom/models, so that one of its \
+const UNREACHED: &str = "Add or extend a model in verify/models/src/models, so that one of its \
     threads runs this code; the set-up does not count, and a wait must sleep and wake. \
     `cargo verify NAME --coverage` lists what a model reaches.";
 

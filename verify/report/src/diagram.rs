@@ -6,6 +6,8 @@
 mod canvas;
 mod data;
 mod ending;
+#[cfg(feature = "layout-check")]
+mod layout_check;
 mod messages;
 mod nodes;
 mod sentences;
@@ -19,4 +21,7 @@ mod thread_lines;
 
 pub use canvas::MARK;
 pub use data::{Act, Cause, DEADLOCK, Diagram, FIRST_MONITOR, Hop, Journey, Row, Sent, Story};
+#[cfg(feature = "layout-check")]
+#[doc(hidden)]
+pub use layout_check::check_layout;
 pub use style::STYLE;

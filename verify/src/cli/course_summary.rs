@@ -5,7 +5,7 @@ use crate::course::{self, Lesson, Verdict};
 use crate::report::{ModelRow, layout, many};
 
 /// The lesson on data races.
-const DATA_RACES: &str = "verify/src/course/data_race.rs";
+const DATA_RACES: &str = "verify/models/src/course/data_race.rs";
 
 /// Prints each lesson in these rows.
 pub(super) fn print(rows: &[ModelRow]) {

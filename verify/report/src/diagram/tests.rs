@@ -242,7 +242,9 @@ fn every_sentence_is_for_a_message_of_the_source() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut source = String::new();
     add(&root.join("core"), &mut source);
-    add(&root.join("verify/src"), &mut source);
+    for package in ["", "explorer", "models", "simulator", "spec"] {
+        add(&root.join("verify").join(package).join("src"), &mut source);
+    }
     for (message, _) in sentences::SENTENCES {
         let longest = message.split("{}").max_by_key(|part| part.len()).unwrap();
         // This one is loom's.

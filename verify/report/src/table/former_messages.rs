@@ -158,9 +158,9 @@ mod tests {
             "core/lock/src/monitor.rs",
             "core/lock/src/sync/scheduled.rs",
             "verify/report/src/diagram/data.rs",
-            "verify/src/loom/harness.rs",
-            "verify/src/loom/world.rs",
-            "verify/src/user_checks/scenario.rs",
+            "verify/models/src/harness.rs",
+            "verify/models/src/world.rs",
+            "verify/models/src/scenario.rs",
         ];
         let source = files.map(|file| fs::read_to_string(root.join(file)).unwrap());
         // Joins the lines of a text, and removes the names of its values.

@@ -1,0 +1,185 @@
+//! Draws the path to a state as a diagram with one lane per node.
+
+use biglock::raft::{Payload, Role};
+use biglock_verify_report::diagram::{Cause, Diagram, Hop, Journey, Sent, Story};
+
+use super::canonical_name::{FIRST_NODE, MAX_NODES};
+use super::event::{Action, Event};
+use super::interner::Cache;
+use super::machine::Machine;
+
+/// The diagram of the path from the initial state to a broken property.
+///
+/// If `quiet` is a number, there are no more faults after this many steps, and the messages in
+/// transit are lost.
+pub fn diagram(
+    cache: &mut Cache<'_>,
+    way: &[Action],
+    quiet: Option<usize>,
+    broken: &str,
+) -> Diagram {
+    let mut nodes = cache.beginning().nodes;
+    let many = cache.interner.order.nodes;
+    let mut journey = Journey {
+        quiet,
+        ..Journey::default()
+    };
+    for (lane, &node) in nodes[..many].iter().enumerate() {
+        let machine = &cache.node(node).value.machine;
+        if machine.disk.log.last().index > 0 {
+            let text = format!("term {}, log {}", machine.raft.term().0, log(machine));
+            journey.begins.push((lane, text));
+        }
+    }
+    // For each message: its number, the step that sent it last, and its position among the messages
+    // of that step.
+    let mut wire: Vec<(u32, usize, usize)> = Vec::new();
+    for (step, action) in way.iter().enumerate() {
+        let lane = usize::from(action.node);
+        let cause = match action.event {
+            Event::Receive(number, late) => {
+                let sent = wire.iter().rev().find(|(known, _, _)| *known == number);
+                if let Some(&(_, by, nth)) = sent {
+                    journey.hops[by].sends[nth].arrives.push(step);
+                }
+                let message = &cache.message(number).value.message;
+                let text = without_receiver(&message.to_string(), message.to);
+                let from = (message.from.0 - FIRST_NODE) as usize;
+                Cause::Arrives { from, text, late }
+            }
+            event => Cause::Happens(
+                match event.background(&cache.node(nodes[lane]).value.machine) {
+                    Some(background) => background.text().into(),
+                    None => rename(&cache.input(event).to_string()),
+                },
+            ),
+        };
+        let outcome = cache.step(nodes[lane], action.event);
+        let outcome = cache.outcome(outcome);
+        let (next, numbers) = (outcome.next, outcome.sent.clone());
+        cache.refresh();
+        let mut sends = Vec::new();
+        for (nth, number) in numbers.into_iter().enumerate() {
+            wire.push((number, step, nth));
+            let message = &cache.message(number).value.message;
+            sends.push(Sent {
+                to: (message.to.0 - FIRST_NODE) as usize,
+                text: without_receiver(&message.to_string(), message.to),
+                arrives: Vec::new(),
+            });
+        }
+        let (old, new) = (cache.node(nodes[lane]), cache.node(next));
+        let changes = changes(&old.value.machine, &new.value.machine);
+        journey.hops.push(Hop {
+            lane,
+            cause,
+            changes: changes.iter().map(|change| rename(change)).collect(),
+            sends,
+        });
+        nodes[lane] = next;
+    }
+    Diagram::new(
+        (1..=many).map(|nth| format!("node {nth}")).collect(),
+        Story::Nodes(journey),
+        rename(broken),
+    )
+}
+
+/// The text of a message without its receiver, which the arrow shows.
+fn without_receiver(text: &str, to: biglock::NodeId) -> String {
+    rename(&text.replacen(&format!(" to {to}"), "", 1))
+}
+
+/// Replaces the ids of the nodes by 1, 2, 3. No term and no index is as large as these ids.
+pub fn rename(text: &str) -> String {
+    let is_digit = |letter: char| letter.is_ascii_digit();
+    let mut renamed = String::new();
+    let mut rest = text;
+    while let Some(at) = rest.find(is_digit) {
+        let (before, number) = rest.split_at(at);
+        let (number, after) =
+            number.split_at(number.find(|c| !is_digit(c)).unwrap_or(number.len()));
+        let nodes = FIRST_NODE..FIRST_NODE + MAX_NODES as u64;
+        let id = number.parse().ok().filter(|id| nodes.contains(id));
+        renamed += before;
+        renamed += &id.map_or(number.into(), |id| (id - FIRST_NODE + 1).to_string());
+        rest = after;
+    }
+    renamed + rest
+}
+
+#[test]
+fn the_nodes_are_called_1_2_3_wherever_they_are_named() {
+    let text = "node 101 of NodeId(102) uses the members 101, 103 and entry 10 of term 1, 1011 ms";
+    let renamed = "node 1 of NodeId(2) uses the members 1, 3 and entry 10 of term 1, 1011 ms";
+    assert_eq!(rename(text), renamed);
+}
+
+/// The visible facts in the lane of a node.
+fn facts(machine: &Machine) -> Vec<(&'static str, String)> {
+    let raft = &machine.raft;
+    let hard = raft.hard_state();
+    let vote = hard.voted_for.map(|id| format!("for {id}"));
+    let ids = |all: Vec<String>| format!("{{{}}}", all.join(", "));
+    let tally = raft.role().tally();
+    let granted = tally.filter(|t| !t.granted.is_empty());
+    let granted = granted.map(|t| ids(t.granted.iter().map(|id| id.to_string()).collect()));
+    let refused = tally.filter(|t| !t.refused.is_empty());
+    let refused = refused.map(|t| ids(t.refused.keys().map(|id| id.to_string()).collect()));
+    let leader = match raft.role() {
+        Role::Follower(following) => following.leader.map(|id| id.to_string()),
+        _ => None,
+    };
+    let snapshot = raft.snapshot().map(|s| format!("up to {}", s.last.index));
+    let members: Vec<String> = raft
+        .members()
+        .iter()
+        .map(|(id, _)| id.to_string())
+        .collect();
+    let some = Option::unwrap_or_default;
+    vec![
+        ("term", hard.term.0.to_string()),
+        ("vote", some(vote)),
+        ("role", raft.role().kind().to_string()),
+        ("follows", some(leader)),
+        ("granted by", some(granted)),
+        ("refused by", some(refused)),
+        ("snapshot", some(snapshot)),
+        ("log", log(machine)),
+        ("committed up to", raft.commit().to_string()),
+        ("members", members.join(", ")),
+        (
+            "disk:",
+            match machine.write {
+                Some(_) => "a write is under way".into(),
+                None => String::new(),
+            },
+        ),
+    ]
+}
+
+/// The terms of the entries in the log.
+fn log(machine: &Machine) -> String {
+    let log = machine.raft.log();
+    let entries = log.iter().map(|(_, entry)| match &entry.payload {
+        Payload::Noop => entry.term.0.to_string(),
+        Payload::Command(_) | Payload::Session(_) => format!("{}x", entry.term.0),
+        Payload::Members(_) => format!("{}m", entry.term.0),
+        Payload::StateVersion(_) => format!("{}v", entry.term.0),
+        Payload::Registry(_) => format!("{}r", entry.term.0),
+    });
+    let entries: Vec<String> = entries.collect();
+    match log.before().index {
+        0 => format!("[{}]", entries.join(" ")),
+        gone => format!("[..{gone} {}]", entries.join(" ")),
+    }
+}
+
+fn changes(old: &Machine, new: &Machine) -> Vec<String> {
+    let (old, new) = (facts(old), facts(new));
+    let both = old.into_iter().zip(new);
+    let changed = both.filter(|((_, old), (_, new))| old != new && !new.is_empty());
+    changed
+        .map(|(_, (what, new))| format!("{what} {new}"))
+        .collect()
+}

@@ -1,0 +1,445 @@
+//! Gives each node, message and history a number, and runs each input on each node only once.
+
+use std::collections::BTreeMap;
+use std::hash::Hash;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use biglock::raft::{Change, NodeId};
+use biglock::{Entry, Message};
+use biglock_spec::Cluster;
+
+use super::Order;
+use super::canonical_name::{self, FIRST_NODE, Recording, Renaming};
+use super::event::{Event, Outcome, bit};
+use super::hash_tables::NumberMap;
+use super::laws::History;
+use super::machine::{self, Input, Machine, Section};
+use super::rule_panics;
+use super::setup::Setup;
+use super::summary::{MessageSummary, NodeSummary};
+
+/// The tables that all workers share.
+pub struct Interner {
+    /// The configuration.
+    pub order: &'static Order,
+    /// The renamings of nodes that leave the initial state unchanged.
+    pub renamings: Vec<Renaming>,
+    pub(super) setup: Option<&'static Setup>,
+    /// The messages of another cluster, or the property that it breaks.
+    pub(super) strays: Result<Vec<Message>, String>,
+    changes: Vec<Change>,
+    nodes: Mutex<Table<NodeSummary>>,
+    messages: Mutex<Table<MessageSummary>>,
+    histories: Mutex<Table<History>>,
+    sections: Mutex<Table<(NodeId, Section)>>,
+    clusters: Mutex<Table<Cluster>>,
+}
+
+/// Values by number, without duplicates.
+struct Table<T> {
+    numbers: BTreeMap<u128, u32>,
+    values: Vec<Arc<Interned<T>>>,
+}
+
+/// A value with its canonical names.
+pub struct Interned<T> {
+    /// One name per renaming.
+    pub names: Vec<u128>,
+    /// The value.
+    pub value: T,
+}
+
+/// The name of a node without renaming.
+pub fn name_of(machine: &Machine) -> u128 {
+    names_of(machine, &[canonical_name::IDENTITY], false)[0]
+}
+
+/// The names of a node under these renamings. With `forget`, they do not depend on the number of
+/// its writes. Use this only if a node is never named during a write: then the number matters, and
+/// equal names could lead to different states.
+pub(super) fn names_of(machine: &Machine, renamings: &[Renaming], forget: bool) -> Vec<u128> {
+    let Machine {
+        raft,
+        disk,
+        write,
+        state,
+        files,
+        beats,
+        lives,
+        past,
+    } = machine;
+    let mut tape = Recording::default();
+    raft.hash(&mut tape);
+    if forget {
+        tape.forget_writes(raft.latest_write().0);
+    }
+    let entries: Vec<&Entry> = disk.log.iter().map(|(_, entry)| entry).collect();
+    (disk.hard_state, &disk.snapshot, &disk.identity, entries).hash(&mut tape);
+    (write, state, files, beats, lives, past).hash(&mut tape);
+    tape.names(renamings)
+}
+
+impl Interner {
+    /// Empty tables.
+    pub fn new(order: &'static Order) -> Interner {
+        Interner {
+            order,
+            renamings: renamings(order),
+            setup: order.setup(),
+            strays: Ok(Vec::new()),
+            changes: (order.changes)(),
+            nodes: Mutex::default(),
+            messages: Mutex::default(),
+            histories: Mutex::default(),
+            sections: Mutex::default(),
+            clusters: Mutex::default(),
+        }
+    }
+
+    /// The number of distinct nodes, messages and histories.
+    pub fn sizes(&self) -> (usize, usize, usize) {
+        (
+            locked(&self.nodes).values.len(),
+            locked(&self.messages).values.len(),
+            locked(&self.histories).values.len(),
+        )
+    }
+
+    /// Keeps only the specification clusters of these states, and renumbers them. Most clusters
+    /// belong to one level of the search. All caches must then [forget](Cache::forget_clusters) the
+    /// old numbers.
+    pub(super) fn keep_clusters<'a>(&self, numbers: impl Iterator<Item = &'a mut u32>) {
+        let mut clusters = locked(&self.clusters);
+        let all = std::mem::take(&mut *clusters).values;
+        let mut kept = vec![None; all.len()];
+        for number in numbers {
+            let old = *number as usize;
+            *number = *kept[old].get_or_insert_with(|| {
+                let cluster = all[old].clone();
+                let new = clusters.values.len() as u32;
+                clusters.numbers.insert(cluster.names[0], new);
+                clusters.values.push(cluster);
+                new
+            });
+        }
+    }
+}
+
+/// Finds the renamings that leave the initial state unchanged: nodes that start equal can be
+/// swapped.
+fn renamings(order: &Order) -> Vec<Renaming> {
+    let mut all = vec![canonical_name::IDENTITY];
+    for nth in 0..order.nodes {
+        let swaps = all.iter().flat_map(|renaming| {
+            (nth + 1..order.nodes).map(move |other| {
+                let mut renaming = *renaming;
+                renaming.swap(nth, other);
+                renaming
+            })
+        });
+        let swaps: Vec<Renaming> = swaps.collect();
+        all.extend(swaps);
+    }
+    let first = |nth: usize| Machine::start(order, nth, machine::first_disk(order, nth), 0);
+    let first: Vec<Machine> = (0..order.nodes).map(first).collect();
+    all.retain(|to| {
+        let alike = |nth: usize| {
+            let other = &first[usize::from(to[nth])];
+            names_of(&first[nth], &[*to], false)[0] == name_of(other)
+        };
+        (0..order.nodes).all(alike)
+    });
+    // Changes of members name nodes, so a renaming must map the set of changes to itself.
+    let changes = (order.changes)();
+    let tokens = |to: &Renaming| {
+        let mut names: Vec<u128> = changes
+            .iter()
+            .flat_map(|change| canonical_name::names(change, &[*to]))
+            .collect();
+        names.sort_unstable();
+        names
+    };
+    let same = tokens(&canonical_name::IDENTITY);
+    all.retain(|to| tokens(to) == same);
+    all
+}
+
+impl<T> Default for Table<T> {
+    fn default() -> Self {
+        Table {
+            numbers: BTreeMap::new(),
+            values: Vec::new(),
+        }
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The cache of one worker: the same tables, readable without a lock, and the outcomes of steps.
+pub struct Cache<'a> {
+    /// The shared tables.
+    pub interner: &'a Interner,
+    nodes: Vec<Arc<Interned<NodeSummary>>>,
+    messages: Vec<Arc<Interned<MessageSummary>>>,
+    histories: Vec<Arc<Interned<History>>>,
+    sections: Vec<Arc<Interned<(NodeId, Section)>>>,
+    clusters: Vec<Arc<Interned<Cluster>>>,
+    outcomes: Vec<Outcome>,
+    steps: NumberMap,
+    /// The specification cluster that follows from a cluster and a critical section.
+    refined: NumberMap,
+}
+
+impl<'a> Cache<'a> {
+    /// An empty cache.
+    pub fn new(interner: &'a Interner) -> Cache<'a> {
+        Cache {
+            interner,
+            nodes: Vec::new(),
+            messages: Vec::new(),
+            histories: Vec::new(),
+            sections: Vec::new(),
+            clusters: Vec::new(),
+            outcomes: Vec::new(),
+            steps: NumberMap::default(),
+            refined: NumberMap::default(),
+        }
+    }
+
+    /// Copies new values from the shared tables.
+    pub fn refresh(&mut self) {
+        fn more<T>(mine: &mut Vec<Arc<Interned<T>>>, all: &Mutex<Table<T>>) {
+            let all = locked(all);
+            mine.extend_from_slice(&all.values[mine.len()..]);
+        }
+        more(&mut self.nodes, &self.interner.nodes);
+        more(&mut self.messages, &self.interner.messages);
+        more(&mut self.histories, &self.interner.histories);
+        more(&mut self.sections, &self.interner.sections);
+        more(&mut self.clusters, &self.interner.clusters);
+    }
+
+    /// The node with this number.
+    pub fn node(&self, number: u32) -> &Interned<NodeSummary> {
+        &self.nodes[number as usize]
+    }
+
+    /// The message with this number.
+    pub fn message(&self, number: u32) -> &Interned<MessageSummary> {
+        &self.messages[number as usize]
+    }
+
+    /// The history with this number.
+    pub fn history(&self, number: u32) -> &Interned<History> {
+        &self.histories[number as usize]
+    }
+
+    /// Adds a node, if it is new, and returns its number.
+    pub fn add_node(&mut self, machine: Machine) -> u32 {
+        let names = names_of(
+            &machine,
+            &self.interner.renamings,
+            !self.interner.order.slow_disk && !machine.is_slow(self.interner.setup),
+        );
+        let number = add(&self.interner.nodes, names, || NodeSummary::new(machine));
+        self.refresh();
+        number
+    }
+
+    /// Adds a history, if it is new, and returns its number.
+    pub fn add_history(&mut self, history: History) -> u32 {
+        let names = canonical_name::names(&history, &self.interner.renamings);
+        let number = add(&self.interner.histories, names, || history);
+        self.refresh();
+        number
+    }
+
+    /// Returns the number of the specification cluster in which these nodes have just started.
+    pub fn add_beginning(&mut self, nodes: &[u32]) -> u32 {
+        let mut cluster = Cluster::new();
+        for &node in nodes {
+            let machine = &self.node(node).value.machine;
+            let Section { now, entries, .. } = machine.beginning();
+            let started = cluster.start(machine.raft.id(), &now, &entries);
+            started.expect("they begin alike");
+        }
+        self.add_cluster(cluster)
+    }
+
+    fn add_cluster(&mut self, cluster: Cluster) -> u32 {
+        let names = canonical_name::names(&cluster, &[canonical_name::IDENTITY]);
+        let number = add(&self.interner.clusters, names, || cluster);
+        self.refresh();
+        number
+    }
+
+    /// Forgets the numbers of the clusters after they have changed.
+    pub(super) fn forget_clusters(&mut self) {
+        self.clusters.clear();
+        self.refined = NumberMap::default();
+    }
+
+    /// Applies an outcome to the specification cluster with this number: its critical sections,
+    /// then its messages. Returns the number of the next cluster.
+    ///
+    /// # Errors
+    /// If the specification does not allow the outcome: the reason.
+    pub fn refine(&mut self, mut cluster: u32, outcome: usize) -> Result<u32, String> {
+        for nth in 0..self.outcomes[outcome].sections.len() {
+            let section = self.outcomes[outcome].sections[nth];
+            let key = u64::from(cluster) << 32 | u64::from(section);
+            cluster = match self.refined.get(key) {
+                Some(known) => known,
+                None => {
+                    let (node, section) = &self.sections[section as usize].value;
+                    let mut next = self.clusters[cluster as usize].value.clone();
+                    let Section {
+                        starts,
+                        now,
+                        entries,
+                    } = section;
+                    let allowed = if *starts {
+                        next.start(*node, now, entries)
+                    } else {
+                        next.step(*node, now, entries)
+                    };
+                    allowed.map_err(|refused| refused.to_string())?;
+                    let next = self.add_cluster(next);
+                    self.refined.insert(key, next);
+                    next
+                }
+            };
+        }
+        let judge = &self.clusters[cluster as usize].value;
+        let Outcome {
+            next,
+            sent,
+            reached,
+            ..
+        } = &self.outcomes[outcome];
+        let node = &self.node(*next).value;
+        let stored = node.durable;
+        let new = bit("a snapshot is taken") | bit("a snapshot is installed");
+        let raft = &node.machine.raft;
+        if let Some(snapshot) = raft.snapshot().filter(|_| reached & new != 0) {
+            let checked = judge.check_snapshot(raft.id(), snapshot.last, &snapshot.members);
+            checked.map_err(|refused| refused.to_string())?;
+        }
+        for &message in sent {
+            let sent = judge.send(&self.message(message).value.message, stored);
+            sent.map_err(|refused| refused.to_string())?;
+        }
+        Ok(cluster)
+    }
+
+    fn add_message(&mut self, message: Message) -> u32 {
+        let names = canonical_name::names(&message, &self.interner.renamings);
+        add(&self.interner.messages, names, || {
+            MessageSummary::new(message)
+        })
+    }
+
+    /// Runs this event on the node with this number, or looks up its result. Returns the number of
+    /// the outcome.
+    pub fn step(&mut self, node: u32, event: Event) -> usize {
+        let key = u64::from(node) << 32 | u64::from(event.number());
+        if let Some(known) = self.steps.get(key) {
+            return known as usize;
+        }
+        let outcome = self.run(node, event);
+        let number = self.outcomes.len();
+        self.outcomes.push(outcome);
+        self.steps.insert(key, number as u32);
+        number
+    }
+
+    /// The outcome with this number.
+    pub fn outcome(&self, number: usize) -> &Outcome {
+        &self.outcomes[number]
+    }
+
+    /// The input that belongs to an event.
+    pub fn input(&self, event: Event) -> Input<'_> {
+        match event {
+            Event::Receive(message, late) => Input::Receive {
+                message: &self.message(message).value.message,
+                late,
+            },
+            Event::Campaign => Input::Campaign,
+            Event::Count => Input::Count,
+            Event::Beat => Input::Beat,
+            Event::GiveUp => Input::GiveUp,
+            Event::Propose => Input::Propose,
+            Event::Call => Input::Call,
+            Event::Written => Input::Written,
+            Event::Crash(torn) => Input::Crash { torn },
+            Event::Snapshot => Input::Snapshot,
+            Event::Change(nth) => Input::Change(&self.interner.changes[usize::from(nth)]),
+            Event::Transfer(to) => Input::Transfer(NodeId(FIRST_NODE + u64::from(to))),
+            Event::Read => Input::Read,
+            Event::Retry => Input::Retry,
+            Event::WrongReport => Input::WrongReport,
+        }
+    }
+
+    /// The number of possible changes of members.
+    pub fn changes(&self) -> u8 {
+        self.interner.changes.len() as u8
+    }
+
+    fn run(&mut self, node: u32, event: Event) -> Outcome {
+        let mut outcome = Outcome {
+            next: node,
+            sent: Vec::new(),
+            answers: Vec::new(),
+            read: None,
+            reached: 0,
+            sections: Vec::new(),
+            broken: None,
+        };
+        let machine = &self.node(node).value.machine;
+        let order = self.interner.order;
+        let stepped = rule_panics::catch(|| match event.background(machine) {
+            Some(event) => machine.background(order, event, self.interner.strays.as_ref()?),
+            None => machine.step(order, self.input(event)),
+        });
+        let stepped = match stepped {
+            Ok(stepped) => stepped,
+            Err(broken) => {
+                outcome.broken = Some(broken);
+                return outcome;
+            }
+        };
+        let id = stepped.machine.raft.id();
+        let sections = stepped.sections.into_iter().map(|section| {
+            let thing = (id, section);
+            let names = canonical_name::names(&thing, &[canonical_name::IDENTITY]);
+            add(&self.interner.sections, names, || thing)
+        });
+        outcome.sections = sections.collect();
+        outcome.next = self.add_node(stepped.machine);
+        let sent = stepped.sent.into_iter();
+        outcome.sent = sent.map(|message| self.add_message(message)).collect();
+        self.refresh();
+        let answers = stepped.answers.into_iter();
+        outcome.answers = answers.map(|answer| (answer.id.0, answer.index)).collect();
+        outcome.read = stepped.read;
+        outcome.reached = stepped.reached.iter().fold(0, |all, goal| all | bit(goal));
+        outcome
+    }
+}
+
+fn add<T>(table: &Mutex<Table<T>>, names: Vec<u128>, value: impl FnOnce() -> T) -> u32 {
+    let mut table = locked(table);
+    // The first name is the one without renaming.
+    if let Some(&number) = table.numbers.get(&names[0]) {
+        return number;
+    }
+    let number = table.values.len() as u32;
+    table.numbers.insert(names[0], number);
+    let value = value();
+    table.values.push(Arc::new(Interned { names, value }));
+    number
+}

@@ -1,0 +1,358 @@
+//! Checks the state machines and the reads of several nodes, detects goals, and keeps the history
+//! that this needs. [`Cluster`](biglock_spec::Cluster) checks the rules of Raft.
+//!
+//! The history of a single node is in [`machine::Past`]. The committed entries and the waiting
+//! reads are here.
+
+use biglock::Message;
+use biglock::raft::{Body, NodeId, Raft, Role, RoleKind, Term};
+
+use super::Bounds;
+use super::canonical_name::FIRST_NODE;
+use super::event::{Action, Event, Outcome, bit};
+use super::machine;
+use super::replica::Replica;
+use super::setup::Setup;
+use super::summary::{self, MessageSummary, NodeSummary};
+
+/// All goals.
+pub const GOALS: &[&str] = &[
+    "a leader",
+    "a leader of a later term",
+    "a leader is deposed",
+    "a leader is deposed with an uncommitted tail",
+    "a leader gives up",
+    "a crash",
+    "a leader crashes with an uncommitted tail",
+    "a node crashes between a write and its report",
+    "a command is proposed",
+    "a request is sent again",
+    "a request is not run again",
+    "an entry is committed",
+    "an uncommitted entry is truncated",
+    "an entry that a majority had is truncated",
+    "a change of the members is rolled back",
+    "the members change",
+    "a member is gone",
+    "a snapshot is taken",
+    "a snapshot is installed",
+    "a snapshot is installed over a conflicting log",
+    "a snapshot is installed and a tail stays",
+    "a transfer begins",
+    "a node receives a request to campaign",
+    "an answer of an earlier term arrives at a leader",
+    "a vote of an earlier term arrives at a candidate",
+    "a split vote",
+    "a vote is refused",
+    "a pre-vote is refused",
+    "a stale leader is asked to read",
+    "a leader is deposed during a read",
+    "a read is answered",
+    "a read is answered by another node",
+    "a leader is taken for ended",
+    "a lease is valid",
+    "a lease expires",
+    "a node restarts during a lease",
+    "a message of another cluster arrives",
+    "the members change while a snapshot is restored",
+    "a registry is applied",
+    "a snapshot is obsolete when it is saved",
+    "entries are read from the disk",
+    "entries are removed while they are read",
+    "a term ends while entries are read",
+    "a snapshot is obsolete when it has arrived",
+    "a term ends while a chunk is stored",
+    "a vote arrives before the candidate's own is durable",
+    "a node stands again in a term that it lost in a crash",
+    "a successor passes its turn",
+];
+
+/// If this message is a reply: the role in which its receiver sent the request.
+pub fn asked_as(message: &Message) -> Option<RoleKind> {
+    match message.body.request() {
+        Body::PreVoteReply { .. } => Some(RoleKind::PreCandidate),
+        Body::VoteReply { .. } => Some(RoleKind::Candidate),
+        Body::AppendReply { .. } | Body::SnapshotReply { .. } => Some(RoleKind::Leader),
+        _ => None,
+    }
+}
+
+/// The goal for a reply that arrives in a later term, at a node that waits for such replies again.
+pub fn late_answer(message: &Message, receiver: &Raft) -> Option<&'static str> {
+    let role = receiver.role().kind();
+    if message.term >= receiver.term() || asked_as(message) != Some(role) {
+        return None;
+    }
+    match role {
+        RoleKind::Candidate => Some("a vote of an earlier term arrives at a candidate"),
+        RoleKind::Leader => Some("an answer of an earlier term arrives at a leader"),
+        _ => None,
+    }
+}
+
+/// The history that the checks need.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct History {
+    /// The committed entries, from entry 1 on.
+    pub committed: Vec<Committed>,
+    /// The number of events so far, for each kind with a bound.
+    pub used: Bounds,
+    /// The waiting reads.
+    pub reads: Vec<Reading>,
+}
+
+/// An entry that was committed.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Committed {
+    /// Its term and fingerprint.
+    pub entry: (Term, u64),
+    /// The term in which a node first committed it.
+    pub by: Term,
+    /// The state of the state machine after it.
+    pub state: Replica,
+}
+
+/// A waiting read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Reading {
+    id: u64,
+    /// The number of entries that were committed when it began. Its result must include them.
+    since: u64,
+    node: NodeId,
+}
+
+/// One step, and everything that is needed to check it.
+pub struct Look<'a> {
+    /// The event.
+    pub action: Action,
+    /// The affected node before the step.
+    pub old: &'a NodeSummary,
+    /// The affected node after the step.
+    pub new: &'a NodeSummary,
+    /// The effects of the step.
+    pub outcome: &'a Outcome,
+    /// The other nodes.
+    pub others: &'a [&'a NodeSummary],
+    /// Returns the message with this number.
+    pub told: &'a dyn Fn(u32) -> &'a MessageSummary,
+    /// The messages that were sent for the first time.
+    pub fresh: &'a [u32],
+    /// The history before the step.
+    pub history: &'a History,
+}
+
+impl Look<'_> {
+    /// Checks the step. Returns the new history, if it has changed, and the goals that were
+    /// reached.
+    ///
+    /// # Errors The broken rule.
+    pub fn judge(&self) -> Result<(Option<History>, u64), String> {
+        let mut history = None;
+        let mut reached = 0;
+        self.count(&mut history);
+        self.hear(&mut reached);
+        self.commit(&mut history)?;
+        self.read(&mut history, &mut reached)?;
+        self.notice(&mut reached);
+        Ok((history, reached))
+    }
+
+    /// Checks that no majority could elect another leader while a lease is valid. Returns the goals
+    /// that were reached.
+    pub(super) fn leases(&self, setup: &Setup) -> Result<u64, String> {
+        let time = |node: &NodeSummary| node.machine.time(Some(setup));
+        let (now, mut reached) = (time(self.new), 0);
+        let all = self
+            .others
+            .iter()
+            .chain([&self.new])
+            .map(|node| &node.machine.raft);
+        for leader in all.clone().filter(|raft| raft.holds_lease(now)) {
+            let is_free = |raft: &&Raft| {
+                !raft.ignores_candidates(now)
+                    || raft
+                        .election_deadline()
+                        .is_some_and(|deadline| deadline <= now)
+                    || raft.term() > leader.term() && raft.hard_state().voted_for.is_some()
+            };
+            let free = all.clone().filter(is_free).map(Raft::id).collect();
+            if leader.members().are_majority(&free) {
+                return Err(format!(
+                    "{} has a lease, and a majority is free to elect another leader",
+                    leader.id()
+                ));
+            }
+            reached |= bit("a lease is valid");
+            if let Event::Crash(_) = self.action.event {
+                reached |= bit("a node restarts during a lease");
+            }
+        }
+        let old = &self.old.machine.raft;
+        if old.holds_lease(time(self.old)) && !old.holds_lease(now) {
+            reached |= bit("a lease expires");
+        }
+        Ok(reached)
+    }
+
+    fn id(&self) -> NodeId {
+        NodeId(FIRST_NODE + u64::from(self.action.node))
+    }
+
+    fn edit<'h>(&self, history: &'h mut Option<History>) -> &'h mut History {
+        history.get_or_insert_with(|| self.history.clone())
+    }
+
+    /// Counts an event that has a bound.
+    fn count(&self, history: &mut Option<History>) {
+        let which: fn(&mut Bounds) -> &mut u8 = match self.action.event {
+            Event::Campaign => |used| &mut used.campaigns,
+            Event::Propose => |used| &mut used.proposals,
+            Event::Call => |used| &mut used.calls,
+            Event::GiveUp => |used| &mut used.give_ups,
+            Event::Crash(_) => |used| &mut used.crashes,
+            Event::Snapshot => |used| &mut used.snapshots,
+            event if event.background(&self.old.machine).is_some() => return,
+            Event::Change(_) => |used| &mut used.changes,
+            Event::Transfer(_) => |used| &mut used.transfers,
+            Event::Read => |used| &mut used.reads,
+            Event::Retry => |used| &mut used.retries,
+            Event::WrongReport => |used| &mut used.wrong_reports,
+            _ => return,
+        };
+        *which(&mut self.edit(history).used) += 1;
+    }
+
+    /// Detects goals that a new message reaches.
+    fn hear(&self, reached: &mut u64) {
+        for &number in self.fresh {
+            let told = (self.told)(number);
+            *reached |= match told.message.body.request() {
+                Body::VoteReply { .. } if told.refuses => bit("a vote is refused"),
+                Body::PreVoteReply { .. } if told.refuses => bit("a pre-vote is refused"),
+                Body::TimeoutNow => bit("a node receives a request to campaign"),
+                _ => 0,
+            };
+        }
+    }
+
+    /// Checks the state after each committed entry, and the snapshots.
+    fn commit(&self, history: &mut Option<History>) -> Result<(), String> {
+        let new = self.new;
+        let id = self.id();
+        for index in self.history.committed.len() as u64 + 1..=new.commit {
+            let known = &history.as_ref().unwrap_or(self.history).committed;
+            let log = if index > new.gone {
+                new.machine.raft.log()
+            } else {
+                &new.machine.disk.log
+            };
+            let entry = log
+                .get(index)
+                .map(summary::fingerprint)
+                .ok_or("what is committed is in the log")?;
+            let mut state = known
+                .last()
+                .map_or_else(Replica::new, |known| known.state.clone());
+            state.apply(log, index, index)?;
+            self.edit(history).committed.push(Committed {
+                entry,
+                by: new.term,
+                state,
+            });
+        }
+        let known = &history.as_ref().unwrap_or(self.history).committed;
+        let nothing = Replica::new();
+        let state_at = |index: u64| match index {
+            0 => Some(&nothing),
+            _ => known.get(index as usize - 1).map(|known| &known.state),
+        };
+        let applied = new.machine.raft.applied();
+        if state_at(applied) != Some(&new.machine.state) {
+            return Err(format!(
+                "{id} has another state after entry {applied} (state machine safety)"
+            ));
+        }
+        if let Some(snapshot) = new.machine.raft.snapshot() {
+            let place = machine::place(snapshot.last);
+            if state_at(snapshot.last.index)
+                != Some(&Replica::restore(&new.machine.files.whole(snapshot))?)
+            {
+                return Err(format!(
+                    "{id} has a snapshot of another state after {place}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that reads are linearizable: they include everything that was committed when they
+    /// began.
+    fn read(&self, history: &mut Option<History>, reached: &mut u64) -> Result<(), String> {
+        let node = self.id();
+        if let Event::Crash(_) = self.action.event
+            && !self.history.reads.is_empty()
+        {
+            self.edit(history).reads.retain(|read| read.node != node);
+        }
+        if let Some(id) = self.outcome.read {
+            let since = self.history.committed.len() as u64;
+            self.edit(history).reads.push(Reading { id, since, node });
+            let stale = self.history.committed.iter().any(|c| c.by > self.new.term);
+            if self.new.leads && stale {
+                *reached |= bit("a stale leader is asked to read");
+            }
+        }
+        if self.old.leads && !self.new.leads && self.history.reads.iter().any(|r| r.node == node) {
+            *reached |= bit("a leader is deposed during a read");
+        }
+        for &(id, index) in &self.outcome.answers {
+            let reads = &mut self.edit(history).reads;
+            let Some(at) = reads
+                .iter()
+                .position(|read| read.node == node && read.id == id)
+            else {
+                return Err(format!("{node} answers a read that no caller began"));
+            };
+            let read = reads.remove(at);
+            if let Some(index) = index {
+                if index < read.since {
+                    return Err(format!(
+                        "{node} reads the state after entry {index}, and {} was committed before the read began",
+                        read.since
+                    ));
+                }
+                *reached |= bit("a read is answered");
+                if !self.new.leads {
+                    *reached |= bit("a read is answered by another node");
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Detects goals that involve several nodes.
+    fn notice(&self, reached: &mut u64) {
+        let new = self.new;
+        let rival = |other: &&&NodeSummary| other.lost && other.term == new.term;
+        if new.lost && self.others.iter().any(|other| rival(&other)) {
+            *reached |= bit("a split vote");
+        }
+        if self.outcome.reached & bit("an uncommitted entry is truncated") != 0 {
+            let majority = self.others.len().div_ceil(2) + 1;
+            let indexes = self.old.gone + 1..=self.old.last();
+            let gone = indexes.filter(|&index| self.old.entry(index) != new.entry(index));
+            for index in gone {
+                let has = |other: &&&NodeSummary| other.entry(index) == self.old.entry(index);
+                if self.others.iter().filter(has).count() + 1 >= majority {
+                    *reached |= bit("an entry that a majority had is truncated");
+                }
+            }
+        }
+        if let Role::Follower(following) = new.machine.raft.role()
+            && following.gave_up == Some(biglock::raft::GaveUp::Removed)
+            && self.old.leads
+        {
+            *reached |= bit("a member is gone");
+        }
+    }
+}

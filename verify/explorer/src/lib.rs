@@ -1,0 +1,286 @@
+//! Explores every order of the messages between several nodes, within bounds.
+//!
+//! Each node is a real [`Raft`](biglock::raft::Raft) value. The network loses, repeats and reorders
+//! messages, a crash keeps only what was durable, and a timeout may pass at any moment. The search
+//! visits all reachable states within the stated bounds, breadth first.
+//!
+//! | module | content |
+//! |---|---|
+//! | [`orders`] | the configurations |
+//! | `setup` | what a configuration needs to run nodes as they ship |
+//! | [`search`] | the search |
+//! | [`machine`] | one node, and what one input does to it |
+//! | [`replica`] | the state machine of a node |
+//! | [`snapshot_disk`] | its snapshots, if they are in files |
+//! | [`event`] | what can happen next |
+//! | [`laws`] | the properties across nodes, and the history that they need |
+//! | `step_rules` | the properties of one input and its messages |
+//! | [`recovery`] | finds dead ends: states from which the cluster cannot continue |
+//! | [`counterexample`] | the path to a broken property, as a diagram |
+//! | [`canonical_name`] | 128-bit names for states, equal under every renaming of the nodes |
+//! | [`interner`], [`summary`] | numbers for nodes, messages and histories; cached outcomes |
+//!
+//! **The network is a set.** A message that was sent stays in the set and may arrive at any time,
+//! any number of times. This covers every loss, repetition and order without a bound on messages.
+//! The set also serves as the record of votes and leaders.
+//!
+//! **Each step runs once.** The result of an input depends only on the node and the input. Each
+//! pair runs once through the real rules, and the outcome is cached. A state is a few numbers, and
+//! exploring it costs a few look-ups.
+//!
+//! **Each critical section is a step of the specification** ([`biglock_spec`]). A state carries the
+//! specification's state for the shortest path to it, and the search takes no edge that the
+//! specification does not allow.
+//!
+//! **Time has two moments** ([`canonical_name::NOW`] and [`canonical_name::LATE`]). A timeout may
+//! pass at any moment, and the last message of a leader is either recent or old. Real clocks allow
+//! less, so what holds here holds in real time. A lease relies on clocks, so configurations with
+//! leases have a common clock with a few moments.
+
+#![forbid(unsafe_code)]
+
+use std::fmt;
+use std::time::Duration;
+
+use biglock::raft::{Change, Settings};
+use biglock_verify_report::goal_pictures::Drawn;
+
+use biglock_verify_report::report::{ModelRow, Searched};
+
+pub mod canonical_name;
+mod compat;
+pub mod counterexample;
+pub mod event;
+mod hash_tables;
+mod input_text;
+pub mod interner;
+pub mod laws;
+pub mod machine;
+pub mod orders;
+pub mod recovery;
+pub mod replica;
+mod rule_panics;
+pub mod search;
+mod setup;
+pub mod snapshot_disk;
+mod step_rules;
+pub mod summary;
+#[cfg(test)]
+mod tests;
+
+#[doc(hidden)]
+pub use crate::compat::*;
+
+/// One configuration: what the search explores, within which bounds, and which goals it must reach.
+#[derive(Clone, Copy)]
+pub struct Order {
+    /// Its name.
+    pub name: &'static str,
+    /// The property that it checks, as a sentence.
+    pub property: &'static str,
+    /// The number of nodes.
+    pub nodes: usize,
+    /// The number of initial members. The other nodes can be added later.
+    pub voters: usize,
+    /// Whether the nodes use pre-vote.
+    pub pre_vote: bool,
+    /// Whether a leader without a majority steps down, and nodes with a leader refuse votes.
+    pub check_quorum: bool,
+    /// Whether a write takes time. If not, it is durable within the step that starts it.
+    pub slow_disk: bool,
+    /// Whether the election thread takes time to count the votes.
+    pub slow_count: bool,
+    /// Whether the nodes keep the data of snapshots in files.
+    pub snapshot_files: bool,
+    /// Whether messages are so small that a snapshot takes two of them.
+    pub small_messages: bool,
+    /// Whether a message carries at most one entry.
+    pub one_entry: bool,
+    /// Whether messages arrive that can only cause a refusal: refused votes, and requests of an old
+    /// term. If not, they are lost.
+    pub noise: bool,
+    /// Whether replies arrive that their receiver no longer waits for, because its term or role has
+    /// changed. If not, they are dropped before the rules see them, even with `noise`.
+    pub late_answers: bool,
+    /// The entries on each node's disk at the start. Empty for a new cluster.
+    pub start: &'static [&'static [First]],
+    /// The number of these entries that are committed.
+    pub committed: usize,
+    /// The node that has lost its data folder, and starts with an empty one. The folders of all
+    /// nodes are registered.
+    pub lost_folder: Option<usize>,
+    /// Whether clients read at all nodes, not only at leaders.
+    pub read_anywhere: bool,
+    /// The possible changes of members.
+    pub changes: fn() -> Vec<Change>,
+    /// The bounds of the search.
+    pub bounds: Bounds,
+    /// The goals that the search must reach.
+    pub goals: &'static [&'static str],
+}
+
+/// An initial entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum First {
+    /// A no-op of this term.
+    Noop(u64),
+    /// An entry of this term that opens the only client session. It must be the second entry,
+    /// because the session's number is [`replica::SESSION`].
+    Session(u64),
+    /// An entry of this term. From here on, all voters except the n-th are members.
+    Without(u64, usize),
+}
+
+/// The maximum number of events in one history. Loss, repetition and reordering of messages have no
+/// bound.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Bounds {
+    /// The highest term.
+    pub terms: u8,
+    /// Campaigns.
+    pub campaigns: u8,
+    /// Commands, from all leaders together.
+    pub proposals: u8,
+    /// How often the client of the session sends its request, to any leader.
+    pub calls: u8,
+    /// Heartbeats of one leader in its term, in addition to those for reads.
+    pub beats: u8,
+    /// Leaders that give up waiting for a majority or a transfer.
+    pub give_ups: u8,
+    /// Crashes.
+    pub crashes: u8,
+    /// Snapshots taken.
+    pub snapshots: u8,
+    /// Changes of members.
+    pub changes: u8,
+    /// Transfers.
+    pub transfers: u8,
+    /// Reads.
+    pub reads: u8,
+    /// Repeated read requests. The network itself does not repeat them.
+    pub retries: u8,
+    /// Reports to a follower that the process of its leader has ended. They are wrong.
+    pub wrong_reports: u8,
+}
+
+impl Bounds {
+    /// The bounds that are not zero, by name.
+    pub fn list(&self) -> Vec<(&'static str, u8)> {
+        let all = [
+            ("terms", self.terms),
+            ("campaigns", self.campaigns),
+            ("proposals", self.proposals),
+            ("times that a request is sent", self.calls),
+            ("heartbeats of a leader", self.beats),
+            ("patience lost", self.give_ups),
+            ("crashes", self.crashes),
+            ("snapshots", self.snapshots),
+            ("changes", self.changes),
+            ("transfers", self.transfers),
+            ("reads", self.reads),
+            ("reads asked again", self.retries),
+            ("leaders reported as ended", self.wrong_reports),
+        ];
+        all.into_iter().filter(|&(_, many)| many > 0).collect()
+    }
+}
+
+impl fmt::Display for Bounds {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let all: Vec<String> = self
+            .list()
+            .iter()
+            .map(|(name, many)| format!("{name} {many}"))
+            .collect();
+        f.write_str(&all.join(", "))
+    }
+}
+
+impl Order {
+    /// A cluster of `nodes` voters without any events: the base of all configurations.
+    pub const fn of(nodes: usize) -> Order {
+        Order {
+            name: "",
+            property: "",
+            nodes,
+            voters: nodes,
+            pre_vote: false,
+            check_quorum: false,
+            slow_disk: false,
+            slow_count: false,
+            snapshot_files: false,
+            small_messages: false,
+            one_entry: false,
+            noise: false,
+            late_answers: false,
+            start: &[],
+            committed: 0,
+            lost_folder: None,
+            read_anywhere: false,
+            changes: Vec::new,
+            bounds: Bounds {
+                terms: 0,
+                campaigns: 0,
+                proposals: 0,
+                calls: 0,
+                beats: 0,
+                give_ups: 0,
+                crashes: 0,
+                snapshots: 0,
+                changes: 0,
+                transfers: 0,
+                reads: 0,
+                retries: 0,
+                wrong_reports: 0,
+            },
+            goals: &[],
+        }
+    }
+
+    /// The row of this configuration before it has run.
+    pub fn row(&self) -> ModelRow {
+        let bounds = self.bounds.list().into_iter();
+        let bounds = bounds.map(|(name, many)| (name.into(), many.into()));
+        let sizes = format!("{} nodes", self.nodes);
+        ModelRow {
+            bounds: bounds.collect(),
+            searched: Searched::of(0, Some(0)),
+            ..ModelRow::new(self.name, "messages", self.property, sizes)
+        }
+    }
+
+    /// What `--draw` can draw: the shortest history that reaches a declared goal, or an election.
+    pub fn drawn(&self) -> Drawn {
+        let elected = laws::GOALS[0];
+        let others = self.goals.iter().filter(|goal| **goal != elected);
+        Drawn {
+            name: self.name,
+            property: self.property,
+            goals: [elected].into_iter().chain(others.copied()).collect(),
+        }
+    }
+
+    /// Applies this configuration to the settings of a node.
+    pub fn settle(&self, settings: &mut Settings) {
+        settings.election_timeout_min = Duration::from_millis(canonical_name::TIMEOUT.0);
+        settings.election_timeout_max = Duration::from_millis(canonical_name::TIMEOUT.1);
+        // Anything that waits for the time of a heartbeat may happen immediately.
+        settings.heartbeat = Duration::ZERO;
+        settings.pre_vote = self.pre_vote;
+        settings.check_quorum = self.check_quorum;
+        settings.lease = None;
+        // A snapshot carries the table of sessions in one message.
+        let whole = self.bounds.calls > 0;
+        settings.max_payload = if self.one_entry {
+            33
+        } else if whole {
+            4096
+        } else if self.small_messages {
+            // Beside the members, the first message has room for one byte of a snapshot.
+            144
+        } else {
+            200
+        };
+        settings.keep_entries = 0;
+    }
+}

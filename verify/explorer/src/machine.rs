@@ -1,0 +1,622 @@
+//! One node: the real `Raft`, its disk, and the effect of one input on both.
+//!
+//! The checks in this file need only this node and its messages.
+
+mod goals;
+mod start;
+mod work;
+
+use biglock::node::{Mark, Recorder, TracedState};
+use biglock::raft::{
+    Ballot, Body, Change, Checkpoint, Entry, HardState, Members, NodeId, Payload, Position, Raft,
+    ReadAnswer, Role, Settings, Snapshot, SnapshotHead, StepContext, Term, Verdict, VoteResult,
+    Write,
+};
+use biglock::{Message, Stored, Time};
+use biglock_spec::{is_on_disk, uses_latest_members};
+use bytes::Bytes;
+
+pub use self::start::{first_disk, founders};
+pub(super) use self::work::Host;
+use super::canonical_name::{FIRST_NODE, LATE, NOW};
+use super::event::Background;
+use super::replica::{self, Replica};
+use super::setup::Setup;
+use super::snapshot_disk::SnapshotDisk;
+use super::{Order, laws, step_rules};
+
+/// A node with its disk and state machine.
+#[derive(Clone, Debug)]
+pub struct Machine {
+    /// The node.
+    pub raft: Raft,
+    /// The content of its disk.
+    pub disk: Stored,
+    /// The current write.
+    pub write: Option<Write>,
+    /// Its state machine.
+    pub state: Replica,
+    /// The snapshot files on its disk.
+    pub files: SnapshotDisk,
+    /// How many heartbeats it has sent as leader of this term.
+    pub beats: u8,
+    /// How often it was started, if that matters.
+    pub lives: u8,
+    /// What it has done so far, including earlier starts. The node itself does not have this.
+    pub past: Past,
+}
+
+/// The record of a node's actions. Two states that differ in it are different states, because the
+/// specification judges only one way to each state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Past {
+    /// The latest term in which it sent a message.
+    pub spoke: Term,
+    /// The latest vote that it sent.
+    pub vote: Option<(Term, NodeId)>,
+    /// The terms in which it led.
+    pub led: Vec<Term>,
+}
+
+/// An input of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Input<'a> {
+    /// A message arrives.
+    Receive {
+        /// The message.
+        message: &'a Message,
+        /// Whether the node has had no recent contact with a leader.
+        late: bool,
+    },
+    /// Its election timeout passes.
+    Campaign,
+    /// Its election thread counts the votes.
+    Count,
+    /// Heartbeats are due.
+    Beat,
+    /// Heartbeats are due, and the leader has waited too long: for replies from a majority, or for
+    /// a transfer.
+    GiveUp,
+    /// A client proposes a command.
+    Propose,
+    /// A client sends its request, possibly again.
+    Call,
+    /// The current write becomes durable.
+    Written,
+    /// It crashes and restarts.
+    Crash {
+        /// Whether the current write is on the disk.
+        torn: bool,
+    },
+    /// It takes a snapshot.
+    Snapshot,
+    /// It starts a change of members.
+    Change(&'a Change),
+    /// It starts a transfer of the leadership.
+    Transfer(NodeId),
+    /// A client reads.
+    Read,
+    /// It repeats its requests for reads.
+    Retry,
+    /// It learns that the process of its leader has ended, which is wrong.
+    WrongReport,
+}
+
+/// The visible result of one critical section, for the specification.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Section {
+    /// Whether the node has just started.
+    pub starts: bool,
+    /// The visible state.
+    pub now: TracedState,
+    /// The entries that were not in its log before.
+    pub entries: Vec<Mark>,
+}
+
+/// The result of an input.
+pub struct Stepped {
+    /// The node afterwards.
+    pub machine: Machine,
+    /// The messages that it sent.
+    pub sent: Vec<Message>,
+    /// The reads that it completed.
+    pub answers: Vec<ReadAnswer>,
+    /// The read that it started.
+    pub read: Option<u64>,
+    /// The goals that it reached.
+    pub reached: Vec<&'static str>,
+    /// Its critical sections, without those that changed nothing visible.
+    pub sections: Vec<Section>,
+}
+
+fn at(now: Time) -> StepContext {
+    StepContext { now, random: 0 }
+}
+
+/// The number of every pre-vote. It is always the same, so that late replies count: a pre-vote
+/// promises nothing, and safety must not depend on it.
+const ATTEMPT: u64 = 2000;
+
+impl Machine {
+    /// The index of the node.
+    pub fn nth(&self) -> usize {
+        (self.raft.id().0 - FIRST_NODE) as usize
+    }
+
+    pub(super) fn is_slow(&self, setup: Option<&Setup>) -> bool {
+        setup.is_some_and(|setup| setup.slow.contains(&(self.nth() as u8)))
+    }
+
+    pub(super) fn time(&self, setup: Option<&Setup>) -> Time {
+        setup
+            .zip(self.host())
+            .map_or(NOW, |(setup, host)| setup.time(host.ticks))
+    }
+
+    /// Whether it leads.
+    pub fn leads(&self) -> bool {
+        matches!(self.raft.role(), Role::Leader(_))
+    }
+
+    /// Whether its election thread can become leader with the current votes.
+    pub fn has_won(&self) -> bool {
+        self.raft.standing() == Some(Verdict::Won)
+    }
+
+    /// Whether it could take a snapshot now.
+    pub fn could_snapshot(&self) -> bool {
+        let held = self.raft.snapshot().map_or(0, |s| s.last.index);
+        self.raft.applied() > held
+            && self.host().is_none_or(Host::can_freeze)
+            && self.raft.knows_members()
+            && self.raft.snapshot_head(self.raft.applied()).is_some()
+    }
+
+    /// Applies an input.
+    ///
+    /// # Errors
+    /// The property that it breaks.
+    pub fn step(&self, order: &Order, input: Input<'_>) -> Result<Stepped, String> {
+        if let Input::Crash { torn } = input {
+            return self.crash(order, torn);
+        }
+        let received = match input {
+            Input::Receive { message, .. } => Some(message),
+            _ => None,
+        };
+        self.run(order, received, |step| step.input(input))
+    }
+
+    /// The same for an internal event. `strays` are the messages of another cluster.
+    pub(super) fn background(
+        &self,
+        order: &Order,
+        event: Background,
+        strays: &[Message],
+    ) -> Result<Stepped, String> {
+        self.run(order, None, |step| {
+            step.background(event, strays).map(|()| None)
+        })
+    }
+
+    fn run(
+        &self,
+        order: &Order,
+        received: Option<&Message>,
+        input: impl FnOnce(&mut Step<'_>) -> Result<Option<u64>, String>,
+    ) -> Result<Stepped, String> {
+        let setup = self.host().and_then(|_| order.setup());
+        let mut step = Step {
+            order,
+            old: &self.raft,
+            now: self.time(setup),
+            arrival: self.time(setup),
+            slow: self.is_slow(setup),
+            checkpoint: Checkpoint::of(&self.raft),
+            machine: self.clone(),
+            reached: Vec::new(),
+            watched: Watched::of(&self.raft),
+            pieces: Vec::new(),
+        };
+        let read = input(&mut step)?;
+        step.settle()?;
+        step.compare(self, received.map(|message| message.body.request()));
+        let raft = &step.machine.raft;
+        uses_latest_members(raft)
+            .and_then(|()| is_on_disk(raft, &step.machine.disk))
+            .map_err(|refused| refused.to_string())?;
+        let Step {
+            mut machine,
+            reached,
+            watched,
+            pieces,
+            arrival,
+            ..
+        } = step;
+        if !machine.leads() {
+            machine.beats = 0;
+        }
+        let mut sent = machine.raft.take_messages();
+        sent.extend(pieces);
+        match setup {
+            Some(setup) => step_rules::uses_latest_registry(&machine, setup)?,
+            None => machine.files.tidy(&machine.raft),
+        }
+        for message in &sent {
+            step_rules::sent(&machine.raft, arrival, message)?;
+            if let Some(request) = received {
+                step_rules::replied(&self.raft, arrival, request, message)?;
+            }
+            machine.note(message);
+        }
+        let term = machine.raft.term();
+        if machine.leads() && !machine.past.led.contains(&term) {
+            machine.past.led.push(term);
+        }
+        let answers = machine.raft.take_reads();
+        Ok(Stepped {
+            machine,
+            sent,
+            answers,
+            read,
+            reached,
+            sections: watched.sections,
+        })
+    }
+
+    fn crash(&self, order: &Order, torn: bool) -> Result<Stepped, String> {
+        let mut disk = self.disk.clone();
+        if let Some(write) = self.write.as_ref().filter(|_| torn) {
+            disk.apply(write.batch.clone());
+        }
+        // Reads must differ between starts. Nothing else depends on the number of starts.
+        let lives = self.lives + u8::from(order.bounds.reads > 0);
+        let mut machine = Machine::start_with(order, self.nth(), disk, self.files.clone(), lives);
+        machine.past = self.past.clone();
+        let mut sections = vec![machine.beginning()];
+        Checkpoint::start(&machine.raft)?;
+        if machine.host().is_some() {
+            let started = machine.run(order, None, |_| Ok(None))?;
+            sections.extend(started.sections);
+            machine = started.machine;
+        } else {
+            machine.apply()?;
+        }
+        uses_latest_members(&machine.raft).map_err(|refused| refused.to_string())?;
+        let uncommitted = machine.raft.log().last().index > self.raft.commit();
+        let mut reached = vec!["a crash"];
+        if self.leads() && uncommitted {
+            reached.push("a leader crashes with an uncommitted tail");
+        }
+        if torn {
+            reached.push("a node crashes between a write and its report");
+        }
+        Ok(Stepped {
+            machine,
+            sent: Vec::new(),
+            answers: Vec::new(),
+            read: None,
+            reached,
+            sections,
+        })
+    }
+
+    /// Its visible state after a start.
+    pub fn beginning(&self) -> Section {
+        let note = Recorder::default().note("", "", &self.raft, false);
+        Section {
+            starts: true,
+            entries: note.marks(),
+            now: note.now,
+        }
+    }
+
+    /// Applies the committed entries. Returns true if a repeated request was skipped.
+    fn apply(&mut self) -> Result<bool, String> {
+        let (raft, state) = (&mut self.raft, &mut self.state);
+        let mut from = raft.applied() + 1;
+        if let Some(snapshot) = raft.snapshot()
+            && raft.applied() < snapshot.last.index
+        {
+            *state = Replica::restore(&self.files.whole(snapshot))?;
+            from = snapshot.last.index + 1;
+        }
+        let mut known = false;
+        if from <= raft.commit() {
+            known = state.apply(raft.log(), from, raft.commit())?;
+        }
+        raft.set_applied(raft.commit());
+        Ok(known)
+    }
+
+    /// Records the content of a message that leaves.
+    fn note(&mut self, message: &Message) {
+        self.past.spoke = self.past.spoke.max(message.term);
+        if let Some(vote) = vote(message) {
+            self.past.vote = Some((message.term, vote));
+        }
+    }
+}
+
+/// The candidate to which this message grants a vote.
+pub fn vote(message: &Message) -> Option<NodeId> {
+    match message.body.request() {
+        Body::RequestVote { .. } => Some(message.from),
+        Body::VoteReply {
+            answer: VoteResult::Granted,
+        } => Some(message.to),
+        _ => None,
+    }
+}
+
+struct Step<'a> {
+    order: &'a Order,
+    /// The node before the step.
+    old: &'a Raft,
+    now: Time,
+    /// The time at which the message of this step arrives, which may be [`LATE`].
+    arrival: Time,
+    /// Whether each piece of work without the lock ends in a step of its own.
+    slow: bool,
+    checkpoint: Checkpoint,
+    machine: Machine,
+    reached: Vec<&'static str>,
+    watched: Watched,
+    /// The pieces of snapshot files that it sends.
+    pieces: Vec<Message>,
+}
+
+/// Collects the results of critical sections.
+struct Watched {
+    recorder: Recorder,
+    last: TracedState,
+    sections: Vec<Section>,
+}
+
+impl Watched {
+    fn of(raft: &Raft) -> Watched {
+        let mut recorder = Recorder::default();
+        let last = recorder.note("", "", raft, false).now;
+        Watched {
+            recorder,
+            last,
+            sections: Vec::new(),
+        }
+    }
+
+    fn look(&mut self, raft: &Raft) {
+        let note = self.recorder.note("", "", raft, false);
+        if note.now != self.last {
+            self.last = note.now.clone();
+            self.sections.push(Section {
+                starts: false,
+                entries: note.marks(),
+                now: note.now,
+            });
+        }
+    }
+}
+
+impl Step<'_> {
+    /// Runs one critical section and checks the node after it.
+    fn section<R>(&mut self, section: impl FnOnce(&mut Raft) -> R) -> Result<R, String> {
+        let raft = &mut self.machine.raft;
+        let before = raft.before();
+        let result = section(raft);
+        raft.check_transition(&before)?;
+        raft.check_invariants()?;
+        self.checkpoint.advance(raft)?;
+        self.watched.look(raft);
+        Ok(result)
+    }
+
+    fn input(&mut self, input: Input<'_>) -> Result<Option<u64>, String> {
+        let now = self.now;
+        match input {
+            Input::Receive { message, late } => {
+                let now = if late { now.max(LATE) } else { now };
+                self.arrival = now;
+                if !late
+                    && self.machine.host().is_some()
+                    && let Some(why) = self.old.contradiction(message)
+                {
+                    return Err(format!("a correct message counts as impossible: {why}"));
+                }
+                self.reached
+                    .extend(laws::late_answer(message, &self.machine.raft));
+                self.section(|raft| raft.receive(at(now), message.clone()))?;
+                step_rules::received(self.old, &self.machine.raft, now, message)?;
+            }
+            Input::Campaign => {
+                let begin = StepContext {
+                    now: self.now,
+                    random: ATTEMPT,
+                };
+                // The node itself remembers what the ballot contains: see `Step::count`.
+                let _ = self.section(|raft| raft.campaign(begin))?;
+            }
+            Input::Count => self.count()?,
+            Input::Beat => {
+                self.section(|raft| raft.heartbeat(at(now)))?;
+                self.machine.beats += 1;
+            }
+            Input::GiveUp => self.section(|raft| raft.heartbeat(at(LATE)))?,
+            Input::Propose => {
+                // Empty, so that it fits into the smallest message.
+                let command = Payload::Command(Bytes::new());
+                if self.section(|raft| raft.propose(at(now), command))?.is_ok() {
+                    self.reached.push("a command is proposed");
+                }
+            }
+            Input::Call => {
+                let sent = |entry: &Entry| entry.payload == replica::call();
+                let again = self.machine.raft.log().iter().any(|(_, entry)| sent(entry));
+                if self
+                    .section(|raft| raft.propose(at(now), replica::call()))?
+                    .is_ok()
+                    && again
+                {
+                    self.reached.push("a request is sent again");
+                }
+            }
+            Input::Written => {
+                let write = self.machine.write.take().expect("one is under way");
+                self.machine.store(write.batch);
+                self.section(|raft| raft.written(write.id))?;
+            }
+            Input::Crash { .. } => unreachable!("it ends what this is about"),
+            Input::Snapshot => {
+                let raft = &self.machine.raft;
+                let (last, time, members) = raft
+                    .snapshot_head(raft.applied())
+                    .ok_or("a node cannot take a snapshot of its applied state")?;
+                let data = Bytes::new();
+                let head = Snapshot {
+                    last,
+                    time,
+                    members,
+                    data,
+                };
+                let snapshot = self.machine.state.save(head);
+                self.take_snapshot(snapshot)?;
+                self.reached.push("a snapshot is taken");
+            }
+            Input::Change(change) => {
+                if self
+                    .section(|raft| raft.change_members(at(now), change))?
+                    .is_ok()
+                {
+                    self.reached.push("the members change");
+                }
+            }
+            Input::Transfer(to) => {
+                if self.section(|raft| raft.transfer(at(now), to))?.is_ok() {
+                    self.reached.push("a transfer begins");
+                }
+            }
+            Input::Read => {
+                let read = self.section(|raft| raft.read(at(now)))?;
+                return Ok(read.ok().map(|read| read.0));
+            }
+            // A request may have been sent at `LATE`, so its repetition is due only then.
+            Input::Retry => self.section(|raft| raft.retry(at(LATE)))?,
+            Input::WrongReport => {
+                let ended = self.section(|raft| {
+                    let check = raft.check_process(at(now));
+                    check.is_some_and(|check| raft.process_ended(at(now), check))
+                });
+                if ended? {
+                    self.reached.push("a leader is taken for ended");
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn take_snapshot(&mut self, snapshot: Snapshot) -> Result<(), String> {
+        if self.machine.host().is_some() {
+            return self.freeze(snapshot);
+        }
+        if !self.order.snapshot_files {
+            return self.section(|raft| raft.compact(snapshot)).map(|_| ());
+        }
+        let length = snapshot.data.len() as u64;
+        self.machine.files.add(snapshot.last, snapshot.data);
+        let head = self.section(Raft::begin_snapshot)?;
+        let head = head.ok_or("a snapshot that was possible is not")?;
+        self.section(|raft| raft.compact_stored(SnapshotHead { length, ..head }))
+    }
+
+    /// Reads and writes the pieces of snapshots that are due. Returns whether there were any.
+    fn move_pieces(&mut self) -> Result<bool, String> {
+        let to_send = self.machine.raft.take_pieces_to_send();
+        let to_store = self.machine.raft.take_pieces_to_store();
+        let none = to_send.is_empty() && to_store.is_empty();
+        for piece in to_send {
+            self.pieces.push(self.machine.files.read(piece)?);
+        }
+        for piece in to_store {
+            self.machine.files.write(&piece)?;
+            self.section(|raft| raft.piece_stored(&piece.so_far, piece.bytes.len()))?;
+        }
+        Ok(!none)
+    }
+
+    /// Does everything that waits for no other event.
+    fn settle(&mut self) -> Result<(), String> {
+        loop {
+            if self.machine.has_won() && !self.order.slow_count {
+                self.count()?;
+                continue;
+            }
+            if self.machine.host().is_none() && self.move_pieces()? {
+                continue;
+            }
+            if self.machine.write.is_none() && !self.machine.raft.is_durable() {
+                self.machine.write = self.section(Raft::take_write)?;
+                if let Some(write) = &self.machine.write
+                    && !(self.order.slow_disk || self.slow)
+                {
+                    let id = write.id;
+                    self.machine.store(write.batch.clone());
+                    self.machine.write = None;
+                    self.section(|raft| raft.written(id))?;
+                    continue;
+                }
+            }
+            if self.machine.host().is_none() {
+                break;
+            }
+            if !self.work()? {
+                return Ok(());
+            }
+        }
+        let before = self.machine.raft.before();
+        if self.machine.apply()? {
+            self.reached.push("a request is not run again");
+        }
+        self.machine.raft.check_transition(&before)?;
+        self.checkpoint.advance(&self.machine.raft)
+    }
+
+    /// The election thread uses its ballot. Only a campaign creates a ballot, and a ballot cannot
+    /// be copied with the state. So a single node in the same term and attempt campaigns to get an
+    /// equal one.
+    fn count(&mut self) -> Result<(), String> {
+        let Some((term, attempt)) = self.machine.raft.campaign_running() else {
+            return Ok(());
+        };
+        let ballot = ballot(term, attempt);
+        let begin = StepContext {
+            now: self.now,
+            random: ATTEMPT,
+        };
+        let _ = self.section(|raft| raft.count_votes(begin, ballot))?;
+        Ok(())
+    }
+}
+
+/// A ballot for this term, and for this attempt if it is a pre-vote.
+fn ballot(term: Term, attempt: Option<u64>) -> Ballot {
+    let me = NodeId(FIRST_NODE);
+    let mut settings = Settings::new(me, Members::voting([me]));
+    settings.pre_vote = attempt.is_some();
+    let before = match attempt {
+        Some(_) => term,
+        None => Term(term.0 - 1),
+    };
+    let disk = Stored::new(HardState {
+        term: before,
+        voted_for: None,
+    });
+    let mut raft = Raft::new(at(NOW), settings, disk);
+    raft.campaign(StepContext {
+        now: NOW,
+        random: attempt.unwrap_or_default(),
+    })
+}
+
+/// Describes an entry in a message.
+pub fn place(position: Position) -> String {
+    format!("entry {} of {}", position.index, position.term)
+}

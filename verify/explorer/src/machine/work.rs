@@ -1,0 +1,253 @@
+//! The work that the threads of a node do without the lock. A thread takes its work as soon as it
+//! is idle. On a slow node, any other event may come before the end.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use biglock::node::read_entries;
+use biglock::raft::{
+    Entries, EntriesToRead, Entry, IncomingChunk, OutgoingChunk, Raft, Snapshot, SnapshotHead,
+};
+use biglock::{Batch, LogReader, Message, StorageError};
+use bytes::Bytes;
+
+use super::{Machine, Step, at};
+use crate::event::Background;
+use crate::replica::Replica;
+use crate::step_rules;
+
+/// What only a node with a [`Setup`](crate::setup::Setup) has.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Host {
+    /// How often its clock has advanced.
+    pub ticks: u8,
+    /// The entries on its disk that the snapshot covers.
+    kept: BTreeMap<u64, Entry>,
+    /// The job of the apply thread: its last index, and the state after it.
+    applying: Option<(u64, Replica)>,
+    /// The job of the snapshot thread.
+    saving: Option<(SnapshotHead, Bytes)>,
+    /// The jobs of the transfer thread.
+    transfers: VecDeque<Transfer>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Transfer {
+    Send(OutgoingChunk),
+    Read(EntriesToRead),
+    Store(IncomingChunk),
+}
+
+impl Host {
+    /// The threads that are at work.
+    pub fn busy(&self) -> impl Iterator<Item = Background> + use<> {
+        let all = [
+            self.transfers.front().map(|_| Background::Transfer),
+            self.applying.as_ref().map(|_| Background::Apply),
+            self.saving.as_ref().map(|_| Background::Save),
+        ];
+        all.into_iter().flatten()
+    }
+
+    pub(super) fn can_freeze(&self) -> bool {
+        self.applying.is_none() && self.saving.is_none()
+    }
+
+    pub(super) fn crash(&mut self) {
+        *self = Host {
+            ticks: self.ticks,
+            ..Host::default()
+        };
+    }
+}
+
+impl Machine {
+    pub(crate) fn host(&self) -> Option<&Host> {
+        self.files.host.as_deref()
+    }
+
+    /// Writes a batch. The disk keeps no more entries than it must.
+    pub(super) fn store(&mut self, batch: Batch) {
+        if let (Some(host), Some(snapshot)) = (&mut self.files.host, &batch.snapshot) {
+            let entries = self.disk.log.iter();
+            host.kept
+                .extend(entries.map(|(index, entry)| (index, entry.clone())));
+            let kept = batch.keep_from.unwrap_or(u64::MAX)..=snapshot.last.index;
+            host.kept.retain(|index, _| kept.contains(index));
+        }
+        self.disk.apply(batch);
+    }
+}
+
+struct Reader<'a>(&'a Machine);
+
+impl LogReader for Reader<'_> {
+    fn entries(&self, first: u64, last: u64, bytes: usize) -> Result<Entries, StorageError> {
+        let get = |index| {
+            self.0
+                .disk
+                .log
+                .get(index)
+                .or_else(|| self.0.host()?.kept.get(&index))
+        };
+        let head = get(first).ok_or_else(|| StorageError::new("the entry was removed"))?;
+        let mut size = head.size();
+        let rest = (first + 1..=last).map_while(get).take_while(|entry| {
+            size += entry.size();
+            size <= bytes
+        });
+        Ok([head].into_iter().chain(rest).cloned().collect())
+    }
+}
+
+impl Step<'_> {
+    fn host(&mut self) -> &mut Host {
+        self.machine
+            .files
+            .host
+            .as_mut()
+            .expect("the node has a setup")
+    }
+
+    /// Gives idle threads their work. Returns whether one of them has finished.
+    pub(super) fn work(&mut self) -> Result<bool, String> {
+        if self.host().transfers.is_empty() {
+            let raft = &mut self.machine.raft;
+            let send = raft.take_pieces_to_send().into_iter().map(Transfer::Send);
+            let read = raft.take_entries_to_read().into_iter().map(Transfer::Read);
+            let store = raft.take_pieces_to_store().into_iter().map(Transfer::Store);
+            self.host().transfers = send.chain(read).chain(store).collect();
+        }
+        if self.host().applying.is_none() {
+            self.host().applying = self.next_job()?;
+        }
+        match self.host().busy().next().filter(|_| !self.slow) {
+            Some(thread) => self.background(thread, &[]).map(|()| true),
+            None => Ok(false),
+        }
+    }
+
+    fn next_job(&self) -> Result<Option<(u64, Replica)>, String> {
+        let Machine {
+            raft, files, state, ..
+        } = &self.machine;
+        if raft.applied() < raft.log().before().index {
+            let snapshot = raft
+                .snapshot()
+                .ok_or("entries left the log before they were applied")?;
+            let state = Replica::restore(&files.whole(snapshot))?;
+            return Ok(Some((snapshot.last.index, state)));
+        }
+        if raft.applied() == raft.commit() {
+            return Ok(None);
+        }
+        let mut state = state.clone();
+        state.apply(raft.log(), raft.applied() + 1, raft.commit())?;
+        Ok(Some((raft.commit(), state)))
+    }
+
+    /// Hands a snapshot of the applied state to the snapshot thread.
+    pub(super) fn freeze(&mut self, snapshot: Snapshot) -> Result<(), String> {
+        let head = self.section(Raft::begin_snapshot)?;
+        let head = head.ok_or("a snapshot that was possible is not")?;
+        let length = snapshot.data.len() as u64;
+        self.host().saving = Some((SnapshotHead { length, ..head }, snapshot.data));
+        Ok(())
+    }
+
+    /// Runs an event. `strays` are the messages of another cluster.
+    pub(super) fn background(
+        &mut self,
+        event: Background,
+        strays: &[Message],
+    ) -> Result<(), String> {
+        match event {
+            Background::Apply => self.finish_job(),
+            Background::Save => self.finish_snapshot(),
+            Background::Transfer => self.finish_transfer(),
+            Background::Tick => {
+                self.host().ticks += 1;
+                Ok(())
+            }
+            Background::Strays => {
+                self.reach("a message of another cluster arrives", !strays.is_empty());
+                let (raft, now) = (&self.machine.raft, at(self.now));
+                strays
+                    .iter()
+                    .try_for_each(|stray| step_rules::ignores_stray(raft, now, stray))
+            }
+        }
+    }
+
+    fn finish_job(&mut self) -> Result<(), String> {
+        let (last, state) = self.host().applying.take().expect("it is at work");
+        if state.version() < self.machine.state.version() {
+            return Err("the version of the replicated state never decreases".into());
+        }
+        let raft = &self.machine.raft;
+        let restores = raft.applied() < last && last == raft.log().before().index;
+        let changed = restores && raft.members_since() > last;
+        self.reach("the members change while a snapshot is restored", changed);
+        let now = at(self.now);
+        self.section(|raft| {
+            let permits_more = raft.applied_version(state.version());
+            raft.applied_registry(state.registry());
+            raft.set_applied(last);
+            if permits_more {
+                raft.raise_state_version(now);
+            }
+        })?;
+        let registered = state.registry() != self.machine.state.registry();
+        self.reach("a registry is applied", registered);
+        self.machine.state = state;
+        Ok(())
+    }
+
+    fn finish_snapshot(&mut self) -> Result<(), String> {
+        let (head, data) = self.host().saving.take().expect("it is at work");
+        self.reach(
+            "a snapshot is obsolete when it is saved",
+            self.is_obsolete(&head),
+        );
+        self.machine.files.add(head.last, data);
+        self.section(|raft| raft.compact_stored(head))
+    }
+
+    fn finish_transfer(&mut self) -> Result<(), String> {
+        match self.host().transfers.pop_front().expect("it is at work") {
+            Transfer::Send(piece) => self.pieces.push(self.machine.files.read(piece)?),
+            Transfer::Read(wanted) => {
+                let found = read_entries(&Reader(&self.machine), &wanted, wanted.max_payload);
+                let ended = wanted.term < self.machine.raft.term();
+                self.reach("entries are read from the disk", found.is_some());
+                self.reach("entries are removed while they are read", found.is_none());
+                self.reach("a term ends while entries are read", ended);
+                self.section(|raft| raft.entries_read(&wanted, found))?;
+            }
+            Transfer::Store(piece) => {
+                let obsolete = piece.is_last() && self.is_obsolete(&piece.so_far.head);
+                let ended = piece.so_far.term < self.machine.raft.term();
+                self.reach("a snapshot is obsolete when it has arrived", obsolete);
+                self.reach("a term ends while a chunk is stored", ended);
+                self.machine.files.write(&piece)?;
+                let commit = self.machine.raft.commit();
+                self.section(|raft| raft.piece_stored(&piece.so_far, piece.bytes.len()))?;
+                self.reach(
+                    "a snapshot is installed",
+                    self.machine.raft.commit() > commit,
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn is_obsolete(&self, head: &SnapshotHead) -> bool {
+        self.machine
+            .raft
+            .snapshot()
+            .is_some_and(|latest| latest.last > head.last)
+    }
+
+    fn reach(&mut self, goal: &'static str, reached: bool) {
+        self.reached.extend(reached.then_some(goal));
+    }
+}

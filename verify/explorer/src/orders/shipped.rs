@@ -1,0 +1,407 @@
+//! The configurations with nodes as they ship. Each begins with an opening, so that its bounds are
+//! spent on the events that it is about.
+
+use biglock::raft::Change;
+
+use super::{NONE, node};
+use crate::event::Event::{self, Beat, Campaign, Propose, Read, Snapshot, Transfer};
+use crate::setup::Move::{self, Delay, Exchange, Lose, On};
+use crate::setup::Setup;
+use crate::{Bounds, Order};
+
+const THREE: Order = Order {
+    pre_vote: true,
+    check_quorum: true,
+    snapshot_files: true,
+    ..Order::of(3)
+};
+
+const BASE: Setup = Setup {
+    order: THREE,
+    opening: &[FOUND],
+    absent: &[],
+    disturbed: &[0, 1, 2],
+    slow: &[],
+    log_on_disk: true,
+    leases: &[],
+    short_timeouts: &[],
+    moments: &[],
+    first_folder: 1,
+    neighbour: None,
+};
+
+const ALL: Move = Exchange(&[0, 1, 2, 3]);
+const WITHOUT_THIRD: Move = Exchange(&[0, 1, 3]);
+
+/// The first node is elected without the vote of the third, and registers all data folders.
+const FOUND: &[Move] = &[
+    On(0, Campaign),
+    WITHOUT_THIRD,
+    Lose,
+    On(0, Beat),
+    ALL,
+    On(0, Beat),
+    ALL,
+];
+/// An entry is committed without the third node.
+const COMMIT: &[Move] = &[On(0, Propose), WITHOUT_THIRD];
+/// The leader takes a snapshot. Its disk keeps the entries since the one before, if needed.
+const COMPACT: &[Move] = &[On(0, Snapshot)];
+/// A heartbeat is on its way to the third node.
+const BEAT: &[Move] = &[On(0, Beat), WITHOUT_THIRD];
+/// The third node refuses it, and what it lacks is on its way.
+const REFUSE: &[Move] = &[Exchange(&[2]), Exchange(&[0])];
+
+fn add(nth: u64) -> Change {
+    Change::AddLearner {
+        id: node(nth),
+        address: String::new(),
+    }
+}
+
+/// A cluster with the same numbers of nodes, terms and entries, and with other data folders.
+pub(super) static NEIGHBOUR: Setup = Setup {
+    order: Order {
+        name: "another cluster",
+        ..THREE
+    },
+    opening: &[
+        FOUND,
+        &[
+            On(0, Propose),
+            ALL,
+            On(1, Read),
+            ALL,
+            On(1, Campaign),
+            ALL,
+            On(1, Beat),
+            ALL,
+            On(1, Transfer(0)),
+            ALL,
+            On(0, Campaign),
+            ALL,
+        ],
+    ],
+    first_folder: 11,
+    ..BASE
+};
+
+pub(super) static SETUPS: &[Setup] = &[
+    Setup {
+        order: Order {
+            name: "orders-early-requests",
+            property: "votes that a candidate asked for before its write and a crash elect no leader that lacks a committed entry",
+            bounds: Bounds {
+                terms: 2,
+                campaigns: 2,
+                crashes: 1,
+                ..NONE
+            },
+            pre_vote: false,
+            check_quorum: false,
+            goals: &[
+                "a vote arrives before the candidate's own is durable",
+                "a node stands again in a term that it lost in a crash",
+                "a leader of a later term",
+            ],
+            ..THREE
+        },
+        // The committed entry is on its way to the third node.
+        opening: &[FOUND, COMMIT],
+        absent: &[0],
+        disturbed: &[2],
+        slow: &[2],
+        ..BASE
+    },
+    Setup {
+        order: Order {
+            name: "orders-succession",
+            property: "turns that successors pass and offer break no rule, and lock no node out",
+            bounds: Bounds {
+                terms: 2,
+                campaigns: 2,
+                ..NONE
+            },
+            noise: true,
+            goals: &["a successor passes its turn", "a leader of a later term"],
+            ..THREE
+        },
+        opening: &[FOUND, COMMIT, &[Lose]],
+        absent: &[0],
+        ..BASE
+    },
+    Setup {
+        order: Order {
+            name: "orders-leases",
+            property: "no majority can elect a leader during a lease, with unequal timeouts and a restart",
+            bounds: Bounds {
+                terms: 2,
+                campaigns: 1,
+                beats: 1,
+                crashes: 1,
+                ..NONE
+            },
+            goals: &[
+                "a lease is valid",
+                "a lease expires",
+                "a node restarts during a lease",
+                "a leader of a later term",
+            ],
+            ..THREE
+        },
+        disturbed: &[2],
+        leases: &[0, 1, 2],
+        short_timeouts: &[2],
+        moments: &[0, 100, 200],
+        ..BASE
+    },
+    Setup {
+        order: Order {
+            name: "orders-leases-mixed",
+            property: "no reply of a node without leases extends a lease",
+            bounds: Bounds {
+                terms: 1,
+                proposals: 1,
+                beats: 1,
+                crashes: 1,
+                reads: 1,
+                ..NONE
+            },
+            goals: &[
+                "a lease is valid",
+                "a lease expires",
+                "a crash",
+                "a read is answered",
+            ],
+            ..THREE
+        },
+        absent: &[1],
+        disturbed: &[2],
+        leases: &[0, 1],
+        moments: &[0, 200],
+        ..BASE
+    },
+    Setup {
+        order: Order {
+            name: "orders-leases-reads",
+            property: "a read by a lease is never stale, also if followers take their leader for ended",
+            bounds: Bounds {
+                terms: 2,
+                campaigns: 1,
+                reads: 1,
+                wrong_reports: 1,
+                ..NONE
+            },
+            goals: &[
+                "a lease is valid",
+                "a leader is taken for ended",
+                "a read is answered",
+                "a stale leader is asked to read",
+            ],
+            ..THREE
+        },
+        leases: &[0, 1, 2],
+        moments: &[0, 160],
+        ..BASE
+    },
+    Setup {
+        order: Order {
+            name: "orders-leases-transfer",
+            property: "a transfer ends the old lease, and its late requests end no promise to the new leader",
+            bounds: Bounds {
+                terms: 2,
+                campaigns: 1,
+                beats: 1,
+                ..NONE
+            },
+            goals: &["a lease is valid", "a leader of a later term"],
+            ..THREE
+        },
+        opening: &[FOUND, &[On(0, Transfer(1))]],
+        leases: &[0, 1, 2],
+        short_timeouts: &[2],
+        moments: &[0],
+        ..BASE
+    },
+    Setup {
+        order: Order {
+            name: "orders-reads-overlapping",
+            property: "the replies that confirm a read confirm no later one",
+            bounds: Bounds {
+                terms: 2,
+                reads: 2,
+                ..NONE
+            },
+            read_anywhere: true,
+            goals: &[
+                "a stale leader is asked to read",
+                "a read is answered",
+                "a read is answered by another node",
+            ],
+            ..THREE
+        },
+        // The replies for a read are delayed until the other nodes have a new leader.
+        opening: &[
+            FOUND,
+            &[
+                On(0, Read),
+                Exchange(&[1, 2]),
+                On(1, Campaign),
+                Exchange(&[1, 2]),
+            ],
+        ],
+        absent: &[2],
+        ..BASE
+    },
+    Setup {
+        order: Order {
+            name: "orders-registration",
+            property: "a new cluster registers the right data folders, also with a restart",
+            nodes: 2,
+            voters: 2,
+            bounds: Bounds {
+                terms: 1,
+                campaigns: 1,
+                crashes: 1,
+                ..NONE
+            },
+            goals: &["a registry is applied", "a crash"],
+            ..THREE
+        },
+        opening: &[],
+        ..BASE
+    },
+    Setup {
+        order: Order {
+            name: "orders-registry-by-snapshot",
+            property: "a node knows the data folders after a snapshot, also if the members change while it is restored",
+            nodes: 4,
+            bounds: Bounds {
+                terms: 1,
+                crashes: 1,
+                ..NONE
+            },
+            changes: || vec![add(3), Change::Remove(node(1))],
+            goals: &["the members change while a snapshot is restored", "a crash"],
+            ..THREE
+        },
+        opening: &[
+            FOUND,
+            &[On(0, Event::Change(0)), WITHOUT_THIRD],
+            BEAT,
+            COMPACT,
+            COMMIT,
+            COMPACT,
+            &[On(0, Event::Change(1)), WITHOUT_THIRD, Lose],
+            BEAT,
+        ],
+        absent: &[1, 3],
+        disturbed: &[2],
+        slow: &[2],
+        ..BASE
+    },
+    Setup {
+        order: Order {
+            name: "orders-other-cluster",
+            property: "no request and no reply of another cluster has an effect",
+            bounds: Bounds {
+                terms: 2,
+                campaigns: 1,
+                ..NONE
+            },
+            goals: &[
+                "a message of another cluster arrives",
+                "an entry is committed",
+                "a leader of a later term",
+            ],
+            ..THREE
+        },
+        opening: &[FOUND, &[On(1, Read), On(0, Propose), Lose]],
+        neighbour: Some(&NEIGHBOUR.order),
+        ..BASE
+    },
+    Setup {
+        order: Order {
+            name: "orders-slow-follower",
+            property: "late entries and a snapshot of its own may overtake the snapshot that a node stores",
+            bounds: Bounds {
+                terms: 1,
+                snapshots: 1,
+                ..NONE
+            },
+            goals: &[
+                "a snapshot is installed",
+                "a snapshot is obsolete when it has arrived",
+                "a snapshot is obsolete when it is saved",
+            ],
+            ..THREE
+        },
+        // The third node refuses a heartbeat that has overtaken entries, and is sent a snapshot.
+        opening: &[FOUND, COMMIT, COMPACT, COMMIT, BEAT, &[Delay], BEAT, REFUSE],
+        absent: &[0, 1],
+        disturbed: &[2],
+        slow: &[2],
+        log_on_disk: false,
+        leases: &[0],
+        ..BASE
+    },
+    Setup {
+        order: Order {
+            name: "orders-slow-follower-terms",
+            property: "a node stores a snapshot while it takes one, and while the term ends",
+            bounds: Bounds {
+                terms: 2,
+                snapshots: 1,
+                crashes: 1,
+                ..NONE
+            },
+            pre_vote: false,
+            goals: &[
+                "a term ends while a chunk is stored",
+                "a snapshot is obsolete when it is saved",
+            ],
+            ..THREE
+        },
+        opening: &[
+            FOUND,
+            COMMIT,
+            COMPACT,
+            COMMIT,
+            COMPACT,
+            &[Lose],
+            BEAT,
+            REFUSE,
+            &[On(1, Campaign), WITHOUT_THIRD],
+        ],
+        absent: &[0, 1],
+        disturbed: &[2],
+        slow: &[2],
+        ..BASE
+    },
+    Setup {
+        order: Order {
+            name: "orders-slow-leader",
+            property: "a leader reads entries and chunks from its disk while it takes a snapshot, and while its term ends",
+            bounds: Bounds {
+                terms: 2,
+                campaigns: 1,
+                snapshots: 1,
+                ..NONE
+            },
+            pre_vote: false,
+            check_quorum: false,
+            goals: &[
+                "entries are read from the disk",
+                "entries are removed while they are read",
+                "a term ends while entries are read",
+                "a snapshot is installed",
+            ],
+            ..THREE
+        },
+        opening: &[FOUND, COMMIT, COMMIT, COMPACT, COMMIT, &[Lose], BEAT],
+        absent: &[1],
+        disturbed: &[0],
+        slow: &[0],
+        ..BASE
+    },
+];

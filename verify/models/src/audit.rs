@@ -1,0 +1,389 @@
+//! Checks the model checker: compares loom with a brute-force search.
+//!
+//! Every model relies on loom to run every interleaving of the primitives in
+//! `core/lock/src/sync.rs`. Therefore random small programs run both under loom, with these
+//! primitives, and in a [brute-force search](brute_force), which shares no code with loom and omits
+//! nothing. Both must reach the same final states: the guarded values, what each thread read, and
+//! which threads wait for ever. Loom must report a deadlock exactly if there is one.
+//!
+//! | module | content |
+//! |---|---|
+//! | [`program`] | programs: their steps, how they are generated and minimised |
+//! | [`brute_force`] | every interleaving, one step at a time |
+//! | `loom_run` | the same programs under loom |
+//! | `waits` | the models with both waits of the facade: the same orders of locks |
+//!
+//! A deadlock ends loom's process, so the programs run in a process that is restarted. This module
+//! does not depend on what is tested: a [`Check`] sets the bound of loom and the rules of the
+//! brute-force search. All checks but one are wrong on purpose.
+
+pub mod brute_force;
+#[cfg(biglock_loom)]
+pub mod loom_run;
+pub mod program;
+#[cfg(biglock_loom)]
+#[doc(hidden)]
+pub mod waits;
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Write};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+
+use biglock_verify_report::report::{ModelRow, thousands};
+use serde::{Deserialize, Serialize};
+
+use self::brute_force::Rules;
+use self::program::Program;
+
+/// The number of programs in a row of the table.
+pub const PROGRAMS: u64 = 1_000;
+/// The seed of these programs.
+pub const SEED: u64 = 1;
+
+/// One comparison.
+#[derive(Debug)]
+pub struct Check {
+    /// Its name.
+    pub name: &'static str,
+    /// The property that it checks, as a sentence.
+    pub property: &'static str,
+    /// The maximum number of preemptions in loom, if there is one.
+    pub bound: Option<usize>,
+    /// The rules of the brute-force search.
+    pub rules: Rules,
+    /// How many random programs are compared, if none differs.
+    pub programs: u64,
+    /// How loom's threads reach the gate of the harness, in programs that could be models.
+    pub gate: Gate,
+    /// A part of the expected message, if the check is wrong on purpose.
+    pub finds: Option<&'static str>,
+}
+
+/// What the gate of the harness does while threads reach it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gate {
+    /// It holds all locks, so that each thread stops at its first one.
+    Held,
+    /// Nothing: some threads continue before exploring begins.
+    Open,
+}
+
+/// All comparisons: one that must agree, and those that must not.
+pub const CHECKS: &[Check] = &[
+    Check {
+        name: "checker-agrees",
+        property: "loom finds the same final states and deadlocks as a brute-force search, in each of 1,000 random programs",
+        bound: None,
+        rules: Rules::Right,
+        programs: PROGRAMS,
+        gate: Gate::Held,
+        finds: None,
+    },
+    Check {
+        name: "checker-agrees-small",
+        property: "loom finds the same final states and deadlocks as a brute-force search, in each of 100 random programs",
+        bound: None,
+        rules: Rules::Right,
+        programs: 100,
+        gate: Gate::Held,
+        finds: None,
+    },
+    Check {
+        name: "checker-bound-0",
+        property: "broken: loom runs without preemptions, and the comparison finds what it misses",
+        bound: Some(0),
+        rules: Rules::Right,
+        programs: PROGRAMS,
+        gate: Gate::Held,
+        finds: Some("by brute force alone"),
+    },
+    Check {
+        name: "checker-bound-1",
+        property: "broken: loom runs with at most one preemption, and the comparison finds what it misses",
+        bound: Some(1),
+        rules: Rules::Right,
+        programs: PROGRAMS,
+        gate: Gate::Held,
+        finds: Some("by brute force alone"),
+    },
+    Check {
+        name: "checker-bound-2",
+        property: "broken: loom runs with at most two preemptions, and the comparison finds what it misses",
+        bound: Some(2),
+        rules: Rules::Right,
+        programs: PROGRAMS,
+        gate: Gate::Held,
+        finds: Some("by brute force alone"),
+    },
+    Check {
+        name: "checker-open-gate",
+        property: "broken: threads continue before exploring begins, and the comparison finds what is missed",
+        bound: None,
+        rules: Rules::Right,
+        programs: PROGRAMS,
+        gate: Gate::Open,
+        finds: Some("by brute force alone"),
+    },
+    Check {
+        name: "checker-no-exclusion",
+        property: "broken: in the brute-force search a lock excludes no thread, and the comparison finds it",
+        bound: None,
+        rules: Rules::NoExclusion,
+        programs: PROGRAMS,
+        gate: Gate::Held,
+        finds: Some("under loom alone"),
+    },
+    Check {
+        name: "checker-sleeps-late",
+        property: "broken: in the brute-force search a wake-up can come between unlocking and sleeping, and the comparison finds it",
+        bound: None,
+        rules: Rules::SleepsLate,
+        programs: PROGRAMS,
+        gate: Gate::Held,
+        finds: Some("by brute force alone"),
+    },
+    Check {
+        name: "checker-wakes-one",
+        property: "broken: the brute-force search wakes one thread instead of all, and the comparison finds it",
+        bound: None,
+        rules: Rules::WakesOne,
+        programs: PROGRAMS,
+        gate: Gate::Held,
+        finds: Some("by brute force alone"),
+    },
+    Check {
+        name: "checker-wakes-for-nothing",
+        property: "broken: the brute-force search has spurious wake-ups, which loom never has, and the comparison finds it",
+        bound: None,
+        rules: Rules::WakesForNothing,
+        programs: PROGRAMS,
+        gate: Gate::Held,
+        finds: Some("under loom alone"),
+    },
+];
+
+/// The argument with which this program runs programs for a [`Check`], one line of JSON each.
+pub const WORKER: &str = "--worker";
+
+/// The result of one program.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Verdict {
+    /// How many executions loom ran.
+    pub executions: u64,
+    /// How many interleavings exist.
+    pub interleavings: u64,
+    /// Which goals the program reaches.
+    pub has: Vec<String>,
+    /// The difference between the two searches, if there is one.
+    pub difference: Option<String>,
+    /// Whether a deadlock has ended the process that ran it.
+    pub gone: bool,
+}
+
+/// The result of all programs.
+#[derive(Clone, Debug, Default)]
+pub struct Compared {
+    /// How many executions loom ran.
+    pub executions: u64,
+    /// How many programs were compared.
+    pub programs: u64,
+    /// How many interleavings they have.
+    pub interleavings: u64,
+    /// How many programs reach each goal.
+    pub goals: BTreeMap<&'static str, u64>,
+    /// The first difference.
+    pub difference: Option<String>,
+}
+
+/// What some of the programs must contain. Otherwise the comparison proves little.
+pub const GOALS: &[&str] = &[
+    "a deadlock by the order of locks",
+    "a lost wake-up",
+    "a deadlock in some executions and none in others",
+    "a wait that ends",
+    "two who wait on one condvar",
+    "several mutexes",
+    "several condvars",
+    "a broadcast without the lock",
+    "a search that is repeated on loom's Condvar",
+    "several mutexes and a wait without repeats",
+    "a join",
+    "a gate",
+];
+
+/// Compares these programs of this seed until one differs. `progress` receives the number of
+/// executions. A difference is reported for the smallest program that still has one.
+///
+/// # Errors
+/// If the process that runs the programs cannot be started or does not reply.
+pub fn compare(
+    check: &'static Check,
+    seed: u64,
+    programs: Range<u64>,
+    program: &Path,
+    progress: impl Fn(u64),
+) -> Result<Compared, String> {
+    let mut worker = Worker::new(check, program);
+    let mut compared = Compared {
+        goals: GOALS.iter().map(|&goal| (goal, 0)).collect(),
+        ..Compared::default()
+    };
+    for which in programs {
+        let drawn = Program::draw(seed, which);
+        let verdict = worker.judge(&drawn)?;
+        compared.programs += 1;
+        compared.executions += verdict.executions;
+        compared.interleavings = compared.interleavings.saturating_add(verdict.interleavings);
+        for (goal, times) in &mut compared.goals {
+            *times += u64::from(verdict.has.iter().any(|has| has == goal));
+        }
+        progress(compared.executions);
+        if let Some(difference) = verdict.difference {
+            let (smallest, difference) = shrink(&mut worker, drawn.clone(), difference)?;
+            compared.difference = Some(format!(
+                "loom and the brute-force search differ in program {which} of seed {seed}\n{difference}\nin\n{smallest}reduced from\n{drawn}"
+            ));
+            break;
+        }
+    }
+    Ok(compared)
+}
+
+/// The smallest program that still has a difference, found by removing one step at a time.
+fn shrink(
+    worker: &mut Worker,
+    mut program: Program,
+    mut difference: String,
+) -> Result<(Program, String), String> {
+    'smaller: loop {
+        for candidate in program.smaller() {
+            if let Some(still) = worker.judge(&candidate)?.difference {
+                (program, difference) = (candidate, still);
+                continue 'smaller;
+            }
+        }
+        return Ok((program, difference));
+    }
+}
+
+/// The sentence for the summary, if these rows show that loom and the brute-force search agree.
+pub fn agree(rows: &[&ModelRow]) -> Option<String> {
+    let agrees = |check: &&Check| {
+        let passed = |row: &&ModelRow| row.name == check.name && row.passed();
+        check.finds.is_none() && rows.iter().any(passed)
+    };
+    let programs = CHECKS.iter().filter(agrees).map(|check| check.programs);
+    let programs = thousands(programs.max()?);
+    Some(format!(
+        "Loom and a brute-force search agree in {programs} random programs."
+    ))
+}
+
+impl Compared {
+    /// Adds the results of other programs.
+    pub fn add(&mut self, other: Compared) {
+        self.executions += other.executions;
+        self.programs += other.programs;
+        self.interleavings = self.interleavings.saturating_add(other.interleavings);
+        for (goal, times) in other.goals {
+            *self.goals.entry(goal).or_default() += times;
+        }
+        self.difference = self.difference.take().or(other.difference);
+    }
+
+    /// The result as a sentence.
+    pub fn summary(&self) -> String {
+        let has = self
+            .goals
+            .iter()
+            .map(|(goal, times)| format!("  {:>6} have {goal}\n", thousands(*times)));
+        format!(
+            "{} programs, {} interleavings, {} executions under loom: the same final states and deadlocks.\n{}",
+            thousands(self.programs),
+            thousands(self.interleavings),
+            thousands(self.executions),
+            has.collect::<String>()
+        )
+    }
+}
+
+/// A process that runs programs. It is restarted after each deadlock.
+struct Worker {
+    check: &'static Check,
+    program: PathBuf,
+    running: Option<(Child, ChildStdin, BufReader<ChildStdout>)>,
+}
+
+impl Worker {
+    fn new(check: &'static Check, program: &Path) -> Worker {
+        Worker {
+            check,
+            program: program.into(),
+            running: None,
+        }
+    }
+
+    fn start(&self) -> std::io::Result<(Child, ChildStdin, BufReader<ChildStdout>)> {
+        let mut command = Command::new(&self.program);
+        command.args([WORKER, self.check.name]);
+        command.args(std::env::args_os().find(|argument| argument == "--fresh-stacks"));
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
+        // The worker's panic hook reports loom's panic.
+        command.stderr(Stdio::null());
+        for (name, _) in std::env::vars_os() {
+            if name.to_string_lossy().starts_with("LOOM_") {
+                command.env_remove(name);
+            }
+        }
+        let mut child = command.spawn()?;
+        let (input, output) = (child.stdin.take(), child.stdout.take());
+        let (Some(input), Some(output)) = (input, output) else {
+            unreachable!("both are piped");
+        };
+        Ok((child, input, BufReader::new(output)))
+    }
+
+    fn judge(&mut self, program: &Program) -> Result<Verdict, String> {
+        let wrong =
+            |what: &str, why: &dyn std::fmt::Display| format!("{what}: {why}\nin\n{program}");
+        let mut running = match self.running.take() {
+            Some(running) => running,
+            None => self
+                .start()
+                .map_err(|e| wrong("cannot start the process", &e))?,
+        };
+        let (_, input, output) = &mut running;
+        let line =
+            serde_json::to_string(program).map_err(|e| wrong("cannot encode the program", &e))?;
+        writeln!(input, "{line}")
+            .map_err(|e| wrong("cannot send the program to the process", &e))?;
+        let mut answer = String::new();
+        output
+            .read_line(&mut answer)
+            .map_err(|e| wrong("the process did not reply", &e))?;
+        let verdict: Verdict = serde_json::from_str(&answer)
+            .map_err(|e| wrong("the process ended without a result", &e))?;
+        if verdict.gone {
+            end(running)
+        } else {
+            self.running = Some(running)
+        }
+        Ok(verdict)
+    }
+}
+
+fn end((mut child, input, output): (Child, ChildStdin, BufReader<ChildStdout>)) {
+    drop((input, output));
+    let _ = child.kill();
+    let _ = child.wait();
+}
+
+impl Drop for Worker {
+    fn drop(&mut self) {
+        if let Some(running) = self.running.take() {
+            end(running);
+        }
+    }
+}

@@ -1,0 +1,531 @@
+//! Runs small programs under loom, with the primitives that ship.
+//!
+//! A deadlock ends loom's search with a panic. To find the other final states of such a program,
+//! too, it is searched twice. The first search runs the program as it is, and loom must report the
+//! deadlock. The second one has an **undertaker**: the main thread, which only yields. When it has
+//! yielded so often that every other thread had a turn, and none made a step, then none can. It
+//! records the state of the threads, stops exploring, releases their locks and wakes them, so that
+//! they end.
+//!
+//! Programs that could be models are also searched behind the **gate** of the harness, which is a
+//! shortcut and must not lose a final state. Threads wait as in a model: without repeats, or on
+//! loom's `Condvar` after a broadcast without the mutex. The large comparison also searches each
+//! program with a condition variable on loom's `Condvar` alone.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{BufRead, Write};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex as Plain, MutexGuard as PlainGuard, PoisonError};
+
+use biglock::lock::sync::{Condvar, Mutex, MutexGuard, explore, spawn, stop_exploring};
+
+use super::brute_force::{self, Explored};
+use super::program::{Op, Outcome, Program};
+use super::{CHECKS, Check, Gate, Verdict};
+use crate::harness::exhaust;
+use crate::harness::waits::{self, Wait};
+use crate::in_process::panic_message;
+
+/// How often the undertaker yields before it concludes that no thread can run. Four threads have at
+/// most three steps each between two counted ones (a wait: to sleep, to be woken, to get the
+/// mutex).
+const PATIENCE: usize = 16;
+
+thread_local! {
+    /// The mutexes that are held. All threads of a search run on one system thread, so the
+    /// undertaker can find them here.
+    static HELD: RefCell<Vec<Option<MutexGuard<'static, u8>>>> = const { RefCell::new(Vec::new()) };
+}
+
+/// The current search, for the panic hook.
+static NOW: Plain<Option<Searched>> = Plain::new(None);
+
+#[derive(Clone)]
+struct Searched {
+    program: Arc<Program>,
+    expected: Arc<Explored>,
+    /// Whether a deadlock is expected.
+    to_the_deadlock: bool,
+    /// Whether the harness has repeated a search on loom's `Condvar`.
+    fell_back: Arc<AtomicBool>,
+    executions: Arc<AtomicU64>,
+    outcomes: Arc<Plain<BTreeSet<Outcome>>>,
+    ghost: Arc<Plain<Ghost>>,
+}
+
+/// The state of one execution. Loom does not see it.
+#[derive(Default)]
+struct Ghost {
+    values: Vec<u8>,
+    seen: Vec<Vec<u8>>,
+    /// The step of each thread. `None` after its end.
+    at: Vec<Option<u8>>,
+    steps: u64,
+}
+
+impl Ghost {
+    fn outcome(&self) -> Outcome {
+        Outcome {
+            values: self.values.clone(),
+            seen: self.seen.clone(),
+            stuck: self.at.clone(),
+        }
+    }
+}
+
+/// Reads programs from standard input, one per line, and replies to each with a verdict.
+pub fn work(check: &Check) {
+    std::panic::set_hook(Box::new(|info| {
+        let message = panic_message(info.payload());
+        say(&broke(message));
+        // Unwinding would block on locks that are never released.
+        std::process::abort();
+    }));
+    for line in std::io::stdin().lock().lines().map_while(Result::ok) {
+        match serde_json::from_str(&line) {
+            Ok(program) => say(&judge(Arc::new(program), check)),
+            Err(e) => {
+                eprintln!("this is no program: {e}");
+                return;
+            }
+        }
+    }
+}
+
+fn say(verdict: &Verdict) {
+    let line = serde_json::to_string(verdict).unwrap_or_else(|e| e.to_string());
+    let mut out = std::io::stdout().lock();
+    // The parent process may be gone.
+    let _ = writeln!(out, "{line}").and_then(|()| out.flush());
+}
+
+fn judge(program: Arc<Program>, check: &Check) -> Verdict {
+    let expected = Arc::new(brute_force::explore(&program, check.rules));
+    let can_stick = expected.can_stick();
+    let mut searched = Searched {
+        program,
+        expected,
+        to_the_deadlock: false,
+        fell_back: Arc::default(),
+        executions: Arc::default(),
+        outcomes: Arc::default(),
+        ghost: Arc::default(),
+    };
+    let mut verdict = Verdict::default();
+    let mut ways = vec![Way::Free];
+    if searched.program.fits_the_gate() {
+        ways.push(Way::Gated(check.gate));
+    }
+    let mut waits = vec![Wait::WithoutRepeats];
+    if check.name == CHECKS[0].name && !searched.program.condvars.is_empty() {
+        waits.push(Wait::LoomsCondvar);
+    }
+    let both = |wait| ways.iter().map(move |&way| (way, wait));
+    for (way, wait) in waits.into_iter().flat_map(both) {
+        let is_complete = search(&searched, check.bound, (way, wait), can_stick);
+        verdict = searched.verdict();
+        verdict.difference = if is_complete {
+            differ(&locked(&searched.outcomes), &searched.expected.outcomes)
+        } else {
+            Some("loom did not complete its search".into())
+        };
+        if verdict.difference.is_some() {
+            break;
+        }
+    }
+    if can_stick && verdict.difference.is_none() {
+        searched.to_the_deadlock = true;
+        let how = (Way::Free, Wait::WithoutRepeats);
+        search(&searched, check.bound, how, false);
+        // The search ends with a panic or not at all.
+        verdict = searched.verdict();
+        verdict.difference =
+            Some("a deadlock is found by brute force alone: loom reports none".into());
+    }
+    verdict
+}
+
+/// Loom panicked.
+fn broke(message: &str) -> Verdict {
+    let Some(searched) = locked(&NOW).take() else {
+        return Verdict {
+            difference: Some(message.into()),
+            ..Verdict::default()
+        };
+    };
+    let mut verdict = searched.verdict();
+    verdict.gone = true;
+    let end = locked(&searched.ghost).outcome();
+    let known = &searched.expected.outcomes;
+    let outcomes = locked(&searched.outcomes);
+    let unknown = outcomes
+        .iter()
+        .chain([&end])
+        .find(|end| !known.contains(end));
+    verdict.difference = if !message.starts_with("deadlock") {
+        Some(format!("loom panics: {message}"))
+    } else if let Some(end) = unknown {
+        Some(format!("under loom alone: {end}"))
+    } else if !searched.to_the_deadlock {
+        Some(format!("a deadlock, under loom alone: {end}"))
+    } else {
+        None
+    };
+    verdict
+}
+
+fn differ(loom: &BTreeSet<Outcome>, brute: &BTreeSet<Outcome>) -> Option<String> {
+    let list = |ends: Vec<&Outcome>, where_: &str| {
+        let shown = ends
+            .iter()
+            .take(5)
+            .map(|end| format!("{where_} alone: {end}\n"));
+        let more = match ends.len() {
+            0..=5 => String::new(),
+            many => format!("and {} more\n", many - 5),
+        };
+        shown.collect::<String>() + &more
+    };
+    let text = list(brute.difference(loom).collect(), "by brute force")
+        + &list(loom.difference(brute).collect(), "under loom");
+    (!text.is_empty()).then(|| text.trim_end().into())
+}
+
+impl Searched {
+    fn verdict(&self) -> Verdict {
+        Verdict {
+            executions: self.executions.load(Ordering::Relaxed),
+            interleavings: u64::try_from(self.expected.interleavings).unwrap_or(u64::MAX),
+            has: self.has().into_iter().map(String::from).collect(),
+            difference: None,
+            gone: false,
+        }
+    }
+
+    /// Which of the [`super::GOALS`] it reaches.
+    fn has(&self) -> BTreeSet<&'static str> {
+        let program = &self.program;
+        let waits = |op: &Op| matches!(op, Op::Wait(_) | Op::WaitIf(..) | Op::WaitWhile(..));
+        let mut has = BTreeSet::new();
+        for end in &self.expected.outcomes {
+            let at = |(t, at): (usize, &Option<u8>)| {
+                at.and_then(|at| program.threads[t].get(usize::from(at)))
+            };
+            let stuck: Vec<&Op> = end.stuck.iter().enumerate().filter_map(at).collect();
+            if stuck.iter().any(|op| waits(op)) {
+                has.insert("a lost wake-up");
+            } else if stuck.iter().any(|op| matches!(op, Op::Lock(_))) {
+                has.insert("a deadlock by the order of locks");
+            }
+        }
+        let ends = self.expected.outcomes.iter();
+        let stuck = ends.filter(|end| end.is_stuck()).count();
+        if stuck > 0 && stuck < self.expected.outcomes.len() {
+            has.insert("a deadlock in some executions and none in others");
+        }
+        if stuck < self.expected.outcomes.len() && program.threads.iter().flatten().any(waits) {
+            has.insert("a wait that ends");
+        }
+        let fell_back = self.fell_back.load(Ordering::Relaxed);
+        if fell_back {
+            has.insert("a search that is repeated on loom's Condvar");
+        }
+        if program.fits_the_gate() {
+            has.insert("a gate");
+        }
+        let mut used = (BTreeSet::new(), BTreeSet::new());
+        for thread in &program.threads {
+            let mut held: Vec<u8> = Vec::new();
+            let before = used.1.clone();
+            for op in thread {
+                match *op {
+                    Op::Lock(m) => {
+                        held.push(m);
+                        used.0.insert(m);
+                    }
+                    Op::Unlock(m) => held.retain(|&other| other != m),
+                    Op::Wait(c) | Op::WaitIf(c, _) | Op::WaitWhile(c, _) => {
+                        used.1.insert(c);
+                        if before.contains(&c) {
+                            has.insert("two who wait on one condvar");
+                        }
+                    }
+                    Op::Broadcast(c) if !held.contains(&program.condvars[usize::from(c)]) => {
+                        has.insert("a broadcast without the lock");
+                    }
+                    Op::Join(_) => {
+                        has.insert("a join");
+                    }
+                    _ => {}
+                }
+            }
+        }
+        if used.0.len() > 1 {
+            has.insert("several mutexes");
+            if !fell_back && has.contains("a wait that ends") {
+                has.insert("several mutexes and a wait without repeats");
+            }
+        }
+        if used.1.len() > 1 {
+            has.insert("several condvars");
+        }
+        has
+    }
+}
+
+/// How a program starts.
+#[derive(Clone, Copy)]
+enum Way {
+    /// The first thread spawns the others, and everything is explored.
+    Free,
+    /// As in a model.
+    Gated(Gate),
+}
+
+/// Searches one program, with the harness's choice of the wait. Returns whether loom reports a
+/// complete search, with the number of executions that ran.
+fn search(
+    searched: &Searched,
+    bound: Option<usize>,
+    (way, wait): (Way, Wait),
+    undertaken: bool,
+) -> bool {
+    let once = || {
+        let before = searched.executions.load(Ordering::Relaxed);
+        locked(&searched.outcomes).clear();
+        let completed = complete(searched, bound, way, undertaken);
+        completed == Some(searched.executions.load(Ordering::Relaxed) - before)
+    };
+    waits::soundly(wait, once, || {
+        searched.fell_back.store(true, Ordering::Relaxed);
+    })
+}
+
+/// Runs one search. Returns the number of executions that loom reports as completed.
+fn complete(searched: &Searched, bound: Option<usize>, way: Way, undertaken: bool) -> Option<u64> {
+    let searched = searched.clone();
+    *locked(&NOW) = Some(searched.clone());
+    exhaust(bound, move || {
+        searched.executions.fetch_add(1, Ordering::Relaxed);
+        waits::begin_execution();
+        let run = Arc::new(Run::new(&searched));
+        match (way, undertaken) {
+            (Way::Free, false) => run.begin(0),
+            (Way::Free, true) => {
+                let there = run.clone();
+                spawn("first", move || there.begin(0)).expect("loom gives threads");
+                run.undertake();
+            }
+            (Way::Gated(gate), _) => {
+                run.come_to(gate);
+                if undertaken {
+                    run.undertake();
+                }
+            }
+        }
+    })
+}
+
+/// One execution.
+struct Run {
+    program: Arc<Program>,
+    /// Leaked, because the undertaker keeps guards longer than the threads that acquired them: a
+    /// few hundred bytes per execution, until the process ends.
+    mutexes: Vec<&'static Mutex<u8>>,
+    condvars: Vec<&'static Condvar>,
+    ghost: Arc<Plain<Ghost>>,
+    outcomes: Arc<Plain<BTreeSet<Outcome>>>,
+    unended: AtomicUsize,
+    born: AtomicUsize,
+    buried: AtomicBool,
+}
+
+impl Run {
+    fn new(searched: &Searched) -> Run {
+        let program = searched.program.clone();
+        let threads = program.threads.len();
+        *locked(&searched.ghost) = Ghost {
+            values: vec![0; program.mutexes.into()],
+            seen: vec![Vec::new(); threads],
+            at: vec![Some(0); threads],
+            steps: 0,
+        };
+        HELD.set((0..program.mutexes).map(|_| None).collect());
+        Run {
+            mutexes: (0..program.mutexes)
+                .map(|_| &*Box::leak(Box::new(Mutex::new(0))))
+                .collect(),
+            condvars: (0..program.condvars.len())
+                .map(|_| &*Box::leak(Box::new(Condvar::new())))
+                .collect(),
+            ghost: searched.ghost.clone(),
+            outcomes: searched.outcomes.clone(),
+            unended: AtomicUsize::new(threads),
+            born: AtomicUsize::new(1),
+            buried: AtomicBool::new(false),
+            program,
+        }
+    }
+
+    /// Runs thread `t` from its start to its end.
+    fn begin(self: &Arc<Run>, t: usize) {
+        if self.steps(t).is_some() {
+            self.end(t);
+        }
+        locked(&self.ghost).steps += 1;
+        self.born.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    /// The thread reached its end.
+    fn end(&self, t: usize) {
+        let mut ghost = locked(&self.ghost);
+        ghost.at[t] = None;
+        if self.unended.fetch_sub(1, Ordering::Relaxed) == 1 {
+            locked(&self.outcomes).insert(ghost.outcome());
+        }
+    }
+
+    /// Runs its steps. `None` if the undertaker ended it.
+    fn steps(self: &Arc<Run>, t: usize) -> Option<()> {
+        let mut children = BTreeMap::new();
+        let mut read = 0;
+        for (at, &op) in self.program.threads[t].iter().enumerate() {
+            locked(&self.ghost).at[t] = Some(at as u8);
+            match op {
+                Op::Lock(m) => {
+                    let guard = self.mutexes[usize::from(m)].lock();
+                    self.alive()?;
+                    hold(m, guard);
+                }
+                Op::Unlock(m) => drop(let_go(m)),
+                Op::Read(m) => {
+                    read = self.with(m, |value| *value);
+                    locked(&self.ghost).seen[t].push(read);
+                }
+                Op::Write(m, new) => self.with(m, |value| *value = new),
+                Op::Add(m) => self.with(m, |value| *value += 1),
+                Op::Put(m) => self.with(m, |value| *value = read + 1),
+                Op::Wait(c) => self.wait(c)?,
+                Op::WaitIf(c, value) => {
+                    if self.guarded_by(c) == value {
+                        self.wait(c)?;
+                    }
+                }
+                Op::WaitWhile(c, value) => {
+                    while self.guarded_by(c) == value {
+                        self.wait(c)?;
+                    }
+                }
+                Op::Broadcast(c) => self.condvars[usize::from(c)].notify_all(),
+                Op::Spawn(child) => {
+                    let there = self.clone();
+                    self.born.fetch_add(1, Ordering::Relaxed);
+                    let body = move || there.begin(child.into());
+                    children.insert(child, spawn("child", body).expect("loom gives threads"));
+                }
+                Op::Join(child) => {
+                    let child = children.remove(&child).expect("it was spawned here");
+                    assert!(child.join(), "no thread panics");
+                }
+            }
+            self.alive()?;
+            locked(&self.ghost).steps += 1;
+        }
+        Some(())
+    }
+
+    fn alive(&self) -> Option<()> {
+        (!self.buried.load(Ordering::Relaxed)).then_some(())
+    }
+
+    fn wait(&self, condvar: u8) -> Option<()> {
+        let mutex = self.program.condvars[usize::from(condvar)];
+        let mut guard = let_go(mutex);
+        self.condvars[usize::from(condvar)].wait(&mut guard, None);
+        self.alive()?;
+        hold(mutex, guard);
+        locked(&self.ghost).steps += 1;
+        Some(())
+    }
+
+    fn guarded_by(&self, condvar: u8) -> u8 {
+        self.with(self.program.condvars[usize::from(condvar)], |value| *value)
+    }
+
+    /// Changes the value behind this mutex, which is held.
+    fn with<R>(&self, mutex: u8, work: impl FnOnce(&mut u8) -> R) -> R {
+        HELD.with_borrow_mut(|held| {
+            let value = held[usize::from(mutex)].as_mut().expect("it is held");
+            let result = work(value);
+            locked(&self.ghost).values[usize::from(mutex)] = **value;
+            result
+        })
+    }
+
+    /// The gate, as in `harness::execute`: the main thread, which only spawns in such a program,
+    /// holds all locks while the others reach them.
+    fn come_to(self: &Arc<Run>, gate: Gate) {
+        stop_exploring();
+        let held: Vec<_> = match gate {
+            Gate::Held => self.mutexes.iter().map(|mutex| mutex.lock()).collect(),
+            Gate::Open => Vec::new(),
+        };
+        for t in 1..self.program.threads.len() {
+            let there = self.clone();
+            self.born.fetch_add(1, Ordering::Relaxed);
+            spawn("child", move || there.begin(t)).expect("loom gives threads");
+        }
+        // Its own steps are done.
+        self.end(0);
+        self.born.fetch_sub(1, Ordering::Relaxed);
+        loom::thread::yield_now();
+        drop(held);
+        explore();
+    }
+
+    /// The main thread of a program that can deadlock: records and ends the threads that wait for
+    /// ever.
+    fn undertake(&self) {
+        let (mut idle, mut known) = (0, 0);
+        while self.born.load(Ordering::Relaxed) > 0 {
+            loom::thread::yield_now();
+            let steps = locked(&self.ghost).steps;
+            idle = if steps == known { idle + 1 } else { 0 };
+            known = steps;
+            if idle == PATIENCE {
+                self.bury();
+                idle = 0;
+            }
+        }
+    }
+
+    fn bury(&self) {
+        assert!(self.alive().is_some(), "who was buried stays so");
+        let end = locked(&self.ghost).outcome();
+        locked(&self.outcomes).insert(end);
+        stop_exploring();
+        self.buried.store(true, Ordering::Relaxed);
+        let held =
+            HELD.with_borrow_mut(|held| held.iter_mut().map(Option::take).collect::<Vec<_>>());
+        drop(held);
+        // With the mutex, so that the search does not fall back to loom's `Condvar`.
+        for (condvar, &mutex) in self.condvars.iter().zip(&self.program.condvars) {
+            let _guard = self.mutexes[usize::from(mutex)].lock();
+            condvar.notify_all();
+        }
+    }
+}
+
+fn hold(mutex: u8, guard: MutexGuard<'static, u8>) {
+    HELD.with_borrow_mut(|held| held[usize::from(mutex)] = Some(guard));
+}
+
+fn let_go(mutex: u8) -> MutexGuard<'static, u8> {
+    let held = HELD.with_borrow_mut(|held| held[usize::from(mutex)].take());
+    held.expect("it is held")
+}
+
+fn locked<T>(mutex: &Plain<T>) -> PlainGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

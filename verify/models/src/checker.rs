@@ -1,0 +1,64 @@
+//! The few functions of loom that the harness calls.
+
+use std::sync::LockResult;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+pub use biglock::lock::sync::{explore, stop_exploring};
+use loom::thread;
+pub use loom::{sync::MutexGuard, thread::yield_now};
+
+use crate::lock_order;
+
+/// A mutex with which a fake makes its accesses visible to loom. It is part of the order of locks,
+/// but not of the coverage or of the gate's check.
+#[derive(Debug)]
+pub struct Mutex<T>(loom::sync::Mutex<T>, u64);
+
+impl<T> Mutex<T> {
+    /// An unlocked mutex.
+    pub fn new(value: T) -> Mutex<T> {
+        // The facade numbers its mutexes upwards from zero.
+        static NEXT: AtomicU64 = AtomicU64::new(u64::MAX);
+        let number = NEXT.fetch_sub(1, Ordering::Relaxed);
+        Mutex(loom::sync::Mutex::new(value), number)
+    }
+
+    /// Waits for the lock and takes it.
+    pub fn lock(&self) -> LockResult<MutexGuard<'_, T>> {
+        let guard = self.0.lock();
+        lock_order::taken(self.1, thread::current().id());
+        guard
+    }
+}
+
+impl<T: Default> Default for Mutex<T> {
+    fn default() -> Mutex<T> {
+        Mutex::new(T::default())
+    }
+}
+
+/// Words, not bytes. Large enough for a failing assertion.
+const STACK: usize = 0x8000;
+
+/// Starts a thread that is never joined.
+pub fn spawn(name: &'static str, body: impl FnOnce() + Send + 'static) {
+    let thread = thread::Builder::new().name(name.into()).stack_size(STACK);
+    thread.spawn(body).expect("loom gives threads");
+}
+
+/// Runs `body` in the current thread of loom, on a stack as large as that of a spawned thread. The
+/// main thread has 32 kB, which is too little to start a node, and loom has no setting for it.
+pub fn on_large_stack(body: impl FnOnce() + Send + 'static) {
+    let mut inner = generator::Gn::<()>::new_opt(STACK, body);
+    loop {
+        inner.resume();
+        if inner.is_done() {
+            return;
+        }
+        #[allow(
+            deprecated,
+            reason = "passes on the call with which loom switches threads"
+        )]
+        generator::yield_with(());
+    }
+}

@@ -1,0 +1,99 @@
+//! The bank: Alice and Bob transfer money, and an auditor reads both accounts.
+//!
+//! Both versions hold the lock for every access. But a lock does not protect accesses; it protects
+//! invariants, here "together they have four". In the first version, the invariant is broken
+//! whenever the lock is free between a withdrawal and its deposit.
+
+use biglock::lock::Outside;
+
+use super::{Lesson, Lock, State, flawed, lesson, lock};
+use crate::world::World;
+
+/// The versions.
+pub const LESSONS: &[Lesson] = &[
+    flawed(
+        "course-bank-two-sections",
+        "a transfer is two critical sections, and the auditor sees money missing",
+        3,
+        "money is missing",
+        |world| open(world, in_two_sections),
+    )
+    .lecture("A lock around every access is not enough: it must cover the whole change."),
+    lesson(
+        "course-bank",
+        "a transfer is one critical section, and no audit sees money missing",
+        3,
+        &["before any transfer", "between two transfers"],
+        "course-bank-two-sections",
+        |world| open(world, in_one_section),
+    )
+    .lecture("Locks protect invariants: break them only while holding the lock, and restore them."),
+];
+
+#[derive(Clone, PartialEq)]
+struct Bank {
+    alice: u8,
+    bob: u8,
+}
+
+impl State for Bank {
+    fn show(&self) -> String {
+        format!("alice {}, bob {}", self.alice, self.bob)
+    }
+}
+
+/// Transfers one from Alice to Bob, or back.
+type Transfer = fn(&Lock<Bank>, &mut Outside, to_bob: bool);
+
+fn in_two_sections(bank: &Lock<Bank>, outside: &mut Outside, to_bob: bool) {
+    bank.enter(outside, "withdraw", |bank| {
+        if to_bob {
+            bank.alice -= 1
+        } else {
+            bank.bob -= 1
+        }
+    });
+    bank.enter(outside, "deposit", |bank| {
+        if to_bob {
+            bank.bob += 1
+        } else {
+            bank.alice += 1
+        }
+    });
+}
+
+fn in_one_section(bank: &Lock<Bank>, outside: &mut Outside, to_bob: bool) {
+    bank.enter(outside, "transfer", |bank| {
+        if to_bob {
+            bank.alice -= 1;
+            bank.bob += 1;
+        } else {
+            bank.bob -= 1;
+            bank.alice += 1;
+        }
+    });
+}
+
+fn open(world: &World, transfer: Transfer) {
+    let bank = lock(world, "bank", Bank { alice: 2, bob: 2 });
+    for (name, to_bob) in [("alice", true), ("bob", false)] {
+        let bank = bank.clone();
+        world.thread(name, move |outside| {
+            transfer(&bank, outside, to_bob);
+            transfer(&bank, outside, to_bob);
+        });
+    }
+    let there = world.clone();
+    world.thread("auditor", move |outside| {
+        for _ in 0..2 {
+            bank.enter(outside, "audit", |bank| {
+                let both = bank.alice + bank.bob;
+                assert_eq!(both, 4, "money is missing, or there is too much");
+                there.reached(match bank.alice {
+                    2 => "before any transfer",
+                    _ => "between two transfers",
+                });
+            });
+        }
+    });
+}

@@ -1,0 +1,260 @@
+//! A channel as in Go: a lock, a condition variable and a queue. Built this way it can be checked.
+//! The channels of crossbeam use atomics, which loom does not see.
+//!
+//! Without capacity ("unbuffered"), a sender waits until a receiver has taken the item. With
+//! capacity, it waits only while the channel is full.
+//!
+//! In a picture, "in the channel" also names the items of senders that still wait for a receiver.
+//! An unbuffered channel itself stores nothing.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+
+use biglock::lock::Outside;
+
+use super::{Lesson, Lock, State, Wait, flawed, lesson, lock};
+use crate::world::World;
+
+/// The versions.
+pub const LESSONS: &[Lesson] = &[
+    flawed(
+        "course-channel-alone",
+        "two threads both send into an unbuffered channel before they receive",
+        2,
+        "? still waits for a receiver",
+        |world| to_itself(world, 0),
+    )
+    .lecture("An unbuffered channel stores nothing: a sender waits until another thread receives."),
+    lesson(
+        "course-channel-room",
+        "two threads both send into a buffered channel before they receive, and both get an item",
+        2,
+        &[],
+        "course-channel-alone",
+        |world| to_itself(world, 2),
+    )
+    .lecture("A buffered channel only postpones the wait until it is full: the lecture avoids it."),
+    flawed(
+        "course-channel-open",
+        "the sender does not close the channel, and the consumer waits for ever",
+        2,
+        "? still waits for an item",
+        |world| pipe(world, 0, &["consumer"], false),
+    )
+    .lecture("A consumer that receives until the end never ends if no sender closes the channel."),
+    lesson(
+        "course-channel-closed",
+        "the sender closes the channel: the consumer gets all items in order, and then the end",
+        2,
+        &["an item", "a receiver"],
+        "course-channel-open",
+        |world| pipe(world, 0, &["consumer"], true),
+    )
+    .lecture("Channels are good for a producer that hands its items to a consumer."),
+    lesson(
+        "course-channel-shared",
+        "with two consumers, each item in the channel goes to one of them, and both get the end",
+        3,
+        &["an item"],
+        "course-channel-open",
+        |world| pipe(world, 2, &["consumer 1", "consumer 2"], true),
+    )
+    .lecture("Several threads can use one channel without a lock: it has its own."),
+];
+
+/// Clones share the channel.
+pub struct Channel<T: State> {
+    /// The queues of all channels of its group.
+    pub(super) group: Lock<Vec<Queue<T>>>,
+    /// Its own queue.
+    pub(super) at: usize,
+}
+
+/// The items of one channel.
+#[derive(Clone, PartialEq)]
+pub struct Queue<T> {
+    room: usize,
+    items: VecDeque<T>,
+    sent: u64,
+    taken: u64,
+    is_closed: bool,
+}
+
+impl<T: State> Queue<T> {
+    fn new(room: usize) -> Queue<T> {
+        Queue {
+            room,
+            items: VecDeque::new(),
+            sent: 0,
+            taken: 0,
+            is_closed: false,
+        }
+    }
+
+    /// Adds an item. Returns its number.
+    pub(super) fn push(&mut self, item: T) -> u64 {
+        self.items.push_back(item);
+        self.sent += 1;
+        self.sent
+    }
+
+    /// Removes the item that was added last.
+    pub(super) fn take_back(&mut self) {
+        self.items.pop_back();
+        self.sent -= 1;
+    }
+
+    /// Whether a receiver took the item with this number.
+    pub(super) fn took(&self, number: u64) -> bool {
+        self.taken >= number
+    }
+
+    /// Whether there is an item, or the end.
+    pub(super) fn is_ready(&self) -> bool {
+        !self.items.is_empty() || self.is_closed
+    }
+
+    /// Takes the first item.
+    pub(super) fn take(&mut self) -> Option<T> {
+        let item = self.items.pop_front()?;
+        self.taken += 1;
+        Some(item)
+    }
+}
+
+impl<T: State> State for Vec<Queue<T>> {
+    fn show(&self) -> String {
+        let queues = self.iter().map(|queue| {
+            let items: Vec<String> = queue.items.iter().map(T::show).collect();
+            let end = if queue.is_closed { ", closed" } else { "" };
+            format!("[{}]{end}", items.join(", "))
+        });
+        let queues: Vec<String> = queues.collect();
+        format!("in the channel: {}", queues.join(" and "))
+    }
+}
+
+impl<T: State> Clone for Channel<T> {
+    fn clone(&self) -> Channel<T> {
+        Channel {
+            group: self.group.clone(),
+            at: self.at,
+        }
+    }
+}
+
+impl<T: State> Channel<T> {
+    /// A channel with this capacity, and a name for the diagram.
+    pub fn new(world: &World, name: &'static str, room: usize) -> Channel<T> {
+        let [channel] = Channel::group(world, name, [room]);
+        channel
+    }
+
+    /// Channels with these capacities and one lock, so that a thread can wait for all of them.
+    pub fn group<const N: usize>(
+        world: &World,
+        name: &'static str,
+        rooms: [usize; N],
+    ) -> [Channel<T>; N] {
+        let group = lock(world, name, rooms.map(Queue::new).to_vec());
+        std::array::from_fn(|at| Channel {
+            group: group.clone(),
+            at,
+        })
+    }
+
+    /// Sends an item. Waits for free capacity or, without any, for a receiver.
+    pub fn send(&self, outside: &mut Outside, item: T) {
+        let at = self.at;
+        self.group.enter(outside, "send", |group| {
+            let room = group[at].room;
+            if room > 0 {
+                group.wait("room", |group| group[at].items.len() < room);
+            }
+            let number = group[at].push(item);
+            if room == 0 {
+                group.wait("a receiver", |group| group[at].took(number));
+            }
+        });
+    }
+
+    /// Waits for an item. Returns `None` when the channel is closed and empty.
+    pub fn receive(&self, outside: &mut Outside) -> Option<T> {
+        let at = self.at;
+        self.group.enter(outside, "receive", |group| {
+            group.wait("an item", |group| group[at].is_ready());
+            group[at].take()
+        })
+    }
+
+    /// No more items will follow.
+    pub fn close(&self, outside: &mut Outside) {
+        let at = self.at;
+        self.group
+            .enter(outside, "close", |group| group[at].is_closed = true);
+    }
+}
+
+impl State for bool {
+    fn show(&self) -> String {
+        self.to_string()
+    }
+}
+
+impl State for u8 {
+    fn show(&self) -> String {
+        self.to_string()
+    }
+}
+
+impl State for &'static str {
+    fn show(&self) -> String {
+        self.to_string()
+    }
+}
+
+/// Two threads that each send first and receive afterwards.
+fn to_itself(world: &World, room: usize) {
+    let channel = Channel::new(world, "channel", room);
+    for name in ["thread 1", "thread 2"] {
+        let channel = channel.clone();
+        world.thread(name, move |outside| {
+            channel.send(outside, 1);
+            assert_eq!(channel.receive(outside), Some(1));
+        });
+    }
+}
+
+/// The sender closes the channel, because only the sender knows that no more items follow.
+fn pipe(world: &World, room: usize, consumers: &[&'static str], closes: bool) {
+    let channel = Channel::new(world, "channel", room);
+    // All received items, for the check. Not part of the program.
+    let taken = Arc::new(Mutex::new(Vec::new()));
+    for &name in consumers {
+        let (channel, taken) = (channel.clone(), taken.clone());
+        world.thread(name, move |outside| {
+            let mut own = Vec::new();
+            while let Some(item) = channel.receive(outside) {
+                own.push(item);
+            }
+            assert!(
+                own.is_sorted(),
+                "items come in the order in which they were sent"
+            );
+            taken.lock().expect("no thread panics").extend(own);
+        });
+    }
+    world.thread("producer", move |outside| {
+        for item in 1..=2 {
+            channel.send(outside, item);
+        }
+        if closes {
+            channel.close(outside);
+        }
+    });
+    world.finally(move || {
+        let mut taken = taken.lock().expect("no thread panics").clone();
+        taken.sort_unstable();
+        assert_eq!(taken, [1, 2], "each item is taken once");
+    });
+}

@@ -1,0 +1,83 @@
+//! Best effort: a client without a reply sends its request again, and the server runs every copy.
+//!
+//! A client stores 10, and then 20 in its place. The network delays the first request, so the
+//! client sends it again and gets a reply to the copy. All requests succeed. But the delayed one
+//! arrives after the 20, the server runs it as well, and the client reads 10.
+//!
+//! A request that does nothing when it runs again is safe. Here it is an insertion: it stores a
+//! value only if there is none.
+
+use biglock::lock::Outside;
+
+use super::{Lesson, State, flawed, lesson, lock};
+use crate::world::World;
+
+/// The versions.
+pub const LESSONS: &[Lesson] = &[
+    flawed(
+        "course-effort-put",
+        "a delayed copy of an old request overwrites a newer value",
+        2,
+        "the client stored 20 and reads 10",
+        |world| store(world, Server::put),
+    )
+    .lecture("With best effort, a request that was sent again can undo a later one."),
+    lesson(
+        "course-effort-insert",
+        "a delayed copy of an insertion finds a value and does nothing, so the newer value stays",
+        2,
+        &["the copy comes first", "the copy comes later"],
+        "course-effort-put",
+        |world| store(world, Server::insert),
+    )
+    .lecture("Best effort is enough for reads, and for requests that do nothing when repeated."),
+];
+
+#[derive(Clone, PartialEq, Default)]
+struct Server {
+    value: Option<u8>,
+}
+
+impl State for Server {
+    fn show(&self) -> String {
+        match self.value {
+            Some(value) => format!("the value is {value}"),
+            None => "no value".into(),
+        }
+    }
+}
+
+impl Server {
+    fn put(&mut self, value: u8) {
+        self.value = Some(value);
+    }
+
+    fn insert(&mut self, value: u8) {
+        self.value.get_or_insert(value);
+    }
+}
+
+/// The client's first request, of which the server gets two copies.
+type First = fn(&mut Server, u8);
+
+fn store(world: &World, first: First) {
+    let server = lock(world, "server", Server::default());
+    let (there, delayed) = (world.clone(), server.clone());
+    world.thread("network", move |outside| {
+        delayed.enter(outside, "delayed request: 10", |server| {
+            there.reached(match server.value {
+                None => "the copy comes first",
+                Some(_) => "the copy comes later",
+            });
+            first(server, 10);
+        });
+    });
+    world.thread("client", move |outside: &mut Outside| {
+        server.enter(outside, "same request again: 10", |server| {
+            first(server, 10);
+        });
+        server.enter(outside, "put 20", |server| server.put(20));
+        let value = server.enter(outside, "get", |server| server.value);
+        assert_eq!(value, Some(20), "the client stored 20 and reads 10");
+    });
+}

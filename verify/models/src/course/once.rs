@@ -1,0 +1,126 @@
+//! At most once: a client without a reply sends its request again, and the server must not run it
+//! again.
+//!
+//! The server remembers its replies. The check for an earlier reply and the record of the new one
+//! must be in the critical section that runs the request, because the network may deliver both
+//! copies at the same time.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use biglock::lock::Outside;
+
+use super::{Lesson, Lock, State, flawed, lesson, lock};
+use crate::world::World;
+
+/// The versions.
+pub const LESSONS: &[Lesson] = &[
+    flawed(
+        "course-once-forgets",
+        "the server does not remember replies, and a repeated request runs again",
+        3,
+        "a request ran twice",
+        |world| serve(world, forgets),
+    )
+    .lecture("Without a reply, a client cannot know whether its request ran."),
+    flawed(
+        "course-once-two-sections",
+        "the search for an earlier reply and the request are two sections, and both copies run",
+        3,
+        "a request ran twice",
+        |world| serve(world, in_two_sections),
+    )
+    .lecture("The check for a duplicate and the record of the reply need one lock around both."),
+    lesson(
+        "course-once",
+        "two copies of a request arrive together: it runs once, and both get the same reply",
+        3,
+        &["the request runs", "its copy runs"],
+        "course-once-two-sections",
+        |world| serve(world, in_one_section),
+    )
+    .lecture("At most once: a server that finds a duplicate sends the earlier reply again."),
+];
+
+/// A counter. A request adds to it, and the reply is the sum.
+#[derive(Clone, PartialEq, Default)]
+struct Server {
+    sum: u8,
+    answers: BTreeMap<Id, u8>,
+}
+
+/// A client and the number of its request.
+type Id = (&'static str, u8);
+
+impl State for Server {
+    fn show(&self) -> String {
+        let answers: Vec<String> = self
+            .answers
+            .iter()
+            .map(|((client, number), answer)| format!("{client} {number}: {answer}"))
+            .collect();
+        format!("sum {}, answered [{}]", self.sum, answers.join(", "))
+    }
+}
+
+impl Server {
+    fn run(&mut self, id: Id, add: u8) -> u8 {
+        self.sum += add;
+        self.answers.insert(id, self.sum);
+        self.sum
+    }
+}
+
+type Handler = fn(&Lock<Server>, &mut Outside, Id, u8) -> u8;
+
+fn forgets(server: &Lock<Server>, outside: &mut Outside, id: Id, add: u8) -> u8 {
+    server.enter(outside, "run the request", |server| server.run(id, add))
+}
+
+fn in_two_sections(server: &Lock<Server>, outside: &mut Outside, id: Id, add: u8) -> u8 {
+    let known = server.enter(outside, "look for an answer", |server| {
+        server.answers.get(&id).copied()
+    });
+    match known {
+        Some(answer) => answer,
+        None => server.enter(outside, "run the request", |server| server.run(id, add)),
+    }
+}
+
+fn in_one_section(server: &Lock<Server>, outside: &mut Outside, id: Id, add: u8) -> u8 {
+    server.enter(outside, "handle the request", |server| {
+        match server.answers.get(&id).copied() {
+            Some(answer) => answer,
+            None => server.run(id, add),
+        }
+    })
+}
+
+/// Both copies must get the same reply. The record of the first reply is for the check and not part
+/// of the program.
+fn serve(world: &World, handle: Handler) {
+    let server = lock(world, "server", Server::default());
+    let told = Arc::new(Mutex::new(None));
+    for (name, goal) in [
+        ("the request", "the request runs"),
+        ("its copy", "its copy runs"),
+    ] {
+        let (there, server, told) = (world.clone(), server.clone(), told.clone());
+        world.thread(name, move |outside| {
+            let answer = handle(&server, outside, ("x", 1), 10);
+            let mut told = told.lock().expect("no thread panics");
+            if told.is_none() {
+                there.reached(goal);
+            }
+            let first = *told.get_or_insert(answer);
+            assert_eq!(answer, first, "a request ran twice, or it has two answers");
+        });
+    }
+    world.thread("another client", move |outside| {
+        let answer = handle(&server, outside, ("y", 1), 1);
+        assert!(
+            [1, 11].contains(&answer),
+            "a request ran twice: {answer} is no sum"
+        );
+    });
+}

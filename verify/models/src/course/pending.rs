@@ -1,0 +1,137 @@
+//! A copy of a request arrives while the original still runs.
+//!
+//! A request takes long, because the server writes to its disk, and it holds no lock meanwhile. The
+//! client has no reply yet and sends the request again. The server finds no earlier reply, because
+//! there is none yet. So it must note that the request runs before it unlocks. The copy then waits
+//! for the reply, or the server ignores it: the client gets the reply to the original.
+
+use std::sync::{Arc, Mutex};
+
+use biglock::lock::Outside;
+
+use super::{Lesson, Lock, State, Wait, flawed, lesson, lock};
+use crate::world::World;
+
+/// The versions.
+pub const LESSONS: &[Lesson] = &[
+    flawed(
+        "course-pending-unmarked",
+        "the server remembers only finished requests, and a copy of a running one runs too",
+        2,
+        "the request ran twice",
+        |world| serve(world, unmarked),
+    )
+    .lecture("While the original runs there is no reply yet, so a table of replies is not enough."),
+    lesson(
+        "course-pending-waits",
+        "the server marks a running request, and a copy waits for the reply of the original",
+        2,
+        &["the reply"],
+        "course-pending-unmarked",
+        |world| serve(world, waits),
+    )
+    .lecture("Mark each request as pending while it runs; a duplicate can wait for its reply."),
+    lesson(
+        "course-pending-ignored",
+        "the server marks a running request, and ignores a copy of it",
+        2,
+        &["a reply", "no reply"],
+        "course-pending-unmarked",
+        |world| serve(world, ignores),
+    )
+    .lecture("A duplicate of a pending request can also be ignored: the original gets the reply."),
+];
+
+/// What the server knows about the request.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Request {
+    Unknown,
+    Pending,
+    Done { reply: u8 },
+}
+
+impl State for Request {
+    fn show(&self) -> String {
+        match self {
+            Request::Unknown => "unknown request".into(),
+            Request::Pending => "pending request".into(),
+            Request::Done { reply } => format!("reply {reply}"),
+        }
+    }
+}
+
+/// Writes that ran. For the check; not part of the program.
+type Writes = Arc<Mutex<u8>>;
+
+/// Slow, and therefore without the lock.
+fn write(_: &Outside, writes: &Writes) -> u8 {
+    let mut writes = writes.lock().expect("no thread panics");
+    *writes += 1;
+    *writes
+}
+
+/// Handles the request or its copy. Returns the reply, if there is one.
+type Handler = fn(&Lock<Request>, &mut Outside, &Writes) -> Option<u8>;
+
+fn unmarked(request: &Lock<Request>, outside: &mut Outside, writes: &Writes) -> Option<u8> {
+    let known = request.enter(outside, "look for a reply", |request| ***request);
+    if let Request::Done { reply } = known {
+        return Some(reply);
+    }
+    Some(run(request, outside, writes))
+}
+
+fn waits(request: &Lock<Request>, outside: &mut Outside, writes: &Writes) -> Option<u8> {
+    let known = request.enter(outside, "look for a reply", |request| {
+        request.wait("the reply", |request| *request != Request::Pending);
+        mark(request)
+    });
+    match known {
+        Request::Done { reply } => Some(reply),
+        _ => Some(run(request, outside, writes)),
+    }
+}
+
+fn ignores(request: &Lock<Request>, outside: &mut Outside, writes: &Writes) -> Option<u8> {
+    match request.enter(outside, "look for a reply", |request| mark(request)) {
+        Request::Done { reply } => Some(reply),
+        Request::Pending => None,
+        Request::Unknown => Some(run(request, outside, writes)),
+    }
+}
+
+/// Marks a new request as pending. Returns what was known before.
+fn mark(request: &mut Request) -> Request {
+    let known = *request;
+    if known == Request::Unknown {
+        *request = Request::Pending;
+    }
+    known
+}
+
+fn run(request: &Lock<Request>, outside: &mut Outside, writes: &Writes) -> u8 {
+    let reply = write(outside, writes);
+    request.enter(outside, "store the reply", |request| {
+        ***request = Request::Done { reply };
+    });
+    reply
+}
+
+fn serve(world: &World, handle: Handler) {
+    let request = lock(world, "server", Request::Unknown);
+    let writes = Writes::default();
+    for name in ["request", "its copy"] {
+        let (there, request, writes) = (world.clone(), request.clone(), writes.clone());
+        world.thread(name, move |outside| {
+            let reply = handle(&request, outside, &writes);
+            there.reached(match reply {
+                Some(_) => "a reply",
+                None => "no reply",
+            });
+        });
+    }
+    world.finally(move || {
+        let writes = *writes.lock().expect("no thread panics");
+        assert_eq!(writes, 1, "the request ran twice");
+    });
+}

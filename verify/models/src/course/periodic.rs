@@ -1,0 +1,159 @@
+//! A thread that does something every 100 ms until it is stopped.
+//!
+//! A leader sends heartbeats until its server is killed. The lecture recommends the simplest loop:
+//! check a flag under the lock, send, sleep. A kill during the sleep is noticed after it, at most
+//! 100 ms later, and that is early enough. If the thread must end at once, it waits on a condition
+//! variable, and the kill wakes it.
+//!
+//! The flag needs the lock although it is only one bit. Without it, the compiler may assume that no
+//! other thread changes the flag, and read it once, before the loop.
+
+use std::time::Duration;
+
+use biglock::Time;
+use biglock::lock::Outside;
+
+use super::{Lesson, Lock, Sleep, State, Wait, Waste, flawed, lesson, lock};
+use crate::world::World;
+
+/// The versions.
+pub const LESSONS: &[Lesson] = &[
+    flawed(
+        "course-periodic-looks-once",
+        "the flag is read only once, as a compiler may do without a lock, and the loop never ends",
+        2,
+        "? still waits for a change",
+        |world| {
+            start(world, looks_once, PERIOD);
+        },
+    )
+    .lecture("Shared data is read and written under a lock, even if it is only a flag."),
+    lesson(
+        "course-periodic-looks-before",
+        "the flag is checked under the lock before each heartbeat, and the loop ends within 100 ms",
+        2,
+        &["no heartbeat", "a heartbeat"],
+        "course-periodic-looks-once",
+        |world| {
+            start(world, looks_before, PERIOD);
+        },
+    )
+    .lecture("To do something periodically: check a flag, do it, sleep. No more is needed."),
+    flawed(
+        "course-periodic-sleeps-on",
+        "the same loop where it must end at once: it sleeps for up to 100 ms after the kill",
+        3,
+        "waste: the loop ends late",
+        |world| at_once(world, looks_before),
+    )
+    .lecture("If a loop must end at once, it must not sleep: a sleeping thread notices no kill."),
+    lesson(
+        "course-periodic",
+        "the loop waits for the flag or the next heartbeat, and the kill ends it at once",
+        3,
+        &["the next heartbeat", "no heartbeat", "a heartbeat"],
+        "course-periodic-sleeps-on",
+        |world| at_once(world, looks_while_waiting),
+    )
+    .lecture("A thread that must notice a change at once waits on a condition variable."),
+];
+
+const PERIOD: Duration = Duration::from_millis(100);
+
+#[derive(Clone, PartialEq, Default)]
+struct Server {
+    is_killed: bool,
+    /// For the check. Not part of the program.
+    killed_at: Time,
+}
+
+impl State for Server {
+    fn show(&self) -> String {
+        String::from(if self.is_killed { "killed" } else { "alive" })
+    }
+}
+
+/// Sends heartbeats until the server is killed. Returns their number.
+type Heartbeats = fn(&Lock<Server>, &mut Outside) -> u8;
+
+fn looks_once(server: &Lock<Server>, outside: &mut Outside) -> u8 {
+    let mut sent = 0;
+    if server.enter(outside, "check the flag", |server| server.is_killed) {
+        return sent;
+    }
+    loop {
+        send_heartbeat(outside, &mut sent);
+        server.sleep(outside, PERIOD);
+    }
+}
+
+fn looks_before(server: &Lock<Server>, outside: &mut Outside) -> u8 {
+    let mut sent = 0;
+    while !server.enter(outside, "check the flag", |server| server.is_killed) {
+        send_heartbeat(outside, &mut sent);
+        server.sleep(outside, PERIOD);
+    }
+    sent
+}
+
+fn looks_while_waiting(server: &Lock<Server>, outside: &mut Outside) -> u8 {
+    let mut sent = 0;
+    let mut next = Time::ZERO;
+    loop {
+        let is_killed = server.enter(outside, "wait", |server| {
+            server.wait_until_time("the next heartbeat", next, |server| server.is_killed);
+            server.is_killed
+        });
+        if is_killed {
+            return sent;
+        }
+        send_heartbeat(outside, &mut sent);
+        next = next + PERIOD;
+    }
+}
+
+/// Slow, and therefore without the lock.
+fn send_heartbeat(_: &Outside, sent: &mut u8) {
+    *sent += 1;
+}
+
+/// Starts the loop, and a thread that kills the server at any moment. The loop must end at most
+/// `allowed` later.
+fn start(world: &World, run: Heartbeats, allowed: Duration) -> Lock<Server> {
+    let waste = Waste::search(world);
+    let server = lock(world, "server", Server::default());
+    let killed = server.clone();
+    world.thread("killer", move |outside| {
+        killed.enter(outside, "kill", |server| {
+            server.is_killed = true;
+            server.killed_at = server.time();
+        });
+    });
+    let (there, own) = (world.clone(), server.clone());
+    world.thread("heartbeats", move |outside| {
+        let sent = run(&own, outside);
+        // For the check. Not part of the program.
+        own.enter(outside, "end", |server| {
+            let is_late = server.time() > server.killed_at + allowed;
+            waste.check(is_late, "the loop ends late");
+        });
+        there.reached(match sent {
+            0 => "no heartbeat",
+            _ => "a heartbeat",
+        });
+    });
+    server
+}
+
+/// A loop that must end when the server is killed, and not later.
+fn at_once(world: &World, run: Heartbeats) {
+    let server = start(world, run, Duration::ZERO);
+    world.thread("time", move |outside| {
+        // After the kill, only a sleep lets time pass.
+        server.enter(outside, "let time pass", |server| {
+            if !server.is_killed {
+                server.pass(PERIOD);
+            }
+        });
+    });
+}

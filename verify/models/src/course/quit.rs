@@ -1,0 +1,94 @@
+//! Ending a thread that sends, and waiting until it has cleaned up.
+//!
+//! A thread sends one word after the other. The main thread receives two of them and then wants it
+//! to quit. The sender may be about to send the next word, which no thread will receive. So it must
+//! wait for both at once: a receiver for the word, or the request to quit.
+//!
+//! A program ends when its main thread ends, whatever the others do. So the sender replies when it
+//! has cleaned up, and the main thread waits for this reply.
+
+use biglock::lock::Outside;
+
+use super::channel::Channel;
+use super::{Lesson, Lock, State, flawed, lesson, lock};
+use crate::world::World;
+
+/// The versions.
+pub const LESSONS: &[Lesson] = &[
+    flawed(
+        "course-quit-lost",
+        "a thread that waits for a receiver does not notice the request to quit",
+        2,
+        "? still waits for a receiver",
+        |world| talk(world, without_quit, true),
+    )
+    .lecture("A thread that only sends never learns that it should quit."),
+    flawed(
+        "course-quit-no-reply",
+        "the program ends when the request to quit is sent, before the thread has cleaned up",
+        2,
+        "the program ends before the cleanup",
+        |world| talk(world, or_quit, false),
+    )
+    .lecture("When the main thread ends, the program ends, and the other threads are cut off."),
+    lesson(
+        "course-quit",
+        "a thread waits for a receiver or the quit, cleans up and replies; then the program ends",
+        2,
+        &["an item"],
+        "course-quit-no-reply",
+        |world| talk(world, or_quit, true),
+    )
+    .lecture("Use the quit channel in both directions: request it, and wait for the reply."),
+];
+
+type Words = Channel<&'static str>;
+
+/// Sends a word. Returns false if the thread should quit.
+type Send = fn(&mut Outside, words: &Words, quit: &Words) -> bool;
+
+fn without_quit(outside: &mut Outside, words: &Words, _: &Words) -> bool {
+    words.send(outside, "word");
+    true
+}
+
+fn or_quit(outside: &mut Outside, words: &Words, quit: &Words) -> bool {
+    words.send_unless(outside, "word", quit)
+}
+
+/// A file that the sender deletes before it ends.
+#[derive(Clone, PartialEq)]
+struct File {
+    exists: bool,
+}
+
+impl State for File {
+    fn show(&self) -> String {
+        String::from(if self.exists { "exists" } else { "deleted" })
+    }
+}
+
+/// With `replies`, the sender replies to the request to quit, and the main thread waits for it.
+fn talk(world: &World, send: Send, replies: bool) {
+    let file: Lock<File> = lock(world, "file", File { exists: true });
+    let [words, quit] = Channel::group(world, "channels", [0, 0]);
+    let (own, to_main, from_main) = (file.clone(), words.clone(), quit.clone());
+    world.thread("sender", move |outside| {
+        while send(outside, &to_main, &from_main) {}
+        own.enter(outside, "clean up", |file| file.exists = false);
+        if replies {
+            from_main.send(outside, "done");
+        }
+    });
+    world.thread("main", move |outside| {
+        words.receive(outside);
+        words.receive(outside);
+        quit.send(outside, "quit");
+        if replies {
+            quit.receive(outside);
+        }
+        file.enter(outside, "end the program", |file| {
+            assert!(!file.exists, "the program ends before the cleanup");
+        });
+    });
+}

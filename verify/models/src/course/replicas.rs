@@ -1,0 +1,52 @@
+//! The first reply of several replicas.
+//!
+//! One server may be slow. So a client asks three replicas at once, with one thread each, and uses
+//! the reply that comes first. No thread receives the other two replies. In an unbuffered channel
+//! their senders wait for ever, and every request leaks two threads.
+
+use super::channel::Channel;
+use super::{Lesson, flawed, lesson};
+use crate::world::World;
+
+/// The versions.
+pub const LESSONS: &[Lesson] = &[
+    flawed(
+        "course-replicas-unbuffered",
+        "a client takes the first of three replies, and two senders wait for ever for a receiver",
+        4,
+        "? still waits for a receiver",
+        |world| ask(world, 0),
+    )
+    .lecture("A sender whose item is never received waits for ever."),
+    lesson(
+        "course-replicas",
+        "a client takes the first of three replies, and the others stay in the channel",
+        4,
+        &[
+            "the reply of replica 1",
+            "the reply of replica 2",
+            "the reply of replica 3",
+        ],
+        "course-replicas-unbuffered",
+        |world| ask(world, 3),
+    )
+    .lecture("Against slow servers, send a request to several replicas and use the first reply."),
+];
+
+fn ask(world: &World, room: usize) {
+    let replies = Channel::new(world, "replies", room);
+    let replicas = [
+        ("replica 1", "the reply of replica 1"),
+        ("replica 2", "the reply of replica 2"),
+        ("replica 3", "the reply of replica 3"),
+    ];
+    for (name, reply) in replicas {
+        let replies = replies.clone();
+        world.thread(name, move |outside| replies.send(outside, reply));
+    }
+    let there = world.clone();
+    world.thread("client", move |outside| {
+        let first = replies.receive(outside).expect("it stays open");
+        there.reached(first);
+    });
+}

@@ -1,0 +1,76 @@
+//! Waiting for a timer while the lock is held.
+//!
+//! A simple rule against data races: every thread of a server acquires the lock at its start and
+//! releases it at its end. But a thread that waits must not follow it. Here one thread of a
+//! candidate waits for the election timeout, and another one handles the timer. The first keeps the
+//! lock while it waits, so the second cannot start, and never announces the timeout.
+
+use biglock::lock::Outside;
+
+use super::channel::Channel;
+use super::{Lesson, Lock, State, flawed, lesson, lock};
+use crate::world::World;
+
+/// The versions.
+pub const LESSONS: &[Lesson] = &[
+    flawed(
+        "course-timer-locked",
+        "a thread waits for a timer and keeps the lock, which the timer's own thread needs",
+        2,
+        "? wants server: handle the timer",
+        |world| start(world, with_the_lock),
+    )
+    .lecture("If every thread holds the lock from start to end, one that waits stops all others."),
+    lesson(
+        "course-timer",
+        "a thread releases the lock before it waits for a timer, and acquires it again afterwards",
+        2,
+        &["an item"],
+        "course-timer-locked",
+        |world| start(world, without_the_lock),
+    )
+    .lecture("Release the lock before anything that waits: a timer, a sleep, a channel or a call."),
+];
+
+#[derive(Clone, PartialEq, Default)]
+struct Server {
+    term: u8,
+    timeouts: u8,
+}
+
+impl State for Server {
+    fn show(&self) -> String {
+        format!("term {}, {} timeouts", self.term, self.timeouts)
+    }
+}
+
+/// Starts an election, waits for the timeout, and starts the next one.
+type Campaign = fn(&Lock<Server>, &Channel<&'static str>, &mut Outside);
+
+/// This version must claim the permission to wait, because a thread that holds a lock has none:
+/// with the one that it lent to `enter`, this does not compile.
+fn with_the_lock(server: &Lock<Server>, timer: &Channel<&'static str>, outside: &mut Outside) {
+    let thread = outside.thread();
+    server.enter(outside, "campaign twice", |server| {
+        server.term += 1;
+        timer.receive(&mut Outside::claim(thread));
+        server.term += 1;
+    });
+}
+
+fn without_the_lock(server: &Lock<Server>, timer: &Channel<&'static str>, outside: &mut Outside) {
+    server.enter(outside, "campaign", |server| server.term += 1);
+    timer.receive(outside);
+    server.enter(outside, "campaign again", |server| server.term += 1);
+}
+
+fn start(world: &World, campaign: Campaign) {
+    let server = lock(world, "server", Server::default());
+    let timer = Channel::new(world, "timer", 1);
+    let (own, fires) = (server.clone(), timer.clone());
+    world.thread("candidate", move |outside| campaign(&own, &timer, outside));
+    world.thread("timer", move |outside| {
+        server.enter(outside, "handle the timer", |server| server.timeouts += 1);
+        fires.send(outside, "timeout");
+    });
+}

@@ -1,0 +1,456 @@
+//! Runs one model: every interleaving of its threads, without a bound, and with proof that the
+//! search was completed.
+//!
+//! `docs/contributing.md` describes how to write a model. The design:
+//! - **The gate.** The main thread holds the lock of every node while it spawns the model's
+//!   threads. Each thread runs to its first lock and stops there. Then exploring begins, and the
+//!   main thread is gone. This avoids executions that differ only in the order of spawning and
+//!   joining. It is sound only if the first visible step of each thread is to request one of these
+//!   locks, because what the thread does before runs in one order only. The harness checks this.
+//! - **Choices.** Some things do not depend on the threads, for example whether a reply grants or
+//!   refuses a vote. The model chooses them before the threads start, and every combination of
+//!   choices is a search of its own.
+//! - **Completion.** Loom returns from an interrupted search as if it had passed. The harness
+//!   therefore requires loom's event "Completed in N iterations", and N must equal the number of
+//!   executions that it counted itself.
+//! - **Each order once.** Threads use the facade's wait without repeats. If a model broadcasts
+//!   without the mutex, the harness discards that search and repeats it on loom's `Condvar`.
+//! - **No bound.** The harness sets every field of loom's builder that limits a search, so no
+//!   environment variable can.
+
+mod exhaust;
+mod operations;
+pub(crate) mod waits;
+
+use biglock::NodeId;
+use biglock::lock::Outside;
+use biglock::lock::sync::locks_taken;
+use biglock::node::NodeThreads;
+use biglock_verify_report::goal_pictures::Drawn;
+use biglock_verify_report::report::{ModelRow, many};
+
+pub(crate) use exhaust::Combinations;
+pub use exhaust::{Found, check, check_until, exhaust};
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use crate::history::Event;
+use crate::world::{Machine, World};
+use crate::{checker, lock_order};
+
+/// The main thread's name while it holds the gate.
+pub const GATE: &str = "gate";
+
+/// A model: what runs, what must hold, and which goals must be reached.
+pub struct Model {
+    /// Its name.
+    pub name: &'static str,
+    /// The property that it checks, as a sentence.
+    pub property: &'static str,
+    /// How many threads run at once.
+    pub threads: usize,
+    /// What at least one execution must reach. Without that, the model proves nothing.
+    pub goals: &'static [&'static str],
+    /// How the threads start.
+    pub start: Start,
+    /// Whether a crash may come between a write and a message. This makes disk and network visible
+    /// to the checker.
+    pub crashes: bool,
+    /// Builds the nodes and registers the threads.
+    pub body: fn(&World),
+}
+
+/// The defaults of most models: four threads, held at the gate, without crashes.
+pub const GATED: Model = Model {
+    name: "",
+    property: "",
+    threads: 4,
+    goals: &[],
+    start: Start::Gated,
+    crashes: false,
+    body: |_| (),
+};
+
+/// How a model's threads start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Start {
+    /// Held at the gate. The registered threads run, and none is joined.
+    Gated,
+    /// The body spawns and joins the threads itself, as a program would. For models of start and
+    /// shutdown. It must call [`World::explore`] first.
+    Free,
+}
+
+/// A lock that the main thread holds while it spawns the threads.
+pub trait Gate: Send + Sync {
+    /// Runs `inside` with the lock held.
+    fn hold(&self, inside: Box<dyn FnOnce() + '_>);
+}
+
+impl Gate for NodeThreads {
+    fn hold(&self, inside: Box<dyn FnOnce() + '_>) {
+        let mut outside = Outside::claim(GATE);
+        self.monitor().enter(&mut outside, GATE, |_| inside());
+    }
+}
+
+type Body = Box<dyn FnOnce(&mut Outside) + Send>;
+type Check = Box<dyn FnOnce() + Send>;
+type Notes = Arc<Mutex<Vec<Event>>>;
+type Ear = Box<dyn Fn(Event) -> Event + Send + Sync>;
+
+/// A goal that every complete execution reaches.
+pub const END: &str = "every thread ends";
+
+/// Ends a search with the first execution that reaches a goal and breaks no property.
+pub struct Until {
+    /// The goal.
+    pub goal: String,
+    /// Receives the number of that execution and its events.
+    pub then: fn(u64, Vec<Event>, &str),
+}
+
+/// State that outlives one execution.
+#[derive(Default)]
+struct Search {
+    until: Option<Until>,
+    executions: AtomicU64,
+    goals: Mutex<Goals>,
+    choices: Mutex<Odometer>,
+}
+
+/// How often each goal was reached.
+pub type Goals = BTreeMap<&'static str, u64>;
+
+impl Model {
+    /// The row of this model before it has run.
+    pub fn row(&self, level: &str) -> ModelRow {
+        let sizes = many(self.threads as u64, "thread");
+        ModelRow::new(self.name, level, self.property, sizes)
+    }
+
+    /// What `--draw` can draw: executions that reach a declared goal, and complete ones.
+    pub fn drawn(&self) -> Drawn {
+        Drawn {
+            name: self.name,
+            property: self.property,
+            goals: self.goals.iter().copied().chain([END]).collect(),
+        }
+    }
+
+    /// The goals for the row: all declared ones, including those that were not reached. If the
+    /// model declares none, all that were reached.
+    pub fn told(&self, reached: &Goals) -> BTreeMap<String, u64> {
+        let times = |goal: &&'static str| reached.get(goal).copied().unwrap_or(0);
+        let goals: Vec<&'static str> = match self.goals {
+            [] => reached.keys().copied().collect(),
+            goals => goals.to_vec(),
+        };
+        goals
+            .iter()
+            .map(|goal| (goal.to_string(), times(goal)))
+            .collect()
+    }
+}
+
+/// The state of one execution. It is not visible to the checker.
+pub struct Run {
+    search: Arc<Search>,
+    crashes: bool,
+    events: Notes,
+    ear: OnceLock<Ear>,
+    nodes: Mutex<BTreeMap<NodeId, Arc<NodeThreads>>>,
+    machines: Mutex<BTreeMap<NodeId, Machine>>,
+    locks: Mutex<Vec<Arc<dyn Gate>>>,
+    threads: Mutex<Vec<(&'static str, Body)>>,
+    check: Mutex<Option<Check>>,
+    choices_made: AtomicUsize,
+    arrived: AtomicUsize,
+    unfinished: AtomicUsize,
+    open: AtomicBool,
+    gate_is_gone: AtomicBool,
+    has_ended: AtomicBool,
+    /// The addresses of the monitors that the shipped source has created itself.
+    inner_monitors: Mutex<Vec<usize>>,
+    /// Whether this execution has reached the goal that ends the search.
+    is_wanted: AtomicBool,
+}
+
+/// Every combination of choices, one after the other.
+#[derive(Default)]
+struct Odometer {
+    /// For each choice, in order: the chosen option and the number of options.
+    digits: Vec<(usize, usize)>,
+    /// The number of combinations before the current one.
+    passed: u64,
+}
+
+impl Odometer {
+    fn choose(&mut self, which: usize, options: usize) -> usize {
+        if which == self.digits.len() {
+            self.digits.push((0, options));
+        }
+        let (digit, of) = self.digits[which];
+        assert_eq!(
+            of, options,
+            "choices are made in the same order in every execution"
+        );
+        digit
+    }
+
+    /// Moves to the next combination. False after the last one.
+    fn advance(&mut self) -> bool {
+        while let Some((digit, of)) = self.digits.pop() {
+            if digit + 1 < of {
+                self.digits.push((digit + 1, of));
+                self.passed += 1;
+                return true;
+            }
+        }
+        false
+    }
+}
+
+/// The current search and the recorded events of its execution, for the report of a failure.
+static CURRENT: Mutex<Option<(Arc<Search>, Notes)>> = Mutex::new(None);
+
+/// The current execution: its number, its events so far, and the goals reached so far.
+pub fn current() -> Option<(u64, Vec<Event>, Goals)> {
+    let (search, notes) = locked(&CURRENT).clone()?;
+    let executions = search.executions.load(Ordering::Relaxed);
+    let goals = locked(&search.goals).clone();
+    let events = locked(&notes).clone();
+    Some((executions, events, goals))
+}
+
+/// One execution.
+fn execute(model: &'static Model, search: &Arc<Search>) {
+    let run = Arc::new(Run {
+        search: search.clone(),
+        crashes: model.crashes,
+        events: Arc::new(Mutex::new(Vec::with_capacity(128))),
+        ear: OnceLock::new(),
+        nodes: Mutex::default(),
+        machines: Mutex::default(),
+        locks: Mutex::default(),
+        threads: Mutex::default(),
+        check: Mutex::default(),
+        choices_made: AtomicUsize::new(0),
+        arrived: AtomicUsize::new(0),
+        unfinished: AtomicUsize::new(0),
+        open: AtomicBool::new(false),
+        gate_is_gone: AtomicBool::new(false),
+        has_ended: AtomicBool::new(false),
+        inner_monitors: Mutex::default(),
+        is_wanted: AtomicBool::new(false),
+    });
+    *locked(&CURRENT) = Some((search.clone(), run.events.clone()));
+    operations::begin(&run);
+    checker::stop_exploring();
+    let world = World::new(run.clone());
+    (model.body)(&world);
+    match model.start {
+        Start::Free => run.finish(),
+        Start::Gated => {
+            let threads = std::mem::take(&mut *locked(&run.threads));
+            let (says, has) = (model.threads, threads.len());
+            assert!(
+                says == has,
+                "it declares {says} threads but has {has}, including those of a node"
+            );
+            // The last thread to end runs the final check.
+            assert!(has > 0, "it has no thread, so nothing is checked");
+            let mut gates = locked(&run.locks).clone();
+            gates.extend(
+                locked(&run.nodes)
+                    .values()
+                    .map(|node| node.clone() as Arc<dyn Gate>),
+            );
+            let machines: Vec<Machine> = locked(&run.machines).values().cloned().collect();
+            let held: Vec<_> = machines.iter().map(Machine::lock).collect();
+            hold(&gates, Box::new(|| release(&run, threads)));
+            drop(held);
+            run.gate_is_gone.store(true, Ordering::Relaxed);
+            checker::explore();
+        }
+    }
+}
+
+/// Acquires one lock after the other, and runs `inside` with all of them held.
+fn hold(gates: &[Arc<dyn Gate>], inside: Box<dyn FnOnce() + '_>) {
+    match gates.split_first() {
+        None => inside(),
+        Some((gate, rest)) => gate.hold(Box::new(|| hold(rest, inside))),
+    }
+}
+
+/// Spawns the threads and lets each run to its first lock.
+fn release(run: &Arc<Run>, threads: Vec<(&'static str, Body)>) {
+    run.unfinished.store(threads.len(), Ordering::Relaxed);
+    run.open();
+    for (name, body) in threads {
+        let before = (run.arrived.load(Ordering::Relaxed), locks_taken());
+        let there = run.clone();
+        checker::spawn(name, move || {
+            body(&mut Outside::claim(name));
+            if there.unfinished.fetch_sub(1, Ordering::Relaxed) == 1 {
+                there.finish();
+            }
+        });
+        // The thread runs until it waits.
+        checker::yield_now();
+        let (arrived, taken) = (run.arrived.load(Ordering::Relaxed), locks_taken());
+        assert!(
+            taken == before.1,
+            "{name} acquires another lock before the first node or monitor of the model. What a thread does \
+             before that runs in one order only: start with a node or a monitor of the model"
+        );
+        assert!(
+            arrived == before.0 + 1,
+            "{name} does not start by using a node or a monitor of the model: each thread must"
+        );
+    }
+}
+
+impl Run {
+    /// Records that a goal was reached.
+    pub fn reached(&self, goal: &'static str) {
+        *locked(&self.search.goals).entry(goal).or_default() += 1;
+        if self
+            .search
+            .until
+            .as_ref()
+            .is_some_and(|until| until.goal == goal)
+        {
+            self.is_wanted.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Chooses one of `options`.
+    pub fn choose(&self, options: usize) -> usize {
+        let which = self.choices_made.fetch_add(1, Ordering::Relaxed);
+        locked(&self.search.choices).choose(which, options)
+    }
+
+    /// The number of the current combination of choices. The first one has the number 0.
+    pub(crate) fn combination(&self) -> u64 {
+        locked(&self.search.choices).passed
+    }
+
+    /// The rest of this execution is its final check, and does not count for the coverage.
+    pub(crate) fn end_race(&self) {
+        lock_order::begin_final_check();
+        self.has_ended.store(true, Ordering::Relaxed);
+    }
+
+    /// Registers a node, so that messages reach it and the gate holds its lock.
+    pub fn register(&self, id: NodeId, engine: Arc<NodeThreads>) {
+        locked(&self.nodes).insert(id, engine);
+    }
+
+    /// Registers a lock that belongs to no node. The gate holds it, too.
+    pub fn register_lock(&self, lock: Arc<dyn Gate>) {
+        locked(&self.locks).push(lock);
+    }
+
+    /// The number of registered locks that belong to no node.
+    pub fn monitors(&self) -> usize {
+        locked(&self.locks).len()
+    }
+
+    /// The node with this id.
+    pub fn engine(&self, id: NodeId) -> Option<Arc<NodeThreads>> {
+        locked(&self.nodes).get(&id).cloned()
+    }
+
+    /// The machine of a node.
+    pub fn machine(&self, id: NodeId) -> Machine {
+        let new = || Machine(self.crashes.then(|| Arc::new(checker::Mutex::new(()))));
+        locked(&self.machines).entry(id).or_insert_with(new).clone()
+    }
+
+    /// The same, but ignores what happens before the threads start.
+    pub fn reached_by_threads(&self, goal: &'static str) {
+        if self.gate_is_open() {
+            self.reached(goal);
+        }
+    }
+
+    /// From now on, the model's threads run.
+    pub fn open(&self) {
+        self.open.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the model's threads have started.
+    pub fn gate_is_open(&self) -> bool {
+        self.open.load(Ordering::Relaxed)
+    }
+
+    /// Whether this is the main thread while it holds the gate. Threads of a user's program can
+    /// have any name.
+    pub fn is_gate(&self, thread: &str) -> bool {
+        thread == GATE && !self.gate_is_gone.load(Ordering::Relaxed)
+    }
+
+    /// Registers a thread.
+    pub fn thread(&self, name: &'static str, body: Body) {
+        locked(&self.threads).push((name, body));
+    }
+
+    /// Registers the final check.
+    pub fn finally(&self, check: Check) {
+        *locked(&self.check) = Some(check);
+    }
+
+    /// A thread requests a lock.
+    pub fn arrived(&self) {
+        self.arrived.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Records an event.
+    pub fn record(&self, event: Event) {
+        let event = match self.ear.get() {
+            Some(ear) => ear(event),
+            None => event,
+        };
+        locked(&self.events).push(event);
+    }
+
+    /// From now on, each event first passes through this function.
+    pub fn listen(&self, ear: impl Fn(Event) -> Event + Send + Sync + 'static) {
+        // Each execution has one.
+        let _ = self.ear.set(Box::new(ear));
+    }
+
+    /// Drops all events so far, so that the diagram starts here.
+    pub fn forget(&self) {
+        locked(&self.events).clear();
+    }
+
+    /// After the last thread: runs the final check and releases the nodes, which hold references to
+    /// the world that holds them.
+    fn finish(&self) {
+        self.end_race();
+        let check = locked(&self.check).take();
+        if let Some(check) = check {
+            check();
+        }
+        if let Some(Until { goal, then }) = &self.search.until
+            && (goal == END || self.is_wanted.load(Ordering::Relaxed))
+        {
+            let executions = self.search.executions.load(Ordering::Relaxed);
+            let events = locked(&self.events).clone();
+            then(executions, events, goal);
+        }
+        let nodes = std::mem::take(&mut *locked(&self.nodes));
+        let machines = std::mem::take(&mut *locked(&self.machines));
+        let locks = std::mem::take(&mut *locked(&self.locks));
+        drop((nodes, machines, locks));
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

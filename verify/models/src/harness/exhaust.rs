@@ -1,0 +1,240 @@
+//! The search with loom: every interleaving, and loom's own confirmation that there are no more.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use tracing::field::{Field, Visit};
+use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
+use tracing::subscriber::Interest;
+
+use super::waits::{self, Wait};
+use super::{Model, Search, Until, execute, locked};
+use crate::checker;
+
+/// More thread switches than any execution has. Loom panics beyond this number, so it does not
+/// limit a search. It counts them in 16 bits.
+const MAX_BRANCHES: usize = 60_000;
+
+/// What a search found.
+#[derive(Clone, Debug)]
+pub struct Found {
+    /// How many executions it ran.
+    pub executions: u64,
+    /// Whether every search was completed, as reported by loom itself.
+    pub exhausted: bool,
+    /// How often each goal was reached. If the model declares no goals: all that were reached.
+    pub goals: BTreeMap<String, u64>,
+}
+
+/// Searches every interleaving of every combination of choices. With `preemptions`, searches only
+/// those with at most that many preemptions, to show what such a bound would hide. `progress`
+/// receives the number of executions from time to time.
+///
+/// # Panics
+/// If an execution breaks a property, blocks for ever, or leaves a thread behind. The panic happens
+/// within that execution, so a panic hook can call [`current`].
+pub fn check(
+    model: &'static Model,
+    preemption_bound: Option<usize>,
+    progress: impl Fn(u64) + Send + Sync + 'static,
+) -> Found {
+    search(model, preemption_bound, Search::default(), progress)
+}
+
+/// Searches every interleaving until an execution reaches a goal, which ends the search.
+///
+/// # Panics
+/// As [`check`] does.
+pub fn check_until(
+    model: &'static Model,
+    until: Until,
+    progress: impl Fn(u64) + Send + Sync + 'static,
+) -> Found {
+    let until = Some(until);
+    let search_for = Search {
+        until,
+        ..Search::default()
+    };
+    search(model, None, search_for, progress)
+}
+
+fn search(
+    model: &'static Model,
+    preemption_bound: Option<usize>,
+    search: Search,
+    progress: impl Fn(u64) + Send + Sync + 'static,
+) -> Found {
+    let combinations = Combinations {
+        model,
+        preemption_bound,
+        search: Arc::new(search),
+        progress: Arc::new(progress),
+    };
+    let mut exhausted = combinations.search(Wait::Usual);
+    while combinations.advance() {
+        exhausted &= combinations.search(Wait::Usual);
+    }
+    Found {
+        executions: combinations.executions(),
+        exhausted,
+        goals: model.told(&locked(&combinations.search.goals)),
+    }
+}
+
+/// The searches of a model, one for each combination of choices.
+pub(crate) struct Combinations {
+    model: &'static Model,
+    preemption_bound: Option<usize>,
+    search: Arc<Search>,
+    progress: Arc<dyn Fn(u64) + Send + Sync>,
+}
+
+impl Combinations {
+    /// Begins at the first combination, without a bound.
+    pub(crate) fn of(
+        model: &'static Model,
+        progress: impl Fn(u64) + Send + Sync + 'static,
+    ) -> Combinations {
+        Combinations {
+            model,
+            preemption_bound: None,
+            search: Arc::default(),
+            progress: Arc::new(progress),
+        }
+    }
+
+    /// Searches the current combination. Returns whether loom reports a complete search, with the
+    /// number of executions that ran.
+    pub(crate) fn search(&self, wait: Wait) -> bool {
+        let (before, goals) = (self.executions(), locked(&self.search.goals).clone());
+        let discard = || {
+            self.search.executions.store(before, Ordering::Relaxed);
+            *locked(&self.search.goals) = goals;
+        };
+        let completed = waits::soundly(wait, || self.complete(), discard);
+        completed == Some(self.executions() - before)
+    }
+
+    /// Moves to the next combination. False after the last one.
+    pub(crate) fn advance(&self) -> bool {
+        locked(&self.search.choices).advance()
+    }
+
+    /// The chosen option of each choice, after a search of the current combination.
+    pub(crate) fn choices(&self) -> Vec<usize> {
+        let choices = locked(&self.search.choices);
+        choices.digits.iter().map(|(digit, _)| *digit).collect()
+    }
+
+    /// The number of executions of all searches so far.
+    pub(crate) fn executions(&self) -> u64 {
+        self.search.executions.load(Ordering::Relaxed)
+    }
+
+    /// Runs one search. Returns the number of iterations that loom reports as completed, if it
+    /// does.
+    fn complete(&self) -> Option<u64> {
+        let (model, search, progress) = (self.model, self.search.clone(), self.progress.clone());
+        exhaust(self.preemption_bound, move || {
+            let execution = search.executions.fetch_add(1, Ordering::Relaxed) + 1;
+            if execution.is_multiple_of(2048) {
+                progress(execution);
+            }
+            waits::begin_execution();
+            let search = search.clone();
+            checker::on_large_stack(move || execute(model, &search));
+        })
+    }
+}
+
+/// Runs `body` in every interleaving, or in those with at most so many preemptions. Returns the
+/// number of iterations that loom reports as completed, if it does.
+pub fn exhaust(
+    preemption_bound: Option<usize>,
+    body: impl Fn() + Send + Sync + 'static,
+) -> Option<u64> {
+    let mut builder = loom::model::Builder::new();
+    builder.max_threads = loom::MAX_THREADS;
+    builder.max_branches = MAX_BRANCHES;
+    builder.max_permutations = None;
+    builder.max_duration = None;
+    builder.preemption_bound = preemption_bound;
+    builder.checkpoint_file = None;
+    builder.expect_explicit_explore = false;
+    builder.location = false;
+    builder.log = false;
+    if STATIC_MAX_LEVEL < LevelFilter::INFO {
+        // A feature of `tracing` in a user's crate, such as `release_max_level_warn`, has removed
+        // loom's report. Without the limits above, `check` returns only after a complete search.
+        let iterations = Arc::new(AtomicU64::new(0));
+        let counter = iterations.clone();
+        builder.check(move || {
+            counter.fetch_add(1, Ordering::Relaxed);
+            body();
+        });
+        return Some(iterations.load(Ordering::Relaxed));
+    }
+    let witness = Witness::default();
+    let completed = witness.completed.clone();
+    tracing::subscriber::with_default(witness, || builder.check(body));
+    *locked(&completed)
+}
+
+/// Receives loom's event about the completion and ignores all others.
+#[derive(Default)]
+struct Witness {
+    completed: Arc<Mutex<Option<u64>>>,
+}
+
+impl tracing::Subscriber for Witness {
+    fn register_callsite(&self, metadata: &'static tracing::Metadata<'static>) -> Interest {
+        if self.enabled(metadata) {
+            Interest::always()
+        } else {
+            Interest::never()
+        }
+    }
+
+    fn enabled(&self, metadata: &tracing::Metadata<'_>) -> bool {
+        metadata.is_event() && metadata.target() == "loom::model"
+    }
+
+    fn max_level_hint(&self) -> Option<LevelFilter> {
+        Some(LevelFilter::INFO)
+    }
+
+    fn new_span(&self, _: &tracing::span::Attributes<'_>) -> tracing::span::Id {
+        tracing::span::Id::from_u64(1)
+    }
+
+    fn record(&self, _: &tracing::span::Id, _: &tracing::span::Record<'_>) {}
+
+    fn record_follows_from(&self, _: &tracing::span::Id, _: &tracing::span::Id) {}
+
+    fn event(&self, event: &tracing::Event<'_>) {
+        struct Message(String);
+        impl Visit for Message {
+            fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+                if field.name() == "message" {
+                    self.0 = format!("{value:?}");
+                }
+            }
+        }
+        let mut message = Message(String::new());
+        event.record(&mut message);
+        let said = message
+            .0
+            .strip_prefix("Completed in ")
+            .and_then(|rest| rest.strip_suffix(" iterations"))
+            .and_then(|count| count.parse().ok());
+        if said.is_some() {
+            *locked(&self.completed) = said;
+        }
+    }
+
+    fn enter(&self, _: &tracing::span::Id) {}
+
+    fn exit(&self, _: &tracing::span::Id) {}
+}

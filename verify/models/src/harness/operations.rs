@@ -1,0 +1,86 @@
+//! Passes the operations of the facade to the current execution.
+
+use std::cell::RefCell;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use biglock::NodeId;
+use biglock::lock::Step;
+use biglock::lock::sync::{self, Operation};
+use biglock_verify_report::diagram::FIRST_MONITOR;
+
+use super::{Run, locked, waits};
+use crate::history::Event;
+use crate::probe::{self, Place};
+
+/// The number in the diagram of the first monitor that the shipped source creates itself. Those
+/// that a model creates come before.
+const FIRST_INNER_MONITOR: u64 = FIRST_MONITOR + 100;
+
+thread_local! {
+    static RUN: RefCell<Weak<Run>> = const { RefCell::new(Weak::new()) };
+}
+
+/// From now on, the operations belong to this execution.
+pub(super) fn begin(run: &Arc<Run>) {
+    RUN.set(Arc::downgrade(run));
+    probe::begin_execution();
+    sync::set_spinning(false);
+    sync::set_probe(Some(on_operation));
+}
+
+fn on_operation(place: Place, operation: Operation) {
+    let Some(run) = RUN.with_borrow(Weak::upgrade) else {
+        return;
+    };
+    match operation {
+        Operation::Section { thread, .. } if run.is_gate(thread) => return,
+        Operation::Section {
+            unobserved: Some((address, state)),
+            thread,
+            section,
+            step,
+        } if state.starts_with("biglock::") || state.starts_with("biglock_udp::") => {
+            run.inner_step((address, state), thread, section, step);
+        }
+        Operation::Join => probe::assert_unlocked("joins another one"),
+        Operation::Resume => waits::resumed(),
+        _ => {}
+    }
+    let explores = run.gate_is_open() && !run.has_ended.load(Ordering::Relaxed);
+    probe::record(place, operation, explores);
+}
+
+impl Run {
+    /// Records a step in the monitor of a storage or a transport, which has no observer.
+    fn inner_step(
+        &self,
+        (address, state): (usize, &'static str),
+        thread: &'static str,
+        section: &'static str,
+        step: Step,
+    ) {
+        match step {
+            Step::Wants => {
+                probe::assert_unlocked("takes a second lock");
+                self.arrived();
+            }
+            Step::Waits(what) => self.reached_by_threads(what),
+            _ => {}
+        }
+        let mut known = locked(&self.inner_monitors);
+        let number = known.iter().position(|other| *other == address);
+        let number = number.unwrap_or_else(|| {
+            known.push(address);
+            known.len() - 1
+        });
+        self.record(Event::Section {
+            node: NodeId(FIRST_INNER_MONITOR + number as u64),
+            lock: state.rsplit(':').next().unwrap_or(state),
+            thread,
+            section,
+            step,
+            view: None,
+        });
+    }
+}

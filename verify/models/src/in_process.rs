@@ -1,0 +1,155 @@
+//! Runs one model in this process and reports progress and result as lines of JSON.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use biglock_verify_report::diagram;
+use biglock_verify_report::report::places::Places;
+use biglock_verify_report::workers::process::{send_places, stall_limit, stall_message};
+use biglock_verify_report::workers::{WorkerMessage, send};
+
+use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
+
+use crate::harness::{self, Found, Model, Until};
+use crate::history::{Event, of_threads};
+use crate::{lock_order, probe};
+
+/// Runs the model and reports the result. If an execution fails, this function does not return.
+pub fn run(model: &'static Model) {
+    report_failures(model);
+    let _watchdog = watchdog(model);
+    found(harness::check(model, None, progress));
+}
+
+/// Runs the model until an execution reaches this goal, and reports its diagram. Returns only if no
+/// execution does.
+pub fn draw(model: &'static Model, goal: &str) {
+    report_failures(model);
+    let _watchdog = watchdog(model);
+    let until = Until {
+        goal: goal.into(),
+        then: |executions, events, goal| {
+            let goal = goal.to_string();
+            end_with(move || WorkerMessage::Reached {
+                executions,
+                diagram: of_threads(&events, "").reaching(goal),
+            });
+        },
+    };
+    found(harness::check_until(model, until, progress));
+}
+
+fn progress(executions: u64) {
+    send(&WorkerMessage::Progress(executions));
+}
+
+/// Until the result is dropped, reports the progress each second, and fails an execution that does
+/// not end. Loom cannot interrupt a thread that spins, or blocks on something that it does not see.
+fn watchdog(model: &'static Model) -> Sender<()> {
+    const TICK: Duration = Duration::from_secs(1);
+    let (running, ended) = bounded(0);
+    let watch = move || {
+        let (limit, mut last, mut silent) = (stall_limit(), 0, Duration::ZERO);
+        while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+            let (executions, events, goals) = harness::current().unwrap_or_default();
+            silent += TICK;
+            if executions != last {
+                (last, silent) = (executions, Duration::ZERO);
+                progress(executions);
+            } else if silent >= limit {
+                broke(executions, model.told(&goals), events, stall_message(limit));
+            }
+        }
+    };
+    // Without this thread, the limit of the parent process still applies.
+    let _ = std::thread::Builder::new()
+        .name("watchdog".into())
+        .spawn(watch);
+    running
+}
+
+/// The places that the search on this thread has reached, and those of its current execution.
+fn places() -> Places {
+    let section = |it: probe::Requested| (it.thread.into(), it.section.into(), it.place.into());
+    let blocked = probe::blocked().into_iter();
+    let mut places = Places::default();
+    places.reached = probe::reached().into_iter().map(Into::into).collect();
+    places.sections = probe::sections().into_iter().map(section).collect();
+    places.blocked = blocked.map(|(thread, at)| (thread, at.into())).collect();
+    places
+}
+
+fn found(found: Found) {
+    let mut reached = Places::default();
+    reached.reached = places().reached;
+    reached.threads = Some(lock_order::take_most_threads());
+    send_places(&reached);
+    send(&WorkerMessage::Found {
+        executions: found.executions,
+        depth: None,
+        exhausted: found.exhausted,
+        goals: found.goals,
+    });
+}
+
+/// Reports an execution that panics, and ends the process.
+fn report_failures(model: &'static Model) {
+    // Install the hook only once: loom's coroutines wrap it in a hook of their own, which hides how
+    // they end a thread.
+    std::panic::set_hook(Box::new(move |info| {
+        let message = panic_message(info.payload());
+        // Loom's message names its own thread numbers, and the location in loom's source does not
+        // help.
+        let message = if message.starts_with("deadlock") {
+            diagram::DEADLOCK
+        } else {
+            message
+        };
+        // Source files of this workspace have a relative path. Locations in dependencies do not
+        // help.
+        let place = info
+            .location()
+            .filter(|at| Path::new(at.file()).is_relative())
+            .map(|at| format!(" ({}:{})", at.file(), at.line()))
+            .unwrap_or_default();
+        let (executions, events, goals) = harness::current().unwrap_or_default();
+        let goals = model.told(&goals);
+        broke(executions, goals, events, format!("{message}{place}"));
+    }));
+}
+
+/// The text of a panic, from its payload.
+pub fn panic_message(payload: &dyn Any) -> &str {
+    let text = payload.downcast_ref::<String>().map(String::as_str);
+    let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
+    text.unwrap_or("a panic")
+}
+
+/// Reports a failed execution and ends the process.
+pub fn broke(executions: u64, goals: BTreeMap<String, u64>, events: Vec<Event>, message: String) {
+    let places = places();
+    end_with(move || {
+        send_places(&places);
+        let diagram = of_threads(&events, &message);
+        WorkerMessage::Broke {
+            executions,
+            depth: None,
+            goals,
+            message,
+            diagram,
+        }
+    });
+}
+
+/// Sends the last message of this process and ends it, because unwinding would block on locks that
+/// are still held.
+fn end_with(message: impl FnOnce() -> WorkerMessage + Send + 'static) {
+    // Draws on a separate thread: the stack of a coroutine is too small.
+    let drawing = std::thread::Builder::new().spawn(move || send(&message()));
+    if let Ok(thread) = drawing {
+        let _ = thread.join();
+    }
+    std::process::abort();
+}

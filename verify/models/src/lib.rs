@@ -1,0 +1,45 @@
+//! Models of the node's own threads, and the harness that runs them through every interleaving.
+//!
+//! Loom exists only in the checked build, with `--cfg biglock_loom`. Other builds have only the
+//! parts that do not need it, so that ordinary tests cover them.
+//!
+//! | module | content |
+//! |---|---|
+//! | `harness`, `world` | runs a model; the nodes, disks and network of a model |
+//! | `models`, `pairs` | the models by topic; generated models of each pair of operations |
+//! | `scenario` | the world of the checks that users write |
+//! | [`course`] | programs from the course's lectures, with and without their bugs |
+//! | [`audit`] | checks of the checker: loom against a brute-force search |
+//! | [`history`] | what happened in one execution, and its diagram |
+
+#![forbid(unsafe_code)]
+
+pub mod audit;
+#[cfg(biglock_loom)]
+mod checker;
+#[cfg(biglock_loom)]
+pub mod course;
+/// The lesson that needs no model checker: its examples are tests of the documentation.
+#[cfg(not(biglock_loom))]
+pub mod course {
+    pub mod data_race;
+}
+#[cfg(biglock_loom)]
+pub mod harness;
+pub mod history;
+#[cfg(biglock_loom)]
+pub mod in_process;
+#[cfg(biglock_loom)]
+mod lock_order;
+#[cfg(biglock_loom)]
+pub mod models;
+#[cfg(biglock_loom)]
+mod pairs;
+#[cfg(biglock_loom)]
+mod probe;
+#[cfg(biglock_loom)]
+pub mod scenario;
+#[cfg(biglock_loom)]
+pub mod stack_reuse;
+#[cfg(biglock_loom)]
+pub mod world;

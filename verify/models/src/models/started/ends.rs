@@ -1,0 +1,230 @@
+//! The ways in which a started node stops: an error, a panic, a broken invariant, a shutdown.
+
+use std::io::{self, Write};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::task::Wake;
+
+use biglock::node::{NodeThreads, Responder};
+use biglock::raft::RoleKind;
+use biglock::{Applied, FrozenState, Node, Outside, RestoreError, StateMachine, Stopped};
+use bytes::Bytes;
+
+use super::threads::{Source, has_caught_up, lagging};
+use crate::harness::{GATED, Model};
+use crate::models::lock::panic_in_section;
+use crate::models::votes::{pass_time_and_stop, see_through};
+use crate::world::{Cluster, DEADLINE, Failure, HEARTBEAT, Host, Loops, THREADS, Task, World};
+
+pub const MODELS: &[Model] = &[
+    Model {
+        name: "started-failures",
+        property: "any failed write, and any panic of storage, transport or state machine, stops the node and ends its calls",
+        threads: 1,
+        goals: &["stopped", "all calls were tried"],
+        body: failures,
+        ..GATED
+    },
+    Model {
+        name: "started-broken",
+        property: "after a broken invariant, each thread of the node ends and releases the callers",
+        threads: 2,
+        goals: &["stopped while it waited"],
+        body: broken,
+        ..GATED
+    },
+    Model {
+        name: "started-reports",
+        property: "no call reports a stopped node as the leader",
+        threads: 2,
+        goals: &["leads", "stopped"],
+        body: reports,
+        ..GATED
+    },
+    Model {
+        name: "started-long-snapshot",
+        property: "a stop ends the writing of a long snapshot, and no part of it is kept",
+        threads: 2,
+        goals: &["complete", "interrupted"],
+        body: long_snapshot,
+        ..GATED
+    },
+];
+
+/// More calls than a node makes in `failures`.
+const MAX_CALLS: u32 = 32;
+
+/// One thread, because loom cannot switch threads during a panic.
+fn failures(world: &World) {
+    let source = world.choose([Source::Log, Source::Snapshot]);
+    let (id, failure) = (
+        world.choose([1, 3]),
+        world.choose([Failure::Error, Failure::Panic]),
+    );
+    let calls = world.choose(0..=MAX_CALLS);
+    let cluster = lagging(world, source);
+    let (there, member) = (world.clone(), cluster.member(id).clone());
+    let script = move |cluster: &mut Cluster| {
+        let node = &member.node;
+        let proposal = node.propose("own");
+        let (read, snapshot) = (node.read_barrier_async(), node.snapshot_async());
+        let tasks = [
+            Task::new(async move {
+                if let Ok(proposal) = proposal {
+                    drop(proposal.await);
+                }
+            }),
+            Task::new(async move { drop(read.await) }),
+            Task::new(async move { drop(snapshot.await) }),
+        ];
+        tasks.iter().for_each(Wake::wake_by_ref);
+        member.host.fail_after(calls, failure);
+        let _panicked = catch_unwind(AssertUnwindSafe(|| {
+            (0..2).for_each(|_| cluster.pass(HEARTBEAT))
+        }));
+        if !member.host.has_failed() {
+            member.host.fail_after(u32::MAX, failure);
+            assert!(
+                cluster.pass_until(|_| tasks.iter().all(|task| task.has_ended())),
+                "a task is never woken"
+            );
+            return there.reached("all calls were tried");
+        }
+        assert!(calls < MAX_CALLS, "the model must let later calls fail too");
+        assert_eq!(
+            reports_of_leading(&member.node),
+            [false; 5],
+            "a failed node leads"
+        );
+        assert!(
+            tasks.iter().all(|task| task.has_ended()),
+            "a task still waits on a failed node"
+        );
+        match (failure, member.node.shutdown()) {
+            (Failure::Error, Err(Stopped::Storage(_)))
+            | (Failure::Panic, Err(Stopped::Panicked { .. })) => {
+                there.reached("stopped");
+            }
+            (_, other) => panic!("after {failure:?} the node reports {other:?}"),
+        }
+    };
+    cluster.run(script, |cluster| {
+        assert!(
+            cluster.pass_until(has_caught_up),
+            "the other nodes do not continue"
+        );
+    });
+}
+
+fn broken(world: &World) {
+    let loops: [fn(&NodeThreads, &mut Outside); 6] = [
+        NodeThreads::election_loop,
+        NodeThreads::leader_loop,
+        NodeThreads::disk_loop,
+        NodeThreads::apply_loop,
+        NodeThreads::snapshot_loop,
+        NodeThreads::transfer_loop,
+    ];
+    let (thread, run) = world.choose(THREADS.into_iter().zip(loops));
+    let cluster = Cluster::led(world, 2);
+    cluster.propose("a");
+    let node = cluster.member(1).node.clone();
+    world.thread(thread, move |outside| run(node.internals(), outside));
+    let script = |cluster: &mut Cluster| {
+        let monitor = cluster.member(1).node.internals().monitor();
+        panic_in_section(monitor, &mut Outside::claim("receiver"), |_| ());
+    };
+    cluster.run(script, |cluster| cluster.world.all_told());
+}
+
+/// Each way to ask a node whether it leads, in the order of the calls.
+fn reports_of_leading(node: &Node) -> [bool; 5] {
+    let status = node.status();
+    [
+        status.role == RoleKind::Leader,
+        status.leader.is_some(),
+        node.is_leader(),
+        node.leadership().leader.is_some(),
+        node.metrics().leads > 0,
+    ]
+}
+
+fn reports(world: &World) {
+    let cluster = Cluster::led(world, 1);
+    let (there, node) = (world.clone(), cluster.member(1).node.clone());
+    world.thread("caller", move |_| {
+        let leads = reports_of_leading(&node);
+        assert!(
+            leads.is_sorted_by_key(|leads| !leads),
+            "a stopped node is reported as the leader"
+        );
+        there.reached(if leads[0] { "leads" } else { "stopped" });
+        assert!(node.max_command_bytes() > 0, "the settings outlast a stop");
+        assert!(matches!(node.wait_until_stopped(), Stopped::Shutdown));
+        assert_eq!(
+            reports_of_leading(&node),
+            [false; 5],
+            "a stopped node is reported as the leader"
+        );
+    });
+    cluster.run(
+        |cluster| cluster.member(1).node.shutdown().expect("it ran"),
+        |_| (),
+    );
+}
+
+/// A state that is long enough for the snapshot thread to check for a stop in between.
+struct LongState(World);
+
+impl StateMachine for LongState {
+    fn apply(&mut self, _: Applied, _: &[u8]) -> Bytes {
+        Bytes::new()
+    }
+
+    fn snapshot(&mut self) -> Bytes {
+        unreachable!("a node with snapshot files freezes its state")
+    }
+
+    fn restore(&mut self, _: &[u8]) -> Result<(), RestoreError> {
+        unreachable!("the node neither restarts nor follows")
+    }
+
+    fn freeze(&mut self) -> Box<dyn FrozenState> {
+        Box::new(LongState(self.0.clone()))
+    }
+}
+
+impl FrozenState for LongState {
+    fn write_to(&mut self, output: &mut dyn Write) -> io::Result<()> {
+        output.write_all(&vec![0; 4 << 20])?;
+        let written = output.write_all(b"end");
+        self.0.reached(if written.is_ok() {
+            "complete"
+        } else {
+            "interrupted"
+        });
+        written
+    }
+}
+
+fn long_snapshot(world: &World) {
+    let node = Host::new(world, 1).assemble_with(1, LongState(world.clone()));
+    let outside = &mut Outside::claim("election");
+    node.monitor().tick(outside, DEADLINE);
+    let ballot = node.election_turn(outside, None).ok().flatten();
+    see_through(&node, outside, ballot.expect("it campaigns"));
+    let mut loops = Loops::default();
+    loops.turn("disk", &node);
+    loops.turn("apply", &node);
+    node.snapshot(outside, Responder::call(|_, _| ()))
+        .expect("it runs");
+    loops.turn("apply", &node);
+    pass_time_and_stop(world, &node, &[]);
+    world.thread("snapshot", move |outside| {
+        loops.turn("snapshot", &node);
+        let length = node.metrics(outside).snapshot_bytes;
+        assert!(
+            length == 0 || length > 4 << 20,
+            "a part of a snapshot is kept"
+        );
+    });
+}

@@ -1,0 +1,177 @@
+//! Threads of a started node beside all others, while a follower catches up.
+
+use std::task::Wake;
+
+use biglock::{NodeId, Outside, Stopped};
+
+use crate::harness::{GATED, Model};
+use crate::world::{Cluster, HEARTBEAT, Loops, Task, World};
+
+pub const MODELS: &[Model] = &[
+    Model {
+        name: "started-commit",
+        property: "the disk thread and the apply thread of a started node commit and apply a caller's command",
+        threads: 3,
+        goals: &["something to write", "committed entries", "committed"],
+        body: commit,
+        ..GATED
+    },
+    Model {
+        name: "started-receivers",
+        property: "two threads deliver any two messages of a history to a follower, which then catches up",
+        threads: 2,
+        goals: &["sends", "writes to the disk"],
+        body: receivers,
+        ..GATED
+    },
+    Model {
+        name: "started-log-reader",
+        property: "a follower gets the entries that the leader has only on disk, whatever happens during the read",
+        threads: 2,
+        goals: &["pieces of a snapshot", "reads the log"],
+        body: log_reader,
+        ..GATED
+    },
+];
+
+fn commit(world: &World) {
+    let member = Cluster::led(world, 1).member(1).clone();
+    for thread in ["disk", "apply"] {
+        let node = member.node.clone();
+        world.thread(thread, move |_| {
+            Loops::default().turn(thread, node.internals())
+        });
+    }
+    let (there, node) = (world.clone(), member.node.clone());
+    world.thread("caller", move |outside| {
+        there
+            .propose(node.internals(), outside, "a")
+            .expect("it leads")
+    });
+    let there = world.clone();
+    world.finally(move || {
+        // The callback is the next work of the apply thread.
+        Loops::default().turn("apply", member.node.internals());
+        assert_eq!(there.ran(1, "a"), 1, "the command runs once");
+        there.all_told();
+    });
+}
+
+/// Node 3 gets none of the messages for two changes of the members, a command and a new leader.
+/// Then two of them arrive at the same time.
+fn receivers(world: &World) {
+    let mut cluster = Cluster::led(world, 3);
+    cluster.withheld = Some((NodeId(3), Vec::new()));
+    let leader = cluster.member(1).node.clone();
+    for address in ["first", "second"] {
+        let task = Task::new({
+            let leader = leader.clone();
+            async move {
+                leader
+                    .move_member_async(2, address)
+                    .await
+                    .expect("it leads")
+            }
+        });
+        task.wake_by_ref();
+        assert!(cluster.pass_until(|_| task.has_ended()));
+    }
+    cluster.propose("a");
+    cluster.settle();
+    let transfer = leader
+        .internals()
+        .begin_transfer(&mut Outside::claim("operator"), NodeId(2));
+    transfer.expect("node 2 has caught up");
+    cluster.settle();
+
+    let (_, mut messages) = cluster.withheld.take().expect("it was set");
+    let first = world.choose(0..messages.len() - 1);
+    let second = messages.remove(world.choose(first + 1..messages.len()));
+    messages.truncate(first + 1);
+    let first = messages.pop().expect("it has this one");
+    let follower = cluster.member(3).node.clone();
+    let deliver = move |message| {
+        let outside = &mut Outside::claim("receiver");
+        follower.internals().receive(outside, message);
+    };
+    messages.into_iter().for_each(&deliver);
+    let other = deliver.clone();
+    world.thread("receiver", move |_| other(first));
+    cluster.run(
+        move |_| deliver(second),
+        |cluster| {
+            cluster.check_transports();
+            assert!(
+                cluster.pass_until(has_caught_up),
+                "a follower never catches up"
+            );
+            cluster.check_transports();
+        },
+    );
+}
+
+/// Where the leader has the entries that node 3 lacks.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    Log,
+    Snapshot,
+}
+
+/// Node 1 leads. Node 3 has missed commands that are no longer in the memory of the leader.
+pub(super) fn lagging(world: &World, source: Source) -> Cluster {
+    Cluster::prepared(world, ("lagging", source as u64), || {
+        let mut cluster = Cluster::elect(world, 3);
+        cluster.leave_behind(source == Source::Snapshot);
+        cluster
+    })
+}
+
+/// Whether each node that runs has applied all that is committed.
+pub(super) fn has_caught_up(cluster: &Cluster) -> bool {
+    let mut views = cluster.members.iter().map(|member| member.host.view());
+    views.all(|view| view.stopped || view.applied == cluster.world.commit_index())
+}
+
+fn log_reader(world: &World) {
+    let (id, thread) = (1, "transfer");
+    let event = world.choose(["snapshot", "new leader", "stop"]);
+    let mut cluster = lagging(world, Source::Log);
+    cluster.apart = Some((id, thread));
+    let node = cluster.member(id).node.clone();
+    world.thread(thread, move |_| {
+        Loops::default().turn(thread, node.internals())
+    });
+    let script = move |cluster: &mut Cluster| {
+        cluster.pass(HEARTBEAT);
+        let (leader, outside) = (&cluster.member(1).node, &mut Outside::claim("operator"));
+        match event {
+            "snapshot" => {
+                cluster.propose("b");
+                drop(leader.snapshot_async());
+            }
+            "new leader" => drop(leader.internals().begin_transfer(outside, NodeId(2))),
+            _ => drop(
+                cluster
+                    .member(id)
+                    .node
+                    .internals()
+                    .stop(outside, Stopped::Shutdown),
+            ),
+        }
+        cluster.settle();
+        if event == "new leader" {
+            // Its work may have ended with the term.
+            cluster
+                .member(id)
+                .node
+                .internals()
+                .stop(outside, Stopped::Shutdown);
+        }
+    };
+    cluster.run(script, |cluster| {
+        assert!(
+            cluster.pass_until(has_caught_up),
+            "a follower never catches up"
+        );
+    });
+}

@@ -1,0 +1,174 @@
+//! The shipped `DiskStorage` over a fake file system.
+//!
+//! All models run [steps](workload::Step) on a storage and compare it with a [reference]. Those of
+//! [`races`] interleave its threads. Those of [`faults`] have one thread, and enumerate workloads,
+//! crashes, errors and damage.
+
+mod beside;
+#[allow(dead_code, reason = "the unit tests of the storage use the rest")]
+#[path = "../../../../core/storage/src/disk/tests/fake_disk.rs"]
+mod fake_disk;
+mod faults;
+mod folder;
+mod races;
+mod reference;
+mod subject;
+mod workload;
+
+use biglock::disk_parts::{File, Folder};
+
+use crate::harness::{GATED, Model, Start};
+
+const SEQUENTIAL: Model = Model {
+    threads: 1,
+    start: Start::Free,
+    ..GATED
+};
+
+pub const MODELS: &[Model] = &[
+    Model {
+        name: "storage-workloads",
+        property: "after any three operations, the storage returns what was written and keeps no file without need",
+        goals: &[
+            "a segment is recycled",
+            "a snapshot is recycled",
+            "a transfer is resumed",
+        ],
+        body: faults::workloads,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "storage-crashes",
+        property: "a crash or a power failure at any file operation keeps what was acknowledged, and adds nothing else",
+        goals: &[
+            "an interrupted write is kept",
+            "an interrupted write is reported",
+            "a transfer is resumed",
+        ],
+        body: faults::crashes,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "storage-errors",
+        property: "if any file operation fails, only what is durable is acknowledged, also after a restart",
+        goals: &["an error is returned", "an error is tolerated"],
+        body: faults::errors,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "storage-damage",
+        property: "a damaged, missing or outdated file is refused, or changes nothing that is read",
+        goals: &["damage is refused", "damage is harmless"],
+        body: faults::damage,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "storage-open-readers",
+        property: "open readers get what was written, in any order of opening and dropping",
+        goals: &[
+            "several readers stay",
+            "a segment is recycled",
+            "a snapshot is recycled",
+        ],
+        body: faults::open_readers,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "storage-beside-workloads",
+        property: "snapshot files beside another log return what was written, and are freed",
+        goals: &["a transfer is resumed"],
+        body: beside::workloads,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "storage-beside-crashes",
+        property: "after a crash at any moment, the snapshot that the other log names is there",
+        goals: &[
+            "an interrupted write is kept",
+            "an interrupted write is lost",
+        ],
+        body: beside::crashes,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "storage-beside-errors",
+        property: "if a snapshot file or the other log fails, nothing acknowledged is lost",
+        goals: &["an error is returned", "an error is tolerated"],
+        body: beside::errors,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "storage-background",
+        property: "the storage thread prepares, recycles and frees files, and no write waits for it or is lost",
+        threads: 1,
+        goals: &[
+            "a job of the storage",
+            "the end of a pause for the log",
+            "a segment is recycled",
+            "a snapshot is recycled",
+        ],
+        body: races::background,
+        ..GATED
+    },
+    Model {
+        name: "storage-readers",
+        property: "readers of the log and of a snapshot get what was written, while their files are replaced",
+        threads: 2,
+        goals: &[
+            "a reader succeeds",
+            "a reader is too late",
+            "a segment is recycled",
+            "a snapshot is recycled",
+        ],
+        body: races::readers,
+        ..GATED
+    },
+    Model {
+        name: "storage-snapshots",
+        property: "a snapshot that is saved or received beside the log is durable, and nothing changes a closed folder",
+        threads: 2,
+        goals: &[
+            "a snapshot is stored",
+            "a snapshot is refused",
+            "the end of all changes of files",
+        ],
+        body: races::snapshots,
+        ..GATED
+    },
+    Model {
+        name: "storage-room-of-snapshot",
+        property: "a snapshot that takes the last room gives it up to the log, and is stored whole or not at all",
+        threads: 2,
+        goals: &[
+            "a snapshot is stored",
+            "a snapshot is abandoned",
+            "the end of other work on files",
+        ],
+        body: races::room_of_snapshot,
+        ..GATED
+    },
+    Model {
+        name: "storage-room-of-spare",
+        property: "no write of the log fails because the storage thread has taken the last room",
+        threads: 1,
+        goals: &["the end of other work on files"],
+        body: races::room_of_spare,
+        ..GATED
+    },
+    Model {
+        name: "storage-beside-another-log",
+        property: "beside the log of another storage, a replaced snapshot stays readable while it is open, and is freed",
+        threads: 1,
+        goals: &["a job of the storage"],
+        body: beside::replaced,
+        ..GATED
+    },
+    Model {
+        name: "storage-presence",
+        property: "a segment that the storage itself replaces is not taken for a deleted one",
+        threads: 2,
+        goals: &["the files are there"],
+        body: races::presence,
+        ..GATED
+    },
+];

@@ -1,0 +1,145 @@
+//! The snapshot files beside the log of another storage.
+//!
+//! The workloads, crashes and errors are those of [`super::faults`]. They run in one order, so loom
+//! explores only after their end. Each execution opens a storage at most four times.
+
+use std::sync::{Arc, OnceLock};
+
+use biglock::{Batch, Clock, MemoryStorage, Outside, Snapshot, Storage, WithSnapshotFiles};
+
+use super::fake_disk::State;
+use super::faults::{Crash, LIFE, OPERATIONS, choose, describe, go_on, list_crashes};
+use super::folder::ModelFolder;
+use super::reference::{Reference, check_data, snapshot};
+use super::workload::Step::{Append, Close, Idle, Jobs, Put, Reopen, Vote};
+use super::workload::{Driver, Layout, save};
+use crate::checker;
+use crate::world::{World, at};
+
+/// The disk thread names a new snapshot and closes the storage, while the old one is open. The
+/// storage thread retires the old one.
+pub fn replaced(world: &World) {
+    let folder = ModelFolder::new(world, State::default());
+    let (files, sizes) = (Arc::new(folder.clone()), Layout::Recycled.sizes());
+    let storage = WithSnapshotFiles::open_in(MemoryStorage::new(), files, sizes, Clock::manual());
+    let mut storage = storage.expect("the folder is sound");
+    let store = storage.snapshot_store().expect("it has one");
+    let (old, new) = (snapshot(at(1, 2), 20), snapshot(at(1, 5), 20));
+    save(&*store, &old).expect("the folder is sound");
+    let first = storage.write(&Outside::claim("disk"), naming(&old));
+    first.expect("the snapshot is saved");
+    save(&*store, &new).expect("the folder is sound");
+    let mut reader = store.open(old.last).expect("it is the latest snapshot");
+    // The storage thread runs until it sleeps.
+    checker::yield_now();
+    world.run.forget();
+    world.run.register_lock(storage.monitor());
+    folder.controls().mutexes = Some(Default::default());
+    let (closed, batch) = (folder.clone(), naming(&new));
+    world.thread("disk", move |outside| {
+        storage.monitor().disturb(outside);
+        let written = storage.write(outside, batch);
+        written.expect("the snapshot is saved");
+        drop(storage);
+        closed.controls().is_closed = true;
+    });
+    world.finally(move || {
+        check_data(&mut *reader, &old);
+        let left = folder.list("snapshot-", "");
+        let latest = ["snapshot-000000000005-1.biglock"];
+        assert_eq!(left, latest, "only the latest snapshot stays");
+    });
+}
+
+fn naming(saved: &Snapshot) -> Batch {
+    let mut batch = Batch::default();
+    batch.snapshot_length = Some(saved.data.len() as u64);
+    batch.with_snapshot(Snapshot {
+        data: Default::default(),
+        ..saved.clone()
+    })
+}
+
+pub fn workloads(world: &World) {
+    let (mut steps, operations) = match world.choose(0..=LIFE.len()) {
+        0 => (vec![Reopen, Vote, Put(1600), Append(3, 150), Jobs], 2),
+        chapters => (LIFE[..chapters].concat(), 1),
+    };
+    let known = steps.len();
+    for _ in 0..operations {
+        steps.extend(*choose(world, OPERATIONS));
+    }
+    steps.extend([Idle, Jobs]);
+    let mut driver = Driver::empty(world, Layout::OtherLog);
+    driver.run(&steps[..known]);
+    describe(world, format!("after {known} steps: {:?}", &steps[known..]));
+    for step in &steps[known..] {
+        driver.run(&[*step]);
+        driver.check_readers();
+    }
+    driver.check_freed();
+    driver.check_durable();
+    end(world, driver);
+}
+
+pub fn crashes(world: &World) {
+    static CASES: OnceLock<Vec<Crash>> = OnceLock::new();
+    let cases = CASES.get_or_init(|| list_crashes(world, &[Layout::OtherLog]));
+    let crash = choose(world, cases);
+    describe(
+        world,
+        format!("before change {}: {}", crash.moment, crash.kind),
+    );
+    let expected = Reference::clone(&crash.expected);
+    let mut driver = Driver::new(world, Layout::OtherLog, crash.state.clone(), expected);
+    driver.run(&[Reopen]);
+    if crash.expected.attempted.is_some() {
+        world.reached(if driver.expected.writes > crash.expected.writes {
+            "an interrupted write is kept"
+        } else {
+            "an interrupted write is lost"
+        });
+    }
+    resume(world, driver);
+}
+
+pub fn errors(world: &World) {
+    static OPERATIONS: OnceLock<usize> = OnceLock::new();
+    let operations = *OPERATIONS.get_or_init(|| {
+        let mut driver = Driver::empty(world, Layout::OtherLog);
+        driver.run(&LIFE.concat());
+        driver.folder.controls().operations
+    });
+    let (operation, loses_power) = (world.choose(1..=operations), world.choose([false, true]));
+    let mut driver = Driver::empty(world, Layout::OtherLog);
+    driver.folder.controls().fails_at = Some(operation);
+    let (mut steps, mut result) = (LIFE.concat().into_iter(), Ok(()));
+    while !driver.folder.controls().has_failed {
+        world.run.forget();
+        result = driver.step(steps.next().expect("the workload repeats itself"));
+    }
+    describe(world, format!("operation {operation} has failed"));
+    if result.is_ok() {
+        world.reached("an error is tolerated");
+        steps.take(10).for_each(|step| driver.run(&[step]));
+    } else {
+        world.reached("an error is returned");
+    }
+    if loses_power {
+        let after = driver.check_durable();
+        driver.run(&[Close]);
+        return resume(world, after);
+    }
+    driver.run(&[Reopen]);
+    resume(world, driver);
+}
+
+fn resume(world: &World, mut driver: Driver) {
+    go_on(&mut driver);
+    end(world, driver);
+}
+
+fn end(world: &World, mut driver: Driver) {
+    driver.run(&[Close]);
+    world.explore();
+}

@@ -1,0 +1,530 @@
+//! One thread, and every choice of workload, crash, error and damage.
+//!
+//! The first execution of a model runs the workload without a fault, and lists the cases.
+
+use std::sync::{Arc, OnceLock};
+
+use biglock::{Batch, Clock, DiskStorage, NodeId, Outside, Storage};
+
+use super::Folder;
+use super::fake_disk::{FakeDisk, State};
+use super::folder::{IDENTITY, WRITES};
+use super::reference::{Reference, head, snapshot};
+use super::workload::Step::{self, *};
+use super::workload::{Driver, Layout, NODE, PIECE, receive, save};
+use crate::world::{World, at};
+
+const LAYOUTS: [Layout; 3] = [Layout::Recycled, Layout::Filled, Layout::Created];
+
+/// The life of a storage, in chapters.
+#[rustfmt::skip]
+pub const LIFE: &[&[Step]] = &[
+    &[Reopen, Vote, Register, Append(2, 20), Append(4, 200), Jobs, Replace(2, 1), Append(2, 1700)],
+    &[Jobs, Save(1, 1700), Append(1, 20), Compact(2), Jobs, Append(3, 300), Replace(1, 0), Jobs],
+    &[Save(0, 1600), Compact(0), Jobs, Append(2, 1100), Jobs, Append(2, 300), Vote, Append(1, 20)],
+    &[Save(2, 300), Compact(0), Jobs, Append(2, 900), Jobs, Append(1, 600), Register, Receive(300)],
+    &[Vote, Abandon, Receive(1300), Reopen, Install, Append(1, 20), Put(0), Idle, Jobs, Vote],
+];
+
+/// The operations of which [`workloads`] runs all sequences.
+pub const OPERATIONS: &[&[Step]] = &[
+    &[Append(2, 20)],
+    &[Append(4, 200), Jobs],
+    &[Replace(2, 1)],
+    &[Replace(1, 0)],
+    &[Save(1, 1600), Compact(2), Jobs],
+    &[Save(0, PIECE), Compact(0)],
+    &[Hold, Put(1600), Jobs],
+    &[Install, Jobs],
+    &[Receive(3 * PIECE), Reopen],
+];
+
+/// Begins the diagram anew, with this line.
+pub fn describe(world: &World, case: String) {
+    world.run.forget();
+    world.note("disk", case.leak());
+}
+
+pub fn choose<'a, T>(world: &World, cases: &'a [T]) -> &'a T {
+    &cases[world.run.choose(cases.len())]
+}
+
+pub fn workloads(world: &World) {
+    let (layout, mut steps, operations) = if world.choose([true, false]) {
+        let mut life = LIFE[..world.choose(1..=LIFE.len())].concat();
+        life.extend(world.choose([&[][..], &[Link, Put(1600), Jobs]]));
+        (world.choose(LAYOUTS), life, 1)
+    } else {
+        (
+            world.choose([Layout::Recycled, Layout::Created]),
+            vec![Reopen, Put(1600), Append(3, 150), Jobs],
+            3,
+        )
+    };
+    let known = steps.len();
+    for _ in 0..operations {
+        steps.extend(*choose(world, OPERATIONS));
+    }
+    steps.extend([Idle, Jobs]);
+    world.explore();
+    let mut driver = Driver::empty(world, layout);
+    driver.run(&steps[..known]);
+    describe(
+        world,
+        format!("{layout:?}, after {known} steps: {:?}", &steps[known..]),
+    );
+    driver.check_readers();
+    for step in &steps[known..] {
+        let received = |driver: &Driver| driver.transfer.as_ref().map(|(_, bytes)| bytes / PIECE);
+        let before = received(&driver);
+        driver.run(&[*step]);
+        if matches!(step, Reopen) {
+            assert!(
+                !driver.opened().storage.has_dropped(),
+                "a crash is reported after a clean stop"
+            );
+            assert!(
+                received(&driver) >= before.map(|pieces| pieces - 1),
+                "a restart loses a partial snapshot"
+            );
+        }
+        if !matches!(step, Idle | Save(..) | Receive(_)) {
+            driver.check_readers();
+        }
+    }
+    driver.check_freed();
+    driver.check_durable();
+    check_emptied(&driver);
+    check_misuse(driver);
+}
+
+/// Up to four readers are opened and dropped in every order, between snapshots and idle times.
+pub fn open_readers(world: &World) {
+    const SNAPSHOT: &[Step] = &[Append(2, 500), Save(0, 1600), Compact(1), Jobs];
+    const IDLE: &[Step] = &[Idle, Jobs];
+    let (mut operations, mut held) = (vec![vec![Hold]], 1);
+    for _ in 0..4 {
+        let mut possible = vec![SNAPSHOT.to_vec(), IDLE.to_vec()];
+        possible.extend((held < 4).then(|| vec![Hold]));
+        possible.extend((0..held).map(|place| vec![Release(place)]));
+        let next = world.choose(possible);
+        match next[0] {
+            Hold => held += 1,
+            Release(_) => held -= 1,
+            _ => {}
+        }
+        operations.push(next);
+    }
+    // The file of the last reader is overwritten or freed.
+    let last = world.choose([SNAPSHOT, IDLE]);
+    operations.extend([SNAPSHOT, last].map(<[Step]>::to_vec));
+    world.explore();
+    let mut driver = Driver::empty(world, Layout::Recycled);
+    driver.run(&[Reopen, Put(1600), Jobs]);
+    describe(world, format!("{operations:?}"));
+    for operation in &operations {
+        driver.run(operation);
+        if operation.len() > 1 {
+            driver.check_readers();
+        }
+    }
+    if driver.held() > 1 {
+        world.reached("several readers stay");
+    }
+    driver.run(&[Release(0); 4]);
+    driver.run(IDLE);
+    driver.check_freed();
+}
+
+/// A folder that has lost its log and its snapshot is refused, also after a power failure.
+fn check_emptied(driver: &Driver) {
+    let disk = FakeDisk::new(driver.folder.disk.state().crashed(|_, _| false));
+    for name in disk.names().unwrap().iter().filter(|name| *name != WRITES) {
+        disk.remove(name).unwrap();
+    }
+    let opened = DiskStorage::open_in(Arc::new(disk), NODE, driver.layout.sizes(), Clock::manual());
+    assert!(
+        opened.is_err(),
+        "a folder without its log counts as a new one"
+    );
+}
+
+/// Pieces out of order are refused, and so is everything after closing.
+fn check_misuse(mut driver: Driver) {
+    let open = driver.open.as_mut().expect("the storage is open");
+    let again = open.storage.get().load(&Outside::caller());
+    assert!(
+        again.is_ok_and(|again| again.log == driver.expected.stored.log),
+        "a second load misses writes"
+    );
+    let (store, reader) = (open.store.clone(), open.reader());
+    let [one, other] = [900, 901].map(|index| snapshot(at(1, index), 30));
+    receive(&*store, &one, 0, 10).expect("a transfer begins");
+    assert_eq!(
+        driver.folder.list("received-", "").len(),
+        1,
+        "an abandoned transfer keeps its file"
+    );
+    let wrong = [
+        receive(&*store, &one, 20, 30),
+        receive(&*store, &one, 5, 10),
+        receive(&*store, &other, 10, 20),
+        store.complete(&head(&one)),
+    ];
+    assert!(
+        wrong.iter().all(Result::is_err),
+        "a snapshot is accepted with wrong or missing pieces"
+    );
+    driver.run(&[Close]);
+    let last = driver.expected.stored.log.last().index;
+    let late = [
+        save(&*store, &one),
+        receive(&*store, &one, 0, 10),
+        reader.entries(last, last, 0).map(drop),
+    ];
+    assert!(
+        late.iter().all(Result::is_err) && store.partial().is_none(),
+        "a closed storage still works"
+    );
+}
+
+pub struct Crash {
+    layout: Layout,
+    pub moment: usize,
+    pub kind: &'static str,
+    pub state: State,
+    pub expected: Arc<Reference>,
+}
+
+/// What a power failure can leave of the changes that are not durable.
+fn power_failures(state: &State) -> [(&'static str, State); 7] {
+    let age = |change| state.pending() - change;
+    [
+        ("power failure", state.crashed(|_, _| false)),
+        (
+            "power failure that keeps the names",
+            state.crashed(|change, _| state.changes_name(change)),
+        ),
+        (
+            "power failure that keeps the data",
+            state.crashed(|change, _| !state.changes_name(change)),
+        ),
+        (
+            "power failure that keeps the last change",
+            state.crashed(|change, _| age(change) == 1),
+        ),
+        (
+            "power failure that loses the last change but one",
+            state.crashed(|change, _| age(change) != 2),
+        ),
+        (
+            "power failure that keeps the first sector",
+            state.crashed(|change, sector| age(change) == 1 && sector == 0),
+        ),
+        (
+            "power failure that loses the first sector",
+            state.crashed(|change, sector| age(change) > 1 || sector > 0),
+        ),
+    ]
+}
+
+pub fn list_crashes(world: &World, layouts: &[Layout]) -> Vec<Crash> {
+    let mut all: Vec<Crash> = Vec::new();
+    for &layout in layouts {
+        let mut driver = Driver::empty(world, layout);
+        driver.folder.controls().tape = Some(Vec::new());
+        driver.run(&LIFE.concat());
+        driver.run(&[Close]);
+        for (moment, (state, expected)) in driver.moments.into_iter().enumerate() {
+            for (kind, state) in power_failures(&state)
+                .into_iter()
+                .chain([("process crash", state)])
+            {
+                let mut recent = all
+                    .iter()
+                    .rev()
+                    .take_while(|known| Arc::ptr_eq(&known.expected, &expected));
+                if !recent.any(|known| known.state.is_like(&state)) {
+                    let expected = expected.clone();
+                    all.push(Crash {
+                        layout,
+                        moment,
+                        kind,
+                        state,
+                        expected,
+                    });
+                }
+            }
+        }
+    }
+    all
+}
+
+pub fn crashes(world: &World) {
+    static CASES: OnceLock<Vec<Crash>> = OnceLock::new();
+    let Crash {
+        layout,
+        moment,
+        kind,
+        state,
+        expected,
+    } = choose(world, CASES.get_or_init(|| list_crashes(world, &LAYOUTS)));
+    world.explore();
+    describe(world, format!("{layout:?}, before change {moment}: {kind}"));
+    let mut driver = Driver::new(world, *layout, state.clone(), Reference::clone(expected));
+    let has_cache = state.pending() > 0;
+    driver.folder.controls().tape = has_cache.then(Vec::new);
+    driver.run(&[Reopen]);
+    driver.folder.controls().tape = None;
+    let is_kept = driver.expected.writes > expected.writes;
+    if driver.opened().storage.has_dropped() {
+        assert!(
+            expected.attempted.is_some() && !is_kept,
+            "a write is reported as dropped, and none is"
+        );
+        world.reached("an interrupted write is reported");
+    }
+    if is_kept {
+        world.reached("an interrupted write is kept");
+        // The recovery has repeated the write. The power can fail during that, too.
+        for (state, expected) in &driver.moments {
+            let state = state.crashed(|change, _| change + 1 == state.pending());
+            Driver::new(world, *layout, state, Reference::clone(expected)).run(&[Reopen]);
+        }
+    }
+    if has_cache {
+        driver.check_durable();
+    }
+    go_on(&mut driver);
+}
+
+/// A storage that has recovered works, and survives the next power failure.
+pub fn go_on(driver: &mut Driver) {
+    driver.run(&[Append(1, 10)]);
+    driver.check_readers();
+    if driver.transfer.is_some() {
+        driver.run(&[Install]);
+    }
+    let after = driver.check_durable();
+    assert!(
+        !after.opened().storage.has_dropped(),
+        "the rest of an interrupted write stays in the log"
+    );
+}
+
+pub fn errors(world: &World) {
+    static CASES: OnceLock<Vec<(Layout, usize)>> = OnceLock::new();
+    let list = |layout| {
+        let mut driver = Driver::empty(world, layout);
+        driver.run(&LIFE.concat());
+        let operations = driver.folder.controls().operations;
+        (1..=operations).map(move |operation| (layout, operation))
+    };
+    let &(layout, operation) = choose(
+        world,
+        CASES.get_or_init(|| LAYOUTS.into_iter().flat_map(list).collect()),
+    );
+    world.explore();
+    let mut driver = Driver::empty(world, layout);
+    driver.folder.controls().fails_at = Some(operation);
+    let mut steps = LIFE.concat().into_iter();
+    let mut result = Ok(());
+    while !driver.folder.controls().has_failed {
+        world.run.forget();
+        result = driver.step(steps.next().expect("the workload repeats itself"));
+    }
+    describe(
+        world,
+        format!("{layout:?}, operation {operation} has failed"),
+    );
+    if result.is_ok() {
+        world.reached("an error is tolerated");
+        driver.check_durable();
+        for step in steps.take(10) {
+            driver.run(&[step]);
+            driver.check_durable();
+        }
+    } else {
+        world.reached("an error is returned");
+        let left = driver.folder.list("snapshot-", ".new");
+        assert!(
+            left.is_empty(),
+            "a failed snapshot keeps its file: {left:?}"
+        );
+    }
+    driver.run(&[Reopen]);
+    driver.check_durable();
+    go_on(&mut driver);
+}
+
+/// The folder of a storage, and an earlier state of it.
+struct Image {
+    layout: Layout,
+    earlier: FakeDisk,
+    state: State,
+    expected: Reference,
+    /// The reference during the last write.
+    before_last: Reference,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Damage {
+    Missing,
+    /// An earlier copy of the file.
+    Outdated,
+    /// The folder is opened by another node.
+    Foreign,
+    Cut(usize),
+    Flipped(usize),
+    /// The same after the storage was opened.
+    FlippedLater(usize),
+    /// The last two pieces of a snapshot have changed places.
+    Swapped,
+}
+
+/// The bytes at the beginning of each file that are damaged one by one.
+const HEAD: usize = 28;
+
+fn image(world: &World, layout: Layout) -> Image {
+    let mut driver = Driver::empty(world, layout);
+    driver.run(&LIFE[..3].concat());
+    driver.run(&[
+        Put(2 * PIECE),
+        Jobs,
+        Append(2, 400),
+        Jobs,
+        Replace(1, 2),
+        Append(1, 700),
+        Jobs,
+        Append(1, 20),
+    ]);
+    let earlier = FakeDisk::new(driver.folder.disk.state());
+    driver.run(&[Append(1, 20)]);
+    let mut before_last = driver.expected.clone();
+    driver.run(&[Receive(2 * PIECE), Vote, Close]);
+    before_last.attempted = Some(Batch::new(driver.expected.stored.hard_state));
+    Image {
+        layout,
+        earlier,
+        before_last,
+        state: driver.folder.disk.state().crashed(|_, _| true),
+        expected: driver.expected,
+    }
+}
+
+pub fn damage(world: &World) {
+    static IMAGES: OnceLock<[Image; 2]> = OnceLock::new();
+    let images = IMAGES
+        .get_or_init(|| [Layout::Recycled, Layout::Created].map(|layout| image(world, layout)));
+    let image = choose(world, images);
+    let mut driver = Driver::new(
+        world,
+        image.layout,
+        image.state.clone(),
+        image.expected.clone(),
+    );
+    let disk = driver.folder.disk.clone();
+    let mut names = driver.folder.list("", "");
+    names.retain(|name| name != "log.next");
+    let name = world.choose(names);
+    let mut content = disk.content(&name);
+    let is_log = name.starts_with("log-");
+    let used = content.len().min(1300);
+    let mut kinds = vec![Damage::Missing, Damage::Outdated, Damage::Foreign];
+    kinds.extend(
+        (0..HEAD)
+            .chain((HEAD..used).step_by(23))
+            .chain([used - 1])
+            .map(Damage::Flipped),
+    );
+    kinds.extend([0, HEAD, used / 4, used / 2, used - 1].map(Damage::Cut));
+    kinds.extend(
+        (0..used)
+            .step_by(97)
+            .filter(|_| is_log)
+            .map(Damage::FlippedLater),
+    );
+    kinds.extend(name.contains("snapshot-").then_some(Damage::Swapped));
+    let kind = world.choose(kinds);
+    let is_last_log = driver.folder.list("log-", "").last() == Some(&name);
+    let lacks_numbers =
+        is_last_log && matches!(kind, Damage::Flipped(_)) && world.choose([false, true]);
+    world.explore();
+    describe(world, format!("{:?}, {name}: {kind:?}", image.layout));
+
+    match kind {
+        Damage::Missing => {}
+        Damage::Outdated if image.earlier.file(&name).is_none() => {}
+        Damage::Outdated => content = image.earlier.content(&name),
+        Damage::Foreign => return check_foreign(&driver, &name),
+        Damage::Cut(length) => content.truncate(length),
+        Damage::Flipped(at) => content[at] ^= 1 << (at % 8),
+        Damage::FlippedLater(at) => {
+            driver.run(&[Reopen]);
+            content[at] ^= 1;
+            disk.put(&name, &content);
+            // It may fail, but it may not return other entries.
+            return drop(driver.expected.read_all(&*driver.opened().reader()));
+        }
+        Damage::Swapped => content[used - 2 * (PIECE + 4)..].rotate_left(PIECE + 4),
+    }
+    disk.put(&name, &content);
+    if matches!(kind, Damage::Missing) {
+        disk.remove(&name).unwrap();
+        driver.expected.identity.take_if(|_| name == IDENTITY);
+    }
+    if lacks_numbers {
+        // Then damage of the last write, a vote, looks like a crash. Earlier damage does not.
+        disk.remove(WRITES).unwrap();
+        driver.expected = Reference::clone(&image.before_last);
+    }
+    let before = disk.state();
+    if driver.step(Reopen).is_err() {
+        assert!(
+            name.ends_with(".biglock"),
+            "a folder is refused for a file that it does not need"
+        );
+        assert!(
+            !is_log || disk.state() == before,
+            "a folder with a damaged log is changed"
+        );
+        return world.reached("damage is refused");
+    }
+    let is_checked = matches!(kind, Damage::Flipped(at) if at < HEAD || !is_log);
+    assert!(
+        !is_checked || !name.ends_with(".biglock"),
+        "a damaged file is accepted"
+    );
+    let is_silent =
+        driver.expected.writes < image.expected.writes && !driver.opened().storage.has_dropped();
+    // In a recycled file, a damaged header looks like old content.
+    assert!(
+        !is_silent || matches!(image.layout, Layout::Recycled),
+        "a write is dropped without a report"
+    );
+    world.reached("damage is harmless");
+    go_on(&mut driver);
+}
+
+/// Another node refuses the folder, and also one that has only this file of it.
+fn check_foreign(driver: &Driver, name: &str) {
+    let open = |disk: FakeDisk| {
+        DiskStorage::open_in(
+            Arc::new(disk),
+            NodeId(NODE.0 + 1),
+            driver.layout.sizes(),
+            Clock::manual(),
+        )
+    };
+    assert!(
+        open(driver.folder.disk.clone()).is_err(),
+        "the folder of another node is accepted"
+    );
+    let rest = FakeDisk::default();
+    rest.put(name, &driver.folder.disk.content(name));
+    let started = open(rest).and_then(|mut storage| storage.identity(&Outside::caller()));
+    assert!(
+        started.is_err() || name.starts_with("received-"),
+        "the rest of a used folder counts as a new one"
+    );
+}

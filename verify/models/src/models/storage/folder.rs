@@ -1,0 +1,312 @@
+//! The fake disk as a model sees it: each operation is checked, can fail, and is scheduled by loom.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use super::fake_disk::{FakeDisk, State};
+use super::{File, Folder};
+use crate::world::World;
+use crate::{checker, probe};
+
+pub const WRITES: &str = "biglock.writes";
+pub const IDENTITY: &str = "identity.biglock";
+
+/// What an operation uses. Operations on different objects commute. A sync changes nothing that
+/// another thread sees, so it has none. A length is one step with the operation before it.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub enum Object<Name> {
+    Name(Name),
+    Content(usize),
+    /// The list of complete snapshots: the part of a listing that threads race for.
+    Snapshots,
+}
+
+/// The objects of an operation that adds or removes these names.
+fn naming<'a>(names: &[&'a str]) -> Vec<Object<&'a str>> {
+    let is_snapshot = |name: &&str| name.starts_with("snapshot-") && name.ends_with(".biglock");
+    let mut objects: Vec<_> = names.iter().copied().map(Object::Name).collect();
+    objects.extend(names.iter().any(is_snapshot).then_some(Object::Snapshots));
+    objects.sort();
+    objects
+}
+
+type Event = Box<dyn FnOnce() + Send>;
+
+/// What a model sets and observes.
+#[derive(Default)]
+pub struct Controls {
+    /// The number of operations so far.
+    pub operations: usize,
+    /// The number of the one operation that fails.
+    pub fails_at: Option<usize>,
+    pub has_failed: bool,
+    pub is_closed: bool,
+    /// If set, it receives the state before each change.
+    pub tape: Option<Vec<State>>,
+    /// If set, each operation first takes the mutexes of its objects, so loom tries all orders.
+    pub mutexes: Option<BTreeMap<Object<String>, Arc<checker::Mutex<()>>>>,
+    /// Runs during the next sync of the file with this name.
+    pub during_sync: Option<(&'static str, Event)>,
+    /// The files to which a backup has hard links.
+    linked: BTreeSet<usize>,
+    /// The first bytes of all segments so far, which end with the seal.
+    seals: BTreeSet<Vec<u8>>,
+    /// Whether the identity was renamed since the last sync of the folder.
+    has_new_identity: bool,
+}
+
+#[derive(Clone)]
+pub struct ModelFolder {
+    pub disk: FakeDisk,
+    pub world: World,
+    controls: Arc<Mutex<Controls>>,
+}
+
+impl ModelFolder {
+    pub fn new(world: &World, state: State) -> ModelFolder {
+        ModelFolder {
+            disk: FakeDisk::new(state),
+            world: world.clone(),
+            controls: Arc::default(),
+        }
+    }
+
+    pub fn controls(&self) -> MutexGuard<'_, Controls> {
+        self.controls.lock().unwrap()
+    }
+
+    /// The names with this beginning and this end, in order.
+    pub fn list(&self, prefix: &str, suffix: &str) -> Vec<String> {
+        let mut names = self.disk.names().unwrap();
+        names.retain(|name| name.starts_with(prefix) && name.ends_with(suffix));
+        names
+    }
+
+    /// Makes a backup that consists of hard links.
+    pub fn link(&self) {
+        let names = self.list("", ".biglock");
+        self.controls()
+            .linked
+            .extend(names.iter().filter_map(|name| self.disk.file(name)));
+    }
+
+    fn mutex(&self, object: &Object<&str>) -> Option<Arc<checker::Mutex<()>>> {
+        let mut controls = self.controls();
+        let mutexes = controls.mutexes.as_mut()?;
+        let key = match *object {
+            Object::Snapshots => Object::Snapshots,
+            Object::Name(name) => Object::Name(name.into()),
+            Object::Content(file) => Object::Content(file),
+        };
+        Some(mutexes.entry(key).or_default().clone())
+    }
+
+    fn access(&self, objects: &[Object<&str>]) -> io::Result<()> {
+        probe::assert_unlocked("uses a file");
+        let mutexes: Vec<_> = objects.iter().filter_map(|it| self.mutex(it)).collect();
+        // No other thread runs between this and the operation.
+        drop(mutexes.iter().map(|mutex| mutex.lock()).collect::<Vec<_>>());
+        let mut controls = self.controls();
+        controls.operations += 1;
+        if controls.fails_at == Some(controls.operations) {
+            controls.has_failed = true;
+            return Err(io::Error::other("the disk fails"));
+        }
+        Ok(())
+    }
+
+    fn change(&self, objects: &[Object<&str>]) -> io::Result<()> {
+        self.access(objects)?;
+        let mut controls = self.controls();
+        assert!(
+            !controls.is_closed,
+            "the folder is changed after the storage was closed"
+        );
+        if let Some(tape) = &mut controls.tape {
+            tape.push(self.disk.state());
+        }
+        Ok(())
+    }
+
+    /// A sync that fails discards what it should have made durable.
+    fn run_sync(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let fails = self.change(&[]).is_err();
+        self.disk.fail_after(fails.then_some(0));
+        let result = sync();
+        self.disk.fail_after(None);
+        result
+    }
+
+    fn opened(&self, name: &str, file: Box<dyn File>) -> Box<dyn File> {
+        let number = self.disk.file(name).expect("it was just opened");
+        Box::new(ModelFile {
+            folder: self.clone(),
+            number,
+            file,
+        })
+    }
+}
+
+impl fmt::Debug for ModelFolder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.list("", "").fmt(f)
+    }
+}
+
+impl Folder for ModelFolder {
+    fn path(&self, name: &str) -> PathBuf {
+        self.disk.path(name)
+    }
+
+    fn names(&self) -> io::Result<Vec<String>> {
+        self.access(&[Object::Snapshots])?;
+        // A file system does not sort them.
+        Ok(self.disk.names()?.into_iter().rev().collect())
+    }
+
+    fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
+        self.access(&[Object::Name(name)])?;
+        Ok(self.opened(name, self.disk.open(name)?))
+    }
+
+    fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
+        self.change(&naming(&[name]))?;
+        Ok(self.opened(name, self.disk.create(name)?))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.change(&naming(&[from, to]))?;
+        self.controls().has_new_identity |= to == IDENTITY;
+        if from.ends_with(".old") {
+            self.world
+                .run
+                .reached_by_threads(if from.starts_with("log") {
+                    "a segment is recycled"
+                } else {
+                    "a snapshot is recycled"
+                });
+        }
+        self.disk.rename(from, to)?;
+        if to.starts_with("log-") && to.ends_with(".biglock") {
+            let seal = self.disk.content(to).into_iter().take(16).collect();
+            assert!(
+                self.controls().seals.insert(seal),
+                "two segments have the same seal"
+            );
+        }
+        Ok(())
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.change(&naming(&[name]))?;
+        self.disk.remove(name)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        // For the name of the identity, the storage trusts that a later sync repeats a failed one.
+        if std::mem::take(&mut self.controls().has_new_identity) {
+            return self.change(&[]).and_then(|()| self.disk.sync());
+        }
+        self.run_sync(|| self.disk.sync())
+    }
+
+    fn random(&self) -> io::Result<u64> {
+        self.disk.random()
+    }
+}
+
+#[derive(Debug)]
+struct ModelFile {
+    folder: ModelFolder,
+    number: usize,
+    file: Box<dyn File>,
+}
+
+impl ModelFile {
+    fn has_name(&self, suffix: &str) -> bool {
+        let names = self.folder.list("", suffix);
+        names
+            .iter()
+            .any(|name| self.folder.disk.file(name) == Some(self.number))
+    }
+
+    fn is_linked(&self) -> bool {
+        self.folder.controls().linked.contains(&self.number)
+    }
+
+    fn change(&self) -> io::Result<()> {
+        assert!(
+            !self.is_linked() || self.has_name(".biglock"),
+            "an old file is changed although a backup has a hard link to it"
+        );
+        self.folder.change(&[Object::Content(self.number)])
+    }
+}
+
+impl File for ModelFile {
+    fn sync(&mut self) -> io::Result<()> {
+        let during = self
+            .folder
+            .controls()
+            .during_sync
+            .take_if(|(name, _)| self.has_name(name));
+        if let Some((_, event)) = during {
+            event();
+        }
+        self.folder.run_sync(|| self.file.sync())
+    }
+
+    fn shorten(&mut self, length: u64) -> io::Result<()> {
+        self.change()?;
+        self.file.shorten(length)
+    }
+
+    fn length(&mut self) -> io::Result<u64> {
+        self.folder.access(&[])?;
+        // A real file keeps its position.
+        let position = self.file.stream_position()?;
+        let length = self.file.length()?;
+        self.file.seek(SeekFrom::Start(position))?;
+        Ok(length)
+    }
+
+    fn names(&self) -> u64 {
+        u64::from(self.has_name("")) + u64::from(self.is_linked())
+    }
+}
+
+impl Read for ModelFile {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        self.folder.access(&[Object::Content(self.number)])?;
+        self.file.read(out)
+    }
+}
+
+impl Write for ModelFile {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        self.change()?;
+        self.file.write(data)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Seek for ModelFile {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        self.file.seek(to)
+    }
+}
+
+impl Drop for ModelFile {
+    /// Closing can free all blocks of a file.
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            probe::assert_unlocked("closes a file");
+        }
+    }
+}

@@ -1,0 +1,236 @@
+//! The threads of a storage, in every order of their sections and of their file operations.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use super::fake_disk::FakeDisk;
+use super::reference::{check_data, head, snapshot};
+use super::workload::Step::{self, *};
+use super::workload::{Driver, Layout, PIECE, pass, receive, save};
+use crate::checker;
+use crate::world::{World, at};
+
+/// A storage with a snapshot up to entry 2 and a long record with the entries 5 to 7.
+fn used(world: &World, layout: Layout) -> Driver {
+    let mut driver = Driver::empty(world, layout);
+    driver.run(&[Reopen, Put(20), Append(3, 250), Jobs]);
+    if matches!(layout, Layout::Filled) {
+        // Half full, so that the next file is ready and adds no job.
+        driver.run(&[Append(1, 200), Jobs]);
+    }
+    driver
+}
+
+/// Lets the disk thread run these steps, and checks the storage when all threads have ended.
+fn race(world: &World, driver: Driver, steps: &'static [Step]) {
+    world.run.forget();
+    world.run.register_lock(driver.opened().storage.monitor());
+    driver.folder.controls().mutexes = Some(Default::default());
+    let driver = Arc::new(Mutex::new(driver));
+    let there = driver.clone();
+    world.thread("disk", move |_| there.lock().unwrap().run(steps));
+    world.finally(move || {
+        // Only the storage thread is left. It runs until it sleeps.
+        checker::stop_exploring();
+        checker::yield_now();
+        let mut driver = driver.lock().unwrap();
+        driver.folder.controls().mutexes = None;
+        driver.folder.controls().during_sync = None;
+        if driver.open.is_some() {
+            driver.run(&[Idle, Jobs]);
+            checker::yield_now();
+            driver.check_freed();
+            let left = driver.folder.list("", ".new");
+            assert!(
+                left.is_empty(),
+                "an unfinished file keeps its room: {left:?}"
+            );
+            driver.check_readers();
+        }
+        driver.check_durable();
+        driver.run(&[Close]);
+    });
+}
+
+/// The disk thread, and the thread that the storage starts itself.
+pub fn background(world: &World) {
+    const FULL: Step = Append(1, 900);
+    // The steps that leave work for the storage thread, and those that race with it.
+    let cases: [(Layout, &[Step], &[Step]); 7] = [
+        (Layout::Recycled, &[], &[FULL, FULL, Vote]),
+        (Layout::Recycled, &[Put(20)], &[FULL]),
+        (Layout::Created, &[Put(20), Save(0, 20)], &[Compact(0)]),
+        (Layout::Filled, &[Put(20), Idle], &[Save(0, 10)]),
+        (Layout::Recycled, &[FULL], &[FULL, FULL]),
+        (Layout::Created, &[Put(20)], &[Close]),
+        (Layout::Recycled, &[FULL], &[Vote, Idle, Close]),
+    ];
+    let (layout, before, steps) = world.choose(cases);
+    let mut driver = used(world, layout);
+    let storage = driver.storage().disk().expect("it is one");
+    storage.start_thread().expect("loom gives threads");
+    if matches!(steps.last(), Some(Close)) {
+        // A sync that takes time is followed by a pause, which closing ends.
+        let monitor = storage.monitor();
+        let slow = move || pass(&monitor, "storage", Duration::from_millis(1));
+        driver.folder.controls().during_sync = Some(("log.next", Box::new(slow)));
+    }
+    checker::yield_now();
+    driver.run(before);
+    race(world, driver, steps);
+}
+
+/// A reader, and a disk thread that also does the background work.
+pub fn readers(world: &World) {
+    let mut driver = used(world, Layout::Recycled);
+    driver.run(&[Append(1, 20), Save(0, 20)]);
+    let (expected, there) = (driver.expected.clone(), world.clone());
+    let outcome = move |succeeds| {
+        there.reached(if succeeds {
+            "a reader succeeds"
+        } else {
+            "a reader is too late"
+        })
+    };
+    if world.choose([true, false]) {
+        // The steps, the entries that are read meanwhile, and whether the storage must keep them.
+        let cases: [(&[Step], &[u64], bool); 4] = [
+            (&[Replace(2, 2)], &[5, 6], true),
+            (&[Compact(2), Jobs], &[7], true),
+            (
+                &[Compact(0), Jobs, Append(1, 900), Jobs, Append(3, 250)],
+                &[7],
+                false,
+            ),
+            (&[Close], &[5], false),
+        ];
+        let (steps, indexes, is_kept) = world.choose(cases);
+        let reader = driver.opened().reader();
+        world.thread("reader", move |_| {
+            for &index in indexes {
+                let read = expected.read(&*reader, index, index, 0);
+                assert!(
+                    read.is_ok() || !is_kept,
+                    "the log reader misses an entry that must be kept: {read:?}"
+                );
+                outcome(read.is_ok());
+            }
+        });
+        return race(world, driver, steps);
+    }
+    // Long enough to be freed in parts.
+    driver.run(&[Put(1600), Jobs]);
+    let old = driver
+        .expected
+        .stored
+        .snapshot
+        .clone()
+        .expect("it was written");
+    let cases: [(&[Step], &[Step]); 3] = [
+        (&[Put(20)], &[Jobs, Save(0, 20)]),
+        (&[Put(20)], &[Idle, Jobs]),
+        (&[Put(20), Put(20)], &[Jobs]),
+    ];
+    let (before, steps) = world.choose(cases);
+    driver.run(before);
+    let store = driver.opened().store.clone();
+    world.thread("transfer", move |_| {
+        let read = store
+            .open(old.last)
+            .map(|mut data| check_data(&mut *data, &old));
+        outcome(read.is_ok());
+    });
+    race(world, driver, steps);
+}
+
+/// A snapshot is saved or received while the storage retires another one, or closes.
+pub fn snapshots(world: &World) {
+    let mut driver = used(world, Layout::Filled);
+    driver.run(&[Put(20)]);
+    let (saves, closes) = (world.choose([true, false]), world.choose([true, false]));
+    if closes {
+        driver.run(&[Jobs]);
+    }
+    let new = snapshot(at(2, 30), if closes { PIECE + 1 } else { 1 });
+    let (store, folder) = (driver.opened().store.clone(), driver.folder.clone());
+    world.thread(if saves { "snapshot" } else { "transfer" }, move |_| {
+        let stored = if saves {
+            save(&*store, &new)
+        } else {
+            receive(&*store, &new, 0, new.data.len()).and_then(|()| store.complete(&head(&new)))
+        };
+        if let Err(error) = stored {
+            assert!(closes, "the storage fails on a sound disk: {error}");
+            return folder.world.reached("a snapshot is refused");
+        }
+        let name = "snapshot-000000000030-2.biglock";
+        let durable = FakeDisk::new(folder.disk.state().crashed(|_, _| false));
+        assert!(
+            durable.file(name).is_some() && durable.content(name) == folder.disk.content(name),
+            "a stored snapshot is not durable"
+        );
+        folder.world.reached("a snapshot is stored");
+    });
+    race(world, driver, if closes { &[Close] } else { &[Jobs] });
+}
+
+/// Leaves the last segment full, and the disk with so much room.
+fn fill(driver: &mut Driver, room: usize) {
+    driver.folder.disk.limit(Some(6000));
+    driver.run(&[Append(1, 5000)]);
+    driver.folder.disk.limit(Some(room));
+}
+
+/// The disk has room for a snapshot with its headroom, or for a write of the log beside less of it.
+pub fn room_of_snapshot(world: &World) {
+    let mut driver = used(world, Layout::Tight);
+    fill(&mut driver, 4 * PIECE + 150);
+    let (new, saves) = (snapshot(at(2, 30), 2 * PIECE), world.choose([true, false]));
+    let (store, there) = (driver.opened().store.clone(), world.clone());
+    world.thread(if saves { "snapshot" } else { "transfer" }, move |_| {
+        let stored = if saves {
+            save(&*store, &new)
+        } else {
+            receive(&*store, &new, 0, new.data.len()).and_then(|()| store.complete(&head(&new)))
+        };
+        match stored {
+            Ok(()) => {
+                check_data(&mut *store.open(new.last).expect("it is stored"), &new);
+                there.reached("a snapshot is stored");
+            }
+            Err(error) => {
+                let is_refusal = error.to_string().contains("room for a further snapshot");
+                assert!(is_refusal, "a full disk counts as a failure: {error}");
+                there.reached("a snapshot is abandoned");
+            }
+        }
+    });
+    race(world, driver, &[Append(1, 20)]);
+}
+
+/// The disk has room for the next segment, or for a write of the log.
+pub fn room_of_spare(world: &World) {
+    let mut driver = used(world, Layout::Recycled);
+    // It uses up the prepared file.
+    driver.run(&[Idle, Jobs, Append(1, 900), Append(1, 20)]);
+    let storage = driver.storage().disk().expect("it is one");
+    storage.start_thread().expect("loom gives threads");
+    checker::yield_now();
+    fill(&mut driver, 4096 + 30);
+    race(world, driver, &[Append(1, 20)]);
+}
+
+/// The files are checked while the storage begins a segment, retires the one before, or closes.
+pub fn presence(world: &World) {
+    let driver = used(world, Layout::Recycled);
+    let cases: [&[Step]; 2] = [&[Append(1, 900), Put(20), Jobs], &[Close]];
+    let steps = world.choose(cases);
+    let (store, there) = (driver.opened().store.clone(), world.clone());
+    world.thread("transfer", move |_| {
+        if let Err(error) = store.check_files() {
+            panic!("the storage reports a loss on a sound disk: {error}");
+        }
+        there.reached("the files are there");
+    });
+    race(world, driver, steps);
+}

@@ -1,0 +1,393 @@
+//! The threads of the UDP transport, over a fake socket.
+
+pub(super) mod clients;
+pub(super) mod datagrams;
+pub(super) mod exchanges;
+pub(super) mod failover;
+pub(super) mod lengths;
+mod network;
+pub(super) mod pairs;
+pub(super) mod paths;
+mod process;
+pub(super) mod reassembly;
+pub(super) mod requests;
+mod single;
+pub(super) mod texts;
+pub(super) mod tickets;
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use biglock::lock::Guarded;
+use biglock::raft::StepContext;
+use biglock::{Members, NodeId, Outside, Time, Transport};
+
+use self::network::{LONG, Network, Peer, entry};
+use self::process::{Port, Process, address, config};
+use crate::harness::{GATED, Model, Start};
+use crate::world::{World, heartbeat};
+
+pub const MODELS: &[Model] = &[
+    Model {
+        name: "udp-start",
+        property: "a stop during the start of the transport leaves no thread behind",
+        threads: 2,
+        goals: &["stopped"],
+        body: start,
+        ..GATED
+    },
+    Model {
+        name: "udp-stop",
+        property: "a stop ends all threads of the transport, and nothing runs after it",
+        threads: 4,
+        goals: &[
+            "something to send",
+            "a process to check",
+            "the next attempt to receive",
+        ],
+        start: Start::Free,
+        body: stop,
+        ..GATED
+    },
+    Model {
+        name: "udp-long-messages",
+        property: "long messages arrive in order, whichever threads queue, send and confirm them",
+        threads: 3,
+        goals: &["something to send", "all queues are empty"],
+        body: long_messages,
+        ..GATED
+    },
+    Model {
+        name: "udp-follower",
+        property: "a node receives and replies through its transport while another thread sends",
+        threads: 2,
+        goals: &["replied"],
+        body: follower,
+        ..GATED
+    },
+    Model {
+        name: "udp-process-checks",
+        property: "a process is reported as ended only if its port is closed or has a new process",
+        threads: 2,
+        goals: &["a process to check", "reported"],
+        body: process_checks,
+        ..GATED
+    },
+    Model {
+        name: "udp-lookups",
+        property: "a host name is looked up again and again, but once at a time",
+        threads: 3,
+        goals: &["something to send", "all queues are empty"],
+        body: lookups,
+        ..GATED
+    },
+];
+
+/// The defaults of a model in which one thread takes all turns, for each combination of choices.
+const SEQUENTIAL: Model = Model {
+    threads: 1,
+    goals: &["all queues are empty"],
+    start: Start::Free,
+    ..GATED
+};
+
+/// The same for a model without a network.
+const PLAIN: Model = Model {
+    goals: &[CHECKED],
+    ..SEQUENTIAL
+};
+
+const CHECKED: &str = "all results are compared";
+
+const HOST: &str = "node.example:4000";
+
+/// The time between two lookups.
+const LOOKUP: Duration = Duration::from_secs(10);
+
+/// A value that one thread uses, and then the final check.
+struct Shared<T>(Arc<Mutex<Option<T>>>);
+
+impl<T> Clone for Shared<T> {
+    fn clone(&self) -> Shared<T> {
+        Shared(self.0.clone())
+    }
+}
+
+impl<T: Send + 'static> Shared<T> {
+    fn new(value: Option<T>) -> Shared<T> {
+        Shared(Arc::new(Mutex::new(value)))
+    }
+
+    fn thread(
+        &self,
+        world: &World,
+        name: &'static str,
+        body: impl FnOnce(&mut T, &mut Outside) + Send + 'static,
+    ) {
+        let shared = self.0.clone();
+        world.thread(name, move |outside| {
+            let mut value = shared.lock().expect("no other thread uses it");
+            body(value.as_mut().expect("it is taken in the end"), outside);
+        });
+    }
+
+    /// Uses the value in a thread that may sleep meanwhile. [`Shared::take`] finds nothing then.
+    fn with(&self, body: impl FnOnce(&mut T)) {
+        let mut value = self.take().expect("no other thread uses it");
+        body(&mut value);
+        *self.0.lock().expect("no thread panics") = Some(value);
+    }
+
+    fn take(&self) -> Option<T> {
+        self.0.lock().expect("its thread has ended").take()
+    }
+}
+
+/// Nodes 1 to 3, one of which has this address in the log.
+fn members_with(id: u64, address: &str) -> Members {
+    let members = Members::voting([1, 2, 3].map(NodeId));
+    members
+        .with_address(NodeId(id), address)
+        .expect("it is a member")
+}
+
+/// Nothing may run from now on.
+fn assert_stopped(process: &Process, holders_of_node: usize) {
+    process.record().has_stopped = true;
+    assert_eq!(
+        Arc::strong_count(&process.node),
+        holders_of_node,
+        "a thread outlives the stop"
+    );
+}
+
+/// The third thread of the transport checks processes, or looks up a name.
+fn stop(world: &World) {
+    let (mut config, checks) = (config(1, false), world.choose([true, false]));
+    config.check_processes = checks;
+    if !checks {
+        config
+            .hosts
+            .insert(NodeId(3), HOST.parse().expect("a host name"));
+    }
+    let process = Process::new(world, config, 2, 1);
+    process.record().blocks = checks;
+    process.record().fails = !checks;
+    process.udp.start(process.inbox()).expect("it starts");
+    assert!(
+        process.udp.start(process.inbox()).is_err(),
+        "a transport starts twice"
+    );
+    world.settle();
+    world.explore();
+    process.udp.stop(&Outside::caller());
+    assert_stopped(&process, 1);
+}
+
+fn start(world: &World) {
+    let mut config = config(1, false);
+    config.check_processes = false;
+    let process = Process::new(world, config, 2, 1);
+    process.record().fails = true;
+    process.gate();
+    let holders = Arc::strong_count(&process.node);
+    let (udp, inbox) = (process.udp.clone(), process.inbox());
+    world.thread("caller", move |_| udp.start(inbox).expect("it starts"));
+    let (udp, there) = (process.udp.clone(), world.clone());
+    world.thread("shutdown", move |outside| udp.stop(outside));
+    world.finally(move || {
+        let (udp, outside) = (&process.udp, &mut Outside::caller());
+        // A stop before the start has no effect.
+        if udp
+            .monitor()
+            .enter(outside, "read the state", |state| state.digest())
+        {
+            there.reached("stopped")
+        } else {
+            udp.stop(outside)
+        }
+        assert_stopped(&process, holders);
+    });
+}
+
+/// At each reply of a transfer, its sender and its receiver run together with one more event.
+fn long_messages(world: &World) {
+    let mut net = Network::pair(world, false);
+    net.send(&[entry(1, 1, LONG)]);
+    // The reply to the greeting, the first receipt, or the last one.
+    for _ in 0..world.choose([1, 4, 5]) {
+        net.step();
+    }
+    let process = net.process(1);
+    process.record().arrived.extend(net.in_flight.pop_front());
+    let next = world.choose([Some((1, LONG)), Some((1, 10)), Some((2, LONG)), None]);
+    let next = next.map(|(term, length)| [entry(term, 2, length)]);
+    next.iter().for_each(|next| net.expect(next));
+    process.gate();
+    // The last of the other threads gives the sender a lookup, in case it has had no work.
+    let (first, second) = {
+        let both = Arc::new(process.udp.clone());
+        (both.clone(), both)
+    };
+    let end = |udp: Arc<Arc<biglock_udp::UdpTransport>>, outside: &Outside| {
+        if let Some(udp) = Arc::into_inner(udp) {
+            udp.members_changed(outside, &members_with(3, HOST));
+        }
+    };
+    let sender = Shared::new(net.peers[0].sender.take());
+    sender.thread(world, "sender", |sender, outside| {
+        assert!(sender.turn(outside, |_, _| ()))
+    });
+    world.thread("leader", move |outside| {
+        match next {
+            Some(next) => process.udp.send(outside, &next),
+            None => process.tick(Duration::from_millis(20)),
+        }
+        end(first, outside);
+    });
+    let receiver = Shared::new(net.peers[0].receiver.take());
+    receiver.thread(world, "receiver", move |receiver, outside| {
+        assert!(receiver.turn(outside));
+        end(second, outside);
+    });
+    world.finally(move || {
+        (net.peers[0].sender, net.peers[0].receiver) = (sender.take(), receiver.take());
+        net.pass(Duration::ZERO);
+        net.finish();
+    });
+}
+
+fn follower(world: &World) {
+    let mut net = Network::pair(world, world.choose([false, true]));
+    net.send(&[heartbeat(1, 2, 1)]);
+    net.settle();
+    net.send(&[entry(1, 1, 10)]);
+    let process = net.process(2);
+    process.record().arrived.extend(net.in_flight.drain(..));
+    process.record().replies = true;
+    process.gate();
+    let receiver = Shared::new(net.peers[1].receiver.take());
+    receiver.thread(world, "receiver", |receiver, outside| {
+        assert!(receiver.turn(outside))
+    });
+    world.thread("election", move |outside| {
+        process.node.status(outside);
+        process.udp.send(outside, &[heartbeat(2, 1, 0)]);
+    });
+    let there = world.clone();
+    world.finally(move || {
+        net.peers[1].receiver = receiver.take();
+        net.pass(Duration::ZERO);
+        while net.advance() {}
+        let delivered = net.process(1).record().delivered.clone();
+        let count = |name| {
+            delivered
+                .iter()
+                .filter(|message| message.body.name() == name)
+                .count()
+        };
+        assert_eq!(
+            ["AppendEntries", "AppendReply"].map(count),
+            [1, 1],
+            "each message arrives once"
+        );
+        there.reached("replied");
+    });
+}
+
+fn process_checks(world: &World) {
+    let process = Process::new(world, config(1, world.choose([false, true])), 2, 1);
+    let open = [None, Some(0), Some(1)].map(Port::Open);
+    let port = world.choose(
+        [Port::Closed, Port::Silent, Port::Unreachable]
+            .into_iter()
+            .chain(open),
+    );
+    let stops = world.choose([false, true]);
+    process.record().port = port;
+    let (outside, now) = (&mut Outside::claim("leader"), Time::from_millis(60));
+    process.node.receive(outside, heartbeat(2, 1, 1));
+    process.node.monitor().tick(outside, now);
+    let check = process
+        .node
+        .monitor()
+        .enter(outside, "send heartbeats", |section| {
+            section.raft.check_process(StepContext { now, random: 0 })
+        });
+    let checks = Shared::new(Peer::new(process.clone()).checks);
+    process.gate();
+    checks.thread(world, "process checks", move |checks, outside| {
+        let turns = (0..1 + usize::from(stops))
+            .take_while(|_| checks.turn(outside))
+            .count();
+        assert!(
+            turns == 1 || stops && turns == 0,
+            "a question is answered once"
+        );
+    });
+    let (udp, there) = (process.udp.clone(), world.clone());
+    world.thread("leader", move |outside| {
+        udp.check_process(outside, check.expect("a heartbeat is missing"));
+        if stops {
+            udp.stop(outside);
+        }
+    });
+    world.finally(move || {
+        let probed = process.record().probed.clone();
+        assert!(
+            probed == [address(2)] || stops && probed.is_empty(),
+            "the leader is probed once"
+        );
+        let reports = process
+            .node
+            .metrics(&mut Outside::caller())
+            .leader_ends_reported;
+        let has_ended = !probed.is_empty() && matches!(port, Port::Closed | Port::Open(Some(0)));
+        assert_eq!(
+            reports,
+            u64::from(has_ended),
+            "a process is reported as ended exactly if it has: {port:?}"
+        );
+        if has_ended {
+            there.reached("reported");
+        }
+    });
+}
+
+/// A lookup ends while the members change and the sender waits for the next one.
+fn lookups(world: &World) {
+    let mut first = config(1, false);
+    first
+        .hosts
+        .insert(NodeId(2), HOST.parse().expect("a host name"));
+    let mut net = Network::new(world, &[first, config(2, false)]);
+    let (process, mut lookup) = (net.process(1), None);
+    let sender = net.peers[0].sender.take().expect("no thread has it");
+    sender.turn(&mut Outside::claim("sender"), |begun, _| {
+        lookup = Some(begun)
+    });
+    process.record().host = world.choose([None, Some(vec![address(9)])]);
+    process.gate();
+    let (sender, udp) = (Shared::new(Some(sender)), process.udp.clone());
+    world.thread("leader", move |outside| {
+        udp.members_changed(outside, &members_with(2, HOST))
+    });
+    let there = process.clone();
+    world.thread("lookup", move |outside| {
+        lookup.expect("a name is resolved at once").run(outside);
+        there.tick(LOOKUP);
+    });
+    sender.thread(world, "sender", move |sender, outside| {
+        sender.turn(outside, |next, outside| {
+            let now = process.udp.monitor().clock().now();
+            assert_eq!(now, Time::ZERO + LOOKUP, "a lookup begins before it is due");
+            process.record().host = Some(vec![address(2)]);
+            next.run(outside);
+        });
+    });
+    world.finally(move || {
+        net.peers[0].sender = sender.take();
+        net.send(&[heartbeat(1, 2, 1)]);
+        net.finish();
+    });
+}

@@ -1,0 +1,439 @@
+//! The requests of clients, on the side of the node. The client is a fake.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use biglock::raft::Change;
+use biglock::{Members, NodeId, Outside, SessionReply, SessionRequest, Stopped, Transport};
+use biglock_udp::UdpConfig;
+use biglock_udp::codec::{
+    self, Ack, AnyAsk, ClientReply, ClientRequest, Content, Outcome, Part, Piece, Refused,
+    SAFE_DATAGRAM,
+};
+use bytes::Bytes;
+
+use super::network::{CLIENT, Fault, LONG, Network, bytes};
+use super::process::{CLUSTER, Datagram, RECEIVE_BUFFER, address, answer, config};
+use super::{SEQUENTIAL, Shared};
+use crate::harness::{GATED, Model};
+use crate::models::votes::see_through;
+use crate::world::{DEADLINE, World, heartbeat};
+
+pub(crate) const MODELS: &[Model] = &[
+    Model {
+        name: "udp-request-race",
+        property: "a request that is repeated while its reply is sent runs once and gets its reply",
+        threads: 2,
+        goals: &["the copy is dropped", "the copy is answered"],
+        body: race,
+        ..GATED
+    },
+    Model {
+        name: "udp-request-faults",
+        property: "a short or long request runs once and gets its reply, with any two faults",
+        body: faults,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "udp-request-kinds",
+        property: "each request gets its own outcome, from the address to which it was sent",
+        body: kinds,
+        ..SEQUENTIAL
+    },
+];
+
+/// A client of node 1.
+pub(super) struct Client {
+    pub(super) net: Network,
+    pub(super) address: SocketAddr,
+    id: u64,
+    /// The address of the client that this one has [replaced](Client::replace).
+    earlier: Option<SocketAddr>,
+    pub(super) accepts_long: bool,
+    pub(super) greetings: usize,
+    xid: u64,
+    transfer: u64,
+    /// By receiver, transfer and position.
+    pieces: BTreeMap<(SocketAddr, u64), BTreeMap<u32, Vec<u8>>>,
+    replies: Vec<ClientReply>,
+}
+
+impl Client {
+    pub(super) fn new(net: Network) -> Client {
+        Client {
+            net,
+            address: address(CLIENT),
+            id: CLIENT,
+            earlier: None,
+            accepts_long: true,
+            greetings: 0,
+            xid: 0,
+            transfer: 0,
+            pieces: BTreeMap::new(),
+            replies: Vec::new(),
+        }
+    }
+
+    /// With a session. Node 1 is the only member.
+    pub(super) fn of_leader(world: &World, config: UdpConfig) -> (Client, u64) {
+        let mut client = Client::new(Network::new(world, &[config]));
+        let (node, outside) = (client.net.process(1).node, &mut Outside::claim("election"));
+        node.monitor().tick(outside, DEADLINE);
+        if let Ok(Some(ballot)) = node.election_turn(outside, None) {
+            see_through(&node, outside, ballot);
+        }
+        let session = client.open_session();
+        (client, session)
+    }
+
+    fn open_session(&mut self) -> u64 {
+        let patience = Duration::from_secs(60);
+        match self.call(AnyAsk::Session(SessionRequest::Open { patience })) {
+            Outcome::Session(SessionReply::Opened { session }) => session,
+            other => panic!("a leader opens no session: {other:?}"),
+        }
+    }
+
+    /// Becomes another client, which counts from the beginning again. Returns its session. The
+    /// earlier one still confirms what it receives.
+    pub(super) fn replace(&mut self) -> u64 {
+        self.earlier = Some(self.address);
+        (self.id, self.xid, self.transfer) = (self.id + 1, 0, 0);
+        self.address = address(self.id);
+        self.open_session()
+    }
+
+    fn send(&mut self, bytes: &[u8]) {
+        let (from, to, bytes) = (self.address, address(1), bytes.into());
+        self.net.in_flight.push_back(Datagram { from, to, bytes });
+    }
+
+    fn send_part(&mut self, part: Part<'_>) {
+        let buffer = &mut vec![0; self.net.process(1).config().max_datagram];
+        self.send(
+            part.encode(buffer, CLUSTER, NodeId(0), NodeId(0))
+                .expect("it fits"),
+        );
+    }
+
+    pub(super) fn request(&mut self, xid: u64, ask: &AnyAsk) {
+        let (request, buffer) = (
+            ClientRequest {
+                client: self.id,
+                xid,
+                ask,
+            },
+            &mut [0; SAFE_DATAGRAM],
+        );
+        if let Ok(length) = codec::encode_client_request(buffer, CLUSTER, &request).map(<[u8]>::len)
+        {
+            if self.accepts_long {
+                codec::accept_long_reply(buffer);
+            }
+            return self.send(&buffer[..length]);
+        }
+        self.transfer += 1;
+        let content = codec::request_content(&request, LONG);
+        let size = self.net.process(1).config().max_datagram as u16 - 200;
+        let (transfer, total) = (self.transfer, content.len() as u32);
+        for (bytes, index) in content.chunks(size.into()).zip(0..) {
+            self.send_part(Part::Piece(Piece {
+                transfer,
+                number: index + 1,
+                total,
+                size,
+                index,
+                bytes,
+            }));
+        }
+    }
+
+    fn receive(&mut self, Datagram { from, to, bytes }: Datagram) {
+        assert_eq!(
+            (from, to),
+            (address(1), self.address),
+            "a reply takes the way of its request"
+        );
+        match codec::decode_part(&bytes, CLUSTER).expect("a node sends valid datagrams") {
+            None => {
+                let reply = codec::decode_client_reply(&bytes, CLUSTER);
+                self.replies
+                    .push(reply.expect("a client receives replies").1);
+            }
+            Some((.., Part::Greeting { number, length })) => {
+                self.greetings += 1;
+                let buffer = self.net.process(1).config().receive_buffer;
+                let buffer = buffer.unwrap_or(RECEIVE_BUFFER) as u32;
+                self.send_part(Part::GreetingReply {
+                    number,
+                    length,
+                    buffer,
+                });
+            }
+            Some((from, to, Part::Piece(piece))) => {
+                let pieces = self
+                    .pieces
+                    .entry((self.address, piece.transfer))
+                    .or_default();
+                pieces.insert(piece.index, piece.bytes.into());
+                let next = pieces
+                    .keys()
+                    .zip(0..)
+                    .filter(|(index, at)| *index == at)
+                    .count() as u32;
+                if pieces.values().map(Vec::len).sum::<usize>() == piece.total as usize {
+                    let content = Vec::from_iter(pieces.values().map(Vec::as_slice)).concat();
+                    match codec::decode_content(content, from, to) {
+                        Ok(Content::Reply(reply)) => self.replies.push(reply),
+                        _ => panic!("a long reply is damaged"),
+                    }
+                }
+                let (transfer, latest) = (piece.transfer, piece.number);
+                self.send_part(Part::Receipt(Ack {
+                    transfer,
+                    copy: 1,
+                    latest,
+                    next,
+                    bits: &[],
+                }));
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// Continues until all queues are empty. Returns the outcome of this request.
+    pub(super) fn outcome(&mut self, xid: u64) -> Option<Outcome> {
+        while self.net.advance() {
+            for datagram in std::mem::take(&mut self.net.elsewhere) {
+                let own = self.address;
+                self.address = self.earlier.filter(|it| *it == datagram.to).unwrap_or(own);
+                self.receive(datagram);
+                self.address = own;
+            }
+        }
+        let mut replies = self
+            .replies
+            .iter()
+            .filter(|reply| (reply.client, reply.xid) == (self.id, xid));
+        let first = replies.next()?;
+        assert!(
+            replies.all(|other| other == first),
+            "the replies to a request differ"
+        );
+        Some(first.outcome.clone())
+    }
+
+    /// Sends a request once, and returns its outcome if that needs no time and no ack.
+    pub(super) fn ask(&mut self, xid: u64, ask: &AnyAsk) -> Option<Outcome> {
+        self.request(xid, ask);
+        while self.net.step() {}
+        let sent = self.net.elsewhere.drain(..);
+        let mut replies = sent.flat_map(|it| codec::decode_client_reply(&it.bytes, CLUSTER));
+        let (_, reply) = replies.next()?;
+        assert_eq!((reply.xid, replies.count()), (xid, 0), "one reply is sent");
+        Some(reply.outcome)
+    }
+
+    /// Transmits what is in flight, and returns the numbers and the outcomes of all replies.
+    pub(super) fn take_replies(&mut self) -> Vec<(u64, Outcome)> {
+        while self.net.step() {}
+        let sent = self.net.elsewhere.drain(..);
+        let replies = sent.flat_map(|it| codec::decode_client_reply(&it.bytes, CLUSTER));
+        replies.map(|(_, it)| (it.xid, it.outcome)).collect()
+    }
+
+    /// Sends a request, and repeats it once for each fault.
+    pub(super) fn call(&mut self, ask: AnyAsk) -> Outcome {
+        (self.xid, self.net.steps) = (self.xid + 1, 0);
+        let mut attempts = 0;
+        while attempts <= self.net.faults.len() {
+            attempts += 1;
+            self.request(self.xid, &ask);
+            if let Some(outcome) = self.outcome(self.xid) {
+                return outcome;
+            }
+        }
+        panic!("a request gets no reply (faults: {:?})", self.net.faults);
+    }
+
+    pub(super) fn finish(&mut self, commands: &[Bytes]) {
+        self.net.finish();
+        assert!(
+            self.net.process(1).record().applied == commands,
+            "each command runs once"
+        );
+    }
+}
+
+pub(super) fn command(session: u64, sequence: u64, command: &Bytes) -> AnyAsk {
+    AnyAsk::Session(SessionRequest::Call {
+        session,
+        sequence,
+        seen: 0,
+        command: command.clone(),
+    })
+}
+
+pub(super) fn done(command: &[u8]) -> Outcome {
+    Outcome::Session(SessionReply::Done(answer(command)))
+}
+
+fn race(world: &World) {
+    let (mut client, session) = Client::of_leader(world, config(1, false));
+    let (process, text) = (client.net.process(1), bytes(1, world.choose([10, 500])));
+    for is_copy in [false, true] {
+        client.request(2, &command(session, 1, &text));
+        process
+            .record()
+            .arrived
+            .extend(client.net.in_flight.drain(..));
+        if !is_copy {
+            client.net.peers[0].receive();
+            // This turn applies the command, and the next one replies.
+            process.apply();
+        }
+    }
+    process.gate();
+    let receiver = Shared::new(client.net.peers[0].receiver.take());
+    receiver.thread(world, "receiver", |receiver, outside| {
+        assert!(receiver.turn(outside))
+    });
+    world.thread("apply", move |_| assert!(process.apply()));
+    let there = world.clone();
+    world.finally(move || {
+        client.net.peers[0].receiver = receiver.take();
+        client.net.pass(Duration::ZERO);
+        assert!(
+            client.outcome(2) == Some(done(&text)),
+            "a request gets its reply"
+        );
+        let replies = client.replies.iter().filter(|reply| reply.xid == 2);
+        there.reached(if replies.count() == 1 {
+            "the copy is dropped"
+        } else {
+            "the copy is answered"
+        });
+        client.finish(&[text]);
+    });
+}
+
+fn faults(world: &World) {
+    let (mut client, session) = Client::of_leader(world, config(1, false));
+    world.explore();
+    let text = bytes(1, world.choose([10, 500, LONG]));
+    client.net.bursts = true;
+    client.net.budget = (2, &[Fault::Lost, Fault::Duplicated, Fault::Reordered]);
+    if text.len() == LONG {
+        let outcome = client.call(AnyAsk::Read(text.clone()));
+        assert!(
+            outcome == Outcome::Value(answer(&text)),
+            "a read gets its answer"
+        );
+        return client.finish(&[]);
+    }
+    assert!(
+        client.call(command(session, 1, &text)) == done(&text),
+        "a command gets its result"
+    );
+    client.finish(&[text]);
+}
+
+fn kinds(world: &World) {
+    let mut config = config(1, false);
+    if world.choose([false, true]) {
+        config.listen.set_ip([0; 4].into());
+    }
+    let (mut client, session) = Client::of_leader(world, config);
+    let (process, outside) = (client.net.process(1), &mut Outside::caller());
+    let (one, two) = (NodeId(1), NodeId(2));
+    world.explore();
+    // One batch, in which a command is refused.
+    let mut texts = vec![bytes(1, 10), bytes(2, 10)];
+    let commands = texts.clone();
+    texts.insert(world.choose(0..3), bytes(3, LONG));
+    client.net.bursts = true;
+    for (text, number) in texts.iter().zip(1..) {
+        client.request(100 + number, &command(session, number, text));
+    }
+    for (text, xid) in texts.iter().zip(101..) {
+        match client.outcome(xid) {
+            Some(Outcome::TooLarge { .. }) if text.len() == LONG => {}
+            outcome => assert_eq!(outcome, Some(done(text)), "a command gets its result"),
+        }
+    }
+    // The reply to a later request replaces one that is still being sent.
+    client.request(200, &AnyAsk::Read(bytes(0, 500)));
+    for text in [370, 390, 395, 400, 500]
+        .into_iter()
+        .rev()
+        .map(|length| bytes(4, length))
+    {
+        let outcome = client.call(AnyAsk::Read(text.clone()));
+        assert!(
+            outcome == Outcome::Value(answer(&text)),
+            "a read gets its answer"
+        );
+    }
+    client.accepts_long = false;
+    assert_eq!(
+        client.call(AnyAsk::Read(bytes(5, 500))),
+        Outcome::AnswerTooLarge { size: 1500 }
+    );
+    process
+        .udp
+        .members_changed(outside, &Members::voting([one, two]));
+    let Outcome::Members { members, leader } = client.call(AnyAsk::Members) else {
+        panic!("a leader does not list the members");
+    };
+    let addresses = Vec::from_iter(members.values().filter_map(|member| member.address));
+    assert_eq!(
+        (addresses, leader),
+        (vec![address(1), address(2)], Some(one))
+    );
+    let add = |host| {
+        AnyAsk::Change(Change::AddLearner {
+            id: NodeId(3),
+            address: address(host).to_string(),
+        })
+    };
+    assert!(
+        matches!(
+            client.call(add(2)),
+            Outcome::Refused(Refused::Address { .. })
+        ),
+        "two members get one address"
+    );
+    assert_eq!(client.call(add(3)), Outcome::Changed);
+    assert_eq!(client.call(AnyAsk::Transfer(one)), Outcome::Leads(one));
+    assert_eq!(
+        client.call(AnyAsk::ForceTransfer(two)),
+        Outcome::Refused(Refused::NotAVoter(two))
+    );
+    client.replies.clear();
+    client.xid -= 1;
+    let outcome = client.call(AnyAsk::ForceTransfer(two));
+    assert_eq!(
+        outcome,
+        Outcome::Refused(Refused::NotTransferred(two)),
+        "a forced transfer has one attempt"
+    );
+    assert!(matches!(
+        client.call(AnyAsk::Snapshot),
+        Outcome::Snapshot(_)
+    ));
+    client.finish(&commands);
+
+    let mut client = Client::new(Network::pair(world, false));
+    client.net.send(&[heartbeat(2, 1, 1)]);
+    for leader in [Some((two, Some(address(2)))), None] {
+        let outcome = client.call(command(session, 1, &commands[0]));
+        assert_eq!(
+            outcome,
+            Outcome::NotLeader { leader },
+            "a follower names its leader"
+        );
+        client.net.process(1).node.stop(outside, Stopped::Shutdown);
+    }
+    client.finish(&[]);
+}

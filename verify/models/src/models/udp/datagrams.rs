@@ -1,0 +1,321 @@
+//! Single datagrams to a node: malformed ones, status requests, and those of unknown senders.
+
+use biglock::raft::{Body, Introduction};
+use biglock::{Message, NodeId, Outside, Stopped, Transport};
+use biglock_udp::Counters;
+use biglock_udp::codec::{
+    self, Ack, AnyAsk, ClientReply, ClientRequest, Fragment, MAX_DATAGRAM, Outcome, Part,
+    STATUS_DATAGRAM,
+};
+
+use super::process::{CLUSTER, KEY, LONGEST, address, config};
+use super::single::{Single, encode_message, encode_part, fragment};
+use super::{CHECKED, PLAIN, members_with};
+use crate::harness::Model;
+use crate::world::{World, heartbeat, message};
+
+pub(crate) const MODELS: &[Model] = &[
+    Model {
+        name: "udp-malformed",
+        property: "a datagram is dropped exactly if it is invalid, and counted by its reason",
+        body: malformed,
+        ..PLAIN
+    },
+    Model {
+        name: "udp-status",
+        property: "a status request gets the report or the details, in no more bytes than it has",
+        body: status,
+        ..PLAIN
+    },
+    Model {
+        name: "udp-sources",
+        property: "a message goes to a known address of its receiver, or else to a recent source",
+        body: sources,
+        ..PLAIN
+    },
+];
+
+const INTRODUCTION: Introduction = Introduction {
+    cluster: None,
+    folder: None,
+    member: false,
+    yours: None,
+    asks: false,
+};
+
+/// The reasons for which datagrams were dropped.
+fn reasons(of: Counters) -> String {
+    let counts = [
+        ("oversized", of.oversized),
+        ("truncated", of.truncated),
+        ("trailing", of.trailing),
+        ("malformed", of.malformed),
+        ("version", of.version),
+        ("cluster", of.cluster),
+        ("kind", of.kind),
+        ("stranger", of.stranger),
+        ("misaddressed", of.misaddressed),
+    ];
+    String::from_iter(counts.map(|(name, count)| name.repeat(count as usize)))
+}
+
+/// Datagrams, each with the reason to drop it. A valid one has none.
+fn cases() -> Vec<(Vec<u8>, &'static str)> {
+    const CONTENT: u32 = LONGEST as u32 + (64 << 10);
+    let with = |bytes: &[u8], at: usize, byte| [&bytes[..at], &[byte], &bytes[at + 1..]].concat();
+    let resized = |bytes: &[u8], by: isize| {
+        let mut bytes = bytes.to_vec();
+        bytes.resize(bytes.len().wrapping_add_signed(by), 0);
+        bytes
+    };
+    let piece = |total, size, index, length| {
+        let piece = Fragment {
+            total,
+            size,
+            index,
+            bytes: &vec![0; length][..],
+            ..fragment(1, &[0], 1, 0)
+        };
+        encode_part(1, &Part::Piece(piece))
+    };
+    let whole = |from, content: &[u8]| {
+        let piece = fragment(1, content, content.len() as u16, 0);
+        encode_part(from, &Part::Piece(piece))
+    };
+    let ack = Part::Receipt(Ack {
+        transfer: 1,
+        copy: 1,
+        latest: 1,
+        next: 0,
+        bits: &[],
+    });
+    let (number, length, buffer, client, xid) = (1, 1200, 1 << 16, 1, 1);
+    let greeted = Part::GreetingReply {
+        number,
+        length,
+        buffer,
+    };
+    let [ack, greeted] = [ack, greeted].map(|part| encode_part(1, &part));
+    let (ask, outcome, room) = (AnyAsk::Members, Outcome::Busy, &mut [0; STATUS_DATAGRAM]);
+    let request = ClientRequest { client, xid, ask };
+    let reply = codec::reply_content(&ClientReply {
+        client,
+        xid,
+        outcome,
+    });
+    let status = codec::encode_status_request(room, CLUSTER).to_vec();
+    let asks = codec::encode_client_request(room, CLUSTER, &request).expect("it fits");
+    let beat = encode_message(&heartbeat(1, 2, 1));
+    let beats = codec::messages_content(&[heartbeat(1, 2, 1)]);
+    let longest = piece(CONTENT, 65_458, 0, 65_458);
+    assert_eq!(longest.len(), MAX_DATAGRAM);
+    vec![
+        (with(&beat, 0, 3), "version"),
+        (with(&beat, 1, 1), "cluster"),
+        (with(&beat, 17, 4), "kind"),
+        (with(&beat, 17, 9), "kind"),
+        (beat[..26].into(), "truncated"),
+        (encode_message(&heartbeat(2, 2, 1)), "stranger"),
+        (encode_message(&heartbeat(0, 2, 1)), "stranger"),
+        (encode_message(&heartbeat(1, 3, 1)), "misaddressed"),
+        (encode_message(&heartbeat(1, 2, 1 << 48)), ""),
+        (encode_message(&heartbeat(1, 2, 1 << 62)), "malformed"),
+        (resized(&status, -1), "truncated"),
+        (resized(&status, 1), "trailing"),
+        (resized(asks, -1), "truncated"),
+        (resized(asks, 1), "trailing"),
+        (with(asks, asks.len() - 1, 99), "malformed"),
+        (resized(&longest, 1), "oversized"),
+        (longest, ""),
+        (piece(CONTENT + 1, 256, 0, 256), "oversized"),
+        (piece(600, 256, 2, 88), ""),
+        (piece(600, 256, 2, 87), "malformed"),
+        (piece(600, 256, 2, 256), "malformed"),
+        (piece(600, 256, 1, 255), "malformed"),
+        (piece(600, 256, 1, 257), "malformed"),
+        (piece(600, 255, 0, 255), "malformed"),
+        (piece(512, 256, 2, 0), "malformed"),
+        (piece(512, 256, u32::MAX, 256), "malformed"),
+        (piece(0, 0, 0, 0), "malformed"),
+        (resized(&ack, -1), "truncated"),
+        (resized(&ack, 1024), ""),
+        (resized(&ack, 1025), "trailing"),
+        (with(&ack, 26, 1), "malformed"),
+        (resized(&greeted, -1), "truncated"),
+        (resized(&greeted, 1), "trailing"),
+        (greeted, ""),
+        (whole(1, &beats), ""),
+        (whole(0, &beats), "stranger"),
+        (whole(1, &resized(&beats, -1)), "truncated"),
+        (whole(1, &beats[..3]), "truncated"),
+        (whole(1, &with(&beats, 0, 9)), "kind"),
+        (whole(0, &codec::request_content(&request, 0)), ""),
+        (whole(1, &codec::request_content(&request, 0)), "kind"),
+        (whole(0, &reply), "kind"),
+    ]
+}
+
+fn malformed(world: &World) {
+    world.explore();
+    let (case, (datagram, reason)) = world.choose(cases().into_iter().enumerate());
+    let mut node = Single::new(world, config(2, false));
+    node.receive(address(1), &datagram);
+    let counters = node.peer.process.udp.counters();
+    assert_eq!(reasons(counters), reason, "why datagram {case} is dropped");
+    let effects = counters.delivered + counters.client_requests + counters.status_requests;
+    assert!(
+        reason.is_empty() || (counters.dropped(), effects, node.memory) == (1, 0, 0),
+        "invalid datagram {case} has an effect"
+    );
+    world.reached(CHECKED);
+}
+
+/// The envelope, as the page of the codec describes it. The sender is process 9.
+fn seal(kind: u8, ticket: &[u8], number: u64, content: &[u8]) -> Vec<u8> {
+    let (own, number) = ([0, 0, 0, 0, 0, 0, 0, 9, 0, 0, 0, 1], number.to_be_bytes());
+    let signed = [&[130, kind][..], &own, ticket, &number, content].concat();
+    let key = blake3::derive_key("biglock 2026-12-22 keyed hash of datagrams", KEY.as_bytes());
+    [&signed[..], blake3::keyed_hash(&key, &signed).as_bytes()].concat()
+}
+
+fn status(world: &World) {
+    const ENVELOPE: usize = 34 + 32;
+    world.explore();
+    let (has_key, details) = (world.choose([false, true]), world.choose([false, true]));
+    let (mut node, asker) = (Single::new(world, config(2, has_key)), address(100));
+    let (process, outside) = (node.peer.process.clone(), &mut Outside::caller());
+    process.node.receive(outside, heartbeat(1, 2, 3));
+    if world.choose([false, true]) {
+        // The reason is longer than a datagram. One of the two cuts falls within a character.
+        let text = world.choose(["", "a"]).to_string() + &"\u{e9}".repeat(STATUS_DATAGRAM);
+        let thread = text.leak();
+        process.node.stop(outside, Stopped::Panicked { thread });
+    }
+    let buffer = &mut [0; STATUS_DATAGRAM];
+    let mut request = Vec::from(if details {
+        codec::encode_details_request(buffer, CLUSTER)
+    } else {
+        codec::encode_status_request(buffer, CLUSTER)
+    });
+    if has_key {
+        assert!(node.receive(asker, &request).is_empty(), "no key is needed");
+        let question = seal(1, &[0; 12], 1, &[0; 8]);
+        let answer = node.receive(asker, &question).remove(0).bytes;
+        assert!(answer.len() <= question.len(), "an answer is too long");
+        request.drain(100..100 + ENVELOPE);
+        request = seal(0, &answer[2..14], 2, &request);
+    }
+    let [answer] = &node.receive(asker, &request)[..] else {
+        panic!("a status request does not get one answer");
+    };
+    assert!(answer.to == asker && answer.bytes.len() <= request.len());
+    let bytes = if has_key {
+        &answer.bytes[34..answer.bytes.len() - 32]
+    } else {
+        &answer.bytes
+    };
+    let (status, counters) = (process.node.status(outside), process.udp.counters());
+    assert_eq!(
+        (counters.status_requests, counters.unauthenticated),
+        (1, u64::from(has_key))
+    );
+    let decoded = codec::decode_details(bytes, CLUSTER).expect("it is an answer");
+    assert_eq!(
+        decoded.map(|details| details.status),
+        details.then_some(status.details),
+        "the details"
+    );
+    if !details {
+        let (bytes, refused) = bytes.split_at(bytes.len() - if has_key { 16 } else { 0 });
+        assert!(!has_key || refused == [1_u64, 0].map(u64::to_be_bytes).concat());
+        let report = codec::decode_report(bytes, CLUSTER).expect("it is a report");
+        let (of, requests) = (report.status, report.counters.status_requests);
+        assert_eq!(
+            (of.id, of.term, of.leader, requests),
+            (NodeId(2), status.term, status.leader, 1),
+            "the report"
+        );
+    }
+    world.reached(CHECKED);
+}
+
+/// The hosts to which the node sends a message.
+fn hosts(node: &Single, message: Message) -> Vec<u64> {
+    let process = &node.peer.process;
+    let lost = process.udp.counters().not_sent;
+    process.udp.send(&Outside::caller(), &[message]);
+    let sent = std::mem::take(&mut process.record().sent);
+    let lost = process.udp.counters().not_sent - lost;
+    assert_eq!(lost, u64::from(sent.is_empty()), "what is not sent counts");
+    let host = |to| (0..=255).find(|host| address(*host) == to);
+    Vec::from_iter(sent.iter().filter_map(|datagram| host(datagram.to)))
+}
+
+fn sources(world: &World) {
+    const SOURCES: u64 = 32;
+    const UNANSWERED: usize = 64;
+    world.explore();
+    let kind = world.choose(["unknown", "configured", "two addresses", "crowd"]);
+    let (mut config, ids) = (config(2, false), 10..=10 + SOURCES);
+    if kind != "unknown" {
+        let peers = ids.clone().chain([3]).map(|id| (NodeId(id), address(id)));
+        config.peers.extend(peers);
+    }
+    if kind == "crowd" {
+        // A node that listens on all addresses replies from the one that the sender has used.
+        config.listen.set_ip([0; 4].into());
+        let mut node = Single::new(world, config);
+        let (number, length) = (1, 100);
+        let greeting = encode_part(0, &Part::Greeting { number, length });
+        for port in 1..=4098 {
+            let sent = node.receive((address(100).ip(), port).into(), &greeting);
+            assert_eq!(sent[0].from, address(2), "the reply to sender {port}");
+        }
+        node.peer.process.record().refuses = true;
+        assert_eq!(hosts(&node, heartbeat(2, 1, 1)), [0; 0]);
+        return world.reached(CHECKED);
+    }
+    let mut node = Single::new(world, config);
+    let arrive = |node: &mut Single, id, host| {
+        node.receive(address(host), &encode_message(&heartbeat(id, 2, 0)));
+    };
+    if kind == "two addresses" {
+        let members = members_with(3, &address(33).to_string());
+        (node.peer.process.udp).members_changed(&Outside::caller(), &members);
+        let (used, other) = world.choose([(3, 33), (33, 3)]);
+        // A message from a third address shows that the node is alive, but is not followed.
+        for host in [used, 99, used] {
+            arrive(&mut node, 3, host);
+            for _ in 0..UNANSWERED {
+                assert_eq!(hosts(&node, heartbeat(2, 3, 1)), [used], "it replies");
+            }
+        }
+        for host in [other, used] {
+            for _ in 0..=UNANSWERED {
+                assert_eq!(hosts(&node, heartbeat(2, 3, 1)), [host], "it is silent");
+            }
+        }
+        return world.reached(CHECKED);
+    }
+    // One sender repeats its message from another host, before the last one arrives.
+    let again = world.choose([10, 11]);
+    for id in ids.clone() {
+        if id == 10 + SOURCES {
+            arrive(&mut node, again, 200);
+        }
+        arrive(&mut node, id, 100 + id);
+    }
+    for id in ids {
+        let source = if id == again { 200 } else { 100 + id };
+        let (usual, introduced) = match kind {
+            "unknown" if id == 21 - again => (vec![], vec![]),
+            "unknown" => (vec![source], vec![source]),
+            _ if id == 10 + SOURCES => (vec![id], vec![id]),
+            _ => (vec![id], vec![source, id]),
+        };
+        assert_eq!(hosts(&node, heartbeat(2, id, 1)), usual, "to node {id}");
+        let introduction = message(2, id, 1, Body::Introduction(INTRODUCTION));
+        assert_eq!(hosts(&node, introduction), introduced, "to node {id}");
+    }
+    world.reached(CHECKED);
+}

@@ -1,0 +1,430 @@
+//! Two transports exchange messages under faults. `Network` has the properties that all share.
+
+use std::time::Duration;
+
+use biglock::raft::{Body, Chunk, HeartbeatRound};
+use biglock::{Members, Message, NodeId, Outside, Transport};
+use biglock_udp::Keys;
+use biglock_udp::codec::{self, MAX_DATAGRAM, Part, SAFE_DATAGRAM, STATUS_DATAGRAM};
+
+use super::network::{FAULTS, Fault, LONG, Network, bytes, entry};
+use super::process::{CLUSTER, Datagram, KEY, address, config};
+use super::{HOST, LOOKUP, SEQUENTIAL, members_with};
+use crate::harness::Model;
+use crate::world::{World, at, heartbeat, message};
+
+pub(crate) const MODELS: &[Model] = &[
+    Model {
+        name: "udp-one-fault",
+        property: "only what was sent arrives, long messages once and in order, with any one fault",
+        body: one_fault,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "udp-two-faults",
+        property: "two long messages arrive intact, once and in order, with any two faults",
+        body: two_faults,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "udp-window",
+        property: "a transfer stays within its window, and repeats little more than what is lost",
+        body: window,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "udp-interruptions",
+        property: "long messages arrive after an outage, a narrower path or a new term",
+        body: interruptions,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "udp-moves",
+        property: "messages follow a node that moves, by the log, its host name or its datagrams",
+        body: moves,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "udp-replays",
+        property: "with keys, no datagram is accepted twice, also much later or after a restart",
+        body: replays,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "udp-key-rotation",
+        property: "no message is lost while keys are replaced, and a removed key is refused",
+        body: key_rotation,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "udp-invalid",
+        property: "an altered, truncated or misaddressed datagram changes nothing",
+        body: invalid,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "udp-earlier-release",
+        property: "a node that knows no pieces gets long messages whole, until it is upgraded",
+        body: earlier_release,
+        ..SEQUENTIAL
+    },
+];
+
+/// Two nodes, with and without a key.
+fn pair(world: &World) -> Network {
+    world.explore();
+    Network::pair(world, world.choose([false, true]))
+}
+
+/// A part of the snapshot that ends at `index`.
+fn chunk(index: u64, offset: u64) -> Message {
+    let chunk = Chunk {
+        last: at(1, index),
+        head: None,
+        offset,
+        bytes: bytes(offset, LONG),
+    };
+    message(
+        1,
+        2,
+        1,
+        Body::InstallSnapshot {
+            chunk,
+            beat: HeartbeatRound::default(),
+        },
+    )
+}
+
+/// A datagram from this host to node 2.
+fn datagram(from: u64, bytes: &[u8]) -> Datagram {
+    Datagram {
+        from: address(from),
+        to: address(2),
+        bytes: bytes.into(),
+    }
+}
+
+/// Sends a new message in each direction, which must arrive.
+fn exchange(net: &mut Network, index: u64) {
+    let body = Body::ReadIndexReply {
+        read: index,
+        index: None,
+    };
+    net.send(&[entry(1, index, 10)]);
+    net.send(&[message(2, 1, 1, body)]);
+    net.settle();
+}
+
+fn one_fault(world: &World) {
+    world.explore();
+    let (has_key, longest) = (
+        world.choose([false, true]),
+        world.choose([SAFE_DATAGRAM, 1250]),
+    );
+    let mut configs = [1, 2].map(|id| config(id, has_key));
+    configs[0].max_datagram = longest;
+    configs[0].peers.insert(NodeId(3), address(3));
+    let mut net = Network::new(world, &configs);
+    (net.budget, net.bursts) = ((1, FAULTS), longest != SAFE_DATAGRAM);
+    net.send(&[
+        entry(1, 1, 600),
+        heartbeat(1, 3, 1),
+        entry(1, 2, 600),
+        entry(1, 3, 2 * LONG),
+        entry(1, 4, 10),
+    ]);
+    net.owed.retain(|message| message.to == NodeId(2));
+    net.send(&[entry(1, 5, 10), heartbeat(1, 2, 1)]);
+    net.send(&[heartbeat(2, 1, 0)]);
+    net.settle();
+    net.send(&[chunk(8, 0), chunk(8, LONG as u64), chunk(9, 0)]);
+    net.finish();
+    if net.faults.is_empty() {
+        let [one, two] = [1, 2].map(|id| net.process(id).udp.counters());
+        assert_eq!(
+            (one.sent, two.delivered),
+            (10, 9),
+            "each message is counted once"
+        );
+        assert_eq!(
+            one.dropped() + two.dropped(),
+            0,
+            "a valid datagram is dropped"
+        );
+        assert!(
+            net.elapsed < Duration::from_millis(5),
+            "a transfer without faults waits for timeouts"
+        );
+        assert!(
+            net.elsewhere
+                .iter()
+                .any(|datagram| datagram.to == address(3)),
+            "node 3 gets nothing"
+        );
+    }
+}
+
+fn two_faults(world: &World) {
+    let mut net = pair(world);
+    exchange(&mut net, 1);
+    // An altered datagram is like a lost one, and an immediate copy like a late one.
+    let faults = &[
+        Fault::Lost,
+        Fault::Reordered,
+        Fault::Late,
+        Fault::Replayed,
+        Fault::Restart,
+    ];
+    (net.budget, net.bursts) = ((2, &faults[..]), true);
+    net.send(&[entry(1, 2, LONG)]);
+    net.send(&[entry(1, 3, LONG)]);
+    net.finish();
+}
+
+fn window(world: &World) {
+    const LENGTH: usize = 60_000;
+    world.explore();
+    let mut net = Network::pair(world, false);
+    (net.budget, net.bursts) = ((1, &[Fault::Lost, Fault::Late, Fault::Restart][..]), true);
+    net.send(&[entry(1, 1, LENGTH)]);
+    net.finish();
+    let received: usize = net
+        .history
+        .iter()
+        .map(|datagram| datagram.bytes.len())
+        .sum();
+    if net.faults != [Fault::Restart] {
+        assert!(
+            received < LENGTH / 5 * 6,
+            "a message of {LENGTH} bytes takes {received}"
+        );
+    }
+    let limit = Duration::from_millis(20) * net.faults.len() as u32;
+    assert!(
+        net.elapsed <= limit,
+        "a transfer waits for more timeouts than it has faults"
+    );
+}
+
+fn interruptions(world: &World) {
+    enum Event {
+        Outage,
+        LongOutage,
+        NarrowPath,
+        NewTerm,
+        Repetition,
+    }
+    use Event::*;
+    let mut net = pair(world);
+    exchange(&mut net, 1);
+    let messages = [entry(1, 2, 2 * LONG), entry(1, 3, LONG)];
+    messages.chunks(1).for_each(|message| net.send(message));
+    for _ in 0..world.choose(0..8) {
+        net.step();
+    }
+    match world.choose([Outage, LongOutage, NarrowPath, NewTerm, Repetition]) {
+        Outage => {
+            // After many timeouts a transfer begins again, although it may have arrived.
+            net.owed.clear();
+            net.expect(&messages);
+            net.carries = 0;
+            while net.elapsed < Duration::from_millis(500) && net.advance() {}
+            net.carries = MAX_DATAGRAM;
+        }
+        LongOutage => {
+            net.owed.clear();
+            net.carries = 0;
+            net.settle();
+            net.carries = MAX_DATAGRAM;
+            net.send(&messages);
+        }
+        NarrowPath => net.carries = 548,
+        NewTerm => net.send(&[entry(2, 2, LONG)]),
+        // The queue has them, so they arrive once.
+        Repetition => net
+            .process(1)
+            .udp
+            .send(&Outside::claim("leader"), &messages),
+    }
+    net.finish();
+}
+
+fn moves(world: &World) {
+    #[derive(Clone, Copy, PartialEq)]
+    enum By {
+        Log,
+        /// The node sends nothing from its new address.
+        LogAlone,
+        Name,
+        Source,
+    }
+    let mut net = pair(world);
+    let (process, outside) = (net.process(1), &Outside::caller());
+    let by = world.choose([By::Log, By::LogAlone, By::Name, By::Source]);
+    let resolve = |host| {
+        let ipv6 = "[2001:db8::1]:4000".parse().expect("an address");
+        process.record().host = Some(vec![ipv6, address(host)]);
+    };
+    if matches!(by, By::Name | By::Source) {
+        // A clone that was not started does not stop the transport.
+        (*process.udp).clone().with_peers([].into()).stop(outside);
+    }
+    resolve(2);
+    match by {
+        By::Name => process.udp.members_changed(outside, &members_with(2, HOST)),
+        By::Source => net.send(&[heartbeat(2, 1, 0)]),
+        By::Log | By::LogAlone => {
+            process
+                .udp
+                .members_changed(outside, &Members::voting([1, 2, 3].map(NodeId)));
+            process
+                .udp
+                .members_changed(outside, &members_with(2, &address(22).to_string()));
+        }
+    }
+    net.pass(Duration::ZERO);
+    net.settle();
+    // After a failed lookup, the latest address remains in use.
+    process.record().host = None;
+    net.pass(LOOKUP);
+    exchange(&mut net, 1);
+    net.send(&[entry(1, 2, LONG)]);
+    for _ in 0..world.choose(0..7) {
+        net.step();
+    }
+    let mut moved = net.process(2).config().clone();
+    moved.listen = address(22);
+    net.restart(moved);
+    while net.step() {}
+    resolve(22);
+    match by {
+        By::Log | By::Source => net.send(&[heartbeat(2, 1, 0)]),
+        By::LogAlone => (0..70).for_each(|_| net.send(&[heartbeat(1, 2, 1)])),
+        By::Name => net.pass(LOOKUP),
+    }
+    while net.step() {}
+    net.owed.clear();
+    net.send(&[entry(1, 3, LONG)]);
+    net.finish();
+}
+
+fn replays(world: &World) {
+    world.explore();
+    let mut net = Network::pair(world, true);
+    let pause = Duration::from_secs(world.choose([0, 31, 59, 61, 121]));
+    let (restarts, source) = (
+        world.choose([None, Some(1), Some(2)]),
+        world.choose([None, Some(address(9))]),
+    );
+    for index in 1..=3 {
+        exchange(&mut net, index);
+        net.pass(pause);
+        if let Some(id) = restarts.filter(|_| index == 2) {
+            net.restart(config(id, true));
+        }
+        for mut copy in net.history.clone() {
+            copy.from = source.unwrap_or(copy.from);
+            net.deliver(copy, false);
+        }
+        net.settle();
+    }
+    net.finish();
+}
+
+fn key_rotation(world: &World) {
+    const NEW: &str = "the-second-key-of-the-models-0002";
+    world.explore();
+    let mut configs = [1, 2].map(|id| config(id, false));
+    for config in &mut configs {
+        config.keys = Keys::read_with("keys".into(), |_| Ok(KEY.into())).ok();
+    }
+    let mut net = Network::new(world, &configs);
+    // A file that is missing or invalid changes nothing.
+    net.process(1).record().key_file = Some("too short".into());
+    net.pass(LOOKUP);
+    exchange(&mut net, 1);
+    let mut withheld = None;
+    for (keys, round) in [[KEY, NEW], [NEW, KEY], [NEW, ""]].into_iter().zip(1..) {
+        if round == 2 {
+            net.send(&[heartbeat(1, 2, 1)]);
+            net.owed.clear();
+            withheld = net.in_flight.pop_back();
+        }
+        for id in world.choose([[1, 2], [2, 1]]) {
+            net.process(id).record().key_file = Some(keys.join("\n"));
+            net.pass(LOOKUP);
+            exchange(&mut net, 2 * round + id);
+        }
+    }
+    net.deliver(withheld.expect("it has the first key"), true);
+    net.finish();
+}
+
+fn invalid(world: &World) {
+    let mut net = pair(world);
+    exchange(&mut net, 1);
+    net.send(&[entry(1, 2, 10)]);
+    let (valid, buffer) = (net.in_flight[0].bytes.clone(), &mut [0; SAFE_DATAGRAM]);
+    let has_key = net.process(2).config().keys.is_some();
+    // Without a key, only the version and the cluster are certain to be noticed.
+    for at in 0..if has_key { valid.len() } else { 9 } {
+        let mut altered = valid.clone();
+        altered[at] ^= 1;
+        net.deliver(datagram(1, &altered), true);
+    }
+    for length in 0..valid.len() {
+        net.deliver(datagram(1, &valid[..length]), true);
+    }
+    let wrong = [
+        heartbeat(1, 3, 1),
+        heartbeat(2, 2, 1),
+        heartbeat(0, 2, 1),
+        heartbeat(1, 2, u64::MAX),
+        heartbeat(3, 2, 1),
+    ];
+    for message in wrong.into_iter().chain(has_key.then(|| heartbeat(1, 2, 1))) {
+        let bytes = codec::encode_message(buffer, CLUSTER, &message).expect("it fits");
+        net.deliver(datagram(9, bytes), true);
+    }
+    for (from, to) in [(1, 3), (2, 2), (1, 0)] {
+        let greeting = Part::Greeting {
+            number: 1,
+            length: 100,
+        };
+        let bytes = greeting.encode(buffer, CLUSTER, NodeId(from), NodeId(to));
+        net.deliver(datagram(9, bytes.expect("it fits")), true);
+    }
+    exchange(&mut net, 3);
+    assert!(net.elsewhere.is_empty(), "an invalid datagram is answered");
+    net.finish();
+}
+
+fn earlier_release(world: &World) {
+    world.explore();
+    let mut net = Network::pair(world, false);
+    net.send(&[entry(1, 1, LONG), entry(1, 2, LONG)]);
+    net.send(&[entry(1, 3, 10)]);
+    // That release takes the greeting for a status request.
+    net.in_flight[0] = datagram(
+        1,
+        codec::encode_status_request(&mut [0; STATUS_DATAGRAM], CLUSTER),
+    );
+    net.step();
+    // These datagrams are the exception to the limit, so the network does not take the turns.
+    let (process, outside) = (net.process(1), &mut Outside::claim("sender"));
+    process.record().arrived.extend(net.in_flight.pop_front());
+    net.peers[0].receive();
+    net.peers[0]
+        .sender
+        .as_ref()
+        .expect("no thread has it")
+        .turn(outside, |_, _| ());
+    let next = [entry(1, 4, LONG)];
+    net.expect(&next);
+    process.udp.send(outside, &next);
+    net.in_flight.extend(process.record().sent.drain(..));
+    assert_eq!(net.in_flight.len(), 4, "each message has one datagram");
+    net.pass(Duration::from_secs(1));
+    net.send(&[entry(1, 5, LONG)]);
+    net.finish();
+}

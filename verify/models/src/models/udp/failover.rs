@@ -1,0 +1,330 @@
+//! What a transport does for a short outage: it holds requests, checks the leader over TCP, and
+//! treats silent nodes apart.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use biglock::lock::{Guarded, Section};
+use biglock::raft::{Change, StepContext};
+use biglock::{NodeId, Outside, Stopped, Time, Transport};
+use biglock_udp::codec::{AnyAsk, Outcome};
+use biglock_udp::internals::{TransportState, WaiterKind};
+
+use super::clients::{Client, command};
+use super::network::{Network, Peer, bytes};
+use super::process::{Datagram, Port, Process, address, config};
+use super::single::encode_message;
+use super::{CHECKED, HOST, PLAIN, Shared};
+use crate::harness::{GATED, Model};
+use crate::world::{World, heartbeat};
+
+pub(crate) const MODELS: &[Model] = &[
+    Model {
+        name: "udp-held-race",
+        property: "a client learns of a leader that appears while its request is refused",
+        threads: 2,
+        goals: &["the refusal names it", "a notice names it"],
+        body: race,
+        ..GATED
+    },
+    Model {
+        name: "udp-held-requests",
+        property: "a client that waits at a leader learns once that it no longer leads",
+        body: held,
+        ..PLAIN
+    },
+    Model {
+        name: "udp-queries",
+        property: "queries of clients make a follower check its leader once, and change nothing",
+        body: queries,
+        ..PLAIN
+    },
+    Model {
+        name: "udp-probe-port",
+        property: "a refusal over TCP counts only for a port that worked in the same term",
+        body: probe_port,
+        ..PLAIN
+    },
+    Model {
+        name: "udp-late-refusals",
+        property: "a refusal counts at any round trip, and probes without an answer delay nothing",
+        body: late_refusals,
+        ..PLAIN
+    },
+    Model {
+        name: "udp-silent-node",
+        property: "a silent node is looked up again, and cannot fill the buffer of the socket",
+        body: silent_node,
+        ..PLAIN
+    },
+];
+
+const TWO: NodeId = NodeId(2);
+
+/// The bit that marks the number of a query.
+const QUERY: u64 = 1 << 63;
+
+fn query() -> AnyAsk {
+    AnyAsk::Transfer(NodeId(0))
+}
+
+fn names(leader: Option<u64>) -> Outcome {
+    let leader = leader.map(|id| (NodeId(id), Some(address(id))));
+    Outcome::NotLeader { leader }
+}
+
+/// The replies to the client, after one more turn of the receiver.
+fn replies(client: &mut Client) -> Vec<(u64, Outcome)> {
+    client.net.peers[0].receive();
+    client.net.pass(Duration::ZERO);
+    client.take_replies()
+}
+
+fn race(world: &World) {
+    let mut client = Client::new(Network::pair(world, false));
+    let (xid, ask) = world.choose([(1, command(1, 1, &bytes(1, 10))), (QUERY | 1, query())]);
+    client.request(xid, &ask);
+    let process = client.net.process(1);
+    let request = client.net.in_flight.drain(..);
+    process.record().arrived.extend(request);
+    process.gate();
+    let receiver = Shared::new(client.net.peers[0].receiver.take());
+    receiver.thread(world, "receiver", |receiver, outside| {
+        assert!(receiver.turn(outside))
+    });
+    // It stands for the election thread, which also changes the leader at any time.
+    world.thread("leader", move |outside| {
+        process.node.receive(outside, heartbeat(2, 1, 1));
+    });
+    let there = world.clone();
+    world.finally(move || {
+        client.net.peers[0].receiver = receiver.take();
+        let (all, expected) = (replies(&mut client), [names(None), names(Some(2))]);
+        let expected = expected.map(|outcome| (xid, outcome));
+        assert!(
+            all == expected || all == expected[1..],
+            "a client learns once which node leads: {all:?}"
+        );
+        there.reached(match all.len() {
+            1 => "the refusal names it",
+            _ => "a notice names it",
+        });
+    });
+}
+
+/// Node 1 leads, and commits nothing, because node 2 never replies.
+fn held(world: &World) {
+    let (mut client, session) = Client::of_leader(world, config(1, false));
+    let (node, outside) = (client.net.process(1).node, &mut Outside::caller());
+    client.accepts_long = false;
+    let (id, address) = (TWO, address(2).to_string());
+    client.call(AnyAsk::Change(Change::AddLearner { id, address }));
+    assert_eq!(
+        client.ask(9, &AnyAsk::ForceChange(Change::Promote(TWO))),
+        None
+    );
+    world.explore();
+    let case = world.choose(["pending", "queried", "refused", "expired", "old", "done"]);
+    let stops = world.choose([false, true]);
+    let (busy, call) = (Some(Outcome::Busy), command(session, 1, &bytes(1, 10)));
+    client.accepts_long = case != "old";
+    let xid = match case {
+        "pending" | "queried" => {
+            assert_eq!(client.ask(10, &call), None);
+            if case == "queried" {
+                assert_eq!(client.ask(QUERY | 11, &query()), Some(names(Some(1))));
+                assert_eq!(client.ask(QUERY | 10, &query()), busy, "it has the request");
+            }
+            // At a stop, the request itself is answered.
+            (case == "queried" || !stops).then_some(QUERY | 10)
+        }
+        "done" => {
+            let leads = Some(Outcome::Leads(NodeId(1)));
+            assert_eq!(client.ask(10, &AnyAsk::Transfer(NodeId(1))), leads);
+            None
+        }
+        _ => {
+            assert_eq!(client.ask(10, &AnyAsk::ForceTransfer(TWO)), busy);
+            assert_eq!(client.ask(11, &call), busy, "a command during a transfer");
+            (case == "refused").then_some(11)
+        }
+    };
+    if case == "expired" {
+        client.net.pass(Duration::from_secs(2));
+    }
+    if stops {
+        drop(node.stop(outside, Stopped::Shutdown))
+    } else {
+        node.receive(outside, heartbeat(2, 1, 2))
+    }
+    let mut notices = replies(&mut client);
+    notices.retain(|(_, outcome)| *outcome != Outcome::Undecided);
+    let notice = xid.map(|xid| (xid, names((!stops).then_some(2))));
+    assert_eq!(notices, Vec::from_iter(notice), "the notices if {case}");
+    assert_eq!(replies(&mut client), [], "a notice is sent once");
+    world.reached(CHECKED);
+}
+
+fn queries(world: &World) {
+    let mut client = Client::new(Network::pair(world, false));
+    let (process, outside) = (client.net.process(1), &mut Outside::caller());
+    process.node.receive(outside, heartbeat(2, 1, 1));
+    process.node.monitor().tick(outside, Time::from_millis(60));
+    for xid in 1..=3 {
+        assert_eq!(client.ask(QUERY | xid, &query()), Some(names(Some(2))));
+    }
+    assert_eq!(process.record().checks, 1, "queries cause one check");
+    world.reached(CHECKED);
+}
+
+/// The leader runs at the first check. At the second one, its machine sends no ICMP.
+fn probe_port(world: &World) {
+    let process = Process::new(world, config(1, false), 2, 1);
+    let checks = Peer::new(process.clone()).checks.expect("no thread has it");
+    world.explore();
+    let ports = [Port::Closed, Port::Silent, Port::Open(None)];
+    let (has_port, term) = (world.choose([false, true]), world.choose([1, 2]));
+    let (before, after) = (world.choose(ports), world.choose(ports));
+    process.record().probe_port = has_port.then_some(9000);
+    let outside = &mut Outside::claim("leader");
+    let is_lost = world.choose([false, true]);
+    let first = if is_lost {
+        Port::Silent
+    } else {
+        Port::Open(Some(1))
+    };
+    let rounds = [(1, first, before), (term, Port::Silent, after)];
+    for ((term, udp, tcp), millis) in rounds.into_iter().zip([60, 120]) {
+        let now = Time::from_millis(millis);
+        process.node.receive(outside, heartbeat(2, 1, term));
+        let monitor = process.node.monitor();
+        monitor.tick(outside, now);
+        let check = monitor.enter(outside, "send heartbeats", |section| {
+            section.raft.check_process(StepContext { now, random: 0 })
+        });
+        process.record().port = udp;
+        process.record().tcp = tcp;
+        let check = check.expect("a heartbeat is missing");
+        process.udp.check_process(outside, check);
+        assert!(checks.turn(outside));
+        if is_lost && millis == 60 {
+            // The thread tries the port again without a question.
+            process.record().port = Port::Open(Some(1));
+            process.tick(Duration::from_secs(1));
+            assert!(checks.turn(outside));
+        }
+    }
+    let has_ended = has_port && before == Port::Open(None) && term == 1 && after == Port::Closed;
+    assert_eq!(
+        process.node.metrics(outside).leader_ends_reported,
+        u64::from(has_ended),
+        "a refusal counts exactly if the port has worked: {before:?}, {after:?}, term {term}"
+    );
+    world.reached(CHECKED);
+}
+
+/// The leader hangs for some checks, and is then killed. The checks may go on meanwhile.
+fn late_refusals(world: &World) {
+    const CHECKS_PER_ROUND_TRIP: u32 = 20;
+    let process = Process::new(world, config(1, false), 2, 1);
+    let mut peer = Peer::new(process.clone());
+    let checks = peer.checks.take().expect("no thread has it");
+    world.explore();
+    let round_trip = Duration::from_millis(world.choose([1, 110, 3000]));
+    let (unanswered, goes_on) = world.choose([(0, false), (0, true), (1, false), (45, true)]);
+    // Node 3 is no member, so its heartbeat may be forged.
+    let leader = world.choose([2, 3]);
+    let (outside, now) = (&mut Outside::claim("leader"), Time::from_millis(60));
+    let (from, to) = (address(leader), address(1));
+    let bytes = encode_message(&heartbeat(leader, 1, 1));
+    (process.record().arrived).push_back(Datagram { from, to, bytes });
+    peer.receive();
+    let monitor = process.node.monitor();
+    monitor.tick(outside, now);
+    let check = monitor.enter(outside, "send heartbeats", |section| {
+        section.raft.check_process(StepContext { now, random: 0 })
+    });
+    let check = check.expect("a heartbeat is missing");
+    if leader == 3 {
+        process.udp.check_process(outside, check);
+        let alarm =
+            |state: &mut Section<'_, TransportState>| state.alarm(WaiterKind::ProcessChecks);
+        let alarm = process
+            .udp
+            .monitor()
+            .enter(outside, "read the timer", alarm);
+        assert_eq!(alarm, None, "a stranger is probed");
+        return world.reached(CHECKED);
+    }
+    let ask = |outside: &mut Outside| {
+        process.udp.check_process(outside, check);
+        assert!(checks.turn(outside));
+        process.tick(round_trip / CHECKS_PER_ROUND_TRIP);
+        let open = Arc::strong_count(&process.record().open_probes) - 1;
+        assert!(open <= 13, "{open} probes are open");
+    };
+    let reports = |outside: &mut Outside| process.node.metrics(outside).leader_ends_reported;
+    process.record().round_trip = round_trip;
+    process.record().port = Port::Silent;
+    (0..unanswered).for_each(|_| ask(outside));
+    process.record().port = Port::Closed;
+    ask(outside);
+    if goes_on {
+        // Only the first check of a silence is certain to stay open.
+        let checks = CHECKS_PER_ROUND_TRIP * if unanswered == 0 { 1 } else { 2 };
+        for _ in 0..checks {
+            if reports(outside) == 0 {
+                ask(outside);
+            }
+        }
+    } else {
+        process.tick(round_trip);
+        assert!(checks.turn(outside), "the thread looks without a question");
+    }
+    assert_eq!(reports(outside), 1, "the refusal after {round_trip:?}");
+    process.record().port = Port::Silent;
+    ask(outside);
+    process.udp.stop(outside);
+    assert!(!checks.turn(outside), "an open probe delays a stop");
+    world.reached(CHECKED);
+}
+
+/// Node 1 sends to node 2 once a millisecond.
+fn silent_node(world: &World) {
+    let mut first = config(1, false);
+    first.hosts.insert(TWO, HOST.parse().expect("a host name"));
+    let mut net = Network::new(world, &[first, config(2, false)]);
+    let process = net.process(1);
+    process.record().host = Some(vec![address(2)]);
+    net.pass(Duration::ZERO);
+    world.explore();
+    let (is_congested, answers) = (world.choose([false, true]), world.choose([false, true]));
+    process.record().is_congested = is_congested;
+    process.record().host = Some(vec![address(9)]);
+    let mut send = |count: u64, answers: bool| {
+        let mut sent = Vec::new();
+        for number in 0..count {
+            if answers && number % 20 == 0 {
+                net.send(&[heartbeat(2, 1, 1)]);
+                net.step();
+            }
+            net.send(&[heartbeat(1, 2, 0)]);
+            net.pass(Duration::from_millis(1));
+            sent.extend(net.in_flight.drain(..).map(|datagram| datagram.to));
+        }
+        sent
+    };
+    let sent = send(140, answers);
+    assert_eq!(
+        sent.len(),
+        if is_congested && !answers { 33 } else { 140 },
+        "only a silent node is throttled, and only if the buffer fills"
+    );
+    assert_eq!(
+        sent.last(),
+        Some(&address(if answers { 2 } else { 9 })),
+        "only a silent node is looked up again"
+    );
+    assert_eq!(send(10, true).len(), 10, "a message ends the throttling");
+    world.reached(CHECKED);
+}

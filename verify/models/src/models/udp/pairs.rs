@@ -1,0 +1,478 @@
+//! Generated models of the transport: each kind of request beside each turn or end of a thread.
+//!
+//! One thread receives all requests, so two of them cannot race. Instead, an earlier request leaves
+//! its work to the other threads, and these race with the receiver.
+
+use std::time::Duration;
+
+use biglock::raft::Change;
+use biglock::{NodeId, Outside, SessionReply, SessionRequest, Stopped, Transport, backup};
+use biglock_udp::codec::{self, AnyAsk, ClientReply, Outcome, Refused};
+use biglock_udp::internals::{Lookup, Sender};
+use bytes::Bytes;
+
+use super::Shared;
+use super::clients::{Client, command, done};
+use super::network::{LONG, Network, bytes};
+use super::process::{CLUSTER, Process, address, answer, asking_for, config};
+use crate::checker;
+use crate::harness::{GATED, Gate, Model, Start};
+use crate::pairs::race::{self, Racer};
+use crate::world::{World, heartbeat};
+
+const PAIRS: Model = Model {
+    threads: 2,
+    start: Start::Free,
+    ..GATED
+};
+
+pub(crate) const MODELS: &[Model] = &[
+    Model {
+        name: "pairs-udp-leader",
+        property: "a leader answers each request, beside each thread and after each other request",
+        goals: &["apply turn", "sender turn", "a copy"],
+        body: |world| run(world, State::Leader, |_| true),
+        ..PAIRS
+    },
+    Model {
+        name: "pairs-udp-backup",
+        property: "each request for a backup gets its answer, also while the backup ends",
+        goals: &["a chunk", "an ended backup"],
+        body: |world| run(world, State::Backup, Request::is_for_backup),
+        ..PAIRS
+    },
+    Model {
+        name: "pairs-udp-beside-backup",
+        property: "a node that sends a backup answers each other request",
+        goals: &[TIMER],
+        body: |world| run(world, State::Backup, |it| !it.is_for_backup()),
+        ..PAIRS
+    },
+    Model {
+        name: "pairs-udp-late-copies",
+        property: "a late copy of any request changes nothing that belongs to another client",
+        threads: 1,
+        goals: &["a later chunk"],
+        body: late_copies,
+        ..PAIRS
+    },
+    Model {
+        name: "pairs-udp-follower",
+        property: "a follower answers each request, at the latest when it stops",
+        goals: &["stop of the node"],
+        body: |world| run(world, State::Follower, |_| true),
+        ..PAIRS
+    },
+];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// The only voter.
+    Leader,
+    /// The same, and its thread "backup" waits for a request of the backup [`OPEN`].
+    Backup,
+    /// Its leader replies to nothing.
+    Follower,
+}
+
+const OPEN: u64 = 1;
+const ABSENT: NodeId = NodeId(3);
+
+/// A kind of request.
+struct Request {
+    name: &'static str,
+    /// It gets the session.
+    ask: fn(u64) -> AnyAsk,
+    /// Whether a leader that runs may give this outcome.
+    fits: fn(&Outcome) -> bool,
+}
+
+impl Request {
+    fn is_for_backup(&self) -> bool {
+        matches!((self.ask)(0), AnyAsk::Backup { .. })
+    }
+}
+
+const fn request(
+    name: &'static str,
+    ask: fn(u64) -> AnyAsk,
+    fits: fn(&Outcome) -> bool,
+) -> Request {
+    Request { name, ask, fits }
+}
+
+fn chunk(number: u64, length: u32) -> AnyAsk {
+    let offset = 0;
+    AnyAsk::Backup {
+        number,
+        offset,
+        length,
+    }
+}
+
+fn learner() -> Change {
+    let (id, address) = (NodeId(2), address(2).to_string());
+    Change::AddLearner { id, address }
+}
+
+fn moving(_: u64) -> AnyAsk {
+    let (id, address) = (NodeId(1), address(11).to_string());
+    AnyAsk::Move { id, address }
+}
+
+fn is_change(outcome: &Outcome) -> bool {
+    matches!(
+        outcome,
+        Outcome::Changed | Outcome::Busy | Outcome::Refused(Refused::Change(_))
+    )
+}
+
+fn is_no_voter(outcome: &Outcome) -> bool {
+    *outcome == Outcome::Refused(Refused::NotAVoter(ABSENT))
+}
+
+fn is_of_backup(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Busy | Outcome::Value(_))
+}
+
+/// The lengths of two commands. The reply to the second one takes several datagrams.
+const COMMANDS: [usize; 2] = [10, 500];
+
+#[rustfmt::skip]
+const REQUESTS: &[Request] = &[
+    request("command", |session| command(session, 1, &bytes(1, COMMANDS[0])),
+        |it| *it == done(&bytes(1, COMMANDS[0]))),
+    request("long reply", |session| command(session, 2, &bytes(1, COMMANDS[1])),
+        |it| *it == done(&bytes(1, COMMANDS[1]))),
+    request("too long command", |session| command(session, 3, &bytes(1, LONG)),
+        |it| matches!(it, Outcome::TooLarge { .. })),
+    request("new session", |_| AnyAsk::Session(SessionRequest::Open { patience: Duration::MAX }),
+        |it| matches!(it, Outcome::Session(SessionReply::Opened { .. }))),
+    request("read", |_| AnyAsk::Read(asking_for(1)),
+        |it| *it == Outcome::Value(answer(&asking_for(1)))),
+    request("members", |_| AnyAsk::Members,
+        |it| matches!(it, Outcome::Members { leader: Some(NodeId(1)), .. })),
+    request("change", |_| AnyAsk::Change(learner()), is_change),
+    request("forced change", |_| AnyAsk::ForceChange(learner()), is_change),
+    request("move", moving, is_change),
+    request("transfer", |_| AnyAsk::Transfer(ABSENT), is_no_voter),
+    request("forced transfer", |_| AnyAsk::ForceTransfer(ABSENT), is_no_voter),
+    request("snapshot", |_| AnyAsk::Snapshot, |it| matches!(it, Outcome::Snapshot(_))),
+    request("backup", |_| chunk(OPEN, 1000), is_of_backup),
+    request("other backup", |_| chunk(OPEN + 1, 1000), is_of_backup),
+    request("end of a backup", |_| chunk(OPEN, 0), is_of_backup),
+];
+
+/// The number of the backup of a client that follows an earlier one.
+const RUNNING: u64 = OPEN + 2;
+
+#[rustfmt::skip]
+const LATER_CHUNK: Request = request("later chunk",
+    |_| AnyAsk::Backup { number: OPEN, offset: 10, length: 1000 }, is_of_backup);
+
+const RUNNING_CHUNK: Request = request("chunk", |_| chunk(RUNNING, 1000), is_chunk);
+
+fn is_chunk(outcome: &Outcome) -> bool {
+    matches!(outcome, Outcome::Value(reply) if reply.starts_with(&[0; 4]))
+}
+
+/// What happens beside the receiver. A thread "backup" runs beside both. The disk is instant.
+const EVENTS: [&str; 5] = [
+    "apply turn",
+    "sender turn",
+    TIMER,
+    STOP_OF_NODE,
+    STOP_OF_TRANSPORT,
+];
+
+/// Longer than every timeout of the transport.
+const TIMER: &str = "timer";
+const STOP_OF_NODE: &str = "stop of the node";
+const STOP_OF_TRANSPORT: &str = "stop of the transport";
+
+fn begin(world: &World, state: State) -> (Client, u64) {
+    if state == State::Follower {
+        let mut client = Client::new(Network::pair(world, false));
+        client.net.send(&[heartbeat(2, 1, 1)]);
+        client.net.settle();
+        return (client, 1);
+    }
+    let (mut client, session) = Client::of_leader(world, config(1, false));
+    if state == State::Backup {
+        assert_eq!(client.ask(9, &chunk(OPEN, 1000)), Some(Outcome::Busy));
+        work(&client.net.process(1));
+    }
+    (client, session)
+}
+
+/// Runs the thread "backup" and the apply thread until neither has work.
+fn work(process: &Process) {
+    checker::yield_now();
+    while process.apply() {
+        checker::yield_now();
+    }
+}
+
+/// Puts a request into the socket of the node.
+fn arrive(client: &mut Client, xid: u64, ask: &AnyAsk) {
+    client.request(xid, ask);
+    let process = client.net.process(1);
+    let datagrams = client.net.in_flight.drain(..);
+    process.record().arrived.extend(datagrams);
+}
+
+/// `None` if the thread of the event gets no work.
+fn prepare(event: &'static str, process: Process, sender: Shared<Sender>) -> Option<Racer> {
+    let outside = || Outside::claim("operator");
+    Some(match event {
+        "apply turn" => {
+            process.record().has_apply_work.then_some(())?;
+            ("apply", Box::new(move || _ = process.apply()))
+        }
+        "sender turn" => {
+            while process.apply() {}
+            process.due().0.is_zero().then_some(())?;
+            let outside = || Outside::claim("sender");
+            let turn = move || sender.with(|it| _ = it.turn(&mut outside(), Lookup::run));
+            ("sender", Box::new(turn))
+        }
+        TIMER => (
+            "time",
+            Box::new(move || process.tick(Duration::from_secs(30))),
+        ),
+        STOP_OF_NODE => {
+            let stop = move || _ = process.node.stop(&mut outside(), Stopped::Shutdown);
+            ("operator", Box::new(stop))
+        }
+        _ => ("operator", Box::new(move || process.udp.stop(&outside()))),
+    })
+}
+
+/// The earlier request is for a backup if the state has one.
+fn run(world: &World, state: State, wanted: fn(&Request) -> bool) {
+    let suits = |it: &&Request| it.is_for_backup() == (state == State::Backup);
+    let earlier = REQUESTS.iter().filter(|_| state != State::Follower);
+    let earlier = world.choose([None].into_iter().chain(earlier.filter(suits).map(Some)));
+    let event = world.choose(EVENTS);
+    let (mut client, session) = begin(world, state);
+    let process = client.net.process(1);
+    let mut asked = Vec::new();
+    if let Some(earlier) = earlier {
+        arrive(&mut client, 10, &(earlier.ask)(session));
+        client.net.peers[0].receive();
+        asked.push((10, earlier));
+    }
+    let sender = Shared::new(client.net.peers[0].sender.take());
+    let Some(other) = prepare(event, process.clone(), sender.clone()) else {
+        return end(&mut client);
+    };
+    let request = world.choose(REQUESTS.iter().filter(|it| wanted(it)));
+    let ask = (request.ask)(session);
+    let is_command = ["command", "long reply"].contains(&request.name);
+    let is_copy = is_command && earlier.is_some_and(|it| it.name == request.name);
+    asked.push((if is_copy { 10 } else { 11 }, request));
+    arrive(&mut client, asked[asked.len() - 1].0, &ask);
+
+    world.run.forget();
+    for name in asked.iter().map(|(_, it)| it.name) {
+        world.note("receiver", name);
+    }
+    world.reached(event);
+    if is_copy {
+        world.reached("a copy");
+    }
+    let receiver = Shared::new(client.net.peers[0].receiver.take());
+    let lent = receiver.clone();
+    let receive = move || lent.with(|it| _ = it.turn(&mut Outside::claim("receiver")));
+    let gates: [&dyn Gate; 2] = [&*process.udp, &*process.node];
+    race::run(world, &gates, [("receiver", Box::new(receive)), other]);
+    work(&process);
+    let peer = &mut client.net.peers[0];
+    (peer.receiver, peer.sender) = (receiver.take(), sender.take());
+    check(world, &mut client, (state, event), &asked);
+}
+
+/// A client makes a request and leaves. The next one begins a backup, and makes a request with the
+/// same number. A copy of the earlier request arrives at each moment of that, in one order of the
+/// threads.
+fn late_copies(world: &World) {
+    let earlier = world.choose(REQUESTS.iter().chain([&LATER_CHUNK]));
+    let others = REQUESTS.iter().filter(|it| !it.is_for_backup());
+    let (own, moment) = (
+        world.choose(others.chain([&RUNNING_CHUNK])),
+        world.choose(0..4),
+    );
+    let (mut client, session) = begin(world, State::Leader);
+    let process = client.net.process(1);
+    let settle = |client: &mut Client, xid| {
+        work(&process);
+        client.net.pass(Duration::ZERO);
+        client.outcome(xid)
+    };
+    let send = |client: &mut Client, xid, ask: &AnyAsk| {
+        arrive(client, xid, ask);
+        client.net.peers[0].receive();
+    };
+    client.request(10, &(earlier.ask)(session));
+    let copy = client.net.in_flight.clone();
+    client.outcome(10);
+    settle(&mut client, 10);
+    for number in [OPEN, OPEN + 1] {
+        send(&mut client, 20 + number, &chunk(number, 0));
+        settle(&mut client, 20 + number);
+    }
+    let (session, applied) = (client.replace(), process.record().applied.len());
+
+    world.run.forget();
+    world.note("receiver", earlier.name);
+    world.note("receiver", own.name);
+    let copy_at = |client: &mut Client, now| {
+        if now == moment {
+            process.record().arrived.extend(copy.iter().cloned());
+            client.net.peers[0].receive();
+        }
+    };
+    send(&mut client, 9, &chunk(RUNNING, 1000));
+    copy_at(&mut client, 0);
+    assert_eq!(settle(&mut client, 9), Some(Outcome::Busy));
+    copy_at(&mut client, 1);
+    let ask = (own.ask)(session);
+    send(&mut client, 10, &ask);
+    copy_at(&mut client, 2);
+    let outcome = settle(&mut client, 10);
+    copy_at(&mut client, 3);
+    settle(&mut client, 10);
+    let fitting = |request: &Request, outcome: Option<Outcome>| match outcome {
+        Some(outcome) if (request.fits)(&outcome) => outcome,
+        other => panic!(
+            "a request of another client changes an outcome: {} gets {other:?}",
+            request.name
+        ),
+    };
+    fitting(own, outcome);
+    let mut whole = Vec::new();
+    for xid in 11.. {
+        let (number, offset, length) = (RUNNING, whole.len() as u64, 1000);
+        send(
+            &mut client,
+            xid,
+            &AnyAsk::Backup {
+                number,
+                offset,
+                length,
+            },
+        );
+        let Outcome::Value(reply) = fitting(&RUNNING_CHUNK, settle(&mut client, xid)) else {
+            unreachable!("a chunk is a value");
+        };
+        let reply = biglock::codec::decode::<(u32, u64, Bytes)>(&reply);
+        let (_, total, part) = reply.expect("the reply is a chunk");
+        whole.extend_from_slice(&part);
+        if part.is_empty() || whole.len() as u64 >= total {
+            break;
+        }
+        world.reached("a later chunk");
+    }
+    backup::verify(&whole[..]).expect("the chunks are the whole backup");
+    assert_eq!(
+        process.record().applied.len() - applied,
+        usize::from(["command", "long reply"].contains(&own.name)),
+        "the command of the running client runs once, and no other"
+    );
+    end(&mut client);
+    assert!(is_answered(&process), "a request gets no answer");
+    world.explore();
+}
+
+/// Each request gets one reply, which is true, and none stays pending.
+fn check(world: &World, client: &mut Client, how: (State, &str), asked: &[(u64, &Request)]) {
+    let ((state, event), process) = (how, client.net.process(1));
+    if state == State::Follower {
+        // Its reads wait for the leader.
+        let outside = &mut Outside::claim("operator");
+        process.node.stop(outside, Stopped::Shutdown);
+        work(&process);
+    }
+    let sent = process.record().sent.clone();
+    let replies = (sent.iter()).flat_map(|it| codec::decode_client_reply(&it.bytes, CLUSTER));
+    let replies = Vec::from_iter(replies.map(|(_, reply)| reply));
+    for (xid, request) in asked {
+        // A refusal may be followed by the news of another leader.
+        let is_final = |it: &&ClientReply| !matches!(it.outcome, Outcome::NotLeader { .. });
+        let own = Vec::from_iter(replies.iter().filter(|reply| reply.xid == *xid));
+        let finals = own.iter().copied().filter(is_final).count();
+        let copies = asked.iter().filter(|(other, _)| other == xid).count();
+        assert!(
+            finals == 0 || own.len() <= copies,
+            "{} gets the replies {own:?}",
+            request.name
+        );
+    }
+    assert!(is_answered(&process), "a request gets no answer");
+    // A stopped transport receives nothing, and the timer ends a transfer without a receipt.
+    let is_lost = |it: &Request| event == TIMER && it.name == "long reply";
+    let answered = asked
+        .iter()
+        .filter(|(_, it)| event != STOP_OF_TRANSPORT && !is_lost(it));
+    for (xid, request) in answered {
+        client.net.pass(Duration::ZERO);
+        let short = replies.iter().find(|reply| reply.xid == *xid);
+        let short = short.map(|reply| reply.outcome.clone());
+        let Some(outcome) = short.or_else(|| client.outcome(*xid)) else {
+            panic!("a request gets no answer: {}", request.name);
+        };
+        let may_refuse = state == State::Follower || event == STOP_OF_NODE;
+        let is_refusal = matches!(outcome, Outcome::NotLeader { .. } | Outcome::Undecided);
+        assert!(
+            (request.fits)(&outcome) || may_refuse && is_refusal,
+            "{} gets {outcome:?}",
+            request.name
+        );
+        // A refused copy proves nothing about the first one.
+        if asked[0].0 != asked[asked.len() - 1].0 || asked.len() == 1 || !is_refusal {
+            check_effect(world, &process, &(request.ask)(0), &outcome);
+        }
+    }
+    end(client);
+    assert!(is_answered(&process), "a request gets no answer");
+    let applied = &process.record().applied;
+    assert!(
+        applied.len() < 2 || applied[0] != applied[1],
+        "a command runs twice"
+    );
+}
+
+fn is_answered(process: &Process) -> bool {
+    let (monitor, outside) = (process.udp.monitor(), &mut Outside::caller());
+    monitor.enter(outside, "read the state", |it| {
+        it.pending_requests().is_empty()
+    })
+}
+
+/// A command has run if it has a reply, and not if it was refused. A chunk is a whole backup.
+fn check_effect(world: &World, process: &Process, ask: &AnyAsk, outcome: &Outcome) {
+    match (ask, outcome) {
+        (_, Outcome::Undecided) => {}
+        (AnyAsk::Session(SessionRequest::Call { command, .. }), _) => assert_eq!(
+            process.record().applied.contains(command),
+            matches!(outcome, Outcome::Session(_)),
+            "whether a command has run, and whether it has a reply"
+        ),
+        (AnyAsk::Backup { .. }, Outcome::Value(reply)) if reply.starts_with(&[0; 4]) => {
+            let reply = biglock::codec::decode::<(u32, u64, Bytes)>(reply);
+            let (.., chunk) = reply.expect("the reply is a chunk");
+            backup::verify(&chunk[..]).expect("the chunk is the whole backup");
+            world.reached("a chunk");
+        }
+        (AnyAsk::Backup { .. }, Outcome::Value(_)) => world.reached("an ended backup"),
+        _ => {}
+    }
+}
+
+/// Stops node and transport, and joins the thread "backup".
+fn end(client: &mut Client) {
+    let (process, outside) = (client.net.process(1), &mut Outside::caller());
+    process.node.stop(outside, Stopped::Shutdown);
+    process.udp.stop(outside);
+    client.net.peers[0].receiver = None;
+}

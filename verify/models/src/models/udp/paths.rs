@@ -1,0 +1,147 @@
+//! The sender of fragments on slow and congested paths, and with acks that are wrong.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use biglock::NodeId;
+use biglock_udp::codec::{self, Ack, Part, SAFE_DATAGRAM};
+
+use super::SEQUENTIAL;
+use super::network::{LONG, Network, entry};
+use super::process::{CLUSTER, Datagram, address, config};
+use crate::harness::Model;
+use crate::world::World;
+
+pub(crate) const MODELS: &[Model] = &[
+    Model {
+        name: "udp-slow-paths",
+        property: "a transfer uses the capacity of a slow or congested path, and wastes little",
+        body: slow_paths,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "udp-distant-paths",
+        property: "a long message arrives although a round trip takes seconds",
+        body: distant_paths,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "udp-wrong-acks",
+        property: "an ack of another transfer or node, or an impossible one, confirms nothing",
+        body: wrong_acks,
+        ..SEQUENTIAL
+    },
+];
+
+fn slow_paths(world: &World) {
+    const FRAGMENTS: usize = 800;
+    world.explore();
+    let delay = Duration::from_millis(world.choose([1, 30, 200]));
+    // The number of datagrams that the path carries at once.
+    let capacity = world.choose([FRAGMENTS, 40]);
+    let mut configs = [1, 2].map(|id| config(id, false));
+    for config in &mut configs {
+        config.receive_buffer = Some(1 << 20);
+    }
+    let mut net = Network::new(world, &configs);
+    net.bursts = true;
+    net.send(&[entry(1, 1, FRAGMENTS * 1150)]);
+    // The sender spreads its fragments over a round trip, so time passes in shorter steps.
+    let step = delay.min(Duration::from_millis(5));
+    let steps = delay.div_duration_f64(step).round() as usize;
+    let mut path: VecDeque<Vec<Datagram>> = vec![Vec::new(); steps - 1].into();
+    let mut sent = 0;
+    while net.process(2).record().delivered.is_empty() {
+        let mut burst = Vec::from(std::mem::take(&mut net.in_flight));
+        sent += burst.iter().filter(|it| it.to == address(2)).count();
+        let mut carried = path
+            .iter()
+            .flatten()
+            .filter(|it| it.to == address(2))
+            .count();
+        burst.retain(|it| {
+            carried += usize::from(it.to == address(2));
+            it.to != address(2) || carried <= capacity
+        });
+        path.push_back(burst);
+        net.steps = 0;
+        net.pass(step);
+        let arrived = path.pop_front().into_iter().flatten();
+        arrived.for_each(|it| net.deliver(it, false));
+        net.receive();
+        assert!(net.elapsed < 200 * delay, "a transfer does not end");
+    }
+    net.in_flight.extend(path.into_iter().flatten());
+    let delays = net.elapsed.div_duration_f64(delay) as usize;
+    // At best, each round trip carries the capacity, or twice as much as the one before.
+    let (most, longest) = match capacity {
+        FRAGMENTS => (FRAGMENTS + 20, 24),
+        _ => (FRAGMENTS / 4 * 5, 2 * (2 * FRAGMENTS / capacity)),
+    };
+    assert!(
+        sent <= most && delays <= longest,
+        "{FRAGMENTS} fragments take {sent} datagrams and {delays} times {delay:?}"
+    );
+    net.finish();
+}
+
+/// The first attempt may be given up before any answer arrives. A leader then repeats the message.
+fn distant_paths(world: &World) {
+    const STEP: Duration = Duration::from_millis(250);
+    world.explore();
+    let mut net = Network::pair(world, world.choose([false, true]));
+    let steps = world.choose([3, 6]);
+    let mut path: VecDeque<Vec<Datagram>> = vec![Vec::new(); steps - 1].into();
+    let (sender, mut attempts) = (net.process(1), 0);
+    for step in 0..20 * steps {
+        let has_arrived = sender.udp.counters().sent > 0;
+        if !has_arrived && step % (2 * steps) == 0 && sender.due().1 {
+            attempts += 1;
+            net.send(&[entry(1, 1, 2 * LONG)]);
+        }
+        path.push_back(std::mem::take(&mut net.in_flight).into());
+        net.steps = 0;
+        net.pass(STEP);
+        let arrived = path.pop_front().into_iter().flatten();
+        arrived.for_each(|it| net.deliver(it, false));
+        net.receive();
+    }
+    assert!(
+        sender.udp.counters().sent == 1 && attempts <= 3,
+        "a message is not confirmed in time: {attempts} attempts"
+    );
+    net.finish();
+}
+
+fn wrong_acks(world: &World) {
+    world.explore();
+    let mut net = Network::pair(world, false);
+    net.send(&[entry(1, 1, 2 * LONG)]);
+    // The greeting and its reply arrive, and all fragments are lost.
+    assert!(net.step() && net.step());
+    let lost = std::mem::take(&mut net.in_flight);
+    let Ok(Some((.., Part::Piece(last)))) = codec::decode_part(&lost[2].bytes, CLUSTER) else {
+        panic!("fragments do not follow the reply to a greeting");
+    };
+    let (transfer, latest) = (last.transfer, last.number);
+    let (from, transfer, latest, next, bits) = world.choose([
+        (2, transfer - 1, latest, 3, 0),
+        (2, transfer + 1, latest, u32::MAX, 0),
+        (2, transfer, latest + 1, 3, 0),
+        (2, transfer, latest, 0, 0b1111_1000),
+        (3, transfer, latest, 3, 0),
+        (0, transfer, latest, 3, 0),
+    ]);
+    let ack = Part::Receipt(Ack {
+        transfer,
+        copy: 1,
+        latest,
+        next,
+        bits: &[bits],
+    });
+    let buffer = &mut [0; SAFE_DATAGRAM];
+    let bytes = ack.encode(buffer, CLUSTER, NodeId(from), NodeId(1));
+    let (from, to, bytes) = (address(2), address(1), bytes.expect("it fits").into());
+    net.in_flight.push_back(Datagram { from, to, bytes });
+    net.finish();
+}

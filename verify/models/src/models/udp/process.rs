@@ -1,0 +1,450 @@
+//! One process: the shipped transport and node over a fake socket and fake system calls.
+
+use std::any::Any;
+use std::collections::VecDeque;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use biglock::lock::{Guarded, Observer, Step, sync};
+use biglock::node::{NodeState, NodeThreads};
+use biglock::raft::{LongMessages, ProcessCheck};
+use biglock::{
+    Applied, Clock, Config, Inbox, MemoryStorage, Message, Node, NodeId, Outside, RestoreError,
+    StateMachine, Time, Transport, TransportError,
+};
+use biglock_udp::codec::MAX_DATAGRAM;
+use biglock_udp::internals::{
+    Datagrams, Finding, OpenProbe, Probe, Question, Received, System, WaiterKind,
+};
+use biglock_udp::{Keys, NodeAddress, UdpConfig, UdpTransport};
+use bytes::Bytes;
+
+use super::network::bytes;
+use crate::harness::Gate;
+use crate::history::{Event, View};
+use crate::probe::assert_unlocked;
+use crate::world::{HEARTBEAT, TIMEOUT, World};
+
+pub(super) const CLUSTER: u64 = 7;
+pub(super) const KEY: &str = "the-first-key-of-the-models-00001";
+pub(super) const RECEIVE_BUFFER: usize = 96 << 10;
+
+/// The documented length of the longest command and answer.
+pub(super) const LONGEST: usize = 16 << 20;
+
+/// An address for documentation (RFC 5737). No model opens a socket.
+pub(super) fn address(host: u64) -> SocketAddr {
+    ([192, 0, 2, host as u8], 4000).into()
+}
+
+/// Node `id` of nodes 1 and 2.
+pub(super) fn config(id: u64, has_key: bool) -> UdpConfig {
+    let mut config = UdpConfig::new(NodeId(id), CLUSTER, address(id));
+    config.peers = [1, 2].map(|id| (NodeId(id), address(id))).into();
+    config.keys = has_key.then(|| Keys::new([KEY]).expect("a long key"));
+    config
+}
+
+/// With the longest datagrams and a large buffer. Only such a node accepts long commands.
+pub(super) fn wide(mut config: UdpConfig) -> UdpConfig {
+    (config.max_datagram, config.receive_buffer) = (MAX_DATAGRAM, Some(4 << 20));
+    config
+}
+
+#[derive(Clone)]
+pub(super) struct Datagram {
+    pub(super) from: SocketAddr,
+    pub(super) to: SocketAddr,
+    pub(super) bytes: Vec<u8>,
+}
+
+/// What a probe finds at a port.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Port {
+    #[default]
+    Closed,
+    Silent,
+    Unreachable,
+    /// A process, and the number of elections that it has won, if its release reports that.
+    Open(Option<u64>),
+}
+
+/// The inputs and outputs of a process. The checker does not see them.
+#[derive(Default)]
+pub(super) struct Record {
+    pub(super) arrived: VecDeque<Datagram>,
+    pub(super) sent: Vec<Datagram>,
+    pub(super) delivered: Vec<Message>,
+    pub(super) applied: Vec<Bytes>,
+    /// How often the node has asked about a process, and the addresses that were probed.
+    pub(super) checks: usize,
+    pub(super) probed: Vec<SocketAddr>,
+    pub(super) port: Port,
+    /// The TCP port that the probed process names, and what a connection finds there.
+    pub(super) probe_port: Option<u16>,
+    pub(super) tcp: Port,
+    /// The time until a probe has its result. Each open probe has a clone of the other value.
+    pub(super) round_trip: Duration,
+    pub(super) open_probes: Arc<()>,
+    /// The addresses of every host name, and the key file. The calls fail without them.
+    pub(super) host: Option<Vec<SocketAddr>>,
+    pub(super) key_file: Option<String>,
+    /// Whether receiving waits for the datagram of a stop, or fails. By default it times out.
+    pub(super) blocks: bool,
+    pub(super) fails: bool,
+    /// Whether the system refuses to send.
+    pub(super) refuses: bool,
+    /// Whether half of the send buffer is in use.
+    pub(super) is_congested: bool,
+    /// Whether the messages of the node go to the transport.
+    pub(super) replies: bool,
+    pub(super) has_stopped: bool,
+    has_write: bool,
+    pub(super) has_apply_work: bool,
+    random: u64,
+}
+
+/// Everything around a process.
+struct Fake {
+    world: World,
+    config: UdpConfig,
+    record: Mutex<Record>,
+    /// That of the transport.
+    clock: Clock,
+    /// Whether the socket has sent a datagram to itself.
+    is_woken: sync::Mutex<bool>,
+    woken: sync::Condvar,
+}
+
+#[derive(Clone)]
+pub(super) struct Process {
+    pub(super) udp: Arc<UdpTransport>,
+    pub(super) node: Arc<NodeThreads>,
+    fake: Arc<Fake>,
+}
+
+impl Process {
+    /// One of nodes 1 to `members`. Each process of an execution needs another `seed`.
+    pub(super) fn new(world: &World, config: UdpConfig, members: u64, seed: u64) -> Process {
+        let mut node = Config::new(config.id.0, 1..=members);
+        (node.election_timeout_min, node.election_timeout_max) = (TIMEOUT, TIMEOUT);
+        (node.heartbeat_interval, node.pre_vote) = (HEARTBEAT, members > 1);
+        (node.clock, node.seed) = (Clock::manual(), Some(seed));
+        let fake = Arc::new(Fake {
+            world: world.clone(),
+            config: config.clone(),
+            record: Mutex::default(),
+            clock: Clock::manual(),
+            is_woken: sync::Mutex::new(false),
+            woken: sync::Condvar::new(),
+        });
+        fake.record().random = seed << 8;
+        let udp = UdpTransport::over(config, fake.clone(), fake.clone(), fake.clock.clone());
+        let udp = Arc::new(udp.expect("it has random numbers").with_reader(answer));
+        let (wire, state) = (Wire(fake.clone(), udp.clone()), Commands(fake.clone()));
+        let node = Node::assemble(node, MemoryStorage::new(), wire, state, Some(fake.clone()));
+        let node = node.expect("the node starts");
+        Process { udp, node, fake }
+    }
+
+    pub(super) fn record(&self) -> MutexGuard<'_, Record> {
+        self.fake.record()
+    }
+
+    pub(super) fn config(&self) -> &UdpConfig {
+        &self.fake.config
+    }
+
+    pub(super) fn inbox(&self) -> Inbox {
+        Inbox::new(self.node.clone())
+    }
+
+    /// Lets the gate hold both locks, and begins the diagram.
+    pub(super) fn gate(&self) {
+        let run = &self.fake.world.run;
+        run.register_lock(self.udp.clone());
+        run.register_lock(self.node.clone());
+        run.forget();
+    }
+
+    /// The time until the sender wakes, and whether the queues are empty.
+    pub(super) fn due(&self) -> (Duration, bool) {
+        self.udp
+            .monitor()
+            .enter(&mut Outside::claim("time"), "read the timer", |state| {
+                let alarm = state.alarm(WaiterKind::Sender).unwrap_or(Time::NEVER);
+                (alarm.since(state.now()), state.is_idle())
+            })
+    }
+
+    /// Moves the clock of the transport.
+    pub(super) fn tick(&self, by: Duration) {
+        let monitor = self.udp.monitor();
+        monitor.tick(&mut Outside::claim("time"), monitor.clock().now() + by);
+    }
+
+    /// Takes a turn of the disk thread, if that has work.
+    pub(super) fn write(&self) -> bool {
+        let has_write = self.record().has_write;
+        has_write && self.node.disk_turn(&mut Outside::claim("disk")).is_ok()
+    }
+
+    /// The same for the apply thread.
+    pub(super) fn apply(&self) -> bool {
+        let has_work = self.record().has_apply_work;
+        has_work && self.node.apply_turn(&mut Outside::claim("apply")).is_ok()
+    }
+}
+
+/// The result of a command or a read.
+pub(super) fn answer(question: &[u8]) -> Bytes {
+    match question
+        .strip_prefix(b"length: ")
+        .and_then(<[u8]>::first_chunk)
+    {
+        Some(length) => bytes(0, u64::from_be_bytes(*length) as usize),
+        None => question.repeat(3).into(),
+    }
+}
+
+/// A command or a question whose result has this length.
+pub(super) fn asking_for(length: usize) -> Bytes {
+    [*b"length: ", (length as u64).to_be_bytes()]
+        .concat()
+        .into()
+}
+
+impl Gate for UdpTransport {
+    fn hold(&self, inside: Box<dyn FnOnce() + '_>) {
+        self.monitor().hold(inside);
+    }
+}
+
+impl Fake {
+    fn record(&self) -> MutexGuard<'_, Record> {
+        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn call(&self, what: &str) -> MutexGuard<'_, Record> {
+        assert_unlocked(what);
+        let record = self.record();
+        assert!(!record.has_stopped, "a thread {what} after the stop");
+        record
+    }
+}
+
+impl Datagrams for Fake {
+    fn send(&self, bytes: &[u8], to: SocketAddr, own: Option<IpAddr>) -> io::Result<()> {
+        let (mut record, local) = (self.call("sends"), self.config.listen);
+        if bytes.is_empty() && to == local {
+            if !record.blocks {
+                return Ok(());
+            }
+            drop(record);
+            let mut is_woken = self.is_woken.lock();
+            *is_woken = true;
+            self.woken.notify_all();
+        } else if record.refuses {
+            return Err(io::ErrorKind::NetworkUnreachable.into());
+        } else {
+            let (from, bytes) = (
+                (own.unwrap_or(local.ip()), local.port()).into(),
+                bytes.into(),
+            );
+            record.sent.push(Datagram { from, to, bytes });
+        }
+        Ok(())
+    }
+
+    fn receive(&self, buffer: &mut [u8], _: bool) -> io::Result<Received> {
+        if let Some(received) = self.receive_now(buffer) {
+            return Ok(received);
+        }
+        if self.record().fails {
+            return Err(io::ErrorKind::NetworkDown.into());
+        }
+        if !self.record().blocks {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        let mut is_woken = self.is_woken.lock();
+        while !std::mem::take(&mut *is_woken) {
+            self.woken.wait(&mut is_woken, None);
+        }
+        Ok((0, self.config.listen, None))
+    }
+
+    fn receive_now(&self, buffer: &mut [u8]) -> Option<Received> {
+        let Datagram { from, to, bytes } = self.call("receives").arrived.pop_front()?;
+        buffer[..bytes.len()].copy_from_slice(&bytes);
+        let has_several = self.config.listen.ip().is_unspecified();
+        Some((bytes.len(), from, has_several.then_some(to.ip())))
+    }
+
+    fn receive_buffer(&self) -> usize {
+        self.config.receive_buffer.unwrap_or(RECEIVE_BUFFER)
+    }
+
+    fn is_congested(&self) -> bool {
+        self.call("polls the socket").is_congested
+    }
+}
+
+impl System for Fake {
+    fn random(&self) -> io::Result<u64> {
+        let mut record = self.record();
+        record.random += 1;
+        Ok(fastrand::Rng::with_seed(record.random).u64(..))
+    }
+
+    fn resolve(&self, _: &NodeAddress) -> io::Result<Vec<SocketAddr>> {
+        assert_unlocked("resolves a host name");
+        self.record()
+            .host
+            .clone()
+            .ok_or(io::ErrorKind::NotFound.into())
+    }
+
+    fn read(&self, _: &Path) -> io::Result<Vec<u8>> {
+        assert_unlocked("reads the key file");
+        let text = self.record().key_file.clone();
+        text.map(Vec::from).ok_or(io::ErrorKind::NotFound.into())
+    }
+
+    fn begin_probe(&self, probe: &Probe<'_>) -> OpenProbe {
+        let Probe { from, to, .. } = *probe;
+        assert_eq!(
+            (from.ip(), from.port(), probe.cluster, probe.keys.is_some()),
+            (
+                self.config.listen.ip(),
+                0,
+                CLUSTER,
+                self.config.keys.is_some()
+            ),
+            "a probe has the settings of its node, and a port of its own"
+        );
+        let mut record = self.call("probes a port");
+        let mut port = record.port;
+        if probe.question == Question::Connection {
+            let named = record.probe_port;
+            assert_eq!(Some(to.port()), named, "only a named port is probed");
+            port = record.tcp;
+        } else if probe.question == Question::Elections {
+            record.probed.push(to);
+        }
+        let finding = match (port, probe.question) {
+            (Port::Closed, _) => Some(Finding::Refused),
+            (Port::Silent, _) => None,
+            (Port::Unreachable, _) => Some(Finding::Failed("no route".into())),
+            (Port::Open(won), Question::Elections) => Some(Finding::Elections(won)),
+            (Port::Open(_), Question::Port) => Some(Finding::Port(record.probe_port)),
+            (Port::Open(_), _) => Some(Finding::Connected),
+        };
+        let (clock, open) = (self.clock.clone(), record.open_probes.clone());
+        let arrival = clock.now() + record.round_trip;
+        Box::new(move || {
+            let _ = &open;
+            assert_unlocked("looks for the result of a probe");
+            finding.clone().filter(|_| arrival <= clock.now())
+        })
+    }
+}
+
+impl Observer<NodeState> for Fake {
+    fn observe(
+        &self,
+        thread: &'static str,
+        section: &'static str,
+        step: Step,
+        state: Option<&NodeState>,
+    ) {
+        let run = &self.world.run;
+        if run.is_gate(thread) {
+            return;
+        }
+        if step == Step::Wants {
+            drop(self.call("calls the node"));
+            run.arrived();
+        }
+        if let Some(state) = state {
+            let mut record = self.record();
+            (record.has_write, record.has_apply_work) = (state.has_write(), state.has_apply_work());
+        }
+        let (node, lock, view) = (self.config.id, "", state.map(View::of));
+        run.record(Event::Section {
+            node,
+            lock,
+            thread,
+            section,
+            step,
+            view,
+        });
+    }
+
+    fn handles(&self, _: &'static str, input: &dyn Any) {
+        self.record()
+            .delivered
+            .extend(input.downcast_ref::<Message>().cloned());
+    }
+}
+
+/// The transport as the node sees it. Most models send in place of the node.
+struct Wire(Arc<Fake>, Arc<UdpTransport>);
+
+impl Transport for Wire {
+    fn start(&self, _: Inbox) -> Result<(), TransportError> {
+        Ok(())
+    }
+
+    fn send(&self, outside: &Outside, messages: &[Message]) {
+        if self.0.record().replies {
+            self.1.send(outside, messages);
+        }
+    }
+
+    fn max_payload(&self) -> usize {
+        self.1.max_payload()
+    }
+
+    fn long_messages(&self) -> Option<LongMessages> {
+        let is_wide = self.0.config.max_datagram == MAX_DATAGRAM;
+        self.1.long_messages().filter(|_| is_wide)
+    }
+
+    fn check_address(&self, node: NodeId, address: &str) -> Result<(), String> {
+        self.1.check_address(node, address)
+    }
+
+    fn checks_processes(&self) -> bool {
+        self.1.checks_processes()
+    }
+
+    fn check_process(&self, _: &Outside, _: ProcessCheck) {
+        self.0.record().checks += 1;
+    }
+
+    fn stop(&self, _: &Outside) {}
+}
+
+/// A state machine that records its commands.
+struct Commands(Arc<Fake>);
+
+impl StateMachine for Commands {
+    fn apply(&mut self, _: Applied, command: &[u8]) -> Bytes {
+        self.0
+            .record()
+            .applied
+            .push(Bytes::copy_from_slice(command));
+        answer(command)
+    }
+
+    fn snapshot(&mut self) -> Bytes {
+        Bytes::new()
+    }
+
+    fn restore(&mut self, _: &[u8]) -> Result<(), RestoreError> {
+        Ok(())
+    }
+}

@@ -1,0 +1,300 @@
+//! The refusals and the limits that the clients of a node meet.
+
+use std::time::Duration;
+
+use biglock::raft::{BadChange, Body, Change};
+use biglock::{Members, NodeId, Outside, Payload, Stopped};
+use biglock_udp::codec::{AnyAsk, Outcome, Refused, SAFE_DATAGRAM};
+
+use super::SEQUENTIAL;
+use super::clients::{Client, command, done};
+use super::network::{LONG, Network, bytes, entry};
+use super::process::{LONGEST, address, answer, asking_for, config, wide};
+use crate::harness::Model;
+use crate::world::{DEADLINE, TIMEOUT, World, heartbeat, message};
+
+pub(crate) const MODELS: &[Model] = &[
+    Model {
+        name: "udp-request-refusals",
+        property: "a request that cannot run gets its reason, and an open one ends as undecided",
+        body: refusals,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "udp-request-limits",
+        property: "requests and replies are served up to each limit, and refused beyond it",
+        body: limits,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "udp-silent-client",
+        property: "an address that never answers gets one datagram of a reply for each request",
+        body: silent_client,
+        ..SEQUENTIAL
+    },
+];
+
+const TWO: NodeId = NodeId(2);
+
+fn moving(id: NodeId, host: u64) -> AnyAsk {
+    let address = address(host).to_string();
+    AnyAsk::Move { id, address }
+}
+
+fn refusals(world: &World) {
+    world.explore();
+    match world.choose(["leader", "follower", "removed", "stopped"]) {
+        "leader" => refusals_of_leader(world),
+        role => refusals_of_other(world, role),
+    }
+}
+
+fn refusals_of_other(world: &World, role: &str) {
+    let mut client = Client::new(Network::pair(world, false));
+    let (node, outside) = (client.net.process(1).node, &mut Outside::caller());
+    client.net.send(&[heartbeat(2, 1, 1)]);
+    client.net.settle();
+    let mut asks = vec![
+        command(1, 1, &bytes(1, 10)),
+        AnyAsk::Change(Change::Demote(TWO)),
+        AnyAsk::ForceChange(Change::Demote(TWO)),
+        moving(TWO, 22),
+        AnyAsk::Transfer(NodeId(1)),
+        AnyAsk::ForceTransfer(NodeId(1)),
+    ];
+    let mut expected = Outcome::NotLeader {
+        leader: Some((TWO, Some(address(2)))),
+    };
+    if role == "removed" {
+        let mut removal = entry(1, 1, 0);
+        (removal.from, removal.to) = (TWO, NodeId(1));
+        if let Body::AppendEntries {
+            entries, commit, ..
+        } = &mut removal.body
+        {
+            let mut entry = entries[0].clone();
+            entry.payload = Payload::Members(Members::voting([TWO]));
+            (*entries, *commit) = (vec![entry].into(), 1);
+        }
+        client.net.send(&[removal]);
+        client.net.settle();
+        // In a later term, it knows no leader.
+        let (read, index) = (1, None);
+        let later = message(2, 1, 2, Body::ReadIndexReply { read, index });
+        client.net.send(&[later]);
+        client.net.settle();
+        expected = Outcome::Refused(Refused::Removed);
+    } else if role == "stopped" {
+        node.stop(outside, Stopped::Shutdown);
+        asks.extend([AnyAsk::Read(bytes(1, 1)), AnyAsk::Members, AnyAsk::Snapshot]);
+        expected = Outcome::NotLeader { leader: None };
+    }
+    for ask in asks {
+        use AnyAsk::{Change, ForceChange, Move};
+        // A stopped node ends a change like one that was open at the stop.
+        let is_change = matches!(ask, Change(_) | ForceChange(_) | Move { .. });
+        let expected = if role == "stopped" && is_change {
+            &Outcome::Undecided
+        } else {
+            &expected
+        };
+        assert_eq!(&client.call(ask.clone()), expected, "{role}: {ask:?}");
+    }
+    if role == "removed" {
+        client.accepts_long = false;
+        assert_eq!(
+            client.call(moving(TWO, 22)),
+            Outcome::NotLeader { leader: None },
+            "a client of release 0.1.0 gets an outcome that it knows"
+        );
+    }
+    client.finish(&[]);
+}
+
+/// Node 2 is added, and never replies.
+fn refusals_of_leader(world: &World) {
+    let (mut client, session) = Client::of_leader(world, config(1, false));
+    let (node, outside) = (client.net.process(1).node, &mut Outside::caller());
+    let bad = |why| Outcome::Refused(Refused::Change(why));
+    let add = AnyAsk::Change(Change::AddLearner {
+        id: TWO,
+        address: address(2).to_string(),
+    });
+    for (ask, outcome) in [
+        (moving(TWO, 22), bad(BadChange::NotAMember(TWO))),
+        (add.clone(), Outcome::Changed),
+        (add, bad(BadChange::AlreadyAMember(TWO))),
+        (moving(TWO, 22), Outcome::Changed),
+        (
+            AnyAsk::Transfer(TWO),
+            Outcome::Refused(Refused::NotAVoter(TWO)),
+        ),
+    ] {
+        assert_eq!(client.call(ask.clone()), outcome, "{ask:?}");
+    }
+    let members = node.monitor().enter(outside, "read the members", |state| {
+        state.raft.members().clone()
+    });
+    let moved = members.get(TWO).map(|member| member.address.clone());
+    assert_eq!(moved, Some(address(22).to_string()), "the member moves");
+    let can_be_forced = |outcome: Option<Outcome>| match outcome {
+        Some(Outcome::Refused(why)) if why.can_be_forced() => {}
+        other => panic!("a risky request gets {other:?}"),
+    };
+    can_be_forced(client.ask(10, &AnyAsk::Change(Change::Promote(TWO))));
+    // From now on, nothing is committed.
+    let (read, text) = (AnyAsk::Read(bytes(1, 1)), bytes(1, 10));
+    let open = [
+        AnyAsk::ForceChange(Change::Promote(TWO)),
+        command(session, 1, &text),
+        read,
+    ];
+    for (ask, xid) in open.iter().zip(20..) {
+        assert_eq!(client.ask(xid, ask), None, "{ask:?} needs no majority");
+        let last = node.status(outside).last_log;
+        assert_eq!(client.ask(xid, ask), None, "a pending copy is answered");
+        assert_eq!(node.status(outside).last_log, last, "a pending copy runs");
+    }
+    let busy = Some(Outcome::Busy);
+    assert_eq!(client.ask(30, &moving(TWO, 23)), busy, "a second change");
+    node.monitor().tick(outside, DEADLINE + TIMEOUT);
+    can_be_forced(client.ask(31, &AnyAsk::Transfer(TWO)));
+    for _ in 0..2 {
+        assert_eq!(client.ask(32, &AnyAsk::ForceTransfer(TWO)), busy);
+        assert_eq!(node.status(outside).transferring_to, Some(TWO));
+    }
+    let next = command(session, 2, &text);
+    assert_eq!(client.ask(33, &next), busy, "a command during a transfer");
+    node.stop(outside, Stopped::Shutdown);
+    client.net.pass(Duration::ZERO);
+    let unserved = Outcome::NotLeader { leader: None };
+    assert_eq!(
+        [20, 21, 22].map(|xid| client.outcome(xid)),
+        [Outcome::Undecided, Outcome::Undecided, unserved].map(Some),
+        "the outcomes of open requests at a stop"
+    );
+    client.finish(&[]);
+}
+
+/// The source address of the requests may be forged. Or a client has missed the greetings.
+fn silent_client(world: &World) {
+    let (mut client, session) = Client::of_leader(world, config(1, false));
+    world.explore();
+    let question = asking_for(world.choose([10, 2000, 100_000]));
+    let is_read = world.choose([true, false]);
+    let ask = if is_read {
+        AnyAsk::Read(question.clone())
+    } else {
+        command(session, 1, &question)
+    };
+    let (copies, queries) = world.choose([(1, 0), (3, 0), (1, 2)]);
+    for number in 0..copies + queries {
+        if number < copies {
+            client.request(10, &ask)
+        } else {
+            client.request(10 | 1 << 63, &AnyAsk::Transfer(NodeId(0)))
+        }
+        while client.net.step() {}
+        client.net.pass(Duration::from_millis(200));
+    }
+    client.net.settle();
+    let sent = Vec::from_iter(client.net.elsewhere.drain(..).map(|it| it.bytes.len()));
+    // A query has a short answer of its own.
+    let greetings = copies + queries * usize::from(answer(&question).len() > SAFE_DATAGRAM);
+    assert!(
+        sent.len() == greetings + queries && sent.iter().all(|it| *it <= SAFE_DATAGRAM),
+        "{copies} requests and {queries} queries cause datagrams of {sent:?} bytes"
+    );
+    client.request(10, &ask);
+    assert!(client.outcome(10).is_some(), "it is served once it answers");
+    client.finish(&Vec::from_iter((!is_read).then_some(question)));
+}
+
+fn limits(world: &World) {
+    world.explore();
+    let limit = world.choose([
+        "command", "answer", "pending", "replies", "clients", "copies",
+    ]);
+    let config = match limit {
+        "command" | "answer" => wide(config(1, false)),
+        _ => config(1, false),
+    };
+    let (mut client, session) = Client::of_leader(world, config);
+    let (mut commands, read) = (Vec::new(), |length| AnyAsk::Read(asking_for(length)));
+    let value = |length| Outcome::Value(answer(&asking_for(length)));
+    client.net.bursts = true;
+    match limit {
+        "command" => {
+            let text = |length| [&asking_for(1), &bytes(1, length)[16..]].concat().into();
+            let outcome = client.call(command(session, 1, &text(LONGEST + 1)));
+            let (size, limit) = (LONGEST as u64 + 1, LONGEST as u64);
+            assert_eq!(outcome, Outcome::TooLarge { size, limit });
+            commands.push(text(LONGEST));
+            let outcome = client.call(command(session, 1, &commands[0]));
+            assert_eq!(outcome, done(&commands[0]), "the longest command");
+        }
+        "answer" => {
+            let size = LONGEST as u64 + 1;
+            assert!(client.call(read(LONGEST + 1)) == Outcome::AnswerTooLarge { size });
+            assert!(client.call(read(LONGEST)) == value(LONGEST), "the longest");
+            commands.push(asking_for(100_000));
+            assert!(client.call(command(session, 1, &commands[0])) == done(&commands[0]));
+        }
+        "pending" => {
+            let udp = client.net.process(1).udp;
+            for (count, outcome) in [(65_535, value(1)), (65_536, Outcome::Busy), (0, value(1))] {
+                let outside = &mut Outside::caller();
+                udp.monitor().enter(outside, "add requests", |state| {
+                    *state.pending_requests() = (0..count).map(|xid| (0, xid)).collect();
+                });
+                assert_eq!(client.ask(10 + count, &read(1)), Some(outcome), "{count}");
+            }
+        }
+        "replies" => {
+            // No client acknowledges. Eight replies fit, and a client may replace its own.
+            let long = read(LONGEST - 100);
+            for (port, xid) in (1..=9).chain([1]).zip(10..) {
+                client.address.set_port(port);
+                let outcome = client.ask(xid, &long);
+                assert!(outcome == (port == 9).then_some(Outcome::Busy), "{port}");
+            }
+            client.net.settle();
+            client.net.elsewhere.clear();
+            client.address.set_port(9);
+            assert!(client.call(read(LONG)) == value(LONG), "the memory is free");
+        }
+        "clients" => {
+            // A client that the node has forgotten is greeted again. The first is used twice.
+            let ports = (1..=255).chain([1, 256, 257]).map(|port| (port, None));
+            for (port, is_greeted) in ports.chain([(1, Some(false)), (2, Some(true))]) {
+                client.address.set_port(port);
+                client.net.pass(Duration::from_millis(1));
+                let greetings = client.greetings;
+                assert!(client.call(read(LONG)) == value(LONG), "client {port}");
+                assert!(
+                    is_greeted.is_none_or(|is| is == (client.greetings > greetings)),
+                    "the node forgets the client that was idle the longest, not {port}"
+                );
+            }
+        }
+        _ => {
+            let (ask, refused) = (AnyAsk::ForceTransfer(TWO), |why| {
+                Some(Outcome::Refused(why))
+            });
+            for xid in 100..=132 {
+                assert_eq!(client.ask(xid, &ask), refused(Refused::NotAVoter(TWO)));
+            }
+            assert_eq!(
+                [132, 101, 100].map(|xid| client.ask(xid, &ask)),
+                [
+                    Refused::NotTransferred,
+                    Refused::NotTransferred,
+                    Refused::NotAVoter
+                ]
+                .map(|why| refused(why(TWO))),
+                "a node recognises the copies of the latest 32 changes"
+            );
+        }
+    }
+    client.finish(&commands);
+}

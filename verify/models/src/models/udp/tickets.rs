@@ -1,0 +1,186 @@
+//! The tickets against replays, at their limits. These need more datagrams than an execution can
+//! have sections, so the models call the plain value directly.
+
+#[allow(dead_code, reason = "only the transport uses some parts")]
+#[path = "../../../../../net-udp/src/authentication/tickets.rs"]
+mod shipped;
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use biglock::Time;
+
+use self::shipped::{Header, Kind, Tickets};
+use super::{CHECKED, PLAIN};
+use crate::harness::Model;
+use crate::world::World;
+
+pub(crate) const MODELS: &[Model] = &[
+    Model {
+        name: "udp-replay-window",
+        property: "a datagram is accepted exactly if it is new and not overtaken by too many",
+        body: window,
+        ..PLAIN
+    },
+    Model {
+        name: "udp-ticket-table",
+        property: "no datagram is accepted twice, also with more processes than are remembered",
+        body: table,
+        ..PLAIN
+    },
+    Model {
+        name: "udp-ticket-waits",
+        property: "a ticket lasts two periods, and the latest datagrams wait a second for one",
+        body: waits,
+        ..PLAIN
+    },
+];
+
+const WINDOW: u64 = 2048;
+const PEERS: u64 = 8192;
+const WAITING: u8 = 64;
+const PERIOD: u64 = 60_000;
+
+/// The process that receives.
+const NODE: u64 = 1;
+
+fn address(process: u64) -> SocketAddr {
+    (Ipv4Addr::new(192, 0, 2, 1), process as u16).into()
+}
+
+/// Delivers a question and its answer. Returns the datagrams that have waited for it.
+fn answer(now: Time, question: Header, from: &mut Tickets, node: &mut Tickets) -> Vec<u8> {
+    let asked = node.incoming(now, address(question.from.process), question, &[]);
+    let (answer, number) = asked.answer.expect("a question is answered");
+    let answered = from.incoming(now, address(NODE), answer, &number.to_be_bytes());
+    assert!(!answered.refused, "an answer is refused");
+    Vec::from_iter(answered.waiting.iter().map(|(datagram, _)| datagram[0]))
+}
+
+/// The header of the next datagram to the node, after a question if that is needed.
+fn next(now: Time, from: &mut Tickets, node: &mut Tickets) -> Header {
+    let header = from.outgoing(now, address(NODE), &[0]);
+    if header.kind == Kind::Datagram {
+        return header;
+    }
+    answer(now, header, from, node);
+    from.outgoing(now, address(NODE), &[0])
+}
+
+fn accepts(now: Time, node: &mut Tickets, header: Header) -> bool {
+    let from = address(header.from.process);
+    header.kind == Kind::Datagram && !node.incoming(now, from, header, &[0]).refused
+}
+
+fn window(world: &World) {
+    world.explore();
+    let around = |middle: u64| [middle - 1, middle, middle + 1];
+    let numbers = [5, 5 + 64, 5 + WINDOW, 5 + 2 * WINDOW].map(around).concat();
+    let first = [(); 2].map(|()| world.choose(numbers.clone()));
+    let pairs = numbers.iter().map(|a| numbers.iter().map(|b| [*a, *b]));
+    for last in pairs.flatten() {
+        let (mut node, mut seen) = (Tickets::new(NODE), Vec::new());
+        let header = next(Time::ZERO, &mut Tickets::new(2), &mut node);
+        for number in [first, last].concat() {
+            let is_new = |other: &u64| *other != number && *other < number + WINDOW;
+            assert_eq!(
+                accepts(Time::ZERO, &mut node, Header { number, ..header }),
+                seen.iter().all(is_new),
+                "whether datagram {number} is accepted after {seen:?}"
+            );
+            seen.push(number);
+        }
+    }
+    world.reached(CHECKED);
+}
+
+/// Two processes begin, and one of them continues after a pause. Then many others arrive.
+fn table(world: &World) {
+    world.explore();
+    let pause = world.choose([0, PERIOD, 2 * PERIOD]);
+    let processes = world.choose(PEERS..=PEERS + 2);
+    let (mut node, mut active) = (Tickets::new(NODE), Tickets::new(2));
+    let (mut accepted, now) = (Vec::new(), Time::from_millis(pause));
+    let mut send = |now, from: &mut Tickets, node: &mut Tickets| {
+        let header = next(now, from, node);
+        assert!(accepts(now, node, header), "a new datagram is refused");
+        accepted.push(header);
+    };
+    send(Time::ZERO, &mut active, &mut node);
+    send(Time::ZERO, &mut Tickets::new(3), &mut node);
+    send(now, &mut active, &mut node);
+    let withheld = next(now, &mut active, &mut node);
+    for process in 4..2 + processes {
+        send(now, &mut Tickets::new(process), &mut node);
+    }
+    let has_room = processes - u64::from(pause == 2 * PERIOD) <= PEERS;
+    let replay = |now, node: &mut Tickets| {
+        for header in &accepted {
+            assert!(
+                !accepts(now, node, *header),
+                "a datagram is accepted twice: {header:?}"
+            );
+        }
+    };
+    assert_eq!(
+        accepts(now, &mut node, withheld),
+        has_room,
+        "tickets remain valid exactly while the table has room"
+    );
+    if has_room {
+        let header = node.outgoing(now, address(2), &[0]);
+        assert_eq!(header.kind, Kind::Datagram, "a known process is forgotten");
+    }
+    replay(now, &mut node);
+    replay(Time::from_millis(pause + PERIOD), &mut node);
+    world.reached(CHECKED);
+}
+
+fn waits(world: &World) {
+    world.explore();
+    let (mut node, mut sender, at) = (Tickets::new(NODE), Tickets::new(2), Time::from_millis);
+    match world.choose(["datagrams", "addresses", "ticket"]) {
+        "datagrams" => {
+            let count = world.choose(WAITING - 1..=WAITING + 1);
+            let delay = world.choose([0, 999, 1000]);
+            let questions = (0..count).map(|n| sender.outgoing(at(0), address(NODE), &[n]));
+            let question = Vec::from_iter(questions)[usize::from(count) - 1];
+            let latest = count.saturating_sub(WAITING)..count;
+            // The answer to its own question is never too late.
+            let latest = latest.filter(|n| delay < 1000 || *n == count - 1);
+            assert_eq!(
+                answer(at(delay), question, &mut sender, &mut node),
+                Vec::from_iter(latest),
+                "the datagrams that are sent after the answer"
+            );
+        }
+        "addresses" => {
+            let count = world.choose(PEERS..=PEERS + 1);
+            let question = sender.outgoing(at(0), address(NODE), &[7]);
+            for other in 1..count {
+                sender.outgoing(at(0), address(NODE + other), &[0]);
+            }
+            assert_eq!(
+                answer(at(0), question, &mut sender, &mut node) == [7],
+                count <= PEERS,
+                "datagrams wait for a limited number of addresses"
+            );
+        }
+        _ => {
+            let issued = world.choose([0, PERIOD - 1, PERIOD]);
+            let age = world.choose([0, PERIOD - 1, PERIOD, PERIOD + 1, 2 * PERIOD]);
+            let (withheld, now) = (next(at(issued), &mut sender, &mut node), issued + age);
+            assert_eq!(
+                accepts(at(now), &mut node, withheld),
+                now / PERIOD <= issued / PERIOD + 1,
+                "a ticket is valid in its period and in the next one"
+            );
+            let header = next(at(now), &mut sender, &mut node);
+            assert!(accepts(at(now), &mut node, header), "a ticket has expired");
+            assert!(
+                !accepts(at(now), &mut sender, header),
+                "an echo is accepted"
+            );
+        }
+    }
+    world.reached(CHECKED);
+}

@@ -1,0 +1,256 @@
+//! The checks of a configuration, of a start, of a change of the members and of a transfer.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use biglock::raft::{Raft, StepContext, TransferRefused};
+use biglock::{
+    Batch, Change, Clock, Config, Entry, Inbox, Member, Members, Message, Node, NodeId, Outside,
+    Payload, StartError, Storage, StorageError, Stored, Time, Transport, TransportError,
+};
+
+use super::SEQUENTIAL;
+use crate::harness::Model;
+use crate::world::{World, noop};
+
+pub const MODELS: &[Model] = &[
+    Model {
+        name: "values-config",
+        property: "exactly the documented configurations are valid, and each setting arrives",
+        goals: &["valid", "invalid"],
+        body: configurations,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "values-starts",
+        property: "a node keeps its members, and refuses a list that it cannot have missed",
+        goals: &["starts", "refused"],
+        body: starts,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "values-members",
+        property: "exactly the documented changes of the members are valid, and change one node",
+        body: members,
+        ..SEQUENTIAL
+    },
+    Model {
+        name: "values-transfer",
+        property: "only a forced transfer begins if its target is silent or far behind",
+        body: transfer,
+        ..SEQUENTIAL
+    },
+];
+
+/// One choice from each of these numbers of options, in all combinations.
+fn combinations<const N: usize>(options: [u64; N]) -> impl Iterator<Item = [u64; N]> {
+    (0..options.iter().product()).map(move |mut rest: u64| {
+        options.map(|options| {
+            let choice = rest % options;
+            rest /= options;
+            choice
+        })
+    })
+}
+
+fn configurations(world: &World) {
+    world.explore();
+    let micros = Duration::from_micros;
+    for [size, id, max, heartbeat, lease, flight, flags] in combinations([5, 3, 3, 5, 4, 3, 4]) {
+        let size = [0, 1, 8, 9, 10][size as usize];
+        let mut config = match id {
+            0 => Config::joining(20),
+            1 => Config::new(1, []),
+            _ => Config::new(20, []),
+        };
+        config.members = (1..=size).map(NodeId).collect();
+        let (min, max) = (micros(1000), micros(999 + max));
+        let heartbeat = micros([0, 1, 499, 500, 501][heartbeat as usize]);
+        let lease = (lease > 0).then(|| micros(898 + lease));
+        (config.election_timeout_min, config.election_timeout_max) = (min, max);
+        (config.heartbeat_interval, config.lease) = (heartbeat, lease);
+        (config.pre_vote, config.check_quorum) = (flags & 1 > 0, flags & 2 > 0);
+        (config.max_inflight_messages, config.clock) = (flight as usize, Clock::manual());
+        (config.max_unapplied_bytes, config.max_pending_reads) = (11, 12);
+        (config.snapshot_after_bytes, config.trailing_entries) = (13, 14);
+        let is_valid = size <= 9
+            && (id == 0 || id == 1 && size > 0)
+            && min <= max
+            && (micros(1)..=micros(500)).contains(&heartbeat)
+            && lease.is_none_or(|lease| config.check_quorum && lease <= micros(900))
+            && flight > 0;
+        let result = config.validate();
+        assert_eq!(result.is_ok(), is_valid, "{config:?} gives {result:?}");
+        world.reached(if is_valid { "valid" } else { "invalid" });
+        if let Ok(it) = result {
+            let arrive = (it.election_timeout_min, it.election_timeout_max) == (min, max)
+                && (it.id, it.heartbeat, it.lease) == (config.id, heartbeat, lease)
+                && (it.pre_vote, it.check_quorum) == (config.pre_vote, config.check_quorum)
+                && (it.max_in_flight, it.max_unapplied) == (flight as usize, 11)
+                && (it.max_reads, it.snapshot_every, it.keep_entries) == (12, 13, 14)
+                && it.members.voters().eq(config.members.iter().copied());
+            assert!(arrive, "{config:?} becomes {it:?}");
+        }
+    }
+}
+
+/// A storage that outlasts its node.
+struct Kept(Arc<Mutex<Stored>>);
+
+impl Storage for Kept {
+    fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
+        Ok(self.0.lock().expect("no panic").clone())
+    }
+
+    fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {
+        self.0.lock().expect("no panic").apply(batch);
+        Ok(())
+    }
+}
+
+/// A transport with this largest message.
+struct Limited(usize);
+
+impl Transport for Limited {
+    fn start(&self, _: Inbox) -> Result<(), TransportError> {
+        Ok(())
+    }
+
+    fn max_payload(&self) -> usize {
+        self.0
+    }
+
+    fn send(&self, _: &Outside, _: &[Message]) {}
+
+    fn stop(&self, _: &Outside) {}
+}
+
+/// Starts node 1 with these members, or as a joining node. Returns the members that it then has.
+fn start(stored: &mut Stored, told: &[u64], max_payload: usize) -> Result<Members, StartError> {
+    let mut config = match told {
+        [] => Config::joining(1),
+        _ => Config::new(1, told.iter().copied()),
+    };
+    config.clock = Clock::manual();
+    let kept = Arc::new(Mutex::new(stored.clone()));
+    let node = Node::assemble(config, Kept(kept.clone()), Limited(max_payload), (), None);
+    *stored = kept.lock().expect("no panic").clone();
+    let outside = &mut Outside::claim("operator");
+    let members = (node?.monitor()).enter(outside, "read", |state| state.raft.members().clone());
+    Ok(members)
+}
+
+fn starts(world: &World) {
+    let lists: [&[u64]; 6] = [&[], &[1], &[1, 2], &[1, 3], &[1, 2, 3], &[1, 2, 4]];
+    let (first, told) = (world.choose(lists), world.choose(lists));
+    let changes = world.choose([&lists[..0], &lists[2..3], &lists[2..4], &lists[3..5]]);
+    // An earlier release did not store the first members.
+    let has_founders = world.choose([true, false]);
+    world.explore();
+    let voting = |ids: &[u64]| Members::voting(ids.iter().copied().map(NodeId));
+    let mut stored = Stored::default();
+    let refused = start(&mut stored, first, 1023).is_err() && stored == Stored::default();
+    assert!(refused, "a node starts with too small messages");
+    start(&mut stored, first, 1024).expect("a new node starts");
+    stored.hard_state.term = noop(1).term;
+    stored.founders.take_if(|_| !has_founders);
+    let mut stored = stored.with_entries(changes.iter().map(|ids| Entry {
+        payload: Payload::Members(voting(ids)),
+        ..noop(1)
+    }));
+    let (before, latest) = (stored.clone(), changes.last().copied());
+    let may_start = latest == Some(told)
+        || if has_founders {
+            told == first || told.len() > 2 && latest.is_some_and(|ids| ids.len() > 2)
+        } else {
+            told.is_empty() || latest.is_none()
+        };
+    let founders = if has_founders { first } else { told };
+    match start(&mut stored, told, 1025) {
+        Ok(members) if may_start => {
+            assert_eq!(members, voting(latest.unwrap_or(founders)), "the members");
+            assert_eq!(stored, before.with_founders(Some(voting(founders))));
+            world.reached("starts");
+        }
+        Err(StartError::OtherMembers(_)) if !may_start => {
+            assert_eq!(stored, before, "a refused start writes");
+            world.reached("refused");
+        }
+        other => panic!("a start with {told:?} after {first:?} and {changes:?} gives {other:?}"),
+    }
+}
+
+fn members(world: &World) {
+    world.explore();
+    for [size, voters, id, length] in combinations([10, 10, 11, 4]) {
+        if !(1..=size).contains(&voters) {
+            continue;
+        }
+        let member = |voter, address: &str| Member {
+            voter,
+            address: address.into(),
+        };
+        let old = (1..=size).map(|id| (NodeId(id), member(id <= voters, "")));
+        let old: Members = old.collect();
+        let address = "a".repeat([0, 63, 64, 65][length as usize]);
+        let (is_member, votes) = ((1..=size).contains(&id), (1..=voters).contains(&id));
+        let (id, fits, is_last) = (NodeId(id), address.len() <= 64, votes && voters == 1);
+        let check = |result: Result<Members, _>, is_valid: bool, new: Option<Member>| {
+            let others = old.iter().filter(|(other, _)| *other != id);
+            let others = others.map(|(id, member)| (id, member.clone()));
+            let expected = is_valid.then(|| others.chain(new.map(|new| (id, new))).collect());
+            assert_eq!(result.ok(), expected, "a change of {id} in {old}");
+        };
+        let (learner, moved) = (member(false, &address), member(votes, &address));
+        let may_move = is_member && fits && length > 0;
+        check(old.with_address(id, &address), may_move, Some(moved));
+        let added = old.with(&Change::AddLearner { id, address });
+        check(added, !is_member && fits && size < 9, Some(learner));
+        let promoted = old.with(&Change::Promote(id));
+        check(promoted, is_member && !votes, Some(member(true, "")));
+        let demoted = old.with(&Change::Demote(id));
+        check(demoted, votes && !is_last, Some(member(false, "")));
+        check(old.with(&Change::Remove(id)), is_member && !is_last, None);
+    }
+}
+
+fn transfer(world: &World) {
+    world.explore();
+    let at = |millis| StepContext {
+        now: Time::from_millis(millis),
+        random: 0,
+    };
+    let mut nodes = [1, 2].map(|id| {
+        let settings = Config::new(id, [1, 2]).validate().expect("the defaults");
+        Raft::new(at(0), settings, Stored::default())
+    });
+    let mut ballot = Some(nodes[0].campaign(at(1000)));
+    for from in [0, 1].repeat(8) {
+        ballot = ballot.and_then(|it| match nodes[0].standing() {
+            Some(_) => nodes[0].count_votes(at(1000), it),
+            None => Some(it),
+        });
+        while let Some(write) = nodes[from].take_write() {
+            nodes[from].written(write.id);
+        }
+        for message in nodes[from].take_messages() {
+            nodes[1 - from].receive(at(1000), message);
+        }
+    }
+    let ([mut leader, _], to) = (nodes, NodeId(2));
+    let check = |leader: &Raft, millis, expected| {
+        assert_eq!(leader.clone().transfer(at(millis), to), expected);
+        assert_eq!(leader.clone().force_transfer(at(millis), to), Ok(()));
+    };
+    check(&leader, 1299, Ok(()));
+    check(&leader, 1300, Err(TransferRefused::Silent(to)));
+    for entries in 1..=10_001 {
+        let proposed = leader.propose(at(1000), Payload::Command("a".into()));
+        proposed.expect("the leader has room");
+        match entries {
+            9_999 | 10_000 => check(&leader, 1000, Ok(())),
+            10_001 => check(&leader, 1000, Err(TransferRefused::Behind { to, entries })),
+            _ => {}
+        }
+    }
+}

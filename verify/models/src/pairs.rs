@@ -1,0 +1,158 @@
+//! Generated models: each pair of operations runs concurrently on one node, in each starting state.
+//!
+//! `calls` and `events` have the operations, and `states` the starting states. `race` runs a pair
+//! in every interleaving. Each call checks its own promise, and `aftermath` checks what must hold
+//! after every pair.
+
+mod aftermath;
+mod caller;
+mod calls;
+mod commands;
+mod events;
+mod operators;
+mod pair;
+pub(super) mod race;
+mod reads;
+mod scene;
+mod states;
+
+use std::path::Path;
+
+use biglock_verify_report::coverage::public_methods;
+
+use self::calls::CALLS;
+use self::pair::Part;
+use crate::harness::{GATED, Model, Start};
+use crate::world::World;
+
+/// The model for one part of the pairs of a state. `goals` are events that must arise from it.
+macro_rules! model {
+    ($name:expr, $state:ident, $part:ident, $property:expr, $goals:expr) => {
+        Model {
+            name: $name,
+            property: $property,
+            threads: 2,
+            goals: &$goals,
+            start: Start::Free,
+            body: |world| pair::run(world, &states::$state, Part::$part),
+            ..GATED
+        }
+    };
+}
+
+/// The three models that together have all pairs of a state.
+#[rustfmt::skip]
+macro_rules! state {
+    ($name:literal, $state:ident, $text:literal, $goals:expr) => {[
+        model!(concat!("pairs-", $name), $state, Calls,
+            concat!("a call keeps its promise beside any operation on ", $text), $goals),
+        model!(concat!("pairs-", $name, "-forms"), $state, OtherCalls,
+            concat!("all other calls, blocking and async, keep their promises on ", $text), $goals),
+        model!(concat!("pairs-", $name, "-events"), $state, Events,
+            concat!("any two events may happen at once on ", $text), $goals),
+    ]};
+}
+
+#[rustfmt::skip]
+macro_rules! progress {
+    ($name:literal, $state:ident, $text:literal) => {
+        model!(concat!("pairs-", $name, "-progress"), $state, Progress,
+            concat!("a call or a fault may come at any step of an operation on ", $text), ["stop"])
+    };
+}
+
+#[rustfmt::skip]
+const STATES: &[[Model; 3]] = &[
+    state!("leader", LEADER, "a leader with a learner",
+        ["AppendReply", "ReadIndex", "PreVote", "RequestVote", "Introduction", "leader turn"]),
+    state!("sole-voter", SOLE_VOTER, "the only voter", ["disk turn", "apply turn"]),
+    state!("new-leader", NEW_LEADER, "a leader before its first commit", ["AppendReply"]),
+    state!("new-learner", NEW_LEARNER, "a leader with an empty learner", ["Introduction"]),
+    state!("lease", LEASE, "a leader with a lease", ["ReadIndex", "RequestVote"]),
+    state!("follower-down", FOLLOWER_DOWN, "a leader with a silent follower", ["AppendReply"]),
+    state!("deposed", DEPOSED, "a deposed leader", ["AppendEntries"]),
+    state!("sending", SENDING, "a leader that sends a snapshot",
+        ["SnapshotReply", "transfer turn"]),
+    state!("reading-log", READING_LOG, "a leader that sends from its disk", ["transfer turn"]),
+    state!("lagging", LAGGING, "a lagging follower",
+        ["AppendEntries", "ReadIndexReply", "TimeoutNow", "election turn", "snapshot turn"]),
+    state!("installing", INSTALLING, "a follower that needs a snapshot",
+        ["InstallSnapshot", "transfer turn"]),
+    state!("restoring", RESTORING, "a state on disk that gets a snapshot", ["apply turn"]),
+    state!("learner", LEARNER, "a learner", ["AppendEntries", "ReadIndexReply"]),
+    state!("candidate", CANDIDATE, "a candidate", ["PreVoteReply", "VoteReply"]),
+    state!("orphan", ORPHAN, "a follower of a crashed leader", ["end of a process"]),
+    state!("hung-write", HUNG_WRITE, "a leader whose write hangs", ["AppendReply"]),
+    state!("on-disk", STATE_ON_DISK, "a leader with a state on disk", ["apply turn"]),
+    state!("hung-on-disk", HUNG_STATE_ON_DISK, "a leader with a state on disk whose log hangs",
+        ["AppendReply"]),
+    state!("hung-follower", HUNG_FOLLOWER, "a follower with a state on disk whose log hangs",
+        ["AppendEntries"]),
+];
+
+#[rustfmt::skip]
+const PROGRESS: &[Model] = &[
+    progress!("lease", LEASE, "a leader with a lease"),
+    model!("pairs-lease-commands", LEASE, Commands,
+        "an operator's command may begin at any step of another operation", ["transfer"]),
+    progress!("sole-voter", SOLE_VOTER, "the only voter"),
+    progress!("sending", SENDING, "a leader that sends a snapshot"),
+    progress!("lagging", LAGGING, "a lagging follower"),
+    progress!("installing", INSTALLING, "a follower that needs a snapshot"),
+    progress!("restoring", RESTORING, "a state on disk that gets a snapshot"),
+];
+
+const STALLED_READS: Model = Model {
+    name: "pairs-stalled-reads",
+    property: "later snapshots may replace the snapshot or the log that a thread is about to read",
+    threads: 2,
+    goals: &["backup", "transfer turn", "a snapshot is gone"],
+    start: Start::Free,
+    body: |world| {
+        let state = world.choose([
+            &states::SOLE_VOTER,
+            &states::LEASE,
+            &states::SENDING,
+            &states::READING_LOG,
+            &states::LAGGING,
+            &states::INSTALLING,
+            &states::RESTORING,
+            &states::STATE_ON_DISK,
+        ]);
+        pair::run(world, state, Part::StalledReads);
+    },
+    ..GATED
+};
+
+const TABLE: Model = Model {
+    name: "pairs-table",
+    property: "each public call of `Node` has a row in the table of operations",
+    threads: 1,
+    goals: &["a call has a row"],
+    start: Start::Free,
+    body: compare_with_source,
+    ..GATED
+};
+
+/// All models of pairs.
+pub(super) fn all() -> impl Iterator<Item = &'static Model> {
+    let pairs = STATES.iter().flatten().chain(PROGRESS);
+    [&TABLE, &STALLED_READS].into_iter().chain(pairs)
+}
+
+fn compare_with_source(world: &World) {
+    world.explore();
+    let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
+    let methods = public_methods(root, "Node").unwrap_or_else(|why| panic!("{why}"));
+    let rows = CALLS.iter().flat_map(|call| call.methods);
+    for method in &methods {
+        assert!(
+            rows.clone().any(|row| row == method),
+            "`Node::{method}` has no row: add it to verify/models/src/pairs/calls.rs"
+        );
+        world.reached("a call has a row");
+    }
+    for row in rows {
+        assert!(methods.contains(*row), "the source has no `Node::{row}`");
+    }
+}

@@ -1,0 +1,326 @@
+//! The general properties, which hold after every pair. The cluster runs in one order here.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use biglock::{DiskCondition, Members, NodeId, Outside, Payload, RoleKind, Stopped, Time};
+use loom::thread::Thread;
+
+use super::calls::Ends;
+use super::scene::{Effect, Scene};
+use super::states::State;
+use crate::world::{Cluster, HEARTBEAT, Member, Task};
+
+/// Longer than every timeout of a call, and than an election after it.
+const PATIENCE: Duration = Duration::from_secs(3);
+
+/// One side of the pair.
+pub(super) struct Side {
+    pub(super) name: &'static str,
+    pub(super) task: Arc<Task>,
+    pub(super) ends: Ends,
+    pub(super) effect: Effect,
+}
+
+/// The cluster after a pair.
+pub(super) struct Aftermath<'a> {
+    cluster: Cluster,
+    scene: &'a Scene,
+    state: &'a State,
+    sides: &'a [Side; 2],
+    /// The time at the end of the race.
+    began: Time,
+    /// The other nodes that the starting state has stopped.
+    stopped_before: Vec<u64>,
+}
+
+/// What was true before the race.
+pub(super) struct Before {
+    /// The last index in any log.
+    last: u64,
+    term: u64,
+    stopped: Vec<u64>,
+}
+
+impl Before {
+    pub(super) fn of(cluster: &Cluster) -> Before {
+        let views = cluster.members.iter().map(|member| member.host.view());
+        let stopped = cluster.members.iter().filter(|it| it.host.view().stopped);
+        Before {
+            last: views.clone().map(|view| view.last).max().unwrap_or(0),
+            term: latest_term(cluster),
+            stopped: stopped.map(|member| member.id).collect(),
+        }
+    }
+}
+
+fn latest_term(cluster: &Cluster) -> u64 {
+    let terms = (cluster.members.iter()).map(|member| member.host.view().hard_state.term.0);
+    terms.max().unwrap_or(0)
+}
+
+/// Checks all general properties.
+pub(super) fn check(
+    cluster: Cluster,
+    (scene, state): (&Scene, &State),
+    sides: &[Side; 2],
+    before: &Before,
+) {
+    cluster.follow_clock(scene.member.id);
+    let mut after = Aftermath {
+        cluster,
+        scene,
+        state,
+        sides,
+        began: scene.member.now(),
+        stopped_before: before.stopped.clone(),
+    };
+    after.calls_end(Ends::Always);
+    scene.member.host.fail_no_more();
+    scene.member.host.stall_reads(0);
+    let has_committed = after.healthy_majority_commits();
+    after.end_faults();
+    after.calls_end(Ends::WithDisk);
+    if !has_committed {
+        after.commit();
+    }
+    after.members_catch_up();
+    after.leader_keeps_its_term(before);
+    after.no_trouble_remains();
+    after.stop_ends_waits();
+    after.log_agrees_with_results(before);
+    if state.is_on_disk() {
+        after.bookmarks_follow_from_the_log();
+    }
+}
+
+impl Aftermath<'_> {
+    /// Runs the cluster until `done` holds. The clocks stop at each heartbeat and at each election
+    /// timeout of the node, so a caller's deadline is not rounded up.
+    fn run_until(&mut self, failure: &str, mut done: impl FnMut(&mut Self) -> bool) {
+        let timeout = self.scene.member.host.election_timeout().as_nanos();
+        let deadline = self.scene.member.now() + PATIENCE;
+        loop {
+            self.work();
+            if done(self) {
+                return;
+            }
+            let now = self.scene.member.now();
+            assert!(now < deadline, "{failure}");
+            let to_timeout = timeout - now.since(self.began).as_nanos() % timeout;
+            let to_timeout = Duration::from_nanos(to_timeout as u64);
+            self.cluster.tick(HEARTBEAT.min(to_timeout));
+        }
+    }
+
+    /// Does all work that needs no time. While a read stalls, the node takes two further snapshots:
+    /// the storage keeps entries for a follower until the second one.
+    fn work(&mut self) {
+        loop {
+            self.take_turns();
+            let stalled = self.scene.member.host.take_stalled();
+            if stalled.is_empty() {
+                return;
+            }
+            for _ in 0..2 {
+                drop(self.cluster.leader().map(|it| it.node.propose("later")));
+                self.take_turns();
+                drop(self.scene.member.node.snapshot_async());
+                self.take_turns();
+            }
+            stalled.iter().for_each(Thread::unpark);
+        }
+    }
+
+    fn take_turns(&mut self) {
+        self.cluster.has_sleepers = self.sides.iter().any(|side| side.task.is_blocked());
+        self.cluster.refresh();
+        self.cluster.work_until(|_| false);
+    }
+
+    /// Every call ends, unless it may wait for more than `limit`.
+    fn calls_end(&mut self, limit: Ends) {
+        let limit = if self.scene.member.host.is_hung() {
+            limit
+        } else {
+            Ends::WithDisk
+        };
+        for side in self.sides.iter().filter(|side| side.ends <= limit) {
+            let failure = format!("the call {} never ends", side.name);
+            self.run_until(&failure, |_| side.task.has_ended());
+        }
+    }
+
+    fn is_healthy(&self, member: &Member) -> bool {
+        let is_isolated = self.scene.record().isolated.contains(&member.id);
+        !is_isolated && !member.host.is_hung() && !member.host.view().stopped
+    }
+
+    /// If a majority of the voters writes and is connected, it commits while the faults last. A
+    /// change that is not forced leaves such a majority. Returns whether there is one.
+    fn healthy_majority_commits(&mut self) -> bool {
+        let members = &self.cluster.members;
+        let healthy = members.iter().filter(|member| self.is_healthy(member));
+        let healthy = healthy.map(|member| NodeId(member.id)).collect();
+        let latest = members.iter().filter_map(|member| member.host.members());
+        let mut known = latest.chain([self.scene.world.committed_members()]);
+        let suffice = |members: Members| members.is_empty() || members.are_majority(&healthy);
+        let has_majority = known.all(suffice);
+        let has_fault = self.sides.iter().any(|side| side.effect == Effect::Fault);
+        assert!(
+            has_majority || has_fault || self.state.effect == Effect::Fault,
+            "a change that was not forced leaves the cluster without a healthy majority"
+        );
+        if has_majority {
+            self.commit();
+        }
+        has_majority
+    }
+
+    fn commit(&mut self) {
+        let first = self.scene.world.commit_index() + 1;
+        let last = Payload::Command("last".into());
+        self.run_until("a healthy majority commits nothing", |after| {
+            let leader = after.cluster.leader();
+            if let Some(leader) = leader.filter(|leader| after.is_healthy(leader)) {
+                drop(leader.node.propose("last"));
+                after.work();
+            }
+            let entries = after.scene.world.committed_from(first);
+            entries.iter().any(|(_, entry)| entry.payload == last)
+        });
+    }
+
+    /// A node stops exactly for the faults that were injected. It restarts here.
+    fn end_faults(&mut self) {
+        let Scene { world, member, .. } = self.scene;
+        world.mend();
+        self.scene.record().isolated.clear();
+        if member.host.is_hung() {
+            member.host.end_hang();
+            self.cluster.has_sleepers = true;
+            self.cluster.refresh();
+        }
+        for id in std::mem::take(&mut self.stopped_before) {
+            self.cluster.restart(id);
+        }
+        if !member.host.view().stopped {
+            return;
+        }
+        match member.node.shutdown() {
+            Ok(()) if self.scene.record().is_stopped => {}
+            Err(Stopped::Storage(_) | Stopped::StateMachineFailed(_))
+                if member.host.has_failed() => {}
+            other => panic!("a node stops for a fault that has not happened: {other:?}"),
+        }
+        self.calls_end_with_the_node();
+        self.cluster.restart(member.id);
+    }
+
+    fn calls_end_with_the_node(&mut self) {
+        self.work();
+        for Side { name, task, .. } in self.sides {
+            assert!(task.has_ended(), "{name} still waits on a stopped node");
+        }
+    }
+
+    /// The nodes that belong to the cluster.
+    fn members(&self) -> impl Iterator<Item = &Member> {
+        let members = self.scene.world.committed_members();
+        let is_member = move |id| members.contains(NodeId(id));
+        self.cluster
+            .members
+            .iter()
+            .filter(move |it| is_member(it.id))
+    }
+
+    fn members_catch_up(&mut self) {
+        self.run_until("a member never catches up", |after| {
+            let commit = after.scene.world.commit_index();
+            let is_current = |member: &Member| {
+                let view = member.host.view();
+                assert!(!view.stopped, "node {} stops without a fault", member.id);
+                view.leader.is_some() && (view.applied, view.last) == (commit, commit)
+            };
+            after.members().all(is_current)
+        });
+    }
+
+    fn leader_keeps_its_term(&self, before: &Before) {
+        assert!(
+            self.scene.record().may_lose_term || latest_term(&self.cluster) == before.term,
+            "the leader has lost its term without a fault and without a successful command"
+        );
+    }
+
+    /// The node reports no fault that has not happened, and keeps nothing of the calls.
+    fn no_trouble_remains(&mut self) {
+        let Member { node, host, .. } = self.cluster.member(self.scene.member.id);
+        let status = node.status();
+        let has_hung = self.state.effect == Effect::Fault;
+        assert!(
+            status.mismatches.is_empty()
+                && (status.disk.condition == DiskCondition::Healthy || has_hung)
+                && (status.disk.failed_reads == 0 || host.has_failed()),
+            "a node reports a fault that has not happened: {status:?}"
+        );
+        assert!(
+            status.role != RoleKind::Leader || status.transferring_to.is_none(),
+            "a transfer outlasts its call"
+        );
+        let (monitor, outside) = (node.internals().monitor(), &mut Outside::caller());
+        let members = monitor.enter(outside, "read the members", |it| it.raft.members().clone());
+        assert!(
+            host.members().is_none_or(|known| known == members),
+            "the transport does not have the latest members"
+        );
+        self.run_until("a node keeps a caller that has its result", |after| {
+            let open = after.sides.iter().filter(|side| !side.task.has_ended());
+            let node = &after.cluster.member(after.scene.member.id).node;
+            node.metrics().waiting_callers <= open.count() as u64
+        });
+    }
+
+    /// A stop ends the waits without a timeout, and the threads that sleep.
+    fn stop_ends_waits(&mut self) {
+        self.scene.record().is_over = true;
+        let _checked_before = self.scene.member.node.shutdown();
+        self.calls_end_with_the_node();
+    }
+
+    /// No command that was refused or lost is committed, and exactly the reported changes are.
+    fn log_agrees_with_results(&self, before: &Before) {
+        let (record, mut changes) = (self.scene.record(), 0);
+        for (_, entry) in self.scene.world.committed_from(before.last + 1) {
+            match &entry.payload {
+                Payload::Command(command) => assert!(
+                    !record.never_committed.contains(command),
+                    "{command:?} is committed, and was reported as refused or lost"
+                ),
+                Payload::Members(_) => changes += 1,
+                _ => {}
+            }
+        }
+        let (reported, undecided) = record.changes;
+        assert!(
+            (reported..=reported + undecided).contains(&changes),
+            "{changes} changes of the members are committed, and {reported} were reported"
+        );
+    }
+
+    /// The node restarts on its bookmarks and takes a snapshot. Its disk compares that with the
+    /// sessions, the registry and the state that the committed entries give.
+    fn bookmarks_follow_from_the_log(&mut self) {
+        let id = self.scene.member.id;
+        let _checked_before = self.cluster.member(id).node.shutdown();
+        let applied = self.cluster.member(id).host.view().applied;
+        self.cluster.restart(id);
+        let Member { node, host, .. } = self.cluster.member(id);
+        assert_eq!(host.view().applied, applied, "a node resumes at its state");
+        drop(node.snapshot_async());
+        self.work();
+        let stored = self.scene.world.disk(id).snapshot;
+        let stored = stored.map(|snapshot| snapshot.last.index);
+        assert!(stored >= Some(applied), "a resumed node takes no snapshot");
+    }
+}

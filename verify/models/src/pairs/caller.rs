@@ -1,0 +1,161 @@
+//! One call in progress, and what each kind of error must mean.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use biglock::{Bytes, Node, NodeId, Payload, ProposeError, ReadError, Stopped, Undecided};
+
+use super::scene::Scene;
+use crate::history::View;
+use crate::world::{Moment, TIMEOUT};
+
+/// The result of a call whose promise was checked. An error has its text.
+pub(super) type Outcome = Result<(), String>;
+
+/// The caller on one side of a pair.
+#[derive(Clone)]
+pub(super) struct Caller {
+    pub(super) scene: Arc<Scene>,
+    /// Whether it is the second of the pair.
+    pub(super) is_second: bool,
+    /// Whether it uses the blocking form of the call.
+    pub(super) blocks: bool,
+    begin: Arc<OnceLock<Moment>>,
+}
+
+impl Caller {
+    /// The call begins with the next critical section of the current thread.
+    pub(super) fn new(scene: &Arc<Scene>, is_second: bool, blocks: bool) -> Caller {
+        Caller {
+            scene: scene.clone(),
+            is_second,
+            blocks,
+            begin: scene.member.host.next_section(),
+        }
+    }
+
+    pub(super) fn node(&self) -> &Node {
+        &self.scene.member.node
+    }
+
+    pub(super) fn id(&self) -> NodeId {
+        NodeId(self.scene.member.id)
+    }
+
+    /// The node now.
+    pub(super) fn view(&self) -> View {
+        self.scene.member.host.view()
+    }
+
+    /// The latest moment at which the call can have begun.
+    pub(super) fn begin(&self) -> Moment {
+        *self.begin.get().expect("every call takes the lock")
+    }
+
+    pub(super) fn waited(&self) -> Duration {
+        self.scene.member.now().since(self.begin().now)
+    }
+
+    /// A text that only this side of the pair uses.
+    pub(super) fn own(&self, texts: [&'static str; 2]) -> &'static str {
+        texts[usize::from(self.is_second)]
+    }
+
+    /// The node has applied all that was committed before the call.
+    pub(super) fn assert_current(&self) {
+        let (applied, committed) = (self.view().applied, self.begin().committed);
+        assert!(
+            applied >= committed,
+            "a read is served after entry {applied}, and {committed} was committed before it"
+        );
+    }
+
+    /// This is the entry at `index`, and the node has applied it.
+    pub(super) fn assert_applied(&self, index: u64, payload: &Payload) {
+        let committed = self.scene.world.committed_from(index);
+        assert!(
+            committed
+                .first()
+                .is_some_and(|(_, it)| it.payload == *payload),
+            "a proposal has a reply, and another entry or none is committed at its index"
+        );
+        assert!(
+            self.view().applied >= index,
+            "a proposal has a reply before the node has applied it"
+        );
+    }
+
+    /// The node has stopped for this reason, which an operation has caused.
+    pub(super) fn stopped(&self, why: &Stopped) -> String {
+        let record = self.scene.record();
+        let is_caused = match why {
+            Stopped::Shutdown => record.is_stopped || record.is_over,
+            Stopped::Storage(_) | Stopped::StateMachineFailed(_) => {
+                self.scene.member.host.has_failed()
+            }
+            _ => false,
+        };
+        assert!(
+            self.view().stopped && is_caused,
+            "a call reports a stop that has not happened: {why}"
+        );
+        why.to_string()
+    }
+
+    /// A refusal names the leader that the node knows.
+    pub(super) fn not_leader(&self, leader: Option<NodeId>) {
+        assert!(
+            leader == self.begin().view.leader && leader != Some(self.id()),
+            "a refusal names {leader:?} as the leader, and the node knows another"
+        );
+    }
+
+    pub(super) fn not_proposed(&self, command: Option<&Bytes>, why: &ProposeError) -> String {
+        let never = command.cloned();
+        self.scene.record().never_committed.extend(never);
+        match why {
+            ProposeError::NotLeader { leader } => self.not_leader(*leader),
+            ProposeError::Stopped(why) => return self.stopped(why),
+            ProposeError::Transferring => {}
+            _ => panic!("a short command is refused: {why}"),
+        }
+        why.to_string()
+    }
+
+    pub(super) fn undecided(&self, command: Option<&Bytes>, why: &Undecided) -> String {
+        match why {
+            Undecided::Lost => {
+                let never = command.cloned();
+                self.scene.record().never_committed.extend(never);
+            }
+            Undecided::Stopped(why) => return self.stopped(why),
+            _ => {
+                // A snapshot of a later leader may have replaced the entry.
+                let is_replaced = self.view().hard_state.term > self.begin().view.hard_state.term;
+                assert!(
+                    is_replaced || self.waited() > TIMEOUT,
+                    "a proposal is given up before an election timeout has passed"
+                );
+            }
+        }
+        why.to_string()
+    }
+
+    pub(super) fn unread(&self, why: &ReadError) -> String {
+        match why {
+            ReadError::Stopped(why) => return self.stopped(why),
+            ReadError::NoLeader => assert!(
+                self.waited() > TIMEOUT,
+                "a read is given up before an election timeout has passed"
+            ),
+            ReadError::Removed => assert!(self.is_removed(), "a member reports its removal"),
+            _ => panic!("one of a few reads is refused: {why}"),
+        }
+        why.to_string()
+    }
+
+    /// Whether the committed members lack the node.
+    pub(super) fn is_removed(&self) -> bool {
+        !self.scene.world.committed_members().contains(self.id())
+    }
+}

@@ -1,0 +1,179 @@
+//! The calls that propose a command, and their promises.
+
+use std::time::Duration;
+
+use biglock::lock::promise;
+use biglock::node::Reply;
+use biglock::typed::{self, TypedError};
+use biglock::{Bytes, Payload, Proposal, ProposeError, SessionReply, SessionRequest};
+use serde::{Deserialize, Serialize};
+
+use super::caller::{Caller, Outcome};
+use super::scene::EARLIER;
+use crate::probe;
+
+/// The state machine replies with the command.
+async fn reply_to(it: &Caller, command: &'static str, proposal: Proposal) -> Outcome {
+    let (index, bytes) = (proposal.index(), Bytes::from(command));
+    let reply = if it.blocks {
+        proposal.wait()
+    } else {
+        proposal.await
+    };
+    let reply = reply.map_err(|why| it.undecided(Some(&bytes), &why))?;
+    assert_eq!(reply, bytes, "the reply is not that of the command");
+    it.assert_applied(index, &Payload::Command(bytes));
+    assert_ran_once(it, command);
+    Ok(())
+}
+
+fn assert_ran_once(it: &Caller, command: &'static str) {
+    let ran = it.scene.world.ran(it.id().0, command);
+    assert!(ran == 1, "a command with a reply has run {ran} times");
+}
+
+pub(super) async fn propose(it: &Caller) -> Outcome {
+    let command = it.own(["first", "second"]);
+    let proposal = it.node().propose(command);
+    let proposal = proposal.map_err(|why| it.not_proposed(Some(&command.into()), &why))?;
+    reply_to(it, command, proposal).await
+}
+
+pub(super) async fn propose_then(it: &Caller) -> Outcome {
+    let command = it.own(["first", "second"]);
+    let ((promise, awaited), host) = (promise(), it.scene.member.host.clone());
+    let begun = it.node().propose_then(command, move |outside, decided| {
+        probe::assert_unlocked("runs a callback");
+        let thread = outside.thread();
+        assert!(
+            thread == "apply" || host.view().stopped,
+            "thread {thread} runs a callback"
+        );
+        promise.fulfill(outside, decided);
+    });
+    let bytes = Bytes::from(command);
+    begun.map_err(|why| it.not_proposed(Some(&bytes), &why))?;
+    let decided = awaited.await.expect("a callback runs, and is not dropped");
+    let reply = decided.map_err(|why| it.undecided(Some(&bytes), &why))?;
+    assert_eq!(reply, Reply::Command(bytes), "the reply of the command");
+    assert_ran_once(it, command);
+    Ok(())
+}
+
+/// The third command is too long, so the fourth is not proposed.
+pub(super) async fn propose_all(it: &Caller) -> Outcome {
+    let accepted = [it.own(["first", "second"]), it.own(["first+", "second+"])];
+    let [first, second] = accepted.map(Bytes::from);
+    let commands = [first, second, Bytes::from_static(&[0; 5000]), "late".into()];
+    let (proposals, refusal) = it.node().propose_all(commands.clone());
+    let never = commands[proposals.len()..].iter().cloned();
+    it.scene.record().never_committed.extend(never);
+    match (proposals.len(), refusal) {
+        (2, Err(ProposeError::TooLarge { size: 5000, .. })) => {}
+        (0, Err(why)) => return Err(it.not_proposed(None, &why)),
+        other => panic!("a batch with a long third command gives {other:?}"),
+    }
+    let mut outcome = Ok(());
+    for (command, proposal) in accepted.into_iter().zip(proposals) {
+        outcome = outcome.and(reply_to(it, command, proposal).await);
+    }
+    outcome
+}
+
+/// As its own reply, it has the tag of a reply and then this number.
+#[derive(Serialize, Deserialize)]
+struct Echo(u8, u8);
+
+impl typed::Command for Echo {
+    type Reply = u8;
+}
+
+pub(super) async fn propose_typed(it: &Caller) -> Outcome {
+    let command = Echo(0, 1 + u8::from(it.is_second));
+    let bytes = typed::encode(&command).expect("two numbers can be encoded");
+    let failed = |why| match why {
+        TypedError::Propose(why) => it.not_proposed(Some(&bytes), &why),
+        TypedError::Undecided(why) => it.undecided(Some(&bytes), &why),
+        other => panic!("a typed command gives {other}"),
+    };
+    let proposal = it.node().propose_typed(&command).map_err(failed)?;
+    let index = proposal.index();
+    let reply = if it.blocks {
+        proposal.wait()
+    } else {
+        proposal.await
+    };
+    assert_eq!(
+        reply.map_err(failed)?,
+        command.1,
+        "the reply of the command"
+    );
+    it.assert_applied(index, &Payload::Command(bytes));
+    Ok(())
+}
+
+/// Returns the index of the request and its reply.
+async fn call(it: &Caller, request: SessionRequest) -> Result<(u64, SessionReply), String> {
+    let call = it.node().call(request.clone());
+    let call = call.map_err(|why| it.not_proposed(None, &why))?;
+    let index = call.index();
+    let reply = if it.blocks { call.wait() } else { call.await };
+    let reply = reply.map_err(|why| it.undecided(None, &why))?;
+    it.assert_applied(index, &Payload::Session(request.into()));
+    Ok((index, reply))
+}
+
+/// Whether an entry before `index` has closed the session.
+fn is_closed(it: &Caller, index: u64) -> bool {
+    let session = it.scene.session;
+    let close = Payload::Session(SessionRequest::Close { session }.into());
+    let entries = it.scene.world.committed_from(session);
+    let mut earlier = entries.iter().take_while(|(at, _)| *at < index);
+    earlier.any(|(_, entry)| entry.payload == close)
+}
+
+pub(super) async fn open_session(it: &Caller) -> Outcome {
+    let patience = Duration::from_secs(3600);
+    let (session, reply) = call(it, SessionRequest::Open { patience }).await?;
+    assert_eq!(reply, SessionReply::Opened { session }, "the new session");
+    Ok(())
+}
+
+/// Both sides of a pair send the same request.
+pub(super) async fn call_in_session(it: &Caller) -> Outcome {
+    run_once(it, 2, "once").await
+}
+
+pub(super) async fn repeat_in_session(it: &Caller) -> Outcome {
+    run_once(it, 1, EARLIER).await
+}
+
+async fn run_once(it: &Caller, sequence: u64, command: &'static str) -> Outcome {
+    let request = SessionRequest::Call {
+        session: it.scene.session,
+        sequence,
+        seen: 1,
+        command: command.into(),
+    };
+    let (index, reply) = call(it, request).await?;
+    if is_closed(it, index) {
+        assert_eq!(reply, SessionReply::Expired, "a closed session replies");
+    } else {
+        let done = SessionReply::Done(command.into());
+        assert!(reply == done, "an open session replies {reply:?}");
+        assert_ran_once(it, command);
+    }
+    Ok(())
+}
+
+pub(super) async fn close_session(it: &Caller) -> Outcome {
+    let session = it.scene.session;
+    let (index, reply) = call(it, SessionRequest::Close { session }).await?;
+    let expected = if is_closed(it, index) {
+        SessionReply::Expired
+    } else {
+        SessionReply::Closed
+    };
+    assert_eq!(reply, expected, "the reply to the end of a session");
+    Ok(())
+}

@@ -1,0 +1,334 @@
+//! Chooses a pair of operations, and runs it.
+
+use std::sync::{Arc, Mutex};
+use std::task::Wake;
+
+use super::aftermath::{self, Before, Side};
+use super::caller::Caller;
+use super::calls::{CALLS, Call, Ends, Topic};
+use super::events::{EVENTS, Event, Kind, Ready};
+use super::race::{self, Racer};
+use super::scene::{Effect, Scene};
+use super::states::State;
+use crate::world::{Cluster, Task, World};
+
+/// The events that every form of every call meets in the default run.
+const ENDINGS: [&str; 2] = ["stop", "partition"];
+
+/// A part of the pairs of one starting state.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Part {
+    /// Each call that suits the state beside each operation, in its cheaper form. Every other form
+    /// and call beside itself, a stop and a partition.
+    Calls,
+    /// All other pairs with a call.
+    OtherCalls,
+    /// Two events.
+    Events,
+    /// A client's call, a timer or a fault at every moment of the work that an operation causes in
+    /// the cluster.
+    Progress,
+    /// The same for an operator's command.
+    Commands,
+    /// A turn or a call that uses the disk, beside such a call or a stop. Their reads of the log
+    /// and of snapshots stall until later snapshots have replaced the files.
+    StalledReads,
+}
+
+#[derive(Clone, Copy)]
+enum Operation {
+    /// With whether it blocks.
+    Call(&'static Call, bool),
+    Event(&'static Event),
+}
+
+impl Operation {
+    fn events() -> impl Iterator<Item = Operation> {
+        EVENTS.iter().map(Operation::Event)
+    }
+
+    fn calls() -> impl Iterator<Item = Operation> {
+        let forms =
+            |call: &'static Call| call.forms.iter().map(move |it| Operation::Call(call, *it));
+        CALLS.iter().flat_map(forms)
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Operation::Call(call, _) => call.name,
+            Operation::Event(event) => event.name,
+        }
+    }
+
+    fn effect(self) -> Effect {
+        match self {
+            Operation::Call(call, _) => call.effect,
+            Operation::Event(event) => event.effect,
+        }
+    }
+
+    /// Whether it suits the state, and is the cheaper form if it is a call.
+    fn is_usual(self, state: &State) -> bool {
+        match self {
+            Operation::Call(call, blocks) => {
+                let has_topic = call.topic.is_none_or(|it| state.topics.contains(&it));
+                call.forms[0] == blocks && has_topic && (state.leads || !call.needs_leader)
+            }
+            Operation::Event(event) => {
+                let is_wide = !state.leads || state.topics.contains(&Topic::Variants);
+                is_wide || !matches!(event.kind, Kind::Sleep(_))
+            }
+        }
+    }
+
+    /// Whether it causes work and never sleeps. The arrival of a new node causes too much.
+    fn begins_work(self) -> bool {
+        match self {
+            Operation::Call(call, blocks) => !blocks && call.ends != Ends::AtGoal,
+            Operation::Event(event) => {
+                event.name != "Introduction"
+                    && matches!(event.kind, Kind::Message | Kind::Report | Kind::Act(_))
+            }
+        }
+    }
+
+    fn uses_disk(self) -> bool {
+        match self {
+            Operation::Call(call, blocks) => call.ends == Ends::WithDisk && call.forms[0] == blocks,
+            Operation::Event(event) => {
+                matches!(
+                    event.kind,
+                    Kind::Turn("disk" | "apply" | "snapshot" | "transfer")
+                )
+            }
+        }
+    }
+
+    fn is_event(self) -> bool {
+        matches!(self, Operation::Event(_))
+    }
+
+    fn needs_leader(self) -> bool {
+        matches!(self, Operation::Call(call, _) if call.needs_leader)
+    }
+
+    fn is_act(self) -> bool {
+        matches!(self, Operation::Event(event) if matches!(event.kind, Kind::Act(_)))
+    }
+}
+
+impl Part {
+    /// The first operations. An event comes first, because it may not arise.
+    fn firsts(self, state: &State) -> Vec<Operation> {
+        let all = Operation::events().chain(Operation::calls());
+        match self {
+            Part::Calls | Part::OtherCalls => all.collect(),
+            Part::Events => Operation::events().collect(),
+            Part::StalledReads => all.filter(|it| it.uses_disk()).collect(),
+            Part::Progress | Part::Commands => {
+                (all.filter(|it| it.is_usual(state) && it.begins_work())).collect()
+            }
+        }
+    }
+
+    /// The partners of one of them, so that each pair occurs once. Two events that need a
+    /// preparation occur in both orders of their preparations.
+    fn seconds(self, state: &State, first: Operation) -> Vec<Operation> {
+        let is_before = |other: &Operation| match (first, *other) {
+            (Operation::Call(a, x), Operation::Call(b, y)) => (a.name, x) != (b.name, y),
+            (Operation::Event(a), Operation::Event(b)) => first.is_act() && a.name != b.name,
+            _ => false,
+        };
+        let is_usual = |other: &Operation| first.is_usual(state) && other.is_usual(state);
+        let is_basic = |other: &Operation| {
+            is_usual(other)
+                || !is_before(other) && !first.is_event()
+                || ENDINGS.contains(&first.name())
+        };
+        // A node that does not lead refuses both at once, unless an event changes its role.
+        let meets =
+            |other: &Operation| state.leads || !(first.needs_leader() && other.needs_leader());
+        let calls = Operation::calls().skip_while(is_before);
+        match self {
+            Part::Calls => calls.filter(is_basic).collect(),
+            Part::OtherCalls => calls.filter(|it| !is_basic(it) && meets(it)).collect(),
+            Part::Events => Operation::events().skip_while(is_before).collect(),
+            Part::StalledReads => {
+                let stop = Operation::events().filter(|it| it.name() == "stop");
+                calls.filter(|it| it.uses_disk()).chain(stop).collect()
+            }
+            Part::Progress | Part::Commands => {
+                // Two calls with several steps, or a blocking one on a leader, would multiply the
+                // orders of a whole round. They meet in the other parts.
+                let is_long = |it: &Operation| match (first, *it) {
+                    (_, Operation::Call(_, true)) => state.leads,
+                    (Operation::Call(a, _), Operation::Call(b, _)) => a.has_steps && b.has_steps,
+                    _ => false,
+                };
+                let is_command = |it: &Operation| !it.is_event() && it.effect() != Effect::Nothing;
+                let acts = Operation::events().filter(|it| it.is_act());
+                let all = acts.chain(Operation::calls().filter(|it| is_usual(it) && !is_long(it)));
+                all.filter(|it| is_command(it) == (self == Part::Commands))
+                    .collect()
+            }
+        }
+    }
+}
+
+/// One execution of one of these pairs.
+pub(super) fn run(world: &World, state: &'static State, part: Part) {
+    let first = world.choose(part.firsts(state));
+    let mut cluster = state.base(world);
+    let scene = Scene::new(&cluster, state.node);
+    (state.enter)(&mut cluster, &scene);
+    cluster.refresh();
+    let seconds = part.seconds(state, first);
+    let first_ready = prepare(first, &mut cluster, &scene).filter(|_| !seconds.is_empty());
+    let Some(first_ready) = first_ready else {
+        return end_without_a_pair(cluster, &scene);
+    };
+    let (second, time) = (world.choose(seconds), scene.member.now());
+    let second_ready = match &first_ready {
+        // A message beside itself is a duplicate.
+        Some(Ready::Message(_)) if first.name() == second.name() => first_ready.clone(),
+        _ => match prepare(second, &mut cluster, &scene) {
+            Some(ready) => ready,
+            None => return end_without_a_pair(cluster, &scene),
+        },
+    };
+    let has_stood_still = matches!(first_ready, Some(Ready::Turn(_))) && time < scene.member.now();
+    let loses = |it: &Operation| matches!(it, Operation::Event(event) if event.needs_losses());
+    let losses = [first, second].into_iter().filter(loses).count() + scene.record().isolated.len();
+    // A thread has not run for a while, or the leader may have missed a majority.
+    let effect = if has_stood_still || losses > 1 {
+        Effect::Fault
+    } else {
+        state.effect
+    };
+    scene.record().may_lose_term = effect >= Effect::Leadership;
+    if part == Part::StalledReads {
+        // So a reader that tries again is overtaken again.
+        scene.member.host.stall_reads(3);
+    }
+    world.run.forget();
+
+    let setting = |other: Operation| Setting {
+        scene: scene.clone(),
+        leads: state.leads,
+        effect: effect.max(other.effect()),
+    };
+    let (first, mut first_racer) = side(first, first_ready, false, setting(second));
+    let (second, second_racer) = side(second, second_ready, true, setting(first.1));
+    let (sides, before) = ([first.0, second.0], Before::of(&cluster));
+    let shared = Arc::new(Mutex::new(Some(cluster)));
+    if matches!(part, Part::Progress | Part::Commands) {
+        let (begin, shared) = (first_racer.1, shared.clone());
+        first_racer.1 = Box::new(move || {
+            begin();
+            let mut cluster = take(&shared);
+            cluster.follow_clock(state.node);
+            cluster.settle();
+            *shared.lock().expect("no thread panics") = Some(cluster);
+        });
+    }
+    race::run(
+        world,
+        &[scene.member.node.internals()],
+        [first_racer, second_racer],
+    );
+    aftermath::check(take(&shared), (&scene, state), &sides, &before);
+}
+
+fn take(shared: &Mutex<Option<Cluster>>) -> Cluster {
+    let cluster = shared.lock().expect("no thread panics").take();
+    cluster.expect("a thread of a node has lost its work to another thread")
+}
+
+/// `None` if the operation cannot happen. A call needs no preparation.
+fn prepare(operation: Operation, cluster: &mut Cluster, scene: &Scene) -> Option<Option<Ready>> {
+    match operation {
+        Operation::Call(..) => Some(None),
+        Operation::Event(event) => event.prepare(cluster, scene).map(Some),
+    }
+}
+
+fn end_without_a_pair(mut cluster: Cluster, scene: &Scene) {
+    scene.member.host.end_hang();
+    cluster.has_sleepers = true;
+    cluster.refresh();
+}
+
+/// What an operation has beside it.
+struct Setting {
+    scene: Arc<Scene>,
+    leads: bool,
+    /// Of the state and of the other operation.
+    effect: Effect,
+}
+
+impl Setting {
+    fn excuses_failure_of(&self, call: &Call) -> bool {
+        let least = match (call.needs_leader, call.effect) {
+            (true, _) if !self.leads => Effect::Nothing,
+            (true, Effect::Nothing) => Effect::Leadership,
+            (true, _) => Effect::Members,
+            (false, _) => Effect::Fault,
+        };
+        self.effect >= least
+    }
+}
+
+/// The task and the thread of one operation.
+fn side(
+    operation: Operation,
+    ready: Option<Ready>,
+    is_second: bool,
+    setting: Setting,
+) -> ((Side, Operation), Racer) {
+    let (name, effect, scene) = (operation.name(), operation.effect(), setting.scene.clone());
+    let (thread, ends, task) = match operation {
+        Operation::Call(call, blocks) => {
+            let made = make(call, is_second, blocks, setting);
+            ("caller", call.ends, Task::new(made))
+        }
+        Operation::Event(event) => {
+            scene.record().may_lose_term |= effect >= Effect::Leadership;
+            let ready = ready.expect("an event is prepared");
+            let happen = async move { ready.happen(&setting.scene) };
+            // A thread of the node may sleep until the stop.
+            (event.thread(), Ends::AtGoal, Task::new(happen))
+        }
+    };
+    scene.world.note(thread, name);
+    scene.world.reached(name);
+    let started = task.clone();
+    let side = Side {
+        name,
+        task,
+        ends,
+        effect,
+    };
+    (
+        (side, operation),
+        (thread, Box::new(move || started.wake())),
+    )
+}
+
+/// Makes a call, which must succeed unless something beside it is a reason to fail.
+async fn make(call: &'static Call, is_second: bool, blocks: bool, setting: Setting) {
+    let caller = Caller::new(&setting.scene, is_second, blocks);
+    let outcome = (call.make)(&caller).await;
+    let moves = call.effect == Effect::Leadership && outcome.is_ok();
+    setting.scene.record().may_lose_term |= moves || call.effect == Effect::Fault;
+    match outcome {
+        Ok(()) => setting.scene.world.reached("a call succeeds"),
+        Err(why) => {
+            assert!(
+                setting.excuses_failure_of(call) || caller.is_removed(),
+                "the call {} fails without a reason: {why}",
+                call.name
+            );
+            setting.scene.world.reached("a call fails");
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Runs two threads in every interleaving, until each has ended or has begun to sleep.
+//!
+//! A blocking call ends only if the cluster continues, so the harness cannot wait for the end of
+//! both threads. Here the main thread parks during the race, and then runs the cluster in one
+//! order.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use biglock::lock::sync::locks_taken;
+use loom::thread::{self, Thread, ThreadId};
+
+use crate::harness::Gate;
+use crate::world::World;
+use crate::{checker, probe};
+
+/// The name of a thread, and its code.
+pub(crate) type Racer = (&'static str, Box<dyn FnOnce() + Send>);
+
+struct Race {
+    /// The threads that have neither ended nor slept.
+    running: Mutex<Vec<ThreadId>>,
+    main: Thread,
+}
+
+impl Race {
+    /// The current thread ends or sleeps.
+    fn leave(&self) {
+        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        let own = thread::current().id();
+        if running.extract_if(.., |id| *id == own).count() > 0 && running.is_empty() {
+            checker::stop_exploring();
+            self.main.unpark();
+        }
+    }
+}
+
+/// Each thread must begin by taking one of the `gates`. Returns when both threads have ended or
+/// sleep. Loom explores nothing from then on.
+pub(crate) fn run(world: &World, gates: &[&dyn Gate], racers: [Racer; 2]) {
+    let race = Arc::new(Race {
+        running: Mutex::default(),
+        main: thread::current(),
+    });
+    let start = |(name, body): Racer| {
+        let (race, taken) = (race.clone(), locks_taken());
+        checker::spawn(name, move || {
+            let running = race.running.lock();
+            (running.unwrap_or_else(PoisonError::into_inner)).push(thread::current().id());
+            body();
+            race.leave();
+        });
+        checker::yield_now();
+        assert!(
+            locks_taken() == taken,
+            "{name} takes another lock before a gate, and loom runs that in one order"
+        );
+    };
+    let start_all = || {
+        // A thread of the set-up may not have reached its first lock yet.
+        checker::yield_now();
+        racers.into_iter().for_each(start);
+    };
+    hold(gates, Box::new(start_all));
+    let sleeper = race.clone();
+    probe::on_sleep(move || sleeper.leave());
+    world.explore();
+    thread::park();
+    // A thread that the other one has woken continues first.
+    checker::yield_now();
+    world.run.end_race();
+}
+
+fn hold(gates: &[&dyn Gate], inside: Box<dyn FnOnce() + '_>) {
+    match gates.split_first() {
+        None => inside(),
+        Some((gate, rest)) => gate.hold(Box::new(|| hold(rest, inside))),
+    }
+}

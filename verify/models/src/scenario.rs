@@ -1,0 +1,374 @@
+//! The nodes, monitors and threads of a check.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
+
+use biglock::lock::{Guarded, Monitor, Step};
+use biglock::node::NodeThreads;
+use biglock::{Node, NodeId, Outside, StateMachine, Stopped, Time};
+
+use crate::harness::GATE;
+use crate::history::Event;
+use crate::models::leading;
+use crate::world::{NodeSpec, Wire, World, request};
+
+/// One execution of a check: its nodes, monitors and threads, and what must hold.
+///
+/// A clone refers to the same execution, so threads can have one.
+#[derive(Clone)]
+pub struct Scenario {
+    world: World,
+    inner: Arc<Inner>,
+}
+
+#[derive(Default)]
+struct Inner {
+    /// The running threads that do not belong to a node.
+    own_threads: AtomicUsize,
+    /// Whether the node's apply thread takes part.
+    applies: Arc<AtomicBool>,
+    /// Nodes with threads of their own, which end when the node stops.
+    running: Mutex<Vec<Arc<NodeThreads>>>,
+    clocks: Mutex<Vec<Arc<dyn HasClock>>>,
+    names: Arc<Mutex<Vec<&'static str>>>,
+    laws: Arc<Mutex<Vec<Law>>>,
+    checks: Mutex<Vec<Check>>,
+}
+
+/// The lane of events before the threads start.
+const SETUP: &str = "setup";
+
+/// The node records its callers under this name.
+const CALLER: &str = "caller";
+
+/// The critical section in which a caller requests a snapshot.
+const SNAPSHOT: &str = "ask for a snapshot";
+
+/// Names that the threads of a check cannot have.
+const TAKEN: [&str; 7] = [GATE, SETUP, CALLER, "election", "leader", "disk", "apply"];
+
+type Loop = fn(&NodeThreads, &mut Outside);
+type Law = Box<dyn Fn() + Send>;
+type Check = Box<dyn FnOnce() + Send>;
+
+/// Options of [`Scenario::leader`]. By default, its disk takes no time, a follower replies, and the
+/// clock does not advance.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Setup {
+    slow_disk: bool,
+    silent: bool,
+    upkeep: bool,
+    snapshots: bool,
+}
+
+impl Setup {
+    /// The disk takes time: the node's disk thread takes part and writes the entries. By default,
+    /// the thread that has something to write writes it.
+    pub fn slow_disk(mut self) -> Setup {
+        self.slow_disk = true;
+        self
+    }
+
+    /// No node replies, so no proposal is ever committed.
+    pub fn silent(mut self) -> Setup {
+        self.silent = true;
+        self
+    }
+
+    /// The node's leader thread takes part. It gives up what has waited for too long, so a check
+    /// needs it if time passes.
+    pub fn upkeep(mut self) -> Setup {
+        self.upkeep = true;
+        self
+    }
+
+    /// The node's apply thread takes part and takes snapshots ([`Node::snapshot`]). It always takes
+    /// part if the state machine is not [instant](StateMachine::is_instant).
+    pub fn snapshots(mut self) -> Setup {
+        self.snapshots = true;
+        self
+    }
+}
+
+/// Anything with a clock.
+trait HasClock: Send + Sync {
+    fn tick(&self, outside: &mut Outside, to: Time);
+}
+
+impl<S: Guarded + Send> HasClock for Monitor<S>
+where
+    S::Audience: Send + Sync,
+{
+    fn tick(&self, outside: &mut Outside, to: Time) {
+        Monitor::tick(self, outside, to);
+    }
+}
+
+impl HasClock for NodeThreads {
+    fn tick(&self, outside: &mut Outside, to: Time) {
+        self.monitor().tick(outside, to);
+    }
+}
+
+impl Scenario {
+    /// Runs one execution.
+    #[doc(hidden)]
+    pub fn run(world: World, body: fn(&Scenario)) {
+        let scenario = Scenario::new(world);
+        body(&scenario);
+        assert!(
+            scenario.inner.own_threads.load(Ordering::Relaxed) > 0,
+            "the check has no thread of its own, so nothing is checked: add one with `Scenario::thread`"
+        );
+    }
+
+    fn new(world: World) -> Scenario {
+        let inner: Arc<Inner> = Arc::default();
+        let (laws, names) = (inner.laws.clone(), inner.names.clone());
+        let applies = inner.applies.clone();
+        let asleep = Mutex::new(Vec::new());
+        world.run.listen(move |event| {
+            let event = in_its_lane(event, &locked(&names), &mut locked(&asleep));
+            if let Event::Section {
+                node,
+                section,
+                step,
+                ..
+            } = event
+            {
+                let asks = (node, section, step) == (NodeId(1), SNAPSHOT, Step::Wants);
+                assert!(
+                    !asks || applies.load(Ordering::Relaxed),
+                    "no thread takes the requested snapshot: add the apply thread with `Setup::snapshots`"
+                );
+                let laws = match laws.try_lock() {
+                    Ok(laws) => laws,
+                    Err(TryLockError::Poisoned(laws)) => laws.into_inner(),
+                    Err(TryLockError::WouldBlock) => panic!(
+                        "an invariant uses a node or a monitor whose lock may be held: let the threads record what it needs"
+                    ),
+                };
+                if matches!(step, Step::Left(_) | Step::Waits(_)) {
+                    laws.iter().for_each(|law| law());
+                }
+            }
+            event
+        });
+        let end = inner.clone();
+        world.finally(move || end.finish());
+        Scenario { world, inner }
+    }
+
+    /// Creates the leader: a real node with the user's state machine. It is node 1 of three, leads
+    /// term 1, and its log has only the no-op of that term. Node 2 replies immediately, in the
+    /// sending thread; node 3 never replies. So the calling thread itself commits what it proposes,
+    /// step by step, and other threads may run between any two steps.
+    ///
+    /// If the state machine is not [instant](StateMachine::is_instant), the node's apply thread
+    /// takes part.
+    ///
+    /// A check has at most one leader.
+    pub fn leader(&self, setup: Setup, machine: impl StateMachine + 'static) -> Arc<Node> {
+        self.assert_unset("leader");
+        assert!(
+            self.world.run.engine(NodeId(1)).is_none(),
+            "a check can have only one leader: use a second check for another one"
+        );
+        let instant = machine.is_instant();
+        let mut spec = NodeSpec::new(1, 3).machine(machine);
+        if !setup.silent {
+            spec = spec.wire(Wire::Answered);
+        }
+        if !setup.slow_disk {
+            spec = spec.instant_disk();
+        }
+        let engine = leading::leader(&self.world, spec, 1);
+        // The node's own threads first do what is due.
+        let mut outside = Outside::claim(SETUP);
+        if setup.slow_disk {
+            engine.disk_turn(&mut outside).expect("it runs");
+        }
+        if !instant && !setup.silent {
+            engine.apply_turn(&mut outside).expect("it runs");
+        }
+        self.world.run.forget();
+        let applies = !instant || setup.snapshots;
+        self.inner.applies.store(applies, Ordering::Relaxed);
+        let loops: [(bool, &'static str, Loop); 3] = [
+            (setup.upkeep, "leader", NodeThreads::leader_loop),
+            (setup.slow_disk, "disk", NodeThreads::disk_loop),
+            (applies, "apply", NodeThreads::apply_loop),
+        ];
+        for (wanted, name, body) in loops {
+            if wanted {
+                let engine = engine.clone();
+                self.world
+                    .thread(name, move |outside| body(&engine, outside));
+            }
+        }
+        if setup.upkeep || setup.slow_disk || applies {
+            locked(&self.inner.running).push(engine.clone());
+        }
+        locked(&self.inner.clocks).push(engine.clone());
+        Arc::new(Node::over(engine))
+    }
+
+    /// Creates a monitor of the program, as `Monitor::new` does in production. Its clock stays at
+    /// zero until a thread calls [`pass_time`](Scenario::pass_time). `show` describes the guarded
+    /// data in a few words, for the diagram.
+    ///
+    /// Each thread must start by requesting such a monitor or a node. All threads wait there until
+    /// every thread has started.
+    pub fn monitor<S: Guarded + Send + 'static>(
+        &self,
+        state: S,
+        show: fn(&S) -> String,
+    ) -> Arc<Monitor<S>>
+    where
+        S::Audience: Send + Sync,
+    {
+        self.named_monitor("", state, show)
+    }
+
+    /// The same with a name, which the diagram writes before each critical section.
+    pub fn named_monitor<S: Guarded + Send + 'static>(
+        &self,
+        name: &'static str,
+        state: S,
+        show: fn(&S) -> String,
+    ) -> Arc<Monitor<S>>
+    where
+        S::Audience: Send + Sync,
+    {
+        let monitor = self.world.named_monitor(name, state, show);
+        locked(&self.inner.clocks).push(monitor.clone());
+        monitor
+    }
+
+    /// Adds a thread. Its name must be unique and different from those of the harness and the node.
+    /// The check must have as many threads as it declares, including those of the node, and at most
+    /// four. No thread runs before all exist.
+    pub fn thread(&self, name: &'static str, body: impl FnOnce(&mut Outside) + Send + 'static) {
+        self.assert_unset("thread");
+        assert!(
+            !name.is_empty() && !TAKEN.contains(&name),
+            "{name:?} is not a valid name for a thread; these are reserved: {}",
+            TAKEN.join(", ")
+        );
+        let inner = self.inner.clone();
+        assert!(
+            !locked(&inner.names).contains(&name),
+            "two threads have the name {name:?}: give each thread a unique name"
+        );
+        inner.own_threads.fetch_add(1, Ordering::Relaxed);
+        locked(&inner.names).push(name);
+        self.world.thread(name, move |outside| {
+            body(outside);
+            if inner.own_threads.fetch_sub(1, Ordering::Relaxed) == 1 {
+                let running = std::mem::take(&mut *locked(&inner.running));
+                for node in running {
+                    node.stop(outside, Stopped::Shutdown);
+                }
+            }
+        });
+    }
+
+    fn assert_unset(&self, what: &str) {
+        assert!(
+            !self.world.run.gate_is_open(),
+            "a thread cannot add a {what}: create it in the function of the check, before the threads run"
+        );
+    }
+
+    /// Advances the clocks of the node and of every monitor, one after the other, to this moment
+    /// after the start. This wakes the threads that sleep until then.
+    pub fn pass_time(&self, outside: &mut Outside, to: Time) {
+        let clocks = locked(&self.inner.clocks).clone();
+        for clock in clocks {
+            clock.tick(outside, to);
+        }
+    }
+
+    /// Node 3 requests the vote of `node` in the next term, and so ends its leadership. From then
+    /// on, it is open whether its uncommitted proposals will be committed.
+    pub fn depose(&self, outside: &mut Outside, node: &Node) {
+        let message = self.world.said(request(3, 1, 2));
+        node.internals().receive(outside, message);
+    }
+
+    /// Chooses one of `options` before the threads start, for anything that the threads do not
+    /// decide. The search covers every combination.
+    pub fn choose<T>(&self, options: impl IntoIterator<Item = T>) -> T {
+        self.assert_unset("choice");
+        self.world.choose(options)
+    }
+
+    /// Records that a goal was reached. At least one execution must reach each declared goal. A
+    /// thread that waits on a monitor or a node reaches the name of what it waits for.
+    pub fn reached(&self, goal: &'static str) {
+        self.world.reached(goal);
+    }
+
+    /// Adds a line to the lane of this thread in the diagram.
+    pub fn note(&self, outside: &Outside, text: &'static str) {
+        self.world.note(outside.thread(), text);
+    }
+
+    /// Adds an invariant that is checked whenever a thread leaves a critical section or starts to
+    /// wait, and at the end. It panics if it is broken. It must not use a monitor or a node,
+    /// because it runs while their locks are held. An invariant of the data in a single monitor
+    /// belongs in [`Guarded::check`].
+    pub fn invariant(&self, check: impl Fn() + Send + 'static) {
+        locked(&self.inner.laws).push(Box::new(check));
+    }
+
+    /// The former name of [`Scenario::invariant`].
+    #[doc(hidden)]
+    pub fn law(&self, law: impl Fn() + Send + 'static) {
+        self.invariant(law);
+    }
+
+    /// Adds a check that runs after all threads have ended.
+    pub fn finally(&self, check: impl FnOnce() + Send + 'static) {
+        locked(&self.inner.checks).push(Box::new(check));
+    }
+}
+
+impl Inner {
+    /// Runs the final checks after the last thread, and breaks the reference cycle between clocks
+    /// and scenario.
+    fn finish(&self) {
+        let laws = std::mem::take(&mut *locked(&self.laws));
+        laws.iter().for_each(|law| law());
+        for check in std::mem::take(&mut *locked(&self.checks)) {
+            check();
+        }
+        locked(&self.clocks).clear();
+    }
+}
+
+/// Replaces the name of a node's caller by the name of the calling thread.
+fn in_its_lane(mut event: Event, names: &[&'static str], asleep: &mut Vec<&'static str>) -> Event {
+    let mine = *event.thread_mut() == CALLER;
+    if mine {
+        let thread = loom::thread::current();
+        let mut names = names.iter();
+        let name = names.find(|&&name| thread.name() == Some(name));
+        *event.thread_mut() = name.copied().unwrap_or(SETUP);
+    }
+    if let Event::Section { thread, step, .. } = &mut event {
+        match step {
+            Step::Waits(_) if mine => asleep.push(thread),
+            // A broadcast wakes all sleeping threads in turn, so their order does not matter.
+            Step::Wakes(other) if *other == CALLER && !asleep.is_empty() => {
+                *other = asleep.remove(0);
+            }
+            _ => {}
+        }
+    }
+    event
+}
+
+fn locked<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

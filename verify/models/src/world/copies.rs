@@ -1,0 +1,138 @@
+//! Reaches a starting state once, and starts later executions from a copy of it.
+//!
+//! Loom replays the steps of the previous execution, so all executions of one search need the same
+//! set-up. The first combination of choices that needs a state therefore reaches it in each of its
+//! executions, and all later combinations get a copy.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use biglock::raft::{Raft, StepContext};
+use biglock::{Batch, HardState, NodeId, Outside, Snapshot, Stored, Time};
+use biglock_spec::snapshot_files::SnapshotFiles;
+use biglock_spec::state_disk::StateDisk;
+
+use super::cluster::{Cluster, Member};
+use super::ledger::Ledger;
+use super::started::Host;
+use super::{World, at};
+
+/// The name of a starting state, and a number that distinguishes its variants.
+type Key = (&'static str, u64);
+
+// All threads of an execution are coroutines on one thread of the system.
+thread_local! {
+    static IMAGES: RefCell<BTreeMap<Key, Rc<Image>>> = RefCell::default();
+}
+
+/// A cluster in which no node has work, no caller waits and no message is in transit.
+struct Image {
+    /// The combination of choices that has reached it.
+    combination: u64,
+    ledger: Ledger,
+    nodes: Vec<Raft>,
+    /// For [`Host::continue_with`].
+    with_job: Raft,
+    founders: u64,
+    now: Time,
+}
+
+impl Cluster {
+    /// Nodes 1 to `size`, after node 1 was elected and has committed its first entries.
+    pub(crate) fn led(world: &World, size: u64) -> Cluster {
+        Cluster::prepared(world, ("led", size), || Cluster::elect(world, size))
+    }
+
+    /// The cluster that `reach` returns, or a copy of it. `key` stands for everything that the
+    /// result depends on within one model. No node of it may have work.
+    pub(crate) fn prepared(world: &World, key: Key, reach: impl FnOnce() -> Cluster) -> Cluster {
+        let combination = world.run.combination();
+        if combination == 0 {
+            // They belong to another model.
+            IMAGES.take();
+        }
+        let known = IMAGES.with_borrow(|images| images.get(&key).cloned());
+        if let Some(image) = known.filter(|image| image.combination < combination) {
+            return image.copy(world);
+        }
+        let cluster = reach();
+        let image = Rc::new(Image::of(&cluster, combination));
+        IMAGES.with_borrow_mut(|images| images.insert(key, image));
+        cluster
+    }
+}
+
+impl Image {
+    fn of(cluster: &Cluster, combination: u64) -> Image {
+        assert!(cluster.is_idle(), "a copy would lose work or messages");
+        let protocol = |member: &Member| {
+            let (monitor, outside) = (member.node.internals().monitor(), &mut Outside::caller());
+            monitor.enter(outside, "copy the node", |state| {
+                assert_eq!(state.waiting_callers(), 0, "a copy would lose a caller");
+                state.raft.clone()
+            })
+        };
+        let nodes: Vec<Raft> = cluster.members.iter().map(protocol).collect();
+        let mut ledger = cluster.world.ledger().clone();
+        for (id, (files, _)) in &mut ledger.files {
+            *files = copy_of_files(files, &ledger.disks[id]);
+        }
+        Image {
+            combination,
+            ledger,
+            with_job: with_job(&nodes[0]),
+            nodes,
+            founders: cluster.founders,
+            now: cluster.member(1).now(),
+        }
+    }
+
+    fn copy(&self, world: &World) -> Cluster {
+        let mut ledger = self.ledger.clone();
+        // The state machines get their entries again.
+        ledger.ran.clear();
+        let states = ledger.states.values_mut();
+        states.for_each(|state| *state = StateDisk::default());
+        *world.ledger() = ledger;
+        let member = |raft: &Raft| {
+            let id @ NodeId(number) = raft.id();
+            let files = copy_of_files(&self.ledger.files[&id].0, &self.ledger.disks[&id]);
+            let host = Host::with_files(world, number, files);
+            let applied = self.ledger.committed.entries(1..=raft.applied().max(1));
+            let applied = applied.take(raft.applied() as usize);
+            let applied = Vec::from_iter(applied.map(|(_, entry)| entry.clone()));
+            let threads = host.continue_with(raft, applied.into(), self.with_job.clone());
+            Member::over(number, threads, host)
+        };
+        let members = self.nodes.iter().map(member).collect();
+        let mut cluster = Cluster::of(world, members, self.founders);
+        cluster.tick(self.now.since(Time::ZERO));
+        cluster
+    }
+}
+
+/// New files with the snapshot that this disk names.
+fn copy_of_files(files: &SnapshotFiles, disk: &Stored) -> SnapshotFiles {
+    let copy = SnapshotFiles::default();
+    if let Some(Snapshot { last, .. }) = disk.snapshot {
+        copy.add(last, files.data(last).expect("a snapshot is written first"));
+    }
+    copy
+}
+
+/// A node that has started on a snapshot and must restore it.
+fn with_job(like: &Raft) -> Raft {
+    let (last, settings) = (at(1, 1), like.settings().clone());
+    let (term, voted_for) = (last.term, None);
+    let mut stored = Stored::default();
+    let snapshot = Snapshot {
+        last,
+        time: Time::ZERO,
+        members: settings.members.clone(),
+        data: Default::default(),
+    };
+    stored.apply(Batch::new(HardState { term, voted_for }).with_snapshot(snapshot));
+    let (now, random) = (Time::ZERO, 0);
+    Raft::new(StepContext { now, random }, settings, stored)
+}

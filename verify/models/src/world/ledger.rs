@@ -1,0 +1,329 @@
+//! What happened in one execution, and what must hold in every execution of every model.
+//! [`Cluster`] checks the rules of Raft. This module checks the state machines, the callers and the
+//! disks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use biglock::node::{Decided, NodeState, Reply, Undecided};
+use biglock::raft::{
+    AppendResult, Body, Chunk, HeartbeatRound, ProcessCheck, Raft, RoleKind, VoteResult,
+};
+use biglock::{Message, NodeId, Payload, Stored, Term};
+use biglock_spec::snapshot_files::SnapshotFiles;
+use biglock_spec::state_disk::StateDisk;
+use biglock_spec::{Cluster, Reference, Watched, is_on_disk};
+use bytes::Bytes;
+
+use crate::harness::Run;
+
+/// What happened, across all nodes.
+#[derive(Clone, Default)]
+pub(super) struct Ledger {
+    /// The votes that were sent.
+    pub(super) votes: BTreeMap<(Term, NodeId), NodeId>,
+    pub(super) roles: BTreeMap<NodeId, RoleKind>,
+    /// The latest term that has had a leader.
+    pub(super) led: Term,
+    /// The content of each disk.
+    pub(super) disks: BTreeMap<NodeId, Stored>,
+    /// The first entry that each disk keeps although its snapshot covers it.
+    pub(super) kept: BTreeMap<NodeId, Option<u64>>,
+    /// The states that are on disk.
+    pub(super) states: BTreeMap<NodeId, StateDisk>,
+    /// Whether started nodes serve reads with a lease.
+    pub(super) leases: bool,
+    /// Whether their transports check processes, and the questions without an answer.
+    pub(super) checks_processes: bool,
+    pub(super) questions: Vec<(NodeId, ProcessCheck)>,
+    /// Crashed machines, which send and write nothing.
+    pub(super) crashed: BTreeSet<NodeId>,
+    /// Nodes whose disk has failed.
+    pub(super) failed: BTreeSet<NodeId>,
+    /// For each node: the number of writes, of AppendEntries that it sent, and of replies that were
+    /// sent to it.
+    pub(super) writes: BTreeMap<NodeId, u64>,
+    pub(super) heartbeats: BTreeMap<NodeId, u64>,
+    pub(super) answers: BTreeMap<NodeId, u64>,
+    /// For each node: its snapshot files, and the number of pieces of them that it sent.
+    pub(super) files: BTreeMap<NodeId, (SnapshotFiles, u64)>,
+    /// The latest attempt of each pre-candidate.
+    pub(super) attempts: BTreeMap<NodeId, u64>,
+    /// Nodes whose shutdown has returned.
+    pub(super) closed: BTreeSet<NodeId>,
+    /// The transports that were stopped and the storages that were dropped, in this order.
+    pub(super) released: Vec<&'static str>,
+    /// The vote requests that were sent: term, candidate and voter.
+    asked: BTreeSet<(Term, NodeId, NodeId)>,
+    /// Pairs of sender and receiver whose messages are dropped.
+    pub(super) cut: BTreeSet<(NodeId, NodeId)>,
+    /// Messages that were sent before the threads started.
+    pub(super) held: Vec<Message>,
+    /// The number of restarts of each machine.
+    pub(super) boots: BTreeMap<NodeId, u64>,
+    /// The last index that each node acknowledged in each term.
+    pub(super) acked: BTreeMap<(Term, NodeId), u64>,
+    /// The committed entries, and the snapshots that follow from them.
+    pub(super) committed: Reference,
+    /// The commit index of each node after its last section.
+    commits: BTreeMap<NodeId, u64>,
+    /// Commands whose proposers got the result `Lost`. They must never be committed.
+    lost: BTreeSet<Bytes>,
+    /// Commands whose proposers have no result yet.
+    pub(super) undecided: BTreeMap<Bytes, usize>,
+    /// The commit index of a leader that is not in the model.
+    pub(super) fresh: u64,
+    /// The number of times that each node ran each command.
+    pub(super) ran: BTreeMap<(NodeId, Bytes), u64>,
+    /// The state of the specification.
+    pub(super) spec: Cluster,
+    watched: BTreeMap<NodeId, Watched>,
+}
+
+impl Ledger {
+    /// Checks that a node that was shut down has no running threads.
+    pub(super) fn check_closed(&self, node: NodeId, thread: &str) {
+        let own = [
+            "election", "leader", "disk", "apply", "snapshot", "transfer",
+        ]
+        .contains(&thread);
+        assert!(
+            !own || !self.closed.contains(&node),
+            "{thread} of {node} goes on after the node was shut down"
+        );
+    }
+
+    /// Whether the instance that was started at this boot still runs.
+    pub(super) fn alive(&self, node: NodeId, boot: u64) -> bool {
+        !self.crashed.contains(&node) && self.boots.get(&node).copied().unwrap_or(0) == boot
+    }
+
+    /// A node restarts and has lost its commit index.
+    pub(super) fn restarted(&mut self, node: NodeId) {
+        self.commits.remove(&node);
+        self.watched.remove(&node);
+    }
+
+    /// Checks that the specification allows this step of a node. The first step defines the content
+    /// of its disk.
+    pub(super) fn refine(&mut self, node: NodeId, raft: &Raft, stopped: bool) {
+        let watched = self.watched.entry(node).or_default();
+        let step = watched.step(&mut self.spec, raft, stopped);
+        let result = step.and_then(|_| is_on_disk(raft, &self.disks[&node]));
+        if let Err(refused) = result {
+            panic!("{refused}");
+        }
+    }
+
+    /// Records that a node acknowledged the log of the leader up to `index`.
+    pub(super) fn acknowledge(&mut self, term: Term, node: NodeId, index: u64) {
+        let acked = self.acked.entry((term, node)).or_default();
+        *acked = index.max(*acked);
+    }
+
+    /// Checks a critical section of a node.
+    pub(super) fn observe(&mut self, run: &Run, node: NodeId, shared: &NodeState) {
+        let raft = &shared.raft;
+        self.refine(node, raft, shared.stopped().is_some());
+        self.commit(node, raft);
+        let kind = raft.role().kind();
+        if kind == RoleKind::Leader {
+            self.led = self.led.max(raft.term());
+        }
+        let role = self.roles.insert(node, kind);
+        match (role == Some(RoleKind::Leader), kind == RoleKind::Leader) {
+            (false, true) => run.reached_by_threads("a leader"),
+            (true, false) => run.reached_by_threads("a leader steps down"),
+            _ => {}
+        }
+    }
+
+    /// Records the newly committed entries of this node.
+    fn commit(&mut self, node: NodeId, raft: &Raft) {
+        let known = self.commits.get(&node).copied().unwrap_or(0);
+        let commit = raft.commit();
+        if commit <= known {
+            return;
+        }
+        self.commits.insert(node, commit);
+        self.committed.learn(raft, known);
+        for (_, entry) in self.committed.entries(known + 1..=commit) {
+            if let Payload::Command(command) = &entry.payload {
+                assert!(
+                    !self.lost.contains(command),
+                    "{command:?} is committed, and its proposer was told that it is lost"
+                );
+            }
+        }
+    }
+
+    /// Checks a message that leaves a node.
+    pub(super) fn send(&mut self, run: &Run, message: &Message) {
+        let Message {
+            from,
+            to,
+            term,
+            ref body,
+        } = *message;
+        assert!(
+            !self.failed.contains(&from),
+            "{from} says something after its disk has failed"
+        );
+        if let Err(refused) = self.spec.send(message, self.disks[&from].hard_state.term) {
+            panic!("{refused}");
+        }
+        match body.request() {
+            Body::PreVote { attempt, .. } => {
+                self.attempts.insert(from, *attempt);
+            }
+            Body::AppendReply { answer, .. } => {
+                *self.answers.entry(to).or_default() += 1;
+                if let AppendResult::Matched(index) = *answer {
+                    self.acknowledge(term, from, index);
+                }
+            }
+            Body::VoteReply {
+                answer: VoteResult::Granted,
+            } => {
+                self.votes.insert((term, from), to);
+            }
+            Body::RequestVote { .. } => {
+                self.votes.insert((term, from), from);
+                if !self.asked.insert((term, from, to)) {
+                    run.reached_by_threads("asked again");
+                }
+            }
+            Body::AppendEntries { .. } => {
+                *self.heartbeats.entry(from).or_default() += 1;
+            }
+            Body::InstallSnapshot { chunk, .. } => self.check_piece(from, chunk),
+            _ => {}
+        }
+    }
+
+    /// Checks that a piece of a snapshot has the data of that snapshot.
+    fn check_piece(&mut self, from: NodeId, chunk: &Chunk) {
+        if let Some((files, sent)) = self.files.get_mut(&from)
+            && !chunk.bytes.is_empty()
+        {
+            let whole = files.data(chunk.last);
+            let whole = whole.expect("a snapshot that is sent is complete");
+            let at = usize::try_from(chunk.offset).expect("models have small snapshots");
+            assert!(
+                whole[at..].starts_with(&chunk.bytes),
+                "{from} sends other data than its snapshot {:?} has",
+                chunk.last
+            );
+            *sent += 1;
+        }
+    }
+
+    /// The last index that is known to be committed.
+    pub(super) fn known_committed(&self) -> u64 {
+        let seen = self.commits.values().copied().max();
+        self.fresh.max(seen.unwrap_or(0))
+    }
+
+    /// The latest term in which a node sent its vote. The node has left all earlier terms.
+    pub(super) fn left_for(&self, voter: NodeId) -> Term {
+        let terms = self.votes.keys().filter(|(_, of)| *of == voter);
+        terms.map(|(term, _)| *term).max().unwrap_or_default()
+    }
+
+    /// The reply of the simulated node 2 to this request, if the request is for node 2 and has a
+    /// reply.
+    pub(super) fn answer(&mut self, request: &Message) -> Option<Message> {
+        let Message { from, to, term, .. } = *request;
+        if to != NodeId(2) {
+            return None;
+        }
+        let left_for = self.left_for(to);
+        let body = match request.body {
+            // Without the number of the round, because in a later term the reply would confirm a
+            // request that it does not belong to.
+            Body::AppendEntries { .. } if left_for > term => Body::AppendReply {
+                beat: HeartbeatRound::default(),
+                answer: AppendResult::Stale,
+            },
+            Body::AppendEntries {
+                prev,
+                ref entries,
+                beat,
+                ..
+            } => {
+                let matched = prev.index + entries.len() as u64;
+                self.acknowledge(term, to, matched);
+                let answer = AppendResult::Matched(matched);
+                Body::AppendReply { beat, answer }
+            }
+            _ => return None,
+        };
+        Some(Message {
+            from: to,
+            to: from,
+            term: term.max(left_for),
+            body,
+        })
+    }
+
+    /// Records that a caller proposed this command and waits for the result.
+    pub(super) fn proposed(&mut self, command: Bytes) {
+        *self.undecided.entry(command).or_default() += 1;
+    }
+
+    /// Removes a command that has a result or was refused.
+    pub(super) fn refused(&mut self, command: &Bytes) {
+        match self.undecided.get_mut(command) {
+            Some(many) if *many > 1 => *many -= 1,
+            Some(_) => {
+                self.undecided.remove(command);
+            }
+            None => panic!("{command:?} is decided twice"),
+        }
+    }
+
+    /// Checks the result that the proposer of a command got.
+    pub(super) fn decided(&mut self, run: &Run, command: &Bytes, what: &Decided) {
+        self.refused(command);
+        let mut entries = self.committed.entries(1..=u64::MAX);
+        let stands = entries.any(|(_, entry)| entry.payload == Payload::Command(command.clone()));
+        match what {
+            Ok(reply) => {
+                run.reached_by_threads("committed");
+                assert!(
+                    stands && *reply == Reply::Command(command.clone()),
+                    "the proposer of {command:?} was told {reply:?}, and it is not what is committed"
+                );
+            }
+            Err(Undecided::Lost) => {
+                run.reached_by_threads("lost");
+                assert!(
+                    !stands,
+                    "{command:?} is committed, and its proposer is told that it is lost"
+                );
+                self.lost.insert(command.clone());
+            }
+            Err(Undecided::Unknown) => run.reached_by_threads("unknown"),
+            Err(_) => run.reached_by_threads("stopped while it waited"),
+        }
+    }
+
+    /// Checks that the command that a state machine applies is the next committed one.
+    pub(super) fn applies(&self, node: NodeId, last: u64, index: u64, command: &[u8]) {
+        for (at, entry) in self.committed.entries(last + 1..=index) {
+            let skipped = at < index && matches!(entry.payload, Payload::Command(_));
+            assert!(!skipped, "{node} applies entry {index}, and never {at}");
+        }
+        let stands = match self.committed.entry(index).map(|entry| &entry.payload) {
+            Some(Payload::Command(committed)) => committed == command,
+            Some(Payload::Session(request)) => match &**request {
+                biglock::SessionRequest::Call { command: of, .. } => of == command,
+                _ => false,
+            },
+            _ => false,
+        };
+        assert!(
+            index > last && stands,
+            "{node} applies {command:?} as entry {index} after {last}, and that is not what is committed"
+        );
+    }
+}

@@ -1,0 +1,663 @@
+//! Nodes that the shipped start assembles: default settings, an identity, snapshots in files, a log
+//! reader, and all code of the user on the apply thread.
+
+use std::any::Any;
+use std::io::{self, Write};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
+
+use biglock::lock::{Monitor, Observer, Step};
+use biglock::node::{ApplyResult, Job, NodeState, NodeThreads, Resumption};
+use biglock::raft::{
+    Entries, Identity, PartialSnapshot, ProcessCheck, Raft, SnapshotHead, StorageId,
+};
+use biglock::{
+    Applied, Batch, Clock, Config, Inbox, LogReader, Members, Message, Node, NodeId, Outside,
+    Position, RestoreError, SnapshotData, SnapshotStore, StateMachine, Storage, StorageError,
+    Stored, Time, Transport, TransportError,
+};
+use biglock_spec::snapshot_files::SnapshotFiles;
+use biglock_spec::state_disk::StateDisk;
+use bytes::Bytes;
+use loom::thread::{self, Thread, ThreadId};
+
+use super::fakes::{ModelDisk, ModelMachine, ModelWire, Watch};
+use super::{MAX_PAYLOAD, TIMEOUT, Wire, World};
+use crate::history::View;
+use crate::{checker, probe};
+
+/// The heartbeat interval of these nodes.
+pub(crate) const HEARTBEAT: Duration = Duration::from_millis(40);
+
+/// The threads of a started node.
+pub(crate) const THREADS: [&str; 6] = [
+    "election", "leader", "disk", "apply", "snapshot", "transfer",
+];
+
+/// How a call of the storage, the transport or the state machine fails.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// A write returns an error.
+    Error,
+    /// A read of the log or of a snapshot returns an error.
+    Read,
+    /// The state machine refuses a snapshot.
+    Restore,
+    /// Any call panics.
+    Panic,
+}
+
+/// Everything around one node. It checks which thread calls it, and can fail.
+#[derive(Clone)]
+pub(crate) struct Host {
+    id: NodeId,
+    world: World,
+    files: SnapshotFiles,
+    clock: Clock,
+    record: Arc<Mutex<Record>>,
+    /// Shows the checker that the order of two reports of the members matters.
+    reports: Arc<checker::Mutex<()>>,
+    /// The same for opening a snapshot and replacing it.
+    snapshots: Arc<checker::Mutex<()>>,
+}
+
+#[derive(Default)]
+struct Record {
+    view: Option<View>,
+    due: Due,
+    /// A failure, and the number of calls that succeed before it.
+    planned: Option<(Failure, u32)>,
+    has_failed: bool,
+    members: Option<Members>,
+    /// Whether the next write of the log hangs, and the thread in it.
+    hangs: bool,
+    hung: Option<Thread>,
+    /// How many further reads stall, and the thread whose reads do not.
+    stalls: Option<(u32, ThreadId)>,
+    stalled: Vec<Thread>,
+    /// The threads that want to know the moment of their next section.
+    marks: Vec<(ThreadId, Arc<OnceLock<Moment>>)>,
+}
+
+/// What was true when a thread took the lock of a node.
+#[derive(Clone, Copy)]
+pub(crate) struct Moment {
+    /// The highest commit index that any node had had.
+    pub(crate) committed: u64,
+    /// The latest term that had had a leader.
+    pub(crate) led: u64,
+    /// The node.
+    pub(crate) view: View,
+    /// Its time.
+    pub(crate) now: Time,
+}
+
+/// From when on each thread of a node has work.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Due {
+    /// The election thread with a ballot.
+    pub(crate) counting: Option<Time>,
+    /// In the order of [`THREADS`].
+    pub(crate) threads: [Option<Time>; 6],
+}
+
+impl Due {
+    fn of(state: &NodeState) -> Due {
+        if state.stopped().is_some() {
+            return Due::default();
+        }
+        let (raft, now_if) = (&state.raft, |has_work: bool| has_work.then_some(Time::ZERO));
+        let is_over = raft.campaign_running().is_none() || raft.standing().is_some();
+        Due {
+            counting: now_if(is_over).or(raft.next_look()),
+            threads: [
+                raft.election_deadline(),
+                state.upkeep_due(),
+                now_if(state.has_write()),
+                now_if(state.has_apply_work()),
+                now_if(state.has_frozen()),
+                now_if(state.has_pieces()),
+            ],
+        }
+    }
+}
+
+/// A fake of the other models, with the checks and failures of a [`Host`].
+struct Hosted<T>(Host, T);
+
+impl Host {
+    /// The host of node `id`, with an empty disk.
+    pub(crate) fn new(world: &World, id: u64) -> Host {
+        let mut disk = Stored::default();
+        disk.identity = Some(Identity {
+            folder: StorageId(id),
+            registry: None,
+        });
+        world.ledger().disks.insert(NodeId(id), disk);
+        Host::with_files(world, id, SnapshotFiles::default())
+    }
+
+    /// The host of a node whose disk the world has already.
+    pub(super) fn with_files(world: &World, id: u64, files: SnapshotFiles) -> Host {
+        world.ledger().files.insert(NodeId(id), (files.clone(), 0));
+        Host {
+            id: NodeId(id),
+            world: world.clone(),
+            files,
+            clock: Clock::manual(),
+            record: Arc::default(),
+            reports: Arc::default(),
+            snapshots: Arc::default(),
+        }
+    }
+
+    /// The host after a restart of its machine, with the same disk and clock. Its node must have
+    /// stopped.
+    pub(crate) fn restarted(&self) -> Host {
+        let mut ledger = self.world.ledger();
+        ledger.roles.remove(&self.id);
+        ledger.restarted(self.id);
+        *ledger.boots.entry(self.id).or_default() += 1;
+        Host {
+            record: Arc::default(),
+            ..self.clone()
+        }
+    }
+
+    /// The length of the file of the stored snapshot.
+    pub(crate) fn snapshot_length(&self) -> Option<u64> {
+        let last = self.world.disk(self.id.0).snapshot?.last;
+        self.files.data(last).map(|data| data.len() as u64)
+    }
+
+    fn boot(&self) -> u64 {
+        let boots = &self.world.ledger().boots;
+        boots.get(&self.id).copied().unwrap_or(0)
+    }
+
+    /// The shortest and longest election timeout of its node. Node 1 has the shortest.
+    pub(crate) fn election_timeout(&self) -> Duration {
+        TIMEOUT + Duration::from_millis(50 * (self.id.0 - 1))
+    }
+
+    /// Assembles its node. Nodes 1 to `members` found the cluster, and a later one joins it. All
+    /// messages are [held](World::held).
+    pub(crate) fn assemble(&self, members: u64) -> Arc<NodeThreads> {
+        self.assemble_on(members, self.disk(true), self.state_machine())
+    }
+
+    /// The same with this state machine.
+    pub(crate) fn assemble_with(
+        &self,
+        members: u64,
+        state: impl StateMachine + 'static,
+    ) -> Arc<NodeThreads> {
+        self.assemble_on(members, self.disk(false), Box::new(state))
+    }
+
+    fn assemble_on(
+        &self,
+        members: u64,
+        disk: Hosted<ModelDisk>,
+        state: Box<dyn StateMachine>,
+    ) -> Arc<NodeThreads> {
+        let (node, timeout) = (self.id, self.election_timeout());
+        let mut config = if node.0 <= members {
+            Config::new(node.0, 1..=members)
+        } else {
+            Config::joining(node.0)
+        };
+        (config.election_timeout_min, config.election_timeout_max) = (timeout, timeout);
+        config.heartbeat_interval = HEARTBEAT;
+        config.lease = self.world.ledger().leases.then_some(2 * HEARTBEAT);
+        config.trailing_entries = 0;
+        (config.clock, config.seed) = (self.clock.clone(), Some(node.0));
+        let threads = Node::assemble(config, disk, self.wire(), state, Some(self.watch()));
+        let threads = threads.expect("the node starts");
+        self.world.run.register(node, threads.clone());
+        threads
+    }
+
+    /// A node that continues with `raft`, which has no work. Its state machine gets the applied
+    /// `entries` as one batch. A node lends its state machine only for a job, so the node has
+    /// `with_job` as its protocol meanwhile.
+    pub(super) fn continue_with(
+        &self,
+        raft: &Raft,
+        entries: Entries,
+        with_job: Raft,
+    ) -> Arc<NodeThreads> {
+        let (outside, mut raft) = (Outside::claim("apply"), raft.clone());
+        let (mut machine, mut disk) = (self.state_machine(), self.disk(true));
+        let resumption = Resumption::find(&outside, &mut machine, &mut raft, &mut disk);
+        let mut state = NodeState::new(raft, Box::new(disk), machine, self.id.0);
+        if let Some(resumption) = resumption.expect("an empty state fits every log") {
+            state.resume(resumption);
+        }
+        state.run_user_code_apart(true);
+        let raft = std::mem::replace(&mut state.raft, with_job);
+        let (mut applier, _) = state.take_job().expect("a snapshot must be restored");
+        applier.run(&outside, Job::Apply { first: 1, entries });
+        state.finish_job(Time::ZERO, applier, ApplyResult::Restored(0));
+        state.raft = raft;
+
+        let monitor = Monitor::with_clock(state, self.clock.clone()).observed_by(self.watch());
+        let threads = NodeThreads::new(monitor, self.id, Arc::new(self.wire()))
+            .with_snapshot_store(Arc::new(self.clone()))
+            .with_log_reader(Arc::new(self.clone()));
+        let threads = Arc::new(threads);
+        self.world.run.register(self.id, threads.clone());
+        threads
+    }
+
+    fn state_machine(&self) -> Box<dyn StateMachine> {
+        let machine = ModelMachine {
+            node: self.id,
+            boot: self.boot(),
+            // A started node must use the apply thread nevertheless.
+            instant: true,
+            world: self.world.clone(),
+            done: Default::default(),
+        };
+        let (host, state) = (
+            self.clone(),
+            self.world.ledger().states.get(&self.id).cloned(),
+        );
+        match state {
+            Some(state) => state.open(machine, move |index| Ok(host.end_batch(index)?)),
+            None => Box::new(Hosted(host, machine)),
+        }
+    }
+
+    fn disk(&self, has_model_state: bool) -> Hosted<ModelDisk> {
+        let disk = ModelDisk {
+            node: self.id,
+            boot: self.boot(),
+            failing: false,
+            instant: false,
+            files: Some(self.files.clone()),
+            has_model_state,
+            world: self.world.clone(),
+            machine: self.world.run.machine(self.id),
+        };
+        Hosted(self.clone(), disk)
+    }
+
+    fn wire(&self) -> Hosted<ModelWire> {
+        let wire = ModelWire {
+            node: self.id,
+            boot: self.boot(),
+            world: self.world.clone(),
+            kind: Wire::Nowhere,
+            machine: self.world.run.machine(self.id),
+        };
+        Hosted(self.clone(), wire)
+    }
+
+    fn watch(&self) -> Arc<dyn Observer<NodeState>> {
+        let watch = Watch {
+            node: self.id,
+            boot: self.boot(),
+            world: self.world.clone(),
+        };
+        Arc::new(Hosted(self.clone(), watch))
+    }
+
+    /// Receives the moment at which the current thread takes the lock of the node next.
+    pub(crate) fn next_section(&self) -> Arc<OnceLock<Moment>> {
+        let moment = Arc::new(OnceLock::new());
+        let mark = (thread::current().id(), moment.clone());
+        self.record().marks.push(mark);
+        moment
+    }
+
+    /// Lets the next write of the log hang.
+    pub(crate) fn hang(&self) {
+        self.record().hangs = true;
+    }
+
+    /// Whether a write hangs.
+    pub(crate) fn is_hung(&self) -> bool {
+        self.record().hung.is_some()
+    }
+
+    /// Lets a hung write continue.
+    pub(crate) fn end_hang(&self) {
+        let hung = self.record().hung.take();
+        hung.iter().for_each(Thread::unpark);
+    }
+
+    /// Lets so many reads of other threads stall before they reach their file.
+    pub(crate) fn stall_reads(&self, reads: u32) {
+        self.record().stalls = Some((reads, thread::current().id()));
+    }
+
+    /// Takes the threads whose reads stall. Each continues when it is unparked.
+    pub(crate) fn take_stalled(&self) -> Vec<Thread> {
+        std::mem::take(&mut self.record().stalled)
+    }
+
+    /// The beginning of a read of the log or of a snapshot.
+    fn read(&self, what: &'static str) -> Result<(), StorageError> {
+        let stalls = self.record().stalls;
+        if let Some((reads @ 1.., exempt)) = stalls
+            && exempt != thread::current().id()
+        {
+            self.record().stalls = Some((reads - 1, exempt));
+            self.record().stalled.push(thread::current());
+            probe::sleeps();
+            thread::park();
+        }
+        self.access(what, Failure::Read)
+    }
+
+    /// Cancels a planned failure.
+    pub(crate) fn fail_no_more(&self) {
+        self.record().planned = None;
+    }
+
+    /// The node as its latest critical section left it.
+    pub(crate) fn view(&self) -> View {
+        self.record().view.expect("a section has run")
+    }
+
+    /// The work that this section left.
+    pub(crate) fn due(&self) -> Due {
+        self.record().due
+    }
+
+    /// The members that the transport received last.
+    pub(crate) fn members(&self) -> Option<Members> {
+        self.record().members.clone()
+    }
+
+    /// Lets a call fail, after this many that could fail in this way.
+    pub(crate) fn fail_after(&self, calls: u32, failure: Failure) {
+        self.record().planned = Some((failure, calls));
+    }
+
+    /// Whether that has happened.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.record().has_failed
+    }
+
+    fn record(&self) -> MutexGuard<'_, Record> {
+        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_due(&self, failure: Failure) -> bool {
+        let mut record = self.record();
+        let Some((_, calls)) = record.planned.filter(|(planned, _)| *planned == failure) else {
+            return false;
+        };
+        record.planned = calls.checked_sub(1).map(|calls| (failure, calls));
+        record.has_failed = calls == 0;
+        record.has_failed
+    }
+
+    /// A call that may block or panic.
+    fn call(&self, what: &'static str) {
+        probe::assert_unlocked(what);
+        self.world.run.reached_by_threads(what);
+        if self.is_due(Failure::Panic) {
+            // Without the panic hook, which would end the search.
+            std::panic::resume_unwind(Box::new(what));
+        }
+    }
+
+    /// The end of a batch of a state on disk.
+    fn end_batch(&self, index: u64) -> Result<(), StorageError> {
+        assert!(
+            index <= self.world.disk(self.id.0).log.last().index,
+            "a crash now would leave the state of {} ahead of its log",
+            self.id
+        );
+        self.write("ends a batch")
+    }
+
+    /// A call that may also return an error.
+    fn write(&self, what: &'static str) -> Result<(), StorageError> {
+        self.access(what, Failure::Error)
+    }
+
+    fn access(&self, what: &'static str, failure: Failure) -> Result<(), StorageError> {
+        self.call(what);
+        if self.is_due(failure) {
+            Err(StorageError::new("the disk is broken"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl World {
+    /// Lets node `id` keep its state on disk, from its next start on. Returns that disk, which
+    /// a [copy](super::Cluster::prepared) of the cluster replaces.
+    pub(crate) fn state_on_disk(&self, id: u64) -> StateDisk {
+        self.ledger().states.entry(NodeId(id)).or_default().clone()
+    }
+
+    /// Lets the nodes serve reads with a lease, from their next start on.
+    pub(crate) fn use_leases(&self) {
+        self.ledger().leases = true;
+    }
+
+    /// Lets the nodes check the process of their leader, from their next start on.
+    pub(crate) fn use_process_checks(&self) {
+        self.ledger().checks_processes = true;
+    }
+
+    /// Drops the messages in one direction, or delivers them again. Returns the former setting.
+    pub(crate) fn set_cut(&self, from: u64, to: u64, is_cut: bool) -> bool {
+        let (link, cut) = ((NodeId(from), NodeId(to)), &mut self.ledger().cut);
+        if is_cut {
+            !cut.insert(link)
+        } else {
+            cut.remove(&link)
+        }
+    }
+}
+
+impl Observer<NodeState> for Hosted<Watch> {
+    fn observe(
+        &self,
+        thread: &'static str,
+        section: &'static str,
+        step: Step,
+        state: Option<&NodeState>,
+    ) {
+        self.1.observe(thread, section, step, state);
+        assert!(
+            section != "finish applying" || thread == "apply",
+            "thread {thread} runs the state machine, which only the apply thread may"
+        );
+        if let Some(state) = state {
+            let mut record = self.0.record();
+            let view = View::of(state);
+            (record.view, record.due) = (Some(view), Due::of(state));
+            let is_own = |(id, _): &mut (ThreadId, _)| *id == thread::current().id();
+            for (_, mark) in record.marks.extract_if(.., is_own) {
+                let ledger = self.0.world.ledger();
+                mark.get_or_init(|| Moment {
+                    committed: ledger.known_committed(),
+                    led: ledger.led.0,
+                    view,
+                    now: self.0.clock.now(),
+                });
+            }
+        }
+    }
+
+    fn handles(&self, thread: &'static str, input: &dyn Any) {
+        self.1.handles(thread, input);
+    }
+}
+
+impl Storage for Hosted<ModelDisk> {
+    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+        let mut stored = self.1.load(outside)?;
+        stored.identity = None;
+        stored.snapshot_length = self.0.snapshot_length();
+        Ok(stored)
+    }
+
+    fn identity(&mut self, outside: &Outside) -> Result<Option<Identity>, StorageError> {
+        Ok(self.1.load(outside)?.identity)
+    }
+
+    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
+        let (name, stored) = (
+            outside.thread(),
+            self.0.world.ledger().disks[&self.0.id].hard_state,
+        );
+        let is_urgent = batch.hard_state != stored || batch.founders.is_some();
+        assert!(
+            name == "disk" || is_urgent && name != "leader",
+            "thread {name} waits for a write that belongs to the disk thread"
+        );
+        if std::mem::take(&mut self.0.record().hangs) {
+            self.0.record().hung = Some(thread::current());
+            thread::park();
+        }
+        self.0.write("writes to the disk")?;
+        let _ordered = batch.snapshot.as_ref().map(|_| self.0.snapshots.lock());
+        self.1.write(outside, batch)
+    }
+
+    fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
+        Some(Arc::new(self.0.clone()))
+    }
+
+    fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
+        Some(Arc::new(self.0.clone()))
+    }
+}
+
+impl LogReader for Host {
+    fn entries(&self, first: u64, last: u64, _: usize) -> Result<Entries, StorageError> {
+        self.read("reads the log")?;
+        let commit = self.view().commit;
+        assert!(
+            first <= last && last <= commit,
+            "entries {first} to {last} are read, of {commit} committed"
+        );
+        let ledger = self.world.ledger();
+        let (log, kept) = (&ledger.disks[&self.id].log, ledger.kept.get(&self.id));
+        let kept = kept.copied().flatten().unwrap_or(u64::MAX)..log.first();
+        let entry = |index| {
+            if kept.contains(&index) {
+                ledger.committed.entry(index)
+            } else {
+                log.get(index)
+            }
+        };
+        let entries: Option<Vec<_>> = (first..=last).map(|at| entry(at).cloned()).collect();
+        entries
+            .map(Entries::from)
+            .ok_or_else(|| StorageError::new("a snapshot has replaced the entries"))
+    }
+}
+
+impl SnapshotStore for Host {
+    fn save(
+        &self,
+        head: &SnapshotHead,
+        state: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<u64, StorageError> {
+        self.write("saves a snapshot")?;
+        self.files.save(head, state)
+    }
+
+    fn open(&self, last: Position) -> Result<Box<dyn SnapshotData>, StorageError> {
+        self.read("opens a snapshot")?;
+        let _ordered = self.snapshots.lock();
+        // A storage may delete a snapshot as soon as its log names a later one.
+        if last.index < self.world.ledger().disks[&self.id].log.before().index {
+            self.world.reached("a snapshot is gone");
+            return Err(StorageError::new("a later snapshot has replaced it"));
+        }
+        self.files.open(last)
+    }
+
+    fn receive(&self, so_far: &PartialSnapshot, chunk: &[u8]) -> Result<(), StorageError> {
+        self.write("stores a chunk")?;
+        self.files.receive(so_far, chunk)
+    }
+
+    fn complete(&self, head: &SnapshotHead) -> Result<(), StorageError> {
+        self.write("completes a snapshot")?;
+        self.files.complete(head)
+    }
+
+    fn partial(&self) -> Option<PartialSnapshot> {
+        let partial = self.files.partial();
+        partial.filter(|it| it.received < it.head.length)
+    }
+}
+
+impl Transport for Hosted<ModelWire> {
+    fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
+        self.1.start(inbox)
+    }
+
+    fn max_payload(&self) -> usize {
+        MAX_PAYLOAD
+    }
+
+    fn send(&self, outside: &Outside, messages: &[Message]) {
+        self.0.call("sends");
+        self.1.send(outside, messages);
+        let mut ledger = self.0.world.ledger();
+        for message in messages {
+            if !ledger.cut.contains(&(message.from, message.to)) {
+                ledger.held.push(message.clone());
+            }
+        }
+    }
+
+    fn checks_processes(&self) -> bool {
+        self.0.world.ledger().checks_processes
+    }
+
+    fn check_process(&self, _: &Outside, check: ProcessCheck) {
+        probe::assert_unlocked("checks a process");
+        let mut ledger = self.0.world.ledger();
+        if !ledger.cut.contains(&(self.0.id, check.node)) {
+            ledger.questions.push((self.0.id, check));
+        }
+    }
+
+    fn members_changed(&self, _: &Outside, members: &Members) {
+        probe::assert_unlocked("passes the members to the transport");
+        let _ordered = self.0.reports.lock();
+        self.0.record().members = Some(members.clone());
+    }
+
+    fn stop(&self, outside: &Outside) {
+        self.1.stop(outside);
+    }
+}
+
+impl StateMachine for Hosted<ModelMachine> {
+    fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
+        self.0.call("applies a command");
+        self.1.apply(at, command)
+    }
+
+    fn is_instant(&self) -> bool {
+        self.1.is_instant()
+    }
+
+    fn snapshot(&mut self) -> Bytes {
+        self.0.call("freezes the state");
+        self.1.snapshot()
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+        self.0.call("restores a snapshot");
+        if self.0.is_due(Failure::Restore) {
+            return Err(RestoreError::new("the snapshot has another format"));
+        }
+        self.1.restore(snapshot)
+    }
+}

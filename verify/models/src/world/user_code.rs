@@ -1,0 +1,172 @@
+//! Monitors and state machines of a user's program in a model.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use biglock::lock::{Guarded, Monitor, Observer, Outside, Step};
+use biglock::{Applied, Bookmark, BoxError, Clock, NodeId, RestoreError, StateMachine};
+use biglock_verify_report::diagram::FIRST_MONITOR;
+use bytes::Bytes;
+
+use super::World;
+use crate::harness::{GATE, Gate, Run};
+use crate::history::Event;
+
+impl World {
+    /// A monitor with its own clock, which starts at zero. Threads may start by requesting it.
+    /// `show` describes the guarded data in a few words, for the diagram.
+    pub fn monitor<S: Guarded + Send + 'static>(
+        &self,
+        state: S,
+        show: fn(&S) -> String,
+    ) -> Arc<Monitor<S>>
+    where
+        S::Audience: Send + Sync,
+    {
+        self.named_monitor("", state, show)
+    }
+
+    /// The same with a name, which the diagram writes before each critical section, as in
+    /// `server 1: count a vote`.
+    pub fn named_monitor<S: Guarded + Send + 'static>(
+        &self,
+        name: &'static str,
+        state: S,
+        show: fn(&S) -> String,
+    ) -> Arc<Monitor<S>>
+    where
+        S::Audience: Send + Sync,
+    {
+        let watch = Watch {
+            lock: NodeId(FIRST_MONITOR + self.run.monitors() as u64),
+            name,
+            run: self.run.clone(),
+            seen: Mutex::new(show(&state)),
+            show,
+        };
+        let monitor = Monitor::with_clock(state, Clock::manual()).observed_by(Arc::new(watch));
+        let monitor = Arc::new(monitor);
+        self.run.register_lock(monitor.clone());
+        monitor
+    }
+}
+
+impl<S: Guarded + Send> Gate for Monitor<S>
+where
+    S::Audience: Send + Sync,
+{
+    fn hold(&self, inside: Box<dyn FnOnce() + '_>) {
+        self.enter(&mut Outside::claim(GATE), GATE, |_| inside());
+    }
+}
+
+/// Records events for the diagram.
+struct Watch<S> {
+    /// The number of the lock in the diagram.
+    lock: NodeId,
+    name: &'static str,
+    run: Arc<Run>,
+    seen: Mutex<String>,
+    show: fn(&S) -> String,
+}
+
+impl<S> Observer<S> for Watch<S> {
+    fn observe(&self, thread: &'static str, section: &'static str, step: Step, state: Option<&S>) {
+        if self.run.is_gate(thread) {
+            return;
+        }
+        match step {
+            Step::Wants => self.run.arrived(),
+            Step::Waits(what) if self.run.gate_is_open() => self.run.reached(what),
+            _ => {}
+        }
+        if let (Step::Waits(_) | Step::Left(_), Some(state)) = (step, state) {
+            let text = (self.show)(state);
+            let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+            if *seen != text {
+                seen.clone_from(&text);
+                self.run.record(Event::Changed { thread, text });
+            }
+        }
+        self.run.record(Event::Section {
+            node: self.lock,
+            lock: self.name,
+            thread,
+            section,
+            step,
+            view: None,
+        });
+    }
+}
+
+/// Wraps a user's state machine and checks that it gets the committed commands, once and in order.
+pub(super) struct JudgedMachine {
+    node: NodeId,
+    world: World,
+    inner: Box<dyn StateMachine>,
+    /// The index of the last command that it got.
+    last: u64,
+}
+
+impl JudgedMachine {
+    pub(super) fn new(node: NodeId, world: &World, inner: Box<dyn StateMachine>) -> JudgedMachine {
+        JudgedMachine {
+            node,
+            world: world.clone(),
+            inner,
+            last: 0,
+        }
+    }
+
+    fn judge(&mut self, at: Applied, command: &[u8]) {
+        let mut ledger = self.world.ledger();
+        ledger.applies(self.node, self.last, at.index, command);
+        let ran = (self.node, Bytes::copy_from_slice(command));
+        *ledger.ran.entry(ran).or_default() += 1;
+        drop(ledger);
+        self.last = at.index;
+    }
+
+    /// The snapshot of the user's machine, after the index that it covers.
+    fn with_index(&self, snapshot: &[u8]) -> Bytes {
+        [&self.last.to_be_bytes(), snapshot].concat().into()
+    }
+}
+
+impl StateMachine for JudgedMachine {
+    fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
+        self.judge(at, command);
+        self.inner.apply(at, command)
+    }
+
+    fn try_apply(&mut self, at: Applied, command: &[u8]) -> Result<Bytes, BoxError> {
+        self.judge(at, command);
+        self.inner.try_apply(at, command)
+    }
+
+    fn end_batch(&mut self, bookmark: &Bookmark) -> Result<(), BoxError> {
+        self.inner.end_batch(bookmark)
+    }
+
+    fn is_instant(&self) -> bool {
+        self.inner.is_instant()
+    }
+
+    fn snapshot(&mut self) -> Bytes {
+        let snapshot = self.inner.snapshot();
+        self.with_index(&snapshot)
+    }
+
+    fn try_snapshot(&mut self) -> Result<Bytes, BoxError> {
+        let snapshot = self.inner.try_snapshot()?;
+        Ok(self.with_index(&snapshot))
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+        let Some((last, inner)) = snapshot.split_first_chunk() else {
+            return Err(RestoreError::new("no snapshot of a model's"));
+        };
+        self.inner.restore(inner)?;
+        self.last = u64::from_be_bytes(*last);
+        Ok(())
+    }
+}

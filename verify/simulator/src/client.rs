@@ -1,0 +1,518 @@
+//! Clients of the key-value store, or of another service, as state machines. Each finds the leader,
+//! sends its command, waits, and retries at another node. Sessions make each command run once
+//! (dissertation, chapter 6).
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use biglock::kv::{Command, KvStore, Reply};
+use biglock::node::Reply as NodeReply;
+use biglock::raft::Payload;
+use biglock::{NodeId, ProposeError, SessionReply, SessionRequest};
+use bytes::Bytes;
+use fastrand::Rng;
+
+use super::goals::Reached;
+use super::machine::Machine;
+use super::workload::{ServiceCall, ServiceHistory, Workload};
+use super::{Context, Event, Outcome, Ticket, between};
+use crate::linearizable::{History, OperationId};
+
+/// The id of a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ClientId(pub usize);
+
+/// Creates the n-th command.
+pub type Commands = Box<dyn FnMut(&mut Rng, u64) -> Option<Command>>;
+
+/// The behaviour of a client.
+pub struct Plan {
+    /// Its commands, numbered from 0. It ends with the first `None`.
+    pub commands: Commands,
+    /// The pause between two operations.
+    pub think: Range<Duration>,
+    /// The share of `Get` commands that run as reads without a log entry, at any node.
+    pub reads_off_log: f64,
+    /// How long it waits for a reply before it asks another node.
+    pub patience: Duration,
+    /// The nodes that it can reach. Empty means all.
+    pub nodes: Vec<NodeId>,
+    /// How long its session may be idle.
+    pub session: Duration,
+}
+
+impl Plan {
+    /// A client that runs these commands one after the other, without pauses.
+    pub fn new(commands: impl FnMut(&mut Rng, u64) -> Option<Command> + 'static) -> Plan {
+        Plan {
+            commands: Box::new(commands),
+            think: Duration::ZERO..Duration::from_millis(5),
+            reads_off_log: 0.0,
+            patience: Duration::from_millis(150),
+            nodes: Vec::new(),
+            session: Duration::from_secs(3600),
+        }
+    }
+
+    /// The same with these pauses.
+    pub fn thinking(mut self, think: Range<Duration>) -> Plan {
+        self.think = think;
+        self
+    }
+
+    /// The same with this share of reads without a log entry.
+    pub fn reading_off_log(mut self, share: f64) -> Plan {
+        self.reads_off_log = share;
+        self
+    }
+}
+
+/// A client's request to a node.
+#[derive(Clone, Debug)]
+pub(super) struct Request {
+    client: ClientId,
+    /// The number of the request. A retry has the same number.
+    question: u64,
+    ask: Ask,
+}
+
+#[derive(Clone, Debug)]
+enum Ask {
+    Session(SessionRequest),
+    Read(String),
+}
+
+/// A node's reply.
+#[derive(Clone, Debug)]
+pub(super) enum Answer {
+    Session(SessionReply),
+    Value(Option<Bytes>),
+    /// Ask another node: this one, if the node knows the leader.
+    Elsewhere(Option<NodeId>),
+}
+
+struct Client {
+    plan: Plan,
+    /// Its commands, if it is no client of the key-value store.
+    workload: Option<Workload>,
+    servers: Vec<NodeId>,
+    /// The node that it asks.
+    server: usize,
+    session: Option<u64>,
+    /// Whether a cluster that is lost has opened the session.
+    has_former_session: bool,
+    /// The number of the next command in the session.
+    sequence: u64,
+    /// How many commands it has taken from its plan.
+    taken: u64,
+    ended: u64,
+    /// The current operation.
+    doing: Option<Doing>,
+    question: u64,
+    /// The current timer. Earlier ones are outdated.
+    alarm: u64,
+    /// Whether it starts no new operations.
+    stopped: bool,
+}
+
+#[derive(Clone, Debug)]
+enum Doing {
+    /// Opens the session for this command.
+    Open(Task),
+    Call(OperationId, Task),
+    Read(OperationId, String),
+}
+
+/// A command for the key-value store, or for another service.
+#[derive(Clone, Debug)]
+enum Task {
+    Store(Command),
+    Service(Bytes),
+}
+
+impl Task {
+    fn encode(&self) -> Bytes {
+        match self.clone() {
+            Task::Store(command) => command.into(),
+            Task::Service(command) => command,
+        }
+    }
+}
+
+/// All clients and their recorded operations.
+#[derive(Default)]
+pub(super) struct Clients {
+    all: Vec<Client>,
+    history: History,
+    /// The operations of the clients with a [`Workload`].
+    pub(super) service_history: ServiceHistory,
+    /// How many times a client learned that its session had expired.
+    expired: u64,
+    /// The client that waits for the result of a node.
+    pending: BTreeMap<Ticket, (ClientId, u64, NodeId)>,
+}
+
+impl Clients {
+    pub(super) fn add(
+        &mut self,
+        context: &mut Context,
+        mut servers: Vec<NodeId>,
+        plan: Plan,
+    ) -> ClientId {
+        if !plan.nodes.is_empty() {
+            servers = plan.nodes.clone();
+        }
+        let id = ClientId(self.all.len());
+        self.all.push(Client {
+            server: context.random.usize(..servers.len()),
+            servers,
+            plan,
+            workload: None,
+            session: None,
+            has_former_session: false,
+            sequence: 1,
+            taken: 0,
+            ended: 0,
+            doing: None,
+            question: 0,
+            alarm: 0,
+            stopped: false,
+        });
+        self.think(context, id);
+        id
+    }
+
+    /// Replaces the commands in the plan of a client.
+    pub(super) fn set_workload(&mut self, id: ClientId, workload: Workload) {
+        self.all[id.0].workload = Some(workload);
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub(super) fn set_servers(&mut self, id: ClientId, servers: Vec<NodeId>) {
+        self.all[id.0].server = 0;
+        self.all[id.0].servers = servers;
+    }
+
+    pub(super) fn stop(&mut self) {
+        for client in &mut self.all {
+            client.stopped = true;
+        }
+    }
+
+    pub(super) fn are_idle(&self) -> bool {
+        self.all.iter().all(|c| c.doing.is_none() && c.stopped)
+    }
+
+    pub(super) fn operations(&self, id: ClientId) -> u64 {
+        self.all[id.0].ended
+    }
+
+    pub(super) fn expired(&self) -> u64 {
+        self.expired
+    }
+
+    pub(super) fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// A new cluster with this state replaces the former one, and a new history begins. The clients
+    /// keep their sessions and operations, and continue within a second.
+    pub(super) fn outlive_cluster(&mut self, context: &mut Context, state: &KvStore) {
+        let (now, operator) = (context.now, self.all.len() as u64);
+        self.history = History::new();
+        for key in state.keys("", None, usize::MAX).keys {
+            let put = Command::put(&key, state.get(&key).unwrap_or_default());
+            let put = self.history.invoke(now, operator, put);
+            self.history.complete(now, put, Reply::Done);
+        }
+        for id in 0..self.all.len() {
+            let client = &mut self.all[id];
+            client.has_former_session = client.session.is_some();
+            let running = match &mut client.doing {
+                Some(Doing::Call(operation, Task::Store(it))) => Some((operation, it.clone())),
+                Some(Doing::Read(operation, key)) => Some((operation, Command::get(&*key))),
+                _ => None,
+            };
+            if let Some((operation, command)) = running {
+                *operation = self.history.invoke(now, id as u64, command);
+            }
+            let pause = between(
+                &mut context.random,
+                &(Duration::ZERO..Duration::from_secs(1)),
+            );
+            self.set_alarm(context, ClientId(id), pause);
+        }
+    }
+
+    /// Starts a pause.
+    fn think(&mut self, context: &mut Context, id: ClientId) {
+        let pause = between(&mut context.random, &self.all[id.0].plan.think);
+        self.set_alarm(context, id, pause);
+    }
+
+    fn set_alarm(&mut self, context: &mut Context, id: ClientId, after: Duration) {
+        let client = &mut self.all[id.0];
+        client.alarm += 1;
+        let alarm = client.alarm;
+        context.at(context.now + after, Event::Client(id, alarm));
+    }
+
+    /// A pause or the wait for a reply is over.
+    pub(super) fn wake(&mut self, context: &mut Context, id: ClientId, alarm: u64) {
+        let client = &mut self.all[id.0];
+        if client.alarm != alarm {
+            return;
+        }
+        if client.doing.is_some() {
+            client.server = (client.server + 1) % client.servers.len();
+            return self.ask(context, id);
+        }
+        if client.stopped {
+            return;
+        }
+        if let Some(command) = client.workload.as_mut().map(Workload::next_command) {
+            client.question += 1;
+            self.call(context, id, Task::Service(command));
+            return self.ask(context, id);
+        }
+        let number = client.taken;
+        let Some(command) = (client.plan.commands)(&mut context.random, number) else {
+            client.stopped = true;
+            return;
+        };
+        client.taken += 1;
+        let off_log = context.random.f64() < client.plan.reads_off_log;
+        match &command {
+            Command::Get { key } if off_log => {
+                let key = key.clone();
+                let operation = self.history.invoke(context.now, id.0 as u64, command);
+                self.all[id.0].doing = Some(Doing::Read(operation, key));
+            }
+            _ => self.call(context, id, Task::Store(command)),
+        }
+        self.all[id.0].question += 1;
+        self.ask(context, id);
+    }
+
+    /// Starts a command. Opens a session first if there is none.
+    fn call(&mut self, context: &Context, id: ClientId, task: Task) {
+        let client = &mut self.all[id.0];
+        let Some(session) = client.session else {
+            client.doing = Some(Doing::Open(task));
+            return;
+        };
+        let operation = match task.clone() {
+            Task::Store(command) => self.history.invoke(context.now, id.0 as u64, command),
+            Task::Service(command) => {
+                let id_in_log = (session, client.sequence);
+                let call = ServiceCall { id_in_log, command };
+                self.service_history.invoke(context.now, id.0 as u64, call)
+            }
+        };
+        client.doing = Some(Doing::Call(operation, task));
+    }
+
+    /// Sends the current request, possibly again.
+    fn ask(&mut self, context: &mut Context, id: ClientId) {
+        let client = &self.all[id.0];
+        let Some(doing) = &client.doing else {
+            return;
+        };
+        let ask = match doing {
+            Doing::Open(_) => Ask::Session(SessionRequest::Open {
+                patience: client.plan.session,
+            }),
+            Doing::Call(_, task) => Ask::Session(SessionRequest::Call {
+                session: client.session.unwrap_or_default(),
+                sequence: client.sequence,
+                seen: client.sequence,
+                command: task.encode(),
+            }),
+            Doing::Read(_, key) => Ask::Read(key.clone()),
+        };
+        let request = Request {
+            client: id,
+            question: client.question,
+            ask,
+        };
+        let (server, patience) = (client.servers[client.server], client.plan.patience);
+        let network = &context.network;
+        let arrivals = network.carry_to_client(&mut context.random, context.now, false);
+        for at in arrivals {
+            context.at(at, Event::Request(server, request.clone()));
+        }
+        self.set_alarm(context, id, patience);
+    }
+
+    /// A request arrives at a node.
+    pub(super) fn serve(&mut self, context: &mut Context, machine: &mut Machine, request: Request) {
+        let Some(life) = &machine.life else {
+            return;
+        };
+        let Request {
+            client,
+            question,
+            ask,
+        } = request;
+        let node = machine.id;
+        let (ticket, refused) = match ask {
+            Ask::Session(request) => {
+                let (ticket, tell) = context.ticket(Outcome::Decided);
+                let payload = Payload::Session(request.into());
+                let result = machine.call(context, |s, now| s.propose(now, [(payload, tell)]).1);
+                let leader = match result {
+                    Some(Err(ProposeError::NotLeader { leader })) => leader,
+                    _ => None,
+                };
+                (ticket, (!matches!(result, Some(Ok(())))).then_some(leader))
+            }
+            Ask::Read(key) => {
+                let store = life.store.clone();
+                let (ticket, tell) = context.ticket(move |served| {
+                    let value = store.get(&key);
+                    Outcome::Served(served, value)
+                });
+                let result = machine.call(context, |s, now| s.read(now, tell));
+                (ticket, (!matches!(result, Some(Ok(())))).then_some(None))
+            }
+        };
+        match refused {
+            None => {
+                self.pending.insert(ticket, (client, question, node));
+            }
+            Some(leader) => {
+                self.answer(context, client, question, node, Answer::Elsewhere(leader));
+            }
+        }
+    }
+
+    /// A call has a result. If a client waits for it, sends the reply. Otherwise returns the
+    /// result.
+    pub(super) fn told(
+        &mut self,
+        context: &mut Context,
+        ticket: Ticket,
+        outcome: Outcome,
+    ) -> Option<Outcome> {
+        let Some((client, question, node)) = self.pending.remove(&ticket) else {
+            return Some(outcome);
+        };
+        let answer = match outcome {
+            Outcome::Decided(Ok(NodeReply::Session(reply))) => Answer::Session(reply),
+            Outcome::Served(Ok(()), value) => Answer::Value(value),
+            _ => Answer::Elsewhere(None),
+        };
+        self.answer(context, client, question, node, answer);
+        None
+    }
+
+    /// Whether a client waits for this call.
+    pub(super) fn awaits(&self, ticket: Ticket) -> bool {
+        self.pending.contains_key(&ticket)
+    }
+
+    /// There will be no result.
+    pub(super) fn forget(&mut self, ticket: Ticket) {
+        self.pending.remove(&ticket);
+    }
+
+    fn answer(
+        &self,
+        context: &mut Context,
+        client: ClientId,
+        question: u64,
+        node: NodeId,
+        answer: Answer,
+    ) {
+        let network = &context.network;
+        let arrivals = network.carry_to_client(&mut context.random, context.now, true);
+        for at in arrivals {
+            context.at(at, Event::Answer(client, question, node, answer.clone()));
+        }
+    }
+
+    /// A reply arrives at a client.
+    pub(super) fn hear(
+        &mut self,
+        context: &mut Context,
+        id: ClientId,
+        question: u64,
+        from: NodeId,
+        answer: Answer,
+    ) {
+        let client = &mut self.all[id.0];
+        if client.question != question {
+            return;
+        }
+        let Some(doing) = client.doing.clone() else {
+            return;
+        };
+        let now = context.now;
+        if let (Doing::Call(_, task), Answer::Session(reply)) = (&doing, &answer) {
+            let call = (client.session.unwrap_or_default(), client.sequence);
+            context.laws.check_own_reply(call, &task.encode(), reply);
+            let is_former = std::mem::take(&mut client.has_former_session);
+            context.reaches(Reached::FormerSession, is_former);
+        }
+        match (doing, answer) {
+            (_, Answer::Elsewhere(leader)) => {
+                if client.servers[client.server] != from {
+                    // It has already asked another node.
+                    return;
+                }
+                let known = leader.and_then(|l| client.servers.iter().position(|&s| s == l));
+                let pause = match known {
+                    Some(leader) => {
+                        client.server = leader;
+                        client.alarm += 1;
+                        return self.ask(context, id);
+                    }
+                    None => Duration::from_millis(20),
+                };
+                return self.set_alarm(context, id, pause);
+            }
+            (Doing::Open(command), Answer::Session(SessionReply::Opened { session })) => {
+                client.session = Some(session);
+                client.sequence = 1;
+                client.question += 1;
+                self.call(context, id, command);
+                return self.ask(context, id);
+            }
+            (
+                Doing::Call(operation, Task::Service(command)),
+                Answer::Session(SessionReply::Done(reply)),
+            ) => {
+                client.sequence += 1;
+                for &byte in command.iter().chain(&reply) {
+                    context.mix(byte.into());
+                }
+                if let Some(workload) = &mut client.workload {
+                    workload.completed(command, reply.clone());
+                }
+                self.service_history.complete(now, operation, reply);
+            }
+            (Doing::Call(operation, _), Answer::Session(SessionReply::Done(reply))) => {
+                let reply = Reply::decode(&reply).expect("the store replies");
+                client.sequence += 1;
+                self.history.complete(now, operation, reply);
+            }
+            (Doing::Call(operation, Task::Store(_)), Answer::Session(SessionReply::Expired)) => {
+                client.session = None;
+                self.expired += 1;
+                self.history.unknown(operation);
+            }
+            (Doing::Read(operation, _), Answer::Value(value)) => {
+                self.history.complete(now, operation, Reply::Value(value));
+            }
+            (doing, answer) => panic!("client {id:?} asked {doing:?} and heard {answer:?}"),
+        }
+        let client = &mut self.all[id.0];
+        client.doing = None;
+        client.ended += 1;
+        self.think(context, id);
+    }
+}

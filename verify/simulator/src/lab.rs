@@ -1,0 +1,310 @@
+//! The lab suite of MIT 6.824 (6.5840), rewritten for the [simulator](crate), with
+//! additional tests.
+//!
+//! | module | topic |
+//! |---|---|
+//! | [`lab_2a`] | leader election |
+//! | [`lab_2b`] | log replication |
+//! | [`lab_2c`] | persistence |
+//! | [`lab_2d`] | log compaction |
+//! | [`rsm`] | a replicated state machine |
+//! | [`kv`] | a fault-tolerant key-value service |
+//! | [`disk_faults`], [`network_faults`], [`mixed_faults`] | faults that the course omits |
+//! | [`degraded`] | service while disks are damaged or hang |
+//! | [`lagging`] | slow state machines |
+//! | [`liveness`] | nodes that could keep others from leading |
+//! | [`members`] | changes of members, learners, transfers |
+//! | [`narrow_links`] | links with a rate and a queue |
+//! | [`reads`] | linearizable reads without a log entry |
+//! | [`succession`] | how soon the next leader follows, with the default settings |
+//! | [`fencing`] | confirmations of the leadership |
+//! | [`swarm`] | nodes with all features, random settings and random faults |
+//!
+//! Each test is a function of a seed. `cargo test -p biglock-verify --test lab` always runs the
+//! same few seeds of each test. `BIGLOCK_SEED=7` runs only that seed, `BIGLOCK_SEEDS=100` runs the
+//! seeds 1 to 100, and `BIGLOCK_TRACE=1` prints every message. `cargo verify labs --seeds 1-100`
+//! runs all tests with these seeds. The example `soak` runs new seeds for a given time.
+
+pub mod cluster;
+mod coverage;
+pub mod degraded;
+pub mod disk_faults;
+mod failure;
+pub mod fencing;
+pub mod kv;
+pub mod lab_2a;
+pub mod lab_2b;
+pub mod lab_2c;
+pub mod lab_2d;
+pub mod lagging;
+pub mod liveness;
+mod load;
+mod log;
+pub mod members;
+pub mod mixed_faults;
+pub mod narrow_links;
+pub mod network_faults;
+pub mod reads;
+pub mod rsm;
+mod sample;
+pub mod seeds;
+pub mod succession;
+pub mod swarm;
+
+use std::panic::resume_unwind;
+
+use failure::attempt;
+pub use sample::default_sample;
+
+/// The tests of faults under the names that users and bug pages filter by: `holes::...`.
+pub mod holes {
+    pub use super::disk_faults::*;
+    pub use super::mixed_faults::*;
+    pub use super::network_faults::*;
+}
+
+/// A test of the suite.
+#[derive(Clone, Copy, Debug)]
+pub struct Test {
+    /// Its name, with its module.
+    pub name: &'static str,
+    /// Runs it with a seed.
+    pub run: fn(u64),
+    /// The default number of seeds.
+    pub seeds: u64,
+}
+
+/// The list of all tests. It is passed to the macro `$with`. The numbers are the default numbers of
+/// seeds.
+#[macro_export]
+macro_rules! lab_suite {
+    ($with:ident) => {
+        $with! {
+            lab_2a {
+                initial_election 5,
+                re_election 5,
+                many_elections 3,
+            }
+            lab_2b {
+                basic_agree 3,
+                rpc_bytes 3,
+                follower_failure 3,
+                leader_failure 3,
+                fail_agree 3,
+                fail_no_agree 3,
+                concurrent_starts 3,
+                rejoin 3,
+                backup 2,
+                count 3,
+            }
+            lab_2c {
+                persist_1 3,
+                persist_2 2,
+                persist_3 3,
+                figure_8 1,
+                unreliable_agree 1,
+                figure_8_unreliable 1,
+                reliable_churn 2,
+                unreliable_churn 2,
+            }
+            lab_2d {
+                snapshot_basic 2,
+                snapshot_install 2,
+                snapshot_install_unreliable 1,
+                snapshot_install_crash 2,
+                snapshot_install_un_crash 1,
+                snapshot_all_crash 2,
+                snapshot_init 2,
+            }
+            rsm {
+                basic 2,
+                concurrent 2,
+                leader_failure 2,
+                leader_partition 3,
+                restart_replay 2,
+                shutdown 2,
+                restart_submit 3,
+                snapshot 2,
+            }
+            kv {
+                basic 1,
+                speed 1,
+                concurrent 1,
+                unreliable 1,
+                one_partition 2,
+                many_partitions_one_client 1,
+                many_partitions_many_clients 1,
+                persist_one_client 1,
+                persist_concurrent 1,
+                persist_concurrent_unreliable 1,
+                persist_partition 1,
+                persist_partition_unreliable 1,
+                persist_partition_unreliable_linearizable 1,
+                snapshot_rpc 2,
+                snapshot_size 1,
+                snapshot_recover 1,
+                snapshot_recover_many_clients 1,
+                snapshot_unreliable 1,
+                snapshot_unreliable_recover 1,
+                snapshot_unreliable_recover_concurrent_partition 1,
+                snapshot_unreliable_recover_concurrent_partition_linearizable 1,
+            }
+            holes {
+                every_message_twice 2,
+                crashes_in_the_middle_of_writes 2,
+                the_leaders_disk_stalls 3,
+                a_followers_disk_stalls 2,
+                disks_stall 2,
+                slow_disks 2,
+                snapshots_in_many_pieces 3,
+                a_write_fails 2,
+                only_acks_are_lost 2,
+                one_way_cuts 2,
+                a_deaf_leader_gives_up 2,
+                a_deaf_follower_disturbs_nobody 2,
+                every_size 2,
+                one_and_two 1,
+                even_sizes 1,
+                shut_down_in_every_state 2,
+                no_call_hangs 3,
+                split_votes 1,
+                clocks_drift 2,
+                instant_disks 2,
+                sessions_expire 1,
+                sessions_outlive_leaders 2,
+                everything_at_once 3,
+                a_seed_replays 1,
+            }
+            degraded {
+                a_damaged_snapshot_is_replaced 1,
+                a_damaged_log_is_replaced 1,
+                a_commit_needs_the_follower_that_waits 2,
+                a_leader_that_cannot_replace_hands_over 1,
+                a_dying_disk_stops_its_node 1,
+                a_hung_read_moves_the_leadership 1,
+                hung_disks_are_reported 1,
+                guards_count_nodes_that_write 1,
+            }
+            lagging {
+                a_follower_is_full 2,
+                all_are_slow 2,
+            }
+            liveness {
+                a_busy_disk_is_not_stuck 2,
+                a_deaf_candidate_keeps_nobody_quiet 2,
+                a_candidate_that_is_behind_keeps_nobody_quiet 2,
+            }
+            members {
+                grow_and_shrink 2,
+                changes_among_faults 3,
+                the_leader_removes_itself 3,
+                a_removed_server_disturbs_nobody 2,
+                learners_decide_nothing 2,
+                transfer 2,
+                transfer_among_faults 2,
+                proposals_around_a_transfer 2,
+                a_transfer_to_nobody_is_given_up 2,
+                one_change_at_a_time 2,
+                two_leaders_begin_a_change 3,
+            }
+            narrow_links {
+                a_snapshot_is_sent_once 3,
+                a_short_queue_loses_chunks 2,
+                clients_are_served 1,
+            }
+            reads {
+                read_index 2,
+                read_index_unreliable 2,
+                lease 2,
+                lease_unreliable 2,
+                a_leader_that_is_cut_off 1,
+                followers_under_partition 2,
+                reads_write_nothing 2,
+            }
+            succession {
+                a_silent_leader_is_replaced_at_the_shortest_timeout 6,
+                a_successor_that_is_behind_passes_its_turn 4,
+                any_follower_of_an_ended_leader_starts_the_election 6,
+                clients_depose_no_leader 2,
+                leases_cause_no_split_vote 6,
+                a_removed_leader_hands_over 4,
+                an_election_takes_one_sync 2,
+                elections_end_with_slow_disks 3,
+                elections_end_with_long_round_trips 3,
+            }
+            fencing {
+                deposed_leaders 2,
+                no_token_by_lease 1,
+            }
+            swarm {
+                any_faults 3,
+                leases 3,
+                snapshots 3,
+                replacements 3,
+                states_on_disk 70,
+                two_clusters 2,
+                a_faulty_minority 3,
+                an_old_copy_is_expelled 1,
+                goals_are_reached 1,
+            }
+        }
+    };
+}
+
+macro_rules! list {
+    ($($module:ident { $($name:ident $seeds:literal,)* })*) => {
+        /// Every test.
+        pub const ALL: &[Test] = &[
+            $($(Test {
+                name: concat!(stringify!($module), "::", stringify!($name)),
+                run: $module::$name,
+                seeds: $seeds,
+            },)*)*
+        ];
+    };
+}
+
+lab_suite!(list);
+
+/// Finds a test by its name.
+pub fn find(name: &str) -> Option<&'static Test> {
+    ALL.iter().find(|test| test.name == name)
+}
+
+/// Runs a test with the seeds from the environment, or with its default ones.
+///
+/// # Panics
+/// If the test fails. It prints the last events of each server, the seed and how to run it again.
+pub fn run(test: &Test) {
+    let number = |name| {
+        let text = std::env::var(name).ok()?;
+        Some(
+            text.parse()
+                .unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")),
+        )
+    };
+    let seeds = match number("BIGLOCK_SEED") {
+        Some(seed) => seed..=seed,
+        None => 1..=number("BIGLOCK_SEEDS").unwrap_or(test.seeds),
+    };
+    log::print_log();
+    for seed in seeds {
+        if let Err(failure) = attempt(test, seed) {
+            failure.tell(&how_to_repeat(test.name, seed));
+            resume_unwind(failure.panic);
+        }
+    }
+}
+
+/// Prints how to run a failed test again.
+pub fn tell_seed(name: &str, seed: u64) {
+    let text = how_to_repeat(name, seed);
+    eprint!("{text}");
+}
+
+fn how_to_repeat(name: &str, seed: u64) -> String {
+    format!(
+        "{name} failed with seed {seed}; to repeat it:\n\
+         BIGLOCK_SEED={seed} cargo test -p biglock-verify --test lab -- --exact {name}\n"
+    )
+}

@@ -1,0 +1,93 @@
+//! The pairs of features and faults that the swarm runs of a call have covered.
+
+use std::cell::Cell;
+use std::fmt;
+
+use crate::pairs::Pairs;
+
+/// From this number of swarm runs on, each pair must have occurred.
+const LONG_RUN: u64 = 3000;
+
+/// How many missing pairs a short run names.
+const LISTED: usize = 10;
+
+/// The pairs that some swarm runs have covered.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Coverage {
+    runs: u64,
+    pairs: Pairs,
+}
+
+thread_local! {
+    /// A test returns nothing, so its runs leave their pairs here.
+    static OF_THREAD: Cell<Coverage> = Cell::default();
+}
+
+impl Coverage {
+    /// Records a run of this thread that has passed.
+    pub(super) fn record(pairs: Pairs) {
+        let mut all = OF_THREAD.get();
+        all.add(&Coverage { runs: 1, pairs });
+        OF_THREAD.set(all);
+    }
+
+    /// Takes what the runs of this thread have covered.
+    pub(super) fn take() -> Coverage {
+        OF_THREAD.take()
+    }
+
+    pub(super) fn add(&mut self, other: &Coverage) {
+        self.runs += other.runs;
+        self.pairs.add(&other.pairs);
+    }
+
+    /// Whether there was no swarm run.
+    pub(super) fn is_empty(&self) -> bool {
+        self.runs == 0
+    }
+
+    /// Whether a pair is missing after so many runs that the swarm can hardly produce it.
+    pub fn has_gap(&self) -> bool {
+        self.runs >= LONG_RUN && !self.pairs.missing().is_empty()
+    }
+}
+
+impl fmt::Display for Coverage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (missing, all) = (self.pairs.missing(), Pairs::ALL);
+        let found = all - missing.len();
+        write!(f, "{found} of {all} pairs of features and faults occurred")?;
+        if missing.is_empty() {
+            return write!(f, ".");
+        }
+        write!(f, "; {LONG_RUN} swarm runs must have all. Never together:")?;
+        let listed = if self.has_gap() { all } else { LISTED };
+        for (one, other) in missing.iter().take(listed) {
+            write!(f, "\n    {one}, and {other}")?;
+        }
+        match missing.len().saturating_sub(listed) {
+            0 => Ok(()),
+            more => write!(f, "\n    and {more} more"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_long_run_fails_for_missing_pairs_and_it_names_all() {
+        for _ in 1..LONG_RUN {
+            Coverage::record(Pairs::default());
+        }
+        let mut coverage = Coverage::take();
+        assert!(!coverage.has_gap());
+        assert_eq!(coverage.to_string().lines().count(), LISTED + 2);
+        Coverage::record(Pairs::default());
+        coverage.add(&Coverage::take());
+        assert!(coverage.has_gap());
+        assert_eq!(coverage.to_string().lines().count(), Pairs::ALL + 1);
+    }
+}

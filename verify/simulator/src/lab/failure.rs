@@ -1,0 +1,144 @@
+//! A failed test: its message, and the last events of its servers.
+
+use std::any::Any;
+use std::cell::{Cell, RefCell};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Once;
+
+use super::Test;
+use crate::picture::draw;
+use crate::recording::{Recording, take_left};
+
+/// The failure of a test with a seed.
+pub(super) struct Failure {
+    name: &'static str,
+    seed: u64,
+    /// Its message.
+    pub(super) message: String,
+    /// The place of the panic in the source, unless the panic has printed it.
+    place: String,
+    /// What the test threw.
+    pub(super) panic: Box<dyn Any + Send>,
+    recording: Option<Recording>,
+}
+
+thread_local! {
+    /// Whether a panic of this thread prints nothing, and the place of the last such one.
+    static IS_QUIET: Cell<bool> = const { Cell::new(false) };
+    static PLACE: RefCell<String> = const { RefCell::new(String::new()) };
+}
+
+/// From now on a panic of this thread prints nothing, because [`Failure::tell`] prints its message.
+/// With `RUST_BACKTRACE=full`, it prints as usual.
+pub(super) fn silence_panics() {
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        let before = std::panic::take_hook();
+        std::panic::set_hook(Box::new(move |info| match info.location() {
+            Some(at) if IS_QUIET.get() => PLACE.set(format!(" ({}:{})", at.file(), at.line())),
+            _ => before(info),
+        }));
+    });
+    IS_QUIET.set(std::env::var_os("RUST_BACKTRACE").is_none_or(|value| value != "full"));
+}
+
+/// Runs a test once.
+pub(super) fn attempt(test: &Test, seed: u64) -> Result<(), Box<Failure>> {
+    // What an earlier test left, if it caught a panic itself.
+    drop(take_left());
+    catch_unwind(AssertUnwindSafe(|| (test.run)(seed))).map_err(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+        Box::new(Failure {
+            name: test.name,
+            seed,
+            message: text.unwrap_or("it panicked").into(),
+            place: PLACE.take(),
+            panic,
+            recording: take_left(),
+        })
+    })
+}
+
+impl Failure {
+    /// Prints the last events of each server, the message, and then `more`.
+    pub(super) fn tell(&self, more: &str) {
+        let picture = self.picture().unwrap_or_else(|| self.line());
+        // In one write, because the other threads print their failures at the same time.
+        let text = format!("\n{picture}\n{more}");
+        eprint!("{text}");
+    }
+
+    /// The test, the seed and the message.
+    pub(super) fn line(&self) -> String {
+        let (name, seed, message, place) = (self.name, self.seed, &self.message, &self.place);
+        format!("{name} failed with seed {seed}: {message}{place}\n")
+    }
+
+    /// The last events of each server and the message, if the test had servers.
+    fn picture(&self) -> Option<String> {
+        let Failure { name, seed, .. } = self;
+        let message = format!("{}{}", self.message, self.place);
+        let picture = draw(self.recording.as_ref()?, &message);
+        Some(format!(
+            "The end of {name} with seed {seed}.\n\"<\" marks a received message.\n\n{picture}"
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lab::cluster::{BUDGET, Cluster};
+
+    const FAILS: Test = Test {
+        name: "fails",
+        run: |seed| {
+            let mut cluster = Cluster::new(seed, 3);
+            let first = cluster.check_one_leader();
+            cluster.disconnect(first);
+            cluster.check_one_leader();
+            cluster.connect(first);
+            cluster.sleep(BUDGET);
+            assert_eq!(cluster.leader(), Some(first), "on purpose");
+        },
+        seeds: 1,
+    };
+
+    #[test]
+    fn the_picture_has_the_cause_and_the_message_once_and_no_set_up() {
+        let run = |seed| {
+            let mut cluster = Cluster::new(seed, 3);
+            cluster
+                .sim
+                .run_until(BUDGET, |sim| sim.traffic().messages > 0);
+            let first = cluster.ids()[0];
+            cluster.sim.call(first, |_, _| panic!("on purpose"));
+        };
+        let failure = attempt(&Test { run, ..FAILS }, 1).unwrap_err();
+        let picture = failure.picture().expect("the test had servers");
+        assert_eq!(picture.matches("on purpose").count(), 1, "{picture}");
+        assert!(picture.contains("cause: server 1 gets a call"), "{picture}");
+        assert!(!picture.contains("starts"), "{picture}");
+    }
+
+    #[test]
+    fn the_picture_has_the_actions_of_the_test_and_what_followed() {
+        let failure = attempt(&FAILS, 1).unwrap_err();
+        let picture = failure.picture().expect("the test had servers");
+        let mut rest = picture.as_str();
+        for part in [
+            "disconnected ===",
+            "CANDIDATE",
+            "LEADER",
+            "rejoins ===",
+            "FOLLOWER, was leader",
+            "at the end ===",
+            "FAILED: assertion `left == right` failed: on purpose",
+        ] {
+            let at = rest.find(part);
+            rest =
+                &rest[at.unwrap_or_else(|| panic!("no {part:?} here:\n{rest}\nof\n{picture}"))..];
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! Links of 1 Mbit/s under a transport that repeats nothing. The cluster must make progress while
+//! they are narrow.
+
+use std::time::Duration;
+
+use biglock::NodeId;
+use biglock::kv::Command;
+
+use super::cluster::{BUDGET, Cluster};
+use super::load::conclude;
+use crate::{LinkFaults, NarrowLink, Plan, Sim};
+
+/// In bytes per second.
+const RATE: u64 = 125_000;
+
+/// The length of a value, in bytes.
+const VALUE: usize = 1800;
+
+/// A cluster whose messages in flight take a little less than an election timeout at that rate.
+fn cluster(seed: u64) -> Cluster {
+    Cluster::with(seed, 3, |settings| {
+        (settings.max_payload, settings.max_in_flight) = (2000, 12);
+        settings.snapshot_every = 60_000;
+        settings.keep_entries = 2;
+    })
+}
+
+/// Makes all links narrow, with a random round trip of up to 200 ms.
+fn narrow(cluster: &mut Cluster, queue: Duration) {
+    let delay = Duration::from_millis(cluster.sim.random().u64(1..=100));
+    let action = format!("all links carry 1 Mbit/s, with a delay of {delay:?}");
+    cluster.sim.act(action);
+    let (ids, network) = (cluster.ids(), cluster.sim.network());
+    for &from in &ids {
+        for &to in &ids {
+            let (link, mut weather) = (NarrowLink::new(RATE, queue), LinkFaults::fair());
+            weather.delay = delay..delay + Duration::from_millis(1);
+            network.local_weather.insert((from, to), weather);
+            network.narrow.insert((from, to), link);
+        }
+    }
+}
+
+/// A client that writes this many values under different keys, or goes on with a few keys.
+fn writer(name: u64, values: Option<u64>) -> Plan {
+    let mut plan = Plan::new(move |_, number| {
+        let key = format!("key {} of {name}", number % values.unwrap_or(4));
+        let continues = values.is_none_or(|values| number < values);
+        continues.then(|| Command::put(key, format!("{number:0>VALUE$}")))
+    });
+    plan.patience = BUDGET;
+    plan
+}
+
+/// Lets a follower miss 100 values and the snapshot of them. Returns the leader and the follower.
+fn leave_behind(cluster: &mut Cluster) -> (NodeId, NodeId) {
+    let leader = cluster.check_one_leader();
+    let behind = cluster.after(leader, 1);
+    cluster.sim.crash(behind);
+    cluster.sleep(2 * BUDGET);
+    let client = cluster.sim.add_client(writer(0, Some(100)));
+    let is_done = |sim: &Sim| sim.operations(client) == 100;
+    assert!(cluster.sim.run_until(20 * BUDGET, is_done));
+    // The log on disk reaches back to the snapshot before the latest.
+    for _ in 0..2 {
+        cluster.agree(2, true);
+        cluster.sim.snapshot(leader);
+        cluster.sleep(BUDGET);
+    }
+    (leader, behind)
+}
+
+/// The leader depends on a follower that needs its snapshot. It keeps its term, and sends the
+/// snapshot once.
+pub fn a_snapshot_is_sent_once(seed: u64) {
+    let mut cluster = cluster(seed);
+    let (leader, behind) = leave_behind(&mut cluster);
+    let (term, goal) = (cluster.sim.term(leader), cluster.sim.last_committed());
+    cluster.sim.start(behind);
+    narrow(&mut cluster, BUDGET);
+    let follows = |sim: &Sim| sim.raft(behind).unwrap().leader() == Some(leader);
+    assert!(cluster.sim.run_until(BUDGET, follows));
+    cluster.sim.crash(cluster.after(leader, 2));
+    let has_all = |sim: &Sim| sim.applied(behind) >= goal;
+    assert!(
+        cluster.sim.run_until(5 * BUDGET, has_all),
+        "a follower does not catch up over a narrow link"
+    );
+    assert!(cluster.sim.leads(leader) && cluster.sim.term(leader) == term);
+    let carried = cluster.sim.network().narrow[&(leader, behind)].carried();
+    let times = carried as f64 / (100 * VALUE) as f64;
+    assert!(
+        (1.0..=1.2).contains(&times),
+        "the link carried {times} times the snapshot"
+    );
+    conclude(cluster);
+}
+
+/// The queues hold only a few messages, so the leader must send much again.
+pub fn a_short_queue_loses_chunks(seed: u64) {
+    let mut cluster = cluster(seed);
+    let (_, behind) = leave_behind(&mut cluster);
+    let goal = cluster.sim.last_committed();
+    cluster.sim.start(behind);
+    narrow(&mut cluster, Duration::from_millis(50));
+    let has_all = |sim: &Sim| sim.applied(behind) >= goal;
+    assert!(
+        cluster.sim.run_until(30 * BUDGET, has_all),
+        "a follower does not catch up over a link that loses chunks"
+    );
+    conclude(cluster);
+}
+
+/// Clients write as much as the links carry, and a follower catches up. Each client is served all
+/// the time, by one leader.
+pub fn clients_are_served(seed: u64) {
+    let mut cluster = cluster(seed);
+    let (leader, behind) = leave_behind(&mut cluster);
+    let (term, goal) = (cluster.sim.term(leader), cluster.sim.last_committed());
+    let add = |name| cluster.sim.add_client(writer(name, None));
+    let clients: Vec<_> = (1..=8).map(add).collect();
+    cluster.sim.start(behind);
+    narrow(&mut cluster, BUDGET);
+    for _ in 0..3 {
+        let count =
+            |sim: &Sim| -> Vec<u64> { clients.iter().map(|it| sim.operations(*it)).collect() };
+        let before = count(&cluster.sim);
+        cluster.sleep(2 * BUDGET);
+        let is_served = count(&cluster.sim).iter().zip(&before).all(|(a, b)| a > b);
+        assert!(is_served, "a client is not served while links are narrow");
+    }
+    assert!(cluster.sim.applied(behind) >= goal, "a follower starves");
+    assert!(cluster.sim.leads(leader) && cluster.sim.term(leader) == term);
+    conclude(cluster);
+}

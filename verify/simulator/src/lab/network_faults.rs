@@ -1,0 +1,149 @@
+//! Repeated messages, lost acknowledgements, and links that work in one direction only.
+
+use std::time::Duration;
+
+use biglock::kv::Command;
+
+use super::cluster::{BUDGET, Cluster};
+use super::load::{busy, conclude};
+use crate::{LinkFaults, Plan, Sim};
+
+/// Every message arrives twice, and the second copy may arrive after later messages. This includes
+/// the requests of clients.
+pub fn every_message_twice(seed: u64) {
+    let mut cluster = busy(seed, 3, 4);
+    let twice = LinkFaults {
+        delay: Duration::ZERO..Duration::from_millis(30),
+        repeated: 1.0,
+        reorders: true,
+        ..LinkFaults::fair()
+    };
+    cluster.sim.network().weather = twice.clone();
+    cluster.sim.network().to_clients = twice;
+    for _ in 0..10 {
+        cluster.sleep(BUDGET);
+        let leader = cluster.check_one_leader();
+        cluster.restart(leader);
+    }
+    conclude(cluster);
+}
+
+/// Snapshots take many messages, which are lost, late, repeated and reordered, while newer
+/// snapshots replace them.
+pub fn snapshots_in_many_pieces(seed: u64) {
+    let mut cluster = Cluster::with(seed, 3, |settings| {
+        settings.snapshot_every = 6000;
+        settings.keep_entries = 2;
+        settings.max_payload = 300;
+        settings.max_in_flight = 2;
+    });
+    cluster.sim.network().weather = LinkFaults {
+        repeated: 0.2,
+        ..LinkFaults::unreliable()
+    };
+    for name in 0..4 {
+        let plan = Plan::new(move |random, number| {
+            let key = format!("key {} of {name}", random.u8(..40));
+            Some(Command::put(key, format!("{number:0>100}")))
+        });
+        let soon = Duration::ZERO..Duration::from_millis(10);
+        cluster.sim.add_client(plan.thinking(soon));
+    }
+    for _ in 0..10 {
+        let leader = cluster.check_one_leader();
+        let away = cluster.after(leader, 1);
+        cluster.disconnect(away);
+        cluster.sleep(BUDGET);
+        cluster.connect_all();
+        cluster.sleep_up_to(1500);
+        if cluster.sim.random().bool() {
+            cluster.restart(away);
+        }
+        let committed = cluster.sim.last_committed();
+        let there = |sim: &Sim| sim.applied(away) >= committed;
+        assert!(
+            cluster.sim.run_until(10 * BUDGET, there),
+            "a follower that is sent snapshots never catches up"
+        );
+    }
+    let pieces = cluster.sim.traffic().snapshots;
+    assert!(pieces > 100, "only {pieces} pieces were sent");
+    conclude(cluster);
+}
+
+/// Only replies to AppendEntries are lost. Nothing is committed, the leader gives up, and no caller
+/// gets a wrong result.
+pub fn only_acks_are_lost(seed: u64) {
+    let mut cluster = busy(seed, 3, 3);
+    for _ in 0..4 {
+        cluster.check_one_leader();
+        cluster.sim.network().loses_acks = true;
+        // Messages in transit may still arrive.
+        cluster.sleep(BUDGET / 20);
+        let committed = cluster.sim.last_committed();
+        cluster.sleep(2 * BUDGET);
+        assert_eq!(cluster.sim.last_committed(), committed);
+        cluster.sim.network().loses_acks = false;
+        let go_on = |sim: &Sim| sim.last_committed() > committed;
+        assert!(cluster.sim.run_until(5 * BUDGET, go_on));
+    }
+    conclude(cluster);
+}
+
+/// Links that work in one direction only.
+pub fn one_way_cuts(seed: u64) {
+    let mut cluster = busy(seed, 5, 4);
+    for _ in 0..25 {
+        let ids = cluster.ids();
+        for &from in &ids {
+            for &to in &ids {
+                if from != to {
+                    match cluster.sim.random().u8(..10) {
+                        0..3 => cluster.sim.network().cut(from, to),
+                        _ => cluster.sim.network().mend(from, to),
+                    }
+                }
+            }
+        }
+        cluster.sleep_up_to(1500);
+    }
+    conclude(cluster);
+}
+
+/// A leader that can send but not receive gives up, and the others elect a new one.
+pub fn a_deaf_leader_gives_up(seed: u64) {
+    let mut cluster = busy(seed, 3, 2);
+    let leader = cluster.check_one_leader();
+    for many in 1..3 {
+        let other = cluster.after(leader, many);
+        cluster.sim.network().cut(other, leader);
+    }
+    let replaced = |sim: &Sim| sim.leader().is_some_and(|id| id != leader);
+    assert!(cluster.sim.run_until(5 * BUDGET, replaced));
+    let committed = cluster.sim.last_committed();
+    let go_on = |sim: &Sim| sim.last_committed() > committed + 5;
+    assert!(cluster.sim.run_until(5 * BUDGET, go_on));
+    conclude(cluster);
+}
+
+/// A follower that can send but not receive does not disturb the cluster, because of pre-vote and
+/// check-quorum.
+pub fn a_deaf_follower_disturbs_nobody(seed: u64) {
+    let mut cluster = busy(seed, 3, 2);
+    let leader = cluster.check_one_leader();
+    let term = cluster.sim.term(leader);
+    let deaf = cluster.after(leader, 1);
+    for id in cluster.ids() {
+        if id != deaf {
+            cluster.sim.network().cut(id, deaf);
+        }
+    }
+    cluster.sleep(5 * BUDGET);
+    assert_eq!(cluster.sim.leader(), Some(leader));
+    assert_eq!(cluster.sim.term(leader), term);
+    cluster.connect_all();
+    cluster.sleep(2 * BUDGET);
+    assert_eq!(cluster.sim.leader(), Some(leader), "it comes back quietly");
+    assert_eq!(cluster.sim.term(leader), term);
+    conclude(cluster);
+}

@@ -1,0 +1,232 @@
+//! Runs tests with one seed after the other, on several threads: for `cargo verify labs` and the
+//! example `soak`.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
+
+use super::coverage::Coverage;
+use super::failure::{attempt, silence_panics};
+use super::log::print_log;
+use super::{Test, how_to_repeat};
+
+/// A failed run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failed {
+    /// The test.
+    pub name: &'static str,
+    /// The seed.
+    pub seed: u64,
+    /// The panic message.
+    pub message: String,
+}
+
+impl fmt::Display for Failed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Failed {
+            name,
+            seed,
+            message,
+        } = self;
+        write!(f, "{name} failed with seed {seed}: {message}")
+    }
+}
+
+/// Runs all `tests` with one seed after the other, `at_once` at a time, until `goes_on` returns
+/// false or a test fails. It prints on standard error the end of the first failed test and how to
+/// repeat it, and calls `ended` after each run that passed.
+///
+/// # Errors
+/// The first failure.
+pub fn run_seeds(
+    tests: &[&Test],
+    seeds: RangeInclusive<u64>,
+    at_once: usize,
+    goes_on: impl Fn() -> bool + Sync,
+    ended: impl Fn() + Sync,
+) -> Result<(), Failed> {
+    let ran = run_until(tests, seeds, at_once, Until::FirstFailure, goes_on, ended);
+    ran.failures.into_iter().next().map_or(Ok(()), Err)
+}
+
+/// When [`run_until`] ends before its last seed.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Until {
+    /// When a test fails.
+    FirstFailure,
+    /// When each test has failed with many seeds. The other tests continue meanwhile.
+    AllHaveFailed,
+}
+
+/// A test that has failed with this many seeds gets no further one.
+#[doc(hidden)]
+pub const MAX_FAILURES: usize = 20;
+
+/// The result of [`run_until`].
+#[doc(hidden)]
+#[derive(Debug, Default)]
+pub struct Ran {
+    /// The failed runs, in the order in which they ended.
+    pub failures: Vec<Failed>,
+    /// The pairs of features and faults that the runs have covered.
+    pub coverage: Coverage,
+}
+
+impl Ran {
+    /// Whether each run has passed, and a long run has covered each pair of features and faults.
+    pub fn passed(&self) -> bool {
+        self.failures.is_empty() && !self.coverage.has_gap()
+    }
+
+    /// A report on the pairs of features and faults, if a swarm test has passed.
+    pub fn pairs(&self) -> Option<String> {
+        (!self.coverage.is_empty()).then(|| self.coverage.to_string())
+    }
+
+    /// The seeds with which this test has failed, in ascending order.
+    pub fn seeds_of(&self, test: &Test) -> Vec<u64> {
+        let failures = self.failures.iter().filter(|it| it.name == test.name);
+        let mut seeds: Vec<u64> = failures.map(|it| it.seed).collect();
+        seeds.sort_unstable();
+        seeds
+    }
+}
+
+/// As [`run_seeds`], with a choice of the end. The first failure of each test prints its picture,
+/// and each further one a line.
+#[doc(hidden)]
+pub fn run_until(
+    tests: &[&Test],
+    seeds: RangeInclusive<u64>,
+    at_once: usize,
+    until: Until,
+    goes_on: impl Fn() -> bool + Sync,
+    ended: impl Fn() + Sync,
+) -> Ran {
+    print_log();
+    let (next, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
+    let ran = Mutex::new(Ran::default());
+    let lock = || ran.lock().expect("no thread panics here");
+    let is_given_up = |ran: &Ran, test: &Test| ran.seeds_of(test).len() >= MAX_FAILURES;
+    let many = tests.len() as u64;
+    let work = || {
+        silence_panics();
+        while !is_over.load(Ordering::Relaxed) && goes_on() {
+            let number = next.fetch_add(1, Ordering::Relaxed);
+            let seed = seeds.start().checked_add(number / many);
+            let Some(seed) = seed.filter(|seed| seeds.contains(seed)) else {
+                break;
+            };
+            let test = tests[usize::try_from(number % many).unwrap_or(0)];
+            if is_given_up(&lock(), test) {
+                continue;
+            }
+            let Err(failure) = attempt(test, seed) else {
+                ended();
+                continue;
+            };
+            let (name, mut ran) = (test.name, lock());
+            match until {
+                Until::FirstFailure if !ran.failures.is_empty() => break,
+                Until::FirstFailure => failure.tell(&how_to_repeat(name, seed)),
+                Until::AllHaveFailed if ran.seeds_of(test).is_empty() => failure.tell(""),
+                Until::AllHaveFailed => eprint!("{}", failure.line()),
+            }
+            let message = failure.message;
+            ran.failures.push(Failed {
+                name,
+                seed,
+                message,
+            });
+            let ends = until == Until::FirstFailure || tests.iter().all(|it| is_given_up(&ran, it));
+            is_over.store(ends, Ordering::Relaxed);
+        }
+        lock().coverage.add(&Coverage::take());
+    };
+    thread::scope(|scope| {
+        for _ in 0..at_once.max(1) {
+            scope.spawn(work);
+        }
+    });
+    ran.into_inner().expect("no thread panics here")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    static RUNS: Mutex<Vec<(char, u64)>> = Mutex::new(Vec::new());
+
+    fn noted(by: char, seed: u64) {
+        RUNS.lock().unwrap().push((by, seed));
+    }
+
+    const A: Test = Test {
+        name: "a",
+        run: |seed| noted('a', seed),
+        seeds: 1,
+    };
+    const B: Test = Test {
+        name: "b",
+        run: |seed| noted('b', seed),
+        seeds: 1,
+    };
+    const NOT_SEVEN: Test = Test {
+        name: "not_seven",
+        run: |seed| assert!(seed != 7, "it is {seed}"),
+        seeds: 1,
+    };
+
+    #[test]
+    fn each_test_runs_once_with_each_seed() {
+        let ended = AtomicU64::new(0);
+        let count = || {
+            ended.fetch_add(1, Ordering::Relaxed);
+        };
+        run_seeds(&[&A, &B], 5..=7, 2, || true, count).unwrap();
+        let mut runs = RUNS.lock().unwrap().clone();
+        runs.sort_unstable();
+        let all = [('a', 5), ('a', 6), ('a', 7), ('b', 5), ('b', 6), ('b', 7)];
+        assert_eq!((runs.as_slice(), ended.into_inner()), (&all[..], 6));
+    }
+
+    #[test]
+    fn the_seed_that_fails_is_told_and_no_other_is_run_after_it() {
+        let last = AtomicU64::new(0);
+        let count = || {
+            last.fetch_add(1, Ordering::Relaxed);
+        };
+        let failed = run_seeds(&[&NOT_SEVEN], 1..=100, 1, || true, count).unwrap_err();
+        assert_eq!(failed.to_string(), "not_seven failed with seed 7: it is 7");
+        assert_eq!(last.into_inner(), 6);
+    }
+
+    #[test]
+    fn a_run_can_continue_and_gives_up_only_the_test_that_keeps_failing() {
+        let always = Test {
+            name: "always",
+            run: |_| panic!("on purpose"),
+            seeds: 1,
+        };
+        let passed = AtomicU64::new(0);
+        let count = || {
+            passed.fetch_add(1, Ordering::Relaxed);
+        };
+        let (tests, until) = ([&always, &NOT_SEVEN], Until::AllHaveFailed);
+        let ran = run_until(&tests, 1..=100, 1, until, || true, count);
+        assert_eq!(ran.seeds_of(&always).len(), MAX_FAILURES);
+        assert_eq!(ran.seeds_of(&NOT_SEVEN), [7]);
+        assert_eq!((ran.passed(), passed.into_inner()), (false, 99));
+        let endless = run_until(&[&always], 1..=u64::MAX, 1, until, || true, || ());
+        assert_eq!(endless.failures.len(), MAX_FAILURES);
+    }
+
+    #[test]
+    fn the_last_seed_there_is_is_run_and_none_after_it() {
+        let end = u64::MAX;
+        run_seeds(&[&NOT_SEVEN], end - 1..=end, 1, || true, || ()).unwrap();
+    }
+}

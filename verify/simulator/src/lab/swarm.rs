@@ -1,0 +1,235 @@
+//! Swarm tests: each seed draws the settings and features of the nodes, with small limits, and a
+//! subset of the faults, each independently of the others. The general properties of the simulator
+//! judge every step. Some faults last until a working majority has shown progress. When the faults
+//! end, the cluster must recover and serve every kind of call.
+
+mod disks;
+mod faults;
+mod foreign;
+mod lasting;
+mod load;
+mod majority;
+mod minority;
+mod operator;
+mod recovery;
+mod restores;
+mod setup;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use biglock::raft::{Raft, StorageId};
+use biglock::{Message, NodeId, Time};
+
+use self::faults::Fault;
+use self::setup::Shared;
+use super::coverage::Coverage;
+use crate::Sim;
+use crate::goals::Goals;
+use crate::machine::Machine;
+
+/// The number of seeds of most swarm tests in the [default sample](super::default_sample).
+pub(super) const SEEDS: u64 = 70;
+
+const HEARTBEAT: Duration = Duration::from_millis(20);
+
+/// The longest election timeout of all nodes.
+const TIMEOUT: Duration = Duration::from_millis(240);
+
+/// What a run has more of. Each feature and fault can occur with each focus.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Focus {
+    Nothing,
+    Leases,
+    Snapshots,
+    Replacements,
+    TwoClusters,
+    StatesOnDisk,
+    Disks,
+}
+
+/// Any settings and faults.
+pub fn any_faults(seed: u64) {
+    run(seed, Focus::Nothing);
+}
+
+/// Nodes with and without leases, whose timeouts differ and change with restarts.
+pub fn leases(seed: u64) {
+    run(seed, Focus::Leases);
+}
+
+/// Frequent snapshots of many pieces, and slow files.
+pub fn snapshots(seed: u64) {
+    run(seed, Focus::Snapshots);
+}
+
+/// Members leave, and return with empty folders, while others lag.
+pub fn replacements(seed: u64) {
+    run(seed, Focus::Replacements);
+}
+
+/// Most nodes keep their state on disk, and resume there. A restart may undo its last batches.
+pub fn states_on_disk(seed: u64) {
+    run(seed, Focus::StatesOnDisk);
+}
+
+/// The messages of a second cluster arrive, as if its nodes had wrong addresses.
+pub fn two_clusters(seed: u64) {
+    run(seed, Focus::TwoClusters);
+}
+
+/// Disks are damaged, hang or lose their folder, and machines are off. At first that hits any
+/// number of nodes. Then it hits a minority, and the others must serve before anything is repaired.
+pub fn a_faulty_minority(seed: u64) {
+    let mut swarm = Swarm::new(seed, Focus::Disks);
+    swarm.add_clients();
+    swarm.cause_faults(8);
+    swarm.endure_faults();
+    swarm.endure_faults();
+    swarm.recover();
+    swarm.serve_with_faulty_minority();
+    swarm.finish();
+}
+
+/// The swarm tests reach all goals with as many seeds as the default sample has, up to this one.
+pub fn goals_are_reached(seed: u64) {
+    use Focus::*;
+    let mut reached = Goals::default();
+    for seed in (0..SEEDS).map(|less| seed.wrapping_sub(less)) {
+        for focus in [Snapshots, Replacements, Leases, StatesOnDisk, TwoClusters] {
+            let known = recent_goals().get(&(seed, focus)).copied();
+            reached.add(known.unwrap_or_else(|| run(seed, focus)));
+            if reached.missing().is_empty() {
+                return;
+            }
+        }
+    }
+    panic!("no run reaches the goals {:?}", reached.missing());
+}
+
+/// The goals of the runs of this process whose seeds are near the latest one. A seed repeats its
+/// run, so [`goals_are_reached`] need not run these again.
+fn recent_goals() -> MutexGuard<'static, BTreeMap<(u64, Focus), Goals>> {
+    static GOALS: Mutex<BTreeMap<(u64, Focus), Goals>> = Mutex::new(BTreeMap::new());
+    GOALS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A follower restarts with an old copy of its folder. The leader marks the folder as lost.
+pub fn an_old_copy_is_expelled(seed: u64) {
+    let mut swarm = Swarm::new(seed, Focus::TwoClusters);
+    let leader = swarm.recover();
+    let id = NodeId(leader.0 % 3 + 1);
+    let copy = swarm.sim.disk(id).backup();
+    swarm.commit_everywhere(leader);
+    // The copy lacks an acknowledged entry only after the leader has the acknowledgement.
+    swarm.sim.run_for(HEARTBEAT);
+    swarm.sim.crash(id);
+    swarm.replace_disk(id, copy);
+    swarm.sim.start(id);
+    swarm.expect(
+        TIMEOUT * 4,
+        "an old copy of a folder is not expelled",
+        |sim| {
+            let registry = sim.raft(leader).and_then(Raft::registry);
+            registry.is_some_and(|it| it.folders[&id] == Some(StorageId::LOST))
+        },
+    );
+}
+
+fn run(seed: u64, focus: Focus) -> Goals {
+    let mut swarm = Swarm::new(seed, focus);
+    if focus == Focus::TwoClusters || swarm.one_in(2) {
+        swarm.sim.run_for(TIMEOUT * 2);
+    }
+    if focus == Focus::TwoClusters {
+        swarm.misdirect(usize::MAX);
+    }
+    swarm.add_clients();
+    swarm.cause_faults(15);
+    if swarm.shared.restores {
+        swarm.restore_backups();
+    }
+    swarm.endure_faults();
+    swarm.cause_faults(10);
+    let reached = swarm.finish();
+    let mut recent = recent_goals();
+    recent.retain(|(other, _), _| other.wrapping_sub(seed).wrapping_add(SEEDS) <= 2 * SEEDS);
+    recent.insert((seed, focus), reached);
+    reached
+}
+
+/// A cluster under test.
+struct Swarm {
+    sim: Sim,
+    focus: Focus,
+    shared: Shared,
+    /// The kinds of faults that this run has drawn. Frequent ones are there several times.
+    kinds: Vec<Fault>,
+    /// Whether only lasting faults occur at present.
+    faults_last: bool,
+    /// The number of the session that the callers probably opened last.
+    session: u64,
+    /// The nodes whose disks have hung or were slow since they started.
+    slowed: BTreeSet<NodeId>,
+    /// The messages of another cluster, each with the time at which it was sent.
+    foreign: Vec<(Time, Message)>,
+}
+
+impl Swarm {
+    /// Ends the faults, and checks the recovered cluster. Returns the goals that the run reached.
+    fn finish(mut self) -> Goals {
+        let leader = self.recover();
+        // The checks crash and shut down nodes, and no check follows on that.
+        let occurrences = self.sim.context.occurrences.take();
+        self.check_service(leader);
+        Coverage::record(occurrences.unwrap_or_default().pairs);
+        self.sim.context.reached
+    }
+
+    fn one_in(&mut self, many: u32) -> bool {
+        self.sim.random().u32(..many) == 0
+    }
+
+    fn choose<T: Clone>(&mut self, of: &[T]) -> T {
+        of[self.sim.random().usize(..of.len())].clone()
+    }
+
+    /// The times up to one of these numbers of milliseconds.
+    fn up_to(&mut self, millis: &[u64]) -> Range<Duration> {
+        Duration::ZERO..Duration::from_millis(self.choose(millis))
+    }
+
+    fn ids(&self) -> Vec<NodeId> {
+        self.sim.ids().collect()
+    }
+
+    fn any_node(&mut self) -> NodeId {
+        self.choose(&self.ids())
+    }
+
+    /// A leader of any term, or else any node.
+    fn any_leader(&mut self) -> NodeId {
+        let leaders: Vec<NodeId> = self.sim.ids().filter(|&id| self.sim.leads(id)).collect();
+        if leaders.is_empty() {
+            self.any_node()
+        } else {
+            self.choose(&leaders)
+        }
+    }
+
+    fn machine(&mut self, id: NodeId) -> &mut Machine {
+        self.sim
+            .machines
+            .get_mut(&id)
+            .expect("a machine of this name")
+    }
+
+    fn expect(&mut self, limit: Duration, otherwise: &str, done: impl FnMut(&Sim) -> bool) {
+        assert!(
+            self.sim.run_until(limit, done),
+            "without faults, {otherwise} within {limit:?}"
+        );
+    }
+}

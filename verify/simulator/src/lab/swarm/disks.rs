@@ -1,0 +1,169 @@
+//! The faults of the disks in a swarm test, and the reports of the nodes about them.
+
+use std::time::Duration;
+
+use biglock::raft::{GaveUp, Role};
+use biglock::{NodeId, StorageError};
+
+use super::{HEARTBEAT, Swarm, TIMEOUT};
+use crate::callers::Call;
+use crate::machine::SLOW;
+
+/// Longer than any test.
+pub(super) const FOR_EVER: Duration = Duration::from_secs(3600);
+
+impl Swarm {
+    /// No access to this disk ends for this long.
+    pub(super) fn stall(&mut self, id: NodeId, time: Duration) {
+        self.slowed.insert(id);
+        self.sim.stall_disk(id, time);
+    }
+
+    /// From now on each write takes equally long on all disks: up to ten thirds of the longest
+    /// election timeout, as a second does with the default settings.
+    pub(super) fn slow_down_disks(&mut self) {
+        let machines = self.sim.machines.values();
+        let timeouts = machines.map(|machine| machine.settings.election_timeout_max);
+        let time = timeouts.min().unwrap_or_default() * self.choose(&[2, 4, 10]) / 3;
+        self.sim.act(format!("each write takes {time:?}"));
+        for id in self.ids() {
+            self.slowed.insert(id);
+            let disk = self.sim.disk(id);
+            disk.change(|disk| disk.latency = time..time + HEARTBEAT / 20);
+        }
+    }
+
+    pub(super) fn is_slow(&self, id: NodeId) -> bool {
+        self.sim.disk(id).habits().latency.start >= SLOW
+    }
+
+    /// Ends the slowness of all disks, and the stalls that would last longer than `rest`.
+    pub(super) fn speed_up_disks(&mut self, rest: Duration) {
+        for id in self.ids() {
+            if self.sim.disk(id).habits().stalled_until > self.sim.now() + rest {
+                self.sim.stall_disk(id, Duration::ZERO);
+            }
+            if self.is_slow(id) {
+                self.sim.act(format!("the disk of server {} is fast", id.0));
+                let latency = self.up_to(&[1, 4]);
+                self.sim.disk(id).change(|disk| disk.latency = latency);
+            }
+        }
+    }
+
+    /// Leaves this disk, or all, little or no room for snapshots. Often one is requested next.
+    pub(super) fn fill_disks(&mut self, id: NodeId) {
+        let (all, room) = (self.ids(), self.choose(&[0, 0, 150, 300, 600]));
+        for id in self.choose(&[vec![id], all]) {
+            (self.sim).act(format!("server {} has room for {room} bytes", id.0));
+            self.sim.disk(id).limit(Some(room));
+            match self.sim.random().u8(..4) {
+                0 => drop(self.call(id, Call::Snapshot)),
+                1 => drop(self.call(id, Call::Backup)),
+                _ => {}
+            }
+        }
+    }
+
+    pub(super) fn free_disks(&mut self) {
+        for id in self.ids() {
+            if self.sim.disk(id).is_full() {
+                self.sim.act(format!("server {} has room again", id.0));
+                self.sim.disk(id).limit(None);
+            }
+        }
+    }
+
+    /// Whether a node cannot continue its log before a snapshot of another one finds room.
+    pub(super) fn awaits_room(&self, id: NodeId) -> bool {
+        let machine = &self.sim.machines[&id];
+        let Some(node) = machine.life.as_ref().map(|life| &life.shared) else {
+            return false;
+        };
+        let others = self
+            .sim
+            .ids()
+            .filter_map(|id| self.sim.raft(id)?.snapshot());
+        let latest = others.map(|snapshot| snapshot.last.index).max();
+        (machine.disk.is_full() || node.raft.pauses_snapshots())
+            && (latest > Some(node.raft.commit()) || node.holds_write())
+    }
+
+    /// Waits until each node has made up for its abandoned snapshots, without a request.
+    pub(super) fn expect_snapshots(&mut self) {
+        // The longest pause, and an attempt.
+        self.expect(TIMEOUT * 70, "snapshots do not resume", |sim| {
+            let mut running = sim.machines.values().flat_map(|machine| &machine.life);
+            running.all(|life| {
+                let raft = &life.shared.raft;
+                let covered = raft.snapshot().map_or(0, |it| it.last.index);
+                let is_due = covered < raft.applied() && raft.knows_members();
+                let owes = is_due && life.shared.metrics().disk_lacks_room > 0;
+                !raft.pauses_snapshots() && !owes
+            })
+        });
+    }
+
+    /// Gives a node a fault that its machine does not report to the others. A hung disk works
+    /// again after `time`.
+    pub(super) fn degrade(&mut self, id: NodeId, time: Duration) {
+        let disk = self.sim.disk(id).clone();
+        let (entries, snapshot) = disk.look(|it| (it.log.last().index, it.log.before().index));
+        let what = match self.sim.random().u8(..8) {
+            0 | 1 => return self.stall(id, time),
+            2 => {
+                self.sim.crash(id);
+                for other in self.ids() {
+                    self.sim.network().cut(id, other);
+                }
+                "is powered off"
+            }
+            3 => {
+                disk.damage_up_to(u64::MAX, u64::MAX);
+                let error = StorageError::new("the folder is lost");
+                self.sim.call(id, |node, now| node.data_lost(now, error));
+                "loses its folder"
+            }
+            4 => {
+                disk.damage_up_to(u64::MAX, u64::MAX);
+                "can read nothing from its disk"
+            }
+            _ => {
+                disk.damage_up_to(entries, snapshot);
+                "cannot read what it has stored so far"
+            }
+        };
+        self.sim.act(format!("server {} {what}", id.0));
+    }
+
+    /// Checks that each node reports only faults that its disk has had since the node started.
+    pub(super) fn check_reports(&self) {
+        for (id, machine) in &self.sim.machines {
+            let Some(node) = machine.life.as_ref().map(|life| &life.shared) else {
+                continue;
+            };
+            let seen = node.metrics();
+            assert!(
+                machine.disk.has_failed()
+                    || (seen.disk_failed_reads == 0 && !node.raft.has_damage()),
+                "{id} reports damaged data, and its disk has none"
+            );
+            assert!(
+                machine.disk.was_full() || seen.disk_abandoned_snapshots == 0,
+                "{id} reports a full disk, and its disk has room"
+            );
+            assert!(
+                seen.disk_lacks_room == 1 || !node.raft.pauses_snapshots(),
+                "{id} takes no snapshots, and does not report it"
+            );
+            let is_stuck = matches!(
+                node.raft.role(),
+                Role::Follower(it) if it.gave_up == Some(GaveUp::StuckDisk)
+            );
+            assert!(
+                self.slowed.contains(id) || (seen.disk_hung + seen.disk_slow == 0 && !is_stuck),
+                "{id} reports a slow or hung disk, and its disk is fast"
+            );
+        }
+    }
+}

@@ -1,0 +1,404 @@
+//! The faults of a swarm test, and the actions of its operator.
+
+use biglock::raft::{Change, Members, Raft};
+use biglock::{Message, NodeId};
+
+use super::disks::FOR_EVER;
+use super::{Focus, HEARTBEAT, Swarm, TIMEOUT};
+use crate::callers::Call;
+use crate::goals::Reached;
+use crate::pairs::Ingredient;
+use crate::{Event, LinkFaults, Sim, between};
+
+#[derive(Clone, Copy)]
+pub(super) enum Fault {
+    Crash,
+    Restart,
+    RestartDuringSnapshot,
+    ShutDown,
+    Isolate,
+    CutLink,
+    Weather,
+    StallDisk,
+    FailDisk,
+    FillDisks,
+    Degrade,
+    Snapshot,
+    Transfer,
+    ChangeMembers,
+    Replace,
+    Outage,
+    Replay,
+    Diverge,
+    PartialPartition,
+    HangDisk,
+    SlowDisks,
+    WrongChecks,
+    Backup,
+    Misdirect,
+    ForeignFolder,
+    Repair,
+}
+
+impl Fault {
+    pub(super) fn needs_another_cluster(self) -> bool {
+        matches!(self, Fault::Misdirect | Fault::ForeignFolder)
+    }
+}
+
+impl Swarm {
+    /// Draws the kinds of faults of this run.
+    pub(super) fn draw_faults(&mut self) {
+        use Fault::*;
+        let mut kinds = vec![
+            Crash,
+            Restart,
+            ShutDown,
+            Isolate,
+            CutLink,
+            Weather,
+            StallDisk,
+            FailDisk,
+            FillDisks,
+            Degrade,
+            Snapshot,
+            Transfer,
+            ChangeMembers,
+            Replace,
+            Outage,
+            Replay,
+            Diverge,
+            PartialPartition,
+            HangDisk,
+            SlowDisks,
+            WrongChecks,
+            Backup,
+            Misdirect,
+            ForeignFolder,
+        ];
+        kinds.retain(|_| self.one_in(3));
+        kinds.extend(match self.focus {
+            Focus::Nothing | Focus::TwoClusters => &[Isolate][..],
+            Focus::Leases => &[Weather, CutLink, Transfer],
+            Focus::Snapshots => &[
+                Isolate,
+                Snapshot,
+                Weather,
+                RestartDuringSnapshot,
+                RestartDuringSnapshot,
+            ],
+            Focus::StatesOnDisk => &[Crash, Restart, Isolate, Snapshot, StallDisk],
+            Focus::Disks => &[Degrade, Degrade, Isolate, Snapshot],
+            Focus::Replacements => &[Replace, Replace, ChangeMembers, ChangeMembers, Snapshot],
+        });
+        kinds.extend(vec![Repair; 1 + kinds.len() / 3]);
+        self.kinds = kinds;
+    }
+
+    /// Causes this many faults under load.
+    pub(super) fn cause_faults(&mut self, many: usize) {
+        let kinds = self.kinds.clone();
+        for _ in 0..many {
+            let (fault, leader, any) = (self.choose(&kinds), self.any_leader(), self.any_node());
+            let id = self.choose(&[leader, any, any]);
+            self.cause(fault, id);
+            self.sim.check_lease(leader);
+            self.sim.check_leader(any);
+            let times = self.up_to(&[5, 100, 300]);
+            let time = between(self.sim.random(), &times);
+            self.work_for(time);
+            self.check_reports();
+        }
+    }
+
+    pub(super) fn cause(&mut self, fault: Fault, id: NodeId) {
+        match fault {
+            Fault::Crash => self.sim.crash(id),
+            Fault::Restart => {
+                self.sim.crash(id);
+                self.start(id);
+            }
+            Fault::RestartDuringSnapshot => {
+                if !self.sim.leads(id) {
+                    self.sim.crash(id);
+                    self.compact_leaders_log();
+                }
+                self.repair();
+                let receiver = |sim: &Sim| {
+                    sim.ids().find(|&id| {
+                        let progress = sim.raft(id).and_then(Raft::snapshot_received);
+                        progress.is_some_and(|it| it.received > 0)
+                    })
+                };
+                self.sim
+                    .run_until(HEARTBEAT * 6, |sim| receiver(sim).is_some());
+                if let Some(receiver) = receiver(&self.sim) {
+                    if self.one_in(3) {
+                        self.work_for(HEARTBEAT / 4);
+                    }
+                    let id = self.choose(&[receiver, receiver, id]);
+                    self.cause(Fault::Restart, id);
+                }
+            }
+            Fault::ShutDown => {
+                if self.with_raft(id, Raft::transfer_to_any) == Some(true) {
+                    self.work_for(HEARTBEAT);
+                }
+                self.sim.shut_down(id);
+            }
+            Fault::Isolate => self.isolate(id),
+            Fault::CutLink => {
+                let other = self.any_node();
+                let (from, to) = self.choose(&[(id, other), (other, id)]);
+                self.sim.network().cut(from, to);
+            }
+            Fault::Weather => self.change_weather(id),
+            Fault::StallDisk => {
+                let time = self.choose(&[HEARTBEAT * 2, TIMEOUT, TIMEOUT * 4]);
+                self.stall(id, time);
+            }
+            Fault::FailDisk => self.sim.disk(id).change(|disk| disk.fails = true),
+            Fault::FillDisks => self.fill_disks(id),
+            Fault::Degrade => self.degrade(id, TIMEOUT * 6),
+            Fault::Snapshot => drop(self.call(id, Call::Snapshot)),
+            Fault::Transfer => {
+                let leader = self.any_leader();
+                self.transfer(leader, id);
+            }
+            Fault::ChangeMembers => self.change_role(id),
+            Fault::Replace => self.replace(id),
+            // Long enough for every call to time out.
+            Fault::Outage if self.one_in(3) => {
+                self.sim.partition(&[]);
+                self.work_for(HEARTBEAT * 3);
+                self.sim.run_for(TIMEOUT * 9);
+                self.sim.heal();
+            }
+            Fault::Outage => {}
+            Fault::Replay => self.replay(id),
+            Fault::Diverge => self.diverge(),
+            Fault::PartialPartition => self.cut_some_links(id),
+            Fault::HangDisk => self.stall(id, FOR_EVER),
+            Fault::SlowDisks => self.slow_down_disks(),
+            Fault::WrongChecks => self.falsify_checks(),
+            Fault::Backup => drop(self.call(id, Call::Backup)),
+            Fault::Misdirect => self.misdirect(200),
+            Fault::ForeignFolder => self.bring_foreign_folder(id),
+            Fault::Repair => self.repair(),
+        }
+    }
+
+    /// Ends the faults that would last, and starts all nodes. Disks may stay full.
+    pub(super) fn repair(&mut self) {
+        self.sim.heal();
+        self.speed_up_disks(TIMEOUT * 6);
+        if self.one_in(2) {
+            self.free_disks();
+        }
+        self.sim.context.wrong_checks.always_at.clear();
+        self.ids().into_iter().for_each(|id| self.start(id));
+    }
+
+    pub(super) fn isolate(&mut self, id: NodeId) {
+        let others: Vec<NodeId> = self.sim.ids().filter(|&other| other != id).collect();
+        self.sim.partition(&[&others]);
+    }
+
+    /// Cuts some links of a node in both directions. It often keeps a bare majority.
+    fn cut_some_links(&mut self, id: NodeId) {
+        let members = self.sim.raft(id).map(Raft::members);
+        let voters = members.into_iter().flat_map(Members::voters);
+        let mut others: Vec<NodeId> = voters.filter(|&other| other != id).collect();
+        self.sim.random().shuffle(&mut others);
+        let (spare, any) = (others.len() / 2, self.sim.random().usize(..=others.len()));
+        for &other in &others[..self.choose(&[spare, spare, any])] {
+            self.sim.network().cut(id, other);
+            self.sim.network().cut(other, id);
+        }
+    }
+
+    /// From now on the process checks of one node, or of all, report that each leader has ended.
+    pub(super) fn falsify_checks(&mut self) {
+        let (one, all) = (vec![self.any_node()], self.ids());
+        let wrong = if self.one_in(3) { one } else { all };
+        if self.shared.process_checks {
+            let numbers: Vec<u64> = wrong.iter().map(|id| id.0).collect();
+            self.sim
+                .act(format!("the process checks of {numbers:?} become wrong"));
+            self.sim.context.wrong_checks.always_at.extend(wrong);
+        }
+    }
+
+    /// Old messages arrive again, while calls wait, and possibly in a later run of their receiver.
+    fn replay(&mut self, id: NodeId) {
+        if self.one_in(2) {
+            self.cause(Fault::Restart, id);
+        }
+        self.call(id, Call::Read);
+        let sent = self.sim.context.sent.iter().flatten().rev();
+        let old = sent.filter(|(_, it)| it.to == id).take(200);
+        let old: Vec<Message> = old.map(|(_, message)| message.clone()).collect();
+        let mut kinds = Vec::new();
+        for message in old {
+            // Rare kinds of messages get their share.
+            let kind = message.body.name();
+            if !kinds.contains(&kind) || self.one_in(16) {
+                kinds.push(kind);
+                let delays = self.up_to(&[1, 30]);
+                let at = self.sim.now() + between(self.sim.random(), &delays);
+                let arrives = self.sim.is_up(id) && self.sim.network().reaches(message.from, id);
+                self.sim.context.note(Ingredient::Replay, arrives);
+                self.sim.context.at(at, Event::Deliver(message));
+            }
+        }
+    }
+
+    /// An isolated leader appends entries of every kind, and its successor others in their place.
+    fn diverge(&mut self) {
+        let old = self.any_leader();
+        self.isolate(old);
+        self.append_any(old);
+        let is_next = |sim: &Sim, id| id != old && sim.leads(id) && sim.term(id) > sim.term(old);
+        let next = |sim: &Sim| sim.ids().find(|&id| is_next(sim, id));
+        self.sim.run_until(TIMEOUT * 2, |sim| next(sim).is_some());
+        if let Some(next) = next(&self.sim) {
+            self.sim.run_for(HEARTBEAT);
+            self.append_any(next);
+        }
+        self.sim.heal();
+    }
+
+    /// Lets a leader append up to two commands and a change of the members.
+    fn append_any(&mut self, leader: NodeId) {
+        for _ in 0..self.choose(&[0, 0, 1, 1, 2]) {
+            let payload = self.payload(leader);
+            self.call(leader, Call::Propose(payload));
+        }
+        let (id, address) = (
+            self.any_node(),
+            format!("host {}", self.sim.random().u8(..)),
+        );
+        if self.one_in(2) {
+            drop(self.with_raft(leader, |raft, at| raft.move_member(at, id, &address)))
+        } else {
+            let changes = [Change::AddLearner { id, address }, Change::Demote(id)];
+            let change = self.choose(&changes);
+            self.call(leader, Call::Change(change));
+        }
+    }
+
+    fn change_weather(&mut self, id: NodeId) {
+        let lost = self.choose(&[0.0, 0.05, 0.2]);
+        let mut weather = LinkFaults {
+            delay: self.up_to(&[1, 4, 15]),
+            lost_requests: lost,
+            lost_replies: lost,
+            repeated: self.choose(&[0.0, 0.1]),
+            late_replies: self.choose(&[0.0, 0.1]),
+            late: self.up_to(&[50, 600]),
+            reorders: true,
+        };
+        self.sim.network().local_weather.clear();
+        if self.one_in(2) {
+            // Requests are late, too.
+            weather.delay = self.up_to(&[60, 400]);
+            let link = (self.any_leader(), id);
+            self.sim.network().local_weather.insert(link, weather);
+        } else {
+            self.sim.network().weather = weather;
+        }
+    }
+
+    fn change_role(&mut self, id: NodeId) {
+        let leader = self.any_leader();
+        let Some(members) = self.sim.raft(leader).map(|raft| raft.members().clone()) else {
+            return;
+        };
+        let address = format!("host {}", self.sim.random().u8(..));
+        if !members.contains(id) {
+            self.change(Change::AddLearner { id, address });
+        } else if let Some(learner) = members.learners().next().filter(|_| !self.one_in(4)) {
+            self.change(Change::Promote(learner));
+        } else if members.voters().count() > 2 || self.one_in(4) {
+            let change = self.choose(&[Change::Remove(id), Change::Remove(id), Change::Demote(id)]);
+            self.change(change);
+        } else {
+            self.with_raft(leader, |raft, at| {
+                raft.move_member(at, id, &address).is_ok()
+            });
+        }
+    }
+
+    /// Removes a member, and adds it again with an empty folder. Another one may miss that.
+    fn replace(&mut self, id: NodeId) {
+        // Without identities, only a new number makes a replacement safe.
+        if !self.shared.identities {
+            return;
+        }
+        let lags = self.any_node();
+        let is_missed = lags != id && !self.sim.leads(lags);
+        if is_missed {
+            self.isolate(lags);
+        }
+        self.change(Change::Remove(id));
+        self.work_for(HEARTBEAT * 2);
+        if !self.may_replace(id) {
+            return;
+        }
+        self.sim.crash(id);
+        let disk = self.new_disk();
+        self.replace_disk(id, disk);
+        self.machine(id).settings.members = Members::default();
+        self.sim.context.reaches(Reached::Replacement, true);
+        self.start(id);
+        let address = String::new();
+        self.change(Change::AddLearner { id, address });
+        let leader = self.any_leader();
+        self.sim.run_until(HEARTBEAT * 5, |sim| {
+            sim.raft(leader)
+                .is_some_and(|raft| raft.learners_led().get(&id) == Some(&true))
+        });
+        self.call(leader, Call::Change(Change::Promote(id)));
+        if is_missed {
+            self.catch_up_by_snapshot(lags);
+        }
+    }
+
+    /// Lets the leader drop the entries that it has now.
+    fn compact_leaders_log(&mut self) {
+        let leader = self.any_leader();
+        // The log on disk reaches back to the snapshot before the latest.
+        for _ in 0..2 {
+            self.work_for(HEARTBEAT * 3);
+            self.call(leader, Call::Snapshot);
+        }
+    }
+
+    /// An isolated node returns after a snapshot and a later change of the members.
+    fn catch_up_by_snapshot(&mut self, id: NodeId) {
+        self.compact_leaders_log();
+        let other = self.any_node();
+        if other != id {
+            self.change_role(other);
+        }
+        let time = &mut self.machine(id).apply_time;
+        *time = time.as_ref().map(|_| HEARTBEAT / 2..HEARTBEAT * 2);
+        self.sim.heal();
+        self.sim.run_for(HEARTBEAT * 4);
+    }
+
+    /// Whether the removal is committed, and all founders have a registry to protect them.
+    fn may_replace(&self, id: NodeId) -> bool {
+        let leader = self.sim.leader().and_then(|leader| self.sim.raft(leader));
+        let is_removed = leader.is_some_and(|raft| {
+            !raft.members().contains(id)
+                && raft.members_since() <= raft.commit()
+                && raft.commit() == self.sim.last_committed()
+        });
+        is_removed
+            && self.sim.machines.values().all(|machine| {
+                let registry = machine.disk.look(|it| it.identity.clone()?.registry);
+                registry.is_some() || machine.settings.members.is_empty()
+            })
+    }
+}

@@ -1,0 +1,89 @@
+//! Messages and folders of another cluster.
+
+use std::time::Duration;
+
+use biglock::raft::{Change, Members, Raft, Settings, StorageId};
+use biglock::{NodeId, Stored, Time};
+
+use super::{Focus, HEARTBEAT, Swarm, TIMEOUT};
+use crate::callers::Call;
+use crate::stranger::Stranger;
+use crate::{DiskFaults, Event, Sim};
+
+impl Swarm {
+    /// A third of up to this many consecutive messages of another cluster will arrive here. That
+    /// cluster may have identities or not.
+    pub(super) fn misdirect(&mut self, many: usize) {
+        if !self.shared.identities || !self.shared.addresses_replies {
+            return;
+        }
+        if self.foreign.is_empty() {
+            let mut other = Swarm::new(self.sim.random().u64(..), Focus::Snapshots);
+            other.kinds.retain(|kind| !kind.needs_another_cluster());
+            other.sim.run_for(TIMEOUT);
+            other.cause_faults(if many == usize::MAX { 15 } else { 3 });
+            self.foreign = other.sim.context.sent.take().unwrap_or_default();
+        }
+        let (all, context) = (&self.foreign, &mut self.sim.context);
+        let part = &all[context.random.usize(..=all.len().saturating_sub(many))..];
+        let first = part.first().map_or(Time::ZERO, |(sent, _)| *sent);
+        for (sent, message) in part.iter().take(many) {
+            if context.random.u8(..3) == 0 {
+                let at = context.now + sent.since(first);
+                context.at(at, Event::Foreign(message.clone()));
+            }
+        }
+    }
+
+    /// A node restarts with a folder of another cluster, and runs so until the next repair. If it
+    /// is no member here, the operator adds it.
+    pub(super) fn bring_foreign_folder(&mut self, id: NodeId) {
+        // The node that waits to be added has the highest number.
+        let (leader, last) = (self.any_leader(), self.sim.ids().last().unwrap_or(id));
+        let id = self.choose(&[id, last]);
+        let (settings, folder) = foreign_folder(self.sim.random().u64(..), id);
+        self.sim.crash(id);
+        let number = id.0;
+        (self.sim).act(format!(
+            "server {number} starts with a folder of another cluster"
+        ));
+        let stranger = Stranger::start(self.sim.now(), settings, folder);
+        self.machine(id).stranger = Some(stranger);
+        let address = String::new();
+        self.call(leader, Call::Change(Change::AddLearner { id, address }));
+        self.work_for(HEARTBEAT * 3);
+    }
+}
+
+/// The settings and the folder of a node that has joined another cluster. It may have become a
+/// voter there, and it may have been removed.
+fn foreign_folder(seed: u64, id: NodeId) -> (Settings, Stored) {
+    let founder = NodeId(id.0 + 1);
+    let mut sim = Sim::of_machines(seed, 0, DiskFaults::default(), |_| {});
+    for (id, members) in [
+        (founder, Members::voting([founder])),
+        (id, Members::default()),
+    ] {
+        sim.add_machine(Settings::new(id, members), DiskFaults::default());
+        let folder = StorageId(sim.random().u64(1..u64::MAX));
+        let machine = sim.machines.get_mut(&id).expect("it was added");
+        machine.disk = machine.disk.clone().with_identity(folder);
+    }
+    sim.start_all();
+    let pause = Duration::from_millis(100);
+    sim.run_until(pause * 10, |sim| {
+        sim.raft(founder).and_then(Raft::registry).is_some()
+    });
+    let address = String::new();
+    let mut changes = vec![Change::AddLearner { id, address }];
+    changes.extend(sim.random().bool().then_some(Change::Promote(id)));
+    changes.extend(sim.random().bool().then_some(Change::Remove(id)));
+    for change in changes {
+        sim.run_for(pause);
+        let begun = sim.change_members(founder, &change);
+        begun.expect("without faults, the leader accepts a change");
+    }
+    sim.run_for(pause);
+    let settings = sim.machines[&id].settings.clone();
+    (settings, sim.disk(id).look(Stored::clone))
+}

@@ -1,0 +1,189 @@
+//! The random settings, features and disks of a swarm test.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use biglock::NodeId;
+use biglock::raft::{LongMessages, Members, Settings, StorageId};
+
+use super::{Focus, HEARTBEAT, Swarm, TIMEOUT};
+use crate::features::Features;
+use crate::machine::Machine;
+use crate::{Disk, DiskFaults, Event, Sim};
+
+/// The choices that hold for all nodes of a cluster.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Shared {
+    pub(super) identities: bool,
+    pub(super) leases: bool,
+    pub(super) pre_vote: bool,
+    pub(super) process_checks: bool,
+    pub(super) long_messages: bool,
+    pub(super) check_quorum: bool,
+    /// Whether all replies have an address. Otherwise some nodes run an earlier release.
+    pub(super) addresses_replies: bool,
+    /// Whether some process checks of each node are wrong.
+    pub(super) sporadic_checks: bool,
+    /// Whether the cluster is lost, and restored from a backup.
+    pub(super) restores: bool,
+    /// Whether most nodes have their state on disk.
+    states_on_disk: bool,
+    /// Whether all nodes have succession in order. Otherwise half of them have.
+    ordered_succession: bool,
+    /// The longest election timeout, if all nodes have the same.
+    timeout: Option<Duration>,
+    max_payload: usize,
+}
+
+impl Swarm {
+    /// Starts a cluster, and a node that waits to be added.
+    pub(super) fn new(seed: u64, focus: Focus) -> Swarm {
+        let seed = seed ^ ((focus as u64) << 56);
+        let mut sim = Sim::of_machines(seed, 0, DiskFaults::default(), |_| {});
+        sim.let_clocks_drift(30_000);
+        sim.context.sent = Some(Vec::new());
+        let laws = &mut sim.context.laws;
+        laws.probes = true;
+        laws.sessions = Some(Default::default());
+        sim.context.occurrences = Some(Default::default());
+        let mut swarm = Swarm {
+            sim,
+            focus,
+            shared: Shared::default(),
+            kinds: Vec::new(),
+            faults_last: false,
+            session: 0,
+            slowed: BTreeSet::new(),
+            foreign: Vec::new(),
+        };
+        let leases = focus == Focus::Leases || swarm.one_in(4);
+        swarm.shared = Shared {
+            identities: matches!(focus, Focus::Replacements | Focus::TwoClusters)
+                || !swarm.one_in(4),
+            leases,
+            pre_vote: !swarm.one_in(6),
+            process_checks: !swarm.one_in(3),
+            long_messages: swarm.one_in(2),
+            check_quorum: leases || !swarm.one_in(5),
+            addresses_replies: focus == Focus::TwoClusters || !swarm.one_in(3),
+            sporadic_checks: swarm.one_in(2),
+            restores: swarm.one_in(4),
+            states_on_disk: focus == Focus::StatesOnDisk || swarm.one_in(3),
+            ordered_succession: !swarm.one_in(3),
+            timeout: swarm.choose(&[None, None, Some(TIMEOUT / 2), Some(TIMEOUT * 2 / 3)]),
+            max_payload: swarm.choose(&[256, 256, 1024]),
+        };
+        swarm.sim.context.wrong_checks.are_sporadic = swarm.shared.sporadic_checks;
+        swarm.draw_faults();
+        let size = match focus {
+            Focus::Nothing => swarm.choose(&[1, 2, 3, 3, 4, 5]),
+            Focus::Replacements => swarm.choose(&[3, 4]),
+            Focus::Disks => swarm.choose(&[3, 4, 5, 5]),
+            _ => swarm.choose(&[3, 3, 3, 4, 5]),
+        };
+        let founders = Members::voting((1..=size).map(NodeId));
+        for id in (1..=size + 1).map(NodeId) {
+            let members = Some(founders.clone()).filter(|it| it.contains(id));
+            let settings = Settings::new(id, members.unwrap_or_default());
+            let machine = Machine::new(id, settings, swarm.new_disk());
+            swarm.sim.machines.insert(id, machine);
+            swarm.start(id);
+        }
+        swarm
+    }
+
+    pub(super) fn new_disk(&mut self) -> Disk {
+        let mut disk = Disk::new(DiskFaults {
+            latency: self.up_to(&[1, 1, 4, 20]),
+            instant: self.one_in(8),
+            ..DiskFaults::default()
+        });
+        if !self.one_in(4) {
+            disk = disk.with_files();
+        }
+        if self.shared.states_on_disk && !self.one_in(4) {
+            disk.state = Some(Default::default());
+        }
+        if self.shared.identities {
+            disk.with_identity(StorageId(self.sim.random().u64(1..u64::MAX)))
+        } else {
+            disk
+        }
+    }
+
+    /// Gives a machine that is down another disk. That takes longer than any message.
+    pub(super) fn replace_disk(&mut self, id: NodeId, disk: Disk) {
+        self.sim.act(format!("server {} gets another folder", id.0));
+        self.machine(id).disk = disk;
+        self.sim.context.spec.replace_folder(id);
+        for life in self.sim.machines.values_mut().flat_map(|it| &mut it.life) {
+            life.inbox.retain(|message| message.from != id);
+        }
+        if let Some(sent) = &mut self.sim.context.sent {
+            sent.retain(|(_, it)| it.from != id && it.to != id);
+        }
+        self.sim.context.planned.retain(|Reverse(planned)| {
+            !matches!(&planned.event, Event::Deliver(it) if it.from == id || it.to == id)
+        });
+    }
+
+    /// Starts a node with new settings, unless it runs.
+    pub(super) fn start(&mut self, id: NodeId) {
+        if self.sim.is_up(id) {
+            return;
+        }
+        // It may have stopped because of its disk.
+        self.sim.shut_down(id);
+        self.sim.disk(id).repair();
+        if !self.is_slow(id) && self.sim.disk(id).habits().stalled_until <= self.sim.now() {
+            self.slowed.remove(&id);
+        }
+        let (settings, features) = (self.new_settings(id), self.new_features());
+        let apply_time = (!self.one_in(5)).then(|| self.up_to(&[1, 1, 10, 50]));
+        let machine = self.machine(id);
+        (machine.settings, machine.features, machine.apply_time) = (settings, features, apply_time);
+        self.sim.start(id);
+    }
+
+    fn new_settings(&mut self, id: NodeId) -> Settings {
+        let before = self.machine(id).settings.clone();
+        let longest = self.choose(&[TIMEOUT / 2, TIMEOUT * 2 / 3, TIMEOUT]);
+        let longest = self.shared.timeout.unwrap_or(longest);
+        // A node that restarts without its lease forgets its promise.
+        let has_lease = before.lease.is_some() || (self.shared.leases && self.one_in(2));
+        Settings {
+            election_timeout_min: longest / 2,
+            election_timeout_max: longest,
+            heartbeat: HEARTBEAT,
+            pre_vote: self.shared.pre_vote,
+            check_quorum: self.shared.check_quorum,
+            lease: has_lease.then(|| longest / 20 * 9),
+            max_payload: self.shared.max_payload,
+            max_in_flight: self.choose(&[1, 2, 4, 16]),
+            max_unapplied: self.choose(&[800, 4000, 1 << 20]),
+            max_reads: self.choose(&[4, 1000]),
+            snapshot_every: match self.focus {
+                Focus::Snapshots | Focus::Replacements => self.choose(&[300, 1500]),
+                _ => self.choose(&[1000, 5000, 1 << 20]),
+            },
+            keep_entries: self.choose(&[0, 2, 20]),
+            ..before
+        }
+    }
+
+    fn new_features(&mut self) -> Features {
+        let long = LongMessages::new(2 * self.shared.max_payload, 3 * self.shared.max_payload);
+        Features {
+            ordered_succession: self.shared.ordered_succession || self.one_in(2),
+            process_checks: self.shared.process_checks,
+            long_messages: self.shared.long_messages.then_some(long),
+            receives_together: self.one_in(2),
+            addresses_replies: self.shared.addresses_replies || !self.one_in(3),
+            log_memory: self.choose(&[None, Some(100), Some(500), Some(2000)]),
+            apply_pause: Some(Duration::from_millis(self.choose(&[2, 10]))),
+            file_time: Some(self.up_to(&[1, 8, 40])),
+            preemption: (!self.one_in(4) && !self.faults_last).then(|| self.up_to(&[1, 5, 25])),
+        }
+    }
+}

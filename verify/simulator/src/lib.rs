@@ -1,0 +1,618 @@
+//! Simulates whole clusters in virtual time, in one thread, repeatable from one seed.
+//!
+//! It runs [`NodeState`](biglock::node::NodeState): the critical sections of a real node, with the
+//! same rules, sessions and key-value store. The surroundings are simulated and faulty: a network
+//! that loses, delays, repeats and reorders messages, links that are cut in one direction, disks
+//! that stall or fail, machines that lose power during a write, and clocks that drift.
+//!
+//! After every event, the [specification](biglock_spec) judges the step of the node and its
+//! messages. The simulator checks the rest: the invariants of the node hold, every node applies the
+//! entries in order and with the same results, and no thread sleeps that has something to do. A
+//! broken property is a panic. [`ServiceTest`] runs any other state machine in the same way.
+//!
+//! ```
+//! use std::time::Duration;
+//! # mod biglock_verify { pub use biglock_simulator as simulator; }
+//! use biglock_verify::simulator::Sim;
+//!
+//! let mut sim = Sim::new(7, 3);
+//! assert!(sim.run_until(Duration::from_secs(5), |sim| sim.leader().is_some()));
+//! let old = sim.leader().unwrap();
+//! sim.crash(old);
+//! assert!(sim.run_until(Duration::from_secs(5), |sim| sim.leader().is_some()));
+//! assert_ne!(sim.leader(), Some(old));
+//! ```
+
+#![forbid(unsafe_code)]
+#![cfg_attr(
+    not(feature = "lab"),
+    allow(
+        dead_code,
+        reason = "the simulator has parts that only the lab suite uses"
+    )
+)]
+
+mod actions;
+mod altered;
+mod backup;
+mod callers;
+mod client;
+mod clock;
+mod compat;
+mod disk;
+mod dispatch;
+mod event;
+mod features;
+mod goals;
+#[cfg(feature = "lab")]
+pub mod lab;
+mod laws;
+pub mod linearizable;
+mod machine;
+mod network;
+mod pairs;
+mod picture;
+mod probes;
+mod recording;
+mod replicated;
+mod requests;
+#[cfg(feature = "lab")]
+mod restore;
+mod service;
+mod snapshot_threads;
+mod stranger;
+mod workload;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+use std::ops::Range;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use biglock::node::{Decided, Responder, Served, SnapshotTaken};
+use biglock::raft::{Members, Raft, Role, Settings};
+use biglock::{Entry, Message, NodeId, Outside, RoleKind, Term, Time};
+use bytes::Bytes;
+use fastrand::Rng;
+
+pub use client::{ClientId, Commands, Plan};
+pub use disk::{Disk, DiskFaults};
+pub use network::{LinkFaults, NarrowLink, Network, Traffic};
+pub use service::{Failure, ServiceTest, Summary};
+pub use workload::ServiceClient;
+
+#[doc(hidden)]
+pub use crate::compat::*;
+
+use client::Clients;
+use event::{Event, Planned};
+use laws::Laws;
+use machine::Machine;
+use pairs::Ingredient;
+use recording::Recording;
+
+/// Identifies a call whose result is reported later.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket(u64);
+
+/// The result of a call.
+#[derive(Debug)]
+pub enum Outcome {
+    /// A proposal.
+    Decided(Decided),
+    /// A read: the value in the node's store at that moment, if a key was given.
+    Served(Served, Option<Bytes>),
+    /// A request for a snapshot.
+    Snapshot(SnapshotTaken),
+    /// There will be no result: the node lost the call.
+    Forgotten,
+}
+
+type Mailbox = Arc<Mutex<Vec<(Ticket, Outcome)>>>;
+
+/// Everything around the machines.
+struct Context {
+    now: Time,
+    random: Rng,
+    planned: BinaryHeap<Reverse<Planned>>,
+    /// The number of planned events.
+    number: u64,
+    network: Network,
+    laws: Laws,
+    /// The state of the specification, which checks every step.
+    spec: biglock_spec::Cluster,
+    /// The last events, for the picture of a failure.
+    recording: Recording,
+    outside: Outside,
+    told: Mailbox,
+    tickets: u64,
+    /// Whether to print every message and every change of leadership.
+    trace: bool,
+    /// The number of events at the current time. It must not grow without end.
+    at_once: u64,
+    /// A hash of everything that happened.
+    fingerprint: u64,
+    /// The situations that occurred.
+    reached: goals::Goals,
+    /// The features and faults that occurred, if the test counts their pairs.
+    occurrences: Option<pairs::Occurrences>,
+    wrong_checks: dispatch::WrongChecks,
+    /// All sent messages, if they may arrive again, or in another cluster.
+    sent: Option<Vec<(Time, Message)>>,
+}
+
+/// A cluster with its clients.
+pub struct Sim {
+    context: Context,
+    machines: BTreeMap<NodeId, Machine>,
+    clients: Clients,
+    outcomes: BTreeMap<Ticket, Outcome>,
+    /// Calls without a result so far.
+    asked: BTreeSet<Ticket>,
+    /// The maximum drift of a clock, in millionths.
+    drift: i64,
+    /// The recorded state of the network.
+    known: actions::Known,
+}
+
+impl Sim {
+    /// A cluster of `nodes` with the settings of the course's labs, with good disks and a good
+    /// network. `seed` determines all random choices.
+    pub fn new(seed: u64, nodes: u64) -> Sim {
+        Sim::with(seed, nodes, |_| {})
+    }
+
+    /// The same with other settings.
+    pub fn with(seed: u64, nodes: u64, change: impl Fn(&mut Settings)) -> Sim {
+        let mut sim = Sim::of_machines(seed, nodes, DiskFaults::default(), change);
+        sim.start_all();
+        sim
+    }
+
+    /// The same with other disks, and without starting the nodes.
+    pub fn of_machines(
+        seed: u64,
+        nodes: u64,
+        disks: DiskFaults,
+        change: impl Fn(&mut Settings),
+    ) -> Sim {
+        let mut sim = Sim {
+            context: Context {
+                now: Time::ZERO,
+                random: Rng::with_seed(seed),
+                planned: BinaryHeap::new(),
+                number: 0,
+                network: Network::new(LinkFaults::fair()),
+                laws: Laws::default(),
+                spec: biglock_spec::Cluster::new(),
+                recording: Recording::default(),
+                outside: Outside::claim("simulator"),
+                told: Mailbox::default(),
+                tickets: 0,
+                trace: std::env::var_os("BIGLOCK_TRACE").is_some(),
+                at_once: 0,
+                fingerprint: 0,
+                reached: goals::Goals::default(),
+                occurrences: None,
+                wrong_checks: dispatch::WrongChecks::default(),
+                sent: None,
+            },
+            machines: BTreeMap::new(),
+            clients: Clients::default(),
+            outcomes: BTreeMap::new(),
+            asked: BTreeSet::new(),
+            drift: 0,
+            known: actions::Known::of(&Network::new(LinkFaults::fair())),
+        };
+        let ids = (1..=nodes).map(NodeId);
+        for id in ids.clone() {
+            let mut settings = lab_settings(id, Members::voting(ids.clone()));
+            change(&mut settings);
+            sim.add_machine(settings, disks.clone());
+            let slow = Duration::ZERO..Duration::from_micros(500);
+            let time = sim.context.random.bool().then_some(slow);
+            sim.set_apply_time(id, time);
+        }
+        sim
+    }
+
+    /// Adds a machine without starting it. Without members in its settings, it waits to be added to
+    /// the cluster.
+    pub fn add_machine(&mut self, settings: Settings, habits: DiskFaults) {
+        let (id, mut disk) = (settings.id, Disk::new(habits));
+        // Two kinds of storages, so that each must understand the other one.
+        if id.0 % 2 == 0 {
+            disk = disk.with_files();
+        }
+        let machine = Machine::new(id, settings, disk);
+        self.machines.insert(id, machine);
+    }
+
+    // ---- time
+
+    /// The current virtual time.
+    pub fn now(&self) -> Time {
+        self.context.now
+    }
+
+    /// Advances the time.
+    pub fn run_for(&mut self, time: Duration) {
+        self.record_network();
+        let end = self.context.now + time;
+        while self.step(end) {}
+    }
+
+    /// Advances the time until `done` returns true, but at most by `limit`. Returns whether it did.
+    pub fn run_until(&mut self, limit: Duration, mut done: impl FnMut(&Sim) -> bool) -> bool {
+        self.record_network();
+        let end = self.context.now + limit;
+        loop {
+            if done(self) {
+                return true;
+            }
+            if !self.step(end) {
+                return false;
+            }
+        }
+    }
+
+    /// Handles the next event up to `end`. If there is none, sets the time to `end`.
+    fn step(&mut self, end: Time) -> bool {
+        let next = self.context.planned.peek().map(|Reverse(next)| next.at);
+        if next.is_none_or(|next| next > end) {
+            self.context.now = self.context.now.max(end);
+            self.context.at_once = 0;
+            return false;
+        }
+        let Some(Reverse(Planned { at, event, .. })) = self.context.planned.pop() else {
+            return false;
+        };
+        if at > self.context.now {
+            self.context.at_once = 0;
+        }
+        self.context.at_once += 1;
+        assert!(self.context.at_once < 1_000_000, "time stands still");
+        self.context.now = at;
+        self.context.mix(at.as_nanos());
+        self.context.recording.cause = event.cause().map(|(id, cause)| (at, id, cause));
+        self.happen(event);
+        self.hear();
+        self.context.recording.cause = None;
+        true
+    }
+
+    // ---- machines
+
+    /// Starts all machines that are down.
+    pub fn start_all(&mut self) {
+        let down: Vec<NodeId> = self.ids().filter(|&id| !self.is_up(id)).collect();
+        down.into_iter().for_each(|id| self.start(id));
+    }
+
+    /// Starts a machine with the content of its disk.
+    pub fn start(&mut self, id: NodeId) {
+        // The first starts are the set-up of a test, which its picture omits.
+        if self.now() > Time::ZERO {
+            self.act(format!("server {} starts", id.0));
+        }
+        let drift = self.context.random.i64(-self.drift..=self.drift);
+        self.enter(id, "starts", |machine, context| {
+            machine.start(context, drift)
+        })
+        .expect("a machine of this name");
+    }
+
+    /// A machine loses power. Data that was not synced is lost, and no caller gets a result.
+    pub fn crash(&mut self, id: NodeId) {
+        self.context.note(Ingredient::Crash, self.is_up(id));
+        self.act_down(id, "crashes");
+        let context = &mut self.context;
+        if let Some(machine) = self.machines.get_mut(&id) {
+            machine.crash(&mut context.random);
+        }
+        // A machine that is down cannot report results.
+        for (ticket, _) in self.context.take_told() {
+            self.asked.remove(&ticket);
+            self.clients.forget(ticket);
+        }
+    }
+
+    /// Shuts a node down. Its callers get a result, and the machine is down afterwards.
+    pub fn shut_down(&mut self, id: NodeId) {
+        self.context.note(Ingredient::ShutDown, self.is_up(id));
+        self.act_down(id, "is shut down");
+        self.enter(id, "is shut down", Machine::shut_down);
+    }
+
+    /// Whether the node runs.
+    pub fn is_up(&self, id: NodeId) -> bool {
+        let life = self.machines.get(&id).and_then(|m| m.life.as_ref());
+        life.is_some_and(|life| life.shared.stopped().is_none())
+    }
+
+    /// Sets the maximum drift, in millionths, for clocks of machines that start from now on.
+    pub fn let_clocks_drift(&mut self, millionths: i64) {
+        self.drift = millionths;
+    }
+
+    /// Sets how long a machine's state machine takes for a job, from its next start on. `None`
+    /// means no time.
+    pub fn set_apply_time(&mut self, id: NodeId, time: Option<Range<Duration>>) {
+        if let Some(machine) = self.machines.get_mut(&id) {
+            machine.apply_time = time;
+        }
+    }
+
+    /// A machine's disk.
+    pub fn disk(&self, id: NodeId) -> &Disk {
+        &self.machines[&id].disk
+    }
+
+    /// Stalls a disk: no write ends for this long.
+    pub fn stall_disk(&mut self, id: NodeId, time: Duration) {
+        let until = self.context.now + time;
+        if !time.is_zero() {
+            self.act(format!("the disk of server {} stalls for {time:?}", id.0));
+        } else if self.disk(id).habits().stalled_until > until {
+            self.act(format!("the disk of server {} works again", id.0));
+        }
+        let former_end = self.disk(id).habits().stalled_until;
+        self.disk(id).change(|disk| disk.stalled_until = until);
+        if self.context.now < former_end {
+            // The accesses that wait for the former end of the stall wait for the new one.
+            let mut all = std::mem::take(&mut self.context.planned).into_vec();
+            for Reverse(planned) in all.iter_mut().filter(|it| it.0.at >= former_end) {
+                if let Event::Written(of, _) | Event::Saved(of, _) | Event::Transferred(of, _) =
+                    planned.event
+                    && of == id
+                {
+                    planned.at = until + planned.at.since(former_end);
+                }
+            }
+            self.context.planned = all.into();
+        }
+    }
+
+    // ---- network
+
+    /// The network.
+    pub fn network(&mut self) -> &mut Network {
+        &mut self.context.network
+    }
+
+    /// The messages so far.
+    pub fn traffic(&self) -> Traffic {
+        self.context.network.traffic()
+    }
+
+    /// Only nodes of the same group can reach each other.
+    pub fn partition(&mut self, groups: &[&[NodeId]]) {
+        let ids: Vec<NodeId> = self.ids().collect();
+        let together = |a: NodeId, b: NodeId| {
+            groups
+                .iter()
+                .any(|group| group.contains(&a) && group.contains(&b))
+        };
+        let network = &mut self.context.network;
+        network.mend_all();
+        for &from in &ids {
+            for &to in &ids {
+                if from != to && !together(from, to) {
+                    network.cut(from, to);
+                }
+            }
+        }
+    }
+
+    /// All nodes can reach each other again.
+    pub fn heal(&mut self) {
+        self.context.network.mend_all();
+    }
+
+    // ---- looking
+
+    /// All machines.
+    pub fn ids(&self) -> impl Iterator<Item = NodeId> + use<'_> {
+        self.machines.keys().copied()
+    }
+
+    /// The rules of a running node.
+    pub fn raft(&self, id: NodeId) -> Option<&Raft> {
+        let life = self.machines.get(&id)?.life.as_ref()?;
+        life.shared.stopped().is_none().then_some(&life.shared.raft)
+    }
+
+    /// Whether the node runs and is leader.
+    pub fn leads(&self, id: NodeId) -> bool {
+        let role = self.raft(id).map(Raft::role);
+        matches!(role, Some(Role::Leader(_)))
+    }
+
+    /// The leader with the latest term.
+    pub fn leader(&self) -> Option<NodeId> {
+        let leaders = self.ids().filter(|&id| self.leads(id));
+        leaders.max_by_key(|&id| self.term(id))
+    }
+
+    /// The term of a node; zero if it does not run.
+    pub fn term(&self, id: NodeId) -> Term {
+        self.raft(id).map_or(Term(0), Raft::term)
+    }
+
+    /// The role of a node.
+    pub fn role(&self, id: NodeId) -> Option<RoleKind> {
+        self.raft(id).map(|raft| raft.role().kind())
+    }
+
+    /// The last applied index of a node; zero if it does not run.
+    pub fn applied(&self, id: NodeId) -> u64 {
+        self.raft(id).map_or(0, Raft::applied)
+    }
+
+    /// How many nodes have applied the entry at `index`.
+    pub fn count_applied(&self, index: u64) -> usize {
+        self.ids().filter(|&id| self.applied(id) >= index).count()
+    }
+
+    /// The committed entry at `index`.
+    pub fn committed(&self, index: u64) -> Option<&Entry> {
+        self.context.laws.committed(index)
+    }
+
+    /// The highest commit index of all nodes.
+    pub fn last_committed(&self) -> u64 {
+        self.context.laws.last_committed()
+    }
+
+    /// How many terms had a leader.
+    pub fn terms_led(&self) -> usize {
+        self.context.spec.terms_led()
+    }
+
+    /// The value of a key in the store of a node.
+    pub fn value(&self, id: NodeId, key: &str) -> Option<Bytes> {
+        self.machines[&id].life.as_ref()?.store.get(key)
+    }
+
+    /// How many callers wait at a node.
+    pub fn waiting_callers(&self, id: NodeId) -> usize {
+        let life = self.machines.get(&id).and_then(|m| m.life.as_ref());
+        life.map_or(0, |life| life.shared.waiting_callers())
+    }
+
+    /// Whether the node is writing.
+    pub fn is_writing(&self, id: NodeId) -> bool {
+        let life = self.machines.get(&id).and_then(|m| m.life.as_ref());
+        life.is_some_and(machine::Life::is_writing)
+    }
+
+    /// Whether the election thread of the node waits for votes.
+    pub fn is_campaigning(&self, id: NodeId) -> bool {
+        let life = self.machines.get(&id).and_then(|m| m.life.as_ref());
+        life.is_some_and(machine::Life::is_campaigning)
+    }
+
+    /// Whether the state machine of the node is busy.
+    pub fn is_applying(&self, id: NodeId) -> bool {
+        let life = self.machines.get(&id).and_then(|m| m.life.as_ref());
+        life.is_some_and(machine::Life::is_applying)
+    }
+
+    /// The time on the clock of a node.
+    pub fn clock(&self, id: NodeId) -> Time {
+        self.machines[&id].clock(self.context.now)
+    }
+
+    /// A hash of everything that happened. Equal seeds have equal hashes.
+    pub fn fingerprint(&self) -> u64 {
+        self.context.fingerprint
+    }
+
+    /// The random numbers of this run, for tests that make random choices.
+    pub fn random(&mut self) -> &mut Rng {
+        &mut self.context.random
+    }
+}
+
+impl Context {
+    fn at(&mut self, at: Time, event: Event) {
+        self.number += 1;
+        let number = self.number;
+        let planned = Planned { at, number, event };
+        self.planned.push(Reverse(planned));
+    }
+
+    /// Sends a message.
+    fn send(&mut self, message: Message, stored: Term) {
+        if let Err(refused) = self.spec.send(&message, stored) {
+            panic!("{refused}");
+        }
+        self.mix(message.to.0 ^ message.term.0 << 8);
+        if let Some(sent) = &mut self.sent {
+            sent.push((self.now, message.clone()));
+        }
+        let arrivals = self.network.carry(&mut self.random, self.now, &message);
+        if arrivals.is_empty() && self.occurrences.is_some() {
+            self.note(self.cause_of_loss(&message), true);
+        }
+        for at in arrivals {
+            self.at(at, Event::Deliver(message.clone()));
+        }
+    }
+
+    /// The fault because of which the network has lost this message.
+    fn cause_of_loss(&self, &Message { from, to, .. }: &Message) -> Ingredient {
+        let reaches = |from, to| self.network.reaches(from, to);
+        let mut others = self.recording.servers.keys();
+        if reaches(from, to) {
+            Ingredient::LostMessage
+        } else if others.any(|&via| reaches(from, via) && reaches(via, to)) {
+            Ingredient::PartialPartition
+        } else {
+            Ingredient::Partition
+        }
+    }
+
+    /// Creates a ticket whose outcome the caller can fetch later.
+    fn ticket<T: 'static>(
+        &mut self,
+        outcome: impl FnOnce(T) -> Outcome + Send + 'static,
+    ) -> (Ticket, Responder<T>) {
+        self.tickets += 1;
+        let ticket = Ticket(self.tickets);
+        let mut waits = Waits {
+            told: self.told.clone(),
+            ticket: Some(ticket),
+        };
+        let tell = Responder::call(move |_, value| waits.hear(outcome(value)));
+        (ticket, tell)
+    }
+
+    fn take_told(&self) -> Vec<(Ticket, Outcome)> {
+        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::take(&mut *told)
+    }
+
+    fn mix(&mut self, value: u64) {
+        // The multiplier of Knuth's generator suffices to tell two runs apart.
+        let mixed = (self.fingerprint ^ value).wrapping_mul(6_364_136_223_846_793_005);
+        self.fingerprint = mixed.rotate_left(29);
+    }
+}
+
+/// A waiting caller. It notices if the node drops its call.
+struct Waits {
+    told: Mailbox,
+    ticket: Option<Ticket>,
+}
+
+impl Waits {
+    fn hear(&mut self, outcome: Outcome) {
+        if let Some(ticket) = self.ticket.take() {
+            let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+            told.push((ticket, outcome));
+        }
+    }
+}
+
+impl Drop for Waits {
+    fn drop(&mut self) {
+        self.hear(Outcome::Forgotten);
+    }
+}
+
+/// The settings of the labs: at most 20 heartbeats per second, and a leader within a second.
+pub fn lab_settings(id: NodeId, members: Members) -> Settings {
+    Settings {
+        election_timeout_min: Duration::from_millis(250),
+        election_timeout_max: Duration::from_millis(500),
+        heartbeat: Duration::from_millis(50),
+        ..Settings::new(id, members)
+    }
+}
+
+fn between(random: &mut Rng, range: &Range<Duration>) -> Duration {
+    let nanos = |duration: Duration| u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
+    let (from, to) = (nanos(range.start), nanos(range.end));
+    Duration::from_nanos(random.u64(from..to.max(from + 1)))
+}

@@ -1,0 +1,117 @@
+//! Checks a history against any sequential model.
+
+use std::collections::BTreeMap;
+
+use super::picture::draw_rows;
+use super::search::{State, Verdict, depth_first};
+use super::{HistoryOf, Outcome, Record};
+
+/// The maximum number of states beyond one per operation. Each has a copy of the model.
+const DETOURS: u64 = 5_000;
+
+/// Checks that the operations have an order that `step` accepts, beginning with `initial`. The
+/// search first tries the order by `rank`. `show` describes a command with its reply.
+///
+/// # Errors
+/// The reason, and a picture of the operations around the first one that does not fit.
+///
+/// # Panics
+/// If an operation has no reply.
+pub(crate) fn check<C, R, S: Clone + PartialEq>(
+    history: &HistoryOf<C, R>,
+    initial: &S,
+    step: impl Fn(&mut S, &C, &R) -> bool,
+    rank: impl Fn(&C) -> u64,
+    show: impl Fn(&C, &R) -> String,
+) -> Result<(), String> {
+    let records: Vec<&Record<C, R>> = history.records.iter().collect();
+    let step = |model: &mut S, it: &Record<C, R>| step(model, &it.command, reply(it));
+    let period = |it: &&Record<C, R>| (it.invoked.order, it.returned());
+
+    // A model has no order, so a state has its number among those after the same operations.
+    let mut models = BTreeMap::from([((0, Vec::new()), vec![initial.clone()])]);
+    let next = |state: &State<usize>, enabled: &[usize]| {
+        let before = models[&(state.first, state.ahead.clone())][state.value].clone();
+        let successor = |&at: &usize| {
+            let (mut model, mut state) = (before.clone(), state.clone());
+            step(&mut model, records[at]).then_some(())?;
+            state.order(at);
+            let known: &mut Vec<S> = models
+                .entry((state.first, state.ahead.clone()))
+                .or_default();
+            let found = known.iter().position(|other| *other == model);
+            state.value = found.unwrap_or(known.len());
+            known.extend(found.is_none().then_some(model));
+            Some((rank(&records[at].command), state))
+        };
+        enabled.iter().filter_map(successor).collect()
+    };
+
+    let mut ranked = records.clone();
+    ranked.sort_by_key(|it| rank(&it.command));
+    let (mut model, mut latest) = (initial.clone(), 0);
+    let misfit = ranked.into_iter().find(|it| {
+        latest = latest.max(it.invoked.order);
+        it.returned() < latest || !step(&mut model, it)
+    });
+    let Some(culprit) = misfit else {
+        return Ok(());
+    };
+
+    let invoked: Vec<usize> = records.iter().map(|it| it.invoked.order).collect();
+    let bound = records.len() as u64 + DETOURS;
+    let enabled = |state: &mut State<usize>| state.enabled(&records, period);
+    let why = match depth_first(&invoked, 0, bound, enabled, next) {
+        Verdict::Linearizable { .. } => return Ok(()),
+        Verdict::NoOrder => "no other order of the operations fits".into(),
+        Verdict::Exhausted { .. } => format!("a search of {bound} states found no other order"),
+    };
+    let picture = draw_rows(&records, culprit, None, |it| show(&it.command, reply(it)));
+    Err(format!(
+        "the history is not linearizable: in the order of the log, the model rejects the reply \
+         marked with <-, and {why}\n{picture}"
+    ))
+}
+
+fn reply<C, R>(record: &Record<C, R>) -> &R {
+    match &record.outcome {
+        Outcome::Completed(_, reply) => reply,
+        _ => panic!("an operation of client {} has no reply", record.client),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use biglock::Time;
+
+    use super::*;
+
+    /// Two clients take a ticket, and get these numbers. The log has the first client first.
+    fn tickets(overlap: bool, numbers: [u64; 2]) -> Result<(), String> {
+        let (mut history, at) = (HistoryOf::new(), Time::ZERO);
+        let first = history.invoke(at, 0, 0);
+        let early = overlap.then(|| history.invoke(at, 1, 1));
+        history.complete(at, first, numbers[0]);
+        let second = early.unwrap_or_else(|| history.invoke(at, 1, 1));
+        history.complete(at, second, numbers[1]);
+        let step = |taken: &mut u64, _: &u64, number: &u64| {
+            *taken += 1;
+            taken == number
+        };
+        let show = |_: &u64, number: &u64| format!("ticket {number}");
+        check(&history, &0, step, |client| *client, show)
+    }
+
+    #[test]
+    fn only_operations_that_overlap_may_change_places() {
+        assert_eq!(tickets(false, [1, 2]), Ok(()));
+        assert_eq!(tickets(true, [2, 1]), Ok(()));
+        let why = tickets(false, [2, 1]).unwrap_err();
+        assert!(
+            why.contains("no other order of the operations fits"),
+            "{why}"
+        );
+        assert!(why.contains("ticket 2  <-"), "{why}");
+        assert!(tickets(true, [1, 1]).is_err());
+    }
+}

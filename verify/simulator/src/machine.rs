@@ -1,0 +1,622 @@
+//! One machine: a disk, a clock and, while it is up, a node: its [`NodeState`] and the state of
+//! each of its threads.
+//!
+//! The threads correspond to those of [`NodeThreads`](biglock::node::NodeThreads), turn by turn.
+//! They call the same methods in the same order. Work without the lock takes virtual time, and
+//! waiting threads wake up as the monitor would wake them.
+
+mod bookmarks;
+mod preemption;
+mod turns;
+
+use std::collections::VecDeque;
+use std::io::Read;
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use biglock::kv::KvStore;
+use biglock::lock::Guarded;
+use biglock::node::{
+    Applier, ApplyResult, Completion, EventFinder, Job, NodeState, Resumption, WaiterKind, Work,
+};
+use biglock::raft::{Ballot, Body, Members, ProcessCheck, Settings, StepContext, Write};
+use biglock::{
+    Applied, FrozenState, Message, NodeId, RestoreError, StateMachine, Stopped, Storage, Time,
+};
+use biglock_spec::state_disk::UNSYNCED;
+use biglock_spec::{Cluster, Watched, is_on_disk};
+use bytes::Bytes;
+use fastrand::Rng;
+
+use self::preemption::Preempted;
+use super::callers::Callers;
+use super::clock::Drifting;
+use super::disk::Disk;
+use super::features::Features;
+use super::goals::Reached;
+use super::laws::{Awaited, Seen};
+use super::pairs::Ingredient;
+use super::snapshot_threads::FileWork;
+use super::stranger::Stranger;
+use super::{Context, Event, between};
+
+/// A machine of the cluster.
+pub(super) struct Machine {
+    pub(super) id: NodeId,
+    pub(super) settings: Settings,
+    pub(super) disk: Disk,
+    pub(super) features: Features,
+    clock: Drifting,
+    /// How often it was started. Events of an earlier start are ignored.
+    pub(super) boot: u64,
+    pub(super) life: Option<Life>,
+    /// The node that runs here with the folder of another cluster, while the own one is down.
+    pub(super) stranger: Option<Stranger>,
+    /// How long the state machine takes for a job. `None` means no time.
+    pub(super) apply_time: Option<Range<Duration>>,
+    /// Creates the state machine at each start, if that is not the key-value store.
+    pub(super) service: Option<Rc<dyn Fn() -> Box<dyn StateMachine>>>,
+}
+
+/// A running node.
+pub(super) struct Life {
+    pub(super) shared: NodeState,
+    /// The state machine of the apply thread.
+    pub(super) store: KvStore,
+    seen: Seen,
+    /// The calls whose results are checked.
+    pub(super) callers: Callers,
+    /// The members that the transport knows, and the number of that change.
+    members: (u64, Members),
+    preempted: Preempted,
+    watched: Watched,
+    events: EventFinder,
+    /// The ballot of the election thread's campaign.
+    ballot: Option<Ballot>,
+    /// Messages that wait for the receiver thread while it waits for the disk.
+    pub(super) inbox: VecDeque<Message>,
+    writing: Option<Writing>,
+    job: Option<(Applier, Job)>,
+    /// What the threads for snapshots are doing.
+    pub(super) files: FileWork,
+    /// The threads that were woken and have not run yet.
+    pub(super) woken: Woken,
+    /// The earliest time for which an [`Event::Wake`] is planned.
+    armed: Time,
+}
+
+/// The current write.
+struct Writing {
+    /// The thread that waits for it.
+    thread: Thread,
+    storage: Box<dyn Storage>,
+    write: Write,
+    /// What that thread does afterwards.
+    job: Option<(Applier, Job)>,
+}
+
+/// The threads of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Thread {
+    Election,
+    Leader,
+    Receiver,
+    Disk,
+    Apply,
+    Snapshot,
+    Transfer,
+    /// A caller's thread. There can be many, so none waits for another.
+    Caller,
+}
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Woken {
+    election: bool,
+    leader: bool,
+    disk: bool,
+    apply: bool,
+    pub(super) snapshot: bool,
+    pub(super) transfer: bool,
+}
+
+/// The maximum delay until a thread that can run does so.
+pub(super) const LAG: Range<Duration> = Duration::ZERO..Duration::from_millis(2);
+
+/// A disk is slow if each write takes this long.
+pub(super) const SLOW: Duration = Duration::from_millis(50);
+
+/// The maximum number of messages that wait for the receiver thread, like the buffer of a socket.
+const INBOX: usize = 1024;
+
+impl Machine {
+    pub(super) fn new(id: NodeId, settings: Settings, disk: Disk) -> Machine {
+        Machine {
+            id,
+            settings,
+            disk,
+            features: Features::default(),
+            clock: Drifting::new(Time::ZERO, Duration::ZERO, 0),
+            boot: 0,
+            life: None,
+            stranger: None,
+            apply_time: None,
+            service: None,
+        }
+    }
+
+    /// Starts the machine and its node.
+    pub(super) fn start(&mut self, context: &mut Context, drift: i64) {
+        assert!(self.life.is_none(), "{} runs already", self.id);
+        self.boot += 1;
+        self.stranger = None;
+        self.disk.reopen(&mut context.random);
+        let offset = Duration::from_millis(context.random.u64(..1_000_000));
+        self.clock = Drifting::new(context.now, offset, drift);
+        let stored = self.disk.clone().load(&context.outside);
+        let at = StepContext {
+            now: self.clock.at(context.now),
+            random: context.random.u64(..),
+        };
+        let stored = stored.expect("it can be read");
+        let mut raft = self.load(at, stored);
+        let store = KvStore::new();
+        let machine = Box::new(Paced {
+            store: store.clone(),
+            instant: self.apply_time.is_none(),
+        });
+        let mut disk = Box::new(self.disk.clone());
+        let mut machine = self.service.as_ref().map_or(machine as _, |new| new());
+        if let Some(state) = &disk.state {
+            state.undo(context.random.usize(..=UNSYNCED));
+            self.check_bookmarks(context);
+            let log = self.disk.clone();
+            machine = state.open(machine, move |index| {
+                let end = log.look(|stored| stored.log.last().index);
+                assert!(index <= end, "a state on disk gets ahead of its log");
+                Ok(())
+            });
+        }
+        let resumption = Resumption::find(&context.outside, &mut machine, &mut raft, &mut disk);
+        let seed = context.random.u64(..);
+        let mut shared = NodeState::new(raft, disk, machine, seed);
+        if let Some(resumption) = resumption.unwrap_or_else(|why| panic!("{}: {why}", self.id)) {
+            shared.resume(resumption);
+        }
+        if let Some(pause) = self.features.apply_pause {
+            shared.run_user_code_apart(self.apply_time.is_some());
+            shared.allow_apply_pauses(pause);
+        }
+        context.reaches(
+            Reached::PartialSnapshotAfterRestart,
+            shared.raft.snapshot_received().is_some(),
+        );
+        let mut seen = Seen::default();
+        seen.applied = shared.raft.applied();
+        context
+            .laws
+            .after_section(&mut seen, &shared.raft, &self.disk);
+        let mut watched = Watched::default();
+        refine(&mut context.spec, &mut watched, &shared, &self.disk);
+        context.recording.is_now(&shared);
+        self.life = Some(Life {
+            events: EventFinder::new(&shared.raft),
+            shared,
+            store,
+            seen,
+            callers: Callers::default(),
+            members: Default::default(),
+            preempted: Preempted::default(),
+            watched,
+            ballot: None,
+            inbox: VecDeque::new(),
+            writing: None,
+            job: None,
+            files: FileWork::default(),
+            // Every thread checks its condition once before it waits.
+            woken: Woken {
+                election: true,
+                leader: true,
+                disk: true,
+                apply: true,
+                snapshot: true,
+                transfer: true,
+            },
+            armed: Time::NEVER,
+        });
+        self.settle(context);
+    }
+
+    /// The machine loses power. A write in progress is on the disk as a whole or not at all, and
+    /// was not reported.
+    pub(super) fn crash(&mut self, random: &mut Rng) {
+        if let Some(life) = self.life.take()
+            && let Some(writing) = life.writing
+            && random.bool()
+            && self.disk.check_room(&writing.write.batch).is_ok()
+        {
+            self.disk.land(writing.write.batch);
+        }
+    }
+
+    /// Shuts the node down. Its callers get a result.
+    pub(super) fn shut_down(&mut self, context: &mut Context) {
+        if self.life.is_none() {
+            return;
+        }
+        let work = self.section(context, |shared, _| {
+            shared.stop(Stopped::Shutdown);
+            shared.take_messages()
+        });
+        self.carry_out(context, Thread::Caller, work);
+        self.resume_all(context);
+        let waiting = |life: &Life| life.shared.waiting_callers() + life.callers.len();
+        let waiting = self.life.as_ref().map_or(0, waiting);
+        assert_eq!(waiting, 0, "{} is shut down, and callers wait", self.id);
+        // A write in progress ends before the storage is closed.
+        if let Some(life) = self.life.take()
+            && let Some(mut writing) = life.writing
+        {
+            let batch = writing.write.batch;
+            let _ = writing.storage.write(&context.outside, batch);
+        }
+    }
+
+    /// Runs a critical section for a caller, one of those that end with `take_work`.
+    pub(super) fn call<T>(
+        &mut self,
+        context: &mut Context,
+        body: impl FnOnce(&mut NodeState, Time) -> T,
+    ) -> Option<T> {
+        self.life.as_ref()?;
+        let (result, work) = self.section(context, |shared, now| {
+            let result = body(shared, now);
+            (result, shared.take_work())
+        });
+        self.carry_out(context, Thread::Caller, work);
+        self.settle(context);
+        Some(result)
+    }
+
+    /// A message arrives.
+    pub(super) fn receive(&mut self, context: &mut Context, message: Message) {
+        let Some(life) = &mut self.life else {
+            return;
+        };
+        life.callers
+            .heard
+            .insert(message.from, self.clock.at(context.now));
+        if life.inbox.len() < INBOX {
+            life.inbox.push_back(message);
+        }
+        self.read_inbox(context);
+        self.settle(context);
+    }
+
+    /// The receiver thread handles the messages until it must wait for the disk.
+    fn read_inbox(&mut self, context: &mut Context) {
+        while !self.is_blocked(Thread::Receiver)
+            && let Some(message) = self.life.as_mut().and_then(|l| l.inbox.pop_front())
+        {
+            let mut together = vec![message];
+            while self.features.receives_together
+                && has_entries(&together[0])
+                && let Some(life) = &mut self.life
+                && life.inbox.front().is_some_and(has_entries)
+            {
+                together.extend(life.inbox.pop_front());
+            }
+            let work = self.section(context, |shared, now| {
+                for message in together {
+                    super::laws::receive(shared, now, message);
+                }
+                shared.take_work()
+            });
+            self.carry_out(context, Thread::Receiver, work);
+        }
+    }
+
+    /// A timer has fired. It may be outdated.
+    pub(super) fn wake(&mut self, context: &mut Context) {
+        if let Some(life) = &mut self.life
+            && life.armed <= context.now
+        {
+            life.armed = Time::NEVER;
+            self.settle(context);
+        }
+    }
+
+    /// The write ends, unless the disk is stalled.
+    pub(super) fn written(&mut self, context: &mut Context) {
+        let stalled = self.disk.habits().stalled_until;
+        if context.now < stalled {
+            return context.at(stalled, Event::Written(self.id, self.boot));
+        }
+        let Some(life) = &mut self.life else {
+            return;
+        };
+        let Some(writing) = life.writing.take() else {
+            return;
+        };
+        let thread = writing.thread;
+        self.finish_write(context, writing);
+        self.continues(context, thread);
+    }
+
+    /// A thread returns to its loop, and checks its condition again before it waits.
+    pub(super) fn continues(&mut self, context: &mut Context, thread: Thread) {
+        self.read_inbox(context);
+        if thread == Thread::Transfer {
+            self.go_on_with_files(context);
+        }
+        if let Some(life) = &mut self.life {
+            life.woken.election |= thread == Thread::Election;
+            life.woken.leader |= thread == Thread::Leader;
+            life.woken.disk |= thread == Thread::Disk;
+            life.woken.apply |= thread == Thread::Apply;
+            life.woken.snapshot |= thread == Thread::Snapshot;
+        }
+        self.settle(context);
+    }
+
+    fn finish_write(&mut self, context: &mut Context, writing: Writing) {
+        let Writing {
+            thread,
+            mut storage,
+            write,
+            job,
+        } = writing;
+        let result = storage.write(&context.outside, write.batch);
+        context.note(
+            Ingredient::FailedWrite,
+            result.is_err() && self.disk.has_failed(),
+        );
+        self.report(context, thread, move |shared, now| {
+            shared.finish_write(now, storage, write.id, result);
+            let mut work = shared.take_work();
+            // While the state machine is in use, no section returns another job.
+            work.job = work.job.or(job);
+            work
+        });
+    }
+
+    /// The state machine has finished its job.
+    pub(super) fn applied(&mut self, context: &mut Context) {
+        if let Some((applier, job)) = self.life.as_mut().and_then(|life| life.job.take()) {
+            self.finish_job(context, Thread::Apply, applier, job);
+            self.continues(context, Thread::Apply);
+        }
+    }
+
+    fn finish_job(
+        &mut self,
+        context: &mut Context,
+        thread: Thread,
+        mut applier: Applier,
+        job: Job,
+    ) {
+        let done = self.run_job(context, &mut applier, job);
+        if let ApplyResult::Applied { first, replies } = &done {
+            context.laws.applied(self.id, *first, replies);
+            // Each check costs a copy of the state.
+            if context.number.is_multiple_of(32) {
+                self.check_bookmarks(context);
+            }
+        }
+        self.report(context, thread, move |shared, now| {
+            shared.finish_job(now, applier, done);
+            shared.take_work()
+        });
+    }
+
+    /// Runs one critical section, with the steps of the monitor around it.
+    pub(super) fn section<T>(
+        &mut self,
+        context: &mut Context,
+        body: impl FnOnce(&mut NodeState, Time) -> T,
+    ) -> T {
+        let life = self.life.as_mut().expect("a node that runs");
+        let before = life.shared.digest();
+        let awaited = Awaited::of(&life.shared);
+        let was_paused = life.shared.raft.pauses_snapshots();
+        let result = body(&mut life.shared, self.clock.at(context.now));
+        context
+            .recording
+            .section(context.now, &mut life.events, &life.shared);
+        // Includes the checks that a release build omits.
+        let checked = life.shared.check(&before);
+        if let Err(why) = checked.and_then(|()| life.shared.raft.check_invariants()) {
+            panic!("{}: {why}", self.id);
+        }
+        let after = life.shared.digest();
+        let woken = |who| NodeState::concerns(who, &before, &after);
+        awaited.check_wake_ups(&life.shared, woken);
+        context.note_state(&life.shared);
+        let abandons = !was_paused && life.shared.raft.pauses_snapshots();
+        context.note(Ingredient::FullDisk, abandons);
+        if context.occurrences.is_some() && (life.is_writing() || life.files.is_busy()) {
+            let habits = self.disk.habits();
+            context.note(Ingredient::HungDisk, context.now < habits.stalled_until);
+            let is_slow = life.is_writing() && habits.latency.start >= SLOW;
+            context.note(Ingredient::SlowDisks, is_slow);
+        }
+        life.woken.election |= woken(WaiterKind::Election);
+        life.woken.leader |= woken(WaiterKind::Leader);
+        life.woken.disk |= woken(WaiterKind::Disk);
+        life.woken.apply |= woken(WaiterKind::Apply);
+        life.woken.snapshot |= woken(WaiterKind::Snapshot);
+        life.woken.transfer |= woken(WaiterKind::Transfer);
+        context
+            .laws
+            .after_section(&mut life.seen, &life.shared.raft, &self.disk);
+        refine(
+            &mut context.spec,
+            &mut life.watched,
+            &life.shared,
+            &self.disk,
+        );
+        result
+    }
+
+    /// What a thread does after a critical section, as in
+    /// [`NodeThreads`](biglock::node::NodeThreads): it sends, reports results, and writes.
+    pub(super) fn carry_out(&mut self, context: &mut Context, thread: Thread, work: Work) {
+        self.proceed(context, thread, move |machine, context| {
+            machine.carry_out_now(context, thread, work);
+        });
+    }
+
+    fn carry_out_now(&mut self, context: &mut Context, thread: Thread, work: Work) {
+        for message in work.messages {
+            self.send(context, message);
+        }
+        if let Some(check) = work.process_check {
+            let answered = context.now + between(&mut context.random, &LAG);
+            context.at(answered, Event::ProcessChecked(self.id, self.boot, check));
+        }
+        context.laws.warns(&self.settings, &work.mismatches);
+        let life = self.life.as_mut().expect("a node that runs");
+        if let Some(members) = work.members.filter(|new| new.0 > life.members.0) {
+            life.members = members;
+        }
+        if !work.told.is_empty() {
+            Completion::tell_all(work.told, &context.outside);
+            let now = self.clock.at(context.now);
+            let callers = &mut life.callers;
+            for step in callers.check_results(context, &life.shared, &self.disk, now) {
+                let at = context.now + between(&mut context.random, &LAG);
+                context.at(at, Event::BackupContinues(self.id, self.boot, step));
+            }
+        }
+        match (work.write, work.job) {
+            (None, None) => {}
+            (Some((storage, write)), job) => {
+                let writing = Writing {
+                    thread,
+                    storage,
+                    write,
+                    job,
+                };
+                let habits = self.disk.habits();
+                if habits.instant {
+                    return self.finish_write(context, writing);
+                }
+                let ends = context.now + between(&mut context.random, &habits.latency);
+                context.at(ends, Event::Written(self.id, self.boot));
+                life.writing = Some(writing);
+            }
+            (None, Some((applier, job))) => {
+                context.begins_job(self.id, &mut life.seen, &self.disk, &job);
+                self.finish_job(context, thread, applier, job);
+            }
+        }
+    }
+
+    pub(super) fn send(&mut self, context: &mut Context, message: Message) {
+        let life = self.life.as_mut().expect("a node that runs");
+        let event = life.events.answer(&message);
+        context.recording.sends(context.now, &message, event);
+        let stored = self.disk.look(|stored| stored.hard_state.term);
+        context.send(self.features.transmit(&self.settings, message), stored);
+    }
+
+    /// The transport reports that the process of the leader has ended.
+    pub(super) fn process_ended(&mut self, context: &mut Context, check: ProcessCheck) {
+        let ended = self.call(context, |shared, now| shared.process_ended(now, check));
+        context.reaches(Reached::LeaderProcessEnded, ended == Some(true));
+    }
+
+    /// The time for a snapshot. It takes time even if the state machine applies entries
+    /// immediately.
+    pub(super) fn apply_time(&self) -> Range<Duration> {
+        let short = Duration::from_micros(10)..Duration::from_micros(200);
+        self.apply_time.clone().unwrap_or(short)
+    }
+
+    /// Whether the thread waits for the disk or for a processor.
+    pub(super) fn is_blocked(&self, thread: Thread) -> bool {
+        self.life.as_ref().is_some_and(|life| {
+            let writes = life.writing.as_ref().is_some_and(|it| it.thread == thread);
+            writes || life.preempted.contains(thread)
+        })
+    }
+
+    /// The time on the node's clock.
+    pub(super) fn clock(&self, now: Time) -> Time {
+        self.clock.at(now)
+    }
+}
+
+impl Life {
+    /// Whether the election thread has something to do: the conditions of
+    /// `NodeThreads::election_turn`.
+    fn has_an_election_turn(&self, now: Time) -> bool {
+        let raft = &self.shared.raft;
+        self.shared.stopped().is_none()
+            && match &self.ballot {
+                None => raft.election_deadline().is_some_and(|at| at <= now),
+                Some(ballot) => self.shared.verdict(ballot, now).is_some(),
+            }
+    }
+
+    /// Whether a write is in progress.
+    pub(super) fn is_writing(&self) -> bool {
+        self.writing.is_some()
+    }
+
+    /// Whether a campaign is in progress.
+    pub(super) fn is_campaigning(&self) -> bool {
+        self.ballot.is_some()
+    }
+
+    /// Whether the state machine is busy.
+    pub(super) fn is_applying(&self) -> bool {
+        self.job.is_some()
+    }
+}
+
+fn has_entries(message: &Message) -> bool {
+    matches!(message.body.request(), Body::AppendEntries { entries, .. } if !entries.is_empty())
+}
+
+/// Checks that the specification allows this step.
+fn refine(spec: &mut Cluster, watched: &mut Watched, shared: &NodeState, disk: &Disk) {
+    let stopped = shared.stopped().is_some();
+    let step = watched.step(spec, &shared.raft, stopped);
+    let result = step.and_then(|_| disk.look(|stored| is_on_disk(&shared.raft, stored)));
+    if let Err(refused) = result {
+        panic!("{refused}");
+    }
+}
+
+/// The store as a state machine, with or without delays.
+struct Paced {
+    store: KvStore,
+    instant: bool,
+}
+
+impl StateMachine for Paced {
+    fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
+        self.store.apply(at, command)
+    }
+
+    fn is_instant(&self) -> bool {
+        self.instant
+    }
+
+    fn snapshot(&mut self) -> Bytes {
+        self.store.snapshot()
+    }
+
+    fn freeze(&mut self) -> Box<dyn FrozenState> {
+        self.store.freeze()
+    }
+
+    fn restore_from(&mut self, snapshot: &mut dyn Read) -> Result<(), RestoreError> {
+        self.store.restore_from(snapshot)
+    }
+
+    fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+        self.store.restore(snapshot)
+    }
+}

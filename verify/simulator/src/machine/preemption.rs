@@ -1,0 +1,81 @@
+//! A thread may lose its processor wherever it does not hold the lock: after a section, and between
+//! a piece of work and the section that reports its result.
+
+use std::collections::BTreeMap;
+
+use biglock::Time;
+use biglock::node::{NodeState, Work};
+
+use super::{Machine, Thread};
+use crate::goals::Reached;
+use crate::{Context, Event, between};
+
+type Step = Box<dyn FnOnce(&mut Machine, &mut Context)>;
+
+/// The threads that wait for a processor, each with its next step.
+#[derive(Default)]
+pub(super) struct Preempted(BTreeMap<u64, (Thread, Step)>);
+
+impl Preempted {
+    pub(super) fn contains(&self, thread: Thread) -> bool {
+        self.0.values().any(|(other, _)| *other == thread)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
+impl Machine {
+    /// Runs the next step of a thread, now or after other events.
+    pub(super) fn proceed(
+        &mut self,
+        context: &mut Context,
+        thread: Thread,
+        step: impl FnOnce(&mut Machine, &mut Context) + 'static,
+    ) {
+        let time = self.features.preemption.as_ref();
+        let Some(time) = time.filter(|_| context.random.u8(..8) == 0) else {
+            return step(self, context);
+        };
+        let (number, at) = (
+            context.number,
+            context.now + between(&mut context.random, time),
+        );
+        context.at(at, Event::Resumed(self.id, self.boot, number));
+        context.reaches(Reached::Preemption, true);
+        let life = self.life.as_mut().expect("a node that runs");
+        life.preempted.0.insert(number, (thread, Box::new(step)));
+    }
+
+    /// Runs the section that reports the result of a piece of work, and the work that follows.
+    pub(crate) fn report(
+        &mut self,
+        context: &mut Context,
+        thread: Thread,
+        body: impl FnOnce(&mut NodeState, Time) -> Work + 'static,
+    ) {
+        self.proceed(context, thread, move |machine, context| {
+            let work = machine.section(context, body);
+            machine.carry_out(context, thread, work);
+        });
+    }
+
+    /// A thread gets a processor again.
+    pub(crate) fn resumed(&mut self, context: &mut Context, number: u64) {
+        let life = self.life.as_mut();
+        if let Some((thread, step)) = life.and_then(|life| life.preempted.0.remove(&number)) {
+            step(self, context);
+            self.continues(context, thread);
+        }
+    }
+
+    /// Lets the threads of a stopped node finish their steps.
+    pub(super) fn resume_all(&mut self, context: &mut Context) {
+        while let Some(life) = &mut self.life
+            && let Some((_, (_, step))) = life.preempted.0.pop_first()
+        {
+            step(self, context);
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! The turns of a node's threads, and the timers that wake them.
+
+use biglock::lock::Guarded;
+use biglock::node::WaiterKind;
+use biglock::{Stopped, Time};
+
+use super::{LAG, Machine, Thread, Woken};
+use crate::{Context, Event, between};
+
+impl Machine {
+    /// Runs every thread that was woken or whose time has come, until all of them wait. Then sets
+    /// the timer.
+    pub(crate) fn settle(&mut self, context: &mut Context) {
+        // Sometimes the threads have to wait for a processor, and other events happen first.
+        if context.random.u8(..16) == 0 {
+            let later = context.now + between(&mut context.random, &LAG);
+            return self.arm_for(context, later);
+        }
+        let now = self.clock.at(context.now);
+        loop {
+            let Some(life) = &self.life else {
+                return;
+            };
+            let due = |who| life.shared.alarm(who).is_some_and(|at: Time| at <= now);
+            let (election_due, leader_due) = (due(WaiterKind::Election), due(WaiterKind::Leader));
+            let apply_due = due(WaiterKind::Apply);
+            let Woken {
+                election,
+                leader,
+                disk,
+                apply,
+                snapshot,
+                transfer,
+            } = life.woken;
+            let turned = (election || election_due) && self.election_turn(context)
+                || (leader || leader_due) && self.leader_turn(context)
+                || disk && self.disk_turn(context)
+                || (apply || apply_due) && self.apply_turn(context)
+                || snapshot && self.snapshot_turn(context)
+                || transfer && self.transfer_turn(context);
+            if !turned {
+                break;
+            }
+        }
+        self.no_wake_up_was_lost(now);
+        self.check_idle(now);
+        self.arm(context);
+    }
+
+    /// A turn of the election thread: see `NodeThreads::election_turn`.
+    fn election_turn(&mut self, context: &mut Context) -> bool {
+        if self.is_blocked(Thread::Election) {
+            return false;
+        }
+        let now = self.clock.at(context.now);
+        let life = self.life.as_mut().expect("a node that runs");
+        life.woken.election = false;
+        if !life.has_an_election_turn(now) {
+            return false;
+        }
+        let ballot = life.ballot.take();
+        let (ballot, work) = self.section(context, |shared, now| {
+            let ballot = match ballot {
+                None => Some(shared.campaign(now)),
+                Some(ballot) => shared.count_votes(now, ballot),
+            };
+            (ballot, shared.take_work())
+        });
+        let life = self.life.as_mut().expect("a node that runs");
+        life.ballot = ballot;
+        life.woken.election = true;
+        self.carry_out(context, Thread::Election, work);
+        true
+    }
+
+    /// A turn of the leader thread: see `NodeThreads::leader_turn`.
+    fn leader_turn(&mut self, context: &mut Context) -> bool {
+        if self.is_blocked(Thread::Leader) {
+            return false;
+        }
+        let now = self.clock.at(context.now);
+        let life = self.life.as_mut().expect("a node that runs");
+        life.woken.leader = false;
+        let due = life.shared.upkeep_due();
+        if life.shared.stopped().is_some() || due.is_none_or(|due| now < due) {
+            return false;
+        }
+        let work = self.section(context, |shared, now| {
+            shared.upkeep(now);
+            shared.take_messages()
+        });
+        let life = self.life.as_mut().expect("a node that runs");
+        let due = life.shared.upkeep_due();
+        assert!(
+            due.is_none_or(|due| now < due),
+            "{}: what was due is due again at once",
+            self.id
+        );
+        self.carry_out(context, Thread::Leader, work);
+        true
+    }
+
+    /// A turn of the disk thread: see `NodeThreads::disk_turn`.
+    fn disk_turn(&mut self, context: &mut Context) -> bool {
+        if self.is_blocked(Thread::Disk) {
+            return false;
+        }
+        let life = self.life.as_mut().expect("a node that runs");
+        life.woken.disk = false;
+        if !life.shared.has_write() {
+            return false;
+        }
+        let work = self.section(context, |shared, now| shared.take_disk_work(now));
+        self.carry_out(context, Thread::Disk, work);
+        true
+    }
+
+    /// A turn of the apply thread: see `NodeThreads::apply_turn`.
+    fn apply_turn(&mut self, context: &mut Context) -> bool {
+        let busy = self.is_blocked(Thread::Apply);
+        let life = self.life.as_mut().expect("a node that runs");
+        if busy || life.job.is_some() {
+            return false;
+        }
+        life.woken.apply = false;
+        life.shared.end_apply_pause(self.clock.at(context.now));
+        if !life.shared.has_apply_work() {
+            return false;
+        }
+        let (work, job) = self.section(context, |shared, _| shared.take_apply_work());
+        self.carry_out_now(context, Thread::Apply, work);
+        let time = self.apply_time();
+        let life = self.life.as_mut().expect("a node that runs");
+        if let Some((_, job)) = &job {
+            context.begins_job(self.id, &mut life.seen, &self.disk, job);
+            let ends = context.now + between(&mut context.random, &time);
+            context.at(ends, Event::Applied(self.id, self.boot));
+        } else {
+            // The loop continues immediately.
+            life.woken.apply = true;
+        }
+        life.job = job;
+        true
+    }
+
+    /// Checks that every waiting thread with something to do was woken.
+    fn no_wake_up_was_lost(&self, now: Time) {
+        let Some(life) = &self.life else {
+            return;
+        };
+        if life.shared.stopped().is_some() {
+            return;
+        }
+        let idle = |thread| !self.is_blocked(thread);
+        let pause_is_over = life.shared.apply_pause_end().is_some_and(|end| end <= now);
+        let lost = if idle(Thread::Election) && life.has_an_election_turn(now) {
+            "election"
+        } else if idle(Thread::Leader) && life.shared.upkeep_due().is_some_and(|due| due <= now) {
+            "leader"
+        } else if idle(Thread::Disk) && life.shared.has_write() {
+            "disk"
+        } else if idle(Thread::Apply)
+            && life.job.is_none()
+            && (life.shared.has_apply_work() || pause_is_over)
+        {
+            "apply"
+        } else if let Some(thread) = self.sleeping_file_thread() {
+            thread
+        } else {
+            return;
+        };
+        panic!(
+            "{}: the {lost} thread has something to do, and sleeps",
+            self.id
+        );
+    }
+
+    /// Checks that nothing is left undone if all threads wait.
+    fn check_idle(&mut self, now: Time) {
+        let Some(life) = &mut self.life else {
+            return;
+        };
+        if life.is_writing()
+            || (life.shared.holds_write() && life.shared.stopped().is_none())
+            || life.is_applying()
+            || life.files.is_busy()
+            || !life.preempted.is_empty()
+        {
+            return;
+        }
+        life.callers.check_waiting(&life.shared, now);
+        let (id, raft) = (self.id, &life.shared.raft);
+        match life.shared.stopped() {
+            Some(Stopped::Storage(_)) if self.disk.has_failed() => return,
+            Some(why) => panic!("{id} stops without a fault: {why}"),
+            None => {}
+        }
+        let pauses = life.shared.apply_pause_end().is_some();
+        assert!(
+            raft.is_durable() && (pauses || raft.applied() == raft.commit()),
+            "all threads of {id} wait, and entries are not written or not applied"
+        );
+        assert!(
+            life.members.0 == 0 || life.members.1 == *raft.members(),
+            "the transport of {id} did not get the latest members"
+        );
+    }
+
+    /// Sets the timer for the next deadline of a waiting thread.
+    fn arm(&mut self, context: &mut Context) {
+        let Some(life) = self
+            .life
+            .as_ref()
+            .filter(|life| life.shared.stopped().is_none())
+        else {
+            return;
+        };
+        let alarm = |audience, thread| {
+            life.shared
+                .alarm(audience)
+                .filter(|_| !self.is_blocked(thread))
+        };
+        let alarms = [
+            alarm(WaiterKind::Election, Thread::Election),
+            alarm(WaiterKind::Leader, Thread::Leader),
+            alarm(WaiterKind::Apply, Thread::Apply).filter(|_| !life.is_applying()),
+        ];
+        let Some(next) = alarms.into_iter().flatten().min() else {
+            return;
+        };
+        let next = self.clock.when(next).max(context.now);
+        self.arm_for(context, next);
+    }
+
+    fn arm_for(&mut self, context: &mut Context, next: Time) {
+        if let Some(life) = &mut self.life
+            && next < life.armed
+        {
+            life.armed = next;
+            context.at(next, Event::Wake(self.id, self.boot));
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! The calls that tests and clients make to a simulated cluster.
+
+use biglock::node::{NodeState, Served};
+use biglock::raft::{Change, ChangeRefused, Payload, Raft, TransferRefused};
+use biglock::{ConfirmError, NodeId, ProposeError, ReadError, Term, Time};
+use bytes::Bytes;
+
+use super::pairs::Ingredient;
+use super::{ClientId, Outcome, Plan, Sim, Ticket};
+use crate::linearizable::History;
+
+impl Sim {
+    /// Proposes a command at a node.
+    ///
+    /// # Errors
+    /// If the node refuses it or does not run.
+    pub fn propose(
+        &mut self,
+        id: NodeId,
+        command: impl Into<Bytes>,
+    ) -> Result<Ticket, Option<ProposeError>> {
+        let payload = Payload::Command(command.into());
+        let (ticket, tell) = self.context.ticket(Outcome::Decided);
+        let result = self.call(id, |shared, now| shared.propose(now, [(payload, tell)]).1);
+        self.settled(ticket, result)
+    }
+
+    /// A client tells this node that it misses the leader.
+    pub fn check_leader(&mut self, id: NodeId) {
+        let asks = self.raft(id).and_then(Raft::process_check_due).is_some();
+        self.context.note(Ingredient::Query, asks);
+        self.call(id, |shared, now| shared.check_leader(now));
+    }
+
+    /// Reads `key` from the store of a node, after the node has confirmed a read index.
+    ///
+    /// # Errors
+    /// If the node refuses it or does not run.
+    pub fn read(&mut self, id: NodeId, key: &str) -> Result<Ticket, Option<ReadError>> {
+        let store = self.machines[&id].life.as_ref().map(|l| l.store.clone());
+        let store = store.ok_or(None)?;
+        let key = key.to_owned();
+        let (ticket, tell) = self.context.ticket(move |served: Served| {
+            let value = store.get(&key);
+            Outcome::Served(served, value)
+        });
+        let result = self.call(id, |shared, now| shared.read(now, tell));
+        self.settled(ticket, result)
+    }
+
+    /// Asks a node to confirm its leadership. If the outcome is a served read, the term is a token.
+    ///
+    /// # Errors
+    /// If the node refuses it or does not run.
+    pub fn confirm_leadership(
+        &mut self,
+        id: NodeId,
+    ) -> Result<(Ticket, Term), Option<ConfirmError>> {
+        let (ticket, tell) = self.context.ticket(|served| Outcome::Served(served, None));
+        let result = self.call(id, |shared, now| shared.confirm_leadership(now, tell));
+        let term = result.ok_or(None)?.map_err(Some)?;
+        Ok((self.settled(ticket, Some(Ok(())))?, term))
+    }
+
+    /// Requests a change of the members at a node.
+    ///
+    /// # Errors
+    /// If the node refuses it or does not run.
+    pub fn change_members(
+        &mut self,
+        id: NodeId,
+        change: &Change,
+    ) -> Result<Ticket, Option<ChangeRefused>> {
+        let (ticket, tell) = self.context.ticket(Outcome::Decided);
+        let result = self.call(id, |shared, now| shared.change_members(now, change, tell));
+        self.settled(ticket, result)
+    }
+
+    /// Requests a transfer of the leadership at a node.
+    ///
+    /// # Errors
+    /// If the node refuses it or does not run.
+    pub fn transfer(&mut self, id: NodeId, to: NodeId) -> Result<(), Option<TransferRefused>> {
+        let result = self.call(id, |shared, now| shared.transfer(now, to));
+        result.ok_or(None)?.map_err(Some)
+    }
+
+    /// As [`transfer`](Sim::transfer), also to a node that does not reply.
+    ///
+    /// # Errors
+    /// If the node refuses it or does not run.
+    pub fn force_transfer(
+        &mut self,
+        id: NodeId,
+        to: NodeId,
+    ) -> Result<(), Option<TransferRefused>> {
+        let result = self.call(id, |shared, now| shared.force_transfer(now, to));
+        result.ok_or(None)?.map_err(Some)
+    }
+
+    /// Requests a snapshot at a node. `None` if the node does not run.
+    pub fn snapshot(&mut self, id: NodeId) -> Option<Ticket> {
+        let (ticket, tell) = self.context.ticket(Outcome::Snapshot);
+        let result = self.call(id, |shared, _| shared.want_snapshot(tell))?;
+        result.is_ok().then_some(ticket)
+    }
+
+    pub(super) fn call<T>(
+        &mut self,
+        id: NodeId,
+        body: impl FnOnce(&mut NodeState, Time) -> T,
+    ) -> Option<T> {
+        self.enter(id, "gets a call", |machine, context| {
+            machine.call(context, body)
+        })?
+    }
+
+    fn settled<E>(
+        &mut self,
+        ticket: Ticket,
+        result: Option<Result<(), E>>,
+    ) -> Result<Ticket, Option<E>> {
+        result.ok_or(None)?.map_err(Some)?;
+        if !self.outcomes.contains_key(&ticket) {
+            self.asked.insert(ticket);
+        }
+        Ok(ticket)
+    }
+
+    /// Takes the result of a call, if it has one. It can be taken once.
+    pub fn take_outcome(&mut self, ticket: Ticket) -> Option<Outcome> {
+        self.outcomes.remove(&ticket)
+    }
+
+    /// Whether a call has a result.
+    pub fn has_ended(&self, ticket: Ticket) -> bool {
+        self.outcomes.contains_key(&ticket)
+    }
+
+    /// Starts a client of the key-value store.
+    pub fn add_client(&mut self, plan: Plan) -> ClientId {
+        let servers = self.machines.keys().copied().collect();
+        self.clients.add(&mut self.context, servers, plan)
+    }
+
+    /// All clients.
+    pub fn clients(&self) -> impl Iterator<Item = ClientId> + use<> {
+        (0..self.clients.len()).map(ClientId)
+    }
+
+    /// Sets the nodes that a client can reach from now on.
+    pub fn set_nodes(&mut self, client: ClientId, nodes: Vec<NodeId>) {
+        self.clients.set_servers(client, nodes);
+    }
+
+    /// The clients finish their current operations and start no new ones.
+    pub fn stop_clients(&mut self) {
+        self.clients.stop();
+    }
+
+    /// Whether no client waits for anything.
+    pub fn clients_are_idle(&self) -> bool {
+        self.clients.are_idle()
+    }
+
+    /// How many operations a client has finished.
+    pub fn operations(&self, client: ClientId) -> u64 {
+        self.clients.operations(client)
+    }
+
+    /// How many times a client learned that its session had expired.
+    pub fn sessions_expired(&self) -> u64 {
+        self.clients.expired()
+    }
+
+    /// The operations of all clients with their results.
+    pub fn history(&self) -> &History {
+        self.clients.history()
+    }
+}

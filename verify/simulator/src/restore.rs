@@ -1,0 +1,91 @@
+//! The loss of a whole cluster, and its successor from [`backup::restore_with`]. The clients are
+//! not stopped.
+
+use std::cmp::Reverse;
+use std::io::Cursor;
+use std::sync::Arc;
+
+use biglock::backup::{self, Backup, RestoreOptions};
+use biglock::kv::KvStore;
+use biglock::node::{Applier, ApplyResult, Job};
+use biglock::raft::{Identity, Members, Snapshot};
+use biglock::{
+    Batch, NodeId, Outside, SnapshotStore, StateMachine, Storage, StorageError, Stored, Term,
+};
+
+use super::pairs::Ingredient;
+use super::{Disk, Event, Sim, linearizable};
+
+impl Sim {
+    /// Begins a new cluster from a backup, on the disk of `first`. All machines must be down, and
+    /// have empty disks. From now on the properties judge the new cluster.
+    pub(super) fn restore(&mut self, backup: &Snapshot, first: NodeId, above: Term) {
+        if let Err(violation) = linearizable::check(self.history()) {
+            panic!("{violation}");
+        }
+        let (number, index) = (first.0, backup.last.index);
+        self.act(format!("server {number} gets a backup up to entry {index}"));
+        let mut options = RestoreOptions::default();
+        (options.above_term, options.random) = (above, Some(self.random().u64(..)));
+        let (length, data) = (backup.data.len() as u64, Cursor::new(backup.data.clone()));
+        let bytes = Backup::new(backup.last, backup.time, length, Box::new(data));
+        let disk = self.disk(first).clone();
+        let restored = backup::restore_with(bytes, &mut Folder(disk.clone()), first, &options);
+        restored.expect("without faults, a backup is restored");
+
+        let stored = disk.look(Stored::clone);
+        let mut start = stored.snapshot.expect("a restore writes a snapshot");
+        if let Some(files) = disk.files() {
+            start.data = files.data(start.last).expect("the snapshot has a file");
+        }
+        let mut state = self.state_of(backup);
+        assert!(
+            self.state_of(&start).snapshot() == state.snapshot(),
+            "a restored cluster has another state than its backup"
+        );
+        assert!(
+            stored.hard_state.term >= above.max(backup.last.term),
+            "a restored cluster repeats a term"
+        );
+
+        for (&id, machine) in &mut self.machines {
+            machine.settings.members = Members::voting((id == first).then_some(id));
+        }
+        let context = &mut self.context;
+        let registry = stored.identity.and_then(|it| it.registry);
+        context.laws = context.laws.after_restore(start, registry);
+        context.spec = biglock_spec::Cluster::new();
+        // Requests may still arrive. A reply would belong to the history that has ended.
+        (context.planned).retain(|Reverse(it)| !matches!(it.event, Event::Answer(..)));
+        self.clients.outlive_cluster(context, &state);
+        context.note(Ingredient::Restore, true);
+    }
+
+    fn state_of(&self, snapshot: &Snapshot) -> KvStore {
+        let (store, job) = (KvStore::new(), Job::Restore(snapshot.clone()));
+        let result = Applier::new(store.clone()).run(&self.context.outside, job);
+        assert!(matches!(result, ApplyResult::Restored(_)), "{result:?}");
+        store
+    }
+}
+
+/// A disk with its identity and its files, which a simulated node does not get from its storage.
+struct Folder(Disk);
+
+impl Storage for Folder {
+    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+        self.0.load(outside)
+    }
+
+    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
+        self.0.write(outside, batch)
+    }
+
+    fn identity(&mut self, _: &Outside) -> Result<Option<Identity>, StorageError> {
+        Ok(self.0.look(|stored| stored.identity.clone()))
+    }
+
+    fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
+        Some(Arc::new(self.0.files()?.clone()))
+    }
+}

@@ -1,0 +1,270 @@
+//! Tests a state machine of a user: a simulated cluster runs it under faults, and an
+//! [audit] of the committed log names the mistakes.
+
+mod audit;
+mod cluster;
+mod instance;
+mod outcome;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use biglock::StateMachine;
+use bytes::Bytes;
+
+use self::audit::Audit;
+use self::cluster::{Cluster, Size};
+use self::instance::{Service, caught};
+pub use self::outcome::{Failure, Summary};
+use super::linearizable::model;
+use super::workload::{NextCommand, ServiceCall, ServiceClient, ServiceHistory};
+
+/// A test of your state machine in a simulated cluster, with partitions, crashes, snapshots and
+/// changes of the members. One seed gives one history.
+///
+/// It fails if `apply` is not deterministic, if a snapshot omits a field, if `restore` keeps old
+/// state, or if a frozen state changes. An [invariant](ServiceTest::invariant) and a
+/// [model](ServiceTest::model) check the rules of your service.
+///
+/// ```no_run
+/// use biglock::{Applied, Bytes, RestoreError, StateMachine};
+/// # mod biglock_verify { pub use biglock_simulator as simulator; }
+/// use biglock_verify::simulator::ServiceTest;
+///
+/// /// The highest bid so far.
+/// #[derive(Default)]
+/// struct Auction(u8);
+///
+/// impl StateMachine for Auction {
+///     fn apply(&mut self, _: Applied, bid: &[u8]) -> Bytes {
+///         self.0 = self.0.max(bid[0]);
+///         vec![self.0].into()
+///     }
+///
+///     fn snapshot(&mut self) -> Bytes {
+///         vec![self.0].into()
+///     }
+///
+///     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError> {
+///         self.0 = snapshot[0];
+///         Ok(())
+///     }
+/// }
+///
+/// ServiceTest::new(Auction::default, |client| vec![client.random.u8(..100)])
+///     .invariant(|auction| assert!(auction.0 < 100))
+///     .model(0, |highest, bid, reply| {
+///         *highest = bid[0].max(*highest);
+///         reply == [*highest]
+///     })
+///     .run();
+/// ```
+#[must_use = "a test does nothing until `run` is called"]
+pub struct ServiceTest<M> {
+    service: Service<M>,
+    workload: NextCommand,
+    model: Option<Model<M>>,
+    size: Size,
+    seeds: RangeInclusive<u64>,
+}
+
+/// Checks the history of the clients against a sequential model.
+type Model<M> = Box<dyn Fn(&ServiceHistory, &Audit<'_, M>) -> Result<(), String>>;
+
+impl<M: StateMachine + 'static> ServiceTest<M> {
+    /// A test with 3 nodes, 3 clients, and the seeds 1 to 5 for 10 simulated seconds each.
+    ///
+    /// `new` creates an empty state machine that shares nothing with the others. Each start of a
+    /// node calls it, and so do the checks. `workload` returns the next command of a client, of at
+    /// most 1 MiB. The client repeats it in a session until it has the reply.
+    pub fn new<C: Into<Bytes>>(
+        new: impl Fn() -> M + 'static,
+        workload: impl Fn(&mut ServiceClient) -> C + 'static,
+    ) -> Self {
+        ServiceTest {
+            service: Service::new(Rc::new(new)),
+            workload: Rc::new(move |client| workload(client).into()),
+            model: None,
+            size: Size {
+                nodes: 3,
+                clients: 3,
+                duration: Duration::from_secs(10),
+            },
+            seeds: 1..=5,
+        }
+    }
+
+    /// Adds a check that panics if the state is wrong. It runs on the empty state, after each
+    /// committed entry, and on restored states.
+    pub fn invariant(mut self, check: impl Fn(&M) + 'static) -> Self {
+        self.service.invariants.push(Box::new(check));
+        self
+    }
+
+    /// Checks that the replies to the clients are linearizable. `step` gets the state of a
+    /// sequential model, a command and its reply. It changes the state as the command should, and
+    /// returns whether the reply is right.
+    pub fn model<S: Clone + PartialEq + 'static>(
+        mut self,
+        initial: S,
+        step: impl Fn(&mut S, &[u8], &[u8]) -> bool + 'static,
+    ) -> Self {
+        self.model = Some(Box::new(move |history, audit| {
+            let indexes = audit.indexes_of_calls();
+            model::check(
+                history,
+                &initial,
+                |state, call: &ServiceCall, reply: &Bytes| step(state, &call.command, reply),
+                |call| indexes[&call.id_in_log],
+                |call, reply| (audit.service.describe)(&call.command, reply),
+            )
+        }));
+        self
+    }
+
+    /// Sets how two states are compared. Without it, the test sees a state only through replies and
+    /// snapshots, and misses a field that is in neither.
+    pub fn same_state(mut self, are_same: impl Fn(&M, &M) -> bool + 'static) -> Self {
+        self.service.same_state = Some(Box::new(are_same));
+        self
+    }
+
+    /// Sets how a failure shows a command with its reply. The default is their escaped bytes.
+    pub fn describe(mut self, text: impl Fn(&[u8], &[u8]) -> String + 'static) -> Self {
+        self.service.describe = Box::new(text);
+        self
+    }
+
+    /// Sets the number of voters. One more node replaces them in turn.
+    ///
+    /// # Panics
+    /// If it is zero.
+    pub fn nodes(mut self, nodes: u64) -> Self {
+        assert!(nodes > 0, "a test needs at least one node");
+        self.size.nodes = nodes;
+        self
+    }
+
+    /// Sets the number of clients.
+    ///
+    /// # Panics
+    /// If it is zero.
+    pub fn clients(mut self, clients: usize) -> Self {
+        assert!(clients > 0, "a test needs at least one client");
+        self.size.clients = clients;
+        self
+    }
+
+    /// Sets the simulated time with faults for each seed. Then the cluster must recover.
+    ///
+    /// # Panics
+    /// If it is zero.
+    pub fn duration(mut self, duration: Duration) -> Self {
+        assert!(!duration.is_zero(), "a test needs a duration above zero");
+        self.size.duration = duration;
+        self
+    }
+
+    /// Sets the seeds. The environment has priority: `BIGLOCK_SEED=7` runs only that seed, and
+    /// `BIGLOCK_SEEDS=100` runs the seeds 1 to 100.
+    pub fn seeds(mut self, seeds: RangeInclusive<u64>) -> Self {
+        self.seeds = seeds;
+        self
+    }
+
+    /// Runs the test with each seed, and returns what happened.
+    ///
+    /// # Panics
+    /// With the [`Failure`] of the first seed that fails, and as [`try_run`](Self::try_run) does.
+    #[track_caller]
+    pub fn run(&self) -> Vec<Summary> {
+        match self.try_run() {
+            Ok(summaries) => summaries,
+            Err(failure) => panic!("{failure}"),
+        }
+    }
+
+    /// As [`run`](Self::run), but returns the failure.
+    ///
+    /// In the end it applies the first log again, in a later second of the real clock. So a short
+    /// test waits for up to one second.
+    ///
+    /// # Errors
+    /// The failure of the first seed that fails.
+    ///
+    /// # Panics
+    /// If there is no seed, or if `BIGLOCK_SEED` or `BIGLOCK_SEEDS` is not a number.
+    pub fn try_run(&self) -> Result<Vec<Summary>, Failure> {
+        let seeds = match (number("BIGLOCK_SEED"), number("BIGLOCK_SEEDS")) {
+            (Some(seed), _) => seed..=seed,
+            (None, Some(last)) => 1..=last,
+            (None, None) => self.seeds.clone(),
+        };
+        self.run_seeds(seeds, wait_for_the_second_after)
+    }
+
+    /// `wait` returns when the real clock has visibly advanced from this time.
+    fn run_seeds(
+        &self,
+        mut seeds: RangeInclusive<u64>,
+        wait: impl FnOnce(Duration),
+    ) -> Result<Vec<Summary>, Failure> {
+        let seed = seeds.next().expect("a test needs at least one seed");
+        let (cluster, mut audit) = self.run_seed(seed)?;
+        let ended = real_time();
+        let mut summaries = vec![cluster.summary()];
+        for seed in seeds {
+            summaries.push(self.run_seed(seed)?.0.summary());
+        }
+        wait(ended);
+        audit.check_later().map_err(|why| cluster.failure(&why))?;
+        Ok(summaries)
+    }
+
+    fn run_seed(&self, seed: u64) -> Result<(Cluster, Audit<'_, M>), Failure> {
+        let new = self.service.new.clone();
+        let mut cluster = Cluster::new(seed, self.size, Rc::new(move || Box::new(new())));
+        let audit = caught(|| Audit::new(&self.service, seed));
+        let mut audit = audit.map_err(|why| cluster.failure(&why))?;
+        let ran = caught(|| cluster.run(&self.workload, &mut |sim| audit.follow(sim)));
+        let checked = audit.conclude(&cluster.sim, ran).and_then(|()| {
+            let history = &cluster.sim.clients.service_history;
+            let check = |model: &Model<M>| caught(|| model(history, &audit))?;
+            self.model.as_ref().map_or(Ok(()), check)
+        });
+        checked.map_err(|why| cluster.failure(&why))?;
+        Ok((cluster, audit))
+    }
+}
+
+impl<M> fmt::Debug for ServiceTest<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServiceTest")
+            .field("size", &self.size)
+            .field("seeds", &self.seeds)
+            .finish_non_exhaustive()
+    }
+}
+
+/// The number in a variable of the environment.
+fn number(name: &str) -> Option<u64> {
+    let text = std::env::var(name).ok()?;
+    let number = text.parse();
+    Some(number.unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")))
+}
+
+#[allow(clippy::disallowed_methods, reason = "to find code that reads it")]
+fn real_time() -> Duration {
+    let now = SystemTime::now();
+    now.duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+#[allow(clippy::disallowed_methods, reason = "the real clock must advance")]
+fn wait_for_the_second_after(time: Duration) {
+    let next = Duration::from_secs(time.as_secs() + 1);
+    std::thread::sleep(next.saturating_sub(real_time()).min(Duration::from_secs(1)));
+}

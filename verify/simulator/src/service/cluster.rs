@@ -1,0 +1,272 @@
+//! The cluster of a service: its settings, its clients, and the faults that a seed chooses.
+
+use std::ops::Range;
+use std::rc::Rc;
+use std::time::Duration;
+
+use biglock::raft::{Change, Members, Payload, Raft, Settings};
+use biglock::{NodeId, StateMachine, Time};
+
+use super::outcome::{Failure, Summary};
+use crate::features::Features;
+use crate::workload::{LONGEST_COMMAND, NextCommand, Workload};
+use crate::{DiskFaults, LinkFaults, Plan, Sim, picture};
+
+/// The size of a run.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Size {
+    pub(super) nodes: u64,
+    pub(super) clients: usize,
+    pub(super) duration: Duration,
+}
+
+#[derive(Clone, Copy)]
+enum Fault {
+    Crash,
+    CrashAll,
+    Isolate,
+    Partition,
+    LoseMessages,
+    StallDisk,
+    Transfer,
+    ReplaceMember,
+}
+
+/// Each round has all faults, in a random order.
+const ROUND: [Fault; 8] = [
+    Fault::Crash,
+    Fault::CrashAll,
+    Fault::Isolate,
+    Fault::Partition,
+    Fault::LoseMessages,
+    Fault::StallDisk,
+    Fault::Transfer,
+    Fault::ReplaceMember,
+];
+
+/// The time for the recovery. A node that was told of its removal asks again after a long pause.
+const RECOVERY: Duration = Duration::from_secs(120);
+
+/// Is called after each event.
+type Observer<'a> = &'a mut dyn FnMut(&Sim);
+
+pub(super) struct Cluster {
+    pub(super) sim: Sim,
+    size: Size,
+    /// The seed, and the faults so far.
+    summary: Summary,
+}
+
+impl Cluster {
+    /// The founders and a node that waits to be added. None of them runs yet.
+    pub(super) fn new(
+        seed: u64,
+        size: Size,
+        new: Rc<dyn Fn() -> Box<dyn StateMachine>>,
+    ) -> Cluster {
+        let mut sim = Sim::of_machines(seed, 0, DiskFaults::default(), |_| {});
+        sim.let_clocks_drift(10_000);
+        sim.context.laws.has_service = true;
+        let founders = Members::voting((1..=size.nodes).map(NodeId));
+        for id in (1..=size.nodes + 1).map(NodeId) {
+            let members = Some(founders.clone()).filter(|it| it.contains(id));
+            let settings = Settings {
+                max_payload: 2 * LONGEST_COMMAND,
+                snapshot_every: sim.random().usize(1_000..8_000),
+                keep_entries: sim.random().u64(..8),
+                ..Settings::new(id, members.unwrap_or_default())
+            };
+            // Nodes with an even number keep snapshots in files: they freeze and stream the state.
+            sim.add_machine(settings, DiskFaults::default());
+        }
+        for machine in sim.machines.values_mut() {
+            machine.service = Some(new.clone());
+            machine.apply_time = Some(Duration::ZERO..Duration::from_millis(2));
+            machine.features = Features {
+                process_checks: true,
+                receives_together: true,
+                apply_pause: Some(Duration::from_millis(2)),
+                file_time: Some(Duration::ZERO..Duration::from_millis(30)),
+                ..Features::default()
+            };
+        }
+        let summary = Summary {
+            seed,
+            ..Summary::default()
+        };
+        Cluster { sim, size, summary }
+    }
+
+    /// Runs the clients under faults, and then until all members have applied all commands.
+    pub(super) fn run(&mut self, workload: &NextCommand, observer: Observer<'_>) {
+        self.sim.start_all();
+        for _ in 0..self.size.clients {
+            let plan = Plan {
+                session: self.size.duration.saturating_add(RECOVERY * 10),
+                think: Duration::ZERO..Duration::from_millis(40),
+                ..Plan::new(|_, _| None)
+            };
+            let id = self.sim.add_client(plan);
+            let workload = Workload::new(id.0, self.sim.random().fork(), workload.clone());
+            self.sim.clients.set_workload(id, workload);
+        }
+        let mut round = Vec::new();
+        self.pass(300..600, observer);
+        while self.sim.now().since(Time::ZERO) < self.size.duration {
+            if round.is_empty() {
+                round.extend(ROUND);
+                self.sim.random().shuffle(&mut round);
+            }
+            if let Some(fault) = round.pop() {
+                self.cause(fault, observer);
+            }
+            self.pass(20..700, observer);
+            // Otherwise the next fault comes on top of this one.
+            if self.sim.random().u8(..4) != 0 {
+                self.repair();
+                self.pass(0..500, observer);
+            }
+        }
+        self.repair();
+        self.sim.act("the faults end".into());
+        self.sim.stop_clients();
+        assert!(
+            self.run_until(RECOVERY, observer, has_recovered),
+            "without faults, the cluster does not recover within {RECOVERY:?}"
+        );
+    }
+
+    fn cause(&mut self, fault: Fault, observer: Observer<'_>) {
+        let mut ids: Vec<NodeId> = self.sim.ids().collect();
+        self.sim.random().shuffle(&mut ids);
+        let leader = self.sim.leader().unwrap_or(ids[0]);
+        let victim = [leader, ids[0]][self.sim.random().usize(..2)];
+        match fault {
+            Fault::Crash => self.crash(victim),
+            Fault::CrashAll => ids.into_iter().for_each(|id| self.crash(id)),
+            Fault::Isolate => {
+                ids.retain(|&id| id != victim);
+                self.sim.partition(&[&ids]);
+                self.summary.partitions += 1;
+            }
+            Fault::Partition => {
+                let (left, right) = ids.split_at(self.sim.random().usize(1..ids.len()));
+                self.sim.partition(&[left, right]);
+                self.summary.partitions += 1;
+            }
+            Fault::LoseMessages => self.set_links(&LinkFaults {
+                repeated: 0.1,
+                ..LinkFaults::unreliable()
+            }),
+            Fault::StallDisk => self.sim.stall_disk(victim, Duration::from_millis(400)),
+            Fault::Transfer => {
+                if self.sim.transfer(leader, ids[0]).is_ok() {
+                    let (from, to) = (leader.0, ids[0].0);
+                    self.sim.act(format!("leader {from} hands over to {to}"));
+                }
+            }
+            Fault::ReplaceMember => {
+                // An addition, a promotion and a removal, unless the leader refuses one.
+                for _ in 0..3 {
+                    let has_leader = |sim: &Sim| sim.leader().is_some();
+                    self.run_until(Duration::from_millis(500), observer, has_leader);
+                    self.change_members(&ids);
+                    self.pass(50..200, observer);
+                }
+            }
+        }
+    }
+
+    /// Requests the next step of a replacement. `ids` has all nodes, in a random order.
+    fn change_members(&mut self, ids: &[NodeId]) {
+        let Some(leader) = self.sim.leader().and_then(|id| self.sim.raft(id)) else {
+            return;
+        };
+        let (members, leader) = (leader.members(), leader.id());
+        let outsider = ids.iter().find(|&&id| !members.contains(id));
+        let (verb, id, change) = match (outsider, members.learners().next()) {
+            (Some(&id), _) => {
+                let address = String::new();
+                ("add", id, Change::AddLearner { id, address })
+            }
+            (None, Some(id)) => ("promote", id, Change::Promote(id)),
+            (None, None) => ("remove", ids[0], Change::Remove(ids[0])),
+        };
+        let what = format!("leader {} is asked to {verb} {}", leader.0, id.0);
+        self.sim.act(what);
+        // After a refusal, the next call requests the same step.
+        let _ = self.sim.change_members(leader, &change);
+    }
+
+    fn crash(&mut self, id: NodeId) {
+        self.summary.crashes += u64::from(self.sim.is_up(id));
+        self.sim.crash(id);
+    }
+
+    fn set_links(&mut self, links: &LinkFaults) {
+        self.sim.network().weather = links.clone();
+        self.sim.network().to_clients = links.clone();
+    }
+
+    fn repair(&mut self) {
+        self.sim.heal();
+        self.set_links(&LinkFaults::fair());
+        self.sim.start_all();
+    }
+
+    /// Lets a random number of milliseconds pass.
+    fn pass(&mut self, millis: Range<u64>, observer: Observer<'_>) {
+        let time = Duration::from_millis(self.sim.random().u64(millis));
+        self.run_until(time, observer, |_| false);
+    }
+
+    fn run_until(
+        &mut self,
+        limit: Duration,
+        observer: Observer<'_>,
+        done: fn(&Sim) -> bool,
+    ) -> bool {
+        self.sim.run_until(limit, |sim| {
+            observer(sim);
+            done(sim)
+        })
+    }
+
+    pub(super) fn summary(&self) -> Summary {
+        let sim = &self.sim;
+        let mut summary = Summary {
+            fingerprint: sim.fingerprint(),
+            duration: sim.now().since(Time::ZERO),
+            commands: sim.clients().map(|id| sim.operations(id)).sum(),
+            restores: sim.context.laws.restores.len() as u64,
+            ..self.summary.clone()
+        };
+        for entry in (1..=sim.last_committed()).filter_map(|index| sim.committed(index)) {
+            summary.member_changes += u64::from(matches!(entry.payload, Payload::Members(_)));
+        }
+        summary
+    }
+
+    /// The failure of this run with this message.
+    pub(super) fn failure(&self, message: &str) -> Failure {
+        let mistake = message.lines().next().unwrap_or_default();
+        // The test harness gives the thread the name of the test.
+        let thread = std::thread::current();
+        Failure {
+            seed: self.summary.seed,
+            message: message.into(),
+            picture: picture::draw(&self.sim.context.recording, mistake),
+            test: thread.name().filter(|it| *it != "main").map(String::from),
+        }
+    }
+}
+
+/// Whether all clients have their replies, and all members have applied the log of a leader.
+fn has_recovered(sim: &Sim) -> bool {
+    let is_followed = |leader: &Raft| {
+        let last = leader.log().last().index;
+        leader.members().ids().all(|id| sim.applied(id) == last)
+    };
+    let leader = sim.leader().and_then(|id| sim.raft(id));
+    sim.clients_are_idle() && leader.is_some_and(is_followed)
+}

@@ -1,0 +1,260 @@
+//! The threads of a simulated node for snapshots in files and entries on disk: see
+//! `core/src/node/threads/`.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use biglock::node::{
+    Applier, ApplyResult, FrozenSnapshot, Job, OpenSnapshots, Pieces, try_read_entries,
+};
+use biglock::raft::{EntriesToRead, IncomingChunk, OutgoingChunk, Raft, StepContext};
+use biglock::{Position, SnapshotStore, StorageError, Stored};
+use biglock_spec::snapshot_files::SnapshotFiles;
+
+use super::goals::Reached;
+use super::machine::{Machine, Thread};
+use super::pairs::Ingredient;
+use super::{Context, Event, between};
+
+/// What the threads for snapshots are doing.
+#[derive(Default)]
+pub(super) struct FileWork {
+    /// The frozen state that the snapshot thread writes.
+    saving: Option<Box<FrozenSnapshot>>,
+    /// What the transfer thread does, in this order. The first one takes time.
+    transfers: VecDeque<Transfer>,
+    /// The snapshots that the transfer thread has opened. It can read them after their deletion.
+    open: BTreeMap<Position, OpenSnapshots>,
+}
+
+impl FileWork {
+    pub(super) fn is_busy(&self) -> bool {
+        self.saving.is_some() || !self.transfers.is_empty()
+    }
+}
+
+enum Transfer {
+    Send(OutgoingChunk),
+    Read(EntriesToRead),
+    Store(IncomingChunk),
+}
+
+impl Machine {
+    /// The rules of the node, with the content of its disk.
+    pub(super) fn load(&self, at: StepContext, stored: Stored) -> Raft {
+        let settings = self.settings.clone();
+        let length = stored.snapshot_length.unwrap_or_default();
+        let mut raft = Raft::new(at, settings, stored);
+        if let Some(limits) = self.features.long_messages {
+            raft.allow_long_messages(limits);
+        }
+        if self.features.ordered_succession {
+            raft.order_succession();
+        }
+        if self.features.process_checks {
+            raft.allow_process_checks();
+        }
+        if let Some(files) = self.disk.files() {
+            raft.store_snapshots(length, files.partial());
+            if let Some(bytes) = self.features.log_memory {
+                raft.read_log_from_disk();
+                raft.limit_log_memory_to(bytes);
+            }
+        }
+        raft
+    }
+
+    /// Runs a job of the apply thread. A snapshot in a file is read for it.
+    pub(super) fn run_job(
+        &self,
+        context: &Context,
+        applier: &mut Applier,
+        job: Job,
+    ) -> ApplyResult {
+        match (job, self.disk.files()) {
+            (Job::RestoreStored(last), Some(files)) => applier.restore_from_store(files, last),
+            (job, _) => applier.run(&context.outside, job),
+        }
+    }
+
+    /// A turn of the snapshot thread: see `NodeThreads::snapshot_turn`.
+    pub(super) fn snapshot_turn(&mut self, context: &mut Context) -> bool {
+        let busy = self.is_blocked(Thread::Snapshot);
+        let life = self.life.as_mut().expect("a node that runs");
+        if busy || life.files.saving.is_some() {
+            return false;
+        }
+        life.woken.snapshot = false;
+        if !life.shared.has_frozen() {
+            return false;
+        }
+        let frozen = self.section(context, |shared, _| shared.take_frozen());
+        let life = self.life.as_mut().expect("a node that runs");
+        life.files.saving = frozen;
+        self.later(context, Event::Saved(self.id, self.boot));
+        true
+    }
+
+    /// The snapshot thread has written the state.
+    pub(super) fn saved(&mut self, context: &mut Context) {
+        let Some(life) = &mut self.life else {
+            return;
+        };
+        let (Some(mut frozen), Some(files)) = (life.files.saving.take(), self.disk.files()) else {
+            return;
+        };
+        let head = frozen.head.clone();
+        let written = self.usable(files);
+        let written = written.and_then(|files| files.save(&head, &mut |to| frozen.write_to(to)));
+        context.reaches(
+            Reached::NoRoomToSave,
+            written.is_err() && !self.disk.has_failed(),
+        );
+        let (written, failure) = (written.map_err(|why| frozen.explain(why)), frozen.failure());
+        self.report(context, Thread::Snapshot, move |shared, now| {
+            if let Some(failure) = failure {
+                shared.stop(biglock::Stopped::StateMachineFailed(failure));
+            }
+            shared.finish_snapshot(now, head, written);
+            shared.take_work()
+        });
+        self.continues(context, Thread::Snapshot);
+    }
+
+    /// A turn of the transfer thread: see `NodeThreads::transfer_turn`.
+    pub(super) fn transfer_turn(&mut self, context: &mut Context) -> bool {
+        let busy = self.is_blocked(Thread::Transfer);
+        let life = self.life.as_mut().expect("a node that runs");
+        if busy || !life.files.transfers.is_empty() {
+            return false;
+        }
+        life.woken.transfer = false;
+        if !life.shared.has_pieces() {
+            return false;
+        }
+        let pieces = self.section(context, |shared, _| shared.take_pieces());
+        let Pieces {
+            to_send,
+            to_store,
+            to_read,
+            sending,
+        } = pieces;
+        let all = to_send.into_iter().map(Transfer::Send);
+        let all = all.chain(to_read.into_iter().map(Transfer::Read));
+        let all = all.chain(to_store.into_iter().map(Transfer::Store));
+        let life = self.life.as_mut().expect("a node that runs");
+        life.files.open.retain(|last, _| sending.contains(last));
+        life.files.transfers = all.collect();
+        if life.files.transfers.is_empty() {
+            life.woken.transfer = true
+        } else {
+            self.later(context, Event::Transferred(self.id, self.boot))
+        }
+        true
+    }
+
+    /// The transfer thread has read or written the next piece.
+    pub(super) fn transferred(&mut self, context: &mut Context) {
+        let now = self.clock(context.now);
+        let Some(life) = &mut self.life else {
+            return;
+        };
+        let (Some(next), Some(files)) = (life.files.transfers.pop_front(), self.disk.files())
+        else {
+            return;
+        };
+        match next {
+            Transfer::Send(piece) => {
+                let last = piece.last;
+                life.shared.finish_chunks(now, 1);
+                let is_damaged = files.is_damaged(last);
+                context.note(Ingredient::DamagedData, is_damaged);
+                if is_damaged {
+                    // Damage hits open files, too.
+                    life.files.open.remove(&last);
+                }
+                let open = life.files.open.entry(last).or_default();
+                match open.fill_message(files, piece) {
+                    Ok(message) => self.send(context, message),
+                    Err(error) => self.report(context, Thread::Transfer, move |shared, now| {
+                        shared.chunk_unreadable(now, last, error);
+                        shared.take_work()
+                    }),
+                }
+            }
+            Transfer::Read(wanted) => {
+                let found = try_read_entries(&self.disk, &wanted, wanted.max_payload);
+                context.reaches(Reached::EntriesFromDisk, found.is_ok());
+                let is_damaged = found.is_err() && self.disk.has_failed();
+                context.note(Ingredient::DamagedData, is_damaged);
+                self.report(context, Thread::Transfer, move |shared, now| {
+                    shared.finish_read(now, &wanted, found);
+                    shared.take_work()
+                });
+            }
+            Transfer::Store(IncomingChunk { so_far, bytes }) => {
+                let written = self.usable(files).and_then(|files| {
+                    files.receive(&so_far, &bytes)?;
+                    if so_far.received + bytes.len() as u64 >= so_far.head.length {
+                        files.complete(&so_far.head)
+                    } else {
+                        Ok(())
+                    }
+                });
+                context.reaches(Reached::SnapshotInPieces, so_far.received > 0);
+                if written.is_err() {
+                    context.reaches(Reached::NoRoomToReceive, !self.disk.has_failed());
+                    // The next chunks would follow a gap.
+                    let life = self.life.as_mut().expect("a node that runs");
+                    life.files.transfers.clear();
+                }
+                self.report(context, Thread::Transfer, move |shared, now| {
+                    shared.finish_piece(now, &so_far, bytes.len(), written);
+                    shared.take_work()
+                });
+            }
+        }
+        self.continues(context, Thread::Transfer);
+    }
+
+    /// The transfer thread continues, unless it waits for the disk.
+    pub(super) fn go_on_with_files(&mut self, context: &mut Context) {
+        if self.is_blocked(Thread::Transfer) {
+            return;
+        }
+        let Some(life) = &mut self.life else {
+            return;
+        };
+        if life.files.transfers.is_empty() {
+            life.woken.transfer = true
+        } else {
+            self.later(context, Event::Transferred(self.id, self.boot))
+        }
+    }
+
+    /// The name of a thread for snapshots that sleeps although it has something to do.
+    pub(super) fn sleeping_file_thread(&self) -> Option<&'static str> {
+        let life = self.life.as_ref()?;
+        let idle = |thread| !self.is_blocked(thread);
+        if idle(Thread::Snapshot) && life.files.saving.is_none() && life.shared.has_frozen() {
+            return Some("snapshot");
+        }
+        let done = life.files.transfers.is_empty();
+        (idle(Thread::Transfer) && done && life.shared.has_pieces()).then_some("transfer")
+    }
+
+    fn later(&self, context: &mut Context, event: Event) {
+        let time = self
+            .features
+            .file_time
+            .clone()
+            .unwrap_or_else(|| self.apply_time());
+        let begins = context.now.max(self.disk.habits().stalled_until);
+        let ends = begins + between(&mut context.random, &time);
+        context.at(ends, event);
+    }
+
+    /// The files, unless the disk fails.
+    fn usable<'a>(&self, files: &'a SnapshotFiles) -> Result<&'a SnapshotFiles, StorageError> {
+        self.disk.works().map(|()| files)
+    }
+}

@@ -1,0 +1,152 @@
+//! Section 7: a snapshot is the state after exactly the committed entries up to its last one.
+//!
+//! [`Reference`] has the committed entries of the whole run. It computes the correct snapshot from
+//! them alone, and uses no index or state of the node that it checks.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use biglock::node::{Applier, ApplyResult, Job, StateMachine};
+use biglock::raft::{Members, Payload, Raft, Snapshot};
+use biglock::{Entry, NodeId, Outside, Position};
+
+use super::{Refused, refused};
+
+/// The number of correct snapshots that are kept, so that later ones need not begin at entry 1.
+const KEPT: usize = 64;
+
+/// The committed entries of a run, and the snapshots that follow from them.
+#[derive(Clone, Debug, Default)]
+pub struct Reference {
+    entries: BTreeMap<u64, Entry>,
+    /// The members before the first entry that changes them.
+    founders: Option<Members>,
+    /// The snapshot with which a restored cluster has begun.
+    start: Option<Snapshot>,
+    /// Correct snapshots, by the index of their last entry.
+    snapshots: BTreeMap<u64, Snapshot>,
+}
+
+impl Reference {
+    /// For a cluster that begins with this snapshot.
+    #[doc(hidden)]
+    pub fn after(start: Snapshot) -> Reference {
+        Reference {
+            start: Some(start),
+            ..Reference::default()
+        }
+    }
+
+    /// Adds the entries after `known` that are committed according to this node.
+    pub fn learn(&mut self, raft: &Raft, known: u64) {
+        let founders = &raft.settings().members;
+        if self.founders.is_none() && !founders.is_empty() {
+            self.founders = Some(founders.clone());
+        }
+        let new = raft.log().iter_from(known + 1);
+        for (index, entry) in new.take_while(|(index, _)| *index <= raft.commit()) {
+            self.entries.entry(index).or_insert_with(|| entry.clone());
+        }
+    }
+
+    /// Accepts a snapshot of a node without records as correct.
+    pub fn assume(&mut self, snapshot: Snapshot) {
+        let last = snapshot.last.index;
+        self.snapshots.entry(last).or_insert(snapshot);
+    }
+
+    /// The committed entry at `index`.
+    pub fn entry(&self, index: u64) -> Option<&Entry> {
+        self.entries.get(&index)
+    }
+
+    /// The committed entries with these indexes.
+    pub fn entries(&self, range: RangeInclusive<u64>) -> impl Iterator<Item = (u64, &Entry)> {
+        let known = self.entries.range(range);
+        known.map(|(index, entry)| (*index, entry))
+    }
+
+    /// The last index that is known to be committed.
+    pub fn last(&self) -> u64 {
+        let start = self.start.as_ref().map_or(0, |start| start.last.index);
+        self.entries
+            .keys()
+            .next_back()
+            .map_or(start, |&index| index)
+    }
+
+    /// Checks a snapshot of a node. `new` is its state machine before the first entry.
+    ///
+    /// # Errors
+    /// If the snapshot is not the one that follows from the committed entries.
+    pub fn check<M: StateMachine>(
+        &mut self,
+        id: NodeId,
+        snapshot: &Snapshot,
+        new: M,
+    ) -> Result<(), Refused> {
+        let Position { term, index } = snapshot.last;
+        let refuse = |why: &str| {
+            let why = format!("has a snapshot up to entry {index} of {term}, {why} (section 7)");
+            Err(refused(id, why))
+        };
+        let Some(correct) = self.snapshot_at(index, new) else {
+            return refuse("and not all entries up to that one are committed");
+        };
+        if (correct.last, correct.time) != (snapshot.last, snapshot.time) {
+            return refuse("and another entry is committed there");
+        }
+        if correct.members != snapshot.members {
+            return refuse("with other members than the log has at that entry");
+        }
+        if correct.data != snapshot.data {
+            return refuse("with another state than that after exactly these entries");
+        }
+        self.assume(correct);
+        while self.snapshots.len() > KEPT {
+            self.snapshots.pop_first();
+        }
+        Ok(())
+    }
+
+    /// The correct snapshot up to this entry: the latest earlier one, with the entries after it
+    /// applied. `None` if some of them are not known.
+    fn snapshot_at<M: StateMachine>(&self, index: u64, new: M) -> Option<Snapshot> {
+        let earlier = self.snapshots.range(..=index).next_back();
+        let earlier = earlier.map(|(_, it)| it).or(self.start.as_ref());
+        let first = earlier.map_or(1, |earlier| earlier.last.index + 1);
+        if first > index {
+            return earlier.cloned();
+        }
+        let entries = self.entries(first..=index).map(|(_, entry)| entry.clone());
+        let entries: Vec<Entry> = entries.collect();
+        let last = entries.last()?;
+        if entries.len() as u64 != index + 1 - first {
+            return None;
+        }
+        let (time, term) = (last.time, last.term);
+        let named = entries.iter().rev().find_map(|entry| match &entry.payload {
+            Payload::Members(members) => Some(members),
+            _ => None,
+        });
+        let before = earlier.map(|earlier| &earlier.members);
+        let members = named.or(before).or(self.founders.as_ref())?.clone();
+        let outside = Outside::claim("reference");
+        let mut applier = Applier::new(new);
+        if let Some(earlier) = earlier {
+            applier.run(&outside, Job::Restore(earlier.clone()));
+        }
+        let entries = entries.into();
+        applier.run(&outside, Job::Apply { first, entries });
+        let last = Position { term, index };
+        let job = Job::Snapshot {
+            last,
+            time,
+            members,
+        };
+        match applier.run(&outside, job) {
+            ApplyResult::Taken(snapshot) => Some(snapshot),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Snapshots in files, for models and the simulator. The files are in memory.
+
+use std::collections::BTreeMap;
+use std::io::{self, Cursor, Write};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use biglock::raft::{PartialSnapshot, SnapshotHead};
+use biglock::{Position, SnapshotData, SnapshotStore, StorageError};
+use bytes::Bytes;
+
+/// The snapshot files of a node. Clones share them, so they survive a crash of the node.
+#[derive(Clone, Debug, Default)]
+pub struct SnapshotFiles(Arc<Mutex<Files>>);
+
+#[derive(Clone, Debug, Default)]
+struct Files {
+    complete: BTreeMap<Position, Bytes>,
+    partial: Option<(PartialSnapshot, Vec<u8>)>,
+    /// The snapshots up to this index cannot be read.
+    damaged: u64,
+    /// The length of the longest snapshot for which the disk has room.
+    room: Option<usize>,
+}
+
+/// Fails if a snapshot of this length does not fit.
+pub fn check_room(room: Option<usize>, length: usize) -> Result<(), StorageError> {
+    if room.is_some_and(|room| room < length) {
+        Err(StorageError::no_room("the simulated disk is full"))
+    } else {
+        Ok(())
+    }
+}
+
+impl SnapshotFiles {
+    /// The data of the complete snapshot that ends here.
+    pub fn data(&self, last: Position) -> Option<Bytes> {
+        self.files().complete.get(&last).cloned()
+    }
+
+    /// Adds a complete snapshot.
+    pub fn add(&self, last: Position, data: Bytes) {
+        self.files().complete.insert(last, data);
+    }
+
+    /// From now on exactly the snapshots up to this index cannot be read. With `u64::MAX`, the
+    /// check of the files fails, too.
+    pub fn damage_up_to(&self, index: u64) {
+        self.files().damaged = index;
+    }
+
+    /// From now on a longer snapshot finds no room, and is deleted. `None` removes the limit.
+    pub fn limit(&self, room: Option<usize>) {
+        self.files().room = room;
+    }
+
+    /// Whether the snapshot that ends here cannot be read because of damage.
+    pub fn is_damaged(&self, last: Position) -> bool {
+        last.index <= self.files().damaged
+    }
+
+    /// A copy that later changes do not reach.
+    pub fn copy(&self) -> SnapshotFiles {
+        SnapshotFiles(Arc::new(Mutex::new(self.files().clone())))
+    }
+
+    /// Deletes the snapshots before this one, as a storage does when its log names this one. An
+    /// open file stays readable.
+    pub fn delete_before(&self, last: Position) {
+        self.files().complete.retain(|it, _| it.index >= last.index);
+    }
+
+    /// Deletes what a storage deletes at a start: all but the snapshot that its log names, and a
+    /// part of a later one. Of that part, only the first `synced` bytes are left.
+    pub fn reopen(&self, last: Position, synced: impl FnOnce(usize) -> usize) {
+        let mut files = self.files();
+        files.complete.retain(|it, _| *it == last);
+        if let Some((so_far, data)) = &mut files.partial {
+            data.truncate(synced(data.len()));
+            so_far.received = data.len() as u64;
+        }
+        let is_useless =
+            |it: &PartialSnapshot| it.received == 0 || it.head.last.index <= last.index;
+        files.partial.take_if(|(so_far, _)| is_useless(so_far));
+    }
+
+    fn files(&self) -> MutexGuard<'_, Files> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl SnapshotStore for SnapshotFiles {
+    fn save(
+        &self,
+        head: &SnapshotHead,
+        state: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<u64, StorageError> {
+        let mut data = Vec::new();
+        state(&mut data).map_err(|_| StorageError::new("the state could not be written"))?;
+        check_room(self.files().room, data.len())?;
+        let length = data.len() as u64;
+        self.add(head.last, data.into());
+        Ok(length)
+    }
+
+    fn open(&self, last: Position) -> Result<Box<dyn SnapshotData>, StorageError> {
+        if self.is_damaged(last) {
+            return Err(StorageError::new("the snapshot is damaged"));
+        }
+        let data = self.data(last);
+        let data = data.ok_or_else(|| StorageError::new("there is no such snapshot"))?;
+        Ok(Box::new(Cursor::new(data)))
+    }
+
+    fn receive(&self, so_far: &PartialSnapshot, piece: &[u8]) -> Result<(), StorageError> {
+        let mut files = self.files();
+        let before = files.partial.take().filter(|_| so_far.received > 0);
+        assert!(
+            before
+                .as_ref()
+                .map_or(so_far.received == 0, |(known, _)| known == so_far),
+            "a piece does not follow those before it"
+        );
+        let mut data = before.map_or(Vec::new(), |(_, data)| data);
+        data.extend_from_slice(piece);
+        check_room(files.room, data.len())?;
+        let received = data.len() as u64;
+        let so_far = PartialSnapshot {
+            received,
+            ..so_far.clone()
+        };
+        files.partial = Some((so_far, data));
+        Ok(())
+    }
+
+    fn complete(&self, head: &SnapshotHead) -> Result<(), StorageError> {
+        let (of, data) = (self.files().partial.take())
+            .ok_or_else(|| StorageError::new("there is no partial snapshot"))?;
+        assert_eq!(
+            (&of.head, data.len() as u64),
+            (head, head.length),
+            "an incomplete snapshot is completed"
+        );
+        self.add(head.last, data.into());
+        Ok(())
+    }
+
+    fn check_files(&self) -> Result<(), StorageError> {
+        if self.files().damaged == u64::MAX {
+            Err(StorageError::new("the files are lost"))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn partial(&self) -> Option<PartialSnapshot> {
+        self.files()
+            .partial
+            .as_ref()
+            .map(|(so_far, _)| so_far.clone())
+    }
+}
