@@ -3,8 +3,8 @@
 #[allow(dead_code, reason = "its `main` serves more requests")]
 #[path = "../examples/async_tokio.rs"]
 mod example;
-#[path = "common/watchdog.rs"]
-mod watchdog;
+
+use biglock_doubles::watchdog;
 
 #[test]
 fn many_requests_at_once_are_served_by_two_threads() {

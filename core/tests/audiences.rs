@@ -1,9 +1,6 @@
 //! Which threads the monitor wakes: the audience that can observe a difference, threads that would
 //! sleep too long, and those whose time has come.
 
-#[path = "common/watchdog.rs"]
-mod watchdog;
-
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
@@ -11,6 +8,7 @@ use std::time::Duration;
 
 use biglock::lock::{Guarded, Monitor, WaitState};
 use biglock::{Clock, Outside, Time};
+use biglock_doubles::watchdog;
 
 /// How long a test waits for an event before it fails.
 const PATIENCE: Duration = Duration::from_secs(20);

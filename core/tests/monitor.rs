@@ -1,8 +1,5 @@
 //! The monitor with a state that has nothing to do with Raft.
 
-#[path = "common/watchdog.rs"]
-mod watchdog;
-
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
@@ -11,6 +8,7 @@ use std::time::Duration;
 
 use biglock::lock::{Activity, Guarded, Monitor, Observer, Section, Step, WaitState};
 use biglock::{Clock, Outside, Time};
+use biglock_doubles::watchdog;
 
 /// How long a test waits for an event before it fails.
 const PATIENCE: Duration = Duration::from_secs(20);

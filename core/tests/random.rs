@@ -1,8 +1,6 @@
 //! Which threads a critical section wakes, compared with the data that the waiting threads depend
 //! on. No threads run here.
 
-mod common;
-
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
@@ -13,9 +11,8 @@ use biglock::raft::{
     Role, SnapshotHead, StepContext, Term, VoteResult,
 };
 use biglock::{Applied, MemoryStorage, NodeId, Outside, RestoreError, StateMachine, Stopped, Time};
+use biglock_doubles::cluster::{command, entries, message, settings};
 use bytes::Bytes;
-
-use common::{command, entries, message, settings};
 
 /// Runs `body` once for each seed, and names the seed that failed.
 fn for_each_seed(seeds: u64, mut body: impl FnMut(&mut fastrand::Rng)) {

@@ -4,8 +4,6 @@
 //! transcript is the same on every machine, and this test fails when the protocol changes it. To
 //! accept a change, run the test with the variable [`UPDATE`] set, and read the difference.
 
-mod common;
-
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,7 +11,7 @@ use biglock::raft::{
     AppendResult, Body, Members, Payload, Raft, RoleKind, Settings, Stored, VoteResult,
 };
 use biglock::{Message, NodeId, Time};
-use common::Server;
+use biglock_doubles::cluster::Server;
 
 /// If this environment variable is set, the test writes the file instead of comparing it.
 const UPDATE: &str = "BIGLOCK_GOLDEN";
@@ -290,7 +288,7 @@ fn transcript() -> String {
             let cause = format!("Node {} receives a command from a client.", leader + 1);
             run.step(leader, &cause, |server, now| {
                 let at = server.at(now);
-                let payload = common::command(b"x = 1");
+                let payload = biglock_doubles::cluster::command(b"x = 1");
                 let position = server.raft.propose(at, payload).expect("it leads");
                 command = Some(position.index);
             });

@@ -4,8 +4,6 @@
 mod common;
 #[path = "wire/random_datagrams.rs"]
 mod random_datagrams;
-#[path = "../../core/tests/common/watchdog.rs"]
-mod watchdog;
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
@@ -17,11 +15,11 @@ use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
 use biglock::{Config, MemoryStorage, NoLeader, Node, NodeId, Term};
+use biglock_doubles::watchdog::start_node;
 use biglock_udp::UdpTransport;
 use biglock_udp::codec::MAX_DATAGRAM;
 use common::{LONG_TIMEOUT, bind, loopback};
 use fastrand::Rng;
-use watchdog::start_node;
 
 /// The number of altered datagrams.
 const ALTERED: u32 = 30_000;

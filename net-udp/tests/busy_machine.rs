@@ -2,8 +2,6 @@
 //! process of their leader has ended. It has not, so no answer may ever replace the leader.
 
 mod common;
-#[path = "../../core/tests/common/watchdog.rs"]
-mod watchdog;
 
 use std::hint;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,9 +9,9 @@ use std::thread;
 use std::time::Duration;
 
 use biglock::{Clock, Config, Leadership, MemoryStorage, Node, NodeId, ProposeError, Time};
+use biglock_doubles::watchdog::start_node;
 use biglock_udp::{UdpConfig, UdpTransport};
 use common::{LONG_TIMEOUT, addresses, loopback};
-use watchdog::start_node;
 
 const NODES: u64 = 3;
 const COMMANDS: usize = 5000;

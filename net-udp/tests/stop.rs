@@ -1,8 +1,6 @@
 //! `stop` ends the receiver thread in every state, and releases the socket.
 
 mod common;
-#[path = "../../core/tests/common/watchdog.rs"]
-mod watchdog;
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
@@ -16,10 +14,10 @@ use biglock::{
     Batch, Clock, Config, Entry, Inbox, MemoryStorage, Message, Node, NodeId, Outside, Storage,
     StorageError, Stored, Term, Time, Transport, TransportError,
 };
+use biglock_doubles::watchdog::start_node;
 use biglock_udp::codec::{self, Part, SAFE_DATAGRAM};
 use biglock_udp::{UdpConfig, UdpTransport, query_status};
 use common::{TIMEOUT, socket};
-use watchdog::start_node;
 
 const CLUSTER: u64 = 1;
 const LOOPBACK: &str = "127.0.0.1:0";

@@ -11,10 +11,10 @@ use biglock::{
     Config, LocalNetwork, MemoryStorage, Node, NodeId, Outside, SessionReply, SessionRequest,
     Storage, Stored, Term,
 };
+use biglock_doubles::data_folder::{load, open};
+use biglock_doubles::watchdog::start_node;
 
-use super::folder;
-use super::harness::{load, open};
-use super::watchdog::start_node;
+use crate::folder;
 
 /// The length of the head and of a block, each with its checksum.
 const HEAD: usize = 51;

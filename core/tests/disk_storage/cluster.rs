@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
 use biglock::{Config, DiskStorage, LocalNetwork, Node};
+use biglock_doubles::watchdog::start_node;
 
-use crate::harness::folder;
-use crate::watchdog::start_node;
+use crate::folder;
 
 /// How long the test waits for an event before it fails.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -8,9 +8,10 @@ use biglock::{
     Batch, Config, DiskStorage, Entry, LocalNetwork, Outside, Payload, SessionRequest, Storage,
     Stored, Term, Time,
 };
+use biglock_doubles::data_folder::{entry, load, open, snapshot, state, vote, write};
+use biglock_doubles::watchdog::start_node;
 
-use crate::harness::{FILE, entry, filled, folder, load, open, snapshot, state, vote, write};
-use crate::watchdog::start_node;
+use crate::{FILE, filled, folder};
 
 #[test]
 fn a_new_folder_is_a_new_node() {

@@ -4,10 +4,9 @@ use std::fs;
 use std::path::Path;
 
 use biglock::{Batch, Stored};
+use biglock_doubles::data_folder::{WRITES, entry, load, open, refusal, state, vote, write};
 
-use crate::harness::{
-    FILE, WRITES, entry, filled, folder, load, open, refusal, refused, state, vote, write,
-};
+use crate::{FILE, filled, folder, refused};
 
 #[test]
 fn another_nodes_folder_is_refused_and_not_changed() {

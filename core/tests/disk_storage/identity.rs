@@ -10,9 +10,10 @@ use biglock::{
     Batch, Config, DiskStorage, LocalNetwork, NoLeader, Node, NodeId, Outside, Storage,
     StorageError,
 };
+use biglock_doubles::data_folder::{open, state, write};
+use biglock_doubles::watchdog::start_node;
 
-use crate::harness::{folder, open, state, write};
-use crate::watchdog::start_node;
+use crate::folder;
 
 const FILE: &str = "identity.biglock";
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -65,7 +66,7 @@ fn a_damaged_or_foreign_identity_is_refused() {
     let sound = fs::read(&file).unwrap();
     let refused = |id: u64, bytes: &[u8], words: &str| {
         fs::write(&file, bytes).unwrap();
-        let other = crate::harness::folder();
+        let other = crate::folder();
         fs::write(other.path().join(FILE), bytes).unwrap();
         let error = identity(&mut open(other.path(), id))
             .unwrap_err()
@@ -158,7 +159,7 @@ fn the_seed_of_the_program_decides_no_folder_number_and_no_seal() {
     let [one, other] = [folder(), folder()].map(|folder| {
         fastrand::seed(1);
         let number = identity(&mut open(folder.path(), 1)).unwrap().folder;
-        let log = fs::read(folder.path().join(crate::harness::FILE)).unwrap();
+        let log = fs::read(folder.path().join(crate::FILE)).unwrap();
         (number, log)
     });
     assert_ne!(one.0, other.0);

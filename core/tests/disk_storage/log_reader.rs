@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use biglock::{Batch, DiskStorage, Entry, LogReader, Storage};
+use biglock_doubles::data_folder::{entry, open, snapshot, state, vote, write};
 
-use crate::harness::{entry, folder, open, snapshot, state, vote, write};
+use crate::folder;
 
 fn commands(term: u64, many: u64, size: usize) -> Vec<Entry> {
     let command = |number| entry(term, &format!("{term}.{number}{}", "-".repeat(size)));

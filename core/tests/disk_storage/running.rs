@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
 use biglock::{Change, Clock, Config, LocalNetwork, Node, NodeId, Outside, Stopped, Storage, Time};
+use biglock_doubles::data_folder::open;
+use biglock_doubles::watchdog::start_node;
 
-use crate::harness::open;
-use crate::watchdog::start_node;
 use crate::{FILE, folder};
 
 /// How long the test waits for an event before it fails.
@@ -218,7 +218,7 @@ fn new_folders_and_files_are_private_and_existing_ones_stay() {
         assert_eq!(mode(&path), 0o600, "{}", path.display());
     }
 
-    let numbers = data.join(crate::harness::WRITES);
+    let numbers = data.join(biglock_doubles::data_folder::WRITES);
     set_mode(&data, 0o750).unwrap();
     set_mode(&numbers, 0o640).unwrap();
     biglock::DiskStorage::open(&data, 1).unwrap();

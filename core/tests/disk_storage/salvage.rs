@@ -5,9 +5,9 @@ use std::path::Path;
 
 use biglock::disk_parts::salvage;
 use biglock::{Batch, NodeId, Payload};
+use biglock_doubles::data_folder::{entry, load, open, snapshot, state};
 
-use super::harness::{entry, load, open, snapshot, state};
-use super::{FILE, fill, folder};
+use crate::{FILE, fill, folder};
 
 const SNAPSHOT: &str = "snapshot-000000000002-1.biglock";
 

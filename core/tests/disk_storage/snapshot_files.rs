@@ -9,10 +9,10 @@ use biglock::{
     Batch, Clock, Config, DiskStorage, LocalNetwork, Outside, StartError, Storage, StorageError,
     Stored, Time, WithSnapshotFiles,
 };
+use biglock_doubles::watchdog::start_node;
 
 use crate::contract::Kept;
 use crate::folder;
-use crate::watchdog::start_node;
 
 /// Runs the only node of a cluster, appends a letter, and takes a snapshot. Returns all letters.
 fn run(storage: impl Storage + 'static, letter: &'static str) -> Result<String, StartError> {

@@ -4,11 +4,11 @@ use std::panic::catch_unwind;
 
 use biglock::codec::{Malformed, decode, decode_shared, decode_within, encode};
 use biglock::{Batch, HardState, Stored};
+use biglock_doubles::fixed_bytes::samples;
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer};
 
 use crate::SAMPLES;
-use crate::harness::samples;
 
 /// The batches that a release wrote, with their bytes.
 fn batches(release: &str) -> Vec<(Batch, Vec<u8>)> {

@@ -1,7 +1,6 @@
 //! The bytes and the JSON that each release wrote, for every public type that can be serialised.
 
 mod batch;
-mod harness;
 
 use biglock::kv::{Command, Reply};
 use biglock::node::{
@@ -16,8 +15,7 @@ use biglock::raft::{
     SnapshotProgress, StateVersion, StorageId, Suffix, Term, VoteResult,
 };
 use biglock::{DiskCondition, DiskStatus, Time};
-
-use harness::{Checks, samples};
+use biglock_doubles::fixed_bytes::{Checks, samples};
 
 const SAMPLES: &str = include_str!("samples.txt");
 
@@ -80,5 +78,5 @@ fn every_public_type_keeps_its_bytes() {
     checks.check::<TracedState>();
     checks.check::<VoteResult>();
     checks.check::<Votes>();
-    checks.assert_complete();
+    checks.assert_complete(env!("CARGO_MANIFEST_DIR"));
 }

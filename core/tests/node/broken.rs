@@ -58,7 +58,7 @@ fn a_broken_invariant_panics_in_one_thread_only() {
     let raft = Raft::new(at(Time::ZERO), settings, Stored::default());
     let storage = Box::new(MemoryStorage::new());
     let shared = NodeState::new(raft, storage, Box::new(()), 7);
-    let monitor = crate::watchdog::monitor(Monitor::with_clock(shared, Clock::manual()));
+    let monitor = biglock_doubles::watchdog::monitor(Monitor::with_clock(shared, Clock::manual()));
     let enter = |body: fn(&mut NodeState)| {
         catch_unwind(AssertUnwindSafe(|| {
             let mut outside = Outside::claim("test");

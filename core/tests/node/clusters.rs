@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use biglock::raft::{Change, ChangeRefused, RoleKind};
 use biglock::{ChangeError, Config, LocalNetwork, MemoryStorage, NoLeader, Node, NodeId, Storage};
+use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{Disk, Keeper, Kept, begin, change, config, ends, leader, tick};
-use crate::watchdog::start_node;
 
 struct Cluster {
     network: LocalNetwork,

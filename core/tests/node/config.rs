@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use biglock::{Config, ConfigError, LocalNetwork, MemoryStorage, NodeId, StartError};
+use biglock_doubles::watchdog::start_node;
 
 use crate::harness::ends;
-use crate::watchdog::start_node;
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)

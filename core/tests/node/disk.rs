@@ -8,12 +8,12 @@ use biglock::{Batch, LocalNetwork};
 use biglock::{
     HardState, MemoryStorage, Message, NoLeader, NodeId, Outside, Stopped, Storage, Term, WaitError,
 };
+use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{
     Gate, PATIENCE, Word, append, begin, bench_with, change, config, deliver, ends, heartbeat,
     leader, matched, request_vote, tick,
 };
-use crate::watchdog::start_node;
 
 const SOON: Duration = Duration::from_secs(1);
 

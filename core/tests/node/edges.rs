@@ -12,12 +12,12 @@ use biglock::{
     SessionRequest, StartError, Stopped, Storage, Term, Time, Transport, TransportError, WaitError,
     codec,
 };
+use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{
     Disk, PATIENCE, Wire, append, begin, bench, config, deliver, ends, heartbeat, leader,
     leader_of_three, matched, tick,
 };
-use crate::watchdog::start_node;
 
 /// A transport that delivers nothing. It has this payload size, and reports the members that it
 /// receives.

@@ -6,12 +6,12 @@ use std::time::Duration;
 use biglock::lock::Step;
 use biglock::raft::{Body, RoleKind};
 use biglock::{Leadership, LocalNetwork, MemoryStorage, Node, NodeId, Outside, Term, WaitError};
+use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{
     PATIENCE, Wire, begin, bench, bench_with, change, config, deliver, ends, granted, heartbeat,
     leader, tick,
 };
-use crate::watchdog::start_node;
 
 const SOON: Duration = Duration::from_secs(1);
 

@@ -6,9 +6,9 @@ use biglock::{
     Batch, Config, HardState, LocalNetwork, NodeId, Outside, Position, StartError, Storage,
     StorageError, Stored, Term, Time,
 };
+use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{Disk, snapshot_of};
-use crate::watchdog::start_node;
 
 /// Starts node 1 on this disk, and shuts it down again. Returns the error if it does not start.
 fn start(disk: &Disk, config: Config) -> Result<(), String> {

@@ -6,9 +6,9 @@ use std::{env, panic, thread};
 
 use biglock::lock::{Activity, Step};
 use biglock::{LocalNetwork, MemoryStorage};
+use biglock_doubles::watchdog::{set_limit, start_node};
 
 use crate::harness::{bench, config};
-use crate::watchdog::{set_limit, start_node};
 
 /// The output of a process in which the current test runs `body`.
 fn failure_of(body: fn()) -> String {

@@ -390,7 +390,7 @@ pub fn bench_of(
     let monitor = Monitor::with_clock(shared, config.clock).observed_by(Arc::new(Notes(notes)));
     let threads = NodeThreads::new(monitor, config.id, Arc::new(wire.clone()));
     let threads = Arc::new(threads);
-    crate::watchdog::watch("node 1", &threads, |node| node.monitor().threads());
+    biglock_doubles::watchdog::watch("node 1", &threads, |node| node.monitor().threads());
     let node = Arc::new(Node::run(threads).expect("it starts"));
     Bench {
         node,

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use biglock::{Applied, LocalNetwork, Node, NodeId, RestoreError, StateMachine};
+use biglock_doubles::watchdog::start_node;
 use bytes::Bytes;
 
 use crate::harness::{Disk, begin, config, ends, leader, tick};
-use crate::watchdog::start_node;
 
 /// A state machine that keeps a reference, to show how long it lives.
 struct Held {

@@ -11,10 +11,10 @@ use biglock::{
     Position, RestoreError, SessionReply, SessionRequest, SnapshotHead, StateMachine,
     StateMachineError, Stopped, Storage, Time, Undecided,
 };
+use biglock_doubles::watchdog::start_node;
 
 use crate::database::{Database, Step};
 use crate::harness::{config, leader, snapshot_of, tick};
-use crate::watchdog::start_node;
 
 /// The only node of a cluster, once it leads and has applied its log.
 fn start(storage: impl Storage + 'static, database: &Database) -> Arc<Node> {

@@ -10,12 +10,12 @@ use biglock::{
     Inbox, LeaderLoss, MemoryStorage, Message, Metrics, NodeId, Outside, Position, Status,
     StatusDetails, Term, Transport, TransportError,
 };
+use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{
     Bench, Keeper, PATIENCE, bench, bench_of, bench_with, change, config, deliver, empty_snapshot,
     heartbeat, leader_of_three, matched, request_vote, tick,
 };
-use crate::watchdog::start_node;
 
 fn details(bench: &Bench) -> StatusDetails {
     bench.node.status().details

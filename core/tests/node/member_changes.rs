@@ -8,10 +8,10 @@ use biglock::{
     ChangeError, Inbox, LocalNetwork, MemoryStorage, Message, NoLeader, NodeId, Outside, ReadError,
     Transport, TransportError,
 };
+use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{Bench, PATIENCE, append, begin, bench_of, config, ends, leader, matched};
 use crate::harness::{leader_of_three, tick};
-use crate::watchdog::start_node;
 
 fn add(id: u64, address: &str) -> Change {
     let (id, address) = (NodeId(id), address.into());

@@ -8,10 +8,10 @@ use biglock::{
     Batch, DiskStorage, LocalNetwork, MemoryStorage, Node, Outside, Stopped, Storage, StorageError,
     Stored, Undecided,
 };
+use biglock_doubles::watchdog::start_node;
 
 use crate::database::{Database, Step};
 use crate::harness::{bench_with, config, empty_snapshot, ends, leader, pass_until, tick};
-use crate::watchdog::start_node;
 
 /// The only node of a cluster, once it leads. Its clock is at one second.
 fn start(storage: impl Storage + 'static, database: &Database) -> Arc<Node> {

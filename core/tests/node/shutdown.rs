@@ -10,12 +10,12 @@ use biglock::{
     Outside, StartError, Stopped, Storage, StorageError, Stored, Transport, TransportError,
     WaitError,
 };
+use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{
     Bench, Event, Gate, PATIENCE, Word, begin, bench, bench_with, config, deliver, ends, heartbeat,
     leader, request_vote, tick,
 };
-use crate::watchdog::start_node;
 
 /// Waits until the section in which the node stops has ended.
 fn until_stopped(events: &Receiver<Event>) {

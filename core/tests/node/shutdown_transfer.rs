@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use biglock::{Config, LeaderLoss, LocalNetwork, MemoryStorage, Node, NodeId, Outside};
+use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{PATIENCE, begin, bench_with, ends, leader_of_three};
-use crate::watchdog::start_node;
 
 /// Three nodes on the clock of the machine, led by node 1. The election timeouts of the others are
 /// longer than a test waits.

@@ -13,10 +13,10 @@ use biglock::{
     NodeId, Outside, RestoreError, RoleKind, SnapshotData, SnapshotStore, StateMachine, Storage,
     StorageError, Stored, codec,
 };
+use biglock_doubles::watchdog::start_node;
 use bytes::Bytes;
 
 use super::harness::{Keeper, Kept, PATIENCE, ends, snapshot_of};
-use crate::watchdog::start_node;
 
 /// A storage in memory whose snapshots are apart. All clones share the contents, so a node can be
 /// started again with them.

@@ -9,10 +9,10 @@ use biglock::{
     Applied, Bytes, LocalNetwork, MemoryStorage, Node, ProposeError, SessionReply, SessionRequest,
     StateMachine, Time,
 };
+use biglock_doubles::watchdog::{self, start_node};
 use serde::{Deserialize, Serialize};
 
 use crate::harness::{PATIENCE, config, tick};
-use crate::watchdog::{self, start_node};
 
 #[derive(Serialize, Deserialize)]
 enum Visit {

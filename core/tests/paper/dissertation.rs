@@ -3,8 +3,7 @@
 
 use biglock::raft::{Body, Refusal, Role, RoleKind, Settings, VoteResult, majority};
 use biglock::{Message, Time};
-
-use crate::common::{
+use biglock_doubles::cluster::{
     Cluster, HEARTBEAT, MAX, MIN, granted, grants, heartbeat, last, matched, pre_vote,
     request_vote, request_vote_with, stale,
 };

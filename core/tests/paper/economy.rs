@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use biglock::raft::{AppendResult, Body, Change, Conflict, Members, Payload};
 use biglock::{NodeId, Term, Time};
-
-use crate::common::{
+use biglock_doubles::cluster::{
     Cluster, MIN, append, append_of, appended, as_append, granted, heartbeat, last, matched,
     request_vote_with,
 };

@@ -4,8 +4,7 @@ use biglock::raft::{
     AppendResult, Body, Conflict, Position, Refusal, RoleKind, Verdict, VoteResult,
 };
 use biglock::{HardState, Term};
-
-use crate::common::{
+use biglock_doubles::cluster::{
     Cluster, HEARTBEAT, MAX, MIN, append, appended, granted, grants, heartbeat, last, matched,
     request_vote, request_vote_with, stale,
 };

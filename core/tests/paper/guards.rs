@@ -3,8 +3,7 @@
 
 use biglock::raft::{BadChange, Change, ChangeRefused, TransferRefused};
 use biglock::{NodeId, Time};
-
-use crate::common::{Cluster, HEARTBEAT, MAX, MIN};
+use biglock_doubles::cluster::{Cluster, HEARTBEAT, MAX, MIN};
 
 /// Three servers, led by server 1. Server 3 does not answer.
 fn one_is_down() -> Cluster {

@@ -9,8 +9,9 @@ use biglock::raft::{
     VoteResult,
 };
 use biglock::{NodeId, Stored, Term, Time};
-
-use crate::common::{Cluster, Server, append, granted, heartbeat, request_vote, settings};
+use biglock_doubles::cluster::{
+    Cluster, Server, append, granted, heartbeat, request_vote, settings,
+};
 
 const START: StepContext = StepContext {
     now: Time::ZERO,

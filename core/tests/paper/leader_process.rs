@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use biglock::raft::{Body, ProcessCheck, RoleKind, Settings, VoteResult};
 use biglock::{Message, NodeId, Time};
-
-use crate::common::{Cluster, HEARTBEAT, MAX, MIN, grants, heartbeat, pre_vote, request_vote_with};
+use biglock_doubles::cluster::{
+    Cluster, HEARTBEAT, MAX, MIN, grants, heartbeat, pre_vote, request_vote_with,
+};
 
 /// The time of a message, in [`Cluster::run`].
 const DELAY: Duration = Duration::from_millis(1);

@@ -7,9 +7,10 @@ use biglock::raft::{
     Members, Payload, ProposalRefused, Raft, RoleKind, SessionReply, SessionRequest, Sessions,
 };
 use biglock::{NodeId, Time};
+use biglock_doubles::cluster::{
+    Cluster, HEARTBEAT, MAX, Server, append, message, settings, stored,
+};
 use bytes::Bytes;
-
-use crate::common::{Cluster, HEARTBEAT, MAX, Server, append, message, settings, stored};
 
 fn payload(len: usize) -> Payload {
     Payload::Command(vec![0; len].into())
@@ -205,7 +206,7 @@ fn a_learner_that_lacks_a_little_may_vote() {
         change(&mut cluster, &Change::AddLearner { id, address }).expect("it leads");
         cluster.deliver_without(&[4]);
         let end = cluster.end(1);
-        cluster.tell(1, 4, 1, crate::common::matched(end));
+        cluster.tell(1, 4, 1, biglock_doubles::cluster::matched(end));
         for _ in 0..lacks {
             cluster.propose(1, b"");
         }

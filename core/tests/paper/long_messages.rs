@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use biglock::NodeId;
 use biglock::raft::{Body, LongMessages, ProposalRefused, RoleKind, StateVersion};
-
-use crate::common::{Cluster, command};
+use biglock_doubles::cluster::{Cluster, command};
 
 const LIMIT: usize = 1 << 20;
 

@@ -8,9 +8,8 @@ use biglock::raft::{
     Snapshot, VoteResult,
 };
 use biglock::{NodeId, Position, Time, codec};
+use biglock_doubles::cluster::{Cluster, HEARTBEAT, MIN, heartbeat, pre_vote, request_vote};
 use bytes::Bytes;
-
-use crate::common::{Cluster, HEARTBEAT, MIN, heartbeat, pre_vote, request_vote};
 
 fn protected(n: u64) -> Cluster {
     Cluster::with(n, |settings| {

@@ -3,8 +3,7 @@
 
 use biglock::NodeId;
 use biglock::raft::{Body, Change, RoleKind, VoteResult};
-
-use crate::common::{Cluster, HEARTBEAT, MAX, heartbeat};
+use biglock_doubles::cluster::{Cluster, HEARTBEAT, MAX, heartbeat};
 
 const DELAY: std::time::Duration = std::time::Duration::from_millis(1);
 
@@ -140,5 +139,5 @@ fn a_server_that_is_no_member_may_still_get_a_vote() {
     let refused = cluster.tell(2, 3, term, asked(Default::default()));
     assert_eq!(refused[0].body, removed(2));
     let granted = cluster.tell(2, 3, term, asked(last));
-    assert!(crate::common::grants(&granted[0].body));
+    assert!(biglock_doubles::cluster::grants(&granted[0].body));
 }

@@ -2,8 +2,7 @@
 
 use biglock::Message;
 use biglock::raft::{Body, HeartbeatRound, Position};
-
-use crate::common::Cluster;
+use biglock_doubles::cluster::Cluster;
 
 /// A leader that has sent the first chunks of a snapshot to server 3, and lost them. The first
 /// chunk has 256 bytes, because it includes the members, and the others have 400.

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use biglock::raft::{GaveUp, Role};
-
-use crate::common::{Cluster, HEARTBEAT, MAX};
+use biglock_doubles::cluster::{Cluster, HEARTBEAT, MAX};
 
 /// Server 1 leads `n` servers, and proposes a command while the disk of `stuck` hangs and the
 /// servers in `down` do nothing. Returns why and after how many of the longest timeouts it gives

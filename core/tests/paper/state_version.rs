@@ -3,8 +3,7 @@
 use biglock::codec::{self, Malformed};
 use biglock::raft::{Body, Entry, HeartbeatRound, Payload, StateVersion};
 use biglock::{Term, Time};
-
-use crate::common::{Cluster, message};
+use biglock_doubles::cluster::{Cluster, message};
 
 /// The number in a read index request that asks for the version.
 const QUESTION: u64 = u64::MAX;

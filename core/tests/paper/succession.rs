@@ -2,8 +2,7 @@
 
 use biglock::raft::{Body, RoleKind};
 use biglock::{Message, NodeId};
-
-use crate::common::{Cluster, HEARTBEAT, MAX, MIN};
+use biglock_doubles::cluster::{Cluster, HEARTBEAT, MAX, MIN};
 
 /// Server `leader` leads, and all others have its first entry.
 fn ordered(n: u64, leader: u64) -> Cluster {

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use biglock::NodeId;
 use biglock::raft::{Body, Change, ProposalRefused, Raft, RoleKind, TransferRefused};
-
-use crate::common::{Cluster, HEARTBEAT, MAX, MIN, command, matched};
+use biglock_doubles::cluster::{Cluster, HEARTBEAT, MAX, MIN, command, matched};
 
 fn transfer(cluster: &mut Cluster, id: u64, to: u64) -> Result<(), TransferRefused> {
     cluster.with_raft(id, |raft, at| raft.transfer(at, NodeId(to)))

@@ -10,12 +10,12 @@ use biglock::kv::KvStore;
 use biglock::{
     Batch, Config, MemoryStorage, NodeId, Outside, Storage, StorageError, Stored, backup,
 };
+use biglock_doubles::watchdog::start_node;
 use biglock_udp::codec::{self, AnyAsk, ClientReply, MemberInfo, Outcome, Refused};
 use biglock_udp::{Client, ClientConfig, ClientError, UdpTransport, query_details};
 
 use crate::cluster::{CLUSTER, Cluster, Server, bind};
 use crate::common::{TIMEOUT, addresses, loopback};
-use crate::watchdog::start_node;
 
 /// Clients with ever longer timeouts. A test waits for a timeout to pass, so it begins with a short
 /// one, which a busy machine may exceed.

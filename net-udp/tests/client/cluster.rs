@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use biglock::kv::KvStore;
 use biglock::{Config, MemoryStorage, Node, NodeId};
+use biglock_doubles::watchdog::start_node;
 use biglock_udp::codec::SAFE_DATAGRAM;
 use biglock_udp::{ClientConfig, Keys, KvClient, UdpConfig, UdpTransport, kv_reader};
 
 use crate::common::{TIMEOUT, addresses, loopback};
-use crate::watchdog::start_node;
 
 pub const CLUSTER: u64 = 0xC2;
 

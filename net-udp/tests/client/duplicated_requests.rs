@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use biglock::raft::{Change, MAX_REPLY_BYTES};
 use biglock::{Applied, Config, MemoryStorage, NodeId, RestoreError, SessionRequest, StateMachine};
+use biglock_doubles::watchdog::start_node;
 use biglock_udp::codec::{self, AnyAsk, ClientRequest, Outcome};
 use biglock_udp::{Client, ClientConfig, ClientError};
 use bytes::Bytes;
@@ -15,7 +16,6 @@ use bytes::Bytes;
 use crate::cluster::{CLUSTER, Cluster, bind};
 use crate::common::{TIMEOUT, loopback};
 use crate::lost_replies::{Fake, request};
-use crate::watchdog::start_node;
 
 /// Simulates such a network in front of a server. For each request of this kind, the first answer
 /// is lost, and the request is sent again.

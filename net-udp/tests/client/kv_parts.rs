@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
 use biglock::kv::{Command, KvStore, Reply};
 use biglock::{Applied, Config, MemoryStorage, Node, NodeId, StateMachine, Time};
+use biglock_doubles::watchdog::start_node;
 use biglock_udp::codec::MAX_LONG;
 use biglock_udp::{ClientConfig, ClientError, KvClient, Swapped, kv_reader};
 use bytes::Bytes;
 
 use crate::cluster::{CLUSTER, bind};
 use crate::common::{TIMEOUT, loopback};
-use crate::watchdog::start_node;
 
 /// A cluster of one node with this reader, and its client.
 fn start(

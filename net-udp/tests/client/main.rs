@@ -19,8 +19,6 @@ mod reaching;
 mod refused_changes;
 mod several_addresses;
 mod typed;
-#[path = "../../../core/tests/common/watchdog.rs"]
-mod watchdog;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -10,6 +10,7 @@ use biglock::{
     Clock, Config, Inbox, MemoryStorage, Message, NodeId, Outside, RoleKind, SessionReply,
     SessionRequest, Transport, TransportError,
 };
+use biglock_doubles::watchdog::start_node;
 use biglock_udp::UdpTransport;
 use biglock_udp::codec::{
     self, ClientReply, ClientRequest, Outcome, Refused, RequestBody, SAFE_DATAGRAM,
@@ -17,7 +18,6 @@ use biglock_udp::codec::{
 
 use crate::cluster::{CLUSTER, Cluster, Server, bind};
 use crate::common::{TIMEOUT, loopback};
-use crate::watchdog::start_node;
 
 struct Raw {
     socket: UdpSocket,

@@ -2,12 +2,12 @@
 
 use biglock::typed::{Command, Queryable, State, Typed, TypedError, TypedNode};
 use biglock::{Applied, Config, MemoryStorage, NodeId};
+use biglock_doubles::watchdog;
 use biglock_udp::{ClientConfig, TypedClient, TypedClientError, typed_reader};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{CLUSTER, bind};
 use crate::common::{TIMEOUT, loopback};
-use crate::watchdog;
 
 /// The elements of a list.
 trait Data: Serialize + serde::de::DeserializeOwned + Default + Clone + Send {}

@@ -1,14 +1,10 @@
 //! The bytes and the JSON that each release wrote, for every public type that can be serialised.
 
-#[path = "../../../core/tests/fixed_bytes/harness.rs"]
-mod harness;
-
+use biglock_doubles::fixed_bytes::{Checks, samples};
 use biglock_udp::codec::{
     AnyAsk, ClientReply, ClientRequest, Counters, Details, MemberInfo, Outcome, Refused, Report,
     RequestBody,
 };
-
-use harness::{Checks, samples};
 
 const SAMPLES: &str = include_str!("samples.txt");
 
@@ -25,5 +21,5 @@ fn every_public_type_keeps_its_bytes() {
     checks.check::<Refused>();
     checks.check::<Report>();
     checks.check::<RequestBody>();
-    checks.assert_complete();
+    checks.assert_complete(env!("CARGO_MANIFEST_DIR"));
 }

@@ -45,16 +45,8 @@ fn exists(check: &Check) -> bool {
             let Some((module, function)) = name.split_once("::") else {
                 return has(&main, name);
             };
-            let Some((before, _)) = main.split_once(&format!("mod {module};")) else {
-                return false;
-            };
-            let path = before.trim_end().lines().next_back().unwrap_or_default();
-            let path = path
-                .strip_prefix("#[path = \"")
-                .and_then(|path| path.strip_suffix("\"]"));
-            let path = path.map_or(format!("{target}/{module}.rs"), str::to_owned);
-            let source = fs::read_to_string(tests.join(path)).unwrap();
-            has(&source, function)
+            let source = fs::read_to_string(tests.join(format!("{target}/{module}.rs")));
+            source.is_ok_and(|source| has(&source, function))
         }
     }
 }

@@ -3,14 +3,13 @@
 //! reads, transfers and membership changes at any time. The specification judges each step and each
 //! message. Each seed is reproducible, and a failure names its seed.
 
-#[path = "../../../core/tests/common/mod.rs"]
-mod common;
 mod world;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
 use biglock::raft::RoleKind;
+use biglock_doubles::cluster as common;
 use common::{Cluster, HEARTBEAT, MAX};
 use world::{Happened, World};
 

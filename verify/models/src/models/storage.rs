@@ -5,9 +5,6 @@
 //! crashes, errors and damage.
 
 mod beside;
-#[allow(dead_code, reason = "the unit tests of the storage use the rest")]
-#[path = "../../../../core/storage/src/disk/tests/fake_disk.rs"]
-mod fake_disk;
 mod faults;
 mod folder;
 mod races;

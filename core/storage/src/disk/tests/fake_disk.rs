@@ -1,414 +1,54 @@
-//! A folder in memory that models what a machine and its disk may do to it.
-//!
-//! - Until a sync, any part of the written data may reach the disk, in any order, sector by sector.
-//!   The same is true for names.
-//! - A failed sync discards the data on its way to the disk. The cache still returns it.
-//! - A file takes room until it has no name and is closed.
-//!
-//! The models `storage-*` compile this file, too.
+//! The fake disk, with the traits of this crate. The package `biglock-doubles` implements those of
+//! the library, which a unit test compiles a second time.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+
+use biglock_doubles::disk;
+pub(crate) use biglock_doubles::disk::{FakeDisk, State};
 
 use super::{File, Folder};
 
-const SECTOR: usize = 512;
-
-/// A change that may not be durable yet.
-#[derive(Clone, Debug, PartialEq)]
-enum Change {
-    Write {
-        file: usize,
-        offset: usize,
-        data: Arc<Vec<u8>>,
-    },
-    Shorten {
-        file: usize,
-        length: usize,
-    },
-    Create(String, usize),
-    Rename(String, String, usize),
-    Remove(String),
-}
-
-type Names = BTreeMap<String, usize>;
-
-/// The files as a process finds them, and as the disk has them.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct State {
-    files: Vec<Arc<Vec<u8>>>,
-    names: Names,
-    durable_files: Vec<Arc<Vec<u8>>>,
-    durable_names: Names,
-    /// In order.
-    pending: Vec<Change>,
-    /// How many random numbers were drawn.
-    drawn: u64,
-}
-
-impl State {
-    pub fn pending(&self) -> usize {
-        self.pending.len()
-    }
-
-    /// Whether the pending change with this number is one of a name.
-    pub fn changes_name(&self, number: usize) -> bool {
-        !matches!(
-            self.pending[number],
-            Change::Write { .. } | Change::Shorten { .. }
-        )
-    }
-
-    /// Whether a process that starts finds the same, now and after a crash of the machine.
-    pub fn is_like(&self, other: &State) -> bool {
-        if self.pending() + other.pending() > 0 {
-            return self == other;
-        }
-        self.names == other.names
-            && self
-                .names
-                .values()
-                .all(|file| self.files[*file] == other.files[*file])
-    }
-
-    /// The written bytes that the next sync may have to wait for.
-    pub fn unsynced_bytes(&self) -> usize {
-        let length = |change: &Change| match change {
-            Change::Write { data, .. } => data.len(),
-            _ => 0,
-        };
-        self.pending.iter().map(length).sum()
-    }
-
-    /// The number of files that were created so far.
-    pub fn created(&self) -> usize {
-        self.files.len()
-    }
-
-    /// The bytes of all files, also of those that lost their name.
-    pub fn bytes(&self) -> usize {
-        self.files.iter().map(|file| file.len()).sum()
-    }
-
-    /// The disk after a crash of the machine that kept these sectors of these changes.
-    pub fn crashed(&self, kept: impl Fn(usize, usize) -> bool) -> State {
-        let (mut files, mut names) = (self.durable_files.clone(), self.durable_names.clone());
-        for (number, change) in self.pending.iter().enumerate() {
-            match change {
-                Change::Write { file, offset, data } => {
-                    let sectors = sectors(*offset, data);
-                    for (sector, (offset, data)) in sectors.enumerate() {
-                        if kept(number, sector) {
-                            write(&mut files[*file], offset, data);
-                        }
-                    }
-                }
-                Change::Shorten { file, length } if kept(number, 0) => {
-                    Arc::make_mut(&mut files[*file]).truncate(*length);
-                }
-                change if kept(number, 0) => change_names(&mut names, change),
-                _ => {}
-            }
-        }
-        State {
-            files: files.clone(),
-            names: names.clone(),
-            durable_files: files,
-            durable_names: names,
-            pending: Vec::new(),
-            drawn: self.drawn,
-        }
-    }
-}
-
-/// Splits a write at the boundaries of the sectors.
-fn sectors(mut offset: usize, mut data: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
-    std::iter::from_fn(move || {
-        let length = data.len().min(SECTOR - offset % SECTOR);
-        let (sector, rest) = data.split_at(length);
-        let at = offset;
-        (offset, data) = (offset + length, rest);
-        (length > 0).then_some((at, sector))
-    })
-}
-
-fn write(file: &mut Arc<Vec<u8>>, offset: usize, data: &[u8]) {
-    let file = Arc::make_mut(file);
-    file.resize(file.len().max(offset + data.len()), 0);
-    file[offset..offset + data.len()].copy_from_slice(data);
-}
-
-fn change_names(names: &mut Names, change: &Change) {
-    match change {
-        Change::Create(name, file) => drop(names.insert(name.clone(), *file)),
-        Change::Rename(from, to, file) => {
-            names.remove(from);
-            names.insert(to.clone(), *file);
-        }
-        Change::Remove(name) => drop(names.remove(name)),
-        Change::Write { .. } | Change::Shorten { .. } => {}
-    }
-}
-
-#[derive(Debug, Default)]
-struct Disk {
-    state: State,
-    /// The state before each sync, once it was requested.
-    tape: Option<Vec<State>>,
-    /// How many more syncs succeed.
-    syncs: Option<usize>,
-    /// How many bytes have room.
-    capacity: Option<usize>,
-    /// The files that are open, once for each handle.
-    open: Vec<usize>,
-}
-
-impl Disk {
-    fn used(&self) -> usize {
-        let files = self.state.names.values().chain(&self.open);
-        let length = |file: &usize| self.state.files[*file].len();
-        BTreeSet::from_iter(files).into_iter().map(length).sum()
-    }
-}
-
-/// The folder. Clones are the same folder.
-#[derive(Clone, Debug, Default)]
-pub struct FakeDisk(Arc<Mutex<Disk>>);
-
-impl FakeDisk {
-    pub fn new(state: State) -> FakeDisk {
-        let disk = Disk {
-            state,
-            ..Disk::default()
-        };
-        FakeDisk(Arc::new(Mutex::new(disk)))
-    }
-
-    fn disk(&self) -> MutexGuard<'_, Disk> {
-        self.0.lock().unwrap()
-    }
-
-    pub fn state(&self) -> State {
-        self.disk().state.clone()
-    }
-
-    /// The states before each sync since the last call. The first call starts the recording.
-    pub fn take_tape(&self) -> Vec<State> {
-        self.disk().tape.replace(Vec::new()).unwrap_or_default()
-    }
-
-    /// After this many syncs, every further one fails. `None` mends the disk.
-    pub fn fail_after(&self, syncs: Option<usize>) {
-        self.disk().syncs = syncs;
-    }
-
-    /// From now on the disk has this many free bytes. `None` removes the limit.
-    pub fn limit(&self, room: Option<usize>) {
-        let mut disk = self.disk();
-        disk.capacity = room.map(|room| disk.used() + room);
-    }
-
-    /// The free bytes, if there is a limit.
-    pub fn room(&self) -> Option<usize> {
-        let disk = self.disk();
-        disk.capacity.map(|capacity| capacity - disk.used())
-    }
-
-    /// The number of the file with this name. It stays when the file is renamed.
-    pub fn file(&self, name: &str) -> Option<usize> {
-        self.disk().state.names.get(name).copied()
-    }
-
-    /// The content of a file.
-    pub fn content(&self, name: &str) -> Vec<u8> {
-        let disk = self.disk();
-        disk.state.files[disk.state.names[name]].to_vec()
-    }
-
-    /// Replaces a file, durably.
-    pub fn put(&self, name: &str, content: &[u8]) {
-        let mut file = self.create(name).unwrap();
-        file.write_all(content).unwrap();
-        file.sync().unwrap();
-        self.sync().unwrap();
-    }
-
-    fn sync_these(&self, which: impl Fn(&Change) -> bool) -> io::Result<()> {
-        let disk = &mut *self.disk();
-        if let Some(tape) = &mut disk.tape {
-            tape.push(disk.state.clone());
-        }
-        let pending = std::mem::take(&mut disk.state.pending);
-        let (synced, rest) = pending.into_iter().partition(which);
-        disk.state.pending = rest;
-        match &mut disk.syncs {
-            // Some file systems notice only in a sync that they are full.
-            Some(0) if disk.capacity.is_some() => return Err(io::ErrorKind::StorageFull.into()),
-            Some(0) => return Err(io::Error::other("the disk is gone")),
-            Some(left) => *left -= 1,
-            None => {}
-        }
-        let state = &mut disk.state;
-        for change in Vec::from_iter(synced) {
-            match change {
-                Change::Write { file, offset, data } => {
-                    write(&mut state.durable_files[file], offset, &data);
-                }
-                Change::Shorten { file, length } => {
-                    Arc::make_mut(&mut state.durable_files[file]).truncate(length);
-                }
-                change => change_names(&mut state.durable_names, &change),
-            }
-        }
-        Ok(())
-    }
-
-    fn rename_or_remove(&self, name: &str, change: Change) -> io::Result<()> {
-        let state = &mut self.disk().state;
-        if !state.names.contains_key(name) {
-            return Err(io::ErrorKind::NotFound.into());
-        }
-        change_names(&mut state.names, &change);
-        state.pending.push(change);
-        Ok(())
-    }
-
-    fn opened(&self, file: usize) -> Box<dyn File> {
-        self.disk().open.push(file);
-        Box::new(Open {
-            disk: self.clone(),
-            file,
-            position: 0,
-        })
-    }
-}
-
 impl Folder for FakeDisk {
     fn path(&self, name: &str) -> PathBuf {
-        PathBuf::from("folder").join(name)
+        disk::Folder::path(self, name)
     }
 
     fn names(&self) -> io::Result<Vec<String>> {
-        Ok(self.disk().state.names.keys().cloned().collect())
+        disk::Folder::names(self)
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
-        let file = self.file(name);
-        Ok(self.opened(file.ok_or(io::ErrorKind::NotFound)?))
+        Ok(Box::new(disk::Folder::open(self, name)?))
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
-        let mut disk = self.disk();
-        let state = &mut disk.state;
-        // An existing file is emptied. A new one behaves the same, because both may be lost.
-        let file = state.files.len();
-        state.files.push(Arc::default());
-        state.durable_files.push(Arc::default());
-        let change = Change::Create(name.into(), file);
-        change_names(&mut state.names, &change);
-        state.pending.push(change);
-        drop(disk);
-        Ok(self.opened(file))
+        Ok(Box::new(disk::Folder::create(self, name)?))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let file = self.file(from).ok_or(io::ErrorKind::NotFound)?;
-        self.rename_or_remove(from, Change::Rename(from.into(), to.into(), file))
+        disk::Folder::rename(self, from, to)
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.rename_or_remove(name, Change::Remove(name.into()))
+        disk::Folder::remove(self, name)
     }
 
     fn random(&self) -> io::Result<u64> {
-        let state = &mut self.disk().state;
-        state.drawn += 1;
-        Ok(fastrand::Rng::with_seed(state.drawn).u64(..))
+        disk::Folder::random(self)
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.sync_these(|change| !matches!(change, Change::Write { .. } | Change::Shorten { .. }))
+        disk::Folder::sync(self)
     }
 }
 
-#[derive(Debug)]
-struct Open {
-    disk: FakeDisk,
-    file: usize,
-    position: usize,
-}
-
-impl Drop for Open {
-    fn drop(&mut self) {
-        if let Ok(mut disk) = self.disk.0.lock()
-            && let Some(at) = disk.open.iter().position(|file| *file == self.file)
-        {
-            disk.open.swap_remove(at);
-        }
-    }
-}
-
-impl File for Open {
+impl File for Box<dyn disk::File> {
     fn shorten(&mut self, length: u64) -> io::Result<()> {
-        let (file, length) = (self.file, length as usize);
-        let state = &mut self.disk.disk().state;
-        Arc::make_mut(&mut state.files[file]).truncate(length);
-        state.pending.push(Change::Shorten { file, length });
-        Ok(())
+        disk::File::shorten(&mut **self, length)
     }
 
     fn sync(&mut self) -> io::Result<()> {
-        let this = self.file;
-        self.disk.sync_these(|change| match change {
-            Change::Write { file, .. } | Change::Shorten { file, .. } => *file == this,
-            _ => false,
-        })
-    }
-}
-
-impl Read for Open {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        let disk = self.disk.disk();
-        let rest = disk.state.files[self.file].get(self.position..);
-        let length = rest.unwrap_or_default().read(out)?;
-        self.position += length;
-        Ok(length)
-    }
-}
-
-impl Write for Open {
-    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
-        let mut disk = self.disk.disk();
-        let (file, offset) = (self.file, self.position);
-        let grows = (offset + data.len()).saturating_sub(disk.state.files[file].len());
-        if disk.capacity.is_some_and(|it| disk.used() + grows > it) {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        write(&mut disk.state.files[file], offset, data);
-        disk.state.pending.push(Change::Write {
-            file,
-            offset,
-            data: Arc::new(data.to_vec()),
-        });
-        self.position += data.len();
-        Ok(data.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-impl Seek for Open {
-    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
-        self.position = match to {
-            SeekFrom::Start(offset) => offset as usize,
-            SeekFrom::End(0) => self.disk.disk().state.files[self.file].len(),
-            SeekFrom::Current(0) => self.position,
-            other => unreachable!("{other:?} is not used"),
-        };
-        Ok(self.position as u64)
+        disk::File::sync(&mut **self)
     }
 }

@@ -6,8 +6,8 @@
 use std::sync::{Arc, OnceLock};
 
 use biglock::{Batch, Clock, MemoryStorage, Outside, Snapshot, Storage, WithSnapshotFiles};
+use biglock_doubles::disk::State;
 
-use super::fake_disk::State;
 use super::faults::{Crash, LIFE, OPERATIONS, choose, describe, go_on, list_crashes};
 use super::folder::ModelFolder;
 use super::reference::{Reference, check_data, snapshot};

@@ -5,9 +5,9 @@
 use std::sync::{Arc, OnceLock};
 
 use biglock::{Batch, Clock, DiskStorage, NodeId, Outside, Storage};
+use biglock_doubles::disk::{FakeDisk, State};
 
 use super::Folder;
-use super::fake_disk::{FakeDisk, State};
 use super::folder::{IDENTITY, WRITES};
 use super::reference::{Reference, head, snapshot};
 use super::workload::Step::{self, *};

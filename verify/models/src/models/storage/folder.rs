@@ -6,7 +6,8 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use super::fake_disk::{FakeDisk, State};
+use biglock_doubles::disk::{FakeDisk, State};
+
 use super::{File, Folder};
 use crate::world::World;
 use crate::{checker, probe};

@@ -3,7 +3,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::fake_disk::FakeDisk;
+use biglock_doubles::disk::FakeDisk;
+
 use super::reference::{check_data, head, snapshot};
 use super::workload::Step::{self, *};
 use super::workload::{Driver, Layout, PIECE, pass, receive, save};

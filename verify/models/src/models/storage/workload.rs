@@ -11,8 +11,8 @@ use biglock::{
     Snapshot, SnapshotData, SnapshotHead, SnapshotStore, Storage, StorageError, Term, Time,
     WithSnapshotFiles,
 };
+use biglock_doubles::disk::State;
 
-use super::fake_disk::State;
 use super::folder::ModelFolder;
 use super::reference::{Reference, check_data, filler, head, snapshot};
 use super::subject::{OtherLog, Subject};

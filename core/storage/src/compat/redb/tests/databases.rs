@@ -3,16 +3,14 @@
 mod crashes;
 mod damage;
 mod formats;
-#[allow(dead_code, reason = "the tests of the current format use the rest")]
-#[path = "../../../../../tests/disk_storage/harness.rs"]
-mod harness;
 mod migration;
 mod overlay;
 mod writer;
 
 use std::path::Path;
 
-use biglock_raft::{Batch, NodeId};
+use biglock_doubles::data_folder::{assert_refused, log_and_snapshot};
+use biglock_raft::NodeId;
 use redb::{Database, ReadableDatabase, TableDefinition};
 use tempfile::TempDir;
 
@@ -27,12 +25,19 @@ fn folder() -> TempDir {
     tempfile::tempdir().unwrap()
 }
 
-/// Writes these batches to the database of node 1.
-fn fill(folder: &Path, batches: &[Batch]) {
-    let mut storage = old(folder, 1);
-    for batch in batches {
-        storage.write(batch).unwrap();
+/// A database with a snapshot up to entry 2, and the entries 3, 4 and 5.
+fn filled() -> TempDir {
+    let folder = folder();
+    let mut storage = old(folder.path(), 1);
+    for batch in log_and_snapshot() {
+        storage.write(&batch).unwrap();
     }
+    folder
+}
+
+#[track_caller]
+fn refused(folder: &Path, parts: &[&str]) {
+    assert_refused(folder, FILE, parts);
 }
 
 /// The storage of an earlier release.

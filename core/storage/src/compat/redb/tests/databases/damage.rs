@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::Path;
 
+use biglock_doubles::data_folder::{WRITES, entry, load, open, refusal, snapshot, state};
 use biglock_raft::{Batch, Stored};
 use redb::Database;
 
-use super::harness::{WRITES, entry, filled, load, open, refusal, refused, snapshot, state};
-use super::{FILE, edit, folder, old};
+use super::{FILE, edit, filled, folder, old, refused};
 use crate::compat::redb::tables::{LOG, SNAPSHOT};
 
 #[test]

@@ -1,9 +1,9 @@
 //! The formats 1 to 3 of the records.
 
+use biglock_doubles::data_folder::{entry, load, open, refusal, snapshot, state};
 use biglock_raft::{Batch, Members, NodeId, Stored};
 
-use super::harness::{entry, load, open, refusal, refused, snapshot, state};
-use super::{FILE, edit, folder, get_state, old, put_state};
+use super::{FILE, edit, folder, get_state, old, put_state, refused};
 use crate::compat::redb::tables::{LOG, SNAPSHOT};
 
 #[test]

@@ -1,12 +1,12 @@
 //! The move of a whole folder.
 
 use biglock::Storage;
+use biglock_doubles::data_folder::{load, open, snapshot, state, write};
 use biglock_lock::Outside;
 use biglock_raft::{Members, Stored};
 
 use super::crashes::life;
-use super::harness::{filled, load, open, snapshot, state};
-use super::{FILE, old};
+use super::{FILE, filled, old};
 
 use crate::disk::tests::{NODE, entries, vote};
 
@@ -31,9 +31,7 @@ fn everything_in_the_database_moves() {
         if number % 5 == 0 {
             batch = batch.with_snapshot(snapshot(number, next - 1, "the state"));
         }
-        storage
-            .write(&Outside::claim("test"), batch.clone())
-            .unwrap();
+        write(&mut storage, &batch);
         expected.apply(batch);
         drop(storage);
         storage = open(folder.path(), 1);

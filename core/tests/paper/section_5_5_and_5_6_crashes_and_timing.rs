@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use biglock::raft::{Body, RoleKind};
-
-use crate::common::{Cluster, HEARTBEAT, MAX, MIN, granted, grants, heartbeat, request_vote};
+use biglock_doubles::cluster::{
+    Cluster, HEARTBEAT, MAX, MIN, granted, grants, heartbeat, request_vote,
+};
 
 /// "If a follower or candidate crashes, then future RequestVote and AppendEntries RPCs sent to it
 /// will fail. Raft handles these failures by retrying indefinitely; if the crashed server restarts,

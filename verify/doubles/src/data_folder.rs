@@ -1,7 +1,4 @@
-//! Opens storages, and changes their files behind their back.
-//!
-//! The tests of `compat/redb` compile this file, too. The parent module chooses the format: it
-//! names the `FILE` of the log, and can create a `folder` and `fill` it.
+//! Opens the data folder of a `DiskStorage`, and creates values to write to it.
 
 use std::fs;
 use std::path::Path;
@@ -11,31 +8,33 @@ use biglock::{
     Batch, DiskStorage, Entry, HardState, Members, NodeId, Outside, Payload, Position, Snapshot,
     Storage, Stored, Term, Time,
 };
-use tempfile::TempDir;
 
-pub(super) use super::{FILE, folder};
-
+/// The file with the numbers of the latest writes.
 pub const WRITES: &str = "biglock.writes";
 
+/// The storage of this node.
 pub fn open(folder: &Path, id: u64) -> DiskStorage {
     DiskStorage::open(folder, id).unwrap()
 }
 
+/// Why this node cannot open the folder.
 pub fn refusal(folder: &Path, id: u64) -> String {
     DiskStorage::open(folder, id).unwrap_err().to_string()
 }
 
-/// Checks that opening the folder fails with this error, and changes nothing.
+/// Checks that opening the folder fails with an error that has these parts and names the file
+/// `log`, which must stay as it is.
 #[track_caller]
-pub fn refused(folder: &Path, parts: &[&str]) {
-    let before = fs::read(folder.join(FILE)).unwrap();
+pub fn assert_refused(folder: &Path, log: &str, parts: &[&str]) {
+    let before = fs::read(folder.join(log)).unwrap();
     let error = refusal(folder, 1);
-    for part in parts.iter().chain(&[FILE]) {
+    for part in parts.iter().chain(&[log]) {
         assert!(error.contains(part), "{part:?} is not in {error:?}");
     }
-    assert!(fs::read(folder.join(FILE)).unwrap() == before, "{error}");
+    assert!(fs::read(folder.join(log)).unwrap() == before, "{error}");
 }
 
+/// A term and a vote.
 pub fn state(term: u64, voted_for: Option<u64>) -> HardState {
     HardState {
         term: Term(term),
@@ -43,6 +42,7 @@ pub fn state(term: u64, voted_for: Option<u64>) -> HardState {
     }
 }
 
+/// An entry with this command.
 pub fn entry(term: u64, command: &str) -> Entry {
     Entry {
         term: Term(term),
@@ -51,6 +51,7 @@ pub fn entry(term: u64, command: &str) -> Entry {
     }
 }
 
+/// A snapshot of a cluster with two voters and a learner.
 pub fn snapshot(term: u64, index: u64, data: impl Into<Vec<u8>>) -> Snapshot {
     let address = "127.0.0.1:7000".to_owned();
     let learner = Member {
@@ -72,27 +73,27 @@ pub fn snapshot(term: u64, index: u64, data: impl Into<Vec<u8>>) -> Snapshot {
     }
 }
 
+/// The contents of the storage.
 pub fn load(storage: &mut DiskStorage) -> Stored {
     storage.load(&Outside::claim("test")).unwrap()
 }
 
+/// Writes a batch.
 pub fn write(storage: &mut DiskStorage, batch: &Batch) {
     storage
         .write(&Outside::claim("test"), batch.clone())
         .unwrap();
 }
 
+/// Writes only a term and a vote.
 pub fn vote(storage: &mut DiskStorage, hard_state: HardState) {
     write(storage, &Batch::new(hard_state));
 }
 
-/// A folder with a snapshot up to entry 2, and the entries 3, 4 and 5.
-pub fn filled() -> TempDir {
-    let folder = folder();
+/// The writes that leave a snapshot up to entry 2, and the entries 3, 4 and 5.
+pub fn log_and_snapshot() -> [Batch; 2] {
     let entries = ["one", "two", "three", "four", "five"].map(|command| entry(1, command));
     let vote = Batch::new(state(2, Some(1)));
     let log = vote.clone().with_log(1, entries.to_vec());
-    let snapshot = vote.with_snapshot(snapshot(1, 2, "onetwo"));
-    super::fill(folder.path(), &[log, snapshot]);
-    folder
+    [log, vote.with_snapshot(snapshot(1, 2, "onetwo"))]
 }

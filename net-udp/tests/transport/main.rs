@@ -1,11 +1,10 @@
 //! Nodes on loopback: elections, status requests, and invalid datagrams.
 
+#[path = "../common/mod.rs"]
 mod common;
-#[path = "transport/contract.rs"]
 mod contract;
+#[path = "../samples/mod.rs"]
 mod samples;
-#[path = "../../core/tests/common/watchdog.rs"]
-mod watchdog;
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
@@ -14,12 +13,12 @@ use std::time::Duration;
 
 use biglock::raft::{Body, Position, VoteResult};
 use biglock::{Clock, Config, MemoryStorage, Message, Node, NodeId, StartError, Term, Transport};
+use biglock_doubles::watchdog::start_node;
 use biglock_udp::codec::{self, Invalid, MAX_DATAGRAM, Request, SAFE_DATAGRAM};
 use biglock_udp::{QueryError, Report, UdpConfig, UdpTransport, query_details, query_status};
 use common::{TIMEOUT, bind, socket};
 use fastrand::Rng;
 use samples::{CLUSTER, messages};
-use watchdog::start_node;
 
 fn query(addr: SocketAddr) -> Report {
     query_status(addr, CLUSTER, TIMEOUT).unwrap()

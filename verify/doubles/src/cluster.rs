@@ -2,8 +2,8 @@
 //! controls every message.
 
 #![allow(
-    dead_code,
-    reason = "each test file is a crate of its own and uses its part"
+    missing_docs,
+    reason = "the names of accessors and constructors suffice"
 )]
 
 use std::collections::BTreeMap;
@@ -14,8 +14,7 @@ use biglock::raft::{
     ProcessCheck, Raft, ReadAnswer, ReadId, RoleKind, Settings, Snapshot, StepContext, VoteResult,
     Write,
 };
-use biglock::{HardState, Message, NodeId, Stored, Term, Time};
-use bytes::Bytes;
+use biglock::{Bytes, HardState, Message, NodeId, Stored, Term, Time};
 
 /// The timeouts of the tests: elections after 100 to 200 ms, heartbeats every 20 ms.
 pub const MIN: Duration = Duration::from_millis(100);

@@ -1,10 +1,9 @@
-//! Makes a test that hangs fail, with what each thread waits for. Also used by `net-udp/tests`.
+//! Makes a test that hangs fail, with what each thread waits for.
 //!
 //! A test is watched from its first call of [`start_node`], [`monitor`] or [`watch`] until its
 //! thread ends. If it panics, the activities of the threads follow its message. If it exceeds the
 //! time limit, they are printed and the process exits, because a thread cannot be cancelled.
 
-#![allow(dead_code, reason = "each test target uses a part")]
 #![allow(
     clippy::disallowed_types,
     reason = "it must work while a monitor is stuck"

@@ -7,12 +7,12 @@ use biglock::raft::{
     ProposalRefused, Role, RoleKind, Settings,
 };
 use biglock::{NodeId, Position, Term, Time};
-
-use super::section_7_install_snapshot::whole;
-use crate::common::{
+use biglock_doubles::cluster::{
     Cluster, HEARTBEAT, MAX, append, append_of, appended, granted, grants, heartbeat, last,
     matched, request_vote, request_vote_with,
 };
+
+use super::section_7_install_snapshot::whole;
 
 fn add(id: u64) -> Change {
     let (id, address) = (NodeId(id), String::new());
@@ -455,7 +455,7 @@ fn a_removed_server_does_not_disrupt_the_cluster() {
 /// The same rule on the voter, to the nanosecond.
 #[test]
 fn a_vote_is_not_considered_within_the_minimum_timeout() {
-    use crate::common::MIN;
+    use biglock_doubles::cluster::MIN;
     let mut cluster = cluster_with(3, 0, |settings| settings.check_quorum = true);
     cluster.tell(1, 2, 1, heartbeat());
     let heard = cluster.now;

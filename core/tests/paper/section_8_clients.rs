@@ -6,8 +6,7 @@ use biglock::raft::{
     AppendResult, Body, HeartbeatRound, Payload, ReadAnswer, ReadRefused, RoleKind, Settings,
 };
 use biglock::{Message, NodeId, Term, Time};
-
-use crate::common::{
+use biglock_doubles::cluster::{
     Cluster, HEARTBEAT, MAX, MIN, append_of, granted, heartbeat, pre_vote, request_vote,
     request_vote_with,
 };
@@ -408,17 +407,24 @@ fn a_node_that_answered_a_heartbeat_refuses_votes_during_the_lease() {
         let asked = Body::PreVote { attempt: 9, last };
         let willing = cluster.tell(2, 3, 7, asked);
         assert!(
-            !willing.iter().any(|m| crate::common::grants(&m.body)),
+            !willing
+                .iter()
+                .any(|m| biglock_doubles::cluster::grants(&m.body)),
             "a message of a later term ends no promise: {reminder:?}"
         );
         let vote = cluster.tell(2, 3, 8, request_vote_with(last));
         assert!(
-            !vote.iter().any(|m| crate::common::grants(&m.body)),
+            !vote
+                .iter()
+                .any(|m| biglock_doubles::cluster::grants(&m.body)),
             "a message of a later term ends no promise: {reminder:?}"
         );
         cluster.now = heard + MIN;
         let vote = cluster.tell(2, 3, 8, request_vote_with(last));
-        assert!(crate::common::grants(&vote[0].body), "and not for longer");
+        assert!(
+            biglock_doubles::cluster::grants(&vote[0].body),
+            "and not for longer"
+        );
     }
 }
 
@@ -439,7 +445,7 @@ fn a_restarted_node_refuses_votes_during_the_lease() {
     cluster.now = Time::from_nanos((started + Duration::from_secs(1)).as_nanos() - 1);
     assert_eq!(cluster.tell(2, 3, 8, request_vote_with(last)), []);
     cluster.now = started + Duration::from_secs(1);
-    assert!(crate::common::grants(
+    assert!(biglock_doubles::cluster::grants(
         &cluster.tell(2, 3, 8, request_vote_with(last))[0].body
     ));
 }
@@ -467,7 +473,7 @@ fn a_node_with_shorter_timeouts_keeps_the_promise_that_the_leader_relies_on() {
     assert_eq!(cluster.tell(2, 3, 8, request_vote_with(last)), []);
     cluster.now = heard + MIN;
     let vote = cluster.tell(2, 3, 8, request_vote_with(last));
-    assert!(crate::common::grants(&vote[0].body));
+    assert!(biglock_doubles::cluster::grants(&vote[0].body));
 }
 
 /// A node without leases forgets its promise in a restart, so the leader does not rely on it.

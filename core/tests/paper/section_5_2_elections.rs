@@ -2,8 +2,7 @@
 
 use biglock::raft::{Body, Refusal, RoleKind, Verdict, VoteResult, majority};
 use biglock::{Message, Term, Time};
-
-use crate::common::{
+use biglock_doubles::cluster::{
     Cluster, HEARTBEAT, MAX, MIN, Server, granted, grants, heartbeat, message, request_vote,
     settings, stale,
 };

@@ -3,8 +3,7 @@
 
 use biglock::raft::{AppendResult, Body, RoleKind};
 use biglock::{Message, Term};
-
-use crate::common::{Cluster, append, append_of, appended, as_append, command, matched};
+use biglock_doubles::cluster::{Cluster, append, append_of, appended, as_append, command, matched};
 
 /// "Raft never commits log entries from previous terms by counting replicas. Only log entries from
 /// the leader's current term are committed by counting replicas."
@@ -13,7 +12,7 @@ fn entries_of_earlier_terms_are_not_committed_by_counting() {
     let mut cluster = Cluster::with_logs(5, |_| {}, |_| vec![1, 1, 2]);
     cluster.time_out(1);
     for id in 2..=5 {
-        cluster.tell(1, id, 3, crate::common::granted());
+        cluster.tell(1, id, 3, biglock_doubles::cluster::granted());
     }
     assert_eq!(cluster.role(1), RoleKind::Leader);
     for id in 2..=5 {

@@ -2,8 +2,7 @@
 
 use biglock::Time;
 use biglock::raft::{Body, Refusal, RoleKind, VoteResult};
-
-use crate::common::{
+use biglock_doubles::cluster::{
     Cluster, HEARTBEAT, MIN, granted, grants, heartbeat, matched, message, pre_vote, request_vote,
     stale,
 };

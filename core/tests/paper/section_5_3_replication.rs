@@ -2,8 +2,7 @@
 
 use biglock::Term;
 use biglock::raft::{AppendResult, Body, Conflict, Entry, Payload, Position, RoleKind};
-
-use crate::common::{
+use biglock_doubles::cluster::{
     Cluster, HEARTBEAT, MAX, append, append_of, appended, as_append, heartbeat, last, matched,
 };
 

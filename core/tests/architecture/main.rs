@@ -1,15 +1,10 @@
 //! The structure of the source: which part may use which, and whether the pages about it are
 //! current.
 
-#[path = "architecture/import_cycles.rs"]
 mod import_cycles;
-#[path = "architecture/locks.rs"]
 mod locks;
-#[path = "architecture/pages.rs"]
 mod pages;
-#[path = "architecture/source.rs"]
 mod source;
-#[path = "architecture/words.rs"]
 mod words;
 
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Compares the types of a package with its `samples.txt`. The tests of `biglock-udp` use it, too.
+//! Compares the types of a package with its `samples.txt`.
 
 use std::any::type_name;
 use std::collections::BTreeSet;
@@ -11,9 +11,13 @@ use serde::de::DeserializeOwned;
 
 /// One value, as some releases wrote it.
 pub struct Sample {
+    /// The releases that wrote it.
     pub releases: &'static str,
+    /// The name of its type.
     pub name: &'static str,
+    /// Its binary encoding.
     pub bytes: Vec<u8>,
+    /// Its JSON.
     pub json: &'static str,
 }
 
@@ -24,6 +28,7 @@ impl Sample {
     }
 }
 
+/// The samples in the text of a `samples.txt`.
 pub fn samples(text: &'static str) -> Vec<Sample> {
     let sample = |line: &'static str| {
         let [releases, name, hex, json] = line.splitn(4, ' ').collect::<Vec<_>>()[..] else {
@@ -44,12 +49,14 @@ pub fn samples(text: &'static str) -> Vec<Sample> {
         .collect()
 }
 
+/// Checks samples, and remembers their types.
 pub struct Checks {
     samples: Vec<Sample>,
     checked: BTreeSet<String>,
 }
 
 impl Checks {
+    /// No type is checked yet.
     pub fn of(samples: Vec<Sample>) -> Checks {
         Checks {
             samples,
@@ -77,9 +84,10 @@ impl Checks {
         self.checked.insert(name.into());
     }
 
-    /// Fails if a type of the library or of the samples was not checked.
-    pub fn assert_complete(self) {
-        let source = source_of(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    /// Fails if a type of the library or of the samples was not checked. The library has all
+    /// packages in `folder`.
+    pub fn assert_complete(self, folder: &str) {
+        let source = source_of(Path::new(folder));
         assert_eq!(
             serialisable_types(&source),
             self.checked,
@@ -134,16 +142,21 @@ fn variants<T: DeserializeOwned>() -> Vec<String> {
         .collect()
 }
 
-/// All source of a library, without that of its programs.
+/// All source of the libraries in a folder, without that of programs, tests and examples.
 fn source_of(path: &Path) -> String {
-    if path.is_file() {
+    if path.extension() == Some("rs".as_ref()) {
         return fs::read_to_string(path).unwrap();
     }
+    let is_skipped = |name| path.ends_with(name);
+    if !path.is_dir()
+        || ["bin", "examples", "target", "tests"]
+            .iter()
+            .any(is_skipped)
+    {
+        return String::new();
+    }
     let children = fs::read_dir(path).unwrap().map(|it| it.unwrap().path());
-    children
-        .filter(|it| !it.ends_with("bin"))
-        .map(|it| source_of(&it))
-        .collect()
+    children.map(|it| source_of(&it)).collect()
 }
 
 /// The public types that derive or implement a trait of serde.

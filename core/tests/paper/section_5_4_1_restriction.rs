@@ -1,8 +1,7 @@
 //! 5.4.1, election restriction: a candidate must hold all committed entries to win.
 
 use biglock::raft::{Body, Refusal, RoleKind, VoteResult};
-
-use crate::common::{Cluster, grants, last, request_vote_with, stale};
+use biglock_doubles::cluster::{Cluster, grants, last, request_vote_with, stale};
 
 /// Whether a voter with the log `voter` grants its vote to a candidate with the log `candidate`.
 fn votes(voter: &[u64], candidate: &[u64]) -> bool {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use biglock::raft::{AppendResult, Body, Chunk, HeartbeatRound, Members, Position, SnapshotHead};
 use biglock::{Message, NodeId, Term, Time};
+use biglock_doubles::cluster::{Cluster, HEARTBEAT, MAX, append, matched};
 
 use super::section_7_snapshots::{behind, behind_with, cluster, data, is_chunk, offsets, set};
-use crate::common::{Cluster, HEARTBEAT, MAX, append, matched};
 
 /// "The leader uses a new RPC called InstallSnapshot to send snapshots": "invoked by leader to send
 /// chunks of a snapshot to a follower. Leaders always send chunks in order." (figure 13)

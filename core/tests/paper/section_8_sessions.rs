@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use biglock::raft::{MAX_SESSIONS, SessionReply, SessionRequest, Sessions};
 use biglock::{Time, codec};
+use biglock_doubles::cluster::Cluster;
 use bytes::Bytes;
-
-use crate::common::Cluster;
 
 /// A session table, and the commands that it has run.
 #[derive(Default)]

@@ -3,8 +3,7 @@
 
 use biglock::raft::{Body, RoleKind, Snapshot, WriteId};
 use biglock::{Position, Stored, Term, Time};
-
-use crate::common::{
+use biglock_doubles::cluster::{
     Cluster, Server, append, append_of, last, message, request_vote, request_vote_with, settings,
     stored,
 };

@@ -2,10 +2,10 @@
 
 use biglock::raft::{Body, Change, RoleKind, Settings};
 use biglock::{Message, NodeId};
+use biglock_doubles::cluster::{Cluster, append, append_of, matched};
 use bytes::Bytes;
 
 use super::section_7_install_snapshot::whole;
-use crate::common::{Cluster, append, append_of, matched};
 
 /// Chunks of about 100 bytes, and no entries kept after a snapshot.
 pub fn cluster(n: u64) -> Cluster {

@@ -1,0 +1,33 @@
+//! Tests of [`Node`](biglock::Node) with its real threads. Time is virtual and moves when a test
+//! ticks it. Tests wait for events, so nothing sleeps, and nothing depends on the speed of the
+//! machine.
+
+mod broken;
+mod clusters;
+mod config;
+mod confirmations;
+mod database;
+mod disk;
+mod edges;
+mod elections;
+mod founders;
+mod futures;
+mod hanging;
+mod harness;
+mod local;
+mod log;
+mod machine_failures;
+mod measures;
+mod member_changes;
+mod no_room;
+mod proposals;
+mod reasons;
+mod resuming;
+mod sessions;
+mod shutdown;
+mod shutdown_transfer;
+mod state;
+mod stored_snapshots;
+mod transport_contract;
+mod typed;
+mod waiting;

@@ -1,0 +1,19 @@
+#![doc = include_str!("../README.md")]
+
+pub mod disk;
+mod storage;
+mod transport;
+
+#[cfg(feature = "harnesses")]
+pub mod cluster;
+#[cfg(feature = "harnesses")]
+pub mod data_folder;
+#[cfg(feature = "harnesses")]
+pub mod fixed_bytes;
+#[cfg(feature = "harnesses")]
+pub mod udp;
+#[cfg(feature = "harnesses")]
+pub mod watchdog;
+
+pub use storage::{HookedStorage, SharedStorage};
+pub use transport::HookedTransport;

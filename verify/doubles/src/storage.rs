@@ -1,0 +1,141 @@
+//! Storages for tests.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use biglock::raft::Identity;
+use biglock::{Batch, LogReader, Outside, SnapshotStore, Storage, StorageError, Stored};
+
+/// A storage in memory that outlives its node: clones share the contents. It is not instant, so the
+/// disk thread writes to it. It has an identity if its contents have one.
+#[derive(Clone, Debug, Default)]
+pub struct SharedStorage(Arc<Mutex<Stored>>);
+
+impl SharedStorage {
+    /// A storage with these contents.
+    pub fn new(stored: Stored) -> SharedStorage {
+        SharedStorage(Arc::new(Mutex::new(stored)))
+    }
+
+    /// The contents. Writes wait until the guard is dropped.
+    pub fn stored(&self) -> MutexGuard<'_, Stored> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Storage for SharedStorage {
+    fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
+        Ok(self.stored().clone())
+    }
+
+    fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {
+        self.stored().apply(batch);
+        Ok(())
+    }
+
+    fn identity(&mut self, _: &Outside) -> Result<Option<Identity>, StorageError> {
+        Ok(self.stored().identity.clone())
+    }
+}
+
+type LoadHook = dyn FnMut(&mut dyn Storage, &Outside) -> Result<Stored, StorageError> + Send;
+type WriteHook = dyn FnMut(&mut dyn Storage, &Outside, Batch) -> Result<(), StorageError> + Send;
+
+/// Wraps a storage. A hook runs in place of a method, and calls the inner storage if it wants to.
+pub struct HookedStorage {
+    inner: Box<dyn Storage>,
+    load: Box<LoadHook>,
+    write: Box<WriteHook>,
+    is_instant: bool,
+    has_identity: bool,
+    /// Whether it forwards the snapshot store, the log reader and the release of locks.
+    has_files: bool,
+}
+
+impl HookedStorage {
+    /// Forwards every method.
+    pub fn new(inner: impl Storage + 'static) -> HookedStorage {
+        HookedStorage {
+            is_instant: inner.is_instant(),
+            inner: Box::new(inner),
+            load: Box::new(|inner, outside| inner.load(outside)),
+            write: Box::new(|inner, outside, batch| inner.write(outside, batch)),
+            has_identity: true,
+            has_files: true,
+        }
+    }
+
+    /// Forwards only the required methods, `load` and `write`. The others have their defaults.
+    pub fn basic(inner: impl Storage + 'static) -> HookedStorage {
+        HookedStorage {
+            is_instant: false,
+            has_identity: false,
+            has_files: false,
+            ..HookedStorage::new(inner)
+        }
+    }
+
+    /// Replaces [`Storage::load`].
+    pub fn on_load<F>(mut self, hook: F) -> HookedStorage
+    where
+        F: FnMut(&mut dyn Storage, &Outside) -> Result<Stored, StorageError> + Send + 'static,
+    {
+        self.load = Box::new(hook);
+        self
+    }
+
+    /// Replaces [`Storage::write`].
+    pub fn on_write<F>(mut self, hook: F) -> HookedStorage
+    where
+        F: FnMut(&mut dyn Storage, &Outside, Batch) -> Result<(), StorageError> + Send + 'static,
+    {
+        self.write = Box::new(hook);
+        self
+    }
+
+    /// Sets the result of [`Storage::is_instant`].
+    pub fn instant(mut self, is_instant: bool) -> HookedStorage {
+        self.is_instant = is_instant;
+        self
+    }
+
+    /// Hides the identity of the inner storage.
+    pub fn without_identity(mut self) -> HookedStorage {
+        self.has_identity = false;
+        self
+    }
+}
+
+impl Storage for HookedStorage {
+    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+        (self.load)(&mut *self.inner, outside)
+    }
+
+    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
+        (self.write)(&mut *self.inner, outside, batch)
+    }
+
+    fn identity(&mut self, outside: &Outside) -> Result<Option<Identity>, StorageError> {
+        if !self.has_identity {
+            return Ok(None);
+        }
+        self.inner.identity(outside)
+    }
+
+    fn is_instant(&self) -> bool {
+        self.is_instant
+    }
+
+    fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
+        self.has_files.then(|| self.inner.snapshot_store())?
+    }
+
+    fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
+        self.has_files.then(|| self.inner.log_reader())?
+    }
+
+    fn release_locks(&mut self) {
+        if self.has_files {
+            self.inner.release_locks();
+        }
+    }
+}
