@@ -17,6 +17,10 @@
 //! types, and the compiler checks each call. [`contract`] tests a storage, a transport or a state
 //! on disk of your own.
 //!
+//! This page lists what most programs need. The errors and the parts of a status are in [`node`].
+//! The common types of [`node`], [`raft`], [`storage`] and [`transport`] also have a short path,
+//! such as `biglock::ProposeError`.
+//!
 //! # Reading the source
 //!
 //! 1. [`raft`] introduces the protocol of the paper, and lists its files in reading order.
@@ -30,65 +34,62 @@ mod compat;
 pub mod contract;
 pub mod kv;
 pub mod node;
-mod transport;
+pub mod transport;
 pub mod typed;
 
 #[doc(inline)]
-pub use {biglock_base::codec, biglock_lock as lock, biglock_raft as raft};
+pub use {
+    biglock_base::codec, biglock_lock as lock, biglock_raft as raft, biglock_storage as storage,
+};
 
 #[doc(no_inline)]
 pub use bytes::Bytes;
 
 #[doc(inline)]
-pub use biglock_base::Time;
-#[doc(inline)]
-pub use biglock_storage::{
-    DiskStorage, LogReader, MemoryStorage, SnapshotData, SnapshotStore, Storage, StorageError,
-    WithSnapshotFiles,
+pub use {
+    biglock_base::Time,
+    node::{
+        Applied, Config, Leadership, Node, Proposal, RestoreError, StateMachine, Status, Stopped,
+    },
+    raft::{Change, NodeId, Term},
+    storage::{DiskStorage, MemoryStorage, Storage},
+    transport::{LocalNetwork, Transport},
 };
-#[doc(inline)]
-pub use lock::Clock;
-#[doc(inline)]
-pub use node::{
-    Applied, ChangeError, CommitLatency, Config, ConfigError, ConfirmError, FrozenState,
-    LeaderLoss, Leadership, LostLeader, Metric, MetricKind, Metrics, NoLeader, Node, Proposal,
-    ProposeError, ReadError, RestoreError, SessionCall, StartError, StateMachine, Status,
-    StatusDetails, Stopped, TransferError, Undecided, Votes, WaitError,
-};
-#[doc(inline)]
-pub use node::{Bookmark, BoxError, ResumeError, StateMachineError};
-pub use node::{DiskCondition, DiskStatus};
-#[doc(inline)]
-pub use raft::{
-    Change, FollowerProgress, NodeId, Position, RoleKind, SessionReply, SessionRequest,
-    SnapshotProgress, Term,
-};
-pub use transport::{Inbox, LocalNetwork, LocalTransport, Transport, TransportError};
 
-// What an implementation of `Storage` or `Transport` needs. Documented in `lock` and `raft`.
-#[doc(no_inline)]
-pub use lock::{Activity, Outside, ThreadActivity};
-#[doc(no_inline)]
-pub use raft::{
-    Batch, Entries, Entry, HardState, Member, Members, Message, Payload, Refusal, Snapshot,
-    SnapshotHead, Stored,
+// These have their pages in the modules, so that the front page stays short.
+#[doc(hidden)]
+pub use {
+    lock::{Activity, Clock, Outside, ThreadActivity},
+    node::{
+        Bookmark, BoxError, ChangeError, CommitLatency, ConfigError, ConfirmError, DiskCondition,
+        DiskStatus, FrozenState, LeaderLoss, LostLeader, Metric, MetricKind, Metrics, NoLeader,
+        ProposeError, ReadError, ResumeError, SessionCall, StartError, StateMachineError,
+        StatusDetails, TransferError, Undecided, Votes, WaitError,
+    },
+    raft::{
+        Batch, Entries, Entry, FollowerProgress, HardState, Member, Members, Message, Payload,
+        Position, Refusal, RoleKind, SessionReply, SessionRequest, Snapshot, SnapshotHead,
+        SnapshotProgress, Stored,
+    },
+    storage::{LogReader, SnapshotData, SnapshotStore, StorageError, WithSnapshotFiles},
+    transport::{Inbox, LocalTransport, TransportError},
 };
 
 // For the models.
 #[doc(hidden)]
-pub use {biglock_storage::disk_parts, transport::Receive};
+pub use {node::transport::Receive, storage::disk_parts};
 
 // For `biglock-udp`.
 #[doc(hidden)]
 pub use transport::{check_next_term, term_is_possible};
 
-#[cfg(feature = "redb")]
-#[doc(hidden)]
-#[allow(deprecated, reason = "users of the former name still need it")]
-pub use biglock_storage::RedbStorage;
 #[doc(hidden)]
 #[allow(deprecated, reason = "users of the former name still need it")]
 pub use compat::rules;
+#[cfg(feature = "redb")]
+#[doc(hidden)]
+#[allow(deprecated, reason = "users of the former name still need it")]
+pub use storage::RedbStorage;
 
 /// Which thread waits for what, and which thread wakes it.
 #[doc = include_str!("../LOCKING.md")]

@@ -45,11 +45,11 @@
 mod config;
 mod error;
 mod handle;
-mod machine_error;
 mod observe;
 mod state;
 mod state_machine;
 mod threads;
+pub(crate) mod transport;
 mod work;
 
 pub use config::{Config, ConfigError, MIN_PAYLOAD};
@@ -59,16 +59,17 @@ pub use error::{
 };
 pub use handle::Node;
 pub use handle::proposal::{Proposal, SessionCall};
-pub use machine_error::{BoxError, ResumeError, StateMachineError};
 pub use observe::commit_latency::CommitLatency;
-pub use observe::disk_status::{DiskCondition, DiskStatus};
-pub use observe::leader_loss::{LeaderLoss, LostLeader};
+pub use observe::disk::{DiskCondition, DiskStatus};
+pub use observe::leader::{LeaderLoss, LostLeader, NoLeader, Votes};
 pub use observe::metrics::{Metric, MetricKind, Metrics};
-pub use observe::no_leader::{NoLeader, Votes};
 pub use observe::status::{Leadership, Status, StatusDetails};
-pub use state_machine::{Applied, Bookmark, FrozenState, RestoreError, StateMachine};
+pub use state_machine::{
+    Applied, Bookmark, BoxError, FrozenState, RestoreError, StateMachine, StateMachineError,
+};
 pub use threads::NodeThreads;
-pub use work::replicated::Reply;
+pub use work::applier::Reply;
+pub use work::bookmarks::ResumeError;
 pub use work::responder::{Decided, Responder, Served, SnapshotTaken};
 pub(crate) use work::snapshot_data::{encode_sessions, read_sessions};
 
@@ -79,16 +80,16 @@ pub use {
     observe::log::Events,
     observe::trace::{Mark, Note, Record, Recorder, START, TracedState},
     state::NodeState,
-    state::snapshots::Pieces,
-    state::wait_condition::WaitCondition,
+    state::snapshots::Chunks,
     state::wake_ups::{Digest, WaiterKind},
+    state::watches::WaitCondition,
     threads::transfer::{OpenSnapshots, read_entries, try_read_entries},
     work::Work,
     work::applier::{Applier, ApplyResult, Job},
+    work::bookmarks::Resumption,
     work::responder::{Completion, Seen},
-    work::resume::Resumption,
     work::snapshot_data::FrozenSnapshot,
 };
 
 #[doc(hidden)]
-pub use crate::compat::names::node::*;
+pub use crate::compat::node::*;

@@ -1,13 +1,10 @@
-//! The transport: how messages leave a node and arrive at it.
+//! How messages leave a node and arrive at it: the trait [`Transport`], and a network between the
+//! nodes of one process.
 
-mod error;
-mod inbox;
 mod local;
 mod terms;
-mod traits;
 
-pub use error::TransportError;
-pub use inbox::{Inbox, Receive};
+pub use crate::node::transport::{Inbox, Transport, TransportError};
 pub use local::{LocalNetwork, LocalTransport};
+#[doc(hidden)]
 pub use terms::{check_next_term, term_is_possible};
-pub use traits::Transport;

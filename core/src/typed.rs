@@ -55,12 +55,8 @@
 
 mod encoding;
 mod handle;
-mod proposal;
-mod query;
 mod state;
 
 pub use encoding::{Command, TypedError, apply, decode_command, decode_reply, encode};
-pub use handle::TypedNode;
-pub use proposal::TypedProposal;
-pub use query::{Queryable, decode_answer, encode_query};
-pub use state::{State, Typed};
+pub use handle::{TypedNode, TypedProposal};
+pub use state::{Queryable, State, Typed, decode_answer, encode_query};

@@ -4,7 +4,7 @@ use std::io::{self, Cursor, Read, SeekFrom};
 
 use super::error::BackupError;
 use super::format::Backup;
-use crate::node::{NodeThreads, ReadError, Responder, Stopped};
+use crate::node::{NodeThreads, ReadError, Stopped};
 use crate::{Node, Outside, Position, Snapshot, SnapshotData, StorageError};
 
 /// After so many bytes of a snapshot, the check of its file ends if the node has stopped.
@@ -30,13 +30,8 @@ impl NodeThreads {
     /// # Errors
     /// As [`Node::backup`].
     pub fn backup(&self, outside: &mut Outside) -> Result<Backup, BackupError> {
-        let (caller, served) = Responder::promise();
-        self.read(outside, caller)?;
-        served.wait(outside).unwrap_or(Err(ReadError::NoLeader))?;
-
-        let (caller, taken) = Responder::promise();
-        self.snapshot(outside, caller).map_err(ReadError::from)?;
-        match taken.wait(outside).unwrap_or(Err(Stopped::Shutdown)) {
+        self.begin_read(outside).wait(outside)?;
+        match self.begin_snapshot(outside).wait(outside) {
             Ok(_) => {}
             Err(Stopped::SnapshotAbandoned(why)) => return Err(why.into()),
             Err(why) => return Err(ReadError::from(why).into()),

@@ -7,18 +7,18 @@ use std::time::Duration;
 use crate::lock::sync::spawn;
 
 /// Runs `next`, and drops `old` after it. `next` may wait for a lock that `old` holds, so another
-/// thread drops `old` after `patience` at the latest. The result is `None` then.
+/// thread drops `old` after `timeout` at the latest. The result is `None` then.
 ///
 /// # Errors
 /// If the system cannot create a thread.
 pub(super) fn before_dropping<T>(
     old: impl Send + 'static,
-    patience: Duration,
+    timeout: Duration,
     next: impl FnOnce() -> T,
 ) -> io::Result<Option<T>> {
     let (end, ended) = channel();
     let holder = spawn("check", move || {
-        let _ = ended.recv_timeout(patience);
+        let _ = ended.recv_timeout(timeout);
         drop(ended);
         drop(old);
     })?;

@@ -106,7 +106,7 @@ const LAST: Position = Position {
     index: 1 << 32,
 };
 
-const BEAT: HeartbeatRound = HeartbeatRound {
+const ROUND: HeartbeatRound = HeartbeatRound {
     round: (1 << 57) + 1,
     sent: Time::from_nanos(1_000_000_007),
 };
@@ -116,7 +116,7 @@ fn append(entries: impl IntoIterator<Item = Entry>) -> Body {
         prev: LAST,
         entries: entries.into_iter().collect(),
         commit: 5,
-        beat: BEAT,
+        beat: ROUND,
     }
 }
 
@@ -136,7 +136,7 @@ pub(super) fn chunk(length: usize) -> Body {
         offset: 0,
         bytes: data(0, length),
     };
-    Body::InstallSnapshot { chunk, beat: BEAT }
+    Body::InstallSnapshot { chunk, beat: ROUND }
 }
 
 pub(super) fn addressed(request: Body) -> Body {
@@ -150,7 +150,7 @@ pub(super) fn addressed(request: Body) -> Body {
 
 /// A short message of each kind.
 pub(super) fn bodies() -> Vec<Body> {
-    let (last, beat, attempt, read) = (LAST, BEAT, 3, u64::MAX - 1);
+    let (last, beat, attempt, read) = (LAST, ROUND, 3, u64::MAX - 1);
     let reply = |answer| Body::AppendReply { beat, answer };
     let mut bodies = vec![
         Body::PreVote { attempt, last },

@@ -89,7 +89,7 @@ const ALL: &str = "`bookmarks` is not cut off: it returns a list of any length";
 ///
 /// let folder = tempfile::tempdir()?;
 /// let open = |folder: &Path| Ok(Counter { count: 0, path: folder.join("count") });
-/// let checked = check_state_on_disk(folder.path(), open, |_| "count", |it| it.count);
+/// let checked = check_state_on_disk(folder.path(), open, |_| "count", |state| state.count);
 /// assert!(checked.unwrap_err().rule.starts_with("every bookmark is kept"));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -144,6 +144,12 @@ impl<M: StateMachine, T> Subject<'_, M, T> {
         Ok((Open { machine, folder }, bookmarks.ok_or_else(none)?))
     }
 
+    /// Opens a new state.
+    fn create(&mut self) -> Checked<Open<M>> {
+        let (state, bookmarks) = self.open(&Files::default())?;
+        same(NEW, Vec::new(), bookmarks).map(|()| state)
+    }
+
     /// Applies so many commands, from the number `first` on, as the entries after this index.
     fn apply(&mut self, machine: &mut M, after: u64, first: u64, count: u64) -> Checked {
         for (index, number) in (after + 1..).zip(first..first + count) {
@@ -190,65 +196,72 @@ type Step<C> = fn(&mut C) -> Checked;
 impl<'a, 'b, M: StateMachine, T: PartialEq> Check<'a, 'b, M, T> {
     fn steps() -> [(&'static str, Step<Self>); 13] {
         [
-            ("a batch, and a restart", |it| {
-                it.batch(COMMANDS)?;
-                it.restart(STORES)
+            ("a batch, and a restart", |check| {
+                check.batch(COMMANDS)?;
+                check.restart(STORES)
             }),
-            ("a batch, and a crash", |it| {
-                it.batch(COMMANDS)?;
-                it.crash(NO_DROP)
+            ("a batch, and a crash", |check| {
+                check.batch(COMMANDS)?;
+                check.crash(NO_DROP)
             }),
             // The indexes need more than one digit and one byte, so their order as keys matters.
-            ("several batches, and a crash", |it| {
+            ("several batches, and a crash", |check| {
                 for index in [8, 97, 254] {
-                    it.index = index;
-                    it.batch(1)?;
-                    it.batch(2)?;
+                    check.index = index;
+                    check.batch(1)?;
+                    check.batch(2)?;
                 }
-                it.crash(NO_DROP)
+                check.crash(NO_DROP)
             }),
-            ("batches without a command, and a crash", |it| {
+            ("batches without a command, and a crash", |check| {
                 [1, 0, 0, 1]
                     .into_iter()
-                    .try_for_each(|count| it.batch(count))?;
-                it.crash(STORES)
+                    .try_for_each(|count| check.batch(count))?;
+                check.crash(STORES)
             }),
-            ("a bookmark that replaces others, and a crash", |it| {
+            ("a bookmark that replaces others, and a crash", |check| {
                 for replaces in [true, false, true, false] {
-                    it.replaces = replaces;
-                    it.batch(1)?;
+                    check.replaces = replaces;
+                    check.batch(1)?;
                 }
-                it.crash(STORES)
+                check.crash(STORES)
             }),
-            ("a crash within a batch", |it| {
-                it.batch(1)?;
-                it.apply(COMMANDS)?;
-                it.crash(NOT_EARLY)
+            ("a crash within a batch", |check| {
+                check.batch(1)?;
+                check.apply(COMMANDS)?;
+                check.crash(NOT_EARLY)
             }),
-            ("a drop within a batch", |it| {
-                it.apply(COMMANDS)?;
-                it.restart(UNDOES)
+            ("a drop within a batch", |check| {
+                check.apply(COMMANDS)?;
+                check.restart(UNDOES)
             }),
-            ("a crash within `end_batch`", |it| it.interrupt()),
-            ("`restore`, and a crash", |it| it.restore(COMMANDS, false)),
-            ("`restore_from`, and a crash", |it| it.restore(2, true)),
-            ("batches on both sides of index 2^32, and a crash", |it| {
-                it.index = (1 << 32) - 3;
-                (0..4).try_for_each(|_| it.batch(1))?;
-                it.crash(STORES)
+            ("a crash within `end_batch`", |check| check.interrupt()),
+            ("`restore`, and a crash", |check| {
+                check.restore(COMMANDS, false)
             }),
-            ("a bookmark of 1 MiB, and a crash", |it| {
-                it.apply(1)?;
-                it.end_batch(1, 1 << 20)?;
-                it.crash(STORES)
+            ("`restore_from`, and a crash", |check| {
+                check.restore(2, true)
             }),
-            ("1,100 batches, and a crash", |it| it.many_batches()),
+            (
+                "batches on both sides of index 2^32, and a crash",
+                |check| {
+                    check.index = (1 << 32) - 3;
+                    (0..4).try_for_each(|_| check.batch(1))?;
+                    check.crash(STORES)
+                },
+            ),
+            ("a bookmark of 1 MiB, and a crash", |check| {
+                check.apply(1)?;
+                let bookmark = check.end_batch(1, 1 << 20)?;
+                check.record(bookmark, 1)?;
+                check.crash(STORES)
+            }),
+            ("1,100 batches, and a crash", |check| check.many_batches()),
         ]
     }
 
     fn begin(subject: &'a mut Subject<'b, M, T>) -> Checked<Self> {
-        let (mut state, bookmarks) = subject.open(&Files::default())?;
-        same(NEW, Vec::new(), bookmarks)?;
+        let mut state = subject.create()?;
         Ok(Check {
             history: History::new((subject.contents)(&mut state.machine)),
             subject,
@@ -275,22 +288,17 @@ impl<'a, 'b, M: StateMachine, T: PartialEq> Check<'a, 'b, M, T> {
             .apply(&mut state.machine, self.index, first, count)
     }
 
-    /// The bookmark, of this length, for a batch with so many commands. Its bytes are arbitrary.
-    fn bookmark(&mut self, commands: u64, length: usize) -> Bookmark {
-        self.index += commands.max(1);
+    /// Ends a batch with so many entries, and returns its bookmark: arbitrary bytes of this length.
+    fn end_batch(&mut self, entries: u64, length: usize) -> Checked<Bookmark> {
+        self.index += entries.max(1);
         let bytes = samples::data(self.index, length - 3);
-        Bookmark {
+        let bookmark = Bookmark {
             index: self.index,
             bytes: [&[0, 0xff], &bytes[..], &[0]].concat().into(),
             replaces_earlier: std::mem::take(&mut self.replaces),
-        }
-    }
-
-    fn end_batch(&mut self, commands: u64, length: usize) -> Checked {
-        let bookmark = self.bookmark(commands, length);
+        };
         let ended = self.state().machine.end_batch(&bookmark);
-        ended.map_err(failed(WORKS))?;
-        self.record(bookmark, commands)
+        ended.map(|()| bookmark).map_err(failed(WORKS))
     }
 
     /// Adds the batch that has just ended to the history.
@@ -308,7 +316,8 @@ impl<'a, 'b, M: StateMachine, T: PartialEq> Check<'a, 'b, M, T> {
 
     fn batch(&mut self, commands: u64) -> Checked {
         self.apply(commands)?;
-        self.end_batch(commands, SHORT)
+        let bookmark = self.end_batch(commands, SHORT)?;
+        self.record(bookmark, commands)
     }
 
     /// Opens a state with these files. Returns it with the number of batches that it has.
@@ -352,9 +361,7 @@ impl<'a, 'b, M: StateMachine, T: PartialEq> Check<'a, 'b, M, T> {
         before.reset_times(&folder);
         self.apply(COMMANDS)?;
         self.replaces = true;
-        let bookmark = self.bookmark(COMMANDS, SHORT);
-        let ended = self.state().machine.end_batch(&bookmark);
-        ended.map_err(failed(WORKS))?;
+        let bookmark = self.end_batch(COMMANDS, SHORT)?;
         let after = self.state().files()?;
         let shows_all = before.shows_all_writes(&after, &folder);
         self.record(bookmark.clone(), COMMANDS)?;
@@ -393,8 +400,7 @@ impl<'a, 'b, M: StateMachine, T: PartialEq> Check<'a, 'b, M, T> {
 
     /// Restores the snapshot of another state that has applied so many commands.
     fn restore(&mut self, commands: u64, as_stream: bool) -> Checked {
-        let (mut source, bookmarks) = self.subject.open(&Files::default())?;
-        same(NEW, Vec::new(), bookmarks)?;
+        let mut source = self.subject.create()?;
         let machine = &mut source.machine;
         self.subject.apply(machine, 0, 0, commands)?;
         let ended = machine.end_batch(&Bookmark {
@@ -429,9 +435,7 @@ impl<'a, 'b, M: StateMachine, T: PartialEq> Check<'a, 'b, M, T> {
         examined.map_err(|why| why.after(step))?.0.delete();
 
         self.replaces = true;
-        let bookmark = self.bookmark(50, SHORT);
-        let ended = self.state().machine.end_batch(&bookmark);
-        ended.map_err(failed(WORKS))?;
+        let bookmark = self.end_batch(50, SHORT)?;
         if self.contents() != expected {
             let why = "the contents differ from those of the state that took the snapshot";
             return Err(Violation::new(RESTORES, why));

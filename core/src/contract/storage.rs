@@ -89,49 +89,52 @@ pub fn check_storage<S: Storage + 'static>(
 type Step = fn(&mut Check<'_>) -> Checked;
 
 const STEPS: &[(&str, Step)] = &[
-    ("a new term", |it| it.write(it.next_term(None))),
-    ("a vote in the same term", |it| {
-        let mut batch = it.batch();
+    ("a new term", |check| check.write(check.next_term(None))),
+    ("a vote in the same term", |check| {
+        let mut batch = check.batch();
         batch.hard_state.voted_for = Some(NodeId(2));
-        it.write(batch)
+        check.write(batch)
     }),
-    ("a new term without a vote", |it| {
-        it.write(it.next_term(None))
+    ("a new term without a vote", |check| {
+        check.write(check.next_term(None))
     }),
-    ("entries of all kinds", |it| it.append(KINDS)),
+    ("entries of all kinds", |check| check.append(KINDS)),
     // The indexes need more than one digit and one byte, so their order as keys matters.
-    ("300 entries", |it| it.append(300)),
-    ("a command of 1 MiB", |it| it.append_commands(1, 1 << 20)),
-    ("replacing 5 entries by 2", |it| it.replace(5, 2)),
-    ("removing 3 entries", |it| it.replace(3, 0)),
-    ("replacing an entry by 4", |it| it.replace(1, 4)),
-    ("a registry", |it| it.register()),
-    ("a snapshot within the log", |it| it.compact(20, 0)),
-    ("a second snapshot, with new entries", |it| {
-        it.compact(10, 3)
+    ("300 entries", |check| check.append(300)),
+    ("a command of 1 MiB", |check| {
+        check.append_commands(1, 1 << 20)
     }),
-    ("a snapshot that no batch names", |it| {
-        it.abandon_snapshots()
+    ("replacing 5 entries by 2", |check| check.replace(5, 2)),
+    ("removing 3 entries", |check| check.replace(3, 0)),
+    ("replacing an entry by 4", |check| check.replace(1, 4)),
+    ("a registry", |check| check.register()),
+    ("a snapshot within the log", |check| check.compact(20, 0)),
+    ("a second snapshot, with new entries", |check| {
+        check.compact(10, 3)
     }),
-    ("a snapshot of the whole log", |it| it.compact(0, 0)),
-    ("entries directly after a snapshot", |it| it.append(6)),
-    ("a leader's snapshot that contradicts the log", |it| {
-        it.install(it.last() - 3, 0)
+    ("a snapshot that no batch names", |check| {
+        check.abandon_snapshots()
     }),
-    ("a leader's snapshot beyond the log, with entries", |it| {
-        it.install(it.last() + 50, 2)
+    ("a snapshot of the whole log", |check| check.compact(0, 0)),
+    ("entries directly after a snapshot", |check| check.append(6)),
+    ("a leader's snapshot that contradicts the log", |check| {
+        check.install(check.last() - 3, 0)
     }),
-    ("a transfer that a restart interrupted", |it| {
-        it.resume_transfer()
+    (
+        "a leader's snapshot beyond the log, with entries",
+        |check| check.install(check.last() + 50, 2),
+    ),
+    ("a transfer that a restart interrupted", |check| {
+        check.resume_transfer()
     }),
-    ("many writes", |it| {
+    ("many writes", |check| {
         for round in 0..3 {
-            it.append(9)?;
-            it.replace(4, 1 + round)?;
-            it.write(it.next_term(Some(NodeId(u64::MAX))))?;
-            it.compact(2 + round, round)?;
-            it.register()?;
-            it.replace(1, 0)?;
+            check.append(9)?;
+            check.replace(4, 1 + round)?;
+            check.write(check.next_term(Some(NodeId(u64::MAX))))?;
+            check.compact(2 + round, round)?;
+            check.register()?;
+            check.replace(1, 0)?;
         }
         Ok(())
     }),
@@ -139,32 +142,36 @@ const STEPS: &[(&str, Step)] = &[
 
 /// Steps that differ from the earlier ones only in size, each with the rule that it tests.
 const LARGE_STEPS: &[(&str, &str, Step)] = &[
-    (WIDTH, "a vote for a node with a high number", |it| {
-        it.write(it.next_term(Some(NodeId(u64::MAX - 1))))
+    (WIDTH, "a vote for a node with a high number", |check| {
+        check.write(check.next_term(Some(NodeId(u64::MAX - 1))))
     }),
-    (WIDTH, "a term above 2^62, with entries", |it| {
+    (WIDTH, "a term above 2^62, with entries", |check| {
         let (term, voted_for) = (Term(WIDE), None);
-        it.write(Batch::new(HardState { term, voted_for }))?;
-        it.append(KINDS)
+        check.write(Batch::new(HardState { term, voted_for }))?;
+        check.append(KINDS)
     }),
-    (WIDTH, "entries on both sides of index 2^32", |it| {
-        it.install((1 << 32) - KINDS, 2 * KINDS)
+    (WIDTH, "entries on both sides of index 2^32", |check| {
+        check.install((1 << 32) - KINDS, 2 * KINDS)
     }),
-    (WIDTH, "a snapshot and a registry above index 2^32", |it| {
-        it.compact(4, 1)?;
-        it.replace(2, 1)?;
-        it.register()
-    }),
+    (
+        WIDTH,
+        "a snapshot and a registry above index 2^32",
+        |check| {
+            check.compact(4, 1)?;
+            check.replace(2, 1)?;
+            check.register()
+        },
+    ),
     // A restored backup begins up to 2^48 further on.
-    (WIDTH, "entries on both sides of index 2^56", |it| {
-        it.install((1 << 56) - KINDS, 2 * KINDS)
+    (WIDTH, "entries on both sides of index 2^56", |check| {
+        check.install((1 << 56) - KINDS, 2 * KINDS)
     }),
-    (WHOLE, "1,100 writes", |it| {
-        (0..1100).try_for_each(|_| it.append_commands(1, 8))
+    (WHOLE, "1,100 writes", |check| {
+        (0..1100).try_for_each(|_| check.append_commands(1, 8))
     }),
-    (WHOLE, "110,000 entries, and 20 of 1 MiB", |it| {
-        (0..11).try_for_each(|_| it.append_commands(10_000, 8))?;
-        (0..4).try_for_each(|_| it.append_commands(5, 1 << 20))
+    (WHOLE, "110,000 entries, and 20 of 1 MiB", |check| {
+        (0..11).try_for_each(|_| check.append_commands(10_000, 8))?;
+        (0..4).try_for_each(|_| check.append_commands(5, 1 << 20))
     }),
 ];
 
@@ -215,8 +222,8 @@ impl Check<'_> {
         });
         written.map_err(|why| why.after("a long log"))?;
         let old = (self.storage.take(), self.store.take(), self.reader.take());
-        let patience = Duration::from_secs(5) + 10 * self.start_time;
-        let compared = before_dropping(old, patience, || {
+        let timeout = Duration::from_secs(5) + 10 * self.start_time;
+        let compared = before_dropping(old, timeout, || {
             let compared = match without_panic(|| self.open()) {
                 Ok((found, identity)) => without_panic(|| self.compare(&found, identity)),
                 // A lock keeps the second storage out.
@@ -292,8 +299,8 @@ impl Check<'_> {
         }
         same(TRUNCATES, expected.log.last(), found.log.last())?;
         let known = self.identity.as_ref();
-        let folder = identity.as_ref().map(|it| it.folder);
-        same(FOLDER, known.map(|it| it.folder), folder)?;
+        let folder = identity.as_ref().map(|identity| identity.folder);
+        same(FOLDER, known.map(|identity| identity.folder), folder)?;
         same(REGISTRY, known, identity.as_ref())?;
         self.check_snapshot_data()
     }

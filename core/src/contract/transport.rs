@@ -1,6 +1,5 @@
 //! The check of a transport. Its inboxes record the messages, and reply as a node does.
 
-use std::any::Any;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -10,8 +9,7 @@ use super::violation::{Checked, Violation, brief, failed};
 use crate::lock::sync::spawn;
 use crate::node::{MIN_PAYLOAD, NodeThreads};
 use crate::raft::{Body, Entry, Message, NodeId};
-use crate::transport::Receive;
-use crate::{Clock, Config, Inbox, LocalNetwork, MemoryStorage, Node, Outside, Transport};
+use crate::{Clock, Config, Inbox, LocalNetwork, MemoryStorage, Node, Outside, Receive, Transport};
 
 const PAYLOAD: &str = "`max_payload` is at least `MIN_PAYLOAD`";
 const STARTS: &str = "`start` succeeds, and returns";
@@ -46,7 +44,7 @@ const REPLY: Body = Body::ReadIndexReply {
 /// It replies from the delivering thread, sends to an unknown and to a stopped node, and stops the
 /// transports.
 ///
-/// `patience` is how long a call may block, and how long a message is repeated. Only a check that
+/// `timeout` is how long a call may block, and how long a message is repeated. Only a check that
 /// fails waits that long, so choose several seconds. A call that blocks leaves a thread behind.
 ///
 /// ```
@@ -62,9 +60,10 @@ const REPLY: Body = Body::ReadIndexReply {
 /// The first rule that a transport breaks.
 pub fn check_transport<T: Transport + 'static>(
     transports: [T; 3],
-    patience: Duration,
+    timeout: Duration,
 ) -> Result<(), Violation> {
-    supervise(transports.map(|it| Arc::new(it) as _), patience)
+    let transports = transports.map(|transport| Arc::new(transport) as _);
+    supervise(transports, timeout)
 }
 
 /// What the thread of the check reports.
@@ -75,7 +74,7 @@ enum Progress {
 }
 
 /// Runs the check in another thread, to report a call that blocks or panics.
-fn supervise(transports: [Arc<dyn Transport>; 3], patience: Duration) -> Checked {
+fn supervise(transports: [Arc<dyn Transport>; 3], timeout: Duration) -> Checked {
     let (progress, reports) = channel();
     let run = move || {
         let (recorded, arrivals) = channel();
@@ -85,7 +84,7 @@ fn supervise(transports: [Arc<dyn Transport>; 3], patience: Duration) -> Checked
             arrivals,
             sent: Vec::new(),
             progress,
-            patience,
+            timeout,
             outside: Outside::claim("check"),
         };
         let result = check.start(&recorded).and_then(|()| check.run());
@@ -97,10 +96,10 @@ fn supervise(transports: [Arc<dyn Transport>; 3], patience: Duration) -> Checked
     let _detached = spawn("check", run).map_err(failed(RUNS))?;
     let (mut rule, mut result) = (RUNS, None);
     let observed = loop {
-        match reports.recv_timeout(patience.saturating_add(REPEAT)) {
+        match reports.recv_timeout(timeout.saturating_add(REPEAT)) {
             Ok(Progress::Tests(next)) => rule = next,
             Ok(Progress::Ended(ended)) => result = Some(ended),
-            Err(RecvTimeoutError::Timeout) => break format!("a call blocks for {patience:?}"),
+            Err(RecvTimeoutError::Timeout) => break format!("a call blocks for {timeout:?}"),
             Err(RecvTimeoutError::Disconnected) => break "a call panicked".into(),
         }
     };
@@ -112,7 +111,7 @@ struct Recorder {
     id: NodeId,
     transport: Weak<dyn Transport>,
     recorded: Sender<Arrival>,
-    stand_in: Arc<NodeThreads>,
+    idle_node: Arc<NodeThreads>,
 }
 
 /// A message that arrived at this node. `None` if its receiving thread panicked.
@@ -137,8 +136,8 @@ impl Receive for Recorder {
         let _ = self.recorded.send((self.id, None));
     }
 
-    fn stand_in(&self) -> Option<&dyn Any> {
-        Some(&*self.stand_in)
+    fn node(&self) -> Option<&NodeThreads> {
+        Some(&self.idle_node)
     }
 }
 
@@ -150,7 +149,7 @@ struct Check {
     /// All messages so far. Each may arrive at any later time.
     sent: Vec<Message>,
     progress: Sender<Progress>,
-    patience: Duration,
+    timeout: Duration,
     outside: Outside,
 }
 
@@ -173,7 +172,7 @@ impl Check {
                 id: NodeId(id),
                 transport: Arc::downgrade(transport),
                 recorded: recorded.clone(),
-                stand_in: Node::assemble(config, storage, unused, (), None)
+                idle_node: Node::assemble(config, storage, unused, (), None)
                     .map_err(failed(RUNS))?,
             });
             self.running.push(Arc::downgrade(&recorder));
@@ -243,10 +242,10 @@ impl Check {
         self.sent.extend(messages.iter().chain(awaited).cloned());
         let (sender, mut missing) = (messages[0].from.0 as usize - 1, awaited.to_vec());
         // A long message gets the time for 1 MiB/s before it is repeated.
-        let turns_per_attempt = 1 + payload_of(&messages[0]) as u128 / (20 << 10);
-        for turn in 0..=self.patience.as_millis() / REPEAT.as_millis() {
+        let ticks_per_attempt = 1 + payload_of(&messages[0]) as u128 / (20 << 10);
+        for tick in 0..=self.timeout.as_millis() / REPEAT.as_millis() {
             self.tests(rule);
-            if turn % turns_per_attempt == 0 {
+            if tick % ticks_per_attempt == 0 {
                 self.transports[sender].send(&self.outside, messages);
             }
             while !missing.is_empty()
@@ -259,8 +258,8 @@ impl Check {
                 return Ok(());
             }
         }
-        let (patience, lost) = (self.patience, brief(&missing[0]));
-        let observed = format!("this did not arrive within {patience:?}: {lost}");
+        let (timeout, lost) = (self.timeout, brief(&missing[0]));
+        let observed = format!("this did not arrive within {timeout:?}: {lost}");
         Err(Violation::new(rule, observed))
     }
 

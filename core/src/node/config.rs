@@ -100,7 +100,7 @@ pub struct Config {
     pub clock: Clock,
     joins: bool,
 
-    // For earlier releases. `compat/node.rs` reads them.
+    // For earlier releases. `compat/fields.rs` reads them.
     /// The former name of [`heartbeat_interval`](Config::heartbeat_interval).
     /// Used only if that field has its default.
     #[doc(hidden)]

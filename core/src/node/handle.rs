@@ -11,12 +11,11 @@ pub(super) mod proposal;
 mod read;
 
 mod leadership;
-mod member_changes;
+mod members;
 mod reports;
 mod shutdown;
 mod snapshot;
 
-mod change_steps;
 mod futures;
 mod operation;
 

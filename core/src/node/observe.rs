@@ -2,13 +2,11 @@
 //! A critical section only copies and counts; sorting and logging run without the lock.
 
 pub(super) mod commit_latency;
-pub(super) mod disk_status;
-mod disk_watch;
+pub(super) mod disk;
 pub(super) mod events;
-pub(super) mod leader_loss;
+pub(super) mod leader;
 pub(super) mod log;
 pub(super) mod measures;
 pub(super) mod metrics;
-pub(super) mod no_leader;
 pub(super) mod status;
 pub(super) mod trace;

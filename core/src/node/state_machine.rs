@@ -4,11 +4,11 @@ use std::error::Error as StdError;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
+use biglock_storage::means_no_room;
 use bytes::Bytes;
 use thiserror::Error;
 
-use super::machine_error::{BoxError, StateMachineError};
-use crate::Time;
+use crate::{StorageError, Time};
 
 /// The replicated state. Every node applies the same commands in the same order (section 2).
 ///
@@ -231,6 +231,12 @@ pub trait StateMachine: Send {
     fn try_freeze(&mut self) -> Result<Box<dyn FrozenState>, BoxError> {
         Ok(self.freeze())
     }
+
+    /// Whether it has code that could hold up the thread that calls it. Only `()` has none.
+    #[doc(hidden)]
+    fn has_code(&self) -> bool {
+        true
+    }
 }
 
 /// The end of a batch. A [state on disk](StateMachine#a-state-on-disk) stores it together with the
@@ -332,7 +338,9 @@ impl Applied {
 pub struct RestoreError {
     message: String,
     #[source]
-    source: Option<Arc<dyn StdError + Send + Sync>>,
+    source: Option<Cause>,
+    /// The step that failed, if it was not the restore.
+    pub(super) failed_step: Option<Box<StateMachineError>>,
 }
 
 impl RestoreError {
@@ -341,6 +349,7 @@ impl RestoreError {
         RestoreError {
             message: message.into(),
             source: None,
+            failed_step: None,
         }
     }
 
@@ -355,12 +364,9 @@ impl RestoreError {
 
     /// Carries the failure of another step through the result of a job.
     pub(crate) fn of(step: StateMachineError) -> RestoreError {
-        RestoreError::new(step.to_string()).caused_by(step)
-    }
-
-    /// The failure that [`of`](RestoreError::of) was given.
-    pub(crate) fn failed_step(&self) -> Option<StateMachineError> {
-        self.source.as_ref()?.downcast_ref().cloned()
+        let mut error = RestoreError::new(step.to_string()).caused_by(step.clone());
+        error.failed_step = Some(Box::new(step));
+        error
     }
 
     /// The same error with its cause.
@@ -378,6 +384,10 @@ impl StateMachine for () {
 
     fn is_instant(&self) -> bool {
         true
+    }
+
+    fn has_code(&self) -> bool {
+        false
     }
 
     fn snapshot(&mut self) -> Bytes {
@@ -432,5 +442,54 @@ impl<M: StateMachine + ?Sized> StateMachine for Box<M> {
 
     fn try_freeze(&mut self) -> Result<Box<dyn FrozenState>, BoxError> {
         (**self).try_freeze()
+    }
+}
+
+/// Any error. The operator `?` converts other errors and strings into it.
+pub type BoxError = Box<dyn StdError + Send + Sync>;
+
+pub(super) type Cause = Arc<dyn StdError + Send + Sync>;
+
+/// The step in which a [`StateMachine`](crate::StateMachine) failed. The source is its own error.
+#[derive(Clone, Debug, Error)]
+#[non_exhaustive]
+pub enum StateMachineError {
+    /// It could not apply a command.
+    #[error("could not apply entry {index}: {source}")]
+    #[non_exhaustive]
+    Apply {
+        /// The index of the command.
+        index: u64,
+        /// The error of the state machine.
+        source: Cause,
+    },
+    /// It could not end a batch.
+    #[error("could not end the batch up to entry {index}: {source}")]
+    #[non_exhaustive]
+    EndBatch {
+        /// The index of the last entry of the batch.
+        index: u64,
+        /// The error of the state machine.
+        source: Cause,
+    },
+    /// It could not freeze its state, or could not produce the data of a snapshot.
+    #[error("could not take a snapshot at entry {index}: {source}")]
+    #[non_exhaustive]
+    Snapshot {
+        /// The index of the last applied entry.
+        index: u64,
+        /// The error of the state machine.
+        source: Cause,
+    },
+}
+
+impl StateMachineError {
+    /// The error for the callers, if this is a snapshot that has found no room.
+    pub(crate) fn lack_of_room(&self) -> Option<StorageError> {
+        let lacks_room = matches!(self, Self::Snapshot { source, .. } if means_no_room(&**source));
+        lacks_room.then(|| {
+            let remedy = "check that the disk of the state machine has room";
+            StorageError::with_remedy(format!("the state machine {self}"), remedy).into_refusal()
+        })
     }
 }

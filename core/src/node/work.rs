@@ -2,12 +2,9 @@
 //! without the lock.
 
 pub(super) mod applier;
-mod bookmarks;
-pub(super) mod replicated;
+pub(super) mod bookmarks;
 pub(super) mod responder;
-pub(super) mod resume;
 pub(super) mod snapshot_data;
-mod watched_file;
 
 use self::applier::{Applier, Job};
 use self::responder::Completion;

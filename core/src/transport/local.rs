@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, RefUnwindSafe, UnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use super::{Inbox, Transport, TransportError};
+use crate::lock::opaque_debug;
 use crate::lock::sync::{Condvar, JoinHandle, Mutex, spawn};
 use crate::{Message, NodeId, Outside};
 
@@ -76,11 +77,7 @@ impl LocalNetwork {
     }
 }
 
-impl fmt::Debug for LocalNetwork {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LocalNetwork").finish_non_exhaustive()
-    }
-}
+opaque_debug!(LocalNetwork);
 
 impl fmt::Debug for LocalTransport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

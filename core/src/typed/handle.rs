@@ -1,15 +1,19 @@
-//! [`TypedNode`]: a node whose type names its state.
+//! [`TypedNode`], a node whose type names its state, and its proposals.
 
-use std::fmt;
 use std::future::poll_fn;
+use std::marker::PhantomData;
 use std::pin::Pin;
-use std::task::{Poll, ready};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
-use super::encoding::{TypedError, encode};
-use super::proposal::{Pending, TypedProposal};
-use super::query::Queryable;
-use super::state::{State, Typed};
-use crate::{Config, Node, ReadError, SessionRequest, StartError, Storage, Transport};
+use super::encoding::{Command, TypedError, decode_reply, encode};
+use super::state::{Queryable, State, Typed};
+use crate::lock::opaque_debug;
+use crate::node::{Decided, Reply};
+use crate::{
+    Config, Node, Proposal, ReadError, SessionReply, SessionRequest, StartError, Storage,
+    Transport, Undecided,
+};
 
 /// A running node with a state of type `S`. It accepts only the commands and queries of that state.
 /// [`node`](TypedNode::node) has the calls that do not depend on the state. Dropping the handle
@@ -83,6 +87,8 @@ pub struct TypedNode<S> {
     state: Typed<S>,
 }
 
+opaque_debug!(TypedNode<S> where S);
+
 impl<S: State + 'static> TypedNode<S> {
     /// As [`Node::start`].
     ///
@@ -128,8 +134,7 @@ impl<S: State> TypedNode<S> {
             Ok(commands) => self.node.propose_all(commands),
             Err(why) => return (Vec::new(), Err(why)),
         };
-        let pending = proposals.into_iter().map(Pending::Command);
-        let proposals = pending.map(TypedProposal::of).collect();
+        let proposals = proposals.into_iter().map(TypedProposal::of).collect();
         (proposals, result.map_err(TypedError::Propose))
     }
 
@@ -151,7 +156,7 @@ impl<S: State> TypedNode<S> {
             seen,
             command: encode(command)?,
         })?;
-        Ok(TypedProposal::of(Pending::Call(call)))
+        Ok(TypedProposal::of(call.proposal))
     }
 
     /// Reads the state after a [`Node::read_barrier`], so the read is linearizable, on any node.
@@ -204,8 +209,73 @@ impl<S: Queryable> TypedNode<S> {
     }
 }
 
-impl<S> fmt::Debug for TypedNode<S> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TypedNode").finish_non_exhaustive()
+impl Node {
+    /// As [`propose`](Node::propose), for a [typed](crate::typed) command. It accepts a command of
+    /// any type, and the state machine may take its bytes for one of its own. A
+    /// [`TypedNode`] accepts only the commands of its state.
+    ///
+    /// # Errors
+    /// [`TypedError::Unencodable`] or [`TypedError::Propose`]. The command is in no log then.
+    pub fn propose_typed<C: Command>(&self, command: &C) -> Result<TypedProposal<C>, TypedError> {
+        Ok(TypedProposal::of(self.propose(encode(command)?)?))
+    }
+}
+
+/// A [`Proposal`] that decodes its reply. It is also a future with the same outcome as
+/// [`wait`](TypedProposal::wait).
+#[must_use = "what becomes of a proposal is known only by waiting for it"]
+pub struct TypedProposal<C> {
+    /// A plain command, or one in a session.
+    proposal: Proposal,
+    command: PhantomData<fn(C)>,
+}
+
+opaque_debug!(TypedProposal<C> where C);
+
+impl<C: Command> TypedProposal<C> {
+    fn of(proposal: Proposal) -> Self {
+        let command = PhantomData;
+        TypedProposal { proposal, command }
+    }
+
+    /// As [`Proposal::index`].
+    pub fn index(&self) -> u64 {
+        self.proposal.index()
+    }
+
+    /// As [`Proposal::wait`].
+    ///
+    /// # Errors
+    /// If there is no reply. [`TypedError`] distinguishes whether the command was run.
+    pub fn wait(self) -> Result<C::Reply, TypedError> {
+        self.proposal.wait_as(reply::<C>)
+    }
+
+    /// As [`Proposal::wait_for`].
+    ///
+    /// # Errors
+    /// The proposal itself, if the time is up. It continues, and can be waited for again.
+    pub fn wait_for(self, timeout: Duration) -> Result<Result<C::Reply, TypedError>, Self> {
+        let end = self.proposal.wait_for_as(timeout, reply::<C>);
+        end.map_err(Self::of)
+    }
+}
+
+impl<C: Command> Future for TypedProposal<C> {
+    type Output = Result<C::Reply, TypedError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        self.proposal.poll_outcome(context).map(reply::<C>)
+    }
+}
+
+fn reply<C: Command>(end: Option<Decided>) -> Result<C::Reply, TypedError> {
+    match end.unwrap_or(Err(Undecided::Unknown))? {
+        Reply::Command(reply) | Reply::Session(SessionReply::Done(reply)) => {
+            decode_reply::<C>(&reply)
+        }
+        Reply::Session(SessionReply::Forgotten) => Err(TypedError::Forgotten),
+        // A command gets no other reply.
+        _ => Err(TypedError::SessionExpired),
     }
 }

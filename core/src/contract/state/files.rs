@@ -77,7 +77,8 @@ impl Files {
     /// Sets the modification time of these files in `folder` to 1970, where the system permits it.
     pub(super) fn reset_times(&self, folder: &Path) {
         for name in self.0.keys() {
-            let _ = fs::File::open(folder.join(name)).and_then(|it| it.set_modified(UNIX_EPOCH));
+            let _ =
+                fs::File::open(folder.join(name)).and_then(|file| file.set_modified(UNIX_EPOCH));
         }
     }
 
@@ -85,7 +86,7 @@ impl Files {
     /// [`reset_times`](Files::reset_times). They are not if a file was created, renamed or deleted,
     /// or written and then restored. Such a file may be the journal that makes the batch atomic.
     pub(super) fn shows_all_writes(&self, after: &Files, folder: &Path) -> bool {
-        let time = |name| fs::metadata(folder.join(name)).and_then(|it| it.modified());
+        let time = |name| fs::metadata(folder.join(name)).and_then(|file| file.modified());
         let mut equal = (self.0.keys()).filter(|name| self.bytes(name) == after.bytes(name));
         equal.all(|name| time(name).is_ok_and(|time| time == UNIX_EPOCH))
     }

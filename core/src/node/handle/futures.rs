@@ -4,9 +4,10 @@
 //! may be in progress, with any executor.
 
 use super::Node;
-use super::change_steps::{MemberChange, Request};
 use super::leadership::transferred;
+use super::members::MemberChange;
 use super::operation::{Operation, or_stopped};
+use crate::node::state::requests::ChangeRequest;
 use crate::node::{
     ChangeError, ConfirmError, Leadership, ReadError, Stopped, TransferError, WaitCondition,
 };
@@ -39,7 +40,7 @@ impl Node {
     pub fn read_barrier_async(
         &self,
     ) -> impl Future<Output = Result<(), ReadError>> + Send + Unpin + use<> {
-        self.begin_read(&mut Outside::caller())
+        self.shared.begin_read(&mut Outside::caller())
     }
 
     /// As [`confirm_leadership`](Node::confirm_leadership), for async code. The result refers to
@@ -60,7 +61,7 @@ impl Node {
     pub fn snapshot_async(
         &self,
     ) -> impl Future<Output = Result<Position, Stopped>> + Send + Unpin + use<> {
-        self.begin_snapshot(&mut Outside::caller())
+        self.shared.begin_snapshot(&mut Outside::caller())
     }
 
     /// As [`change_members`](Node::change_members), for async code.
@@ -75,7 +76,7 @@ impl Node {
         &self,
         change: &Change,
     ) -> impl Future<Output = Result<(), ChangeError>> + Send + Unpin + use<> {
-        MemberChange::new(&self.shared, Request::Change(change.clone()))
+        MemberChange::new(&self.shared, ChangeRequest::Change(change.clone()))
     }
 
     /// As [`force_change_members`](Node::force_change_members), for async code.
@@ -86,7 +87,7 @@ impl Node {
         &self,
         change: &Change,
     ) -> impl Future<Output = Result<(), ChangeError>> + Send + Unpin + use<> {
-        MemberChange::new(&self.shared, Request::Force(change.clone()))
+        MemberChange::new(&self.shared, ChangeRequest::Force(change.clone()))
     }
 
     /// As [`move_member`](Node::move_member), for async code.
@@ -98,7 +99,10 @@ impl Node {
         id: u64,
         address: &str,
     ) -> impl Future<Output = Result<(), ChangeError>> + Send + Unpin + use<> {
-        MemberChange::new(&self.shared, Request::Move(NodeId(id), address.into()))
+        MemberChange::new(
+            &self.shared,
+            ChangeRequest::Move(NodeId(id), address.into()),
+        )
     }
 
     /// As [`transfer_leadership`](Node::transfer_leadership), for async code.

@@ -14,6 +14,9 @@ use crate::{Outside, Time};
 /// The outcome of a confirmation of the leadership.
 type Confirmed = Result<Term, ConfirmError>;
 
+/// The longest wait for a successor. An election takes milliseconds.
+const MAX_TRANSFER_WAIT: Duration = Duration::from_secs(1);
+
 impl Node {
     /// Whether this node is the leader of its current term. **Another node may already lead a later
     /// term.** Use [`confirm_leadership`](Node::confirm_leadership) before work that only the
@@ -221,7 +224,7 @@ impl NodeThreads {
     /// # Errors
     /// If the transfer cannot begin, or the node stopped.
     pub fn begin_transfer(&self, outside: &mut Outside, to: NodeId) -> Result<Term, TransferError> {
-        self.hand_over(outside, |state, now| state.transfer(now, to))
+        self.start_transfer(outside, |state, now| state.transfer(now, to))
     }
 
     /// As [`begin_transfer`](NodeThreads::begin_transfer), but also to a node that is silent or
@@ -230,10 +233,33 @@ impl NodeThreads {
     /// # Errors
     /// If the transfer cannot begin, or the node stopped.
     pub fn force_transfer(&self, outside: &mut Outside, to: NodeId) -> Result<Term, TransferError> {
-        self.hand_over(outside, |state, now| state.force_transfer(now, to))
+        self.start_transfer(outside, |state, now| state.force_transfer(now, to))
     }
 
-    pub(super) fn hand_over(
+    /// If this node leads, transfers the leadership to the first voter that confirms the complete
+    /// log. Waits until this node knows the next leader, but not longer than the shortest election
+    /// timeout, and a second at most. Returns whether another node leads.
+    ///
+    /// [`Node::shutdown`] does this first. A program that stops a node in another way can call it.
+    pub fn hand_over_leadership(&self, outside: &mut Outside) -> bool {
+        let mut target = None;
+        let begun = self.start_transfer(outside, |state, now| {
+            let timeout = state.raft.settings().election_timeout_min;
+            target = state.transfer_to_any(now).zip(Some(timeout));
+            Ok(())
+        });
+        let (Ok(term), Some((to, timeout))) = (begun, target) else {
+            return false;
+        };
+        let ended = WaitCondition::Transfer { to, term };
+        let timeout = Some(timeout.min(MAX_TRANSFER_WAIT));
+        let has_successor = |seen: Leadership| seen.leader.is_some_and(|leader| leader != self.id);
+        self.await_within(outside, ended, timeout, has_successor)
+            .is_ok()
+    }
+
+    /// The one path on which a transfer begins. Returns its term.
+    fn start_transfer(
         &self,
         outside: &mut Outside,
         begin: impl FnOnce(&mut NodeState, Time) -> Result<(), TransferRefused>,

@@ -10,7 +10,7 @@ use crate::lock::OneshotReceiver;
 use crate::node::{Leadership, NodeThreads, Responder, Seen, Stopped, WaitCondition, WaitError};
 
 /// A request that has begun, and the conversion of its reply; or one that was refused.
-pub(super) enum Operation<X, T, F = fn(Option<X>) -> T> {
+pub(crate) enum Operation<X, T, F = fn(Option<X>) -> T> {
     Begun(OneshotReceiver<X>, F),
     Refused(Option<T>),
 }
@@ -26,7 +26,7 @@ impl<X, T, E, F: Fn(Option<X>) -> Result<T, E>> Operation<X, Result<T, E>, F> {
         }
     }
 
-    pub(super) fn wait(self, outside: &Outside) -> Result<T, E> {
+    pub(crate) fn wait(self, outside: &Outside) -> Result<T, E> {
         match self {
             Operation::Begun(receiver, convert) => convert(receiver.wait(outside)),
             Operation::Refused(outcome) => outcome.expect(POLLED_AGAIN),

@@ -37,9 +37,7 @@ impl Node {
     #[doc(alias = "Apply")]
     #[doc(alias = "client_write")]
     pub fn propose(&self, command: impl Into<Bytes>) -> Result<Proposal, ProposeError> {
-        let (caller, receiver) = Responder::promise();
-        let index = self.propose_one(Payload::Command(command.into()), caller)?;
-        Ok(Proposal { index, receiver })
+        self.propose_payload(Payload::Command(command.into()))
     }
 
     /// Proposes a command, and calls `then` with its outcome. The apply thread runs `then`,
@@ -67,8 +65,8 @@ impl Node {
         command: impl Into<Bytes>,
         then: impl FnOnce(&Outside, Decided) + Send + 'static,
     ) -> Result<(), ProposeError> {
-        self.propose_one(Payload::Command(command.into()), Responder::call(then))?;
-        Ok(())
+        let proposal = (Payload::Command(command.into()), Responder::call(then));
+        self.shared.propose(&mut Outside::caller(), [proposal]).1
     }
 
     /// Proposes several commands in one critical section, and in as few messages as possible.
@@ -121,7 +119,7 @@ impl Node {
     /// # let (config, storage) = (Config::new(1, [1]), MemoryStorage::new());
     /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
     /// # node.wait_for_leader(Duration::from_secs(10))?;
-    /// let open = SessionRequest::Open { patience: Duration::from_secs(60) };
+    /// let open = SessionRequest::Open { timeout: Duration::from_secs(60) };
     /// let SessionReply::Opened { session } = node.call(open)?.wait()? else {
     ///     panic!("the reply to `Open` is `Opened`");
     /// };
@@ -136,9 +134,8 @@ impl Node {
     /// # Errors
     /// As [`propose`](Node::propose).
     pub fn call(&self, request: SessionRequest) -> Result<SessionCall, ProposeError> {
-        let (caller, receiver) = Responder::promise();
-        let index = self.propose_one(Payload::Session(request.into()), caller)?;
-        Ok(SessionCall { index, receiver })
+        let proposal = self.propose_payload(Payload::Session(request.into()))?;
+        Ok(SessionCall { proposal })
     }
 
     /// The length of the longest command that can be proposed, in bytes.
@@ -149,15 +146,12 @@ impl Node {
         })
     }
 
-    /// Returns the index of the entry.
-    fn propose_one(
-        &self,
-        payload: Payload,
-        caller: Responder<Decided>,
-    ) -> Result<u64, ProposeError> {
+    fn propose_payload(&self, payload: Payload) -> Result<Proposal, ProposeError> {
+        let (caller, receiver) = Responder::promise();
         let outside = &mut Outside::caller();
         let (indexes, result) = self.shared.propose_indexed(outside, [(payload, caller)]);
-        result.map(|()| indexes.start)
+        let index = indexes.start;
+        result.map(|()| Proposal { index, receiver })
     }
 }
 
@@ -204,8 +198,7 @@ pub struct Proposal {
 /// It is also a future with the same outcome as [`wait`](SessionCall::wait), for async code.
 #[must_use = "what becomes of a request is known only by waiting for it"]
 pub struct SessionCall {
-    index: u64,
-    receiver: OneshotReceiver<Decided>,
+    pub(crate) proposal: Proposal,
 }
 
 opaque_debug!(Proposal);
@@ -228,7 +221,7 @@ impl Proposal {
     /// # Errors
     /// If there is no reply. [`Undecided`] distinguishes whether the command was run.
     pub fn wait(self) -> Result<Bytes, Undecided> {
-        command(self.receiver.wait(&Outside::caller()))
+        self.wait_as(command)
     }
 
     /// As [`wait`](Proposal::wait), for at most `timeout` of the machine's time.
@@ -236,9 +229,26 @@ impl Proposal {
     /// # Errors
     /// The proposal itself, if the time is up. It continues, and can be waited for again.
     pub fn wait_for(self, timeout: Duration) -> Result<Result<Bytes, Undecided>, Proposal> {
+        self.wait_for_as(timeout, command)
+    }
+
+    /// Waits, and converts the outcome. All kinds of proposals differ only in `convert`.
+    pub(crate) fn wait_as<T>(self, convert: fn(Option<Decided>) -> T) -> T {
+        convert(self.receiver.wait(&Outside::caller()))
+    }
+
+    pub(crate) fn wait_for_as<T>(
+        self,
+        timeout: Duration,
+        convert: fn(Option<Decided>) -> T,
+    ) -> Result<T, Proposal> {
         let end = self.receiver.wait_for(&Outside::caller(), timeout);
-        end.map(command)
+        end.map(convert)
             .map_err(|receiver| Proposal { receiver, ..self })
+    }
+
+    pub(crate) fn poll_outcome(&mut self, context: &mut Context<'_>) -> Poll<Option<Decided>> {
+        Pin::new(&mut self.receiver).poll(context)
     }
 }
 
@@ -246,7 +256,7 @@ impl SessionCall {
     /// As [`Proposal::index`]. A repeated request has a later index than its first run, so a node
     /// that has applied this index has run the command.
     pub fn index(&self) -> u64 {
-        self.index
+        self.proposal.index
     }
 
     /// Waits for the outcome.
@@ -255,7 +265,7 @@ impl SessionCall {
     /// If there is no reply. **Send the request again with the same sequence number**, to this node
     /// or another one: it runs once.
     pub fn wait(self) -> Result<SessionReply, Undecided> {
-        session(self.receiver.wait(&Outside::caller()))
+        self.proposal.wait_as(session)
     }
 
     /// As [`wait`](SessionCall::wait), for at most `timeout` of the machine's time.
@@ -266,9 +276,8 @@ impl SessionCall {
         self,
         timeout: Duration,
     ) -> Result<Result<SessionReply, Undecided>, SessionCall> {
-        let end = self.receiver.wait_for(&Outside::caller(), timeout);
-        end.map(session)
-            .map_err(|receiver| SessionCall { receiver, ..self })
+        let end = self.proposal.wait_for_as(timeout, session);
+        end.map_err(|proposal| SessionCall { proposal })
     }
 }
 
@@ -276,7 +285,7 @@ impl Future for Proposal {
     type Output = Result<Bytes, Undecided>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.receiver).poll(context).map(command)
+        self.poll_outcome(context).map(command)
     }
 }
 
@@ -284,7 +293,7 @@ impl Future for SessionCall {
     type Output = Result<SessionReply, Undecided>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.receiver).poll(context).map(session)
+        self.proposal.poll_outcome(context).map(session)
     }
 }
 

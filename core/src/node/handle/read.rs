@@ -36,13 +36,7 @@ impl Node {
     #[doc(alias = "ensure_linearizable")]
     pub fn read_barrier(&self) -> Result<(), ReadError> {
         let mut outside = Outside::caller();
-        self.begin_read(&mut outside).wait(&outside)
-    }
-
-    pub(super) fn begin_read(&self, outside: &mut Outside) -> Operation<Served, Served> {
-        let (caller, receiver) = Responder::promise();
-        let begun = self.shared.read(outside, caller).map(|()| receiver);
-        Operation::new(begun, |served| served.unwrap_or(Err(ReadError::NoLeader)))
+        self.shared.begin_read(&mut outside).wait(&outside)
     }
 
     /// Waits until the state machine of this node has applied the entry with this index, for at
@@ -87,5 +81,11 @@ impl NodeThreads {
     /// If it cannot begin; `caller` receives nothing then.
     pub fn read(&self, outside: &mut Outside, caller: Responder<Served>) -> Result<(), ReadError> {
         self.run_section(outside, "read", |state, now| state.read(now, caller))
+    }
+
+    pub(crate) fn begin_read(&self, outside: &mut Outside) -> Operation<Served, Served> {
+        let (caller, receiver) = Responder::promise();
+        let begun = self.read(outside, caller).map(|()| receiver);
+        Operation::new(begun, |served| served.unwrap_or(Err(ReadError::NoLeader)))
     }
 }

@@ -1,14 +1,8 @@
 //! Shutdown. A leader first transfers its leadership.
 
-use std::time::Duration;
-
 use super::Node;
 use crate::Outside;
-use crate::node::{Leadership, NodeThreads, Stopped, WaitCondition};
-use crate::raft::TransferRefused;
-
-/// The longest wait for a successor. An election takes milliseconds.
-const MAX_TRANSFER_WAIT: Duration = Duration::from_secs(1);
+use crate::node::{Stopped, WaitCondition};
 
 impl Node {
     /// Shuts the node down: every waiting call returns [`Stopped::Shutdown`]. When this returns,
@@ -67,7 +61,10 @@ impl Node {
             // Closed here and not when the last handle is dropped, so that the caller can open the
             // storage again.
             let monitor = &self.shared.monitor;
-            drop(monitor.enter(&mut outside, "give the disk back", |it| it.take_storage()));
+            let storage = monitor.enter(&mut outside, "give the disk back", |state| {
+                state.take_storage()
+            });
+            drop(storage);
         }
         match before {
             None | Some(Stopped::Shutdown) => Ok(()),
@@ -80,31 +77,5 @@ impl Drop for Node {
     fn drop(&mut self) {
         // A reason for an earlier stop is of no interest here.
         let _ = self.stop();
-    }
-}
-
-impl NodeThreads {
-    /// If this node leads, transfers the leadership to the first voter that confirms the complete
-    /// log. Waits until this node knows the next leader, but not longer than the shortest election
-    /// timeout, and a second at most. Returns whether another node leads.
-    ///
-    /// [`Node::shutdown`] does this first. A program that stops a node in another way can call it.
-    pub fn hand_over_leadership(&self, outside: &mut Outside) -> bool {
-        let mut transfer = None;
-        let begun = self.hand_over(outside, |state, now| {
-            let to = state
-                .transfer_to_any(now)
-                .ok_or(TransferRefused::NotLeader)?;
-            let timeout = state.raft.settings().election_timeout_min;
-            transfer = Some((state.raft.id(), to, timeout.min(MAX_TRANSFER_WAIT)));
-            Ok(())
-        });
-        let (Ok(term), Some((own, to, timeout))) = (begun, transfer) else {
-            return false;
-        };
-        let ended = WaitCondition::Transfer { to, term };
-        let has_successor = |seen: Leadership| seen.leader.is_some_and(|leader| leader != own);
-        self.await_within(outside, ended, Some(timeout), has_successor)
-            .is_ok()
     }
 }

@@ -31,16 +31,7 @@ impl Node {
     /// the node continues then. The next attempt begins one election timeout later at the earliest.
     pub fn snapshot(&self) -> Result<Position, Stopped> {
         let mut outside = Outside::caller();
-        self.begin_snapshot(&mut outside).wait(&outside)
-    }
-
-    pub(super) fn begin_snapshot(
-        &self,
-        outside: &mut Outside,
-    ) -> Operation<SnapshotTaken, SnapshotTaken> {
-        let (caller, receiver) = Responder::promise();
-        let begun = self.shared.snapshot(outside, caller).map(|()| receiver);
-        Operation::new(begun, |taken| taken.unwrap_or(Err(Stopped::Shutdown)))
+        self.shared.begin_snapshot(&mut outside).wait(&outside)
     }
 }
 
@@ -57,5 +48,14 @@ impl NodeThreads {
         self.run_section(outside, "ask for a snapshot", |state, _| {
             state.want_snapshot(caller)
         })
+    }
+
+    pub(crate) fn begin_snapshot(
+        &self,
+        outside: &mut Outside,
+    ) -> Operation<SnapshotTaken, SnapshotTaken> {
+        let (caller, receiver) = Responder::promise();
+        let begun = self.snapshot(outside, caller).map(|()| receiver);
+        Operation::new(begun, |taken| taken.unwrap_or(Err(Stopped::Shutdown)))
     }
 }

@@ -1,6 +1,5 @@
 //! The start of a node: loads the storage, builds the shared state, and spawns the threads.
 
-use std::any::{Any, TypeId};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -94,14 +93,14 @@ impl Node {
             return Err(StorageError::new(why).into());
         }
         let founders = stored.founded_by(&settings.members)?;
-        let told = std::mem::replace(&mut settings.members, founders);
+        let configured = std::mem::replace(&mut settings.members, founders);
         let known = stored.members().unwrap_or(&settings.members);
-        if !told.ids().eq(known.ids()) && !told.ids().eq(settings.members.ids()) {
+        if !configured.ids().eq(known.ids()) && !configured.ids().eq(settings.members.ids()) {
             tracing::warn!(
                 target: "biglock::node",
                 node = config.id.0,
-                "the configuration names the members {told}, but the stored ones, {known}, count: \
-                 correct it, unless the members were changed while this node was down"
+                "the configuration names the members {configured}, but the stored ones, {known}, \
+                 count: correct it, unless the members were changed while this node was down"
             );
         }
         if stored.founders.is_none() {
@@ -135,8 +134,7 @@ impl Node {
         // Random even with a seed: a late answer to a read from before a restart must not match a
         // read from after it.
         raft.number_reads_from(system_random()?);
-        // The unit state machine has no code that could hold up the thread that calls it.
-        let is_unit = state_machine.type_id() == TypeId::of::<()>();
+        let has_code = state_machine.has_code();
         let mut machine = Box::new(state_machine);
         let resumption = Resumption::find(&outside, &mut machine, &mut raft, &mut storage)?;
         log_start(&outside, &raft);
@@ -144,7 +142,7 @@ impl Node {
         if let Some(resumption) = resumption {
             state.resume(resumption);
         }
-        state.run_user_code_apart(!is_unit);
+        state.run_user_code_apart(has_code);
         if !config.clock.is_manual() {
             state.allow_apply_pauses(APPLY_PAUSE);
         }

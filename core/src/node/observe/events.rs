@@ -1,4 +1,4 @@
-//! The events in the life of a node, for logs and pictures: elections, votes, entries, snapshots.
+//! The events in the life of a node, for logs and diagrams: elections, votes, entries, snapshots.
 //!
 //! They follow from the difference between the states after two critical sections, so the protocol
 //! knows nothing about them.
@@ -87,7 +87,7 @@ impl fmt::Display for Event {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Observed {
     pub(super) hard_state: HardState,
-    pub(super) role: RoleKind,
+    role: RoleKind,
     campaign: Option<(Term, Option<u64>)>,
     pub(super) leader: Option<NodeId>,
     pub(super) leader_has_ended: bool,
@@ -97,7 +97,7 @@ pub(super) struct Observed {
 }
 
 impl Observed {
-    pub(super) fn of(raft: &Raft) -> Observed {
+    fn of(raft: &Raft) -> Observed {
         Observed {
             hard_state: raft.hard_state(),
             role: raft.role().kind(),
@@ -109,28 +109,13 @@ impl Observed {
             snapshot: raft.snapshot().map_or(0, |snapshot| snapshot.last.index),
         }
     }
-
-    /// The pre-vote or the election that began since `old`.
-    pub(super) fn campaign_since(&self, old: &Observed) -> Option<Event> {
-        let (_, attempt) = self.campaign.filter(|_| self.campaign != old.campaign)?;
-        Some(attempt.map_or(Event::Election, |_| Event::PreVote))
-    }
-
-    /// The snapshot that was taken or received since `old`.
-    pub(super) fn snapshot_since(&self, old: &Observed) -> Option<Event> {
-        // A node takes snapshots of committed entries.
-        (self.snapshot > old.snapshot).then_some(if self.snapshot > old.commit {
-            Event::ReceivesSnapshot(self.snapshot)
-        } else {
-            Event::TakesSnapshot(self.snapshot)
-        })
-    }
 }
 
 /// Finds the events of a node: compares its state with that of the last call.
 #[derive(Clone, Debug)]
 pub struct EventFinder {
-    seen: Observed,
+    /// The state at the last call.
+    pub(super) seen: Observed,
     /// The last answer to a vote request. A candidate repeats its request to a voter that is in
     /// contact with a leader, and gets the same answer with each heartbeat interval.
     answered: Option<(NodeId, Term, Body)>,
@@ -154,8 +139,9 @@ impl EventFinder {
         let old = std::mem::replace(&mut self.seen, now);
         let me = raft.id();
         let HardState { term, voted_for } = now.hard_state;
-        match now.campaign_since(&old) {
-            Some(event) => report(event),
+        match now.campaign.filter(|_| now.campaign != old.campaign) {
+            Some((_, Some(_attempt))) => report(Event::PreVote),
+            Some((_, None)) => report(Event::Election),
             None if term != old.hard_state.term => report(Event::NewTerm(term)),
             None => {}
         }
@@ -205,17 +191,20 @@ impl EventFinder {
 }
 
 fn compare_logs(old: &Observed, now: &Observed, raft: &Raft, mut report: impl FnMut(Event)) {
-    if let Some(event) = now.snapshot_since(old) {
-        report(event);
+    // A node takes snapshots of committed entries.
+    if now.snapshot > old.snapshot.max(old.commit) {
+        report(Event::ReceivesSnapshot(now.snapshot));
+    } else if now.snapshot > old.snapshot {
+        report(Event::TakesSnapshot(now.snapshot));
     }
-    let log = raft.log();
-    let before = log.before().index;
-    let kept = old.last.index <= before || log.term_at(old.last.index) == Some(old.last.term);
-    if !kept {
-        report(Event::Replaces(now.last));
-    } else if now.last.index > old.last.index.max(before) {
+    if now.last != old.last {
+        let before = raft.log().before().index;
         let first = old.last.index.max(before) + 1;
-        report(Event::Appends(first, now.last.index));
+        if old.last.index > before && !raft.log().contains(old.last) {
+            report(Event::Replaces(now.last));
+        } else if first <= now.last.index {
+            report(Event::Appends(first, now.last.index));
+        }
     }
     if now.commit > old.commit {
         report(Event::Commits(now.commit));

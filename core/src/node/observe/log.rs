@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 
-use super::disk_watch::DiskNews;
-use super::events::{Event, EventFinder};
+use super::disk::DiskEvent;
+use super::events::Event;
 use crate::Outside;
 use crate::node::{Leadership, LostLeader, Stopped};
-use crate::raft::{Message, Mismatch, NodeId, Raft, Term};
+use crate::raft::{Mismatch, NodeId, Raft, Term};
 
 /// The log target of these lines. Node and term come first, so that the lines are easy to compare.
 const LOG_TARGET: &str = "biglock::node";
@@ -18,29 +18,23 @@ const LOG_TARGET: &str = "biglock::node";
 #[derive(Debug, Default)]
 pub struct Events {
     /// The term of the node at the end of the section.
-    term: Term,
-    all: Vec<Event>,
+    pub(super) term: Term,
+    /// Empty unless they [are wanted](Events::are_wanted).
+    pub(super) all: Vec<Event>,
     /// Set in the section that lost the leader.
-    lost: Option<Box<LostLeader>>,
+    pub(super) lost: Option<Box<LostLeader>>,
     /// Set in the section that found this shortest election timeout too short.
-    slow_elections: Option<Duration>,
+    pub(super) slow_elections: Option<Duration>,
     /// Set in the section that stopped the node.
-    stopped: Option<Box<Stopped>>,
-    disk: Vec<DiskNews>,
+    pub(super) stopped: Option<Box<Stopped>>,
+    pub(super) disk: Vec<DiskEvent>,
 }
 
 impl Events {
-    /// Adds what is logged even if the log does not want other events: the loss of the leader, the
-    /// timeout that is too short for elections, and news of the disk.
-    pub(crate) fn add(
-        &mut self,
-        lost: Option<LostLeader>,
-        slow_elections: Option<Duration>,
-        disk: Vec<DiskNews>,
-    ) {
-        self.lost = lost.map(Box::new);
-        self.slow_elections = slow_elections;
-        self.disk = disk;
+    /// Whether any subscriber may want debug lines. This reads one number and calls no subscriber,
+    /// which could block: the caller holds the lock.
+    pub(super) fn are_wanted() -> bool {
+        STATIC_MAX_LEVEL >= LevelFilter::DEBUG && LevelFilter::current() >= LevelFilter::DEBUG
     }
 
     /// Logs what a section of this node changed. Call it before the messages of the section leave.
@@ -50,8 +44,8 @@ impl Events {
         if std::thread::panicking() {
             return;
         }
-        for news in &self.disk {
-            log_disk(node, news);
+        for event in &self.disk {
+            log_disk(node, event);
         }
         if let Some(lost) = &self.lost {
             let (node, term, leader, why) = (node.0, lost.term.0, lost.leader.0, lost.why);
@@ -81,77 +75,34 @@ impl Events {
     }
 }
 
-/// Finds the events that a node logs. Costs nothing unless the log wants them.
-pub(crate) struct EventLog {
-    finder: Option<EventFinder>,
-    stopped: bool,
-}
-
-impl EventLog {
-    pub(crate) fn new(raft: &Raft) -> EventLog {
-        EventLog {
-            finder: wanted().then(|| EventFinder::new(raft)),
-            stopped: false,
-        }
-    }
-
-    /// Adds the events of the section that ends now, in which the node decided to send these
-    /// messages.
-    pub(crate) fn take_into(
-        &mut self,
-        events: &mut Events,
-        raft: &Raft,
-        messages: &[Message],
-        stopped: Option<&Stopped>,
-    ) {
-        events.term = raft.term();
-        if !wanted() {
-            self.finder = None;
-            return;
-        }
-        let finder = self.finder.get_or_insert_with(|| EventFinder::new(raft));
-        let all = &mut events.all;
-        finder.compare(raft, |event| all.push(event));
-        all.extend(messages.iter().filter_map(|message| finder.answer(message)));
-        let is_new = stopped.is_some() && !std::mem::replace(&mut self.stopped, true);
-        events.stopped = stopped.filter(|_| is_new).cloned().map(Box::new);
-    }
-}
-
-/// Whether any subscriber may want debug lines. This reads one number and calls no subscriber,
-/// which could block: the caller holds the lock.
-fn wanted() -> bool {
-    STATIC_MAX_LEVEL >= LevelFilter::DEBUG && LevelFilter::current() >= LevelFilter::DEBUG
-}
-
 /// Logs a problem with a disk. Its end is a warning too, so that it appears in the same log.
 #[cold]
-fn log_disk(NodeId(node): NodeId, news: &DiskNews) {
-    let text = match news {
-        DiskNews::Hangs(time) => format!(
+fn log_disk(NodeId(node): NodeId, event: &DiskEvent) {
+    let text = match event {
+        DiskEvent::Hangs(time) => format!(
             "the disk hangs: an access has not ended after {time:.1?}; check the disk, and \
              replace this node if it does not recover"
         ),
-        DiskNews::IsSlow(time) => format!(
+        DiskEvent::IsSlow(time) => format!(
             "the disk is slow: several writes in a row took long, the last one {time:.0?}; check \
              the disk and what else uses it, or move the node to a faster one"
         ),
-        DiskNews::Recovered => "the disk works normally again".into(),
-        DiskNews::Damaged(problem) => format!(
+        DiskEvent::Recovered => "the disk works normally again".into(),
+        DiskEvent::Damaged(problem) => format!(
             "{problem}; this node replaces the data with a new snapshot of its state: keep it \
              running until then, and check the disk"
         ),
-        DiskNews::Replaced => "a new snapshot has replaced the damaged data".into(),
-        DiskNews::LacksRoom(problem) => format!(
+        DiskEvent::Replaced => "a new snapshot has replaced the damaged data".into(),
+        DiskEvent::LacksRoom(problem) => format!(
             "no room for a snapshot: {problem}; this node continues and tries again later: free or \
              enlarge the disk before the log fills it"
         ),
-        DiskNews::HasRoom => "the disk has room for snapshots again".into(),
-        DiskNews::FollowerStalls(id) => format!(
+        DiskEvent::HasRoom => "the disk has room for snapshots again".into(),
+        DiskEvent::FollowerStalls(id) => format!(
             "{id} replies, but confirms no new entries: its disk may hang; check its status, its \
              state machine and the link to it"
         ),
-        DiskNews::FollowerRecovered(id) => format!("{id} confirms new entries again"),
+        DiskEvent::FollowerRecovered(id) => format!("{id} confirms new entries again"),
     };
     tracing::warn!(target: "biglock::disk", node, message = %text);
 }

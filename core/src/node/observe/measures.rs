@@ -1,15 +1,22 @@
-//! What a node measures about itself. Every critical section reports to it with the lock held, so
-//! plain numbers are enough.
+//! What a node measures and logs about itself. Every critical section reports to it with the lock
+//! held, so plain numbers are enough.
 
+use std::collections::BTreeSet;
+use std::mem::replace;
 use std::time::Duration;
 
 use super::commit_latency::CommitTimer;
-use super::disk_watch::DiskWatch;
-use super::events::{Event, Observed};
-use super::leader_loss::{LeaderLoss, LostLeader, RaisedBy};
+use super::disk::DiskWatch;
+use super::events::{Event, EventFinder, Observed};
+use super::leader::{LeaderLoss, LostLeader, RaisedBy};
+use super::log::Events;
 use super::metrics::Metrics;
 use crate::Time;
-use crate::raft::{Body, Message, Raft, RoleKind, Write};
+use crate::node::{Leadership, Stopped, Work};
+use crate::raft::{Body, Message, Mismatch, NodeId, Position, Raft, Write};
+
+/// A malicious sender can invent nodes. Later ones are not logged.
+const MAX_MISMATCHES: usize = 64;
 
 pub(crate) struct Measures {
     /// The counters. The gauges are read when they are asked for.
@@ -24,8 +31,26 @@ pub(crate) struct Measures {
     write_began: Time,
     /// When the snapshot began that the node is taking.
     snapshot_began: Option<Time>,
-    /// The state after the last section.
-    seen: Observed,
+    /// The one comparison of the state with that after the last section.
+    finder: EventFinder,
+    reported: Reported,
+}
+
+/// What the log and the transport have received, so that they receive each change once.
+#[derive(Default)]
+struct Reported {
+    leadership_changes: u64,
+    /// The entry with the members.
+    members: Option<Position>,
+    members_changes: u64,
+    /// Whether this node was removed from its cluster.
+    removed: bool,
+    /// Whether the members have included this node since its start.
+    was_member: bool,
+    /// Whether failed elections have lengthened the timeouts.
+    lengthened: bool,
+    mismatches: BTreeSet<(NodeId, Mismatch)>,
+    stopped: bool,
 }
 
 impl Measures {
@@ -38,7 +63,8 @@ impl Measures {
             raised: None,
             write_began: Time::ZERO,
             snapshot_began: None,
-            seen: Observed::of(raft),
+            finder: EventFinder::new(raft),
+            reported: Reported::default(),
         }
     }
 
@@ -65,49 +91,83 @@ impl Measures {
         self.counts.write_time += now.since(self.write_began);
     }
 
-    /// Compares the state at the end of a section with that after the last one. Returns the leader
-    /// if it was lost.
+    /// Counts what the section that ends now has changed, and adds to its `work` what the log and
+    /// the transport must learn.
     pub(crate) fn section_ends(
         &mut self,
         raft: &Raft,
         now: Time,
         takes_snapshot: bool,
-    ) -> Option<LostLeader> {
+        work: &mut Work,
+    ) {
         self.commits.section_ends(raft, now);
         self.snapshot_began = takes_snapshot.then_some(self.snapshot_began.unwrap_or(now));
-        let new = Observed::of(raft);
-        let old = std::mem::replace(&mut self.seen, new);
-        let term = old.hard_state.term;
-        let raised = self.raised.take().filter(|_| raft.term() > term);
-        let counts = &mut self.counts;
-        match new.campaign_since(&old) {
-            Some(Event::PreVote) => counts.pre_votes_started += 1,
-            Some(_) => counts.elections_started += 1,
-            None => {}
+        let (old, raised) = (self.finder.seen, self.raised.take());
+        let (counts, events) = (&mut self.counts, &mut work.events);
+        let is_logged = Events::are_wanted();
+        counts.messages_sent += work.messages.len() as u64;
+        self.finder.compare(raft, |event| {
+            match event {
+                Event::PreVote => counts.pre_votes_started += 1,
+                Event::Election => counts.elections_started += 1,
+                Event::Leads => counts.elections_won += 1,
+                Event::Commits(index) => counts.entries_committed += index - old.commit,
+                Event::TakesSnapshot(_) => counts.snapshots_taken += 1,
+                Event::ReceivesSnapshot(_) => counts.snapshots_received += 1,
+                _ => {}
+            }
+            if is_logged {
+                events.all.push(event);
+            }
+        });
+        if is_logged {
+            let answers = work
+                .messages
+                .iter()
+                .filter_map(|sent| self.finder.answer(sent));
+            events.all.extend(answers);
         }
-        if new.role == RoleKind::Leader && old.role != RoleKind::Leader {
-            counts.elections_won += 1;
+        events.term = raft.term();
+        events.disk = self.disk.take_events(raft);
+        if (raft.term(), raft.leader()) != (old.hard_state.term, old.leader) {
+            self.leadership_changed(raft, now, (&old, raised), work);
         }
-        counts.entries_committed += new.commit - old.commit;
-        match new.snapshot_since(&old) {
-            Some(Event::ReceivesSnapshot(_)) => counts.snapshots_received += 1,
-            Some(_) => counts.snapshots_taken += 1,
-            None => {}
+        self.reported.add_changes(raft, now, work);
+    }
+
+    /// In place of [`section_ends`](Measures::section_ends), once the node has stopped.
+    pub(crate) fn log_stop(&mut self, raft: &Raft, why: &Stopped, events: &mut Events) {
+        events.term = raft.term();
+        if Events::are_wanted() {
+            self.finder.compare(raft, |event| events.all.push(event));
+            let is_new = !replace(&mut self.reported.stopped, true);
+            events.stopped = is_new.then(|| Box::new(why.clone()));
         }
-        if (raft.term(), new.leader) == (term, old.leader) {
-            return None;
+    }
+
+    fn leadership_changed(
+        &mut self,
+        raft: &Raft,
+        now: Time,
+        (old, raised): (&Observed, Option<RaisedBy>),
+        work: &mut Work,
+    ) {
+        self.reported.leadership_changes += 1;
+        work.news = Some((self.reported.leadership_changes, Leadership::of(raft)));
+        self.counts.leaders_seen += u64::from(raft.leader().is_some());
+        if let Some(leader) = old.leader.filter(|_| raft.leader() != old.leader) {
+            let term = old.hard_state.term;
+            let raised = raised.filter(|_| raft.term() > term);
+            let lost = LostLeader {
+                leader,
+                term,
+                why: LeaderLoss::of(raft, raised, old.leader_has_ended),
+                ago: Duration::ZERO,
+            };
+            self.counts.leaders_lost += 1;
+            self.lost = Some((now, lost));
+            work.events.lost = Some(Box::new(lost));
         }
-        counts.leaders_seen += u64::from(new.leader.is_some());
-        let leader = old.leader.filter(|_| new.leader != old.leader)?;
-        counts.leaders_lost += 1;
-        let lost = LostLeader {
-            leader,
-            term,
-            why: LeaderLoss::of(raft, raised, old.leader_has_ended),
-            ago: Duration::ZERO,
-        };
-        self.lost = Some((now, lost));
-        Some(lost)
     }
 
     /// The leader that was lost last.
@@ -120,5 +180,40 @@ impl Measures {
     /// How long the node has been taking a snapshot.
     pub(crate) fn taking_snapshot(&self, now: Time) -> Option<Duration> {
         self.snapshot_began.map(|began| now.since(began))
+    }
+}
+
+impl Reported {
+    /// Adds to `work` what is new about the timeouts, the members and the other data folders.
+    fn add_changes(&mut self, raft: &Raft, now: Time, work: &mut Work) {
+        let was_lengthened = replace(&mut self.lengthened, raft.has_lengthened_timeouts());
+        if self.lengthened && !was_lengthened {
+            work.events.slow_elections = Some(raft.settings().election_timeout_min);
+        }
+
+        let index = raft.members_since();
+        let term = raft.log().term_at(index).unwrap_or_default();
+        let entry = Some(Position { term, index });
+        if replace(&mut self.members, entry) != entry {
+            self.members_changes += 1;
+            work.members = Some((self.members_changes, raft.members().clone()));
+        }
+
+        self.was_member = self.was_member || raft.members().contains(raft.id());
+        // A node that joins passes through the states of its cluster from before its addition.
+        let joins = !self.was_member && !self.removed && raft.leader().is_some();
+        let removed = raft.is_removed() && !joins;
+        work.removal = (replace(&mut self.removed, removed) != removed).then_some(removed);
+
+        if raft.may_have_mismatches() {
+            work.mismatches = self.new_mismatches(raft, now);
+        }
+    }
+
+    #[cold]
+    fn new_mismatches(&mut self, raft: &Raft, now: Time) -> Vec<(NodeId, Mismatch)> {
+        let mut all = Vec::from_iter(raft.mismatches(now));
+        all.retain(|new| self.mismatches.len() < MAX_MISMATCHES && self.mismatches.insert(*new));
+        all
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use biglock_base::time::micros;
 use serde::{Deserialize, Serialize};
 
-use super::disk_status::{DiskCondition, DiskStatus};
+use super::disk::{DiskCondition, DiskStatus};
 
 /// A number of a node, with all that a metrics system wants to know about it.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -11,10 +11,9 @@ use biglock_base::time::optional_micros;
 use serde::{Deserialize, Serialize};
 
 use super::commit_latency::CommitLatency;
-use super::disk_status::DiskStatus;
-use super::leader_loss::LostLeader;
-use super::no_leader::NoLeader;
-use crate::compat::node_fields::Original;
+use super::disk::DiskStatus;
+use super::leader::{LostLeader, NoLeader};
+use crate::compat::fields::Original;
 use crate::raft::{
     FollowerProgress, Mismatch, NodeId, Position, Raft, RoleKind, SnapshotProgress, Term,
 };
@@ -89,7 +88,7 @@ pub struct Status {
     /// Whether its disk is slow, hung or damaged, and which followers do not write.
     pub disk: DiskStatus,
 
-    // For earlier releases. `compat/node_status.rs` fills, compares and serializes them.
+    // For earlier releases. `compat/fields.rs` fills, compares and serializes them.
     pub(crate) original: Original,
     /// The former name of [`last_log`](Status::last_log).
     #[doc(hidden)]

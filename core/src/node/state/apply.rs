@@ -1,26 +1,80 @@
 //! The sections that lend the state machine to a thread with its next job, and take it back.
 
-use super::{NodeState, Taking};
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use super::NodeState;
+use super::snapshots::Taking;
 use crate::Time;
-use crate::node::{Applier, ApplyResult, Job, Resumption, Stopped, Work};
+use crate::node::{Applier, ApplyResult, Job, Resumption, StateMachine, Stopped, Work};
 
 /// The most bytes of entries that are applied in one go, so that their replies are not delayed for
 /// long.
 const MAX_JOB_BYTES: usize = 256 << 10;
 
+/// Entries of this size, in bytes, are worth a wake-up during a pause.
+const WORTH_WAKING: usize = 16 << 10;
+
+/// The state machine of a node, and which thread may run it when.
+pub(super) struct Apply {
+    /// The replicated state, unless a thread is applying. The thread that takes it applies until it
+    /// returns it.
+    pub(super) applier: Option<Applier>,
+    /// Whether the thread that learns of a committed entry applies it. A running node does this
+    /// only if its state machine has no code. Models do it with every instant state machine.
+    pub(super) is_instant: bool,
+    /// Whether the thread that learns of a result runs the callback for it. In a running node the
+    /// apply thread does it.
+    pub(super) instant_calls: bool,
+    /// Whether the state machine keeps its state across a restart.
+    state_on_disk: bool,
+    /// The commit index at the end of the latest section that left term and vote durable.
+    pub(super) commit_in_durable_term: u64,
+    pause: Pause,
+}
+
+/// When the apply thread of a busy follower pauses. By default it never does.
+///
+/// Each message of a busy leader commits further entries. If each one woke the apply thread, the
+/// follower would pay for that before it replies. So the thread pauses after a job that closely
+/// followed another one, and then applies all new entries together. No caller waits for a pause.
+#[derive(Debug, Default)]
+struct Pause {
+    length: Duration,
+    /// The node is busy if a job ends before this time.
+    busy_until: Time,
+    /// The end of the current pause.
+    end: Option<Time>,
+}
+
+impl Apply {
+    pub(super) fn new(machine: Box<dyn StateMachine>) -> Apply {
+        Apply {
+            is_instant: machine.is_instant(),
+            instant_calls: machine.is_instant(),
+            applier: Some(Applier::new(machine)),
+            state_on_disk: false,
+            commit_in_durable_term: 0,
+            pause: Pause::default(),
+        }
+    }
+}
+
 impl NodeState {
     /// Leaves all code of the user to the apply thread from now on, so that it delays no vote and
     /// no heartbeat. A state machine without code can stay with the thread that learns of an entry.
     pub fn run_user_code_apart(&mut self, machine_has_code: bool) {
-        self.instant_calls = false;
-        self.instant_state &= !machine_has_code;
+        self.apply.instant_calls = false;
+        self.apply.is_instant &= !machine_has_code;
     }
 
     /// Continues with the state that the state machine has on disk. Call it before any section.
     pub fn resume(&mut self, from: Resumption) {
-        self.state_on_disk = true;
-        self.commit_in_durable_term = self.raft.commit();
-        let applier = self.applier.as_mut().expect("no job has begun");
+        self.apply.state_on_disk = true;
+        self.apply.commit_in_durable_term = self.raft.commit();
+        let applier = self.apply.applier.as_mut().expect("no job has begun");
         applier.resume(from);
     }
 
@@ -33,13 +87,13 @@ impl NodeState {
     ///
     /// Callers that wait for later entries depend on other nodes or on the disk, so they time out.
     pub(super) fn applicable(&self) -> u64 {
-        if !self.state_on_disk {
+        if !self.apply.state_on_disk {
             return self.raft.commit();
         }
         let commit = if self.raft.is_hard_state_durable() {
             self.raft.commit()
         } else {
-            self.commit_in_durable_term
+            self.apply.commit_in_durable_term
         };
         let durable = commit.min(self.raft.durable_log());
         if durable < self.raft.log().before().index {
@@ -52,12 +106,12 @@ impl NodeState {
 
     /// Whether there is work for the apply thread.
     pub fn has_job(&self) -> bool {
-        let has = if self.instant_state {
+        let has = if self.apply.is_instant {
             self.needs_apply_thread()
         } else {
             self.needs_apply_thread() || (self.has_entries() && !self.is_apply_paused())
         };
-        has && self.stopped.is_none() && self.applier.is_some()
+        has && self.stopped.is_none() && self.apply.applier.is_some()
     }
 
     /// Whether there is a job or a callback for the apply thread.
@@ -99,7 +153,7 @@ impl NodeState {
         let job = if applied < self.raft.log().before().index {
             // Entries that are no longer in the log are in the snapshot.
             let snapshot = self.raft.snapshot().filter(|_| self.has_entries())?;
-            self.applier.as_mut()?.expect_snapshot(snapshot.time);
+            self.apply.applier.as_mut()?.expect_snapshot(snapshot.time);
             if self.raft.stores_snapshots() {
                 Job::RestoreStored(snapshot.last)
             } else {
@@ -119,23 +173,23 @@ impl NodeState {
         } else {
             return self.take_entries();
         };
-        self.applier.take().map(|applier| (applier, job))
+        self.apply.applier.take().map(|applier| (applier, job))
     }
 
     pub(super) fn take_entries(&mut self) -> Option<(Applier, Job)> {
-        if self.stopped.is_some() || self.applier.is_none() || !self.has_entries() {
+        if self.stopped.is_some() || self.apply.applier.is_none() || !self.has_entries() {
             return None;
         }
         let (first, commit) = (self.raft.applied() + 1, self.applicable());
         // The end of a batch on disk costs more than a copy of its entries.
         let shared = self.raft.log().shared_until(first);
-        let shared = shared.filter(|_| !self.state_on_disk);
+        let shared = shared.filter(|_| !self.apply.state_on_disk);
         let last = shared.map_or(commit, |shared| shared.min(commit));
         // Entries that follow are left for the next job: a follower learns that the last entries
         // are committed when the next ones arrive.
         let entries = self.raft.log().share_until(first, last, MAX_JOB_BYTES);
         let job = Job::Apply { first, entries };
-        self.applier.take().map(|applier| (applier, job))
+        self.apply.applier.take().map(|applier| (applier, job))
     }
 
     /// Returns the replicated state after a job, with its result.
@@ -147,7 +201,7 @@ impl NodeState {
         // The storage deletes a snapshot that a later one replaces. The next job restores that one.
         let latest = self.raft.snapshot().map(|snapshot| snapshot.last.index);
         let is_replaced = applier.unopened.take().is_some_and(|of| Some(of) < latest);
-        self.applier = Some(applier);
+        self.apply.applier = Some(applier);
         match done {
             ApplyResult::Unreadable(_) if is_replaced => {}
             ApplyResult::Restored(index) => {
@@ -166,10 +220,10 @@ impl NodeState {
             }
             ApplyResult::Frozen(frozen) => self.taking = Taking::Frozen(frozen),
             ApplyResult::Unreadable(error) => self.stop(Stopped::Storage(error.into_loss())),
-            ApplyResult::Failed(error) => match error.failed_step() {
+            ApplyResult::Failed(error) => match error.failed_step {
                 Some(step) => match step.lack_of_room() {
                     Some(error) => self.abandon_snapshot(error),
-                    None => self.stop(Stopped::StateMachineFailed(step)),
+                    None => self.stop(Stopped::StateMachineFailed(*step)),
                 },
                 None => self.stop(Stopped::StateMachine(error)),
             },
@@ -178,5 +232,45 @@ impl NodeState {
             let at = self.at(now);
             self.raft.raise_state_version(at);
         }
+    }
+
+    /// Lets the apply thread of a busy follower pause for this time between two jobs, unless a
+    /// caller waits. Only time ends a pause, so a node with a manual clock does not call this.
+    pub fn allow_apply_pauses(&mut self, length: Duration) {
+        self.apply.pause.length = length;
+    }
+
+    /// When the current pause of the apply thread ends.
+    pub fn apply_pause_end(&self) -> Option<Time> {
+        self.apply.pause.end
+    }
+
+    /// Ends the pause of the apply thread if its time is over.
+    pub fn end_apply_pause(&mut self, now: Time) {
+        self.apply.pause.end.take_if(|end| *end <= now);
+    }
+
+    /// Whether committed entries wait for the end of the pause.
+    fn is_apply_paused(&self) -> bool {
+        self.apply.pause.end.is_some() && self.entries_can_wait()
+    }
+
+    /// Begins a pause after a job, if the node is busy and the apply thread has caught up.
+    fn begin_apply_pause(&mut self, now: Time) {
+        let (length, busy_until) = (self.apply.pause.length, self.apply.pause.busy_until);
+        let is_done = !self.apply.is_instant && !self.has_entries();
+        let pauses = now < busy_until && is_done && self.entries_can_wait();
+        let end = pauses.then(|| now + length);
+        self.apply.pause.end = end;
+        self.apply.pause.busy_until = end.unwrap_or(now) + length;
+    }
+
+    fn entries_can_wait(&self) -> bool {
+        // A follower whose backlog is full drops further entries.
+        let limit = WORTH_WAKING.min(self.raft.settings().max_unapplied / 4);
+        self.raft.role().leading().is_none()
+            && self.raft.unapplied_bytes() < limit
+            && !self.pending.awaits_entries()
+            && !self.watches.awaits_entries()
     }
 }

@@ -1,14 +1,41 @@
 //! The sections that lend the storage to a thread, and take it back.
 
 use super::NodeState;
+use super::damage::Damage;
+use super::no_room::Shortage;
 use crate::node::{Stopped, WaitCondition, Work};
 use crate::raft::{Write, WriteId};
 use crate::{Storage, StorageError, Time};
 
+/// The storage of a node, and the problems that it has had.
+pub(super) struct Disk {
+    /// The storage, unless a thread is writing. **The thread that takes it writes until it returns
+    /// it**, so writes reach the disk in order. A change of term or vote is written by the thread
+    /// that made it, so that no vote waits for another thread to wake. Entries are written by the
+    /// disk thread, so that neither a proposing nor a receiving thread waits for the disk.
+    pub(super) storage: Option<Box<dyn Storage>>,
+    /// Whether the storage is instant. Then the thread that has something to write writes it
+    /// itself.
+    pub(super) is_instant: bool,
+    pub(super) shortage: Shortage,
+    pub(super) damage: Damage,
+}
+
+impl Disk {
+    pub(super) fn new(storage: Box<dyn Storage>) -> Disk {
+        Disk {
+            is_instant: storage.is_instant(),
+            storage: Some(storage),
+            shortage: Shortage::default(),
+            damage: Damage::default(),
+        }
+    }
+}
+
 impl NodeState {
     /// Whether there is work for the disk thread.
     pub fn has_write(&self) -> bool {
-        let is_free = self.stopped.is_none() && self.storage.is_some();
+        let is_free = self.stopped.is_none() && self.disk.storage.is_some();
         is_free && !self.raft.is_durable() && !self.holds_write()
     }
 
@@ -22,17 +49,18 @@ impl NodeState {
 
     /// Takes everything that is to be written, and the storage.
     pub fn take_write(&mut self) -> Option<(Box<dyn Storage>, Write)> {
-        if self.stopped.is_some() || self.storage.is_none() || self.holds_write() {
+        if self.stopped.is_some() || self.disk.storage.is_none() || self.holds_write() {
             return None;
         }
         let write = self.next_write()?;
         self.measures.write_begins(&self.raft, &write, self.now);
-        if !self.instant_disk {
-            let snapshot = write.batch.snapshot.as_ref().map_or(0, |it| it.data.len());
-            let bytes = self.raft.bytes_being_written() + snapshot as u64;
+        if !self.disk.is_instant {
+            let snapshot = write.batch.snapshot.as_ref();
+            let snapshot_bytes = snapshot.map_or(0, |snapshot| snapshot.data.len());
+            let bytes = self.raft.bytes_being_written() + snapshot_bytes as u64;
             self.measures.disk.write_begins(self.now, bytes);
         }
-        self.storage.take().map(|storage| (storage, write))
+        self.disk.storage.take().map(|storage| (storage, write))
     }
 
     /// Returns the storage after a write, with the number of the write and its result. After an
@@ -45,8 +73,8 @@ impl NodeState {
         result: Result<(), StorageError>,
     ) {
         self.now = now;
-        self.storage = Some(storage);
-        match (result, self.shortage.attempt.take()) {
+        self.disk.storage = Some(storage);
+        match (result, self.disk.shortage.attempt.take()) {
             (Ok(()), attempt) => {
                 self.raft.written(id);
                 if attempt.is_some() {
@@ -65,9 +93,9 @@ impl NodeState {
 
     /// Lets the voters show that they can write, if a caller waits until one may lose its vote. An
     /// instant storage does not hang.
-    pub(crate) fn probe_disks(&mut self, condition: WaitCondition) {
+    pub(super) fn probe_disks(&mut self, condition: WaitCondition) {
         if let WaitCondition::MemberChange { without, asked } = condition
-            && let Some(id) = without.filter(|_| !self.instant_disk && self.stopped.is_none())
+            && let Some(id) = without.filter(|_| !self.disk.is_instant && self.stopped.is_none())
         {
             self.raft.probe_disks(id, asked);
         }
@@ -75,9 +103,6 @@ impl NodeState {
 
     /// Takes the storage from a stopped node. Returns nothing while a thread still writes.
     pub fn take_storage(&mut self) -> Option<Box<dyn Storage>> {
-        match self.stopped {
-            Some(_) => self.storage.take(),
-            None => None,
-        }
+        self.disk.storage.take_if(|_| self.stopped.is_some())
     }
 }

@@ -15,13 +15,31 @@ const FIRST_PAUSE: u32 = 4;
 /// The pause doubles this often. A follower that needs a snapshot waits for its end.
 const MAX_DOUBLINGS: u32 = 4;
 
+/// What this node needs to continue after a snapshot that finds no room.
+#[derive(Default)]
+pub(super) struct Shortage {
+    /// How many snapshots in a row have found none.
+    failures: u32,
+    /// When the latest of them failed, and when the pause after it ends.
+    pause: Option<(Time, Time)>,
+    /// The end of this node's snapshot for the next write, and the covered entries that no write
+    /// has had.
+    covered: Option<(Position, Vec<Entry>)>,
+    /// A copy of the write in progress, if it has the data of a snapshot. Also the entries that can
+    /// take the place of that snapshot, unless it was received.
+    pub(super) attempt: Option<(Write, Option<Vec<Entry>>)>,
+    /// The write that follows a refused one.
+    pub(super) repeated: Option<Write>,
+}
+
 impl NodeState {
     /// Fails the callers that wait for a snapshot, and begins a pause.
     pub(super) fn abandon_snapshot(&mut self, error: StorageError) {
-        let timeouts = FIRST_PAUSE << self.shortage.failures.min(MAX_DOUBLINGS);
+        let shortage = &mut self.disk.shortage;
+        let timeouts = FIRST_PAUSE << shortage.failures.min(MAX_DOUBLINGS);
         let timeout = self.raft.settings().election_timeout_max;
-        self.shortage.failures = self.shortage.failures.saturating_add(1);
-        self.shortage.pause = Some((self.now, self.now + timeout.saturating_mul(timeouts)));
+        shortage.failures = shortage.failures.saturating_add(1);
+        shortage.pause = Some((self.now, self.now + timeout.saturating_mul(timeouts)));
         self.raft.pause_snapshots();
         self.measures.disk.snapshot_abandoned(&error);
         self.pending
@@ -30,22 +48,22 @@ impl NodeState {
 
     /// Records that a snapshot has found room.
     pub(super) fn snapshot_stored(&mut self) {
-        self.shortage.failures = 0;
+        self.disk.shortage.failures = 0;
         self.measures.disk.snapshot_stored();
         self.resume_snapshots();
     }
 
     /// Whether an abandoned snapshot is still to be made up for.
     pub(super) fn owes_snapshot(&self) -> bool {
-        let raft = &self.raft;
-        let is_behind = || raft.snapshot().map_or(0, |it| it.last.index) < raft.applied();
-        let is_stored = || !raft.has_unwritten_snapshot() && self.shortage.attempt.is_none();
-        self.shortage.failures > 0 && is_behind() && is_stored() && raft.knows_members()
+        let (raft, shortage) = (&self.raft, &self.disk.shortage);
+        let is_behind = || raft.snapshot().map_or(0, |latest| latest.last.index) < raft.applied();
+        let is_stored = || !raft.has_unwritten_snapshot() && shortage.attempt.is_none();
+        shortage.failures > 0 && is_behind() && is_stored() && raft.knows_members()
     }
 
     /// When the pause ends. A caller shortens it, because its operator may have made room.
     pub(super) fn snapshot_pause_end(&self) -> Option<Time> {
-        let (began, end) = self.shortage.pause?;
+        let (began, end) = self.disk.shortage.pause?;
         Some(if self.pending.awaits_snapshots() {
             began + self.raft.settings().election_timeout_max
         } else {
@@ -61,38 +79,39 @@ impl NodeState {
     }
 
     fn resume_snapshots(&mut self) {
-        self.shortage.pause = None;
+        self.disk.shortage.pause = None;
         if self.raft.has_unstored_snapshot() {
-            self.shortage.covered = self.raft.snapshot().map(|it| (it.last, Vec::new()));
+            let latest = self.raft.snapshot();
+            self.disk.shortage.covered = latest.map(|snapshot| (snapshot.last, Vec::new()));
         }
         self.raft.resume_snapshots();
     }
 
     /// Keeps the unwritten entries that a snapshot of this node is about to remove from the log.
     pub(super) fn keep_covered_entries(&mut self, last: Position) {
-        let latest = self.raft.snapshot().map(|it| it.last);
+        let latest = self.raft.snapshot().map(|snapshot| snapshot.last);
         if latest >= Some(last) {
             return;
         }
-        let mut entries = match self.shortage.covered.take() {
+        let mut entries = match self.disk.shortage.covered.take() {
             Some((of, entries)) if Some(of) == latest => entries,
             // The storage lacks a received snapshot, and no entries can replace that.
             _ if self.raft.has_unwritten_snapshot() => return,
             _ => Vec::new(),
         };
         entries.extend(self.raft.unwritten_entries(last.index).cloned());
-        self.shortage.covered = Some((last, entries));
+        self.disk.shortage.covered = Some((last, entries));
     }
 
     /// Whether the storage gets no write until the pause ends.
     pub fn holds_write(&self) -> bool {
-        let repeated = self.shortage.repeated.as_ref();
-        repeated.is_some_and(|it| it.batch.snapshot.is_some()) && self.raft.pauses_snapshots()
+        let repeated = self.disk.shortage.repeated.as_ref();
+        repeated.is_some_and(|write| write.batch.snapshot.is_some()) && self.raft.pauses_snapshots()
     }
 
     /// The next write. One with the data of a snapshot is remembered until it ends.
     pub(super) fn next_write(&mut self) -> Option<Write> {
-        let shortage = &mut self.shortage;
+        let shortage = &mut self.disk.shortage;
         let write = shortage.repeated.take();
         let write = write.or_else(|| self.raft.take_write())?;
         if let Some(snapshot) = &write.batch.snapshot
@@ -119,6 +138,6 @@ impl NodeState {
             }
             self.raft.leave_snapshot_unstored();
         }
-        self.shortage.repeated = Some(write);
+        self.disk.shortage.repeated = Some(write);
     }
 }

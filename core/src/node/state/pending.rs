@@ -1,6 +1,5 @@
 //! The callers that wait for a result, each with its own request.
 
-mod confirmations;
 #[cfg(test)]
 mod tests;
 
@@ -8,7 +7,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 use std::time::Duration;
 
-use self::confirmations::Confirmations;
 use crate::Time;
 use crate::node::{
     Completion, Decided, ReadError, Reply, Responder, Served, SnapshotTaken, Stopped, Undecided,
@@ -79,7 +77,13 @@ impl PendingRequests {
     }
 
     pub(super) fn add_confirmation(&mut self, id: ReadId, term: Term, caller: Responder<Served>) {
-        self.confirmations.add(id, term, caller);
+        let confirmation = Confirmation {
+            term,
+            answer: None,
+            deadline: Time::NEVER,
+            caller,
+        };
+        self.confirmations.0.insert(id, confirmation);
     }
 
     /// Ends the confirmations that are decided. `led` is the term that this node leads now.
@@ -152,12 +156,12 @@ impl PendingRequests {
             while replies.next_if(|(at, _)| *at < index).is_some() {}
             // Take the reply only if index and term match. Otherwise the proposal that it belongs
             // to may follow.
-            let what = match replies.next_if(|(at, (of, _))| (*at, *of) == (index, term)) {
+            let outcome = match replies.next_if(|(at, (of, _))| (*at, *of) == (index, term)) {
                 Some((_, (_, reply))) => Ok(reply),
                 None if index < first => Err(Undecided::Unknown),
                 None => Err(Undecided::Lost),
             };
-            self.results.push(Completion::Proposal(caller, what));
+            self.results.push(Completion::Proposal(caller, outcome));
         }
         if newest > self.applied_term {
             self.applied_term = newest;
@@ -179,7 +183,7 @@ impl PendingRequests {
         let skipped = self.proposed_up_to(index);
         let skipped = self.proposals.drain(..skipped);
         self.results
-            .extend(skipped.map(|it| it.fail(Undecided::Unknown)));
+            .extend(skipped.map(|proposed| proposed.fail(Undecided::Unknown)));
         self.serve_reads(index);
     }
 
@@ -270,12 +274,12 @@ impl PendingRequests {
         self.abandon_at
     }
 
-    /// The proposals have waited for `patience` once more. Repeats that wait, unless they have had
+    /// The proposals have waited for `timeout` once more. Repeats that wait, unless they have had
     /// the time that they need.
-    pub(super) fn prolong(&mut self, now: Time, patience: Duration, needed: Duration) {
-        self.prolonged = self.prolonged.saturating_add(patience);
+    pub(super) fn prolong(&mut self, now: Time, timeout: Duration, needed: Duration) {
+        self.prolonged = self.prolonged.saturating_add(timeout);
         if self.prolonged < needed {
-            self.abandon_at = Some(now + patience);
+            self.abandon_at = Some(now + timeout);
         }
     }
 
@@ -295,7 +299,8 @@ impl PendingRequests {
             self.refuse_stopped(proposed.caller, why);
         }
         let reads = take(&mut self.reads).into_values();
-        let reads = reads.chain(self.confirmations.take_all());
+        let confirmations = take(&mut self.confirmations.0).into_values();
+        let reads = reads.chain(confirmations.map(|confirmation| confirmation.caller));
         let ready = take(&mut self.ready).into_values().flatten();
         for caller in reads.chain(ready.map(|(_, caller)| caller)) {
             self.add_result(Completion::Read(caller, Err(why.clone().into())));
@@ -340,11 +345,69 @@ impl PendingRequests {
     /// The number of waiting reads.
     pub(super) fn reads_waiting(&self) -> usize {
         let ready: usize = self.ready.values().map(Vec::len).sum();
-        self.reads.len() + ready + self.confirmations.len()
+        self.reads.len() + ready + self.confirmations.0.len()
     }
 
     /// The number of waiting callers.
     pub(super) fn len(&self) -> usize {
         self.proposals.len() + self.reads_waiting() + self.snapshots.len() + self.taken.len()
+    }
+}
+
+/// A caller that waits until the leadership of this node is confirmed.
+///
+/// It has a read that no lease answers. The read counts only while this node still leads the term
+/// in which it began, so its answer is from a heartbeat round of this node, not of a successor.
+struct Confirmation {
+    /// The term that this node led when the read began.
+    term: Term,
+    answer: Option<ReadAnswer>,
+    /// When it is given up, if the index in the answer is not applicable by then.
+    deadline: Time,
+    caller: Responder<Served>,
+}
+
+/// The confirmations in the order of their reads, which is also the order of their answers.
+#[derive(Default)]
+struct Confirmations(BTreeMap<ReadId, Confirmation>);
+
+impl Confirmations {
+    /// Records the answer to a read, if a confirmation waits for it.
+    fn record(&mut self, answer: ReadAnswer, deadline: Time) {
+        if let Some(confirmation) = self.0.get_mut(&answer.id) {
+            (confirmation.answer, confirmation.deadline) = (Some(answer), deadline);
+        }
+    }
+
+    /// When the first confirmation is given up, if it waits for an index that is not applicable.
+    fn deadline(&self, applicable: u64) -> Option<Time> {
+        let first = self.0.values().next()?;
+        (first.answer?.index? > applicable).then_some(first.deadline)
+    }
+
+    /// Lets the confirmations fail whose index is not applicable at their deadline.
+    fn give_up(&mut self, applicable: u64, now: Time) {
+        for late in self.0.values_mut().filter(|one| one.deadline <= now) {
+            if let Some(answer) = &mut late.answer {
+                answer.index.take_if(|index| *index > applicable);
+            }
+        }
+    }
+
+    /// Takes the first confirmation, if it is decided. `led` is the term that this node leads now.
+    fn take_decided(&mut self, led: Option<Term>, applied: u64) -> Option<Completion> {
+        let first = self.0.first_entry()?;
+        let still_leads = led == Some(first.get().term);
+        let index = if still_leads {
+            first.get().answer?.index
+        } else {
+            None
+        };
+        let outcome = match index {
+            Some(index) if applied < index => return None,
+            Some(_) => Ok(()),
+            None => Err(ReadError::NoLeader),
+        };
+        Some(Completion::Read(first.remove().caller, outcome))
     }
 }

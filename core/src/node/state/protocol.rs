@@ -1,8 +1,11 @@
 //! The sections that drive the protocol: messages, elections and heartbeats.
 
-use super::{Campaign, NodeState};
-use crate::raft::{Ballot, ProcessCheck, Verdict};
+use super::NodeState;
+use crate::raft::{Ballot, ProcessCheck, Term, Verdict};
 use crate::{Message, Time};
+
+/// Identifies a campaign: its term, and the attempt if it is a pre-vote.
+pub(super) type Campaign = (Term, Option<u64>);
 
 impl NodeState {
     /// Handles a message. If it wins a pre-vote, the election begins without another thread.
@@ -100,8 +103,8 @@ impl NodeState {
         if self.pending.abandon_at().is_some_and(|at| at <= now) {
             // Its caller would propose a long command again while the first copy is on its way.
             let needed = self.raft.time_for_longest_entry(self.applicable());
-            let patience = self.raft.settings().patience();
-            self.pending.prolong(now, patience, needed);
+            let timeout = self.raft.settings().patience();
+            self.pending.prolong(now, timeout, needed);
         }
         self.pending.abandon(self.applicable(), now);
         self.pending.give_up_blocked_reads(self.applicable(), now);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::NodeState;
 use crate::Time;
-use crate::compat::node_status::StatusRecord;
+use crate::compat::fields::StatusRecord;
 use crate::node::{Metrics, NoLeader, Status, StatusDetails};
 use crate::raft::{Position, RoleKind};
 

@@ -1,17 +1,23 @@
-//! The sections of callers: proposals, reads, snapshots, changes of the members, and watches.
-
-use std::time::Duration;
+//! The sections of callers: proposals, reads, snapshots, changes of the members, and transfers.
 
 use super::NodeState;
 use crate::Time;
 use crate::node::{
-    Completion, ConfirmError, Decided, ProposeError, ReadError, Responder, Seen, Served,
-    SnapshotTaken, Stopped, WaitCondition,
+    ConfirmError, Decided, ProposeError, ReadError, Responder, Served, SnapshotTaken, Stopped,
+    WaitCondition,
 };
 use crate::raft::{
-    Change, ChangeRefused, NodeId, Payload, Position, Raft, ReadId, StepContext, Term,
-    TransferRefused,
+    Change, ChangeRefused, NodeId, Payload, Position, ReadId, Term, TransferRefused,
 };
+
+/// A requested change of the members.
+pub(crate) enum ChangeRequest {
+    Change(Change),
+    /// A change that is made even if the cluster may stop because of it.
+    Force(Change),
+    /// Another address for a member.
+    Move(NodeId, String),
+}
 
 impl NodeState {
     /// Proposes these payloads. Each one's `Responder` receives the outcome. Those after a refused
@@ -109,22 +115,23 @@ impl NodeState {
         change: &Change,
         caller: Responder<Decided>,
     ) -> Result<(), ChangeRefused> {
-        self.begin_change(now, caller, |raft, at| raft.change_members(at, change))
+        self.begin_change(now, &ChangeRequest::Change(change.clone()), None, caller)
     }
 
-    /// Begins the change of the members that `append` appends to the log.
+    /// Begins any change of the members. With `asked`, a [`ChangeRequest::Change`] needs a majority
+    /// of the remaining voters that has replied since then.
     pub(crate) fn begin_change(
         &mut self,
         now: Time,
+        request: &ChangeRequest,
+        asked: Option<Time>,
         caller: Responder<Decided>,
-        append: impl FnOnce(&mut Raft, StepContext) -> Result<Position, ChangeRefused>,
     ) -> Result<(), ChangeRefused> {
         if let Some(why) = &self.stopped {
             self.pending.refuse_stopped(caller, why);
             return Ok(());
         }
-        let at = self.at(now);
-        match append(&mut self.raft, at) {
+        match self.append_change(now, request, asked) {
             Ok(position) => self.pending.add_proposal(position, caller),
             Err(why) => {
                 self.pending.drop_later(caller);
@@ -134,11 +141,31 @@ impl NodeState {
         Ok(())
     }
 
+    fn append_change(
+        &mut self,
+        now: Time,
+        request: &ChangeRequest,
+        asked: Option<Time>,
+    ) -> Result<Position, ChangeRefused> {
+        let at = self.at(now);
+        match request {
+            ChangeRequest::Change(change) => {
+                if let Some(asked) = asked {
+                    self.probe_disks(WaitCondition::begin_of(change, asked));
+                    self.raft.check_majority_after(change, asked, now)?;
+                }
+                self.raft.change_members(at, change)
+            }
+            ChangeRequest::Force(change) => self.raft.force_change(at, change),
+            ChangeRequest::Move(id, address) => self.raft.move_member(at, *id, address),
+        }
+    }
+
     /// Begins a transfer of the leadership.
     pub fn transfer(&mut self, now: Time, to: NodeId) -> Result<(), TransferRefused> {
         let at = self.at(now);
         // An instant storage does not hang.
-        if !self.instant_disk && self.stopped.is_none() {
+        if !self.disk.is_instant && self.stopped.is_none() {
             self.raft.probe_target(at, to);
         }
         self.raft.transfer(at, to)
@@ -186,54 +213,5 @@ impl NodeState {
                 .snapshot_taken(covered, taken, self.raft.snapshot_write());
         }
         self.pending.durable(self.raft.durable_write());
-    }
-
-    /// Lets a caller wait until this condition holds.
-    pub fn watch(&mut self, now: Time, condition: WaitCondition, caller: Responder<Seen>) {
-        self.watch_for(now, condition, None, caller);
-    }
-
-    /// The same with a timeout, after which the caller receives the present leadership.
-    pub(crate) fn watch_for(
-        &mut self,
-        now: Time,
-        condition: WaitCondition,
-        timeout: Option<Duration>,
-        caller: Responder<Seen>,
-    ) {
-        self.now = now;
-        if let Some(why) = &self.stopped {
-            let stopped = Err(why.clone());
-            return self.pending.add_result(Completion::Seen(caller, stopped));
-        }
-        self.probe_disks(condition);
-        let timeout = timeout.or(condition.limit(&self.raft));
-        let by = timeout.map_or(Time::NEVER, |timeout| now + timeout);
-        if condition.is_reached(&self.raft, now, by) {
-            let seen = Ok(self.leadership());
-            return self.pending.add_result(Completion::Seen(caller, seen));
-        }
-        let abandoned = self.watches.take_abandoned();
-        if !abandoned.is_empty() {
-            self.pending.drop_later(abandoned);
-        }
-        self.watches.add(condition, by, caller);
-    }
-
-    /// The number of stored waits, for the models.
-    #[doc(hidden)]
-    pub fn watch_count(&self) -> usize {
-        self.watches.len()
-    }
-
-    /// Ends the waits whose conditions hold at the end of this section.
-    pub(super) fn end_watches(&mut self) {
-        let seen = self.leadership();
-        if !self.watches.may_end(seen) {
-            return;
-        }
-        for caller in self.watches.take_reached(&self.raft, self.now) {
-            self.pending.add_result(Completion::Seen(caller, Ok(seen)));
-        }
     }
 }

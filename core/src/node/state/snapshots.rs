@@ -4,16 +4,26 @@
 //! writes the frozen state to a file. The **transfer thread** reads the chunks that a leader sends,
 //! and writes those that a follower receives. So no other thread waits for a snapshot.
 
-use super::{NodeState, Taking};
+use super::NodeState;
 use crate::node::{FrozenSnapshot, Stopped};
 use crate::raft::{
     EntriesToRead, IncomingChunk, OutgoingChunk, PartialSnapshot, Position, SnapshotHead,
 };
 use crate::{StorageError, Time};
 
+/// How far this node is with a snapshot of its own.
+pub(super) enum Taking {
+    /// It takes none.
+    Nothing,
+    /// The state is frozen, and the snapshot thread has not taken it yet.
+    Frozen(Box<FrozenSnapshot>),
+    /// The snapshot thread writes it.
+    Writing,
+}
+
 /// The chunks for the transfer thread.
 #[derive(Debug, Default)]
-pub struct Pieces {
+pub struct Chunks {
     /// Chunks to read and send.
     pub to_send: Vec<OutgoingChunk>,
     /// Received chunks to write, in order.
@@ -69,7 +79,7 @@ impl NodeState {
     }
 
     /// Whether there is work for the transfer thread.
-    pub fn has_pieces(&self) -> bool {
+    pub fn has_chunks(&self) -> bool {
         let due = self.raft.has_pieces() || self.raft.has_entries_to_read();
         self.stopped().is_none() && due
     }
@@ -80,24 +90,24 @@ impl NodeState {
     }
 
     /// Takes the chunks that are due, for the transfer thread.
-    pub fn take_pieces(&mut self) -> Pieces {
+    pub fn take_chunks(&mut self) -> Chunks {
         let mut to_send = self.raft.take_pieces_to_send();
         to_send.retain(|chunk| !self.raft.is_damaged(chunk.last));
         self.measures.counts.messages_sent += to_send.len() as u64;
-        let pieces = Pieces {
+        let chunks = Chunks {
             to_send,
             to_store: self.raft.take_pieces_to_store(),
             to_read: self.raft.take_entries_to_read(),
             sending: self.raft.snapshots_sent(),
         };
-        let many = pieces.to_send.len() + pieces.to_store.len() + pieces.to_read.len();
-        let bytes = pieces.to_send.iter().map(|chunk| chunk.length).sum();
-        self.measures.disk.transfers_begin(self.now, many, bytes);
-        pieces
+        let many = chunks.to_send.len() + chunks.to_store.len() + chunks.to_read.len();
+        let bytes = chunks.to_send.iter().map(|chunk| chunk.length).sum();
+        self.measures.disk.accesses_begin(self.now, many, bytes);
+        chunks
     }
 
     /// Records that a received chunk was written. After an error the thread drops its other chunks.
-    pub fn finish_piece(
+    pub fn chunk_written(
         &mut self,
         now: Time,
         so_far: &PartialSnapshot,
@@ -106,7 +116,7 @@ impl NodeState {
     ) {
         self.now = now;
         let ended = if written.is_ok() { 1 } else { usize::MAX };
-        self.measures.disk.transfers_end(now, ended);
+        self.measures.disk.accesses_end(now, ended);
         match written {
             Ok(()) => {
                 self.raft.piece_stored(so_far, length);

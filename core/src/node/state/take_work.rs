@@ -3,14 +3,9 @@
 //! Every section ends here, and most leave little. So each part first checks whether it has
 //! anything to do, and the frequent sections fill a [`Work`] in place: it is too large to move.
 
-use std::time::Duration;
-
 use super::NodeState;
 use crate::node::Work;
-use crate::raft::{Members, Mismatch, NodeId, Position, Role};
-
-/// A malicious sender can invent nodes. Later ones are not logged.
-const MAX_MISMATCHES: usize = 64;
+use crate::raft::Role;
 
 impl NodeState {
     /// Takes the work of this section. It includes the storage if this thread must write itself:
@@ -28,7 +23,7 @@ impl NodeState {
         let mut work = Work::default();
         self.take_messages_into(&mut work);
         // A heartbeat may append an entry, and an instant storage has no disk thread.
-        if self.instant_disk && self.has_write() {
+        if self.disk.is_instant && self.has_write() {
             work.write = self.take_write();
         }
         work
@@ -37,10 +32,10 @@ impl NodeState {
     /// As [`take_work`](NodeState::take_work). `work` must be empty, except for a job, which stays.
     pub(crate) fn take_work_into(&mut self, work: &mut Work) {
         self.take_messages_into(work);
-        if self.has_write() && (self.instant_disk || !self.raft.is_hard_state_durable()) {
+        if self.has_write() && (self.disk.is_instant || !self.raft.is_hard_state_durable()) {
             work.write = self.take_write();
         }
-        let applies = self.instant_state && self.has_entries() && !self.needs_apply_thread();
+        let applies = self.apply.is_instant && self.has_entries() && !self.needs_apply_thread();
         if applies && work.job.is_none() {
             work.job = self.take_entries();
         }
@@ -50,42 +45,24 @@ impl NodeState {
         self.stop_without_data();
         self.collect_answers();
         if self.pending.has_results() {
-            if !self.instant_calls && self.stopped.is_none() {
+            if !self.apply.instant_calls && self.stopped.is_none() {
                 self.pending.leave_calls();
             }
             work.told = self.pending.take_results();
         }
-        if let stopped @ Some(_) = self.stopped.as_ref() {
-            return self
-                .events
-                .take_into(&mut work.events, &self.raft, &[], stopped);
-        }
-        let leadership = self.leadership();
-        if leadership != self.reported.leadership {
-            self.reported.leadership = leadership;
-            self.reported.leadership_changes += 1;
-            work.news = Some((self.reported.leadership_changes, leadership));
+        if let Some(why) = &self.stopped {
+            return self.measures.log_stop(&self.raft, why, &mut work.events);
         }
         work.messages = self.raft.take_messages();
-        self.measures.counts.messages_sent += work.messages.len() as u64;
-        let taking = self.takes_snapshot();
-        let lost = self.measures.section_ends(&self.raft, self.now, taking);
-        self.events
-            .take_into(&mut work.events, &self.raft, &work.messages, None);
-        let disk = self.measures.disk.take_news(&self.raft);
-        work.events.add(lost, self.take_slow_elections(), disk);
-        work.members = self.take_members();
-        work.removal = self.take_removal();
-        if self.raft.may_have_mismatches() {
-            work.mismatches = self.take_mismatches();
-        }
         work.process_check = self.process_check.take();
         work.discarded = self.raft.take_discarded();
+        let (raft, taking) = (&self.raft, self.takes_snapshot());
+        self.measures.section_ends(raft, self.now, taking, work);
     }
 
     fn collect_answers(&mut self) {
         if self.raft.is_hard_state_durable() {
-            self.commit_in_durable_term = self.raft.commit();
+            self.apply.commit_in_durable_term = self.raft.commit();
         }
         let applied = self.raft.applied();
         let deadline = self.now + self.raft.settings().patience();
@@ -101,42 +78,5 @@ impl NodeState {
             self.settle_snapshots();
         }
         self.end_watches();
-    }
-
-    /// The mismatches that are new.
-    #[cold]
-    fn take_mismatches(&mut self) -> Vec<(NodeId, Mismatch)> {
-        let logged = &mut self.reported.mismatches;
-        let mut all = Vec::from_iter(self.raft.mismatches(self.now));
-        all.retain(|new| logged.len() < MAX_MISMATCHES && logged.insert(*new));
-        all
-    }
-
-    fn take_members(&mut self) -> Option<(u64, Members)> {
-        let index = self.raft.members_since();
-        let term = self.raft.log().term_at(index).unwrap_or_default();
-        let named = Some(Position { term, index });
-        (self.reported.members != named).then(|| {
-            self.reported.members = named;
-            self.reported.members_changes += 1;
-            (self.reported.members_changes, self.raft.members().clone())
-        })
-    }
-
-    /// The shortest election timeout, if elections have just turned out to need a longer one.
-    fn take_slow_elections(&mut self) -> Option<Duration> {
-        let lengthened = self.raft.has_lengthened_timeouts();
-        let logged = std::mem::replace(&mut self.reported.lengthened, lengthened);
-        (lengthened && !logged).then(|| self.raft.settings().election_timeout_min)
-    }
-
-    fn take_removal(&mut self) -> Option<bool> {
-        let raft = &self.raft;
-        self.reported.was_member = self.reported.was_member || raft.members().contains(raft.id());
-        // A node that joins passes through the states of its cluster from before its addition.
-        let joins = !self.reported.was_member && !self.reported.removed && raft.leader().is_some();
-        let removed = raft.is_removed() && !joins;
-        let logged = std::mem::replace(&mut self.reported.removed, removed);
-        (logged != removed).then_some(removed)
     }
 }

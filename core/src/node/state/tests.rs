@@ -4,8 +4,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::*;
 use crate::lock::{Guarded, Monitor};
-use crate::node::{Digest, Job, ReadError, Responder, WaiterKind::Election};
-use crate::raft::{Body, Change, HeartbeatRound, Payload, RoleKind, Verdict, VoteResult};
+use crate::node::WaiterKind::Election;
+use crate::node::{Digest, Job, ReadError, Responder};
+use crate::raft::{
+    Body, Change, HeartbeatRound, NodeId, Payload, Position, RoleKind, Term, Verdict, VoteResult,
+};
 use crate::{Config, Entry, MemoryStorage, Message, Outside, Stored};
 
 /// A state that stays broken is detected once. Later sections read the reason, and must not panic
@@ -236,7 +239,7 @@ fn a_refused_caller_is_dropped_without_the_lock() {
     let results = shared.take_messages().told;
     results
         .into_iter()
-        .for_each(|result| result.tell(&Outside::claim("test")));
+        .for_each(|result| result.respond(&Outside::claim("test")));
     drop(proposals);
     assert_eq!(Arc::strong_count(&one), 1);
 }
@@ -282,7 +285,7 @@ fn a_read_ends_although_its_index_is_never_committed_here() {
     let due = shared.upkeep_due().expect("it is looked after");
     shared.upkeep(due);
     for result in shared.take_work().told {
-        result.tell(&Outside::claim("test"));
+        result.respond(&Outside::claim("test"));
     }
     assert_eq!(shared.waiting_callers(), 0);
     let end = awaited.wait(&Outside::claim("test"));
@@ -294,9 +297,9 @@ fn a_read_ends_although_its_index_is_never_committed_here() {
 #[test]
 fn reads_at_one_index_have_their_own_timeouts() {
     let mut shared = follower();
-    let patience = shared.raft.settings().patience();
+    let timeout = shared.raft.settings().patience();
     for half in 0..10 {
-        let now = Time::ZERO + patience / 2 * half;
+        let now = Time::ZERO + timeout / 2 * half;
         shared.upkeep(now);
         let _ = shared.take_work();
         shared.read(now, Responder::call(|_, _| {})).unwrap();
@@ -308,7 +311,7 @@ fn reads_at_one_index_have_their_own_timeouts() {
     let waiting = shared.waiting_callers();
     assert!(
         waiting <= 2,
-        "{waiting} wait, one for each half of a patience"
+        "{waiting} wait, one for each half of a timeout"
     );
 }
 

@@ -3,7 +3,8 @@
 //! The monitor takes a [`Digest`] of the state at the start and at the end of each section. It
 //! wakes the threads of each [`WaiterKind`] that could see a difference.
 
-use super::{Campaign, NodeState};
+use super::NodeState;
+use super::protocol::Campaign;
 use crate::Time;
 use crate::lock::{Guarded, sync};
 use crate::node::{Leadership, Stopped};
@@ -48,7 +49,7 @@ pub struct Digest {
     /// Whether there is work for the transfer thread, and whether snapshots are being sent.
     to_transfer: (bool, bool),
     leadership: Leadership,
-    /// Whether the node has stopped, for all audiences.
+    /// Whether the node has stopped, for all waiters.
     stopped: bool,
 }
 
@@ -83,15 +84,15 @@ impl Guarded for NodeState {
             to_write: self.has_write(),
             to_apply: self.has_apply_work(),
             to_save: self.has_frozen(),
-            to_transfer: (self.has_pieces(), self.sends_snapshots()),
+            to_transfer: (self.has_chunks(), self.sends_snapshots()),
             leadership: self.leadership(),
             stopped: self.stopped.is_some(),
         }
     }
 
     #[inline]
-    fn alarm(&self, audience: WaiterKind) -> Option<Time> {
-        match audience {
+    fn alarm(&self, waiter: WaiterKind) -> Option<Time> {
+        match waiter {
             WaiterKind::Election => self.raft.next_look(),
             WaiterKind::Leader => self.upkeep_due(),
             WaiterKind::Apply => self.apply_pause_end(),
@@ -104,20 +105,20 @@ impl Guarded for NodeState {
         }
     }
 
-    fn is_due_soon(&self, audience: WaiterKind) -> bool {
-        match audience {
+    fn is_due_soon(&self, waiter: WaiterKind) -> bool {
+        match waiter {
             // The votes follow the requests within a round trip. A pre-vote is too early.
             WaiterKind::Election => matches!(self.raft.role(), Role::Candidate { .. }),
             // A caller often proposes its next command as soon as it has a reply. With an instant
             // storage, that command is committed some microseconds later.
-            WaiterKind::Apply => self.instant_disk && self.raft.role().leading().is_some(),
+            WaiterKind::Apply => self.disk.is_instant && self.raft.role().leading().is_some(),
             _ => false,
         }
     }
 
     #[inline]
-    fn concerns(audience: WaiterKind, before: &Digest, now: &Digest) -> bool {
-        let changed = match audience {
+    fn concerns(waiter: WaiterKind, before: &Digest, now: &Digest) -> bool {
+        let changed = match waiter {
             WaiterKind::Election => before.election != now.election,
             // It waits only for a time, which is its alarm.
             WaiterKind::Leader => false,
@@ -141,17 +142,17 @@ impl Guarded for NodeState {
             self.check_watches()?;
             self.pending
                 .check(self.raft.applied(), self.stopped.is_some())?;
-            let pending = self.stopped.is_none() && self.storage.is_some();
+            let pending = self.stopped.is_none() && self.disk.storage.is_some();
             // The disk thread repeats a refused write.
-            let pending = pending && self.shortage.repeated.is_none();
+            let pending = pending && self.disk.shortage.repeated.is_none();
             if pending && !self.raft.is_hard_state_durable() {
                 return Err("term or vote must be written, and no thread took the storage".into());
             }
-            if pending && self.instant_disk && !self.raft.is_durable() {
+            if pending && self.disk.is_instant && !self.raft.is_durable() {
                 return Err("a batch must be written, and no thread took the storage".into());
             }
-            let idle = self.stopped.is_none() && self.applier.is_some();
-            if idle && self.instant_state && self.has_entries() && !self.needs_apply_thread() {
+            let idle = self.stopped.is_none() && self.apply.applier.is_some();
+            if idle && self.apply.is_instant && self.has_entries() && !self.needs_apply_thread() {
                 return Err("entries must be applied, and no thread took the state machine".into());
             }
         }
@@ -160,27 +161,5 @@ impl Guarded for NodeState {
 
     fn give_up(&mut self, section: &'static str) {
         self.stop(Stopped::Broken { section });
-    }
-}
-
-impl NodeState {
-    /// Checks that no stored watch has a condition that holds, and that a timer ends each watch
-    /// with a deadline.
-    pub(super) fn check_watches(&self) -> Result<(), String> {
-        let evaluated = self.watches.evaluated;
-        for (goal, deadline) in self.watches.conditions() {
-            if self.stopped.is_some() || goal.is_reached(&self.raft, evaluated, deadline) {
-                return Err(format!(
-                    "lost wake-up: a caller still waits for the goal {goal:?}, which is reached"
-                ));
-            }
-            // Time alone must not reach the goal before the leader thread wakes.
-            let wakes = self.upkeep_due().unwrap_or(Time::NEVER);
-            let asleep = Time::from_nanos(wakes.as_nanos().saturating_sub(1)).max(evaluated);
-            if goal.is_reached(&self.raft, asleep, deadline) {
-                return Err(format!("no timer ends the wait for the goal {goal:?}"));
-            }
-        }
-        Ok(())
     }
 }

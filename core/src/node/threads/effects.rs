@@ -17,7 +17,7 @@ impl NodeThreads {
         loop {
             // A caller that waits for a change may hold a lock that the log or the transport needs.
             let watches = work.told.extract_if(.., |result| result.ends_a_watch());
-            watches.for_each(|result| result.tell(outside));
+            watches.for_each(|result| result.respond(outside));
             self.report_changes(outside, &mut work);
             if !work.messages.is_empty() {
                 self.transport.send(outside, &take(&mut work.messages));
@@ -26,7 +26,7 @@ impl NodeThreads {
                 self.transport.check_process(outside, check);
             }
             if !work.told.is_empty() {
-                Completion::tell_all(take(&mut work.told), outside);
+                Completion::respond_all(take(&mut work.told), outside);
             }
             work.discarded.clear();
             if let Some((mut storage, write)) = work.write.take() {

@@ -1,12 +1,11 @@
-//! The receiving threads. They belong to the transport, and reach the node through its [`Inbox`].
-
-use std::any::Any;
+//! The receiving threads. They belong to the transport, and reach the node through its
+//! [`Inbox`](crate::Inbox).
 
 use super::NodeThreads;
+use crate::node::Stopped;
 use crate::node::observe::log::log_leader_crash;
-use crate::node::{Status, Stopped};
 use crate::raft::ProcessCheck;
-use crate::{Inbox, Message, Outside, Receive, ThreadActivity};
+use crate::{Message, Outside, Receive};
 
 /// Whether the transport knows that its messages come unchanged from nodes of the cluster.
 #[derive(Clone, Copy)]
@@ -91,59 +90,27 @@ impl Receive for NodeThreads {
         NodeThreads::receive_all(self, outside, messages);
     }
 
+    fn receive_unproven(
+        &self,
+        outside: &mut Outside,
+        messages: &mut dyn Iterator<Item = Message>,
+    ) -> (usize, Option<&'static str>) {
+        self.receive_from(outside, Senders::Unproven, messages)
+    }
+
+    fn node(&self) -> Option<&NodeThreads> {
+        Some(self)
+    }
+
     fn receiver_panicked(&self) {
         let thread = "receiver";
         self.stop(&mut Outside::caller(), Stopped::Panicked { thread });
     }
 }
 
-impl Inbox {
-    /// The node behind this inbox, for a transport that also serves clients. Pass a callback
-    /// ([`Responder`](crate::node::Responder)) with each request, so that the receiving thread does
-    /// not wait for the reply.
-    pub fn node(&self) -> &NodeThreads {
-        let receiver: &dyn Any = self.receiver().stand_in().unwrap_or(self.receiver());
-        receiver
-            .downcast_ref()
-            .expect("only a node makes an inbox, of its threads")
-    }
-
-    /// As [`deliver_all`](Inbox::deliver_all), for messages whose sender is not proven. Drops those
-    /// that no correct node can have sent. Returns their number, and the latest reason.
-    pub fn deliver_unproven(
-        &self,
-        outside: &mut Outside,
-        messages: impl IntoIterator<Item = Message>,
-    ) -> (usize, Option<&'static str>) {
-        if self.receiver().stand_in().is_some() {
-            self.deliver_all(outside, messages.into_iter().collect());
-            return (0, None);
-        }
-        self.node()
-            .receive_from(outside, Senders::Unproven, messages)
-    }
-
-    /// Reports that the process of a node has ended, in answer to
-    /// [`Transport::check_process`](crate::Transport::check_process). A wrong report costs one
-    /// pre-vote at most, as long as the leader's reply to it takes at most twice as long as the
-    /// first reply of another voter.
-    pub fn process_ended(&self, outside: &mut Outside, check: ProcessCheck) {
-        self.node().process_ended(outside, check);
-    }
-
-    /// The state of the node, for requests over the network.
-    pub fn status(&self, outside: &mut Outside) -> Status {
-        self.node().status(outside)
-    }
-
-    /// The activity of each thread of the node.
-    pub fn threads(&self) -> Vec<ThreadActivity> {
-        self.node().threads()
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::any::Any;
     use std::sync::{Arc, Mutex};
 
     use super::*;

@@ -13,7 +13,7 @@ impl NodeThreads {
             section.stop(why);
             (before, section.take_messages())
         });
-        Completion::tell_all(work.told, outside);
+        Completion::respond_all(work.told, outside);
         work.events.log(outside, self.id);
         before
     }

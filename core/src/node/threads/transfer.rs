@@ -45,10 +45,10 @@ impl NodeThreads {
             section.wait_or_stop(Transfer, "pieces of a snapshot", move |state, now| {
                 // Also when the last transfer has ended, to close the files.
                 let closes = has_files && !state.sends_snapshots();
-                WaitState::ready_if(state.has_pieces() || closes || check <= now, Some(check))
+                WaitState::ready_if(state.has_chunks() || closes || check <= now, Some(check))
             })?;
             let now = section.now();
-            Ok((section.take_pieces(), Some(now).filter(|now| check <= *now)))
+            Ok((section.take_chunks(), Some(now).filter(|now| check <= *now)))
         })?;
         let Some(store) = self.snapshots.as_deref() else {
             return Ok(());
@@ -145,7 +145,7 @@ impl NodeThreads {
         guard.disarm();
         let is_written = written.is_ok();
         self.run_section(outside, "finish a piece", |state, now| {
-            state.finish_piece(now, &so_far, bytes.len(), written);
+            state.chunk_written(now, &so_far, bytes.len(), written);
         });
         is_written
     }

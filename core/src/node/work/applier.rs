@@ -1,20 +1,20 @@
 //! The work of the apply thread without the lock: the user's state machine and the client sessions.
 
 use std::io::Read;
+use std::mem::take;
 
 use bytes::Bytes;
 
-use super::bookmarks::BookmarkWriter;
-use super::replicated::{Reply, apply_entry};
-use super::resume::Resumption;
-use super::snapshot_data::{encode_sessions, read_sessions, split_sessions};
-use super::watched_file::WatchedFile;
+use super::bookmarks::{BookmarkWriter, Resumption};
+use super::snapshot_data::{
+    WatchedFile, check_version, encode_sessions, read_sessions, split_sessions,
+};
 use crate::node::{
     Applied, Bookmark, BoxError, FrozenSnapshot, RestoreError, StateMachine, StateMachineError,
 };
 use crate::raft::{
-    Entries, Entry, Members, Position, RegistryAt, Sessions, Snapshot, SnapshotHead, StateVersion,
-    Term,
+    Entries, Entry, Members, Payload, Position, Registry, RegistryAt, SessionReply, Sessions,
+    Snapshot, SnapshotHead, StateVersion, Term,
 };
 use crate::{Outside, SnapshotStore, StorageError, Time};
 
@@ -271,4 +271,59 @@ fn no_snapshot(index: u64) -> impl FnOnce(BoxError) -> RestoreError {
         let source = why.into();
         RestoreError::of(StateMachineError::Snapshot { index, source })
     }
+}
+
+/// The reply to an entry.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reply {
+    /// The entry is no command: it is the no-op of a term, or a change of the members.
+    Nothing,
+    /// The reply of the state machine.
+    Command(Bytes),
+    /// The reply of a client session.
+    Session(SessionReply),
+}
+
+/// Applies an entry to what the node replicates itself: the client sessions, the version of the
+/// rules, and the identity of the cluster. `run` executes its command, unless it has none or the
+/// command ran before.
+pub(super) fn apply_entry(
+    sessions: &mut Sessions,
+    index: u64,
+    entry: &Entry,
+    run: impl FnOnce(&[u8]) -> Bytes,
+) -> Result<Reply, RestoreError> {
+    Ok(match &entry.payload {
+        Payload::Noop => Reply::Nothing,
+        Payload::Members(members) => {
+            let registry = sessions.registry();
+            let limited = registry.and_then(|(_, registry)| registry.limited_to(members));
+            if let Some(registry) = limited {
+                register(sessions, index, registry);
+            }
+            Reply::Nothing
+        }
+        Payload::Registry(registry) => {
+            register(sessions, index, (**registry).clone());
+            Reply::Nothing
+        }
+        Payload::Command(command) => Reply::Command(run(command)),
+        Payload::Session(request) => {
+            Reply::Session(sessions.handle(index, entry.time, request, run))
+        }
+        Payload::StateVersion(version) => {
+            check_version(*version)?;
+            *sessions = take(sessions).with_version(*version);
+            Reply::Nothing
+        }
+    })
+}
+
+/// Records the identity of the cluster. All members know this version when the first registry is
+/// appended.
+fn register(sessions: &mut Sessions, index: u64, registry: Registry) {
+    let version = sessions.version().max(StateVersion::REGISTRY);
+    *sessions = take(sessions)
+        .with_version(version)
+        .with_registry(Some((index, registry)));
 }

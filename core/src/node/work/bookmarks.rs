@@ -1,5 +1,5 @@
 //! The contents of [bookmarks](Bookmark): the last applied entry, and all that the node derives
-//! from the log up to it.
+//! from the log up to it. At a start, they show whether a state on disk fits the log.
 //!
 //! The table of sessions may have 64 MiB, so most bookmarks have only the entries that changed it,
 //! with the reply in place of each command. A start applies them to the table again, by the code
@@ -7,25 +7,29 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
-use super::replicated::{Reply, apply_entry};
+use super::applier::{Reply, apply_entry};
 use super::snapshot_data::{encode_sessions, split_sessions};
-use crate::node::{Bookmark, ResumeError};
-use crate::raft::{Entry, Payload, Position, SessionReply, SessionRequest, Sessions, StorageId};
-use crate::{Time, codec};
+use crate::node::state_machine::Cause;
+use crate::node::{Bookmark, BoxError, StartError, StateMachine};
+use crate::raft::{
+    ClusterId, Entry, Payload, Position, Raft, SessionReply, SessionRequest, Sessions, StorageId,
+};
+use crate::{Outside, Storage, Time, codec};
 
 /// The first byte of a bookmark. A change of the layout, or a new state version, needs another.
 const FORMAT: u8 = 1;
 
 /// Where a state ends.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(super) struct Place {
+struct Place {
     /// The last applied entry.
-    pub(super) last: Position,
+    last: Position,
     /// Its log time.
-    pub(super) time: Time,
+    time: Time,
     /// The data folder of the node that applied it.
-    pub(super) folder: Option<StorageId>,
+    folder: Option<StorageId>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -50,7 +54,7 @@ pub(super) struct BookmarkWriter {
 }
 
 impl BookmarkWriter {
-    pub(super) fn new(folder: Option<StorageId>) -> BookmarkWriter {
+    fn new(folder: Option<StorageId>) -> BookmarkWriter {
         BookmarkWriter {
             folder,
             room: 0,
@@ -67,8 +71,8 @@ impl BookmarkWriter {
     ) -> Bookmark {
         let after = last.index - applied.len() as u64;
         let entries = (after + 1..).zip(applied);
-        let entries = entries.filter_map(|(index, (it, reply))| Some((index, change(it, reply)?)));
-        let entries = entries.collect();
+        let changed = |(index, (entry, reply))| Some((index, change(entry, reply)?));
+        let entries = entries.filter_map(changed).collect();
         let changes = self.encode(last, time, Content::Changes { after, entries });
         match self.room.checked_sub(changes.bytes.len()) {
             Some(room) => {
@@ -118,7 +122,7 @@ fn change(entry: &Entry, reply: &Reply) -> Option<Entry> {
 }
 
 /// The end of the state with these bookmarks, and its sessions. `None` if there is no bookmark.
-pub(super) fn read_bookmarks(all: &[Bytes]) -> Result<Option<(Place, Sessions)>, ResumeError> {
+fn read_bookmarks(all: &[Bytes]) -> Result<Option<(Place, Sessions)>, ResumeError> {
     let mut state = None;
     for (number, bookmark) in (1..).zip(all) {
         let damaged = || ResumeError::Damaged { number };
@@ -148,4 +152,158 @@ fn continued(state: Option<(Place, Sessions)>, bookmark: &[u8]) -> Option<(Place
         }
     };
     (place.last.index > before).then_some((place, sessions))
+}
+
+/// What a node continues with if its state machine has a state on disk.
+#[derive(Debug)]
+pub struct Resumption {
+    pub(super) writer: BookmarkWriter,
+    /// `None` if the state is empty, or if the snapshot replaces it.
+    pub(super) sessions: Option<Sessions>,
+}
+
+impl Resumption {
+    /// Reads the bookmarks of `machine`, and moves `raft`, which was just loaded from `storage`, to
+    /// the last of them. `None` if the state is in memory. [`NodeState::resume`] takes the result.
+    ///
+    /// [`NodeState::resume`]: crate::node::NodeState::resume
+    ///
+    /// # Errors
+    /// If the state does not fit the log, or if the storage fails.
+    pub fn find(
+        outside: &Outside,
+        machine: &mut dyn StateMachine,
+        raft: &mut Raft,
+        storage: &mut dyn Storage,
+    ) -> Result<Option<Resumption>, StartError> {
+        let unreadable = |why: BoxError| ResumeError::Unreadable(why.into());
+        let Some(bookmarks) = machine.bookmarks().map_err(unreadable)? else {
+            return Ok(None);
+        };
+        let mut resumption = Resumption {
+            writer: BookmarkWriter::new(raft.folder()),
+            sessions: None,
+        };
+        if let Some((place, sessions)) = read_bookmarks(&bookmarks)? {
+            check_fit(&place, &sessions, raft)?;
+            if place.last.index >= raft.log().before().index {
+                raft.applied_version(sessions.version());
+                raft.resume(place.last.index, sessions.registry());
+                resumption.sessions = Some(sessions);
+            }
+        }
+        // The folder may lack its copy of a registry that is now known to be committed. The
+        // disk thread writes it, unless the storage is instant.
+        if storage.is_instant()
+            && let Some(write) = raft.take_write()
+        {
+            storage.write(outside, write.batch)?;
+            raft.written(write.id);
+        }
+        Ok(Some(resumption))
+    }
+}
+
+/// Checks that the state follows from this log. A state on disk gets only entries that are durable
+/// on its node, so no crash leaves one that fails here.
+fn check_fit(place: &Place, sessions: &Sessions, raft: &Raft) -> Result<(), ResumeError> {
+    let (last, log) = (place.last, raft.log());
+    let snapshot = raft.snapshot();
+    // Two logs often have the same term at an index, but hardly the same time in nanoseconds.
+    let time = log.get(last.index).map(|entry| entry.time);
+    let time = time.or(snapshot.map(|snapshot| snapshot.time));
+    let is_in_log = log.contains(last) && Some(place.time) == time;
+
+    let clusters = sessions.registry().zip(raft.registry());
+    let clusters = clusters.map(|((_, state), log)| (state.cluster, log.cluster));
+    if let Some((state, of_log)) = clusters.filter(|(state, log)| state != log) {
+        // A recovery gives the cluster another number, by an entry in a copy of the folder.
+        let mut later = log.iter_from(last.index + 1);
+        let is_recovered =
+            is_in_log && later.any(|(_, entry)| matches!(entry.payload, Payload::Registry(_)));
+        let has_same_folder = place.folder.is_some() && place.folder == raft.folder();
+        if !is_recovered && !has_same_folder {
+            return Err(ResumeError::OtherCluster { state, log: of_log });
+        }
+    }
+    if last.index > log.last().index {
+        let (state, log) = (last.index, log.last().index);
+        return Err(ResumeError::Ahead { state, log });
+    }
+    // Terms and times never decrease along a log.
+    let precedes_log = last.index < log.before().index
+        && last.term <= log.before().term
+        && Some(place.time) <= time;
+    if is_in_log || precedes_log {
+        Ok(())
+    } else {
+        Err(ResumeError::OtherLog { state: last })
+    }
+}
+
+const REMEDY: &str = "start the node with the state that belongs to its storage, or with an empty \
+                      state, which it rebuilds from its snapshot and its log";
+
+/// Why a node cannot start with the state that its state machine has
+/// [on disk](crate::StateMachine#a-state-on-disk). That state was not changed.
+#[derive(Clone, Debug, Error)]
+#[non_exhaustive]
+pub enum ResumeError {
+    /// The state machine could not read its bookmarks.
+    #[error("the state machine could not read its bookmarks: {0}")]
+    Unreadable(#[source] Cause),
+    /// A bookmark is damaged, missing or out of order.
+    #[error(
+        "bookmark {number} of the state machine is damaged, or does not follow the one before it: \
+         {REMEDY}"
+    )]
+    #[non_exhaustive]
+    Damaged {
+        /// Its place in the list, counted from 1.
+        number: usize,
+    },
+    /// A later release of Biglock wrote the bookmarks.
+    #[error(
+        "a later release of Biglock wrote the bookmarks of the state machine: install that release"
+    )]
+    LaterRelease,
+    /// The state contains entries that the log lacks. The storage is new, or an old copy.
+    #[error(
+        "the state machine is ahead of the log: it has applied entry {state}, and the log ends at \
+         entry {log}. The storage is new, or older than the state: start the node with the storage \
+         that belongs to this state. If that is lost, remove the node from its cluster, and add it \
+         again with an empty storage and an empty state"
+    )]
+    #[non_exhaustive]
+    Ahead {
+        /// The index of the last entry in the state.
+        state: u64,
+        /// The index of the last entry in the log.
+        log: u64,
+    },
+    /// The state belongs to another cluster.
+    #[error(
+        "the state machine belongs to another cluster: to {:016x}, and the log to {:016x}; \
+         {REMEDY}",
+        state.0,
+        log.0
+    )]
+    #[non_exhaustive]
+    OtherCluster {
+        /// The cluster of the state.
+        state: ClusterId,
+        /// The cluster of the log.
+        log: ClusterId,
+    },
+    /// The last entry in the state is no entry of this log.
+    #[error(
+        "the state machine belongs to another log: this one has no such entry {} of {}; {REMEDY}",
+        state.index,
+        state.term
+    )]
+    #[non_exhaustive]
+    OtherLog {
+        /// The last entry in the state.
+        state: Position,
+    },
 }

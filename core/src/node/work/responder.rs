@@ -74,10 +74,10 @@ impl Completion {
     /// Delivers all results. First the callbacks run, in order. Then the cells are filled from the
     /// last to the first: a caller with several proposals waits for the first of them, and finds
     /// the other replies when it wakes, so it wakes only once.
-    pub fn tell_all(mut all: Vec<Completion>, outside: &Outside) {
+    pub fn respond_all(mut all: Vec<Completion>, outside: &Outside) {
         let calls = all.extract_if(.., |one| one.is_call());
-        calls.for_each(|one| one.tell(outside));
-        all.into_iter().rev().for_each(|one| one.tell(outside));
+        calls.for_each(|one| one.respond(outside));
+        all.into_iter().rev().for_each(|one| one.respond(outside));
     }
 
     /// Whether this fills the cell of a caller that waits for a change of the node.
@@ -96,7 +96,7 @@ impl Completion {
     }
 
     /// Delivers the result.
-    pub fn tell(self, outside: &Outside) {
+    pub fn respond(self, outside: &Outside) {
         match self {
             Completion::Proposal(caller, result) => caller.respond(outside, result),
             Completion::Read(caller, result) => caller.respond(outside, result),

@@ -1,12 +1,11 @@
 //! The data of a snapshot: a head, the table of client sessions, and then the user's state.
 
 use std::fmt;
-use std::io::{self, Read, Write};
+use std::io::{self, ErrorKind, Read, Write};
 use std::sync::Arc;
 
 use biglock_storage::means_no_room;
 
-use super::watched_file::WatchedFile;
 use crate::node::{FrozenState, RestoreError, StateMachineError};
 use crate::raft::{RegistryAt, Sessions, SnapshotHead, StateVersion};
 use crate::{StorageError, codec};
@@ -58,7 +57,7 @@ impl FrozenSnapshot {
     pub fn failure(&self) -> Option<StateMachineError> {
         self.failure
             .clone()
-            .filter(|it| it.lack_of_room().is_none())
+            .filter(|failure| failure.lack_of_room().is_none())
     }
 
     /// The error of a store that could not save this snapshot. It shows a lack of room, also if the
@@ -153,4 +152,47 @@ pub(super) fn check_version(version: StateVersion) -> Result<(), RestoreError> {
 
 fn damaged() -> RestoreError {
     RestoreError::new("the snapshot's table of sessions is damaged")
+}
+
+/// The file of a snapshot, and its first error. The state machine may wrap or drop that error.
+pub(super) struct WatchedFile<F> {
+    file: F,
+    pub(super) error: Option<io::Error>,
+}
+
+impl<F> WatchedFile<F> {
+    pub(super) fn new(file: F) -> WatchedFile<F> {
+        WatchedFile { file, error: None }
+    }
+
+    /// Keeps the error, and returns a copy of it.
+    fn watch<T>(&mut self, access: impl FnOnce(&mut F) -> io::Result<T>) -> io::Result<T> {
+        access(&mut self.file).map_err(|error| {
+            let copy = io::Error::new(error.kind(), error.to_string());
+            if error.kind() != ErrorKind::Interrupted {
+                self.error.get_or_insert(error);
+            }
+            copy
+        })
+    }
+}
+
+impl<F: Read> Read for WatchedFile<F> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.watch(|file| file.read(buffer))
+    }
+}
+
+impl<F: Write> Write for WatchedFile<F> {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        self.watch(|file| file.write(data))
+    }
+
+    fn write_all(&mut self, data: &[u8]) -> io::Result<()> {
+        self.watch(|file| file.write_all(data))
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.watch(F::flush)
+    }
 }

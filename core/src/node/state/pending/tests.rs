@@ -18,11 +18,11 @@ impl Desk {
     /// A caller of this name, which records its result.
     fn caller<T: 'static>(&self, name: &'static str, text: fn(T) -> String) -> Responder<T> {
         let results = self.results.clone();
-        Responder::call(move |_, what| {
+        Responder::call(move |_, outcome| {
             results
                 .lock()
                 .unwrap()
-                .push(format!("{name}: {}", text(what)));
+                .push(format!("{name}: {}", text(outcome)));
         })
     }
 
@@ -33,7 +33,7 @@ impl Desk {
     }
 
     fn proposer(&self, name: &'static str) -> Responder<Decided> {
-        self.caller(name, |what: Decided| match what {
+        self.caller(name, |outcome: Decided| match outcome {
             Ok(Reply::Command(reply)) => String::from_utf8(reply.to_vec()).unwrap(),
             Ok(other) => format!("{other:?}"),
             Err(why) => format!("{why:?}"),
@@ -42,7 +42,7 @@ impl Desk {
 
     /// Adds a read that waits until this index is applied. It is given up at `until`.
     fn reads(&mut self, name: &'static str, id: u64, index: u64, until: Time) {
-        let caller = self.caller(name, |what: Served| match what {
+        let caller = self.caller(name, |outcome: Served| match outcome {
             Ok(()) => "served".into(),
             Err(why) => format!("{why:?}"),
         });
@@ -53,7 +53,7 @@ impl Desk {
     }
 
     fn snapshot(&mut self, name: &'static str, taken_by: Option<u64>) {
-        let caller = self.caller(name, |what: SnapshotTaken| match what {
+        let caller = self.caller(name, |outcome: SnapshotTaken| match outcome {
             Ok(last) => format!("up to {}", last.index),
             Err(why) => format!("{why:?}"),
         });
@@ -75,7 +75,7 @@ impl Desk {
 
     /// The results since the last call, in order.
     fn results(&mut self) -> Vec<String> {
-        Completion::tell_all(self.pending.take_results(), &Outside::claim("test"));
+        Completion::respond_all(self.pending.take_results(), &Outside::claim("test"));
         std::mem::take(&mut *self.results.lock().unwrap())
     }
 }
@@ -282,7 +282,7 @@ fn a_stop_answers_every_waiting_caller() {
     let mut desk = Desk::default();
     desk.proposes("proposal", (2, 1));
     desk.reads("read", 1, 2, second(9));
-    let asks = desk.caller("asks", |what: Served| format!("{:?}", what.is_err()));
+    let asks = desk.caller("asks", |outcome: Served| format!("{:?}", outcome.is_err()));
     desk.pending.add_read(ReadId(2), asks);
     desk.snapshot("taken", Some(3));
     desk.snapshot("wanted", None);
@@ -320,7 +320,7 @@ fn callbacks_run_first_and_cells_are_filled_from_the_last() {
     let results = desk.pending.take_results();
     let calls: Vec<bool> = results.iter().map(Completion::is_call).collect();
     assert_eq!(calls, [false, true, true]);
-    Completion::tell_all(results, &outside);
+    Completion::respond_all(results, &outside);
     assert_eq!(
         *filled.lock().unwrap(),
         ["called: ran 2 of 1", "called too: ran 3 of 1"]

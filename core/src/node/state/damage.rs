@@ -14,6 +14,19 @@ const MAX_REPLACEMENTS: u32 = 3;
 
 const DAMAGE_MEMORY: Duration = Duration::from_secs(3600);
 
+/// The stored data that could not be read.
+#[derive(Default)]
+pub(super) struct Damage {
+    /// Why the node stops as soon as it has transferred its leadership.
+    lost_data: Option<StorageError>,
+    /// How often damaged data was found lately.
+    replacements: u32,
+    /// When it was found last.
+    found_at: Time,
+    /// When this node last tried to transfer its leadership because a read hangs.
+    hung_read_seen: Time,
+}
+
 impl NodeState {
     /// Reports the result of a read of entries for a follower.
     pub fn finish_read(
@@ -23,7 +36,7 @@ impl NodeState {
         found: Result<(Position, Entries), StorageError>,
     ) {
         self.now = now;
-        self.measures.disk.transfers_end(now, 1);
+        self.measures.disk.accesses_end(now, 1);
         match found {
             Ok(found) => self.raft.entries_read(wanted, Some(found)),
             Err(_) if self.stopped.is_some() => {}
@@ -39,7 +52,7 @@ impl NodeState {
     /// Reports that the reads of this many chunks have ended, with or without success.
     pub fn finish_chunks(&mut self, now: Time, many: usize) {
         self.now = now;
-        self.measures.disk.transfers_end(now, many);
+        self.measures.disk.accesses_end(now, many);
     }
 
     /// Reports that a chunk of the snapshot that ends at `last` could not be read.
@@ -55,14 +68,13 @@ impl NodeState {
         if is_known {
             return;
         }
-        let (many, latest) = self.replacements;
-        let recent = if now < latest + DAMAGE_MEMORY {
-            many
-        } else {
-            0
-        };
-        self.replacements = (recent + 1, now);
-        if recent < MAX_REPLACEMENTS {
+        let damage = &mut self.disk.damage;
+        if damage.found_at + DAMAGE_MEMORY <= now {
+            damage.replacements = 0;
+        }
+        damage.replacements += 1;
+        damage.found_at = now;
+        if damage.replacements <= MAX_REPLACEMENTS {
             self.measures.disk.replacement_begins(&error)
         } else {
             self.data_lost(now, error)
@@ -72,10 +84,10 @@ impl NodeState {
     /// Stops the node because it has lost data. A leader first transfers its leadership, which
     /// takes an election timeout at most.
     pub fn data_lost(&mut self, now: Time, error: StorageError) {
-        if self.stopped.is_none() && self.lost_data.is_none() {
+        if self.stopped.is_none() && self.disk.damage.lost_data.is_none() {
             let at = self.at(now);
             self.raft.transfer_to_any(at);
-            self.lost_data = Some(error.into_loss());
+            self.disk.damage.lost_data = Some(error.into_loss());
         }
     }
 
@@ -84,11 +96,11 @@ impl NodeState {
     /// proposals.
     pub(super) fn unblock_followers(&mut self, at: StepContext) {
         self.raft.hasten_replacement(at);
-        let patience = self.raft.settings().patience();
-        if let Some(hangs) = self.measures.disk.transfer_hangs_at()
-            && hangs.max(self.hung_read_seen) + patience <= at.now
+        let timeout = self.raft.settings().patience();
+        if let Some(hangs) = self.measures.disk.access_hangs_at()
+            && hangs.max(self.disk.damage.hung_read_seen) + timeout <= at.now
         {
-            self.hung_read_seen = at.now;
+            self.disk.damage.hung_read_seen = at.now;
             if !self.raft.transfer_to_any(at) {
                 self.raft
                     .give_way_to_blocked_followers(at, GaveUp::StuckDisk);
@@ -98,8 +110,11 @@ impl NodeState {
 
     /// Stops a node that has lost data, unless it still transfers its leadership.
     pub(super) fn stop_without_data(&mut self) {
-        let raft = &self.raft;
-        if let Some(error) = self.lost_data.take_if(|_| raft.transferring_to().is_none()) {
+        let (raft, damage) = (&self.raft, &mut self.disk.damage);
+        if let Some(error) = damage
+            .lost_data
+            .take_if(|_| raft.transferring_to().is_none())
+        {
             self.stop(Stopped::Storage(error));
         }
     }

@@ -1,15 +1,58 @@
-//! The format of [`Status`] in JSON and in messages. It keeps the field names and the order of
-//! Biglock's first release, because nodes and clients of different releases exchange it.
+//! Fields of `Config` and `Status` that have two names. Rust has no alias for a field, so both
+//! fields exist.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::node_fields::{Original, either};
-use crate::raft::{NodeId, Position, RoleKind, Term};
-use crate::{NoLeader, Status, StatusDetails};
+use crate::raft::{NodeId, Position, RoleKind, Settings, Term};
+use crate::{Config, NoLeader, Status, StatusDetails};
 
-/// The fields that are serialized and compared. Each [`Status`] is created from one.
+/// The value of the name that was assigned; if both were, that of the new name.
+fn either<T: PartialEq>(new: T, former: T, original: T) -> T {
+    if new == original { former } else { new }
+}
+
+impl Config {
+    /// Uses the former field for each setting whose new field has its default.
+    #[allow(deprecated, reason = "the one place that reads the former fields")]
+    pub(crate) fn apply_former_fields(&self, to: &mut Settings) {
+        let default = Config::new(0, []);
+        to.heartbeat = either(to.heartbeat, self.heartbeat, default.heartbeat);
+        to.max_in_flight = either(to.max_in_flight, self.max_in_flight, default.max_in_flight);
+        to.max_unapplied = either(to.max_unapplied, self.max_unapplied, default.max_unapplied);
+        to.max_reads = either(to.max_reads, self.max_reads, default.max_reads);
+        to.snapshot_every = either(
+            to.snapshot_every,
+            self.snapshot_every,
+            default.snapshot_every,
+        );
+        to.keep_entries = either(to.keep_entries, self.keep_entries, default.keep_entries);
+    }
+}
+
+/// The values of the renamed fields when a status was created. They show which of the two names was
+/// assigned since.
+#[derive(Clone, Copy)]
+pub(crate) struct Original {
+    last: Position,
+    commit: u64,
+    applied: u64,
+    snapshot: Position,
+    durable_log: u64,
+}
+
+/// Keeps the values out of the debug format of a status.
+impl fmt::Debug for Original {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
+}
+
+/// The fields of a [`Status`] that are serialized and compared. Each status is created from one.
+/// They keep the names and the order of the first release, because nodes and clients of different
+/// releases exchange them.
 #[derive(PartialEq, Serialize, Deserialize)]
 #[serde(rename = "Status")]
 pub(crate) struct StatusRecord {

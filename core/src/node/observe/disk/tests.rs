@@ -1,4 +1,4 @@
-use super::DiskNews::{Hangs, IsSlow, Recovered};
+use super::DiskEvent::{Hangs, IsSlow, Recovered};
 use super::*;
 
 fn ms(millis: u64) -> Duration {
@@ -23,15 +23,15 @@ impl Disk {
         self.now = end;
     }
 
-    /// Short writes that take these times, each followed by a pause. Returns the news.
-    fn writes(&mut self, times: &[u64], pause: u64) -> Vec<DiskNews> {
+    /// Short writes that take these times, each followed by a pause. Returns the events.
+    fn writes(&mut self, times: &[u64], pause: u64) -> Vec<DiskEvent> {
         for millis in times {
             self.watch.write_begins(self.now, 0);
             self.pass(*millis);
             self.watch.write_ends(self.now);
             self.pass(pause);
         }
-        std::mem::take(&mut self.watch.news)
+        std::mem::take(&mut self.watch.events)
     }
 }
 
@@ -43,7 +43,7 @@ fn single_slow_writes_are_only_counted() {
 }
 
 #[test]
-fn a_slow_disk_is_news_once_however_rare_its_writes_are() {
+fn a_slow_disk_is_logged_once_however_rare_its_writes_are() {
     for pause in [0, 60_000] {
         let mut disk = Disk::default();
         assert_eq!(disk.writes(&[200; 20], pause), [IsSlow(ms(200))]);
@@ -53,7 +53,7 @@ fn a_slow_disk_is_news_once_however_rare_its_writes_are() {
 }
 
 #[test]
-fn a_disk_that_hangs_again_and_again_is_news_once() {
+fn a_disk_that_hangs_again_and_again_is_logged_once() {
     let mut disk = Disk::default();
     assert_eq!(disk.writes(&[5000, 1, 5000, 5000, 1], 10), [Hangs(HUNG)]);
     assert_eq!(disk.writes(&[1], 3000), [Recovered]);
@@ -67,18 +67,18 @@ fn a_long_write_may_take_longer() {
     disk.watch.write_begins(disk.now, 50_000_000);
     disk.pass(5000);
     disk.watch.write_ends(disk.now);
-    assert_eq!((disk.watch.slow_writes, disk.watch.news), (0, vec![]));
+    assert_eq!((disk.watch.slow_writes, disk.watch.events), (0, vec![]));
 }
 
 #[test]
 fn each_access_of_the_transfer_thread_has_its_own_time() {
     let mut disk = Disk::default();
-    disk.watch.transfers_begin(disk.now, 3, 0);
+    disk.watch.accesses_begin(disk.now, 3, 0);
     for millis in [900, 900, 1500] {
-        assert_eq!(disk.watch.news, []);
+        assert_eq!(disk.watch.events, []);
         disk.pass(millis);
-        disk.watch.transfers_end(disk.now, 1);
+        disk.watch.accesses_end(disk.now, 1);
     }
     disk.pass(3000);
-    assert_eq!(disk.watch.news, [Hangs(HUNG), Recovered]);
+    assert_eq!(disk.watch.events, [Hangs(HUNG), Recovered]);
 }

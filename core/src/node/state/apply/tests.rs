@@ -193,7 +193,7 @@ struct PauseLength(OnceLock<Duration>);
 impl Observer<NodeState> for PauseLength {
     fn observe(&self, _: &'static str, _: &'static str, _: Step, state: Option<&NodeState>) {
         if let Some(state) = state {
-            self.0.get_or_init(|| state.apply_pause.length);
+            self.0.get_or_init(|| state.apply.pause.length);
         }
     }
 }

@@ -1,14 +1,70 @@
-//! Finds hung, slow and full disks. Each problem is news when it begins, and when it has ended.
+//! Finds hung, slow and full disks. Each problem is an event when it begins, and when it has ended.
 
+use std::fmt;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::disk_status::{DiskCondition, DiskStatus};
+use biglock_base::time::micros;
+use serde::{Deserialize, Serialize};
+
 use crate::raft::{NodeId, Raft};
 use crate::{StorageError, Time};
+
+/// How well the disk of a node works, and which followers do not write.
+#[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DiskStatus {
+    /// Whether the disk is healthy, slow or hung.
+    pub condition: DiskCondition,
+    /// If the disk hangs, how long the node has been waiting for it. Otherwise how long the latest
+    /// slow write took.
+    #[serde(rename = "delay_us", with = "micros")]
+    pub delay: Duration,
+    /// The number of slow writes since the node started.
+    pub slow_writes: u64,
+    /// The number of reads that have found damaged data since the node started.
+    pub failed_reads: u64,
+    /// Whether stored data is damaged, and no snapshot has replaced it yet.
+    pub damaged: bool,
+    /// On a leader: the members that reply, but have confirmed nothing new for three seconds and
+    /// have not caught up since.
+    pub stalled_followers: BTreeSet<NodeId>,
+    /// Whether the latest attempt at a snapshot has found no room. The log grows until one
+    /// succeeds. The serialized form does not have it.
+    #[serde(skip)]
+    pub lacks_room: bool,
+    /// The number of snapshots that have found no room since the node started. The serialized form
+    /// does not have it.
+    #[serde(skip)]
+    pub abandoned_snapshots: u64,
+}
+
+/// Whether a disk keeps up. The limits grow by a second for each 10 MB in a write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum DiskCondition {
+    /// It is neither slow nor hung.
+    #[default]
+    Healthy,
+    /// Three writes in a row took more than 100 ms each, or the disk hung. It is healthy again
+    /// three seconds after the last slow write, unless the last two writes were slow.
+    Slow,
+    /// The node has been waiting for the disk for more than a second.
+    Hung,
+}
+
+impl fmt::Display for DiskCondition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            DiskCondition::Healthy => "healthy",
+            DiskCondition::Slow => "slow",
+            DiskCondition::Hung => "hung",
+        })
+    }
+}
 
 /// A write is slow if it takes longer.
 const SLOW: Duration = Duration::from_millis(100);
@@ -27,7 +83,7 @@ const STALLED: Duration = Duration::from_secs(3);
 
 /// What the log receives.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum DiskNews {
+pub(crate) enum DiskEvent {
     Hangs(Duration),
     IsSlow(Duration),
     Recovered,
@@ -66,7 +122,7 @@ impl Access {
 pub(crate) struct DiskWatch {
     write: Option<Access>,
     /// The access of the transfer thread, and how many it has left, this one included.
-    transfer: Option<(Access, usize)>,
+    accesses: Option<(Access, usize)>,
     condition: DiskCondition,
     /// Whether the log knows that the disk has hung since it was last healthy.
     has_hung: bool,
@@ -80,7 +136,7 @@ pub(crate) struct DiskWatch {
     abandoned_snapshots: u64,
     /// The followers that have stalled, and have not caught up since.
     stalled: BTreeSet<NodeId>,
-    news: Vec<DiskNews>,
+    events: Vec<DiskEvent>,
 }
 
 impl DiskWatch {
@@ -102,30 +158,30 @@ impl DiskWatch {
         }
         if self.slow_in_a_row >= SLOW_IN_A_ROW && self.condition == DiskCondition::Healthy {
             self.condition = DiskCondition::Slow;
-            self.news.push(DiskNews::IsSlow(took));
+            self.events.push(DiskEvent::IsSlow(took));
         }
         self.update(now);
     }
 
     /// The transfer thread begins this many accesses, one after the other. The first ones read this
     /// many bytes.
-    pub(crate) fn transfers_begin(&mut self, now: Time, many: usize, bytes: usize) {
-        self.transfer = (many > 0).then_some((Access::new(now, bytes as u64), many));
+    pub(crate) fn accesses_begin(&mut self, now: Time, many: usize, bytes: usize) {
+        self.accesses = (many > 0).then_some((Access::new(now, bytes as u64), many));
     }
 
-    pub(crate) fn transfers_end(&mut self, now: Time, ended: usize) {
-        if let Some((access, many)) = self.transfer {
+    pub(crate) fn accesses_end(&mut self, now: Time, ended: usize) {
+        if let Some((access, many)) = self.accesses {
             if access.hangs_at() <= now {
                 self.last_slow = (now, now.since(access.began));
             }
-            self.transfers_begin(now, many.saturating_sub(ended), 0);
+            self.accesses_begin(now, many.saturating_sub(ended), 0);
             self.update(now);
         }
     }
 
     /// From when on the present access of the transfer thread counts as hung.
-    pub(crate) fn transfer_hangs_at(&self) -> Option<Time> {
-        self.transfer.map(|(access, _)| access.hangs_at())
+    pub(crate) fn access_hangs_at(&self) -> Option<Time> {
+        self.accesses.map(|(access, _)| access.hangs_at())
     }
 
     pub(crate) fn read_failed(&mut self) {
@@ -134,26 +190,27 @@ impl DiskWatch {
 
     pub(crate) fn replacement_begins(&mut self, error: &StorageError) {
         self.is_replacing = true;
-        self.news.push(DiskNews::Damaged(error.problem().into()));
+        self.events.push(DiskEvent::Damaged(error.problem().into()));
     }
 
     pub(crate) fn snapshot_abandoned(&mut self, error: &StorageError) {
         self.abandoned_snapshots += 1;
         if !std::mem::replace(&mut self.lacks_room, true) {
-            self.news.push(DiskNews::LacksRoom(error.problem().into()));
+            self.events
+                .push(DiskEvent::LacksRoom(error.problem().into()));
         }
     }
 
     pub(crate) fn snapshot_stored(&mut self) {
         if std::mem::take(&mut self.lacks_room) {
-            self.news.push(DiskNews::HasRoom);
+            self.events.push(DiskEvent::HasRoom);
         }
     }
 
     /// The access in progress that hangs first.
     fn oldest(&self) -> Option<Access> {
-        let transfer = self.transfer.map(|(access, _)| access);
-        let all = self.write.into_iter().chain(transfer);
+        let access = self.accesses.map(|(access, _)| access);
+        let all = self.write.into_iter().chain(access);
         all.min_by_key(|access| access.hangs_at())
     }
 
@@ -177,14 +234,14 @@ impl DiskWatch {
         if let Some(hung) = self.oldest().filter(|access| access.hangs_at() <= now) {
             self.condition = DiskCondition::Hung;
             if !std::mem::replace(&mut self.has_hung, true) {
-                self.news.push(DiskNews::Hangs(now.since(hung.began)));
+                self.events.push(DiskEvent::Hangs(now.since(hung.began)));
             }
         } else if self.condition == DiskCondition::Hung {
             self.condition = DiskCondition::Slow;
         }
         if self.write.is_none() && self.recovers_at().is_some_and(|at| at <= now) {
             (self.condition, self.has_hung) = (DiskCondition::Healthy, false);
-            self.news.push(DiskNews::Recovered);
+            self.events.push(DiskEvent::Recovered);
         }
     }
 
@@ -196,24 +253,24 @@ impl DiskWatch {
         for id in members.ids().filter(|&id| id != raft.id()) {
             if raft.stalled_for(id, now) >= STALLED {
                 let is_new = self.stalled.insert(id);
-                self.news
-                    .extend(is_new.then_some(DiskNews::FollowerStalls(id)));
+                self.events
+                    .extend(is_new.then_some(DiskEvent::FollowerStalls(id)));
             } else if raft.keeps_up(id, now) && self.stalled.remove(&id) {
-                self.news.push(DiskNews::FollowerRecovered(id));
+                self.events.push(DiskEvent::FollowerRecovered(id));
             }
         }
     }
 
-    /// The news of the section that ends now.
-    pub(crate) fn take_news(&mut self, raft: &Raft) -> Vec<DiskNews> {
+    /// The events of the section that ends now.
+    pub(crate) fn take_events(&mut self, raft: &Raft) -> Vec<DiskEvent> {
         if self.is_replacing && !raft.has_damage() {
             self.is_replacing = false;
-            self.news.push(DiskNews::Replaced);
+            self.events.push(DiskEvent::Replaced);
         }
         if !self.stalled.is_empty() && raft.role().leading().is_none() {
             self.stalled.clear();
         }
-        std::mem::take(&mut self.news)
+        std::mem::take(&mut self.events)
     }
 
     pub(crate) fn status(&self, raft: &Raft, now: Time) -> DiskStatus {

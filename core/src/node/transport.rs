@@ -1,11 +1,15 @@
-//! What a node needs from its network.
+//! What a node needs from its network, and the inbox through which messages reach it.
 
+use std::any::Any;
+use std::io;
 use std::sync::Arc;
 
-use super::error::TransportError;
-use super::inbox::Inbox;
-use crate::Outside;
+use thiserror::Error;
+
+use super::{NodeThreads, Status};
+use crate::lock::opaque_debug;
 use crate::raft::{LongMessages, Members, Message, NodeId, ProcessCheck};
+use crate::{Outside, ThreadActivity};
 
 /// Carries messages between nodes. It may lose, delay, duplicate and reorder them. It must not
 /// alter or invent any.
@@ -162,5 +166,134 @@ impl<T: Transport + ?Sized> Transport for Arc<T> {
 
     fn stop(&self, outside: &Outside) {
         (**self).stop(outside);
+    }
+}
+
+/// The error of a [`Transport`] that cannot start.
+#[derive(Debug, Error)]
+#[error("transport: {message}")]
+pub struct TransportError {
+    message: String,
+    #[source]
+    source: Option<io::Error>,
+}
+
+impl TransportError {
+    /// An error whose message names what failed, and the remedy.
+    pub fn new(message: impl Into<String>, source: Option<io::Error>) -> TransportError {
+        TransportError {
+            message: message.into(),
+            source,
+        }
+    }
+}
+
+/// Receives the messages that arrive at a [`Transport`]. Cheap to clone, so each
+/// receiving thread can have its own.
+#[derive(Clone)]
+pub struct Inbox {
+    receiver: Arc<dyn Receive>,
+}
+
+opaque_debug!(Inbox);
+
+/// What is behind an inbox: a node, or a test that records the messages.
+#[doc(hidden)]
+pub trait Receive: Any + Send + Sync {
+    /// Handles one message.
+    fn receive(&self, outside: &mut Outside, message: Message);
+
+    /// Handles several messages that arrived together.
+    fn receive_all(&self, outside: &mut Outside, messages: Vec<Message>);
+
+    /// Stops the node, because one of its receiving threads panicked.
+    fn receiver_panicked(&self);
+
+    /// Handles messages whose sender is not proven. Returns the number of dropped messages, and the
+    /// latest reason. By default it drops none.
+    fn receive_unproven(
+        &self,
+        outside: &mut Outside,
+        messages: &mut dyn Iterator<Item = Message>,
+    ) -> (usize, Option<&'static str>) {
+        self.receive_all(outside, messages.collect());
+        (0, None)
+    }
+
+    /// The node for the other calls of a transport. A test has an idle one.
+    fn node(&self) -> Option<&NodeThreads> {
+        self.stand_in()?.downcast_ref()
+    }
+
+    /// The former form of [`node`](Receive::node).
+    fn stand_in(&self) -> Option<&dyn Any> {
+        None
+    }
+}
+
+impl Drop for Inbox {
+    /// A receiving thread that panics drops its inbox. Without this the node would receive nothing
+    /// and still seem to run.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.receiver.receiver_panicked();
+        }
+    }
+}
+
+impl Inbox {
+    /// An inbox of this node. Models create one without a start.
+    #[doc(hidden)]
+    pub fn new(receiver: Arc<dyn Receive>) -> Inbox {
+        Inbox { receiver }
+    }
+
+    /// Delivers one message. The calling thread does all resulting work of the node: it runs the
+    /// handler with the lock held, then writes and sends without it, and returns when the answer is
+    /// sent. Does nothing after the node has stopped.
+    pub fn deliver(&self, outside: &mut Outside, message: Message) {
+        self.receiver.receive(outside, message);
+    }
+
+    /// Delivers several messages that arrived together. Appends among them share one write and one
+    /// answer. Keep their number small: no other thread gets the lock meanwhile.
+    pub fn deliver_all(&self, outside: &mut Outside, messages: Vec<Message>) {
+        self.receiver.receive_all(outside, messages);
+    }
+
+    /// The node behind this inbox, for a transport that also serves clients. Pass a callback
+    /// ([`Responder`](crate::node::Responder)) with each request, so that the receiving thread does
+    /// not wait for the reply.
+    pub fn node(&self) -> &NodeThreads {
+        self.receiver.node().expect("only a node makes an inbox")
+    }
+
+    /// As [`deliver_all`](Inbox::deliver_all), for messages whose sender is not proven. Drops those
+    /// that no correct node can have sent. Returns their number, and the latest reason.
+    pub fn deliver_unproven(
+        &self,
+        outside: &mut Outside,
+        messages: impl IntoIterator<Item = Message>,
+    ) -> (usize, Option<&'static str>) {
+        self.receiver
+            .receive_unproven(outside, &mut messages.into_iter())
+    }
+
+    /// Reports that the process of a node has ended, in answer to
+    /// [`Transport::check_process`]. A wrong report costs one
+    /// pre-vote at most, as long as the leader's reply to it takes at most twice as long as the
+    /// first reply of another voter.
+    pub fn process_ended(&self, outside: &mut Outside, check: ProcessCheck) {
+        self.node().process_ended(outside, check);
+    }
+
+    /// The state of the node, for requests over the network.
+    pub fn status(&self, outside: &mut Outside) -> Status {
+        self.node().status(outside)
+    }
+
+    /// The activity of each thread of the node.
+    pub fn threads(&self) -> Vec<ThreadActivity> {
+        self.node().threads()
     }
 }

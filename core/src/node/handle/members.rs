@@ -1,0 +1,324 @@
+//! Changes of the members. A thread waits for each step of a change, or a task polls it.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+
+use super::Node;
+use super::operation::{Operation, or_stopped};
+use crate::lock::OneshotReceiver;
+use crate::node::state::requests::ChangeRequest;
+use crate::node::{
+    ChangeError, Decided, NodeThreads, Responder, Seen, Stopped, Undecided, WaitCondition,
+};
+use crate::raft::{Change, ChangeRefused};
+use crate::{NodeId, Outside, Time};
+
+impl Node {
+    /// Adds, promotes, demotes or removes one node (dissertation, 4.1). Call it on the leader. It
+    /// returns when the change is committed. A new leader first waits until an entry of its term is
+    /// committed. [`move_member`](Node::move_member) gives a member another address.
+    ///
+    /// To add a node, start it with [`Config::joining`](crate::Config::joining), add it here as a
+    /// learner, and promote it. `Promote` waits a few election timeouts until the learner has
+    /// caught up. After that it fails with [`CatchingUp`](ChangeRefused::CatchingUp), which
+    /// contains the number of missing entries; call it again.
+    ///
+    /// A change after which the cluster could stop is refused: a learner that does not reply is not
+    /// promoted, and a voter is neither removed nor demoted unless a majority of the others
+    /// replies and writes. To find that out, an idle leader appends an empty entry first.
+    /// [`force_change_members`](Node::force_change_members) makes such a change.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # use biglock::{kv::{Command, KvStore}, *};
+    /// # let (network, store) = (LocalNetwork::new(), KvStore::new());
+    /// # let (config, storage) = (Config::new(1, [1]), MemoryStorage::new());
+    /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
+    /// # node.wait_for_leader(Duration::from_secs(10))?;
+    /// let (config, storage) = (Config::joining(2), MemoryStorage::new());
+    /// let _second = Node::start(config, storage, network.transport(2), KvStore::new())?;
+    ///
+    /// let (id, address) = (NodeId(2), String::new()); // a `LocalNetwork` needs no address
+    /// node.change_members(&Change::AddLearner { id, address })?;
+    /// node.change_members(&Change::Promote(id))?;
+    /// assert!(node.status().members.contains(&id));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// If the change cannot begin, or if it began and is not known to be committed.
+    #[doc(alias = "add_learner")]
+    #[doc(alias = "change_membership")]
+    #[doc(alias = "ProposeConfChange")]
+    #[doc(alias = "AddVoter")]
+    #[doc(alias = "AddNonvoter")]
+    #[doc(alias = "DemoteVoter")]
+    #[doc(alias = "RemoveServer")]
+    pub fn change_members(&self, change: &Change) -> Result<(), ChangeError> {
+        MemberChange::new(&self.shared, ChangeRequest::Change(change.clone())).wait()
+    }
+
+    /// As [`change_members`](Node::change_members), even if the cluster may stop because of the
+    /// change. It then returns an error after a few election timeouts, and **the change stays in
+    /// the log**: start the missing nodes.
+    ///
+    /// # Errors
+    /// As [`change_members`](Node::change_members).
+    pub fn force_change_members(&self, change: &Change) -> Result<(), ChangeError> {
+        MemberChange::new(&self.shared, ChangeRequest::Force(change.clone())).wait()
+    }
+
+    /// Gives a member another address in the log. It keeps its number, its role and its data, and
+    /// the other nodes need no restart. Call it on the leader. It returns when the change is
+    /// committed.
+    ///
+    /// # Errors
+    /// As [`change_members`](Node::change_members).
+    pub fn move_member(&self, id: u64, address: &str) -> Result<(), ChangeError> {
+        MemberChange::new(
+            &self.shared,
+            ChangeRequest::Move(NodeId(id), address.into()),
+        )
+        .wait()
+    }
+}
+
+impl NodeThreads {
+    /// Waits until the learner `id` has caught up and may be promoted. Returns without an error if
+    /// it is no learner, or does not catch up within a few election timeouts.
+    ///
+    /// # Errors
+    /// If the node stopped.
+    pub fn await_learner(&self, outside: &mut Outside, id: NodeId) -> Result<(), Stopped> {
+        self.await_condition(outside, WaitCondition::Learner(id))
+            .map(drop)
+    }
+
+    /// Waits until a change that was requested at `asked` may begin, or is refused for another
+    /// reason than [`ChangeRefused::TooEarly`]. Waits for a few election timeouts at most.
+    ///
+    /// # Errors
+    /// If the node stopped.
+    pub fn await_change(
+        &self,
+        outside: &mut Outside,
+        change: &Change,
+        asked: Time,
+    ) -> Result<(), Stopped> {
+        self.await_condition(outside, WaitCondition::begin_of(change, asked))
+            .map(drop)
+    }
+
+    /// Waits until a new leader has committed an entry of its own term. Waits for a few election
+    /// timeouts at most.
+    ///
+    /// # Errors
+    /// If the node stopped.
+    pub fn await_first_commit(&self, outside: &mut Outside) -> Result<(), Stopped> {
+        self.await_condition(outside, WaitCondition::FIRST_COMMIT)
+            .map(drop)
+    }
+
+    /// Begins a change of the members. Does not check whether the remaining voters reply.
+    ///
+    /// # Errors
+    /// If it cannot begin; `caller` receives nothing then.
+    pub fn change_members(
+        &self,
+        outside: &mut Outside,
+        change: &Change,
+        caller: Responder<Decided>,
+    ) -> Result<(), ChangeRefused> {
+        self.begin_change(
+            outside,
+            &ChangeRequest::Change(change.clone()),
+            None,
+            caller,
+        )
+    }
+
+    /// Begins a change of the members, if a majority of the remaining voters has replied since
+    /// `asked`.
+    ///
+    /// # Errors
+    /// If it cannot begin; `caller` receives nothing then. After [`ChangeRefused::TooEarly`], call
+    /// this again with the same `asked`.
+    pub fn guarded_change(
+        &self,
+        outside: &mut Outside,
+        change: &Change,
+        asked: Time,
+        caller: Responder<Decided>,
+    ) -> Result<(), ChangeRefused> {
+        let request = ChangeRequest::Change(change.clone());
+        self.begin_change(outside, &request, Some(asked), caller)
+    }
+
+    /// Begins a change of the members, even if the cluster may stop because of it.
+    ///
+    /// # Errors
+    /// If it cannot begin; `caller` receives nothing then.
+    pub fn force_change(
+        &self,
+        outside: &mut Outside,
+        change: &Change,
+        caller: Responder<Decided>,
+    ) -> Result<(), ChangeRefused> {
+        self.begin_change(outside, &ChangeRequest::Force(change.clone()), None, caller)
+    }
+
+    /// Begins to give a member another address.
+    ///
+    /// # Errors
+    /// If it cannot begin; `caller` receives nothing then.
+    pub fn move_member(
+        &self,
+        outside: &mut Outside,
+        id: NodeId,
+        address: &str,
+        caller: Responder<Decided>,
+    ) -> Result<(), ChangeRefused> {
+        let request = ChangeRequest::Move(id, address.into());
+        self.begin_change(outside, &request, None, caller)
+    }
+
+    /// The one path on which a change begins. An address stays in the log, so the transport checks
+    /// it first.
+    fn begin_change(
+        &self,
+        outside: &mut Outside,
+        request: &ChangeRequest,
+        asked: Option<Time>,
+        caller: Responder<Decided>,
+    ) -> Result<(), ChangeRefused> {
+        if let ChangeRequest::Change(Change::AddLearner { id, address })
+        | ChangeRequest::Force(Change::AddLearner { id, address })
+        | ChangeRequest::Move(id, address) = request
+        {
+            let checked = self.transport.check_address(*id, address);
+            checked.map_err(|why| ChangeRefused::Address { why })?;
+        }
+        self.run_section(outside, "change the members", |state, now| {
+            state.begin_change(now, request, asked, caller)
+        })
+    }
+}
+
+/// A change of the members. It waits until the learner has caught up, if it promotes one, then
+/// until the change may begin, and then for its commit.
+pub(super) struct MemberChange {
+    node: Arc<NodeThreads>,
+    request: ChangeRequest,
+    step: Step,
+}
+
+enum Step {
+    /// Waits for the learner, or until the change may begin.
+    Watch(OneshotReceiver<Seen>, WaitCondition),
+    /// Waits until the change is committed, unless it was refused.
+    Commit(Operation<Decided, Result<(), ChangeError>>),
+}
+
+impl MemberChange {
+    /// Takes the steps that need no wait.
+    pub(super) fn new(node: &Arc<NodeThreads>, request: ChangeRequest) -> MemberChange {
+        let outside = &mut Outside::caller();
+        let mut step = match &request {
+            ChangeRequest::Change(Change::Promote(id)) => {
+                let caught_up = WaitCondition::Learner(*id);
+                Step::Watch(node.watch(outside, caught_up), caught_up)
+            }
+            _ => request.ask(node, outside),
+        };
+        while let Step::Watch(watch, until) = &mut step
+            && let Poll::Ready(seen) = Pin::new(watch).poll(&mut Context::from_waker(Waker::noop()))
+        {
+            step = request.proceed(node, outside, seen, *until);
+        }
+        MemberChange {
+            node: node.clone(),
+            request,
+            step,
+        }
+    }
+
+    /// Blocks until the change has ended.
+    pub(super) fn wait(mut self) -> Result<(), ChangeError> {
+        let outside = &mut Outside::caller();
+        loop {
+            self.step = match self.step {
+                Step::Watch(watch, until) => {
+                    let seen = self.node.await_cell(outside, until, || watch.wait(outside));
+                    self.request.proceed(&self.node, outside, seen, until)
+                }
+                Step::Commit(change) => return change.wait(outside),
+            };
+        }
+    }
+}
+
+impl Future for MemberChange {
+    type Output = Result<(), ChangeError>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.get_mut();
+        loop {
+            this.step = match &mut this.step {
+                Step::Watch(watch, until) => {
+                    let seen = ready!(Pin::new(watch).poll(context));
+                    let outside = &mut Outside::caller();
+                    this.request.proceed(&this.node, outside, seen, *until)
+                }
+                Step::Commit(change) => return Pin::new(change).poll(context),
+            };
+        }
+    }
+}
+
+impl ChangeRequest {
+    /// The step that waits until the change may begin.
+    fn ask(&self, node: &NodeThreads, outside: &mut Outside) -> Step {
+        let asked = node.monitor.clock().now();
+        let may_begin = match self {
+            ChangeRequest::Change(change) => WaitCondition::begin_of(change, asked),
+            ChangeRequest::Force(_) | ChangeRequest::Move(..) => WaitCondition::FIRST_COMMIT,
+        };
+        Step::Watch(node.watch(outside, may_begin), may_begin)
+    }
+
+    /// The step after the wait for `condition`, which has ended with `seen`.
+    fn proceed(
+        &self,
+        node: &NodeThreads,
+        outside: &mut Outside,
+        seen: Option<Seen>,
+        condition: WaitCondition,
+    ) -> Step {
+        let seen = or_stopped(seen);
+        let has_led = matches!(&seen, Ok(seen) if seen.leader == Some(node.id));
+        let begun = match (seen, condition) {
+            (Err(why), _) => Err(why.into()),
+            (Ok(_), WaitCondition::MemberChange { asked, .. }) => {
+                let (caller, receiver) = Responder::promise();
+                let begun = node.begin_change(outside, self, Some(asked), caller);
+                begun.map(|()| receiver).map_err(ChangeError::from)
+            }
+            (Ok(_), _) => return self.ask(node, outside),
+        };
+        // The node may have won an election after the wait. And the voters must write all entries
+        // up to the time of the request: while the clock stands still, one more may have that time.
+        if let Err(ChangeError::Refused(ChangeRefused::TooEarly)) = begun
+            && let WaitCondition::MemberChange { asked, .. } = condition
+            && (!has_led || node.monitor.clock().now() == asked)
+        {
+            return Step::Watch(node.watch(outside, condition), condition);
+        }
+        Step::Commit(Operation::new(begun, outcome))
+    }
+}
+
+fn outcome(decided: Option<Decided>) -> Result<(), ChangeError> {
+    decided.unwrap_or(Err(Undecided::Unknown))?;
+    Ok(())
+}
