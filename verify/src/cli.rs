@@ -31,5 +31,8 @@ mod worker_arguments;
 
 #[cfg(biglock_loom)]
 pub use command::main;
+#[cfg(biglock_loom)]
+#[doc(hidden)]
+pub use jobs::declared;
 
 pub use biglock_verify_report::{options, suggestions};

@@ -45,7 +45,7 @@ use std::time::Duration;
 use biglock::raft::{Change, Settings};
 use biglock_verify_report::goal_pictures::Drawn;
 
-use biglock_verify_report::report::{ModelRow, Searched};
+use biglock_verify_report::report::{ModelRow, Searched, Size};
 
 pub mod canonical_name;
 mod compat;
@@ -78,6 +78,10 @@ pub struct Order {
     pub name: &'static str,
     /// The property that it checks, as a sentence.
     pub property: &'static str,
+    /// The rules that it checks: their ids in `verify/data/rules.json`.
+    pub rules: &'static [&'static str],
+    /// Which runs include it.
+    pub size: Size,
     /// The number of nodes.
     pub nodes: usize,
     /// The number of initial members. The other nodes can be added later.
@@ -202,6 +206,8 @@ impl Order {
         Order {
             name: "",
             property: "",
+            rules: &[],
+            size: Size::Default,
             nodes,
             voters: nodes,
             pre_vote: false,

@@ -9,6 +9,7 @@ mod shipped;
 use std::sync::LazyLock;
 
 use biglock::raft::{Change, NodeId};
+use biglock_verify_report::report::Size;
 
 use super::First::{Noop, Session, Without};
 use super::canonical_name::FIRST_NODE;
@@ -75,6 +76,7 @@ static SMALL: LazyLock<Vec<Order>> = LazyLock::new(|| {
         }),
         // The node that joins has the first entries, but not the one with the members.
         smaller("orders-joining-by-snapshot-small", |order| {
+            order.rules = &["figure-3-machine", "section-6"];
             order.small_messages = true;
             order.bounds.campaigns = 1;
             order.bounds.terms = 1;
@@ -103,7 +105,7 @@ fn smaller(name: &'static str, change: fn(&mut Order)) -> Order {
         .iter()
         .find(|order| name.strip_suffix("-small") == Some(order.name));
     let mut order = *whole.expect("it is named after another");
-    order.name = name;
+    (order.name, order.size) = (name, Size::Default);
     change(&mut order);
     order
 }
@@ -119,10 +121,36 @@ const fn node(nth: u64) -> NodeId {
     NodeId(FIRST_NODE + nth)
 }
 
+// The rules that several configurations check.
+const ELECTIONS: &[&str] = &[
+    "figure-3-election",
+    "figure-3-completeness",
+    "section-5-1",
+    "section-5-2",
+    "section-5-4-1",
+];
+const REPLICATION: &[&str] = &[
+    "figure-3-append-only",
+    "figure-3-matching",
+    "figure-3-completeness",
+    "figure-3-machine",
+    "section-5-3",
+];
+const DURABLE_REPLICATION: &[&str] = &[
+    "figure-3-append-only",
+    "figure-3-matching",
+    "figure-3-completeness",
+    "figure-3-machine",
+    "figure-2-durable",
+    "section-5-3",
+];
+const LATE_ANSWERS: &[&str] = &["figure-3-election", "figure-3-completeness", "section-5-1"];
+
 static ORDERS: &[Order] = &[
     Order {
         name: "orders-elections-of-2",
         property: "each term has one leader and each node gives one vote, with slow disks and crashes during writes",
+        rules: &["figure-3-election", "figure-2-durable", "section-5-2"],
         bounds: Bounds {
             terms: 3,
             campaigns: 3,
@@ -143,6 +171,8 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-elections-of-3",
         property: "each term has one leader, whose log has every committed entry, with old requests and refusals arriving at any time",
+        rules: ELECTIONS,
+        size: Size::Larger,
         bounds: Bounds {
             terms: 3,
             campaigns: 3,
@@ -161,6 +191,8 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-pre-vote",
         property: "with pre-votes and check-quorum, each term has one leader, a leader that steps down keeps its vote, and no node is locked out for ever",
+        rules: &["figure-3-election", "pre-vote"],
+        size: Size::Larger,
         bounds: Bounds {
             terms: 2,
             campaigns: 3,
@@ -181,6 +213,7 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-ended-leader",
         property: "a follower that learns at any moment that its leader has ended breaks no rule, also if that is wrong",
+        rules: &["pre-vote"],
         bounds: Bounds {
             terms: 2,
             campaigns: 2,
@@ -200,6 +233,8 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-replication",
         property: "diverged logs become equal again, and all nodes commit the same entries",
+        rules: REPLICATION,
+        size: Size::Larger,
         bounds: Bounds {
             terms: 2,
             campaigns: 2,
@@ -218,6 +253,12 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-figure-8",
         property: "an entry of an earlier term is not committed just because a majority has it",
+        rules: &[
+            "figure-3-append-only",
+            "figure-3-completeness",
+            "section-5-4-2",
+        ],
+        size: Size::Larger,
         bounds: Bounds {
             terms: 4,
             campaigns: 4,
@@ -233,6 +274,8 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-snapshots-files",
         property: "a snapshot in a file replaces any log, and a crash loses nothing",
+        rules: &["figure-3-matching", "figure-3-machine", "section-7"],
+        size: Size::Larger,
         bounds: Bounds {
             terms: 2,
             campaigns: 2,
@@ -252,6 +295,8 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-snapshots",
         property: "a snapshot replaces any log, and a crash loses nothing",
+        rules: &["figure-3-matching", "figure-3-machine", "section-7"],
+        size: Size::Larger,
         bounds: Bounds {
             terms: 2,
             campaigns: 2,
@@ -270,6 +315,7 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-membership",
         property: "two leaders that each remove a node from the same four never have disjoint majorities",
+        rules: &["figure-3-completeness", "section-6"],
         bounds: Bounds {
             terms: 3,
             campaigns: 2,
@@ -290,6 +336,7 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-removal-by-snapshot",
         property: "a node that learns of a removal from a snapshot does not count the vote of the removed node",
+        rules: &["section-6", "section-7"],
         bounds: Bounds {
             terms: 3,
             campaigns: 2,
@@ -310,6 +357,7 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-lost-folder",
         property: "a voter that returns without its data folder elects no leader that lacks a committed entry",
+        rules: &["figure-3-completeness"],
         bounds: Bounds {
             terms: 3,
             campaigns: 3,
@@ -332,6 +380,8 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-joining",
         property: "a learner catches up, becomes a voter, and the first leader is removed",
+        rules: &["figure-3-machine", "section-6"],
+        size: Size::Larger,
         voters: 2,
         bounds: Bounds {
             terms: 2,
@@ -351,6 +401,8 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-transfer",
         property: "a transfer of the leadership loses nothing, and the leader continues if it fails",
+        rules: &["figure-3-completeness", "transfer"],
+        size: Size::Larger,
         bounds: Bounds {
             terms: 2,
             campaigns: 2,
@@ -370,6 +422,8 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-reads",
         property: "a read on any node sees every entry that was committed before it began, also if the leader changes",
+        rules: &["section-8-reads"],
+        size: Size::Larger,
         bounds: Bounds {
             terms: 3,
             campaigns: 2,
@@ -391,6 +445,8 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-sessions",
         property: "a repeated request runs once, also with a new leader or after a snapshot",
+        rules: &["section-7", "section-8-once"],
+        size: Size::Larger,
         bounds: Bounds {
             terms: 2,
             campaigns: 2,
@@ -412,6 +468,8 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-late-answers",
         property: "a reply that arrives in a later term does not count, also if the node is a candidate or leader again",
+        rules: LATE_ANSWERS,
+        size: Size::Larger,
         bounds: Bounds {
             terms: 3,
             campaigns: 3,
@@ -430,6 +488,8 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-late-answers-crashes",
         property: "a reply of an earlier term commits nothing where a crash has removed the entry that it acknowledges",
+        rules: LATE_ANSWERS,
+        size: Size::Larger,
         bounds: Bounds {
             terms: 2,
             campaigns: 2,
@@ -448,6 +508,7 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-replication-crashes",
         property: "diverged logs become equal again, with nodes that crash and restart",
+        rules: DURABLE_REPLICATION,
         bounds: Bounds {
             terms: 2,
             campaigns: 2,
@@ -466,6 +527,8 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-replication-slow-disk",
         property: "entries count where they are durable, not where they are only in memory",
+        rules: DURABLE_REPLICATION,
+        size: Size::Larger,
         bounds: Bounds {
             terms: 2,
             campaigns: 2,
@@ -483,6 +546,8 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-membership-crashes",
         property: "two leaders that each remove a node never have disjoint majorities, also if a node crashes and restarts",
+        rules: &["figure-3-completeness", "section-6"],
+        size: Size::Larger,
         bounds: Bounds {
             terms: 3,
             campaigns: 2,
@@ -504,6 +569,7 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-joining-by-snapshot",
         property: "a node that joins with a snapshot learns the members from it, also after a crash",
+        rules: &["figure-3-machine", "section-6", "section-7"],
         voters: 2,
         bounds: Bounds {
             terms: 2,
@@ -528,6 +594,8 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-late-answers-deep",
         property: "a reply of an earlier term commits nothing in figure 8, where other entries have replaced those that it acknowledges",
+        rules: LATE_ANSWERS,
+        size: Size::Deep,
         bounds: Bounds {
             terms: 6,
             campaigns: 3,
@@ -554,6 +622,8 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-replication-three-terms",
         property: "diverged logs become equal again, in a third term, with a crash",
+        rules: REPLICATION,
+        size: Size::Larger,
         bounds: Bounds {
             terms: 3,
             campaigns: 3,
@@ -572,6 +642,8 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-elections-of-3-deep",
         property: "each term has one leader among three nodes with slow disks, also after a crash during a write",
+        rules: ELECTIONS,
+        size: Size::Deep,
         bounds: Bounds {
             terms: 2,
             campaigns: 3,

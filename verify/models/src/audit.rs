@@ -31,7 +31,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
-use biglock_verify_report::report::{ModelRow, thousands};
+use biglock_verify_report::report::{ModelRow, Size, thousands};
 use serde::{Deserialize, Serialize};
 
 use self::brute_force::Rules;
@@ -49,6 +49,10 @@ pub struct Check {
     pub name: &'static str,
     /// The property that it checks, as a sentence.
     pub property: &'static str,
+    /// Which runs include it.
+    pub size: Size,
+    /// The rules of the lock that it checks: their ids in `verify/data/rules.json`.
+    pub checks: &'static [&'static str],
     /// The maximum number of preemptions in loom, if there is one.
     pub bound: Option<usize>,
     /// The rules of the brute-force search.
@@ -70,97 +74,92 @@ pub enum Gate {
     Open,
 }
 
+/// The rules of the checks of the checker.
+#[doc(hidden)]
+pub const RULES: &[&str] = &["checker"];
+
+const AGREES: Check = Check {
+    name: "",
+    property: "",
+    size: Size::Default,
+    checks: RULES,
+    bound: None,
+    rules: Rules::Right,
+    programs: PROGRAMS,
+    gate: Gate::Held,
+    finds: None,
+};
+
+/// Wrong on purpose, so that the brute-force search finds more than loom.
+const MISSES: Check = Check {
+    finds: Some("by brute force alone"),
+    ..AGREES
+};
+
 /// All comparisons: one that must agree, and those that must not.
 pub const CHECKS: &[Check] = &[
     Check {
         name: "checker-agrees",
         property: "loom finds the same final states and deadlocks as a brute-force search, in each of 1,000 random programs",
-        bound: None,
-        rules: Rules::Right,
-        programs: PROGRAMS,
-        gate: Gate::Held,
-        finds: None,
+        size: Size::Larger,
+        ..AGREES
     },
     Check {
         name: "checker-agrees-small",
         property: "loom finds the same final states and deadlocks as a brute-force search, in each of 100 random programs",
-        bound: None,
-        rules: Rules::Right,
         programs: 100,
-        gate: Gate::Held,
-        finds: None,
+        ..AGREES
     },
     Check {
         name: "checker-bound-0",
         property: "broken: loom runs without preemptions, and the comparison finds what it misses",
         bound: Some(0),
-        rules: Rules::Right,
-        programs: PROGRAMS,
-        gate: Gate::Held,
-        finds: Some("by brute force alone"),
+        ..MISSES
     },
     Check {
         name: "checker-bound-1",
         property: "broken: loom runs with at most one preemption, and the comparison finds what it misses",
         bound: Some(1),
-        rules: Rules::Right,
-        programs: PROGRAMS,
-        gate: Gate::Held,
-        finds: Some("by brute force alone"),
+        ..MISSES
     },
     Check {
         name: "checker-bound-2",
         property: "broken: loom runs with at most two preemptions, and the comparison finds what it misses",
         bound: Some(2),
-        rules: Rules::Right,
-        programs: PROGRAMS,
-        gate: Gate::Held,
-        finds: Some("by brute force alone"),
+        ..MISSES
     },
     Check {
         name: "checker-open-gate",
         property: "broken: threads continue before exploring begins, and the comparison finds what is missed",
-        bound: None,
-        rules: Rules::Right,
-        programs: PROGRAMS,
         gate: Gate::Open,
-        finds: Some("by brute force alone"),
+        ..MISSES
     },
     Check {
         name: "checker-no-exclusion",
         property: "broken: in the brute-force search a lock excludes no thread, and the comparison finds it",
-        bound: None,
         rules: Rules::NoExclusion,
-        programs: PROGRAMS,
-        gate: Gate::Held,
         finds: Some("under loom alone"),
+        ..AGREES
     },
     Check {
         name: "checker-sleeps-late",
         property: "broken: in the brute-force search a wake-up can come between unlocking and sleeping, and the comparison finds it",
-        bound: None,
         rules: Rules::SleepsLate,
-        programs: PROGRAMS,
-        gate: Gate::Held,
-        finds: Some("by brute force alone"),
+        ..MISSES
     },
     Check {
         name: "checker-wakes-one",
         property: "broken: the brute-force search wakes one thread instead of all, and the comparison finds it",
-        bound: None,
+        checks: &["broadcast", "checker"],
         rules: Rules::WakesOne,
-        programs: PROGRAMS,
-        gate: Gate::Held,
-        finds: Some("by brute force alone"),
+        ..MISSES
     },
     Check {
         name: "checker-wakes-for-nothing",
         property: "broken: the brute-force search has spurious wake-ups, which loom never has, and the comparison finds it",
-        bound: None,
         rules: Rules::WakesForNothing,
-        programs: PROGRAMS,
-        gate: Gate::Held,
         finds: Some("under loom alone"),
+        ..AGREES
     },
 ];
 

@@ -55,7 +55,7 @@ pub mod timer;
 
 use std::fmt;
 
-use crate::harness::{GATED, Model, Start};
+use crate::harness::{Model, Start, Topic};
 use crate::world::World;
 
 pub use self::shared::{Held, Lock, Sleep, State, Wait};
@@ -76,6 +76,12 @@ impl Lesson {
     /// With this conclusion of the lecture.
     const fn lecture(mut self, conclusion: &'static str) -> Lesson {
         self.conclusion = conclusion;
+        self
+    }
+
+    /// With these rules in place of those of its chapter.
+    const fn rules(mut self, rules: &'static [&'static str]) -> Lesson {
+        self.model.rules = rules;
         self
     }
 
@@ -112,43 +118,50 @@ pub fn all() -> impl Iterator<Item = &'static Lesson> {
     .flatten()
 }
 
-/// A program with the line that the lecture teaches. No execution may fail. `twin` is the lesson
-/// without this line.
-const fn lesson(
-    name: &'static str,
-    property: &'static str,
-    threads: usize,
-    goals: &'static [&'static str],
-    twin: &'static str,
-    body: fn(&World),
-) -> Lesson {
-    Lesson {
-        model: Model {
-            name,
-            property,
-            threads,
-            goals,
-            body,
-            ..GATED
-        },
-        conclusion: "",
-        twin: Some(twin),
-        finds: None,
-    }
-}
+/// The programs of one file, with the rules that they check.
+struct Chapter(&'static [&'static str]);
 
-/// A program without this line. An execution must fail with this message.
-const fn flawed(
-    name: &'static str,
-    property: &'static str,
-    threads: usize,
-    finds: &'static str,
-    body: fn(&World),
-) -> Lesson {
-    Lesson {
-        twin: None,
-        finds: Some(finds),
-        ..lesson(name, property, threads, &[], "", body)
+impl Chapter {
+    /// A program with the line that the lecture teaches. No execution may fail. `twin` is the
+    /// lesson without this line.
+    const fn lesson(
+        self,
+        name: &'static str,
+        property: &'static str,
+        threads: usize,
+        goals: &'static [&'static str],
+        twin: &'static str,
+        body: fn(&World),
+    ) -> Lesson {
+        Lesson {
+            model: Model {
+                name,
+                property,
+                threads,
+                goals,
+                body,
+                ..Model::about(Topic::Course, self.0)
+            },
+            conclusion: "",
+            twin: Some(twin),
+            finds: None,
+        }
+    }
+
+    /// A program without this line. An execution must fail with this message.
+    const fn flawed(
+        self,
+        name: &'static str,
+        property: &'static str,
+        threads: usize,
+        finds: &'static str,
+        body: fn(&World),
+    ) -> Lesson {
+        Lesson {
+            twin: None,
+            finds: Some(finds),
+            ..self.lesson(name, property, threads, &[], "", body)
+        }
     }
 }
 

@@ -29,6 +29,8 @@ use biglock::node::NodeThreads;
 use biglock_verify_report::goal_pictures::Drawn;
 use biglock_verify_report::report::{ModelRow, many};
 
+#[doc(hidden)]
+pub use biglock_verify_report::report::{Size, Topic};
 pub(crate) use exhaust::Combinations;
 pub use exhaust::{Found, check, check_until, exhaust};
 
@@ -49,6 +51,12 @@ pub struct Model {
     pub name: &'static str,
     /// The property that it checks, as a sentence.
     pub property: &'static str,
+    /// Its row in the summary of a run.
+    pub topic: Topic,
+    /// The rules that it checks: their ids in `verify/data/rules.json`.
+    pub rules: &'static [&'static str],
+    /// Which runs include it.
+    pub size: Size,
     /// How many threads run at once.
     pub threads: usize,
     /// What at least one execution must reach. Without that, the model proves nothing.
@@ -66,6 +74,9 @@ pub struct Model {
 pub const GATED: Model = Model {
     name: "",
     property: "",
+    topic: Topic::Other,
+    rules: &[],
+    size: Size::Default,
     threads: 4,
     goals: &[],
     start: Start::Gated,
@@ -125,6 +136,21 @@ struct Search {
 pub type Goals = BTreeMap<&'static str, u64>;
 
 impl Model {
+    /// What the models of one file share: a topic, the most common rules, and the defaults.
+    pub const fn about(topic: Topic, rules: &'static [&'static str]) -> Model {
+        Model {
+            topic,
+            rules,
+            ..GATED
+        }
+    }
+
+    /// With one thread that enumerates inputs or faults, and calls [`World::explore`] itself.
+    pub const fn sequential(mut self) -> Model {
+        (self.threads, self.start) = (1, Start::Free);
+        self
+    }
+
     /// The row of this model before it has run.
     pub fn row(&self, level: &str) -> ModelRow {
         let sizes = many(self.threads as u64, "thread");

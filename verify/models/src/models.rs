@@ -1,57 +1,49 @@
-//! The models by theme. Each has a few threads of the real node and a property.
+//! The models by topic. Each has a few threads of the real node and a property.
+//!
+//! A model whose name starts with `wider-` has more nodes, replies or crash points than the others
+//! of its file. These stay, because the smallest check that can find a bug should find it.
 
 mod campaign;
 mod cluster;
-mod confirming;
-mod deep;
 mod degraded;
 mod durability;
-mod futures;
 mod installing;
-pub(crate) mod leading;
+mod leading;
 mod local_network;
 mod lock;
-mod pausing;
-mod promises;
-mod promoting;
+mod members;
 mod proposing;
 mod reading;
 mod replicating;
+mod replies;
 mod shutdown;
 mod started;
 mod storage;
 mod storing_snapshots;
-mod succession;
-mod transferring;
 mod udp;
 mod values;
 mod votes;
 mod watching;
-mod wider;
 
 use crate::harness::Model;
 use crate::pairs;
 
 /// All models, in the order of the table.
 pub fn all() -> impl Iterator<Item = &'static Model> {
-    [
+    let topics = [
         votes::MODELS,
         campaign::MODELS,
-        succession::MODELS,
         cluster::MODELS,
         durability::MODELS,
         leading::MODELS,
         proposing::MODELS,
         replicating::MODELS,
-        pausing::MODELS,
         installing::MODELS,
         storing_snapshots::MODELS,
         degraded::MODELS,
         storage::MODELS,
         reading::MODELS,
-        confirming::MODELS,
-        transferring::MODELS,
-        promoting::MODELS,
+        members::MODELS,
         watching::MODELS,
         lock::MODELS,
         local_network::MODELS,
@@ -74,14 +66,24 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         values::sessions::MODELS,
         values::settings::MODELS,
         values::store::MODELS,
-        promises::MODELS,
-        futures::MODELS,
+        replies::MODELS,
         shutdown::MODELS,
-    ]
-    .into_iter()
-    .flatten()
-    .chain(pairs::all())
-    .chain(udp::pairs::MODELS)
-    .chain(wider::all())
-    .chain(deep::MODELS)
+    ];
+    let last = [
+        udp::pairs::MODELS,
+        votes::WIDER,
+        campaign::WIDER,
+        cluster::WIDER,
+        watching::WIDER,
+        durability::WIDER,
+        installing::WITH_CRASH,
+        proposing::WIDER,
+        shutdown::TWO_CALLERS,
+        members::WIDER,
+        installing::WIDER,
+        shutdown::WIDER,
+        reading::WIDER,
+    ];
+    let (topics, last) = (topics.into_iter().flatten(), last.into_iter().flatten());
+    topics.chain(pairs::all()).chain(last)
 }

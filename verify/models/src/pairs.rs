@@ -22,92 +22,108 @@ use biglock_verify_report::coverage::public_methods;
 
 use self::calls::CALLS;
 use self::pair::Part;
-use crate::harness::{GATED, Model, Start};
+use crate::harness::{Model, Size, Start, Topic};
 use crate::world::World;
+
+const PAIRS: Model = Model {
+    threads: 2,
+    start: Start::Free,
+    ..Model::about(Topic::Pairs, &["ends"])
+};
 
 /// The model for one part of the pairs of a state. `goals` are events that must arise from it.
 macro_rules! model {
-    ($name:expr, $state:ident, $part:ident, $property:expr, $goals:expr) => {
+    ($name:expr, $state:ident, $part:ident, $size:ident, $property:expr, $goals:expr) => {
         Model {
             name: $name,
             property: $property,
-            threads: 2,
+            size: Size::$size,
             goals: &$goals,
-            start: Start::Free,
             body: |world| pair::run(world, &states::$state, Part::$part),
-            ..GATED
+            ..PAIRS
         }
     };
 }
 
-/// The three models that together have all pairs of a state.
+/// The three models that together have all pairs of a state, with the size of each.
 #[rustfmt::skip]
 macro_rules! state {
-    ($name:literal, $state:ident, $text:literal, $goals:expr) => {[
-        model!(concat!("pairs-", $name), $state, Calls,
+    ($name:literal, $state:ident, [$calls:ident, $forms:ident, $events:ident], $text:literal,
+        $goals:expr) => {[
+        model!(concat!("pairs-", $name), $state, Calls, $calls,
             concat!("a call keeps its promise beside any operation on ", $text), $goals),
-        model!(concat!("pairs-", $name, "-forms"), $state, OtherCalls,
+        model!(concat!("pairs-", $name, "-forms"), $state, OtherCalls, $forms,
             concat!("all other calls, blocking and async, keep their promises on ", $text), $goals),
-        model!(concat!("pairs-", $name, "-events"), $state, Events,
+        model!(concat!("pairs-", $name, "-events"), $state, Events, $events,
             concat!("any two events may happen at once on ", $text), $goals),
     ]};
 }
 
 #[rustfmt::skip]
 macro_rules! progress {
-    ($name:literal, $state:ident, $text:literal) => {
-        model!(concat!("pairs-", $name, "-progress"), $state, Progress,
+    ($name:literal, $state:ident, $size:ident, $text:literal) => {
+        model!(concat!("pairs-", $name, "-progress"), $state, Progress, $size,
             concat!("a call or a fault may come at any step of an operation on ", $text), ["stop"])
     };
 }
 
 #[rustfmt::skip]
 const STATES: &[[Model; 3]] = &[
-    state!("leader", LEADER, "a leader with a learner",
+    state!("leader", LEADER, [Default, Larger, Default], "a leader with a learner",
         ["AppendReply", "ReadIndex", "PreVote", "RequestVote", "Introduction", "leader turn"]),
-    state!("sole-voter", SOLE_VOTER, "the only voter", ["disk turn", "apply turn"]),
-    state!("new-leader", NEW_LEADER, "a leader before its first commit", ["AppendReply"]),
-    state!("new-learner", NEW_LEARNER, "a leader with an empty learner", ["Introduction"]),
-    state!("lease", LEASE, "a leader with a lease", ["ReadIndex", "RequestVote"]),
-    state!("follower-down", FOLLOWER_DOWN, "a leader with a silent follower", ["AppendReply"]),
-    state!("deposed", DEPOSED, "a deposed leader", ["AppendEntries"]),
-    state!("sending", SENDING, "a leader that sends a snapshot",
-        ["SnapshotReply", "transfer turn"]),
-    state!("reading-log", READING_LOG, "a leader that sends from its disk", ["transfer turn"]),
-    state!("lagging", LAGGING, "a lagging follower",
-        ["AppendEntries", "ReadIndexReply", "TimeoutNow", "election turn", "snapshot turn"]),
-    state!("installing", INSTALLING, "a follower that needs a snapshot",
-        ["InstallSnapshot", "transfer turn"]),
-    state!("restoring", RESTORING, "a state on disk that gets a snapshot", ["apply turn"]),
-    state!("learner", LEARNER, "a learner", ["AppendEntries", "ReadIndexReply"]),
-    state!("candidate", CANDIDATE, "a candidate", ["PreVoteReply", "VoteReply"]),
-    state!("orphan", ORPHAN, "a follower of a crashed leader", ["end of a process"]),
-    state!("hung-write", HUNG_WRITE, "a leader whose write hangs", ["AppendReply"]),
-    state!("on-disk", STATE_ON_DISK, "a leader with a state on disk", ["apply turn"]),
-    state!("hung-on-disk", HUNG_STATE_ON_DISK, "a leader with a state on disk whose log hangs",
+    state!("sole-voter", SOLE_VOTER, [Default, Larger, Larger], "the only voter",
+        ["disk turn", "apply turn"]),
+    state!("new-leader", NEW_LEADER, [Default, Larger, Larger], "a leader before its first commit",
         ["AppendReply"]),
-    state!("hung-follower", HUNG_FOLLOWER, "a follower with a state on disk whose log hangs",
-        ["AppendEntries"]),
+    state!("new-learner", NEW_LEARNER, [Default, Larger, Larger], "a leader with an empty learner",
+        ["Introduction"]),
+    state!("lease", LEASE, [Default, Larger, Larger], "a leader with a lease",
+        ["ReadIndex", "RequestVote"]),
+    state!("follower-down", FOLLOWER_DOWN, [Default, Larger, Larger],
+        "a leader with a silent follower", ["AppendReply"]),
+    state!("deposed", DEPOSED, [Default, Larger, Larger], "a deposed leader", ["AppendEntries"]),
+    state!("sending", SENDING, [Default, Larger, Default], "a leader that sends a snapshot",
+        ["SnapshotReply", "transfer turn"]),
+    state!("reading-log", READING_LOG, [Larger, Larger, Larger],
+        "a leader that sends from its disk", ["transfer turn"]),
+    state!("lagging", LAGGING, [Default, Larger, Default], "a lagging follower",
+        ["AppendEntries", "ReadIndexReply", "TimeoutNow", "election turn", "snapshot turn"]),
+    state!("installing", INSTALLING, [Default, Larger, Default], "a follower that needs a snapshot",
+        ["InstallSnapshot", "transfer turn"]),
+    state!("restoring", RESTORING, [Default, Larger, Larger],
+        "a state on disk that gets a snapshot", ["apply turn"]),
+    state!("learner", LEARNER, [Default, Larger, Larger], "a learner",
+        ["AppendEntries", "ReadIndexReply"]),
+    state!("candidate", CANDIDATE, [Default, Larger, Default], "a candidate",
+        ["PreVoteReply", "VoteReply"]),
+    state!("orphan", ORPHAN, [Default, Larger, Default], "a follower of a crashed leader",
+        ["end of a process"]),
+    state!("hung-write", HUNG_WRITE, [Larger, Larger, Larger], "a leader whose write hangs",
+        ["AppendReply"]),
+    state!("on-disk", STATE_ON_DISK, [Default, Larger, Larger], "a leader with a state on disk",
+        ["apply turn"]),
+    state!("hung-on-disk", HUNG_STATE_ON_DISK, [Default, Larger, Larger],
+        "a leader with a state on disk whose log hangs", ["AppendReply"]),
+    state!("hung-follower", HUNG_FOLLOWER, [Default, Larger, Larger],
+        "a follower with a state on disk whose log hangs", ["AppendEntries"]),
 ];
 
 #[rustfmt::skip]
 const PROGRESS: &[Model] = &[
-    progress!("lease", LEASE, "a leader with a lease"),
-    model!("pairs-lease-commands", LEASE, Commands,
+    progress!("lease", LEASE, Default, "a leader with a lease"),
+    model!("pairs-lease-commands", LEASE, Commands, Larger,
         "an operator's command may begin at any step of another operation", ["transfer"]),
-    progress!("sole-voter", SOLE_VOTER, "the only voter"),
-    progress!("sending", SENDING, "a leader that sends a snapshot"),
-    progress!("lagging", LAGGING, "a lagging follower"),
-    progress!("installing", INSTALLING, "a follower that needs a snapshot"),
-    progress!("restoring", RESTORING, "a state on disk that gets a snapshot"),
+    progress!("sole-voter", SOLE_VOTER, Larger, "the only voter"),
+    progress!("sending", SENDING, Larger, "a leader that sends a snapshot"),
+    progress!("lagging", LAGGING, Larger, "a lagging follower"),
+    progress!("installing", INSTALLING, Default, "a follower that needs a snapshot"),
+    progress!("restoring", RESTORING, Larger, "a state on disk that gets a snapshot"),
 ];
 
 const STALLED_READS: Model = Model {
     name: "pairs-stalled-reads",
     property: "later snapshots may replace the snapshot or the log that a thread is about to read",
-    threads: 2,
     goals: &["backup", "transfer turn", "a snapshot is gone"],
-    start: Start::Free,
     body: |world| {
         let state = world.choose([
             &states::SOLE_VOTER,
@@ -121,17 +137,15 @@ const STALLED_READS: Model = Model {
         ]);
         pair::run(world, state, Part::StalledReads);
     },
-    ..GATED
+    ..PAIRS
 };
 
 const TABLE: Model = Model {
     name: "pairs-table",
     property: "each public call of `Node` has a row in the table of operations",
-    threads: 1,
     goals: &["a call has a row"],
-    start: Start::Free,
     body: compare_with_source,
-    ..GATED
+    ..PAIRS.sequential()
 };
 
 /// All models of pairs.

@@ -9,7 +9,6 @@ use biglock::{Node, NodeId, Outside, StateMachine, Stopped, Time};
 
 use crate::harness::GATE;
 use crate::history::Event;
-use crate::models::leading;
 use crate::world::{NodeSpec, Wire, World, request};
 
 /// One execution of a check: its nodes, monitors and threads, and what must hold.
@@ -47,7 +46,6 @@ const SNAPSHOT: &str = "ask for a snapshot";
 /// Names that the threads of a check cannot have.
 const TAKEN: [&str; 7] = [GATE, SETUP, CALLER, "election", "leader", "disk", "apply"];
 
-type Loop = fn(&NodeThreads, &mut Outside);
 type Law = Box<dyn Fn() + Send>;
 type Check = Box<dyn FnOnce() + Send>;
 
@@ -182,7 +180,7 @@ impl Scenario {
         if !setup.slow_disk {
             spec = spec.instant_disk();
         }
-        let engine = leading::leader(&self.world, spec, 1);
+        let engine = self.world.leader(spec, 1);
         // The node's own threads first do what is due.
         let mut outside = Outside::claim(SETUP);
         if setup.slow_disk {
@@ -194,17 +192,13 @@ impl Scenario {
         self.world.run.forget();
         let applies = !instant || setup.snapshots;
         self.inner.applies.store(applies, Ordering::Relaxed);
-        let loops: [(bool, &'static str, Loop); 3] = [
-            (setup.upkeep, "leader", NodeThreads::leader_loop),
-            (setup.slow_disk, "disk", NodeThreads::disk_loop),
-            (applies, "apply", NodeThreads::apply_loop),
+        let threads = [
+            ("leader", setup.upkeep),
+            ("disk", setup.slow_disk),
+            ("apply", applies),
         ];
-        for (wanted, name, body) in loops {
-            if wanted {
-                let engine = engine.clone();
-                self.world
-                    .thread(name, move |outside| body(&engine, outside));
-            }
+        for (name, _) in threads.into_iter().filter(|&(_, takes_part)| takes_part) {
+            self.world.node_thread(&engine, name);
         }
         if setup.upkeep || setup.slow_disk || applies {
             locked(&self.inner.running).push(engine.clone());
@@ -292,7 +286,7 @@ impl Scenario {
     /// Node 3 requests the vote of `node` in the next term, and so ends its leadership. From then
     /// on, it is open whether its uncommitted proposals will be committed.
     pub fn depose(&self, outside: &mut Outside, node: &Node) {
-        let message = self.world.said(request(3, 1, 2));
+        let message = self.world.assume_sent(request(3, 1, 2));
         node.internals().receive(outside, message);
     }
 

@@ -11,6 +11,7 @@ mod copies;
 mod fakes;
 mod ledger;
 mod samples;
+mod setup;
 mod started;
 mod task;
 mod user_code;
@@ -37,6 +38,10 @@ pub use self::fakes::Machine;
 use self::fakes::{Commands, ModelDisk, ModelMachine, ModelWire, Watch};
 use self::ledger::Ledger;
 pub use self::samples::{at, command, heartbeat, message, noop, request};
+pub(crate) use self::samples::{refusal, request_with_log};
+pub(crate) use self::setup::{
+    await_snapshot, finish_election, miss_heartbeat, run_election, run_loop,
+};
 pub(crate) use self::started::{Failure, HEARTBEAT, Host, Moment, THREADS};
 pub(crate) use self::task::Task;
 use self::user_code::JudgedMachine;
@@ -336,7 +341,7 @@ impl World {
     }
 
     /// A message of a node that is not in the model. The specification accepts its content as true.
-    pub fn said(&self, message: Message) -> Message {
+    pub fn assume_sent(&self, message: Message) -> Message {
         if self.run.engine(message.from).is_none() {
             self.ledger().spec.assume(&message);
         }
@@ -417,7 +422,7 @@ impl World {
     }
 
     /// The last entry that a node acknowledged to the leader of `term`.
-    pub fn told_up_to(&self, node: u64, term: u64) -> u64 {
+    pub fn acked_index(&self, node: u64, term: u64) -> u64 {
         let acked = &self.ledger().acked;
         acked.get(&(Term(term), NodeId(node))).copied().unwrap_or(0)
     }
@@ -449,8 +454,8 @@ impl World {
             .unwrap_or(0)
     }
 
-    /// The number of pieces of snapshot files that a node sent.
-    pub fn pieces(&self, node: u64) -> u64 {
+    /// The number of chunks of snapshot files that a node sent.
+    pub fn chunks(&self, node: u64) -> u64 {
         let files = &self.ledger().files;
         files.get(&NodeId(node)).map_or(0, |(_, sent)| *sent)
     }
@@ -512,7 +517,7 @@ impl World {
             commit,
             beat,
         };
-        self.said(message(from, to, term, body))
+        self.assume_sent(message(from, to, term, body))
     }
 
     /// A leader that is not in the model, and was [elected](World::elected), sends a snapshot in
@@ -551,7 +556,7 @@ impl World {
             bytes: data,
         };
         let beat = HeartbeatRound::default();
-        self.said(message(
+        self.assume_sent(message(
             from,
             to,
             term,
@@ -564,11 +569,11 @@ impl World {
     pub fn acknowledged(&self, from: u64, to: u64, term: u64, index: u64) -> Message {
         self.ledger().acknowledge(Term(term), NodeId(from), index);
         let (beat, answer) = (HeartbeatRound::default(), AppendResult::Matched(index));
-        self.said(message(from, to, term, Body::AppendReply { beat, answer }))
+        self.assume_sent(message(from, to, term, Body::AppendReply { beat, answer }))
     }
 
     /// Proposes a command, which must be unique. Checks the result that the proposer gets.
-    /// [`World::all_told`] checks that there is one.
+    /// [`World::assert_all_decided`] checks that there is one.
     ///
     /// # Errors
     /// If the proposal is refused. Then there is no result.
@@ -615,7 +620,7 @@ impl World {
     }
 
     /// Checks that every proposer got a result.
-    pub fn all_told(&self) {
+    pub fn assert_all_decided(&self) {
         let undecided = &self.ledger().undecided;
         assert!(
             undecided.is_empty(),

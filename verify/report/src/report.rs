@@ -6,6 +6,6 @@ pub use crate::output::check_writable;
 pub use crate::output::layout;
 pub use crate::output::words::{many, that_hold, that_were_found, thousands};
 pub use crate::table::{BugRow, Failure, Golden, ModelRow, PASSES, ROW, Searched};
-pub use crate::table::{bug_table, model_table, rules};
 #[doc(hidden)]
-pub use crate::table::{failures, places, summary};
+pub use crate::table::{Declared, Size, Topic, failures, places, summary};
+pub use crate::table::{bug_table, model_table, rules};

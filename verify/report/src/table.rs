@@ -1,5 +1,6 @@
 //! The results of a run as rows, and their tables for the terminal.
 
+mod declared;
 pub mod failures;
 mod former_messages;
 pub mod places;
@@ -9,6 +10,7 @@ mod search_sizes;
 pub mod summary;
 mod terminal;
 
+pub use declared::{Declared, Size, Topic};
 pub use rows::{BugRow, Failure, ModelRow, PASSES, ROW, Searched};
 pub use search_sizes::Golden;
 pub use terminal::{bug_table, model_table};

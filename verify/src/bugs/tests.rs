@@ -77,25 +77,3 @@ fn every_check_that_a_page_names_exists() {
     assert!(!test("biglock-verify", "lab", "holes::dance"));
     assert!(!exists(&Check::Model("dance".into())));
 }
-
-/// `cargo verify` without a name finds each known bug of its kinds.
-#[test]
-fn the_default_set_finds_every_bug_that_a_model_finds() {
-    let larger = fs::read_to_string(root().join("verify/data/larger.txt")).unwrap();
-    let is_larger = |name: &str| name.ends_with("-deep") || larger.lines().any(|all| all == name);
-    for name in larger.lines() {
-        assert!(exists(&Check::Model(name.into())), "{name} is no check");
-    }
-    for bug in read(&root()).unwrap() {
-        let models = bug.checks().filter_map(|check| match check {
-            Check::Model(name) => Some(name),
-            _ => None,
-        });
-        let models: Vec<&String> = models.collect();
-        assert!(
-            models.is_empty() || models.iter().any(|name| !is_larger(name)),
-            "{}: only larger checks find it: {models:?}",
-            bug.id
-        );
-    }
-}

@@ -1,14 +1,16 @@
 //! Compares loom with the brute-force search, and lists the checks for each rule.
 
+use super::jobs::all_rules;
 use super::options::Options;
 use crate::audit::{self, CHECKS, Compared};
 use crate::report::{layout, rules};
 use crate::workers::spread;
 
 /// Prints each rule with its checks.
-pub(super) fn print_rules() {
+pub(super) fn print_rules() -> Result<(), String> {
     layout::print("The rules of the lock and of the paper, with the checks for each:\n");
-    layout::print(&rules::listing(&rules::rules()));
+    layout::print(&rules::listing(&all_rules()?));
+    Ok(())
 }
 
 /// The number of programs in one row. One process runs them; as many rows run at a time as there

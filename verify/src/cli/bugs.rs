@@ -2,14 +2,13 @@
 
 use crate::bugs::catalogue::{self, Bug, Changes, Check, Picture};
 use crate::bugs::plant::{SourceCopy, priority};
-use crate::explore::{Order, orders};
 use crate::html_report::Scope;
 use crate::report::{BugRow, ModelRow, bug_table, layout, many, that_were_found};
 use crate::workers::spread;
 
 use super::arguments::BugFlags;
 use super::context::{print_list, print_report, root, scope, typed};
-use super::jobs::Job;
+use super::jobs::JOBS;
 use super::options::Options;
 
 /// The selected bugs, and the number of the others.
@@ -232,9 +231,8 @@ fn print_failure(bug: &Bug, row: &BugRow, also: bool) {
 
 /// The row of the model, lesson, comparison or exploration of this name, before it has run.
 fn blank(name: &str) -> Option<ModelRow> {
-    let order = orders::all().find(|order| order.name == name);
-    let job = || Job::all().find(|job| job.name() == name);
-    order.map(Order::row).or_else(|| Some(job()?.row()))
+    let job = JOBS.iter().find(|job| job.row.name == name)?;
+    Some(job.row.clone())
 }
 
 fn list(bugs: &[Bug]) {

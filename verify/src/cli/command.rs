@@ -73,7 +73,7 @@ fn run(arguments: Arguments) -> Result<bool, String> {
         Task::Compare { programs, seed } => audit::compare(&options, programs, seed),
         Task::Audit => {
             if !options.list {
-                audit::print_rules();
+                audit::print_rules()?;
             }
             search::run(&options, Selection::Checkers, false, flags)
         }

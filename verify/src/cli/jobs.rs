@@ -1,104 +1,118 @@
 //! The searches that run in a process of their own, and the row of each in the results.
 
+use std::sync::LazyLock;
+
 use biglock_verify_report::goal_pictures::Drawn;
 
-use crate::audit::waits::{COMPARISONS, Comparison};
-use crate::audit::{CHECKS, Check};
-use crate::course::{self, Lesson};
+use crate::audit::waits::COMPARISONS;
+use crate::audit::{self, CHECKS};
+use crate::course;
 use crate::explore::orders;
 use crate::loom::harness::{GATED, Model};
-use crate::loom::models;
 use crate::loom::world::{NodeSpec, World};
-use crate::report::rules;
-use crate::report::{ModelRow, many};
+use crate::loom::{models, stack_reuse};
+use crate::report::rules::{self, Rule};
+use crate::report::{Declared, ModelRow, Size, Topic, many};
 
-use crate::loom::stack_reuse;
-
-/// What runs in a process of its own, on one core.
-pub enum Job {
-    Model(&'static Model),
-    Lesson(&'static Lesson),
-    Check(&'static Check),
-    Stacks(&'static Stacks),
-    Waits(&'static Comparison),
+/// A model, an exploration or a check of the checker.
+pub struct Job {
+    pub declared: Declared,
+    /// The row before it has run.
+    pub row: ModelRow,
+    /// If it is broken on purpose: part of the message with which it must fail.
+    pub finds: Option<&'static str>,
+    /// What it can draw. A check of the checker draws nothing.
+    pub drawn: Option<Drawn>,
 }
 
-impl Job {
-    /// All of them, in the order of the table.
-    pub fn all() -> impl Iterator<Item = Job> {
-        let models = models::all().map(Job::Model);
-        let lessons = course::all().map(Job::Lesson);
-        let checks = CHECKS.iter().map(Job::Check);
-        let stacks = STACKS.iter().map(Job::Stacks);
-        let waits = COMPARISONS.iter().map(Job::Waits);
-        let checkers = checks.chain(waits).chain(stacks);
-        models.chain(lessons).chain(checkers)
-    }
+/// All of them, in the order of the table.
+pub static JOBS: LazyLock<Vec<Job>> = LazyLock::new(|| {
+    let mut jobs = Vec::from_iter(models::all().map(|model| of_model(model, "threads", None)));
+    jobs.extend(course::all().map(|lesson| of_model(&lesson.model, "course", lesson.finds)));
+    jobs.extend(CHECKS.iter().map(|check| {
+        let sizes = "3 to 4 threads".into();
+        let mut job = of_checker(check.name, check.property, check.size, sizes, check.finds);
+        let bound = check.bound.map(|max| ("preemptions".into(), max as u64));
+        job.row.bounds.extend(bound);
+        job.declared.rules = check.checks;
+        job
+    }));
+    jobs.extend(COMPARISONS.iter().map(|waits| {
+        let sizes = "2 to 5 threads".into();
+        of_checker(waits.name, waits.property, waits.size(), sizes, waits.finds)
+    }));
+    jobs.extend(STACKS.iter().map(|check| {
+        let sizes = many(check.many(), "model") + ", twice";
+        of_checker(check.name, check.property, check.size, sizes, check.finds)
+    }));
+    jobs.extend(orders::all().map(|order| Job {
+        declared: Declared {
+            name: order.name,
+            size: order.size,
+            topic: Topic::Orders,
+            rules: order.rules,
+        },
+        row: order.row(),
+        finds: None,
+        drawn: Some(order.drawn()),
+    }));
+    jobs
+});
 
-    pub fn name(&self) -> &'static str {
-        match self {
-            Job::Model(model) => model.name,
-            Job::Lesson(lesson) => lesson.model.name,
-            Job::Check(check) => check.name,
-            Job::Stacks(stacks) => stacks.name,
-            Job::Waits(waits) => waits.name,
-        }
+fn of_model(model: &Model, level: &str, finds: Option<&'static str>) -> Job {
+    Job {
+        declared: Declared {
+            name: model.name,
+            size: model.size,
+            topic: model.topic,
+            rules: model.rules,
+        },
+        row: model.row(level),
+        finds,
+        drawn: Some(model.drawn()),
     }
+}
 
-    pub fn property(&self) -> &'static str {
-        match self {
-            Job::Model(model) => model.property,
-            Job::Lesson(lesson) => lesson.model.property,
-            Job::Check(check) => check.property,
-            Job::Stacks(stacks) => stacks.property,
-            Job::Waits(waits) => waits.property,
-        }
+fn of_checker(
+    name: &'static str,
+    property: &str,
+    size: Size,
+    sizes: String,
+    finds: Option<&'static str>,
+) -> Job {
+    Job {
+        declared: Declared {
+            name,
+            size,
+            topic: Topic::Checker,
+            rules: audit::RULES,
+        },
+        row: ModelRow::new(name, "checker", property, sizes),
+        finds,
+        drawn: None,
     }
+}
 
-    /// What it can draw. A comparison of programs draws nothing.
-    pub fn drawn(&self) -> Option<Drawn> {
-        match self {
-            Job::Model(model) => Some(model.drawn()),
-            Job::Lesson(lesson) => Some(lesson.model.drawn()),
-            Job::Check(_) | Job::Stacks(_) | Job::Waits(_) => None,
-        }
-    }
+/// The declarations of the searches of all sizes.
+pub fn declared() -> Vec<Declared> {
+    JOBS.iter().map(|job| job.declared).collect()
+}
 
-    /// If it is broken on purpose: part of the message with which it must fail.
-    pub fn finds(&self) -> Option<&'static str> {
-        match self {
-            Job::Model(_) => None,
-            Job::Lesson(lesson) => lesson.finds,
-            Job::Check(check) => check.finds,
-            Job::Stacks(stacks) => stacks.finds,
-            Job::Waits(waits) => waits.finds,
-        }
-    }
+/// Their names.
+pub fn all_names() -> impl Iterator<Item = &'static str> {
+    JOBS.iter().map(|job| job.declared.name)
+}
 
-    /// The row before it has run.
-    pub fn row(&self) -> ModelRow {
-        match self {
-            Job::Model(model) => model.row("threads"),
-            Job::Lesson(lesson) => lesson.model.row("course"),
-            Job::Check(check) => row_of_check(check),
-            Job::Stacks(stacks) => {
-                let sizes = many(stacks.models.len() as u64, "model") + ", twice";
-                ModelRow::new(stacks.name, "checker", stacks.property, sizes)
-            }
-            Job::Waits(waits) => ModelRow::new(
-                waits.name,
-                "checker",
-                waits.property,
-                "2 to 5 threads".into(),
-            ),
-        }
-    }
+/// The rules, each with the searches that check it. Fails if a declaration is wrong.
+pub fn all_rules() -> Result<Vec<Rule>, String> {
+    rules::with_checks(rules::rules(), &declared())
 }
 
 /// Models, each run on new stacks and on used ones.
 pub struct Stacks {
     pub name: &'static str,
     property: &'static str,
+    size: Size,
     models: &'static [&'static str],
     /// If one of them is broken on purpose: part of the message with which it must fail.
     finds: Option<&'static str>,
@@ -121,6 +135,7 @@ pub const STACKS: &[Stacks] = &[
     Stacks {
         name: "checker-stacks",
         property: "models have the same results on reused stacks as on new ones",
+        size: Size::Larger,
         // Small models of every kind: gated or not, with crashes, three nodes, or waiting callers.
         models: &[
             "votes-3",
@@ -136,6 +151,7 @@ pub const STACKS: &[Stacks] = &[
     Stacks {
         name: "checker-stacks-notices",
         property: "broken: a thread does more on reused stacks, and the comparison finds it",
+        size: Size::Default,
         models: &[NOTICES.name],
         finds: Some("on used ones"),
     },
@@ -160,28 +176,5 @@ fn notices(world: &World) {
                 node.monitor().disturb(outside);
             }
         });
-    }
-}
-
-/// The names of the searches of all sizes.
-pub fn all_names() -> impl Iterator<Item = &'static str> {
-    let jobs = Job::all().map(|job| job.name());
-    let orders = orders::all().map(|order| order.name);
-    jobs.chain(orders)
-}
-
-/// The names of the searches that take very long.
-pub fn deep_names() -> impl Iterator<Item = &'static str> {
-    all_names().filter(|name| rules::is_deep(name))
-}
-
-fn row_of_check(check: &Check) -> ModelRow {
-    let sizes = "3 to 4 threads".into();
-    let bound = check.bound.into_iter();
-    ModelRow {
-        bounds: bound
-            .map(|most| ("preemptions".into(), most as u64))
-            .collect(),
-        ..ModelRow::new(check.name, "checker", check.property, sizes)
     }
 }

@@ -5,51 +5,33 @@ use biglock_verify_report::goal_pictures::{self, Drawn};
 
 use super::arguments::{SearchFlags, Selection};
 use super::context::{print_list, print_report, root, scope, typed};
-use super::jobs::{Job, all_names, deep_names};
+use super::jobs::{JOBS, Job, all_names, all_rules, declared};
 use super::options::Options;
 use super::{counts, course_summary, labs};
-use crate::audit::{self, waits::COMPARISONS};
+use crate::audit;
 use crate::bugs::catalogue::{self, Bug};
-use crate::explore::{Order, orders};
 use crate::html_report::{Report, Scope};
 use crate::report::failures::{self, Outcome};
-use crate::report::{ModelRow, layout, many, model_table, rules, summary};
+use crate::report::rules::{self, Rule};
+use crate::report::{Declared, ModelRow, Size, Topic, layout, many, model_table, summary};
 use crate::simulator::lab;
 use crate::workers::Run;
 use crate::workers::batch::{Batch, Planned};
 use crate::workers::search_runner::print_pictures;
 
-/// Searches that take too long for the default set, one name a line.
-const LARGER: &str = include_str!("../../data/larger.txt");
-
 impl Selection {
-    /// Whether it has the search of this name.
-    fn has(self, name: &str) -> bool {
-        let is_deep = rules::is_deep(name);
+    /// Whether it has this search.
+    fn has(self, check: &Declared) -> bool {
+        let is_deep = check.size == Size::Deep;
         match self {
-            Selection::Default => !is_deep && !is_larger(name),
+            Selection::Default => check.size == Size::Default,
             Selection::All => !is_deep,
             Selection::Deep => true,
-            Selection::Course => name.starts_with("course-"),
-            Selection::Orders { deep } => name.starts_with("orders-") && (deep || !is_deep),
-            Selection::Checkers => name.starts_with("checker-"),
+            Selection::Course => check.topic == Topic::Course,
+            Selection::Orders { deep } => check.topic == Topic::Orders && (deep || !is_deep),
+            Selection::Checkers => check.topic == Topic::Checker,
         }
     }
-}
-
-/// Whether the search of this name takes too long for the default set.
-fn is_larger(name: &str) -> bool {
-    larger().any(|larger| larger == name)
-}
-
-fn larger() -> impl Iterator<Item = &'static str> {
-    let waits = COMPARISONS.iter().filter(|waits| waits.is_large());
-    LARGER.lines().chain(waits.map(|waits| waits.name))
-}
-
-/// Whether a plain `cargo verify` runs the search of this name.
-pub(super) fn is_default(name: &str) -> bool {
-    Selection::Default.has(name)
 }
 
 /// Runs the selected models and explorations, and prints tables and sums.
@@ -59,7 +41,6 @@ pub(super) fn run(
     by_rule: bool,
     flags: SearchFlags,
 ) -> Result<bool, String> {
-    let wanted = |name: &str| options.want(name);
     // The default set is for a plain call. A name, a list and the result by rule cover the larger
     // searches too, so that a name never selects only the small variant of a search.
     let is_plain = options.filter.is_none() && !options.list && !by_rule && options.draw.is_none();
@@ -71,28 +52,23 @@ pub(super) fn run(
     let is_named = |name: &str| {
         selection == Selection::All && options.filter.as_deref().is_some_and(|all| all == name)
     };
-    let runs = |name: &str| wanted(name) && (selection.has(name) || is_named(name));
-    let orders: Vec<&'static Order> = orders::all().filter(|order| runs(order.name)).collect();
-    let jobs: Vec<Job> = Job::all().filter(|job| runs(job.name())).collect();
-    if jobs.is_empty() && orders.is_empty() {
+    let runs = |check: &Declared| {
+        options.want(check.name) && (selection.has(check) || is_named(check.name))
+    };
+    let jobs: Vec<&Job> = JOBS.iter().filter(|job| runs(&job.declared)).collect();
+    if jobs.is_empty() {
         return Err(no_model(options));
     }
-    let names = jobs.iter().map(Job::name);
-    let names: Vec<&str> = names.chain(orders.iter().map(|order| order.name)).collect();
-    options.say_exact(&names);
+    options.say_exact(&Vec::from_iter(jobs.iter().map(|job| job.declared.name)));
     if options.list {
-        let all = jobs.iter().map(|job| (job.name(), job.property()));
-        let all = all.chain(orders.iter().map(|order| (order.name, order.property)));
-        print_list(all.map(|(name, property)| layout::list_item(name, 32, property)));
+        let rows = jobs.iter().map(|job| &job.row);
+        print_list(rows.map(|row| layout::list_item(&row.name, 32, &row.property)));
         return Ok(true);
     }
     let program = std::env::current_exe().map_err(|e| e.to_string())?;
     let run = |name: &str| Run::of(&program, name).fresh_stacks(flags.fresh_stacks);
     if let Some(goal) = &options.draw {
-        let drawn = jobs.iter().filter_map(Job::drawn);
-        let drawn: Vec<Drawn> = drawn
-            .chain(orders.iter().map(|order| order.drawn()))
-            .collect();
+        let drawn: Vec<Drawn> = jobs.iter().filter_map(|job| job.drawn.clone()).collect();
         let run = |name: &str| run(name).threads(options.at_once());
         return goal_pictures::draw(&drawn, goal, options, &typed(), run);
     }
@@ -101,24 +77,23 @@ pub(super) fn run(
         selection,
         by_rule,
         flags,
+        rules: all_rules()?,
     };
-    let planned = |job: &Job| Planned::new(job.row(), run(job.name()), job.finds());
-    let (mut small, mut large): (Vec<_>, Vec<_>) = (jobs.iter().map(planned).collect(), Vec::new());
-    for order in orders {
-        let (list, cores) = if is_larger(order.name) || rules::is_deep(order.name) {
-            (&mut large, options.at_once())
-        } else {
-            (&mut small, 1)
+    let (mut small, mut large, stored) = (Vec::new(), Vec::new(), counts::stored());
+    for Job {
+        declared,
+        row,
+        finds,
+        ..
+    } in jobs
+    {
+        let (list, cores) = match (declared.topic, declared.size) {
+            (Topic::Orders, Size::Larger | Size::Deep) => (&mut large, options.at_once()),
+            _ => (&mut small, 1),
         };
-        list.push(Planned::new(
-            order.row(),
-            run(order.name).threads(cores),
-            None,
-        ));
-    }
-    let stored = counts::stored();
-    for check in small.iter_mut().chain(&mut large) {
-        check.cost = counts::cost(&stored, &check.row);
+        let mut check = Planned::new(row.clone(), run(&row.name).threads(cores), *finds);
+        check.cost = counts::cost(&stored, row);
+        list.push(check);
     }
     if call.is_whole() {
         small.extend(labs::default_sample(&program));
@@ -132,6 +107,7 @@ struct Call<'a> {
     selection: Selection,
     by_rule: bool,
     flags: SearchFlags,
+    rules: Vec<Rule>,
 }
 
 impl Call<'_> {
@@ -178,11 +154,12 @@ impl Call<'_> {
             self.write_report(report, &rows, bugs)?;
         }
         let failures = failures::text(&outcomes, options.show, failures::verify_command);
+        let larger = JOBS.iter().filter(|job| job.declared.size == Size::Larger);
         match &failures {
             Some(text) => layout::print_unwrapped(text),
             None if self.selection == Selection::Default => layout::print(&format!(
                 "Passed. `--full` lists each check; `--all` adds {}.",
-                many(larger().count() as u64, "larger one")
+                many(larger.count() as u64, "larger one")
             )),
             None => layout::print("Passed."),
         }
@@ -203,9 +180,8 @@ impl Call<'_> {
                 .take_while(|name| *name != outcome.row.name)
                 .count()
         });
-        let all_rules = rules::rules();
         for Outcome { row, .. } in &mut outcomes {
-            row.rules = rules::stands_for(&all_rules, &row.name);
+            row.rules = rules::stands_for(&self.rules, &row.name);
         }
         outcomes
     }
@@ -234,13 +210,13 @@ impl Call<'_> {
             }
         }
         if self.by_rule {
-            let all = rules::rules();
-            let summary = rules::summary(&rules::by_rule(&all, rows));
-            layout::print(&format!("\n{}{summary}.\n", rules::text(&all, rows)));
+            let all = &self.rules;
+            let summary = rules::summary(&rules::by_rule(all, rows));
+            layout::print(&format!("\n{}{summary}.\n", rules::text(all, rows)));
         }
         let by_topic = self.is_whole() && !self.flags.full;
         match self.selection {
-            _ if by_topic => layout::print_unwrapped(&summary::topic_table(rows)),
+            _ if by_topic => layout::print_unwrapped(&summary::topic_table(rows, &declared())),
             Selection::Course if !self.flags.full => course_summary::print(rows),
             _ => layout::print_unwrapped(&model_table(rows)),
         }
@@ -270,7 +246,7 @@ impl Call<'_> {
         let scope = Scope {
             others: others.len(),
             deep: deep.into_iter().map(String::from).collect(),
-            rules: rules::rules(),
+            rules: self.rules.clone(),
             bugs,
             ..scope(self.options)
         };
@@ -287,7 +263,7 @@ impl Call<'_> {
 /// No model has the name that was asked for.
 fn no_model(options: &Options) -> String {
     let names: Vec<&str> = all_names().collect();
-    if let Some(deep) = deep_names().find(|name| options.want(name)) {
+    if let Some(deep) = all_names().find(|name| rules::is_deep(name) && options.want(name)) {
         return format!(
             "{deep} takes very long, so only its whole name or `--deep` selects it: `cargo verify {deep}`"
         );

@@ -8,14 +8,13 @@ use crate::audit::waits::{self, COMPARISONS, Comparison, Subject, Sums};
 use crate::audit::{self, CHECKS, Check};
 use crate::course;
 use crate::explore::{self, Order, orders};
-use crate::loom::harness::{self, Found, Goals, Model};
+use crate::loom::harness::{self, Found, Goals, Model, Size};
 use crate::loom::in_process::{self, broke, panic_message};
 use crate::loom::models;
 use crate::workers::{WorkerMessage, send};
 
 use super::jobs::{STACKS, Stacks};
 use super::labs;
-use super::search::is_default;
 use super::worker_arguments::Arguments;
 use crate::loom::stack_reuse;
 
@@ -141,7 +140,7 @@ fn models_of(subject: Subject) -> Vec<&'static Model> {
     let all = models::all().chain(good.map(|lesson| &lesson.model));
     match subject {
         Subject::Part(position) => {
-            let default = all.filter(|model| is_default(model.name));
+            let default = all.filter(|model| model.size == Size::Default);
             default.skip(position).step_by(waits::PARTS).collect()
         }
         Subject::Named(name) => all.filter(|model| model.name == name).collect(),

@@ -27,7 +27,9 @@ mod trials {
     use std::path::Path;
     use std::process::{Command, ExitCode};
 
-    use biglock_verify::course;
+    use biglock_verify::bugs::catalogue::{self, Check};
+    use biglock_verify::report::Size;
+    use biglock_verify::{cli, course};
     use libtest_mimic::{Arguments, Failed, Trial};
 
     type Tried = Result<(), Failed>;
@@ -73,6 +75,7 @@ mod trials {
                 models,
             ),
             trial("each good lesson has a wrong or wasteful twin", twins),
+            trial("the default set finds every bug that a model finds", bugs),
         ];
         trials.extend(crate::output::trials());
         let (status, judged, wrong) = ran("judged", Path::new(""), &["--list"]);
@@ -180,6 +183,26 @@ mod trials {
             None if names.len() < 50 => Err(format!("these are not all: {names:?}").into()),
             None => Ok(()),
         }
+    }
+
+    /// `cargo verify` without a name finds each known bug of its kinds.
+    fn bugs() -> Tried {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let mut others = cli::declared();
+        others.retain(|check| check.size != Size::Default);
+        for bug in catalogue::read(&root)? {
+            let is_model = |check: &&Check| matches!(check, Check::Model(_));
+            let is_other = |check: &&Check| {
+                others
+                    .iter()
+                    .any(|other| **check == Check::Model(other.name.into()))
+            };
+            let models = Vec::from_iter(bug.checks().filter(is_model));
+            if !models.is_empty() && models.iter().all(is_other) {
+                return Err(format!("{}: only larger checks find it: {models:?}", bug.id).into());
+            }
+        }
+        Ok(())
     }
 
     /// The twin lacks the line that the good lesson teaches. What both are is measured.

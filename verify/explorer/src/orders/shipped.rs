@@ -91,6 +91,7 @@ pub(super) static SETUPS: &[Setup] = &[
         order: Order {
             name: "orders-early-requests",
             property: "votes that a candidate asked for before its write and a crash elect no leader that lacks a committed entry",
+            rules: &["figure-2-durable"],
             bounds: Bounds {
                 terms: 2,
                 campaigns: 2,
@@ -117,6 +118,7 @@ pub(super) static SETUPS: &[Setup] = &[
         order: Order {
             name: "orders-succession",
             property: "turns that successors pass and offer break no rule, and lock no node out",
+            rules: &["pre-vote"],
             bounds: Bounds {
                 terms: 2,
                 campaigns: 2,
@@ -134,6 +136,7 @@ pub(super) static SETUPS: &[Setup] = &[
         order: Order {
             name: "orders-leases",
             property: "no majority can elect a leader during a lease, with unequal timeouts and a restart",
+            rules: &["section-8-reads"],
             bounds: Bounds {
                 terms: 2,
                 campaigns: 1,
@@ -159,6 +162,7 @@ pub(super) static SETUPS: &[Setup] = &[
         order: Order {
             name: "orders-leases-mixed",
             property: "no reply of a node without leases extends a lease",
+            rules: &["section-8-reads"],
             bounds: Bounds {
                 terms: 1,
                 proposals: 1,
@@ -185,6 +189,7 @@ pub(super) static SETUPS: &[Setup] = &[
         order: Order {
             name: "orders-leases-reads",
             property: "a read by a lease is never stale, also if followers take their leader for ended",
+            rules: &["section-8-reads"],
             bounds: Bounds {
                 terms: 2,
                 campaigns: 1,
@@ -208,6 +213,7 @@ pub(super) static SETUPS: &[Setup] = &[
         order: Order {
             name: "orders-leases-transfer",
             property: "a transfer ends the old lease, and its late requests end no promise to the new leader",
+            rules: &["section-8-reads"],
             bounds: Bounds {
                 terms: 2,
                 campaigns: 1,
@@ -227,6 +233,7 @@ pub(super) static SETUPS: &[Setup] = &[
         order: Order {
             name: "orders-reads-overlapping",
             property: "the replies that confirm a read confirm no later one",
+            rules: &["section-8-reads"],
             bounds: Bounds {
                 terms: 2,
                 reads: 2,
@@ -257,6 +264,7 @@ pub(super) static SETUPS: &[Setup] = &[
         order: Order {
             name: "orders-registration",
             property: "a new cluster registers the right data folders, also with a restart",
+            rules: &["section-6"],
             nodes: 2,
             voters: 2,
             bounds: Bounds {
@@ -275,6 +283,7 @@ pub(super) static SETUPS: &[Setup] = &[
         order: Order {
             name: "orders-registry-by-snapshot",
             property: "a node knows the data folders after a snapshot, also if the members change while it is restored",
+            rules: &["section-6"],
             nodes: 4,
             bounds: Bounds {
                 terms: 1,
@@ -304,6 +313,7 @@ pub(super) static SETUPS: &[Setup] = &[
         order: Order {
             name: "orders-other-cluster",
             property: "no request and no reply of another cluster has an effect",
+            rules: &["figure-3-completeness"],
             bounds: Bounds {
                 terms: 2,
                 campaigns: 1,
@@ -324,6 +334,7 @@ pub(super) static SETUPS: &[Setup] = &[
         order: Order {
             name: "orders-slow-follower",
             property: "late entries and a snapshot of its own may overtake the snapshot that a node stores",
+            rules: &["section-7"],
             bounds: Bounds {
                 terms: 1,
                 snapshots: 1,
@@ -349,6 +360,7 @@ pub(super) static SETUPS: &[Setup] = &[
         order: Order {
             name: "orders-slow-follower-terms",
             property: "a node stores a snapshot while it takes one, and while the term ends",
+            rules: &["section-7"],
             bounds: Bounds {
                 terms: 2,
                 snapshots: 1,
@@ -382,6 +394,7 @@ pub(super) static SETUPS: &[Setup] = &[
         order: Order {
             name: "orders-slow-leader",
             property: "a leader reads entries and chunks from its disk while it takes a snapshot, and while its term ends",
+            rules: &["section-7"],
             bounds: Bounds {
                 terms: 2,
                 campaigns: 1,

@@ -11,7 +11,7 @@ use biglock::lock::sync::{Condvar, Mutex, spawn};
 use biglock_verify_report::report::{ModelRow, many, thousands};
 
 use crate::harness::waits::Wait;
-use crate::harness::{Combinations, GATED, Model, Start};
+use crate::harness::{Combinations, GATED, Model, Size, Start};
 use crate::lock_order::{self, Orders};
 use crate::world::World;
 
@@ -111,9 +111,12 @@ impl Sums {
 }
 
 impl Comparison {
-    /// Whether it takes too long for the default set.
-    pub fn is_large(&self) -> bool {
-        matches!(self.subject, Subject::Part(_))
+    /// Which runs include it.
+    pub fn size(&self) -> Size {
+        match self.subject {
+            Subject::Part(_) => Size::Larger,
+            _ => Size::Default,
+        }
     }
 
     /// Compares the waits on one model and adds to `sums`. `progress` receives the number of all
@@ -172,7 +175,9 @@ impl Comparison {
 
 /// The sentence for the summary, if these rows show that both waits agree in all default models.
 pub fn agree(rows: &[ModelRow]) -> Option<String> {
-    let parts = COMPARISONS.iter().filter(|part| part.is_large());
+    let parts = COMPARISONS
+        .iter()
+        .filter(|part| part.size() == Size::Larger);
     let passed = |part: &Comparison| {
         rows.iter()
             .find(|row| row.name == part.name && row.passed())

@@ -14,12 +14,14 @@ use std::sync::{Arc, Mutex};
 
 use biglock::lock::Outside;
 
-use super::{Lesson, Lock, State, flawed, lesson, lock};
+use super::{Chapter, Lesson, Lock, State, lock};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["lock-5"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
+    RULES.flawed(
         "course-ballot-broken",
         "a vote of term 1 is counted without any check, and term 2 gets a second leader",
         4,
@@ -27,7 +29,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| elect(world, |_, _| true),
     )
     .lecture("The lock was free during the call, so check again what was true before."),
-    flawed(
+    RULES.flawed(
         "course-ballot-role-only",
         "a vote counts if the server is still a candidate, but it is one in a later term",
         4,
@@ -35,7 +37,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| elect(world, |server, _| server.role == Role::Candidate),
     )
     .lecture("Checking only the role is not enough: there may have been a second election."),
-    lesson(
+    RULES.lesson(
         "course-ballot-term-only",
         "a vote counts if the server is still in its term, so each term has one leader",
         4,
@@ -44,7 +46,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| elect(world, |server, term| server.term == term),
     )
     .lecture("Checking only the term is enough."),
-    lesson(
+    RULES.lesson(
         "course-ballot-mended",
         "a vote counts if the server is still a candidate in its term, so each term has one leader",
         4,

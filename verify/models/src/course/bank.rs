@@ -6,28 +6,34 @@
 
 use biglock::lock::Outside;
 
-use super::{Lesson, Lock, State, flawed, lesson, lock};
+use super::{Chapter, Lesson, Lock, State, lock};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["lock-2", "invariants"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
-        "course-bank-two-sections",
-        "a transfer is two critical sections, and the auditor sees money missing",
-        3,
-        "money is missing",
-        |world| open(world, in_two_sections),
-    )
-    .lecture("A lock around every access is not enough: it must cover the whole change."),
-    lesson(
-        "course-bank",
-        "a transfer is one critical section, and no audit sees money missing",
-        3,
-        &["before any transfer", "between two transfers"],
-        "course-bank-two-sections",
-        |world| open(world, in_one_section),
-    )
-    .lecture("Locks protect invariants: break them only while holding the lock, and restore them."),
+    RULES
+        .flawed(
+            "course-bank-two-sections",
+            "a transfer is two critical sections, and the auditor sees money missing",
+            3,
+            "money is missing",
+            |world| open(world, in_two_sections),
+        )
+        .lecture("A lock around every access is not enough: it must cover the whole change."),
+    RULES
+        .lesson(
+            "course-bank",
+            "a transfer is one critical section, and no audit sees money missing",
+            3,
+            &["before any transfer", "between two transfers"],
+            "course-bank-two-sections",
+            |world| open(world, in_one_section),
+        )
+        .lecture(
+            "Locks protect invariants: break them only while holding the lock, and restore them.",
+        ),
 ];
 
 #[derive(Clone, PartialEq)]

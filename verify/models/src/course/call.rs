@@ -7,12 +7,14 @@
 
 use biglock::lock::Outside;
 
-use super::{Lesson, Lock, State, flawed, lesson, lock};
+use super::{Chapter, Lesson, Lock, State, lock};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["lock-4"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
+    RULES.flawed(
         "course-call-broken",
         "two candidates hold their locks while they call each other, and deadlock",
         2,
@@ -20,7 +22,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| both_campaign(world, with_the_lock),
     )
     .lecture("Two servers that call each other while holding their locks wait for ever."),
-    lesson(
+    RULES.lesson(
         "course-call-mended",
         "a candidate releases its lock before it calls, and two that call each other get replies",
         2,

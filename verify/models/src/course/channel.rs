@@ -12,12 +12,14 @@ use std::sync::{Arc, Mutex};
 
 use biglock::lock::Outside;
 
-use super::{Lesson, Lock, State, Wait, flawed, lesson, lock};
+use super::{Chapter, Lesson, Lock, State, Wait, lock};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["lock-4"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
+    RULES.flawed(
         "course-channel-alone",
         "two threads both send into an unbuffered channel before they receive",
         2,
@@ -25,7 +27,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| to_itself(world, 0),
     )
     .lecture("An unbuffered channel stores nothing: a sender waits until another thread receives."),
-    lesson(
+    RULES.lesson(
         "course-channel-room",
         "two threads both send into a buffered channel before they receive, and both get an item",
         2,
@@ -34,7 +36,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| to_itself(world, 2),
     )
     .lecture("A buffered channel only postpones the wait until it is full: the lecture avoids it."),
-    flawed(
+    RULES.flawed(
         "course-channel-open",
         "the sender does not close the channel, and the consumer waits for ever",
         2,
@@ -42,7 +44,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| pipe(world, 0, &["consumer"], false),
     )
     .lecture("A consumer that receives until the end never ends if no sender closes the channel."),
-    lesson(
+    RULES.lesson(
         "course-channel-closed",
         "the sender closes the channel: the consumer gets all items in order, and then the end",
         2,
@@ -51,7 +53,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| pipe(world, 0, &["consumer"], true),
     )
     .lecture("Channels are good for a producer that hands its items to a consumer."),
-    lesson(
+    RULES.lesson(
         "course-channel-shared",
         "with two consumers, each item in the channel goes to one of them, and both get the end",
         3,

@@ -10,12 +10,14 @@ use std::sync::{Arc, Mutex};
 use biglock::lock::Outside;
 
 use super::channel::Channel;
-use super::{Lesson, Lock, State, Waste, flawed, lesson, lock};
+use super::{Chapter, Lesson, Lock, State, Waste, lock};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["lock-3"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
+    RULES.flawed(
         "course-crawler-serial",
         "one thread fetches each page once, as the other versions must, but one after the other",
         1,
@@ -24,7 +26,7 @@ pub const LESSONS: &[Lesson] = &[
     )
     .lecture("A serial crawler is correct, but it waits for one page while it could fetch others.")
     .serial(),
-    flawed(
+    RULES.flawed(
         "course-crawler-two-sections",
         "a page is checked in one critical section and marked in the next, and is fetched twice",
         2,
@@ -32,7 +34,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| with_lock(world, in_two_sections),
     )
     .lecture("Two threads that check a page before one of them marks it both fetch it."),
-    lesson(
+    RULES.lesson(
         "course-crawler-mutex",
         "a page is checked and marked in one critical section, and is fetched once",
         2,
@@ -41,15 +43,16 @@ pub const LESSONS: &[Lesson] = &[
         |world| with_lock(world, in_one_section),
     )
     .lecture("The lock makes check and mark one step, so only one thread finds the page new."),
-    flawed(
+    RULES.flawed(
         "course-crawler-uncounted",
         "a coordinator does not count open requests, and waits for ever for more links",
         4,
         "? still waits for an item",
         |world| with_channels(world, false),
     )
+    .rules(&["lock-3", "ends"])
     .lecture("A coordinator that does not count its workers does not know when the work is done."),
-    lesson(
+    RULES.lesson(
         "course-crawler-channel",
         "a coordinator tracks pages and counts open requests; when none is left, all threads end",
         4,

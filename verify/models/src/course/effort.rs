@@ -9,12 +9,14 @@
 
 use biglock::lock::Outside;
 
-use super::{Lesson, State, flawed, lesson, lock};
+use super::{Chapter, Lesson, State, lock};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["section-8-once"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
+    RULES.flawed(
         "course-effort-put",
         "a delayed copy of an old request overwrites a newer value",
         2,
@@ -22,7 +24,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| store(world, Server::put),
     )
     .lecture("With best effort, a request that was sent again can undo a later one."),
-    lesson(
+    RULES.lesson(
         "course-effort-insert",
         "a delayed copy of an insertion finds a value and does nothing, so the newer value stays",
         2,

@@ -2,12 +2,14 @@
 
 use biglock::lock::Outside;
 
-use super::{Lesson, Lock, State, Wait, flawed, lesson, lock};
+use super::{Chapter, Lesson, Lock, State, Wait, lock};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["wait"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
+    RULES.flawed(
         "course-group-counts-late",
         "each thread adds itself after it starts, and the waiting thread finds none to wait for",
         3,
@@ -15,7 +17,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| wait_for_two(world, false),
     )
     .lecture("A thread that adds itself to a wait group may do it after the wait is over."),
-    lesson(
+    RULES.lesson(
         "course-group",
         "threads are added before they start, and the waiting thread continues when both are done",
         3,

@@ -10,36 +10,43 @@ use std::sync::{Arc, Mutex};
 
 use biglock::lock::Outside;
 
-use super::{Lesson, Lock, State, flawed, lesson, lock};
+use super::{Chapter, Lesson, Lock, State, lock};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["lock-3", "section-8-once"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
-        "course-once-forgets",
-        "the server does not remember replies, and a repeated request runs again",
-        3,
-        "a request ran twice",
-        |world| serve(world, forgets),
-    )
-    .lecture("Without a reply, a client cannot know whether its request ran."),
-    flawed(
-        "course-once-two-sections",
-        "the search for an earlier reply and the request are two sections, and both copies run",
-        3,
-        "a request ran twice",
-        |world| serve(world, in_two_sections),
-    )
-    .lecture("The check for a duplicate and the record of the reply need one lock around both."),
-    lesson(
-        "course-once",
-        "two copies of a request arrive together: it runs once, and both get the same reply",
-        3,
-        &["the request runs", "its copy runs"],
-        "course-once-two-sections",
-        |world| serve(world, in_one_section),
-    )
-    .lecture("At most once: a server that finds a duplicate sends the earlier reply again."),
+    RULES
+        .flawed(
+            "course-once-forgets",
+            "the server does not remember replies, and a repeated request runs again",
+            3,
+            "a request ran twice",
+            |world| serve(world, forgets),
+        )
+        .lecture("Without a reply, a client cannot know whether its request ran."),
+    RULES
+        .flawed(
+            "course-once-two-sections",
+            "the search for an earlier reply and the request are two sections, and both copies run",
+            3,
+            "a request ran twice",
+            |world| serve(world, in_two_sections),
+        )
+        .lecture(
+            "The check for a duplicate and the record of the reply need one lock around both.",
+        ),
+    RULES
+        .lesson(
+            "course-once",
+            "two copies of a request arrive together: it runs once, and both get the same reply",
+            3,
+            &["the request runs", "its copy runs"],
+            "course-once-two-sections",
+            |world| serve(world, in_one_section),
+        )
+        .lecture("At most once: a server that finds a duplicate sends the earlier reply again."),
 ];
 
 /// A counter. A request adds to it, and the reply is the sum.

@@ -9,37 +9,46 @@ use std::sync::{Arc, Mutex};
 
 use biglock::lock::Outside;
 
-use super::{Lesson, Lock, State, Wait, flawed, lesson, lock};
+use super::{Chapter, Lesson, Lock, State, Wait, lock};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["section-8-once"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
-        "course-pending-unmarked",
-        "the server remembers only finished requests, and a copy of a running one runs too",
-        2,
-        "the request ran twice",
-        |world| serve(world, unmarked),
-    )
-    .lecture("While the original runs there is no reply yet, so a table of replies is not enough."),
-    lesson(
-        "course-pending-waits",
-        "the server marks a running request, and a copy waits for the reply of the original",
-        2,
-        &["the reply"],
-        "course-pending-unmarked",
-        |world| serve(world, waits),
-    )
-    .lecture("Mark each request as pending while it runs; a duplicate can wait for its reply."),
-    lesson(
-        "course-pending-ignored",
-        "the server marks a running request, and ignores a copy of it",
-        2,
-        &["a reply", "no reply"],
-        "course-pending-unmarked",
-        |world| serve(world, ignores),
-    )
-    .lecture("A duplicate of a pending request can also be ignored: the original gets the reply."),
+    RULES
+        .flawed(
+            "course-pending-unmarked",
+            "the server remembers only finished requests, and a copy of a running one runs too",
+            2,
+            "the request ran twice",
+            |world| serve(world, unmarked),
+        )
+        .lecture(
+            "While the original runs there is no reply yet, so a table of replies is not enough.",
+        ),
+    RULES
+        .lesson(
+            "course-pending-waits",
+            "the server marks a running request, and a copy waits for the reply of the original",
+            2,
+            &["the reply"],
+            "course-pending-unmarked",
+            |world| serve(world, waits),
+        )
+        .lecture("Mark each request as pending while it runs; a duplicate can wait for its reply."),
+    RULES
+        .lesson(
+            "course-pending-ignored",
+            "the server marks a running request, and ignores a copy of it",
+            2,
+            &["a reply", "no reply"],
+            "course-pending-unmarked",
+            |world| serve(world, ignores),
+        )
+        .lecture(
+            "A duplicate of a pending request can also be ignored: the original gets the reply.",
+        ),
 ];
 
 /// What the server knows about the request.

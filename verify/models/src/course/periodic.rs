@@ -13,12 +13,14 @@ use std::time::Duration;
 use biglock::Time;
 use biglock::lock::Outside;
 
-use super::{Lesson, Lock, Sleep, State, Wait, Waste, flawed, lesson, lock};
+use super::{Chapter, Lesson, Lock, Sleep, State, Wait, Waste, lock};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["wait", "ends"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
+    RULES.flawed(
         "course-periodic-looks-once",
         "the flag is read only once, as a compiler may do without a lock, and the loop never ends",
         2,
@@ -28,7 +30,7 @@ pub const LESSONS: &[Lesson] = &[
         },
     )
     .lecture("Shared data is read and written under a lock, even if it is only a flag."),
-    lesson(
+    RULES.lesson(
         "course-periodic-looks-before",
         "the flag is checked under the lock before each heartbeat, and the loop ends within 100 ms",
         2,
@@ -39,7 +41,7 @@ pub const LESSONS: &[Lesson] = &[
         },
     )
     .lecture("To do something periodically: check a flag, do it, sleep. No more is needed."),
-    flawed(
+    RULES.flawed(
         "course-periodic-sleeps-on",
         "the same loop where it must end at once: it sleeps for up to 100 ms after the kill",
         3,
@@ -47,7 +49,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| at_once(world, looks_before),
     )
     .lecture("If a loop must end at once, it must not sleep: a sleeping thread notices no kill."),
-    lesson(
+    RULES.lesson(
         "course-periodic",
         "the loop waits for the flag or the next heartbeat, and the kill ends it at once",
         3,

@@ -10,12 +10,14 @@
 use biglock::lock::Outside;
 
 use super::channel::Channel;
-use super::{Lesson, Lock, State, flawed, lesson, lock};
+use super::{Chapter, Lesson, Lock, State, lock};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["ends"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
+    RULES.flawed(
         "course-quit-lost",
         "a thread that waits for a receiver does not notice the request to quit",
         2,
@@ -23,7 +25,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| talk(world, without_quit, true),
     )
     .lecture("A thread that only sends never learns that it should quit."),
-    flawed(
+    RULES.flawed(
         "course-quit-no-reply",
         "the program ends when the request to quit is sent, before the thread has cleaned up",
         2,
@@ -31,7 +33,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| talk(world, or_quit, false),
     )
     .lecture("When the main thread ends, the program ends, and the other threads are cut off."),
-    lesson(
+    RULES.lesson(
         "course-quit",
         "a thread waits for a receiver or the quit, cleans up and replies; then the program ends",
         2,

@@ -5,12 +5,14 @@
 //! their senders wait for ever, and every request leaks two threads.
 
 use super::channel::Channel;
-use super::{Lesson, flawed, lesson};
+use super::{Chapter, Lesson};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["ends"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
+    RULES.flawed(
         "course-replicas-unbuffered",
         "a client takes the first of three replies, and two senders wait for ever for a receiver",
         4,
@@ -18,7 +20,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| ask(world, 0),
     )
     .lecture("A sender whose item is never received waits for ever."),
-    lesson(
+    RULES.lesson(
         "course-replicas",
         "a client takes the first of three replies, and the others stay in the channel",
         4,

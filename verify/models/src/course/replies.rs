@@ -9,12 +9,14 @@ use std::collections::BTreeMap;
 
 use biglock::lock::Outside;
 
-use super::{Lesson, State, Waste, flawed, lesson, lock};
+use super::{Chapter, Lesson, State, Waste, lock};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["section-8-once"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
+    RULES.flawed(
         "course-replies-kept",
         "the server remembers every reply, and its table only grows",
         2,
@@ -22,7 +24,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| add(world, Server::keep_all),
     )
     .lecture("A server must forget old replies at some time; the question is when this is safe."),
-    flawed(
+    RULES.flawed(
         "course-replies-forgotten",
         "the server forgets old replies and their numbers, and an old copy of a request runs again",
         2,
@@ -30,7 +32,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| add(world, Server::forget_all),
     )
     .lecture("A reply may be forgotten when the client has it, but the request must stay known."),
-    lesson(
+    RULES.lesson(
         "course-replies",
         "the server keeps one number instead of a client's old replies, and no old copy runs",
         2,

@@ -10,37 +10,44 @@
 
 use biglock::lock::Outside;
 
-use super::{Lesson, State, flawed, lesson, lock};
+use super::{Chapter, Lesson, State, lock};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["section-8-once"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
-        "course-restart-forgets",
-        "the replies are only in memory, and after a restart a repeated request runs again",
-        2,
-        "the request ran twice",
-        |world| serve(world, Server::remember_in_memory),
-    )
-    .lecture("A server that keeps its replies in memory accepts duplicates after a restart."),
-    lesson(
-        "course-restart-durable",
-        "the reply is on the disk together with the sum, and survives a restart",
-        2,
-        &["the same reply after a restart"],
-        "course-restart-forgets",
-        |world| serve(world, Server::remember_on_disk),
-    )
-    .lecture("Write what is needed to recognize duplicates to the disk, or replicate it."),
-    lesson(
-        "course-restart-refuses",
-        "the server refuses requests from before its restart, so none of them runs twice",
-        2,
-        &["refused after a restart"],
-        "course-restart-forgets",
-        |world| serve(world, Server::refuse_earlier),
-    )
-    .lecture("Go never repeats a call: without a reply, the client gets an error and must decide."),
+    RULES
+        .flawed(
+            "course-restart-forgets",
+            "the replies are only in memory, and after a restart a repeated request runs again",
+            2,
+            "the request ran twice",
+            |world| serve(world, Server::remember_in_memory),
+        )
+        .lecture("A server that keeps its replies in memory accepts duplicates after a restart."),
+    RULES
+        .lesson(
+            "course-restart-durable",
+            "the reply is on the disk together with the sum, and survives a restart",
+            2,
+            &["the same reply after a restart"],
+            "course-restart-forgets",
+            |world| serve(world, Server::remember_on_disk),
+        )
+        .lecture("Write what is needed to recognize duplicates to the disk, or replicate it."),
+    RULES
+        .lesson(
+            "course-restart-refuses",
+            "the server refuses requests from before its restart, so none of them runs twice",
+            2,
+            &["refused after a restart"],
+            "course-restart-forgets",
+            |world| serve(world, Server::refuse_earlier),
+        )
+        .lecture(
+            "Go never repeats a call: without a reply, the client gets an error and must decide.",
+        ),
 ];
 
 #[derive(Clone, PartialEq, Default)]

@@ -11,12 +11,14 @@
 use biglock::lock::Outside;
 
 use super::channel::Channel;
-use super::{Lesson, State, Wait, flawed, lesson};
+use super::{Chapter, Lesson, State, Wait};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["lock-4"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
+    RULES.flawed(
         "course-fan-in-turns",
         "a thread combines two channels: it receives in turns, and waits for the silent one",
         3,
@@ -24,7 +26,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| combine(world, in_turns),
     )
     .lecture("A receiver that takes turns waits for a silent sender while another one is ready."),
-    lesson(
+    RULES.lesson(
         "course-fan-in",
         "a thread combines two channels: it receives from the one that is ready, and loses no word",
         3,

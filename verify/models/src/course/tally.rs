@@ -12,12 +12,14 @@ use biglock::Time;
 use biglock::lock::Outside;
 
 use super::channel::Channel;
-use super::{Lesson, Lock, Sleep, State, Wait, Waste, flawed, lesson, lock};
+use super::{Chapter, Lesson, Lock, Sleep, State, Wait, Waste, lock};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["lock-1", "wake-up"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
+    RULES.flawed(
         "course-tally-no-lock",
         "the count is read and written in two critical sections, and votes are lost",
         4,
@@ -25,7 +27,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| count(world, without_lock, on_the_condvar),
     )
     .lecture("A read and a write that belong together need one lock around both."),
-    flawed(
+    RULES.flawed(
         "course-tally-busy",
         "the candidate looks again and again, although no vote has arrived",
         4,
@@ -33,7 +35,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| count(world, with_lock, busily),
     )
     .lecture("A busy wait is correct, but it uses a whole core and slows down all other threads."),
-    flawed(
+    RULES.flawed(
         "course-tally-sleep",
         "the candidate sleeps for 50 ms between two looks, although the election is decided",
         4,
@@ -41,7 +43,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| count(world, with_lock, with_sleep),
     )
     .lecture("A sleep between two looks works, but a number like 50 ms is a sign of a better way."),
-    lesson(
+    RULES.lesson(
         "course-tally-condvar",
         "the candidate sleeps on a condition variable, and each vote wakes it",
         4,
@@ -49,10 +51,11 @@ pub const LESSONS: &[Lesson] = &[
         "course-tally-sleep",
         |world| count(world, with_lock, on_the_condvar),
     )
+    .rules(&["lock-1", "broadcast", "wake-up"])
     .lecture(
         "Wait for shared data in a loop on a condition variable, and broadcast after each change.",
     ),
-    flawed(
+    RULES.flawed(
         "course-tally-unbuffered",
         "votes arrive through an unbuffered channel, and a late voter waits for ever",
         4,
@@ -60,7 +63,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| through_channel(world, 0),
     )
     .lecture("A sender on an unbuffered channel waits until another thread receives."),
-    lesson(
+    RULES.lesson(
         "course-tally-channel",
         "votes arrive through a channel with capacity for all of them, and no voter waits for ever",
         4,

@@ -8,36 +8,41 @@
 use biglock::lock::Outside;
 
 use super::channel::Channel;
-use super::{Lesson, State, flawed, lesson, lock};
+use super::{Chapter, Lesson, State, lock};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["ends"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
-        "course-timeout-none",
-        "a client waits only for the reply, and for ever if the server has crashed",
-        3,
-        "? still waits for an item",
-        |world| request(world, 1, without_timer),
-    )
-    .lecture("A receive from a channel has no time limit of its own."),
-    flawed(
-        "course-timeout-unbuffered",
-        "a reply comes after the timeout, and its sender waits for ever for a receiver",
-        3,
-        "? still waits for a receiver",
-        |world| request(world, 0, with_timer),
-    )
-    .lecture("A sender whose receiver has given up is never woken, and its thread leaks."),
-    lesson(
-        "course-timeout",
-        "a client waits for the reply or a timer, and a late reply stays in the channel",
-        3,
-        &["a reply", "too slow"],
-        "course-timeout-unbuffered",
-        |world| request(world, 1, with_timer),
-    )
-    .lecture("Select with a timer limits the wait; a buffered channel lets a late sender end."),
+    RULES
+        .flawed(
+            "course-timeout-none",
+            "a client waits only for the reply, and for ever if the server has crashed",
+            3,
+            "? still waits for an item",
+            |world| request(world, 1, without_timer),
+        )
+        .lecture("A receive from a channel has no time limit of its own."),
+    RULES
+        .flawed(
+            "course-timeout-unbuffered",
+            "a reply comes after the timeout, and its sender waits for ever for a receiver",
+            3,
+            "? still waits for a receiver",
+            |world| request(world, 0, with_timer),
+        )
+        .lecture("A sender whose receiver has given up is never woken, and its thread leaks."),
+    RULES
+        .lesson(
+            "course-timeout",
+            "a client waits for the reply or a timer, and a late reply stays in the channel",
+            3,
+            &["a reply", "too slow"],
+            "course-timeout-unbuffered",
+            |world| request(world, 1, with_timer),
+        )
+        .lecture("Select with a timer limits the wait; a buffered channel lets a late sender end."),
 ];
 
 type Words = Channel<&'static str>;

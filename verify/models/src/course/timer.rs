@@ -8,12 +8,14 @@
 use biglock::lock::Outside;
 
 use super::channel::Channel;
-use super::{Lesson, Lock, State, flawed, lesson, lock};
+use super::{Chapter, Lesson, Lock, State, lock};
 use crate::world::World;
+
+const RULES: Chapter = Chapter(&["lock-4"]);
 
 /// The versions.
 pub const LESSONS: &[Lesson] = &[
-    flawed(
+    RULES.flawed(
         "course-timer-locked",
         "a thread waits for a timer and keeps the lock, which the timer's own thread needs",
         2,
@@ -21,7 +23,7 @@ pub const LESSONS: &[Lesson] = &[
         |world| start(world, with_the_lock),
     )
     .lecture("If every thread holds the lock from start to end, one that waits stops all others."),
-    lesson(
+    RULES.lesson(
         "course-timer",
         "a thread releases the lock before it waits for a timer, and acquires it again afterwards",
         2,

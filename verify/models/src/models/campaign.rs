@@ -1,18 +1,26 @@
-//! A campaign, and what may happen between its critical sections.
+//! A campaign, and what may happen between its critical sections. The last four models are about
+//! the shortcuts of a failover: vote requests beside the write, an election that the receiver
+//! starts, and a check of the leader on request.
 
-use biglock::raft::{Body, Refusal, RoleKind, StepContext, VoteResult};
-use biglock::{Outside, Stopped, Time};
+use std::sync::Arc;
 
-use super::votes::{candidate, disturb, pass_time, pass_time_and_stop, receive, see_through};
-use crate::harness::{GATED, Model};
+use biglock::node::{NoLeader, NodeThreads};
+use biglock::raft::{Ballot, Body, Refusal, RoleKind, VoteResult};
+use biglock::{Message, Outside, Stopped, Time};
+
+use crate::harness::{Model, Size, Topic};
 use crate::world::{
-    ASK_AGAIN, DEADLINE, NEXT_DEADLINE, NodeSpec, Wire, World, heartbeat, message, request,
+    ASK_AGAIN, DEADLINE, NEXT_DEADLINE, NodeSpec, Wire, World, finish_election, heartbeat, message,
+    miss_heartbeat, noop, refusal, request, run_election,
 };
+
+const CAMPAIGN: Model = Model::about(Topic::Elections, &["figure-3-election", "section-5-2"]);
 
 pub const MODELS: &[Model] = &[
     Model {
         name: "campaign-higher-term",
         property: "a higher term that arrives at any moment ends a campaign, and each term has at most one leader",
+        rules: &["lock-5", "figure-3-election", "section-5-1", "section-5-2"],
         threads: 3,
         goals: &[
             "the election deadline",
@@ -21,35 +29,39 @@ pub const MODELS: &[Model] = &[
             "no campaign of term 1",
         ],
         body: higher_term,
-        ..GATED
+        ..CAMPAIGN
     },
     Model {
         name: "campaign-deadline",
         property: "a deadline that passes at any moment of a campaign starts the next one, in a new term",
+        rules: &["wake-up", "figure-3-election", "section-5-2"],
         threads: 3,
         goals: &["votes", "a leader", "asked again", "a second candidacy"],
         body: deadline,
-        ..GATED
+        ..CAMPAIGN
     },
     Model {
         name: "campaign-rival",
         property: "a message from the leader of the same term ends a campaign",
+        rules: &["lock-3", "figure-3-election", "section-5-2"],
         threads: 4,
         goals: &["votes", "the rival leads"],
         body: rival,
-        ..GATED
+        ..CAMPAIGN
     },
     Model {
         name: "campaign-shrinking-deadline",
         property: "a thread does not sleep past a deadline that moves closer meanwhile",
+        rules: &["wake-up", "figure-3-election", "section-5-2"],
         threads: 3,
         goals: &["the election deadline", "campaign of term 2"],
         body: shrinking_deadline,
-        ..GATED
+        ..CAMPAIGN
     },
     Model {
         name: "campaign-ended-leader",
         property: "a node campaigns as soon as it learns that its leader has ended, and a heartbeat at any moment ends that",
+        rules: &["figure-3-election", "section-5-2", "pre-vote"],
         threads: 3,
         goals: &[
             "the election deadline",
@@ -57,11 +69,13 @@ pub const MODELS: &[Model] = &[
             "the leader was taken for ended, and runs",
         ],
         body: ended_leader,
-        ..GATED
+        ..CAMPAIGN
     },
     Model {
         name: "campaign-all-at-once",
         property: "votes, a rival's request, a second campaign and the stop of the node break no property, in any order",
+        rules: &["invariants", "figure-3-election", "section-5-2"],
+        size: Size::Larger,
         threads: 4,
         goals: &[
             "votes",
@@ -71,94 +85,128 @@ pub const MODELS: &[Model] = &[
             "a second candidacy",
         ],
         body: all_at_once,
-        ..GATED
+        ..CAMPAIGN
+    },
+    Model {
+        name: "campaign-one-sync",
+        property: "the vote requests leave before the write of the own vote, and votes that arrive meanwhile count",
+        threads: 2,
+        goals: &["a leader", "a majority has voted before the write"],
+        crashes: true,
+        body: one_sync,
+        ..CAMPAIGN
+    },
+    Model {
+        name: "campaign-own-vote",
+        property: "the votes of all other nodes do not elect a candidate while another thread writes its own vote",
+        threads: 3,
+        goals: &["a leader", "a majority has voted before the write"],
+        body: own_vote,
+        ..CAMPAIGN
+    },
+    Model {
+        name: "campaign-won-pre-vote",
+        property: "the election thread counts the votes of an election that the receiver has started, whenever the deadline passes",
+        threads: 3,
+        goals: &["a leader", "the receiver has started the election"],
+        body: won_pre_vote,
+        ..CAMPAIGN
+    },
+    Model {
+        name: "campaign-check-leader",
+        property: "a check that a client asks for is never lost: the caller starts it, or wakes the leader thread for it",
+        threads: 3,
+        goals: &["the next heartbeat", "the leader thread has checked"],
+        body: check_leader,
+        ..CAMPAIGN
     },
 ];
+
+pub const WIDER: &[Model] = &[Model {
+    name: "wider-campaign",
+    property: "a candidate meets a rival, which then leads, while votes arrive, requests repeat, a new campaign starts, or the node stops",
+    rules: &["figure-3-election"],
+    size: Size::Larger,
+    goals: &[
+        "votes",
+        "asked again",
+        "a leader",
+        "a leader steps down",
+        "a second candidacy",
+    ],
+    body: rival_of_5,
+    ..CAMPAIGN
+}];
 
 /// Nodes 1 and 3 are real, and the vote of node 3 makes a majority. Node 2 is ahead by one or two
 /// terms.
 fn higher_term(world: &World) {
-    let node = world.node(NodeSpec::new(1, 3).wire(Wire::Direct));
-    let _voter = world.node(NodeSpec::new(3, 3).wire(Wire::Direct));
-    let answer = VoteResult::Refused(Refusal::StaleTerm);
+    let [node, _voter] = [1, 3].map(|id| world.node(NodeSpec::new(id, 3).wire(Wire::Direct)));
     let arrives = world.choose([
         request(2, 1, 1),
         request(2, 1, 2),
         heartbeat(2, 1, 2),
-        message(2, 1, 2, Body::VoteReply { answer }),
+        refusal(2, 2, Refusal::StaleTerm),
     ]);
-    receive(world, &node, "receiver", [arrives]);
-    pass_time_and_stop(world, &node, &[DEADLINE]);
-    let there = world.clone();
-    world.thread("election", move |outside| {
-        let ballot = node.election_turn(outside, None);
-        if let Ok(Some(ballot)) = ballot {
-            there.reached(match ballot.term().0 {
-                1 => "campaign of term 1",
-                _ => "campaign of a later term",
-            });
-            see_through(&node, outside, ballot);
-        } else {
-            there.reached("no campaign of term 1");
+    world.receive(&node, "receiver", [arrives]);
+    world.pass_time_and_stop(&node, &[DEADLINE]);
+    world.thread_with(&node, "election", |world, node, outside| {
+        let Ok(Some(ballot)) = node.election_turn(outside, None) else {
+            return world.reached("no campaign of term 1");
+        };
+        if ballot.term().0 == 1 {
+            world.reached("campaign of term 1");
         }
+        finish_election(node, outside, ballot);
     });
 }
 
 fn deadline(world: &World) {
-    let (node, ballot) = candidate(world, NodeSpec::new(1, 3));
-    receive(world, &node, "receiver", [world.vote(2, 1, 1)]);
-    pass_time_and_stop(world, &node, &[ASK_AGAIN, NEXT_DEADLINE]);
-    let there = world.clone();
-    world.thread("election", move |outside| {
-        see_through(&node, outside, ballot);
-        if there.leader_of(1).is_none()
+    let (node, ballot) = world.candidate(NodeSpec::new(1, 3));
+    world.receive(&node, "receiver", [world.vote(2, 1, 1)]);
+    world.pass_time_and_stop(&node, &[ASK_AGAIN, NEXT_DEADLINE]);
+    world.thread_with(&node, "election", |world, node, outside| {
+        finish_election(node, outside, ballot);
+        if world.leader_of(1).is_none()
             && let Ok(Some(second)) = node.election_turn(outside, None)
         {
             assert_eq!(second.term().0, 2, "each candidacy has a term of its own");
-            there.reached("a second candidacy");
-            see_through(&node, outside, second);
+            world.reached("a second candidacy");
+            finish_election(node, outside, second);
         }
     });
 }
 
 fn rival(world: &World) {
-    let (node, ballot) = candidate(world, NodeSpec::new(1, 3));
+    let (node, ballot) = world.candidate(NodeSpec::new(1, 3));
     // Node 2 was elected in term 1, by node 3.
     world.elected(2, 1, 3);
-    let answer = VoteResult::Refused(Refusal::VotedForAnother);
-    let refused = |voter| message(voter, 1, 1, Body::VoteReply { answer });
-    receive(world, &node, "receiver 2", [refused(2), heartbeat(2, 1, 1)]);
-    receive(world, &node, "receiver 3", [refused(3)]);
-    pass_time(world, &node, &[ASK_AGAIN]);
-    let there = world.clone();
-    let last = node.clone();
-    world.finally(move || {
-        let status = last.status(&mut biglock::Outside::claim("caller"));
-        assert_eq!(status.role, biglock::raft::RoleKind::Follower);
-        there.reached("the rival leads");
-    });
-    world.thread("election", move |outside| {
-        see_through(&node, outside, ballot)
+    let refused = |voter| refusal(voter, 1, Refusal::VotedForAnother);
+    world.receive(&node, "receiver 2", [refused(2), heartbeat(2, 1, 1)]);
+    world.receive(&node, "receiver 3", [refused(3)]);
+    world.pass_time(&node, ASK_AGAIN);
+    world.count_votes(&node, ballot);
+    world.finally_with(move |world| {
+        let status = node.status(&mut Outside::claim("caller"));
+        assert_eq!(status.role, RoleKind::Follower);
+        world.reached("the rival leads");
     });
 }
 
 /// The thread sleeps until 500 ms. Then a heartbeat sets a new deadline of 100 ms. Nothing happens
 /// after that moment, so a thread that misses the deadline sleeps for ever.
 fn shrinking_deadline(world: &World) {
-    let node = world.node(NodeSpec::new(1, 3).first_deadline(Time::from_millis(500)));
-    world.elected(2, 1, 3);
-    let hears = node.clone();
-    let heartbeat = world.said(heartbeat(2, 1, 1));
-    world.thread("receiver", move |outside| {
-        hears.receive(outside, heartbeat);
-        hears.monitor().tick(outside, DEADLINE);
+    let node = world.follower(NodeSpec::new(1, 3).first_deadline(Time::from_millis(500)));
+    let heartbeat = world.assume_sent(heartbeat(2, 1, 1));
+    world.thread_with(&node, "receiver", |_, node, outside| {
+        node.receive(outside, heartbeat);
+        node.monitor().tick(outside, DEADLINE);
     });
-    disturb(world, &node, 1);
-    let there = world.clone();
-    world.thread("election", move |outside| {
+    world.disturb(&node, 1);
+    world.thread_with(&node, "election", |world, node, outside| {
         if let Ok(Some(ballot)) = node.election_turn(outside, None) {
             assert_eq!(ballot.term().0, 2);
-            there.reached("campaign of term 2");
+            world.reached("campaign of term 2");
         }
     });
 }
@@ -168,56 +216,149 @@ fn shrinking_deadline(world: &World) {
 fn ended_leader(world: &World) {
     let node = world.node(NodeSpec::new(1, 3).pre_vote().checks_leader());
     world.elected(3, 1, 2);
-    let mut outside = Outside::claim("leader");
-    node.receive(&mut outside, world.said(heartbeat(3, 1, 1)));
-    let now = Time::from_millis(60);
-    node.monitor().tick(&mut outside, now);
-    let check = { node.monitor() }.enter(&mut outside, "send heartbeats", |section| {
-        section.raft.check_process(StepContext { now, random: 0 })
-    });
-    let check = check.expect("a heartbeat is missing");
-    let told = node.clone();
-    world.thread("process checks", move |outside| {
-        told.process_ended(outside, check);
+    let outside = &mut Outside::claim("leader");
+    node.receive(outside, world.assume_sent(heartbeat(3, 1, 1)));
+    let check = miss_heartbeat(&node, outside, Time::from_millis(60));
+    world.thread_with(&node, "process checks", move |_, node, outside| {
+        node.process_ended(outside, check);
     });
     let runs = world.choose([false, true]);
-    let heartbeat = world.said(heartbeat(3, 1, 1));
-    let (hears, there) = (node.clone(), world.clone());
-    world.thread("receiver", move |outside| {
+    let heartbeat = world.assume_sent(heartbeat(3, 1, 1));
+    world.thread_with(&node, "receiver", move |world, node, outside| {
         if !runs {
-            return hears.monitor().disturb(outside);
+            return node.monitor().disturb(outside);
         }
-        let before = hears.status(outside).role;
-        hears.receive(outside, heartbeat);
+        let before = node.status(outside).role;
+        node.receive(outside, heartbeat);
         if before == RoleKind::PreCandidate {
-            there.reached("the leader was taken for ended, and runs");
+            world.reached("the leader was taken for ended, and runs");
         }
-        let term = hears.status(outside).term;
+        let term = node.status(outside).term;
         assert_eq!(term.0, 1, "a wrong answer changes no term");
-        hears.stop(outside, Stopped::Shutdown);
+        node.stop(outside, Stopped::Shutdown);
     });
-    let there = world.clone();
-    world.thread("election", move |outside| {
+    world.thread_with(&node, "election", |world, node, outside| {
         if let Ok(Some(ballot)) = node.election_turn(outside, None) {
             assert!(ballot.is_pre_vote(), "the answer may be wrong");
-            there.reached("a pre-vote");
+            world.reached("a pre-vote");
+        }
+    });
+}
+
+/// The election thread, which finishes this campaign and runs the next one.
+fn campaign_twice(world: &World, node: &Arc<NodeThreads>, ballot: Ballot) {
+    world.thread_with(node, "election", |world, node, outside| {
+        finish_election(node, outside, ballot);
+        if run_election(node, outside) {
+            world.reached("a second candidacy");
         }
     });
 }
 
 fn all_at_once(world: &World) {
-    let (node, ballot) = candidate(world, NodeSpec::new(1, 3));
+    let (node, ballot) = world.candidate(NodeSpec::new(1, 3));
     let arrives = world.choose([request(3, 1, 2), heartbeat(3, 1, 2)]);
     let vote = world.vote(2, 1, 1);
-    receive(world, &node, "receiver 2", [vote.clone(), vote]);
-    receive(world, &node, "receiver 3", [arrives]);
-    pass_time_and_stop(world, &node, &[NEXT_DEADLINE]);
-    let there = world.clone();
-    world.thread("election", move |outside| {
-        see_through(&node, outside, ballot);
-        if let Ok(Some(second)) = node.election_turn(outside, None) {
-            there.reached("a second candidacy");
-            see_through(&node, outside, second);
+    world.receive(&node, "receiver 2", [vote.clone(), vote]);
+    world.receive(&node, "receiver 3", [arrives]);
+    world.pass_time_and_stop(&node, &[NEXT_DEADLINE]);
+    campaign_twice(world, &node, ballot);
+}
+
+/// Node 3 campaigns in term 2, and nodes 4 and 5 elect it.
+fn rival_of_5(world: &World) {
+    let (node, ballot) = world.candidate(NodeSpec::new(1, 5));
+    let votes = [2, 5].map(|voter| world.vote(voter, 1, 1));
+    world.receive(&node, "receiver 2", votes);
+    world.elected(3, 2, 4);
+    world.elected(3, 2, 5);
+    world.receive(&node, "receiver 3", [request(3, 1, 2), heartbeat(3, 1, 2)]);
+    world.pass_time_and_stop(&node, &[ASK_AGAIN, NEXT_DEADLINE]);
+    campaign_twice(world, &node, ballot);
+}
+
+fn one_sync(world: &World) {
+    let node = world.node(NodeSpec::new(1, 3).ordered().stored(1, vec![noop(1)]));
+    node.monitor().tick(&mut Outside::claim("time"), DEADLINE);
+    world.thread_with(&node, "receiver", receive_both_votes);
+    world.campaign(&node);
+}
+
+/// The receiver of a won pre-vote writes the vote, so the election thread can count meanwhile.
+fn own_vote(world: &World) {
+    let spec = NodeSpec::new(1, 3).pre_vote().ordered();
+    let (node, ballot) = world.candidate(spec.stored(1, vec![noop(1)]));
+    world.receive(&node, "receiver", [granted_pre_vote(world, 1)]);
+    world.thread_with(&node, "other receiver", receive_both_votes);
+    world.count_votes(&node, ballot);
+}
+
+/// The reply of node 2, which is in `term`, to the latest attempt of node 1.
+fn granted_pre_vote(world: &World, term: u64) -> Message {
+    let (attempt, answer) = (world.attempt_of(1), VoteResult::Granted);
+    message(2, 1, term, Body::PreVoteReply { attempt, answer })
+}
+
+/// Receives the votes of term 2. Stops the node if that is no candidate yet.
+fn receive_both_votes(world: &World, node: &NodeThreads, outside: &mut Outside) {
+    if node.status(outside).role != RoleKind::Candidate {
+        return drop(node.stop(outside, Stopped::Shutdown));
+    }
+    let votes = [2, 3].map(|voter| world.vote(voter, 2, 1));
+    node.receive_all(outside, votes.into());
+    let writes = node.status(outside).no_leader == Some(NoLeader::VoteNotDurable);
+    if writes && world.vote_of(1, 2).is_some() {
+        world.reached("a majority has voted before the write");
+    }
+}
+
+/// A candidate that has its votes before the deadline wins. If the election thread lost the ballot,
+/// the node would stay a candidate.
+fn won_pre_vote(world: &World) {
+    let (node, ballot) = world.candidate(NodeSpec::new(1, 3).pre_vote().ordered().instant());
+    let (yes, is_late) = (granted_pre_vote(world, 0), world.choose([false, true]));
+    world.thread_with(&node, "receiver", |world, node, outside| {
+        node.receive(outside, yes);
+        if node.status(outside).role == RoleKind::Candidate {
+            world.reached("the receiver has started the election");
+            node.receive(outside, world.vote(2, 1, 1));
         }
+    });
+    if is_late {
+        world.pass_time_and_stop(&node, &[NEXT_DEADLINE]);
+    } else {
+        world.disturb(&node, 1);
+        world.finally_with(|world| assert!(world.leader_of(1).is_some(), "the votes are counted"));
+    }
+    world.count_votes(&node, ballot);
+}
+
+/// Node 3 leads. Two clients miss it, the second one too soon for another question. No heartbeat is
+/// missing yet, so a leader thread that misses the new time sleeps for ever.
+fn check_leader(world: &World) {
+    let node = world.node(NodeSpec::new(1, 3).pre_vote().checks_leader());
+    world.elected(3, 1, 2);
+    let outside = &mut Outside::claim("leader");
+    for (round, millis) in [(1, 20), (2, 60)] {
+        let mut message = heartbeat(3, 1, 1);
+        if let Body::AppendEntries { beat, .. } = &mut message.body {
+            beat.round = round;
+        }
+        node.receive(outside, world.assume_sent(message));
+        node.monitor().tick(outside, Time::from_millis(millis));
+        match round {
+            // The question that tests the answers.
+            1 => node.leader_turn(outside).expect("it runs"),
+            _ => node.check_leader(outside),
+        }
+    }
+    world.thread_with(&node, "receiver", |_, node, outside| {
+        node.check_leader(outside);
+        node.monitor().tick(outside, Time::from_millis(70));
+    });
+    world.disturb(&node, 1);
+    world.thread_with(&node, "leader", |world, node, outside| {
+        node.leader_turn(outside).expect("it runs");
+        world.reached("the leader thread has checked");
     });
 }

@@ -7,18 +7,20 @@ use biglock::node::NodeThreads;
 use biglock::raft::Ballot;
 use biglock::{Message, NodeId, Outside, Stopped};
 
-use super::votes::{candidate, see_through};
-use crate::harness::{GATED, Model};
-use crate::world::{DEADLINE, NodeSpec, Wire, World};
+use crate::harness::{Model, Size, Topic};
+use crate::world::{DEADLINE, NodeSpec, Wire, World, finish_election, run_election};
+
+const CLUSTER: Model = Model::about(Topic::Elections, &["figure-3-election"]);
 
 pub const MODELS: &[Model] = &[
     Model {
         name: "cluster-2-candidates-of-2",
         property: "two candidates that request each other's vote both get a reply",
+        rules: &["lock-4", "figure-3-election"],
         threads: 2,
         goals: &["a leader", "a split vote"],
         body: two_of_two,
-        ..GATED
+        ..CLUSTER
     },
     Model {
         name: "cluster-2-candidates-of-3",
@@ -26,15 +28,16 @@ pub const MODELS: &[Model] = &[
         threads: 2,
         goals: &["votes", "a leader"],
         body: two_of_three,
-        ..GATED
+        ..CLUSTER
     },
     Model {
         name: "cluster-3-candidates-of-3",
         property: "of three candidates in one term none becomes leader, and all learn that they cannot win",
+        rules: &["figure-3-election", "section-5-2"],
         threads: 3,
         goals: &["a split vote"],
         body: three_of_three,
-        ..GATED
+        ..CLUSTER
     },
     Model {
         name: "cluster-2-terms-of-3",
@@ -42,109 +45,145 @@ pub const MODELS: &[Model] = &[
         threads: 2,
         goals: &["a leader", "a leader of term 2", "a leader of term 1"],
         body: two_terms,
-        ..GATED
+        ..CLUSTER
     },
     Model {
         name: "cluster-pre-candidate-of-3",
         property: "a node that requests pre-votes and one that requests votes never both lead the same term",
+        rules: &["figure-3-election", "pre-vote"],
         threads: 2,
         goals: &["a leader"],
         body: pre_candidate,
-        ..GATED
+        ..CLUSTER
     },
 ];
 
-/// A node that has started a campaign. Its vote is durable, and its requests are in transit.
-fn campaigned(world: &World, spec: NodeSpec, id: u64) -> (Arc<NodeThreads>, Ballot, Vec<Message>) {
-    let (node, ballot) = candidate(world, spec.wire(Wire::Direct));
-    (node, ballot, world.held(id))
+pub const WIDER: &[Model] = &[Model {
+    name: "wider-candidates-of-5",
+    property: "of two candidates in one term with three voters, exactly one becomes leader, and both learn the result",
+    rules: &["figure-3-election", "section-5-2"],
+    size: Size::Larger,
+    threads: 2,
+    goals: &["node 1 leads", "node 2 leads"],
+    body: two_of_five,
+    ..CLUSTER
+}];
+
+/// The election threads of nodes 1 to 3.
+const THREADS: [&str; 3] = ["election 1", "election 2", "election 3"];
+
+fn spec(id: u64, nodes: u64) -> NodeSpec {
+    NodeSpec::new(id, nodes).wire(Wire::Direct)
 }
 
-/// A thread that delivers the messages in transit and finishes the campaign.
-fn contend(
-    world: &World,
-    name: &'static str,
-    (node, ballot, requests): (Arc<NodeThreads>, Ballot, Vec<Message>),
-) {
-    let there = world.clone();
-    world.thread(name, move |outside| {
-        for request in requests {
-            there.deliver(outside, request);
+/// A node that has started a campaign. Its vote is durable, and its requests are in transit.
+struct Candidate {
+    node: Arc<NodeThreads>,
+    thread: &'static str,
+    ballot: Ballot,
+    requests: Vec<Message>,
+}
+
+impl Candidate {
+    fn new(world: &World, id: u64, spec: NodeSpec) -> Candidate {
+        let (node, ballot) = world.candidate(spec);
+        Candidate {
+            node,
+            thread: THREADS[id as usize - 1],
+            ballot,
+            requests: world.held(id),
         }
-        see_through(&node, outside, ballot);
-    });
+    }
+
+    /// A thread that delivers the requests, finishes the campaign, and stops `rival`.
+    fn contend(self, world: &World, rival: Option<Arc<NodeThreads>>) {
+        world.thread_with(&self.node, self.thread, move |world, node, outside| {
+            for request in self.requests {
+                world.deliver(outside, request);
+            }
+            finish_election(node, outside, self.ballot);
+            if let Some(rival) = rival {
+                rival.stop(outside, Stopped::Shutdown);
+            }
+        });
+    }
+}
+
+/// The first of `nodes` nodes are candidates in term 1. Each gets the replies of all other nodes.
+fn contest(world: &World, candidates: u64, nodes: u64) {
+    for id in 1..=candidates {
+        Candidate::new(world, id, spec(id, nodes)).contend(world, None);
+    }
+    for id in candidates + 1..=nodes {
+        world.node(spec(id, nodes));
+    }
 }
 
 fn two_of_two(world: &World) {
-    let nodes = [1, 2].map(|id| world.node(NodeSpec::new(id, 2).wire(Wire::Direct)));
+    let nodes = [1, 2].map(|id| world.node(spec(id, 2)));
     for node in &nodes {
         node.monitor().tick(&mut Outside::claim("time"), DEADLINE);
     }
-    for (at, name) in [(0, "election 1"), (1, "election 2")] {
-        let (node, other) = (nodes[at].clone(), nodes[1 - at].clone());
-        world.thread(name, move |outside| {
-            if let Ok(Some(ballot)) = node.election_turn(outside, None) {
-                see_through(&node, outside, ballot);
-            }
+    for at in [0, 1] {
+        let other = nodes[1 - at].clone();
+        world.thread_with(&nodes[at], THREADS[at], move |_, node, outside| {
+            run_election(node, outside);
             // A node that gave its vote waits for a deadline that never comes. The first thread to
             // finish ends this wait.
             other.stop(outside, Stopped::Shutdown);
         });
     }
-    let there = world.clone();
-    world.finally(move || {
-        if there.leader_of(1).is_none() {
-            there.reached("a split vote");
+    world.finally_with(|world| {
+        if world.leader_of(1).is_none() {
+            world.reached("a split vote");
         }
     });
 }
 
 fn two_of_three(world: &World) {
-    let first = campaigned(world, NodeSpec::new(1, 3), 1);
-    let second = campaigned(world, NodeSpec::new(2, 3), 2);
-    let _voter = world.node(NodeSpec::new(3, 3).wire(Wire::Direct));
-    contend(world, "election 1", first);
-    contend(world, "election 2", second);
-    let there = world.clone();
-    world.finally(move || assert!(there.leader_of(1).is_some(), "the third node votes for one"));
+    contest(world, 2, 3);
+    world.finally_with(|world| {
+        assert!(world.leader_of(1).is_some(), "the third node votes for one");
+    });
 }
 
 fn three_of_three(world: &World) {
-    for (id, name) in [(1, "election 1"), (2, "election 2"), (3, "election 3")] {
-        let campaign = campaigned(world, NodeSpec::new(id, 3), id);
-        contend(world, name, campaign);
-    }
-    let there = world.clone();
-    world.finally(move || {
-        assert_eq!(there.leader_of(1), None, "each voted for itself");
-        there.reached("a split vote");
+    contest(world, 3, 3);
+    world.finally_with(|world| {
+        assert_eq!(world.leader_of(1), None, "each voted for itself");
+        world.reached("a split vote");
+    });
+}
+
+fn two_of_five(world: &World) {
+    contest(world, 2, 5);
+    world.finally_with(|world| match world.leader_of(1) {
+        Some(NodeId(1)) => world.reached("node 1 leads"),
+        Some(NodeId(2)) => world.reached("node 2 leads"),
+        other => panic!("one of two has two of the three votes, not {other:?}"),
     });
 }
 
 fn two_terms(world: &World) {
-    let mut first = campaigned(world, NodeSpec::new(1, 3), 1);
+    let mut first = Candidate::new(world, 1, spec(1, 3));
     // Its request to the rival, which would inform it immediately, may be lost.
     if world.choose([true, false]) {
-        first.2.retain(|request| request.to == NodeId(3));
+        first.requests.retain(|request| request.to == NodeId(3));
     }
+    first.contend(world, None);
     // Node 2 knows term 1 already, and campaigns in term 2.
-    let second = campaigned(world, NodeSpec::new(2, 3).hard_state(1, None), 2);
-    let _voter = world.node(NodeSpec::new(3, 3).wire(Wire::Direct));
-    contend(world, "election 1", first);
-    contend(world, "election 2", second);
-    let there = world.clone();
-    world.finally(move || {
-        let (first, second) = (there.leader_of(1), there.leader_of(2));
-        if first.is_some() {
-            there.reached("a leader of term 1");
+    Candidate::new(world, 2, spec(2, 3).hard_state(1, None)).contend(world, None);
+    world.node(spec(3, 3));
+    world.finally_with(|world| {
+        let [first, second] = [1, 2].map(|term| world.leader_of(term).is_some());
+        // Term 2 has no leader if the no-op of term 1 arrived before the request of term 2.
+        let rule = "the later term has a leader if term 1 has none";
+        assert!(first || second, "{rule}");
+        if first {
+            world.reached("a leader of term 1");
         }
-        match second {
-            Some(_) => there.reached("a leader of term 2"),
-            // The no-op of its term arrived before the request of the next term.
-            None => assert!(
-                first.is_some(),
-                "the later term has a leader if term 1 has none"
-            ),
+        if second {
+            world.reached("a leader of term 2");
         }
     });
 }
@@ -152,23 +191,11 @@ fn two_terms(world: &World) {
 fn pre_candidate(world: &World) {
     // Nodes 1 and 2 cannot reach each other. Only node 3 replies.
     world.cut(1, 2);
-    let first = campaigned(world, NodeSpec::new(1, 3).pre_vote(), 1);
-    let second = campaigned(world, NodeSpec::new(2, 3), 2);
-    let _voter = world.node(NodeSpec::new(3, 3).wire(Wire::Direct));
-    let nodes = [first.0.clone(), second.0.clone()];
-    let names = ["election 1", "election 2"];
-    for ((node, ballot, requests), (at, name)) in [first, second]
-        .into_iter()
-        .zip(names.into_iter().enumerate())
-    {
-        let (there, other) = (world.clone(), nodes[1 - at].clone());
-        world.thread(name, move |outside| {
-            for request in requests {
-                there.deliver(outside, request);
-            }
-            see_through(&node, outside, ballot);
-            // The losing node waits for a deadline that never comes.
-            other.stop(outside, Stopped::Shutdown);
-        });
-    }
+    let first = Candidate::new(world, 1, spec(1, 3).pre_vote());
+    let second = Candidate::new(world, 2, spec(2, 3));
+    world.node(spec(3, 3));
+    // The losing node waits for a deadline that never comes.
+    let (one, two) = (first.node.clone(), second.node.clone());
+    first.contend(world, Some(two));
+    second.contend(world, Some(one));
 }

@@ -1,10 +1,20 @@
-//! No message leaves before its content is durable.
+//! No message leaves before its content is durable, and a crash loses nothing that was reported.
 
-use biglock::{Outside, Stopped, WaitError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::votes::{receive, see_through};
-use crate::harness::{GATED, Model};
-use crate::world::{DEADLINE, NodeSpec, World, request};
+use biglock::node::{Decided, Responder};
+use biglock::{NodeId, Outside, Position, Stopped, WaitError};
+
+use crate::harness::{Model, Size, Topic};
+use crate::world::{DEADLINE, NodeSpec, World, at, command, noop, request, request_with_log};
+
+const DURABLE: Model = Model::about(Topic::Commits, &["figure-2-durable"]);
+
+const CRASHES: Model = Model {
+    crashes: true,
+    ..DURABLE
+};
 
 pub const MODELS: &[Model] = &[
     Model {
@@ -17,9 +27,8 @@ pub const MODELS: &[Model] = &[
             "voted for 2",
             "voted for 3",
         ],
-        crashes: true,
-        body: crash,
-        ..GATED
+        body: vote_crash,
+        ..CRASHES
     },
     Model {
         name: "durable-candidacy-crash",
@@ -30,18 +39,17 @@ pub const MODELS: &[Model] = &[
             "its requests had been sent",
             "its requests were never sent",
         ],
-        crashes: true,
         body: candidacy_crash,
-        ..GATED
+        ..CRASHES
     },
     Model {
         name: "durable-order",
         property: "records reach the disk in the order of the critical sections that created them",
+        rules: &["lock-5", "figure-2-durable"],
         threads: 3,
         goals: &["a write covers two changes", "three writes"],
-        crashes: true,
         body: order,
-        ..GATED
+        ..CRASHES
     },
     Model {
         name: "durable-failure",
@@ -49,31 +57,92 @@ pub const MODELS: &[Model] = &[
         threads: 4,
         goals: &["a caller waits", "the disk failed"],
         body: failure,
-        ..GATED
+        ..DURABLE
     },
 ];
 
-fn crash(world: &World) {
+pub const WIDER: &[Model] = &[
+    Model {
+        name: "wider-entries-crash",
+        property: "after a crash at any point, a follower's vote respects the entries that it acknowledged before",
+        rules: &["figure-3-election", "figure-2-durable"],
+        threads: 3,
+        goals: &[
+            "acknowledged nothing",
+            "acknowledged one entry",
+            "acknowledged all entries",
+            "voted for the shorter log",
+            "kept its vote",
+        ],
+        body: entries_crash,
+        ..CRASHES
+    },
+    Model {
+        name: "wider-votes-two-crashes",
+        property: "a voter that crashes twice, at any points, gives only one vote per term, however often candidates repeat their requests",
+        rules: &["figure-3-election", "figure-2-durable"],
+        threads: 3,
+        goals: &[
+            "sent its vote before the first crash",
+            "sent its vote between the crashes",
+            "sent its vote after both crashes",
+            "voted for the last candidate",
+            "voted for an earlier candidate",
+            "sent no vote",
+        ],
+        body: two_crashes,
+        ..CRASHES
+    },
+    Model {
+        name: "wider-truncation-crash",
+        property: "after a crash at any point, a follower still has the entries that it acknowledged to either of two leaders",
+        rules: &["figure-3-machine", "figure-2-durable"],
+        size: Size::Larger,
+        threads: 4,
+        goals: &[
+            "acknowledged to the first leader",
+            "acknowledged to the second leader",
+            "acknowledged to both",
+            "acknowledged to neither",
+            "voted for the first leader's log",
+            "kept its vote",
+        ],
+        body: truncation_crash,
+        ..CRASHES
+    },
+    Model {
+        name: "wider-commit-crash",
+        property: "after a crash at any point, a leader still has what it reported as committed, and its vote respects that",
+        rules: &["figure-3-machine", "figure-2-durable"],
+        size: Size::Larger,
+        threads: 4,
+        goals: &[
+            "reported before the crash",
+            "not reported",
+            "voted for the shorter log",
+            "kept its vote",
+        ],
+        body: commit_crash,
+        ..CRASHES
+    },
+];
+
+fn vote_crash(world: &World) {
     let node = world.node(NodeSpec::new(1, 3));
-    receive(world, &node, "receiver 2", [request(2, 1, 1)]);
-    receive(world, &node, "receiver 3", [request(3, 1, 1)]);
-    let there = world.clone();
-    world.thread("crash", move |outside| {
-        there.crash(1);
-        let before = there.vote_of(1, 1);
-        there.reached(match before {
+    world.receive(&node, "receiver 2", [request(2, 1, 1)]);
+    world.receive(&node, "receiver 3", [request(3, 1, 1)]);
+    world.thread_with(&node, "crash", |world, _, outside| {
+        world.crash(1);
+        world.reached(match world.vote_of(1, 1) {
             Some(_) => "sent its vote before the crash",
-            None => "sent no vote before the crash",
+            None => "sent its vote after the crash",
         });
-        let again = there.restart(NodeSpec::new(1, 3));
-        again.receive(outside, there.said(request(3, 1, 1)));
-        again.receive(outside, there.said(request(2, 1, 1)));
-        if before.is_none() {
-            there.reached("sent its vote after the crash");
-        }
-        match there.vote_of(1, 1).map(|id| id.0) {
-            Some(2) => there.reached("voted for 2"),
-            Some(3) => there.reached("voted for 3"),
+        let again = world.restart(NodeSpec::new(1, 3));
+        again.receive(outside, world.assume_sent(request(3, 1, 1)));
+        again.receive(outside, world.assume_sent(request(2, 1, 1)));
+        match world.vote_of(1, 1).map(|id| id.0) {
+            Some(2) => world.reached("voted for 2"),
+            Some(3) => world.reached("voted for 3"),
             other => {
                 panic!("after both requests came again, one candidate has the vote, not {other:?}")
             }
@@ -84,39 +153,34 @@ fn crash(world: &World) {
 fn candidacy_crash(world: &World) {
     let node = world.node(NodeSpec::new(1, 3));
     node.monitor().tick(&mut Outside::claim("time"), DEADLINE);
-    world.thread("election", move |outside| {
+    world.thread_with(&node, "election", |_, node, outside| {
         // This turn sends the requests. No node replies.
         let _ = node.election_turn(outside, None);
     });
-    let there = world.clone();
-    world.thread("crash", move |outside| {
-        there.crash(1);
-        let again = there.restart(NodeSpec::new(1, 3));
-        again.receive(outside, there.said(request(3, 1, 1)));
-        match there.vote_of(1, 1).map(|id| id.0) {
-            Some(3) => there.reached("the vote was given to 3"),
-            Some(1) => there.reached("its requests had been sent"),
+    world.thread_with(&node, "crash", |world, _, outside| {
+        world.crash(1);
+        let again = world.restart(NodeSpec::new(1, 3));
+        again.receive(outside, world.assume_sent(request(3, 1, 1)));
+        world.reached(match world.vote_of(1, 1) {
+            Some(NodeId(3)) => "the vote was given to 3",
+            Some(NodeId(1)) => "its requests had been sent",
             // Its vote for itself was durable, but no message had left.
-            _ => there.reached("its requests were never sent"),
-        }
+            _ => "its requests were never sent",
+        });
     });
 }
 
 fn order(world: &World) {
     let node = world.node(NodeSpec::new(1, 5));
-    receive(world, &node, "receiver 2", [request(2, 1, 1)]);
-    receive(world, &node, "receiver 3", [request(3, 1, 2)]);
-    receive(world, &node, "receiver 4", [request(4, 1, 3)]);
-    let there = world.clone();
-    world.finally(move || {
+    world.receive(&node, "receiver 2", [request(2, 1, 1)]);
+    world.receive(&node, "receiver 3", [request(3, 1, 2)]);
+    world.receive(&node, "receiver 4", [request(4, 1, 3)]);
+    world.finally_with(|world| {
         // The world checks that the disk never goes back. This checks that it has the latest
         // record.
-        assert_eq!(
-            there.disk(1).hard_state.term.0,
-            3,
-            "the latest term is durable"
-        );
-        there.reached(match there.writes(1) {
+        let term = world.disk(1).hard_state.term;
+        assert_eq!(term.0, 3, "the latest term is durable");
+        world.reached(match world.writes(1) {
             3 => "three writes",
             _ => "a write covers two changes",
         });
@@ -126,19 +190,151 @@ fn order(world: &World) {
 fn failure(world: &World) {
     let node = world.node(NodeSpec::new(1, 3).failing());
     node.monitor().tick(&mut Outside::claim("time"), DEADLINE);
-    receive(world, &node, "receiver", [request(2, 1, 1)]);
-    receive(world, &node, "receiver'", [request(3, 1, 1)]);
-    let (there, waiter) = (world.clone(), node.clone());
-    world.thread("caller", move |outside| {
-        let end = waiter.await_leadership(outside, None, |seen| seen.term.0 == 9);
-        match end {
-            Err(WaitError::Stopped(Stopped::Storage(_))) => there.reached("the disk failed"),
+    world.receive(&node, "receiver", [request(2, 1, 1)]);
+    world.receive(&node, "receiver'", [request(3, 1, 1)]);
+    world.thread_with(&node, "caller", |world, node, outside| {
+        match node.await_leadership(outside, None, |seen| seen.term.0 == 9) {
+            Err(WaitError::Stopped(Stopped::Storage(_))) => world.reached("the disk failed"),
             other => panic!("the wait ends because the disk failed, not with {other:?}"),
         }
     });
-    world.thread("election", move |outside| {
-        if let Ok(Some(ballot)) = node.election_turn(outside, None) {
-            see_through(&node, outside, ballot);
+    world.campaign(&node);
+}
+
+/// Restarts node 1. Returns whether it then votes for a candidate whose log ends at `last`.
+fn votes_after_restart(
+    world: &World,
+    outside: &mut Outside,
+    (candidate, term): (u64, u64),
+    last: Position,
+) -> bool {
+    let again = world.restart(NodeSpec::new(1, 3));
+    let request = request_with_log(candidate, term, last);
+    again.receive(outside, world.assume_sent(request));
+    let votes = world.vote_of(1, term).is_some();
+    if !votes {
+        world.reached("kept its vote");
+    }
+    votes
+}
+
+/// Node 2 leads term 1 and sends two entries after its no-op. Node 3 has only the no-op, and
+/// requests a vote after the crash.
+fn entries_crash(world: &World) {
+    let node = world.follower(NodeSpec::new(1, 3).hard_state(1, None));
+    let commands = vec![command(1, "a"), command(1, "b")];
+    let first = world.append((2, 1, 1), at(0, 0), vec![noop(1)], 0);
+    let second = world.append((2, 1, 1), at(1, 1), commands, 0);
+    world.receive(&node, "receiver", [first, second]);
+    world.node_thread(&node, "disk");
+    world.thread_with(&node, "crash", |world, node, outside| {
+        world.crash(1);
+        let acked = world.acked_index(1, 1);
+        world.reached(match acked {
+            0 => "acknowledged nothing",
+            1 => "acknowledged one entry",
+            _ => "acknowledged all entries",
+        });
+        if votes_after_restart(world, outside, (3, 2), at(1, 1)) {
+            assert!(acked <= 1, "it acknowledged {acked} entries to node 2");
+            world.reached("voted for the shorter log");
         }
+        node.stop(outside, Stopped::Shutdown);
+    });
+}
+
+/// Each request arrives twice, at the node that runs on the machine by then.
+fn two_crashes(world: &World) {
+    world.node(NodeSpec::new(1, 5));
+    for (name, candidate) in [("receiver 2", 2), ("receiver 3", 3)] {
+        let (there, request) = (world.clone(), world.assume_sent(request(candidate, 1, 1)));
+        world.thread(name, move |outside| {
+            (0..2).for_each(|_| there.deliver(outside, request.clone()));
+        });
+    }
+    let there = world.clone();
+    world.thread("crash", move |outside| {
+        let mut sent = None;
+        for when in [
+            "sent its vote before the first crash",
+            "sent its vote between the crashes",
+        ] {
+            there.crash(1);
+            sent = sent.or(there.vote_of(1, 1).map(|_| when));
+            there.restart(NodeSpec::new(1, 5));
+        }
+        there.reached(sent.unwrap_or("sent its vote after both crashes"));
+        there.deliver(outside, there.assume_sent(request(5, 1, 1)));
+    });
+    world.finally_with(|world| {
+        let (sent, stored) = (world.vote_of(1, 1), world.disk(1).hard_state.voted_for);
+        assert!(stored.is_some(), "the last request came after all crashes");
+        assert!(
+            sent.is_none() || sent == stored,
+            "the sent vote is for {sent:?}, and the stored one for {stored:?}"
+        );
+        world.reached(match sent {
+            Some(NodeId(5)) => "voted for the last candidate",
+            Some(_) => "voted for an earlier candidate",
+            None => "sent no vote",
+        });
+    });
+}
+
+/// The leader of term 1 sends two entries. The leader of term 3 sends a different second entry.
+/// After the crash node 2, which has the entries of the first leader, requests a vote.
+fn truncation_crash(world: &World) {
+    let node = world.follower(NodeSpec::new(1, 3).hard_state(1, None));
+    world.elected(3, 3, 2);
+    let first = world.append((2, 1, 1), at(0, 0), vec![noop(1), command(1, "a")], 0);
+    let second = world.append((3, 1, 3), at(1, 1), vec![noop(3)], 0);
+    world.receive(&node, "receiver 2", [first]);
+    world.receive(&node, "receiver 3", [second]);
+    world.node_thread(&node, "disk");
+    world.thread_with(&node, "crash", |world, node, outside| {
+        world.crash(1);
+        let acked = [1, 3].map(|term| world.acked_index(1, term) > 1);
+        world.reached(match acked {
+            [true, false] => "acknowledged to the first leader",
+            [false, true] => "acknowledged to the second leader",
+            [true, true] => "acknowledged to both",
+            [false, false] => "acknowledged to neither",
+        });
+        if votes_after_restart(world, outside, (2, 4), at(1, 2)) {
+            assert!(!acked[1], "it acknowledged the entry of term 3 to node 3");
+            world.reached("voted for the first leader's log");
+        }
+        node.stop(outside, Stopped::Shutdown);
+    });
+}
+
+/// Node 2 has the entry immediately. Node 3 never gets it, and requests a vote after the crash.
+fn commit_crash(world: &World) {
+    let node = world.settled_leader();
+    let is_reported = Arc::new(AtomicBool::new(false));
+    let (report, ack) = (is_reported.clone(), world.acknowledged(2, 1, 1, 2));
+    world.thread_with(&node, "caller", |world, node, outside| {
+        let caller = Responder::call(move |_, result: Decided| {
+            report.store(result.is_ok(), Ordering::Relaxed);
+        });
+        if world.propose_then(node, outside, "a", caller).is_ok() {
+            node.receive(outside, ack);
+        }
+    });
+    world.node_thread(&node, "disk");
+    world.node_thread(&node, "apply");
+    world.thread_with(&node, "crash", move |world, node, outside| {
+        world.crash(1);
+        let is_reported = is_reported.load(Ordering::Relaxed);
+        world.reached(if is_reported {
+            "reported before the crash"
+        } else {
+            "not reported"
+        });
+        if votes_after_restart(world, outside, (3, 2), at(1, 1)) {
+            assert!(!is_reported, "it reported the entry as committed");
+            world.reached("voted for the shorter log");
+        }
+        node.stop(outside, Stopped::Shutdown);
     });
 }

@@ -1,15 +1,16 @@
 //! Snapshots that are installed or taken while entries are applied.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use biglock::lock::promise;
 use biglock::node::{NodeThreads, Responder, SnapshotTaken};
 use biglock::{Outside, Stopped};
 
-use super::leading::leader;
-use super::votes::receive;
-use crate::harness::{GATED, Model};
-use crate::world::{NodeSpec, Wire, World, at, command, noop};
+use crate::harness::{Model, Size, Topic};
+use crate::world::{NodeSpec, World, at, await_snapshot, command, noop};
+
+const INSTALLING: Model = Model::about(Topic::Snapshots, &["figure-3-machine", "section-7"]);
 
 pub const MODELS: &[Model] = &[
     Model {
@@ -18,7 +19,7 @@ pub const MODELS: &[Model] = &[
         threads: 4,
         goals: &["committed entries", "restored", "applied one by one"],
         body: while_applying,
-        ..GATED
+        ..INSTALLING
     },
     Model {
         name: "installing-while-taking",
@@ -30,7 +31,7 @@ pub const MODELS: &[Model] = &[
             "another was installed",
         ],
         body: while_taking,
-        ..GATED
+        ..INSTALLING
     },
     Model {
         name: "installing-on-request",
@@ -38,7 +39,7 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["something to write", "its own was taken"],
         body: on_request,
-        ..GATED
+        ..INSTALLING
     },
     Model {
         name: "installing-after-a-request",
@@ -46,33 +47,73 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["committed entries", "with one command", "with both"],
         body: after_a_request,
-        ..GATED
+        ..INSTALLING
     },
     Model {
         name: "installing-over-a-proposal",
         property: "a proposer does not wait for ever if a snapshot replaces its entry",
+        rules: &["figure-3-machine", "section-5-3", "section-7"],
         threads: 3,
         goals: &["unknown", "committed entries", "a leader steps down"],
         body: over_a_proposal,
-        ..GATED
+        ..INSTALLING
     },
 ];
 
+pub const WIDER: &[Model] = &[Model {
+    name: "wider-installing",
+    property: "a caller gets its snapshot while entries are applied and a leader's snapshot arrives, and each entry is applied once, in order",
+    rules: &["section-7"],
+    size: Size::Larger,
+    goals: &[
+        "committed entries",
+        "of some entries",
+        "of all entries",
+        "another was installed",
+    ],
+    body: all_at_once,
+    ..INSTALLING
+}];
+
+pub const WITH_CRASH: &[Model] = &[Model {
+    name: "wider-snapshot-crash",
+    property: "after a crash at any point, a reported snapshot still exists, and the following entries continue from it",
+    rules: &["section-7"],
+    size: Size::Larger,
+    threads: 4,
+    goals: &[
+        "reported no snapshot",
+        "reported a snapshot of two entries",
+        "reported a snapshot of five entries",
+        "lacks what comes before",
+        "goes on",
+    ],
+    crashes: true,
+    body: crash,
+    ..INSTALLING
+}];
+
+/// The commands of node 2, each with its index.
+type Commands = [(u64, &'static str)];
+
+/// One thread receives three committed entries, and another one a snapshot up to `last`.
+fn entries_and_snapshot(world: &World, last: u64, state: &Commands) -> Arc<NodeThreads> {
+    let node = world.follower(NodeSpec::new(1, 3).instant_disk());
+    let entries = vec![noop(1), command(1, "a"), command(1, "b")];
+    let entries = world.append((2, 1, 1), at(0, 0), entries, 3);
+    let snapshot = world.snapshot((2, 1, 1), at(1, last), state);
+    world.receive(&node, "receiver", [entries]);
+    world.receive(&node, "receiver'", [snapshot]);
+    node
+}
+
 fn while_applying(world: &World) {
-    let node = world.node(NodeSpec::new(1, 3).instant_disk());
-    world.elected(2, 1, 3);
-    let (a, b) = (command(1, "a"), command(1, "b"));
-    let entries = world.append((2, 1, 1), at(0, 0), vec![noop(1), a, b], 3);
-    let snapshot = world.snapshot((2, 1, 1), at(1, 3), &[(2, "a"), (3, "b")]);
-    receive(world, &node, "receiver", [entries]);
-    receive(world, &node, "receiver'", [snapshot]);
-    let applies = node.clone();
-    world.thread("apply", move |outside| applies.apply_loop(outside));
-    let there = world.clone();
-    world.thread("time", move |outside| {
+    let node = entries_and_snapshot(world, 3, &[(2, "a"), (3, "b")]);
+    world.node_thread(&node, "apply");
+    world.thread_with(&node, "time", |world, node, outside| {
         node.monitor().disturb(outside);
         if node.status(outside).applied_index == 3 {
-            there.reached(match there.ran(1, "b") {
+            world.reached(match world.ran(1, "b") {
                 0 => "restored",
                 _ => "applied one by one",
             });
@@ -81,109 +122,149 @@ fn while_applying(world: &World) {
     });
 }
 
-fn while_taking(world: &World) {
-    let node = world.node(NodeSpec::new(1, 3).instant_disk());
-    world.elected(2, 1, 3);
-    let entries = world.append((2, 1, 1), at(0, 0), vec![noop(1), command(1, "a")], 2);
-    let more = vec![(2, "a"), (4, "b")];
-    let snapshot = world.snapshot((2, 1, 1), at(1, 5), &more);
-    node.receive(&mut Outside::claim("receiver"), entries);
-    receive(world, &node, "receiver", [snapshot]);
-    request(world, &node);
-    world.thread("apply", move |outside| node.apply_loop(outside));
+/// The apply thread, and a caller that waits for a snapshot and reaches the goal of its index.
+fn take_snapshot(world: &World, node: &Arc<NodeThreads>, goal: fn(u64) -> &'static str) {
+    world.thread_with(node, "caller", move |world, node, outside| {
+        let taken = await_snapshot(node, outside).and_then(Result::ok);
+        world.reached(goal(taken.expect("nothing ends it").index));
+        node.stop(outside, Stopped::Shutdown);
+    });
+    world.node_thread(node, "apply");
 }
 
-/// The disk is slower than the thread that takes the snapshot.
-fn on_request(world: &World) {
-    let node = world.node(NodeSpec::new(1, 3));
-    world.elected(2, 1, 3);
-    let entries = world.append((2, 1, 1), at(0, 0), vec![noop(1), command(1, "a")], 2);
-    let mut outside = Outside::claim("receiver");
-    node.receive(&mut outside, entries);
-    node.apply_turn(&mut outside).expect("it runs");
-    request(world, &node);
-    let writes = node.clone();
-    // The snapshot is the only write.
-    world.thread("disk", move |outside| drop(writes.disk_turn(outside)));
-    world.thread("apply", move |outside| node.apply_loop(outside));
-}
-
-/// A caller requests a snapshot. When the result arrives, the disk must have that snapshot.
-fn request(world: &World, node: &Arc<NodeThreads>) {
-    let (there, wants) = (world.clone(), node.clone());
-    world.thread("caller", move |outside| {
-        let (promise, awaited) = promise();
-        let disk = there.clone();
-        // The callback checks it. Later, the snapshot may exist anyway.
-        let who = Responder::call(move |outside, taken: SnapshotTaken| {
-            let told = taken.as_ref().map_or(0, |last| last.index);
-            let held = disk.disk(1).snapshot.map_or(0, |held| held.last.index);
-            assert!(
-                held >= told,
-                "a snapshot up to entry {told} is reported, but the disk does not have it"
-            );
-            promise.fulfill(outside, taken);
-        });
-        wants.snapshot(outside, who).expect("nothing ends it");
-        let taken = awaited
-            .wait(outside)
-            .expect("every waiting caller gets a result");
-        let taken = taken.expect("nothing ends it").index;
-        there.reached(match taken {
-            5 => "another was installed",
-            _ => "its own was taken",
-        });
-        wants.stop(outside, Stopped::Shutdown);
+/// The leader's snapshot covers as many entries as the log, or more.
+fn all_at_once(world: &World) {
+    let state = [(2, "a"), (3, "b"), (4, "c")];
+    let (last, state) = world.choose([(3, &state[..2]), (5, &state[..])]);
+    let node = entries_and_snapshot(world, last, state);
+    take_snapshot(world, &node, |index| match index {
+        5 => "another was installed",
+        3 => "of all entries",
+        _ => "of some entries",
     });
 }
 
 /// One command is applied. While the next one is committed and applied, a caller requests a
 /// snapshot.
 fn after_a_request(world: &World) {
-    let node = world.node(NodeSpec::new(1, 3).instant_disk());
-    world.elected(2, 1, 3);
-    let first = world.append((2, 1, 1), at(0, 0), vec![noop(1), command(1, "a")], 2);
+    let node = world.follower_with_command(NodeSpec::new(1, 3).instant_disk());
+    let outside = &mut Outside::claim("receiver");
+    node.apply_turn(outside).expect("it runs");
     let second = world.append((2, 1, 1), at(1, 2), vec![command(1, "b")], 3);
-    let mut outside = Outside::claim("receiver");
-    node.receive(&mut outside, first);
-    node.apply_turn(&mut outside).expect("it runs");
-    receive(world, &node, "receiver", [second]);
-    let (there, wants) = (world.clone(), node.clone());
-    world.thread("caller", move |outside| {
-        let (who, awaited) = Responder::promise();
-        wants.snapshot(outside, who).expect("nothing ends it");
-        let taken = awaited.wait(outside).expect("each request has a result");
-        there.reached(match taken.expect("nothing ends it").index {
-            2 => "with one command",
-            _ => "with both",
-        });
-        wants.stop(outside, Stopped::Shutdown);
+    world.receive(&node, "receiver", [second]);
+    take_snapshot(world, &node, |index| match index {
+        2 => "with one command",
+        _ => "with both",
     });
-    world.thread("apply", move |outside| node.apply_loop(outside));
+}
+
+fn while_taking(world: &World) {
+    let node = world.follower_with_command(NodeSpec::new(1, 3).instant_disk());
+    let snapshot = world.snapshot((2, 1, 1), at(1, 5), &[(2, "a"), (4, "b")]);
+    world.receive(&node, "receiver", [snapshot]);
+    world.thread_with(&node, "caller", take_durable_snapshot);
+    world.node_thread(&node, "apply");
+}
+
+/// The disk is slower than the thread that takes the snapshot.
+fn on_request(world: &World) {
+    let node = world.follower_with_command(NodeSpec::new(1, 3));
+    let outside = &mut Outside::claim("receiver");
+    node.apply_turn(outside).expect("it runs");
+    world.thread_with(&node, "caller", take_durable_snapshot);
+    // The snapshot is the only write.
+    world.thread_with(&node, "disk", |_, node, outside| {
+        _ = node.disk_turn(outside)
+    });
+    world.node_thread(&node, "apply");
+}
+
+/// A caller requests a snapshot. When the result arrives, the disk must have that snapshot.
+fn take_durable_snapshot(world: &World, node: &NodeThreads, outside: &mut Outside) {
+    let ((sender, awaited), there) = (promise(), world.clone());
+    // The callback checks it. Later, the snapshot may exist anyway.
+    let caller = Responder::call(move |outside, taken: SnapshotTaken| {
+        let reported = taken.as_ref().map_or(0, |last| last.index);
+        let stored = there.disk(1).snapshot.map_or(0, |stored| stored.last.index);
+        assert!(
+            stored >= reported,
+            "a snapshot up to entry {reported} is reported, but the disk does not have it"
+        );
+        sender.fulfill(outside, taken);
+    });
+    node.snapshot(outside, caller).expect("nothing ends it");
+    let taken = awaited.wait(outside);
+    let taken = taken.expect("every waiting caller gets a result");
+    world.reached(match taken.expect("nothing ends it").index {
+        5 => "another was installed",
+        _ => "its own was taken",
+    });
+    node.stop(outside, Stopped::Shutdown);
 }
 
 /// The next leader has committed the entry, and compacted its log.
 fn over_a_proposal(world: &World) {
-    let node = leader(
-        world,
-        NodeSpec::new(1, 3).wire(Wire::Nowhere).instant_disk(),
-        1,
-    );
-    let mut outside = Outside::claim("caller");
-    node.receive(&mut outside, world.acknowledged(2, 1, 1, 1));
-    let (who, awaited) = Responder::promise();
-    let proposed = world.propose_then(&node, &mut outside, "a", who);
-    assert!(proposed.is_ok());
+    let node = world.leader(NodeSpec::new(1, 3).instant_disk(), 1);
+    let outside = &mut Outside::claim("caller");
+    node.receive(outside, world.acknowledged(2, 1, 1, 1));
+    let (caller, awaited) = Responder::promise();
+    assert!(world.propose_then(&node, outside, "a", caller).is_ok());
     world.elected(3, 2, 2);
     let snapshot = world.snapshot((3, 1, 2), at(2, 3), &[(2, "a")]);
-    receive(world, &node, "receiver", [snapshot]);
-    let applies = node.clone();
-    world.thread("apply", move |outside| applies.apply_loop(outside));
-    let there = world.clone();
-    world.thread("caller", move |outside| {
+    world.receive(&node, "receiver", [snapshot]);
+    world.node_thread(&node, "apply");
+    world.thread_with(&node, "caller", |world, node, outside| {
         node.monitor().disturb(outside);
-        let what = awaited.wait(outside).expect("every proposal is decided");
-        there.decided("a", &what);
+        let result = awaited.wait(outside).expect("every proposal is decided");
+        world.decided("a", &result);
+        node.stop(outside, Stopped::Shutdown);
+    });
+}
+
+/// A follower has two entries. A snapshot of these, or one up to entry 5, arrives, and a caller
+/// requests a snapshot. After the crash, the entries after the leader's snapshot arrive.
+fn crash(world: &World) {
+    let node = world.follower_with_command(NodeSpec::new(1, 3).instant_disk());
+    let state = [(2, "a"), (4, "b")];
+    let (last, state) = world.choose([(2, &state[..1]), (5, &state[..])]);
+    let snapshot = world.snapshot((2, 1, 1), at(1, last), state);
+    world.receive(&node, "receiver", [snapshot]);
+    let reported = Arc::new(AtomicU64::new(0));
+    let report = reported.clone();
+    world.thread_with(&node, "caller", |_, node, outside| {
+        let caller = Responder::call(move |_, taken: SnapshotTaken| {
+            report.store(taken.map_or(0, |last| last.index), Ordering::Relaxed);
+        });
+        // The request may come after the stop. Then the callback is never called.
+        let _ = node.snapshot(outside, caller);
+    });
+    world.node_thread(&node, "apply");
+    let next = last + 1;
+    let more = world.append((2, 1, 1), at(1, last), vec![command(1, "c")], next);
+    world.thread_with(&node, "crash", move |world, node, outside| {
+        let stored = world.crash(1).snapshot;
+        let stored = stored.map_or(0, |stored| stored.last.index);
+        let reported = reported.load(Ordering::Relaxed);
+        world.reached(match reported {
+            0 => "reported no snapshot",
+            2 => "reported a snapshot of two entries",
+            _ => "reported a snapshot of five entries",
+        });
+        assert!(
+            stored >= reported,
+            "a snapshot up to entry {reported} is reported, and the disk has one up to {stored}"
+        );
+        let again = world.restart(NodeSpec::new(1, 3).instant_disk());
+        again.receive(outside, more);
+        if again.status(outside).commit_index < next {
+            assert!(stored < last, "what follows its snapshot joins on");
+            world.reached("lacks what comes before");
+        } else {
+            while again.status(outside).applied_index < next {
+                again.apply_turn(outside).expect("nothing ends it");
+            }
+            world.reached("goes on");
+        }
         node.stop(outside, Stopped::Shutdown);
     });
 }

@@ -1,19 +1,19 @@
 //! The loop of the leader thread, and the ways in which a leadership ends.
 
-use std::sync::Arc;
-
 use biglock::node::NodeThreads;
 use biglock::raft::RoleKind;
-use biglock::{Outside, Time};
+use biglock::{NodeId, Outside, Time};
 
-use super::votes::{candidate, pass_time_and_stop, receive, see_through};
-use crate::harness::{GATED, Model};
+use crate::harness::{Model, Size, Topic};
 use crate::world::{ASK_AGAIN, NEXT_DEADLINE, NodeSpec, Wire, World, heartbeat, request};
+
+const LEADING: Model = Model::about(Topic::Elections, &["lock-4", "figure-3-append-only"]);
 
 pub const MODELS: &[Model] = &[
     Model {
         name: "leading-step-down",
         property: "after a higher term arrives, at any moment, the old leader sends no more heartbeats",
+        rules: &["lock-5", "figure-3-append-only", "section-5-1"],
         threads: 3,
         goals: &[
             "the next heartbeat",
@@ -21,11 +21,13 @@ pub const MODELS: &[Model] = &[
             "heartbeats were sent",
         ],
         body: step_down,
-        ..GATED
+        ..LEADING
     },
     Model {
         name: "leading-check-quorum",
         property: "a leader without contact to a majority steps down, keeps its vote, and campaigns again",
+        rules: &["figure-3-append-only", "pre-vote"],
+        size: Size::Larger,
         threads: 4,
         goals: &[
             "the next heartbeat",
@@ -34,7 +36,7 @@ pub const MODELS: &[Model] = &[
             "campaigns again",
         ],
         body: check_quorum,
-        ..GATED
+        ..LEADING
     },
     Model {
         name: "leading-calls-back",
@@ -42,89 +44,63 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["the next heartbeat", "heartbeats were answered"],
         body: calls_back,
-        ..GATED
+        ..LEADING
     },
 ];
 
-/// Node 1 leads `term`, which follows the last term that it knew. Node 2 elected it.
-pub fn leader(world: &World, spec: NodeSpec, term: u64) -> Arc<NodeThreads> {
-    let (node, ballot) = candidate(world, spec);
-    let mut outside = Outside::claim("election");
-    let status = node.status(&mut outside);
-    if status.role != RoleKind::Leader {
-        node.receive(&mut outside, world.vote(2, term, 1));
-    }
-    see_through(&node, &mut outside, ballot);
-    assert_eq!(world.leader_of(term), Some(biglock::NodeId(1)));
-    node
-}
-
-fn lead(world: &World, node: &Arc<NodeThreads>) {
-    let node = node.clone();
-    world.thread("leader", move |outside| {
-        let _ = (0..2).try_for_each(|_| node.leader_turn(outside));
-    });
+fn two_turns(_: &World, node: &NodeThreads, outside: &mut Outside) {
+    let _ = (0..2).try_for_each(|_| node.leader_turn(outside));
 }
 
 fn step_down(world: &World) {
-    let node = leader(world, NodeSpec::new(1, 3), 1);
+    let node = world.leader(NodeSpec::new(1, 3), 1);
     let before = world.heartbeats(1);
-    lead(world, &node);
+    world.thread_with(&node, "leader", two_turns);
     let arrives = world.choose([request(3, 1, 2), heartbeat(3, 1, 2)]);
-    receive(world, &node, "receiver", [arrives]);
-    pass_time_and_stop(world, &node, &[ASK_AGAIN, NEXT_DEADLINE]);
-    let there = world.clone();
-    world.finally(move || {
-        if there.heartbeats(1) > before {
-            there.reached("heartbeats were sent");
+    world.receive(&node, "receiver", [arrives]);
+    world.pass_time_and_stop(&node, &[ASK_AGAIN, NEXT_DEADLINE]);
+    world.finally_with(move |world| {
+        if world.heartbeats(1) > before {
+            world.reached("heartbeats were sent");
         }
     });
 }
 
 fn check_quorum(world: &World) {
-    let node = leader(world, NodeSpec::new(1, 3).check_quorum(), 1);
-    lead(world, &node);
-    receive(world, &node, "receiver", [world.acknowledged(2, 1, 1, 0)]);
-    const MOMENTS: &[Time] = &[ASK_AGAIN, NEXT_DEADLINE, Time::from_millis(300)];
-    pass_time_and_stop(world, &node, MOMENTS);
-    let (there, last) = (world.clone(), node.clone());
-    world.finally(move || {
-        let outside = &mut Outside::claim("caller");
-        let status = last.status(outside);
-        // The status of a stopped node does not show it.
-        let role = last
-            .monitor()
-            .enter(outside, "read the role", |state| state.raft.role().kind());
-        if role == RoleKind::Leader {
-            there.reached("still leads");
-        } else if status.term.0 == 1 {
-            assert_eq!(
-                status.voted_for,
-                Some(biglock::NodeId(1)),
-                "the vote of the term stays"
-            );
-        }
-    });
-    let there = world.clone();
-    world.thread("election", move |outside| {
+    let node = world.leader(NodeSpec::new(1, 3).check_quorum(), 1);
+    world.thread_with(&node, "leader", two_turns);
+    world.receive(&node, "receiver", [world.acknowledged(2, 1, 1, 0)]);
+    world.pass_time_and_stop(&node, &[ASK_AGAIN, NEXT_DEADLINE, Time::from_millis(300)]);
+    world.thread_with(&node, "election", |world, node, outside| {
         if let Ok(Some(ballot)) = node.election_turn(outside, None) {
             assert_eq!(ballot.term().0, 2);
-            there.reached("campaigns again");
+            world.reached("campaigns again");
+        }
+    });
+    world.finally_with(move |world| {
+        let (monitor, outside) = (node.monitor(), &mut Outside::claim("caller"));
+        let status = node.status(outside);
+        // The status of a stopped node does not show it.
+        let role = monitor.enter(outside, "read the role", |state| state.raft.role().kind());
+        if role == RoleKind::Leader {
+            world.reached("still leads");
+        } else if status.term.0 == 1 {
+            let vote = status.voted_for;
+            assert_eq!(vote, Some(NodeId(1)), "the vote of the term stays");
         }
     });
 }
 
 fn calls_back(world: &World) {
     let follower = world.node(NodeSpec::new(2, 3).wire(Wire::Direct));
-    let node = leader(world, NodeSpec::new(1, 3).wire(Wire::Direct), 1);
+    let node = world.leader(NodeSpec::new(1, 3).wire(Wire::Direct), 1);
     let before = world.answers(1);
-    lead(world, &node);
-    receive(world, &follower, "receiver", [heartbeat(1, 2, 1)]);
-    pass_time_and_stop(world, &node, &[ASK_AGAIN, NEXT_DEADLINE]);
-    let there = world.clone();
-    world.finally(move || {
-        if there.answers(1) > before + 1 {
-            there.reached("heartbeats were answered");
+    world.thread_with(&node, "leader", two_turns);
+    world.receive(&follower, "receiver", [heartbeat(1, 2, 1)]);
+    world.pass_time_and_stop(&node, &[ASK_AGAIN, NEXT_DEADLINE]);
+    world.finally_with(move |world| {
+        if world.answers(1) > before + 1 {
+            world.reached("heartbeats were answered");
         }
     });
 }

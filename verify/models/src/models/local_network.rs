@@ -6,8 +6,10 @@ use biglock::Receive;
 use biglock::lock::sync::{Condvar, Mutex, spawn};
 use biglock::{Inbox, LocalNetwork, LocalTransport, Message, Outside, Transport};
 
-use crate::harness::{GATED, Model, Start};
+use crate::harness::{Model, Start, Topic};
 use crate::world::{World, heartbeat};
+
+const LOCAL: Model = Model::about(Topic::Transport, &["wake-up"]);
 
 pub const MODELS: &[Model] = &[
     Model {
@@ -17,7 +19,7 @@ pub const MODELS: &[Model] = &[
         goals: &["delivered"],
         start: Start::Free,
         body: delivery,
-        ..GATED
+        ..LOCAL
     },
     Model {
         name: "local-replaced",
@@ -26,7 +28,7 @@ pub const MODELS: &[Model] = &[
         goals: &["delivered"],
         start: Start::Free,
         body: replaced,
-        ..GATED
+        ..LOCAL
     },
 ];
 

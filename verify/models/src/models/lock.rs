@@ -12,10 +12,11 @@ use biglock::lock::sync::set_spinning;
 use biglock::lock::{Guarded, Monitor, Section, WaitState, promise};
 use biglock::{NodeId, Outside, Time};
 
-use super::futures;
-use super::votes::{candidate, receive, see_through};
-use crate::harness::{GATED, Model};
-use crate::world::{NodeSpec, World};
+use super::replies::block_on;
+use crate::harness::{Model, Topic};
+use crate::world::{NodeSpec, World, finish_election};
+
+const LOCK: Model = Model::about(Topic::Lock, &["wake-up"]);
 
 pub const MODELS: &[Model] = &[
     Model {
@@ -24,7 +25,7 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["its turn"],
         body: |world| turns(world, 3),
-        ..GATED
+        ..LOCK
     },
     Model {
         name: "lock-spinning-turns",
@@ -35,7 +36,7 @@ pub const MODELS: &[Model] = &[
             set_spinning(true);
             turns(world, 2);
         },
-        ..GATED
+        ..LOCK
     },
     Model {
         name: "lock-panic",
@@ -43,7 +44,7 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["its turn"],
         body: panics,
-        ..GATED
+        ..LOCK
     },
     Model {
         name: "lock-timers",
@@ -51,7 +52,7 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["its deadline"],
         body: timers,
-        ..GATED
+        ..LOCK
     },
     Model {
         name: "lock-spinning-votes",
@@ -59,7 +60,7 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["votes", "a leader"],
         body: spinning_votes,
-        ..GATED
+        ..LOCK
     },
     Model {
         name: "lock-spinning-reply",
@@ -67,7 +68,7 @@ pub const MODELS: &[Model] = &[
         threads: 2,
         goals: &["at the first attempt", "at the second attempt", "woken"],
         body: spinning_reply,
-        ..GATED
+        ..LOCK
     },
 ];
 
@@ -225,18 +226,13 @@ fn timers(world: &World) {
 
 fn spinning_votes(world: &World) {
     set_spinning(true);
-    let (node, ballot) = candidate(world, NodeSpec::new(1, 5));
-    receive(
-        world,
-        &node,
-        "receiver",
-        [world.vote(2, 1, 1), world.vote(3, 1, 1)],
-    );
-    receive(world, &node, "waker", []);
-    let there = world.clone();
-    world.thread("election", move |outside| {
-        see_through(&node, outside, ballot);
-        assert_eq!(there.leader_of(1), Some(NodeId(1)), "a majority has voted");
+    let (node, ballot) = world.candidate(NodeSpec::new(1, 5));
+    let votes = [2, 3].map(|voter| world.vote(voter, 1, 1));
+    world.receive(&node, "receiver", votes);
+    world.disturb(&node, 1);
+    world.thread_with(&node, "election", |world, node, outside| {
+        finish_election(node, outside, ballot);
+        assert_eq!(world.leader_of(1), Some(NodeId(1)), "a majority has voted");
     });
 }
 
@@ -264,7 +260,7 @@ fn spinning_reply(world: &World) {
         });
         let got = attempt.unwrap_or_else(|awaited| match second {
             "wait" => awaited.wait(outside),
-            "await" => futures::run(&there, awaited),
+            "await" => block_on(&there, awaited),
             _ => awaited
                 .wait_for(outside, Duration::MAX)
                 .expect("the timeout has not passed"),

@@ -1,22 +1,25 @@
-//! Linearizable reads, and the end of the leadership that they rely on.
+//! Linearizable reads and fencing tokens, and the end of the leadership that they rely on.
 
 use std::sync::Arc;
 
 use biglock::node::NodeThreads;
+use biglock::raft::Body;
+use biglock::{ConfirmError, Node, Outside, Term};
 
-use super::leading::leader;
-use super::votes::{pass_time_and_stop, receive};
-use crate::harness::{GATED, Model};
-use crate::world::{NodeSpec, Wire, World, at, command, noop};
+use crate::harness::{Model, Size, Topic};
+use crate::world::{NodeSpec, Wire, World, at, command, heartbeat, message, noop};
+
+const READING: Model = Model::about(Topic::Commits, &["section-8-reads"]);
 
 pub const MODELS: &[Model] = &[
     Model {
         name: "reading-term-change",
         property: "a superseded leader serves no read: a read sees everything that was committed before it began",
+        rules: &["lock-5", "section-8-reads"],
         threads: 3,
         goals: &["served before the next leader", "not served"],
         body: term_change,
-        ..GATED
+        ..READING
     },
     Model {
         name: "reading-first-entry",
@@ -24,41 +27,119 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["served", "not served"],
         body: first_entry,
-        ..GATED
+        ..READING
+    },
+    Model {
+        name: "confirming-term-change",
+        property: "a superseded leader gets no fencing token, also if the next leader answers its read",
+        rules: &["fencing"],
+        threads: 3,
+        goals: &[
+            "confirmed",
+            "not the leader",
+            "deposed during the call",
+            "the node stopped",
+        ],
+        body: confirmation,
+        ..READING
     },
 ];
 
-/// Node 3 is elected in term 2 by node 2, and commits its no-op there. Node 1 learns of it later.
-fn term_change(world: &World) {
-    let node = leader(world, NodeSpec::new(1, 3).wire(Wire::Answered).instant(), 1);
-    let (there, hears) = (world.clone(), node.clone());
-    world.thread("the other side", move |outside| {
-        hears.monitor().disturb(outside);
-        there.elected(3, 2, 2);
-        there.committed_elsewhere(2);
-        there.note("the other side", "node 3 leads term 2, and commits entry 2");
-        let news = there.append((3, 1, 2), at(1, 1), vec![noop(2)], 2);
-        hears.receive(outside, news);
+pub const WIDER: &[Model] = &[Model {
+    name: "reads-deep",
+    property: "reads after and during a proposal see every committed entry, also if another leader follows",
+    size: Size::Deep,
+    goals: &[
+        "committed",
+        "read its own",
+        "served before the next leader",
+        "not served",
+    ],
+    body: with_a_proposal,
+    ..READING
+}];
+
+/// Node 1 leads term 1. At any moment, node 2 elects node 3 in term 2, and `then` runs.
+fn superseded_leader(
+    world: &World,
+    then: fn(&World, &NodeThreads, &mut Outside),
+) -> Arc<NodeThreads> {
+    let node = world.leader(NodeSpec::new(1, 3).wire(Wire::Answered).instant(), 1);
+    world.thread_with(&node, "the other side", move |world, node, outside| {
+        node.monitor().disturb(outside);
+        world.elected(3, 2, 2);
+        then(world, node, outside);
     });
-    read_meanwhile(world, "caller", &node);
-    // In the new term node 1 sends the read to node 3, which does not answer.
-    pass_time_and_stop(world, &node, &[]);
+    node
 }
 
-/// A caller reads at the leader of term 1, while node 3 is elected in term 2.
-pub(super) fn read_meanwhile(world: &World, name: &'static str, node: &Arc<NodeThreads>) {
-    let (there, reads) = (world.clone(), node.clone());
-    world.thread(name, move |outside| {
-        reads.monitor().disturb(outside);
-        let superseded = there.leader_of(2).is_some();
-        match there.read(&reads, outside) {
-            Ok(()) if superseded => {
-                panic!("a leader of an earlier term served a read")
-            }
-            Ok(()) => there.reached("served before the next leader"),
-            Err(_) => there.reached("not served"),
+/// A caller reads at that leader.
+fn read(world: &World, node: &NodeThreads, outside: &mut Outside) {
+    node.monitor().disturb(outside);
+    let is_superseded = world.leader_of(2).is_some();
+    match world.read(node, outside) {
+        Ok(()) if is_superseded => panic!("a leader of an earlier term served a read"),
+        Ok(()) => world.reached("served before the next leader"),
+        Err(_) => world.reached("not served"),
+    }
+}
+
+/// Node 3 commits its no-op. Node 1 learns of it later.
+fn term_change(world: &World) {
+    let node = superseded_leader(world, |world, node, outside| {
+        world.committed_elsewhere(2);
+        world.note("the other side", "node 3 leads term 2, and commits entry 2");
+        node.receive(outside, world.append((3, 1, 2), at(1, 1), vec![noop(2)], 2));
+    });
+    world.thread_with(&node, "caller", read);
+    // In the new term node 1 sends the read to node 3, which does not answer.
+    world.pass_time_and_stop(&node, &[]);
+}
+
+/// One caller reads. Another one proposes and reads the result.
+fn with_a_proposal(world: &World) {
+    let node = superseded_leader(world, |world, node, outside| {
+        node.receive(outside, world.assume_sent(heartbeat(3, 1, 2)));
+    });
+    world.thread_with(&node, "caller a", read);
+    world.thread_with(&node, "caller b", |world, node, outside| {
+        let is_committed = matches!(world.propose_and_wait(node, outside, "a"), Ok(Ok(_)));
+        if is_committed && world.read(node, outside).is_ok() {
+            world.reached("read its own");
         }
     });
+    world.pass_time_and_stop(&node, &[]);
+}
+
+/// Node 1 learns of term 2 later, and gets a read index from node 3.
+fn confirmation(world: &World) {
+    let threads = superseded_leader(world, |world, node, outside| {
+        world.note("the other side", "node 3 leads term 2");
+        let entries = world.append((3, 1, 2), at(1, 1), vec![noop(2)], 1);
+        let (read, index) = (0, Some(1));
+        let answer = world.assume_sent(message(3, 1, 2, Body::ReadIndexReply { read, index }));
+        node.receive(outside, entries);
+        node.receive(outside, answer);
+    });
+    let node = Arc::new(Node::over(threads.clone()));
+    let caller = node.clone();
+    world.thread_with(&threads, "caller", move |world, threads, outside| {
+        threads.monitor().disturb(outside);
+        let is_superseded = world.leader_of(2).is_some();
+        world.reached(match caller.confirm_leadership() {
+            Ok(token) => {
+                assert!(!is_superseded, "a superseded leader is confirmed");
+                assert_eq!(token, Term(1), "the token is the term that the node led");
+                "confirmed"
+            }
+            Err(ConfirmError::NotLeader { .. }) => "not the leader",
+            Err(ConfirmError::Unconfirmed) => "deposed during the call",
+            Err(ConfirmError::Stopped(_)) => "the node stopped",
+            Err(why) => panic!("a single call is refused: {why}"),
+        });
+    });
+    world.pass_time_and_stop(&threads, &[]);
+    world.finally(move || drop(node));
 }
 
 /// Node 2 led term 1 and committed an entry, which node 1 has, too. Node 1 now leads term 2, but
@@ -69,13 +150,12 @@ fn first_entry(world: &World) {
     let disk = NodeSpec::new(1, 3).stored(1, vec![command(1, "a")]);
     // No message from node 1 arrives until the threads start.
     world.cut(1, 2);
-    let node = leader(world, disk.wire(Wire::Answered).instant(), 2);
+    let node = world.leader(disk.wire(Wire::Answered).instant(), 2);
     world.mend();
-    let (there, reads) = (world.clone(), node.clone());
-    world.thread("caller", move |outside| match there.read(&reads, outside) {
-        Ok(()) => there.reached("served"),
-        Err(_) => there.reached("not served"),
+    world.thread_with(&node, "caller", |world, node, outside| {
+        let is_served = world.read(node, outside).is_ok();
+        world.reached(if is_served { "served" } else { "not served" });
     });
-    receive(world, &node, "receiver", [world.acknowledged(2, 1, 2, 2)]);
-    pass_time_and_stop(world, &node, &[]);
+    world.receive(&node, "receiver", [world.acknowledged(2, 1, 2, 2)]);
+    world.pass_time_and_stop(&node, &[]);
 }

@@ -1,18 +1,21 @@
-//! A follower with a busy disk while leaders change.
+//! A busy follower: its disk while leaders change, and the pause of its apply thread.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use biglock::node::NodeThreads;
-use biglock::{Outside, Stopped};
+use biglock::node::{NodeThreads, WaitCondition};
+use biglock::{Outside, Stopped, Time};
 
-use super::votes::receive;
-use crate::harness::{GATED, Model};
-use crate::world::{NodeSpec, World, at, command, noop};
+use crate::harness::{Model, Topic};
+use crate::world::{NodeSpec, World, at, command, noop, request_with_log};
+
+const FOLLOWER: Model = Model::about(Topic::Commits, &["wake-up", "figure-3-machine"]);
 
 pub const MODELS: &[Model] = &[
     Model {
         name: "replicating-truncation",
         property: "a finished write of a replaced entry does not make the new entry durable",
+        rules: &["figure-3-matching", "figure-3-machine", "section-5-3"],
         threads: 4,
         goals: &[
             "something to write",
@@ -20,57 +23,72 @@ pub const MODELS: &[Model] = &[
             "a write for each",
         ],
         body: truncation,
-        ..GATED
+        ..FOLLOWER
     },
     Model {
         name: "replicating-restored",
         property: "an entry that is removed and restored during its write is durable only after the second write",
+        rules: &["figure-3-matching", "figure-3-machine", "section-7"],
         threads: 4,
         goals: &["something to write", "a write for each"],
         body: restored,
-        ..GATED
+        ..FOLLOWER
     },
     Model {
         name: "replicating-to-the-disk-thread",
         property: "entries and votes share the disk: a write that finds it busy follows later, and none is lost",
+        rules: &["figure-3-matching", "figure-3-machine", "figure-2-durable"],
         threads: 4,
         goals: &["something to write", "both are durable"],
         body: shared_disk,
-        ..GATED
+        ..FOLLOWER
+    },
+    Model {
+        name: "pausing-until-its-end",
+        property: "an entry that is committed while the apply thread pauses is applied when the pause ends",
+        threads: 3,
+        goals: &["committed entries"],
+        body: pause_ends,
+        ..FOLLOWER
+    },
+    Model {
+        name: "pausing-with-a-caller",
+        property: "a caller that waits for an entry does not wait for the end of a pause",
+        threads: 3,
+        goals: &["committed entries"],
+        body: pause_with_a_caller,
+        ..FOLLOWER
     },
 ];
 
-/// The disk thread.
-fn disk(world: &World, node: &Arc<NodeThreads>) {
-    let node = node.clone();
-    world.thread("disk", move |outside| node.disk_loop(outside));
+/// The disk thread, and a thread that inspects the disk at any moment and stops the node.
+fn write_and_inspect(world: &World, node: &Arc<NodeThreads>, inspect: fn(&World)) {
+    world.node_thread(node, "disk");
+    world.thread_with(node, "time", move |world, node, outside| {
+        node.monitor().disturb(outside);
+        inspect(world);
+        node.stop(outside, Stopped::Shutdown);
+    });
 }
 
 /// The leader of term 1 sends two entries. The leader of term 3 sends a different second entry.
 fn truncation(world: &World) {
     // The thread that learns of a new term writes it immediately. So the term is durable, and the
     // entries wait for the disk thread.
-    let node = world.node(NodeSpec::new(1, 3).hard_state(1, None));
-    world.elected(2, 1, 3);
+    let node = world.follower(NodeSpec::new(1, 3).hard_state(1, None));
     world.elected(3, 3, 2);
     let first = world.append((2, 1, 1), at(0, 0), vec![noop(1), command(1, "a")], 0);
     let second = world.append((3, 1, 3), at(1, 1), vec![noop(3)], 0);
     node.receive(&mut Outside::claim("receiver"), first);
     // The node knows the term, and writes it, before the entry arrives.
     let heartbeat = world.append((3, 1, 3), at(1, 1), Vec::new(), 0);
-    receive(world, &node, "receiver", [heartbeat, second]);
-    disk(world, &node);
-    let (stops, there) = (node.clone(), world.clone());
-    world.thread("time", move |outside| {
-        stops.monitor().disturb(outside);
-        there.reached(match there.writes(1) {
-            0 => "nothing was written",
-            1 => "one write for both",
-            _ => "a write for each",
-        });
-        stops.stop(outside, Stopped::Shutdown);
+    world.receive(&node, "receiver", [heartbeat, second]);
+    write_and_inspect(world, &node, |world| match world.writes(1) {
+        0 => {}
+        1 => world.reached("one write for both"),
+        _ => world.reached("a write for each"),
     });
-    receive(world, &node, "waker", []);
+    world.disturb(&node, 1);
 }
 
 /// The leaders of terms 1, 2 and 3. The second one removes an entry, and the third one, which got
@@ -81,43 +99,72 @@ fn restored(world: &World) {
         world.elected(leader, term, 5);
         world.elected(leader, term, if leader == 2 { 3 } else { 2 });
     }
-    let a = || command(1, "a");
-    let first = world.append((2, 1, 1), at(0, 0), vec![noop(1), a()], 0);
+    let first = world.append((2, 1, 1), at(0, 0), vec![noop(1), command(1, "a")], 0);
     let second = world.append((3, 1, 2), at(1, 1), vec![noop(2)], 0);
-    let third = world.append((4, 1, 3), at(1, 1), vec![a()], 0);
+    let third = world.append((4, 1, 3), at(1, 1), vec![command(1, "a")], 0);
     node.receive(&mut Outside::claim("receiver"), first);
-    receive(world, &node, "receiver 3", [second]);
-    receive(world, &node, "receiver 4", [third]);
-    disk(world, &node);
-    let there = world.clone();
-    world.thread("time", move |outside| {
-        node.monitor().disturb(outside);
-        if there.writes(1) > 2 {
-            there.reached("a write for each");
+    world.receive(&node, "receiver 3", [second]);
+    world.receive(&node, "receiver 4", [third]);
+    write_and_inspect(world, &node, |world| {
+        if world.writes(1) > 2 {
+            world.reached("a write for each");
         }
-        node.stop(outside, Stopped::Shutdown);
     });
 }
 
 /// The disk thread writes entries. The thread that gives a vote writes the vote.
 fn shared_disk(world: &World) {
-    let node = world.node(NodeSpec::new(1, 3).hard_state(1, None));
-    world.elected(2, 1, 3);
+    let node = world.follower(NodeSpec::new(1, 3).hard_state(1, None));
     let entries = world.append((2, 1, 1), at(0, 0), vec![noop(1)], 0);
-    receive(world, &node, "receiver 2", [entries]);
-    let mut vote = crate::world::request(3, 1, 2);
-    if let biglock::raft::Body::RequestVote { last, .. } = &mut vote.body {
-        *last = at(1, 9);
-    }
-    receive(world, &node, "receiver 3", [vote]);
-    disk(world, &node);
-    let there = world.clone();
-    world.thread("time", move |outside| {
-        node.monitor().disturb(outside);
-        let disk = there.disk(1);
+    world.receive(&node, "receiver 2", [entries]);
+    world.receive(&node, "receiver 3", [request_with_log(3, 2, at(1, 9))]);
+    write_and_inspect(world, &node, |world| {
+        let disk = world.disk(1);
         if disk.hard_state.voted_for.is_some() && disk.log.last().index > 0 {
-            there.reached("both are durable");
+            world.reached("both are durable");
         }
-        node.stop(outside, Stopped::Shutdown);
+    });
+}
+
+const PAUSE: Duration = Duration::from_millis(2);
+
+/// A follower whose apply thread pauses. A thread receives the committed command "b", at index 3.
+fn pausing_follower(world: &World) -> Arc<NodeThreads> {
+    let node = world.follower(NodeSpec::new(1, 3).instant_disk());
+    let outside = &mut Outside::claim("receiver");
+    node.monitor().enter(outside, "allow pauses", |state| {
+        state.allow_apply_pauses(PAUSE);
+    });
+    for (prev, entry) in [(at(0, 0), noop(1)), (at(1, 1), command(1, "a"))] {
+        let entries = world.append((2, 1, 1), prev, vec![entry], prev.index + 1);
+        node.receive(outside, entries);
+        node.apply_turn(outside).expect("it runs");
+    }
+    let next = world.append((2, 1, 1), at(1, 2), vec![command(1, "b")], 3);
+    world.receive(&node, "receiver", [next]);
+    node
+}
+
+fn pause_ends(world: &World) {
+    let node = pausing_follower(world);
+    world.thread_with(&node, "apply", |world, node, outside| {
+        node.apply_turn(outside).expect("it runs");
+        assert_eq!(world.ran(1, "b"), 1, "the entry is applied once");
+        let now = node.monitor().clock().now();
+        assert_eq!(now, Time::ZERO + PAUSE, "the pause is over");
+    });
+    world.pass_time(&node, Time::ZERO + PAUSE);
+}
+
+/// The clock stands still, so the pause never ends.
+fn pause_with_a_caller(world: &World) {
+    let node = pausing_follower(world);
+    world.thread_with(&node, "apply", |_, node, outside| {
+        node.apply_turn(outside).expect("it runs");
+    });
+    world.thread_with(&node, "caller", |world, node, outside| {
+        let end = node.watch(outside, WaitCondition::Applied(3)).wait(outside);
+        assert!(matches!(end, Some(Ok(_))), "the wait ends without an error");
+        assert_eq!(world.ran(1, "b"), 1, "the entry is applied once");
     });
 }

@@ -1,4 +1,4 @@
-//! Shutdown in every state in which a thread can wait. In most of these models the body is the
+//! Shutdown in every state in which a thread can wait. In two of these models the body is the
 //! program: it starts a [`Node`] and joins what it started.
 
 use std::sync::Arc;
@@ -9,9 +9,10 @@ use biglock::{
     Node, NodeId, Outside, ProposeError, ReadError, Stopped, TransferError, Undecided, WaitError,
 };
 
-use super::votes::{pass_time_and_stop, receive, see_through};
-use crate::harness::{GATED, Model, Start};
-use crate::world::{DEADLINE, NodeSpec, World, request};
+use crate::harness::{Model, Size, Start, Topic};
+use crate::world::{DEADLINE, NodeSpec, World, await_snapshot, request, run_election};
+
+const SHUTDOWN: Model = Model::about(Topic::Shutdown, &["ends"]);
 
 pub const MODELS: &[Model] = &[
     Model {
@@ -24,17 +25,9 @@ pub const MODELS: &[Model] = &[
             "something to write",
             "committed entries",
         ],
-        body: |world| {
-            let node = Node::run(world.node(NodeSpec::new(1, 3))).expect("the model gives threads");
-            world.settle();
-            world.explore();
-            assert!(node.shutdown().is_ok());
-            world.closed(1);
-            let why = "a receiving thread may write until the transport has stopped";
-            assert_eq!(world.released(), ["transport", "storage"], "{why}");
-        },
         start: Start::Free,
-        ..GATED
+        body: join_follower,
+        ..SHUTDOWN
     },
     Model {
         name: "shutdown-candidate",
@@ -42,7 +35,7 @@ pub const MODELS: &[Model] = &[
         threads: 4,
         goals: &["votes", "the next heartbeat", "something to write"],
         body: candidate,
-        ..GATED
+        ..SHUTDOWN
     },
     Model {
         name: "shutdown-leader",
@@ -55,7 +48,7 @@ pub const MODELS: &[Model] = &[
             "applied",
         ],
         body: leader,
-        ..GATED
+        ..SHUTDOWN
     },
     Model {
         name: "shutdown-receiving",
@@ -63,7 +56,7 @@ pub const MODELS: &[Model] = &[
         threads: 4,
         goals: &["the vote was sent", "the vote was not sent"],
         body: receiving,
-        ..GATED
+        ..SHUTDOWN
     },
     Model {
         name: "shutdown-watched",
@@ -71,11 +64,12 @@ pub const MODELS: &[Model] = &[
         threads: 4,
         goals: &["a caller waits"],
         body: watched,
-        ..GATED
+        ..SHUTDOWN
     },
     Model {
         name: "shutdown-asked",
         property: "a caller that waits for a proposal, a read, a snapshot or a transfer learns of the shutdown, in every state of the node",
+        size: Size::Larger,
         threads: 4,
         goals: &[
             "proposal",
@@ -85,8 +79,8 @@ pub const MODELS: &[Model] = &[
             "something to write",
             "committed entries",
         ],
-        body: asked,
-        ..GATED
+        body: one_call,
+        ..SHUTDOWN
     },
     Model {
         name: "shutdown-twice",
@@ -94,148 +88,205 @@ pub const MODELS: &[Model] = &[
         threads: 4,
         goals: &["stopped by the other"],
         body: twice,
-        ..GATED
+        ..SHUTDOWN
     },
 ];
 
-/// One of a node's own threads.
-fn run(
-    world: &World,
-    node: &Arc<NodeThreads>,
-    name: &'static str,
-    body: fn(&NodeThreads, &mut Outside),
-) {
-    let node = node.clone();
-    world.thread(name, move |outside| body(&node, outside));
+pub const TWO_CALLERS: &[Model] = &[
+    Model {
+        name: "wider-asked",
+        property: "two callers that wait for different results both learn of the shutdown",
+        size: Size::Larger,
+        goals: &[
+            "proposal",
+            "read",
+            "snapshot",
+            "transfer",
+            "something to write",
+        ],
+        body: two_calls,
+        ..SHUTDOWN
+    },
+    Model {
+        name: "wider-asked-small",
+        property: "two callers that wait for the same snapshot both learn of the shutdown",
+        threads: 3,
+        goals: &["snapshot"],
+        body: |world| world.pass_time_and_stop(&two_callers(world, ["snapshot"; 2]), &[]),
+        ..SHUTDOWN
+    },
+];
+
+pub const WIDER: &[Model] = &[Model {
+    name: "wider-shutdown-asked",
+    property: "shutdown of a leader with an open proposal or read joins all threads, and the caller learns of it",
+    size: Size::Larger,
+    threads: 5,
+    goals: &[
+        "stopped while it waited",
+        "a read ended",
+        "something to write",
+    ],
+    start: Start::Free,
+    body: join_leader,
+    ..SHUTDOWN
+}];
+
+fn join_follower(world: &World) {
+    let node = Node::run(world.node(NodeSpec::new(1, 3))).expect("the model gives threads");
+    world.settle();
+    world.explore();
+    assert!(node.shutdown().is_ok());
+    world.closed(1);
+    let why = "a receiving thread may write until the transport has stopped";
+    assert_eq!(world.released(), ["transport", "storage"], "{why}");
+}
+
+/// All threads of a leader, and a caller that sends a request and then shuts down the node.
+fn join_leader(world: &World) {
+    let threads = world.settled_leader();
+    let node = Node::run(threads.clone()).expect("the model gives threads");
+    let proposes = world.choose([true, false]);
+    world.settle();
+    world.explore();
+    let outside = &mut Outside::claim("caller");
+    let (proposer, reply) = Responder::promise();
+    let (reader, read) = Responder::promise();
+    let is_accepted = if proposes {
+        world.propose_then(&threads, outside, "a", proposer).is_ok()
+    } else {
+        threads.read(outside, reader).is_ok()
+    };
+    assert!(is_accepted, "it leads");
+    assert!(node.shutdown().is_ok());
+    world.closed(1);
+    if proposes {
+        let result = reply.wait(outside).expect("every proposal is decided");
+        world.decided("a", &result);
+    } else {
+        let end = read.wait(outside).expect("every read is answered");
+        assert!(end.is_err(), "no node confirmed its leadership");
+        world.reached("a read ended");
+    }
+}
+
+/// These threads of the node, and one that stops it.
+fn run_and_stop(world: &World, node: &Arc<NodeThreads>, threads: &[&'static str]) {
+    for name in threads {
+        world.node_thread(node, name);
+    }
+    world.pass_time_and_stop(node, &[]);
 }
 
 fn candidate(world: &World) {
     let node = world.node(NodeSpec::new(1, 3));
     node.monitor().tick(&mut Outside::claim("time"), DEADLINE);
-    run(world, &node, "election", NodeThreads::election_loop);
-    run(world, &node, "leader", NodeThreads::leader_loop);
-    run(world, &node, "disk", NodeThreads::disk_loop);
-    pass_time_and_stop(world, &node, &[]);
+    run_and_stop(world, &node, &["election", "leader", "disk"]);
 }
 
 fn leader(world: &World) {
     // The only member of its cluster. It elects itself.
-    let node = world.node(NodeSpec::new(1, 1));
-    let mut outside = Outside::claim("time");
-    node.monitor().tick(&mut outside, DEADLINE);
-    if let Ok(Some(ballot)) = node.election_turn(&mut outside, None) {
-        see_through(&node, &mut outside, ballot);
-    }
-    run(world, &node, "leader", NodeThreads::leader_loop);
-    run(world, &node, "disk", NodeThreads::disk_loop);
-    run(world, &node, "apply", NodeThreads::apply_loop);
-    pass_time_and_stop(world, &node, &[]);
-    let there = world.clone();
-    world.finally(move || {
+    let (node, outside) = (world.node(NodeSpec::new(1, 1)), &mut Outside::claim("time"));
+    node.monitor().tick(outside, DEADLINE);
+    run_election(&node, outside);
+    run_and_stop(world, &node, &["leader", "disk", "apply"]);
+    world.finally_with(move |world| {
         if node.status(&mut Outside::claim("caller")).applied_index > 0 {
-            there.reached("applied");
+            world.reached("applied");
         }
     });
 }
 
-/// All threads of a node, and the one that stops it, from the gate. Other models check that the
-/// threads are joined.
 fn receiving(world: &World) {
     let node = world.node(NodeSpec::new(1, 3));
-    receive(world, &node, "receiver", [request(2, 1, 1)]);
-    pass_time_and_stop(world, &node, &[]);
-    let there = world.clone();
-    world.finally(move || {
-        there.reached(match there.vote_of(1, 1) {
-            Some(_) => "the vote was sent",
-            None => "the vote was not sent",
-        });
+    world.receive(&node, "receiver", [request(2, 1, 1)]);
+    world.pass_time_and_stop(&node, &[]);
+    world.node_thread(&node, "leader");
+    world.node_thread(&node, "election");
+    world.finally_with(|world| match world.vote_of(1, 1) {
+        Some(_) => world.reached("the vote was sent"),
+        None => world.reached("the vote was not sent"),
     });
-    let leader = node.clone();
-    world.thread("leader", move |outside| leader.leader_loop(outside));
-    world.thread("election", move |outside| node.election_loop(outside));
 }
 
 fn watched(world: &World) {
     let node = world.node(NodeSpec::new(1, 3));
-    let waiter = node.clone();
-    world.thread("caller", move |outside| {
-        let end = waiter.await_leadership(outside, None, |seen| seen.leader.is_some());
+    world.thread_with(&node, "caller", |_, node, outside| {
+        let end = node.await_leadership(outside, None, |seen| seen.leader.is_some());
         assert!(matches!(end, Err(WaitError::Stopped(Stopped::Shutdown))));
     });
-    pass_time_and_stop(world, &node, &[]);
-    let leader = node.clone();
-    world.thread("leader", move |outside| leader.leader_loop(outside));
-    world.thread("election", move |outside| node.election_loop(outside));
+    world.pass_time_and_stop(&node, &[]);
+    world.node_thread(&node, "leader");
+    world.node_thread(&node, "election");
+}
+
+const CALLS: [&str; 4] = ["proposal", "read", "snapshot", "transfer"];
+
+/// A thread for each caller. It makes one of [`CALLS`], and reaches that goal if it learns of the
+/// stop. A proposal has the name of its thread as its command.
+fn callers(world: &World, node: &Arc<NodeThreads>, calls: &[(&'static str, &'static str)]) {
+    let has_transfer = calls.iter().any(|&(_, call)| call == "transfer");
+    for &(name, call) in calls {
+        world.thread_with(node, name, move |world, node, outside| {
+            let is_stopped = match call {
+                "proposal" => match world.propose_and_wait(node, outside, name) {
+                    Ok(result) => matches!(result, Err(Undecided::Stopped(_))),
+                    Err(ProposeError::Stopped(_)) => false,
+                    Err(ProposeError::Transferring) if has_transfer => false,
+                    Err(other) => panic!("it leads until it stops: {other}"),
+                },
+                "read" => matches!(world.read(node, outside), Err(ReadError::Stopped(_))),
+                "snapshot" => matches!(await_snapshot(node, outside), Some(Err(_))),
+                _ => {
+                    let end = node.transfer(outside, NodeId(2));
+                    matches!(end, Err(TransferError::Stopped(_)))
+                }
+            };
+            if is_stopped {
+                world.reached(call);
+            }
+        });
+    }
+    world.finally_with(World::assert_all_decided);
 }
 
 /// A leader that has something to write, and a caller that waits for a result.
-fn asked(world: &World) {
-    let node = super::leading::leader(world, NodeSpec::new(1, 3), 1);
-    let what = world.choose(["proposal", "read", "snapshot", "transfer"]);
-    if what == "snapshot" {
+fn one_call(world: &World) {
+    let call = world.choose(CALLS);
+    let node = match call {
         // If the state has not changed, a snapshot already exists.
-        let mut outside = Outside::claim("caller");
-        node.disk_turn(&mut outside).expect("it runs");
-        node.receive(&mut outside, world.acknowledged(2, 1, 1, 1));
-        node.apply_turn(&mut outside).expect("it runs");
-    }
-    let (there, asks) = (world.clone(), node.clone());
-    world.thread("caller", move |outside| {
-        let stopped = match what {
-            "proposal" => {
-                let (who, awaited) = Responder::promise();
-                match there.propose_then(&asks, outside, "a", who) {
-                    Err(ProposeError::Stopped(_)) => false,
-                    Err(other) => panic!("it leads until it stops: {other}"),
-                    Ok(()) => {
-                        let what = awaited.wait(outside).expect("every proposal is decided");
-                        there.decided("a", &what);
-                        matches!(what, Err(Undecided::Stopped(_)))
-                    }
-                }
-            }
-            "read" => matches!(there.read(&asks, outside), Err(ReadError::Stopped(_))),
-            "snapshot" => {
-                let (who, awaited) = Responder::promise();
-                let asked = asks.snapshot(outside, who).is_ok();
-                asked
-                    && awaited
-                        .wait(outside)
-                        .expect("every waiting caller gets a result")
-                        .is_err()
-            }
-            _ => matches!(
-                asks.transfer(outside, NodeId(2)),
-                Err(TransferError::Stopped(_))
-            ),
-        };
-        if stopped {
-            there.reached(what);
-        }
-    });
-    run(world, &node, "disk", NodeThreads::disk_loop);
-    run(world, &node, "apply", NodeThreads::apply_loop);
-    pass_time_and_stop(world, &node, &[]);
-    let there = world.clone();
-    world.finally(move || there.all_told());
+        "snapshot" => world.settled_leader(),
+        _ => world.leader(NodeSpec::new(1, 3), 1),
+    };
+    callers(world, &node, &[("caller", call)]);
+    run_and_stop(world, &node, &["disk", "apply"]);
+}
+
+fn two_callers(world: &World, [first, second]: [&'static str; 2]) -> Arc<NodeThreads> {
+    let node = world.settled_leader();
+    callers(world, &node, &[("caller a", first), ("caller b", second)]);
+    node
+}
+
+fn two_calls(world: &World) {
+    let first = world.choose(0..CALLS.len());
+    let second = world.choose(first..CALLS.len());
+    let node = two_callers(world, [CALLS[first], CALLS[second]]);
+    run_and_stop(world, &node, &["disk"]);
 }
 
 fn twice(world: &World) {
     let node = world.node(NodeSpec::new(1, 3));
-    run(world, &node, "election", NodeThreads::election_loop);
-    run(world, &node, "disk", NodeThreads::disk_loop);
+    world.node_thread(&node, "election");
+    world.node_thread(&node, "disk");
     let firsts = Arc::new(AtomicUsize::new(0));
     for name in ["caller a", "caller b"] {
-        let (there, node, firsts) = (world.clone(), node.clone(), firsts.clone());
-        world.thread(name, move |outside| {
+        let firsts = firsts.clone();
+        world.thread_with(&node, name, move |world, node, outside| {
             match node.stop(outside, Stopped::Shutdown) {
-                None => firsts.fetch_add(1, Ordering::Relaxed),
-                Some(_) => {
-                    there.reached("stopped by the other");
-                    0
-                }
-            };
+                None => _ = firsts.fetch_add(1, Ordering::Relaxed),
+                Some(_) => world.reached("stopped by the other"),
+            }
         });
     }
     world.finally(move || assert_eq!(firsts.load(Ordering::Relaxed), 1, "one was first"));

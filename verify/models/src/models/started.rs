@@ -8,3 +8,7 @@ pub(super) mod restarts;
 pub(super) mod state_on_disk;
 pub(super) mod threads;
 pub(super) mod waits;
+
+use crate::harness::{Model, Topic};
+
+const STARTED: Model = Model::about(Topic::Shutdown, &["ends"]);

@@ -14,13 +14,11 @@ mod workload;
 
 use biglock::disk_parts::{File, Folder};
 
-use crate::harness::{GATED, Model, Start};
+use crate::harness::{Model, Topic};
 
-const SEQUENTIAL: Model = Model {
-    threads: 1,
-    start: Start::Free,
-    ..GATED
-};
+const STORAGE: Model = Model::about(Topic::Storage, &["stable-storage"]);
+
+const SEQUENTIAL: Model = STORAGE.sequential();
 
 pub const MODELS: &[Model] = &[
     Model {
@@ -105,7 +103,7 @@ pub const MODELS: &[Model] = &[
             "a snapshot is recycled",
         ],
         body: races::background,
-        ..GATED
+        ..STORAGE
     },
     Model {
         name: "storage-readers",
@@ -118,7 +116,7 @@ pub const MODELS: &[Model] = &[
             "a snapshot is recycled",
         ],
         body: races::readers,
-        ..GATED
+        ..STORAGE
     },
     Model {
         name: "storage-snapshots",
@@ -130,7 +128,7 @@ pub const MODELS: &[Model] = &[
             "the end of all changes of files",
         ],
         body: races::snapshots,
-        ..GATED
+        ..STORAGE
     },
     Model {
         name: "storage-room-of-snapshot",
@@ -142,7 +140,7 @@ pub const MODELS: &[Model] = &[
             "the end of other work on files",
         ],
         body: races::room_of_snapshot,
-        ..GATED
+        ..STORAGE
     },
     Model {
         name: "storage-room-of-spare",
@@ -150,7 +148,7 @@ pub const MODELS: &[Model] = &[
         threads: 1,
         goals: &["the end of other work on files"],
         body: races::room_of_spare,
-        ..GATED
+        ..STORAGE
     },
     Model {
         name: "storage-beside-another-log",
@@ -158,7 +156,7 @@ pub const MODELS: &[Model] = &[
         threads: 1,
         goals: &["a job of the storage"],
         body: beside::replaced,
-        ..GATED
+        ..STORAGE
     },
     Model {
         name: "storage-presence",
@@ -166,6 +164,6 @@ pub const MODELS: &[Model] = &[
         threads: 2,
         goals: &["the files are there"],
         body: races::presence,
-        ..GATED
+        ..STORAGE
     },
 ];

@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use biglock::node::{NodeThreads, Responder, SnapshotTaken};
 use biglock::{Outside, Stopped, Time};
+
+use crate::harness::{Model, Size, Topic};
+use crate::world::{NodeSpec, TIMEOUT, World, at, command, heartbeat};
 use biglock_spec::snapshot_files::SnapshotFiles;
 
-use super::leading::leader;
-use super::votes::{pass_time_and_stop, receive};
-use crate::harness::{GATED, Model};
-use crate::world::{NodeSpec, TIMEOUT, World, at, command, heartbeat, noop};
+const FILES: Model = Model::about(Topic::Snapshots, &["section-7"]);
 
 pub const MODELS: &[Model] = &[
     Model {
         name: "files-while-applying",
         property: "a snapshot that is written while commands are applied has the state after its last entry, and its caller gets it when it is durable",
+        size: Size::Larger,
         threads: 4,
         goals: &[
             "taken before the next command",
@@ -22,7 +23,7 @@ pub const MODELS: &[Model] = &[
             "stopped",
         ],
         body: while_applying,
-        ..GATED
+        ..FILES
     },
     Model {
         name: "files-taken",
@@ -30,7 +31,7 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["a frozen state"],
         body: taken,
-        ..GATED
+        ..FILES
     },
     Model {
         name: "files-without-room",
@@ -38,7 +39,7 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["a frozen state", "the next heartbeat"],
         body: without_room,
-        ..GATED
+        ..FILES
     },
     Model {
         name: "files-received",
@@ -46,7 +47,7 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["pieces of a snapshot", "installed", "dropped"],
         body: received,
-        ..GATED
+        ..FILES
     },
     Model {
         name: "files-sent",
@@ -54,7 +55,7 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["pieces of a snapshot", "sent", "not sent"],
         body: sent,
-        ..GATED
+        ..FILES
     },
     Model {
         name: "files-shutdown",
@@ -62,33 +63,40 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["a frozen state", "taken", "stopped"],
         body: shutdown,
-        ..GATED
+        ..FILES
     },
 ];
 
-/// A node that has applied its first command.
-fn follower(world: &World, files: &SnapshotFiles) -> Arc<NodeThreads> {
-    let node = world.node(NodeSpec::new(1, 3).instant_disk().snapshot_files(files));
-    world.elected(2, 1, 3);
-    let entries = world.append((2, 1, 1), at(0, 0), vec![noop(1), command(1, "a")], 2);
-    node.receive(&mut Outside::claim("receiver"), entries);
-    let turn = node.apply_turn(&mut Outside::claim("apply"));
-    turn.expect("it runs");
-    node
+pub(super) fn with_files(files: &SnapshotFiles) -> NodeSpec {
+    NodeSpec::new(1, 3).instant_disk().snapshot_files(files)
 }
 
-/// A node whose state is frozen after the first command, for this caller.
-fn frozen(
+/// A follower that has applied its first command. Then this caller has requested a snapshot.
+fn requested(
     world: &World,
     files: &SnapshotFiles,
     caller: Responder<SnapshotTaken>,
 ) -> Arc<NodeThreads> {
-    let node = follower(world, files);
-    let asked = node.snapshot(&mut Outside::claim("caller"), caller);
-    asked.expect("it runs");
-    let turn = node.apply_turn(&mut Outside::claim("apply"));
-    turn.expect("it runs");
+    let node = world.follower_with_command(with_files(files));
+    apply(&node);
+    let requested = node.snapshot(&mut Outside::claim("caller"), caller);
+    requested.expect("it runs");
     node
+}
+
+/// A turn of the apply thread. After a request for a snapshot, it freezes the state.
+fn apply(node: &NodeThreads) {
+    let outside = &mut Outside::claim("apply");
+    node.apply_turn(outside).expect("it runs");
+}
+
+/// A leader applies its no-op, and writes a snapshot of it.
+pub(super) fn save_snapshot(node: &NodeThreads, outside: &mut Outside) {
+    node.apply_turn(outside).expect("it runs");
+    let (caller, _awaited) = Responder::promise();
+    node.snapshot(outside, caller).expect("it runs");
+    node.apply_turn(outside).expect("it runs");
+    node.snapshot_turn(outside).expect("it runs");
 }
 
 fn while_applying(world: &World) {
@@ -97,35 +105,30 @@ fn while_applying(world: &World) {
         let Ok(taken) = taken else {
             return there.reached("stopped");
         };
-        let held = there.disk(1).snapshot.map(|held| held.last);
-        assert_eq!(held, Some(taken), "the snapshot is durable");
+        let stored = there.disk(1).snapshot.map(|stored| stored.last);
+        assert_eq!(stored, Some(taken), "the snapshot is durable");
         there.reached(match there.ran(1, "b") {
             0 => "taken before the next command",
             _ => "taken after the next command",
         });
     });
-    let node = frozen(world, &SnapshotFiles::default(), caller);
+    let node = requested(world, &SnapshotFiles::default(), caller);
+    apply(&node);
     let more = world.append((2, 1, 1), at(1, 2), vec![command(1, "b")], 3);
-    receive(world, &node, "receiver", [more]);
-    let (applies, saves) = (node.clone(), node.clone());
-    world.thread("apply", move |outside| applies.apply_loop(outside));
-    world.thread("snapshot", move |outside| saves.snapshot_loop(outside));
-    pass_time_and_stop(world, &node, &[]);
+    world.receive(&node, "receiver", [more]);
+    world.node_thread(&node, "apply");
+    world.node_thread(&node, "snapshot");
+    world.pass_time_and_stop(&node, &[]);
 }
 
 fn taken(world: &World) {
-    let node = follower(world, &SnapshotFiles::default());
-    let (who, awaited) = Responder::promise();
-    let asked = node.snapshot(&mut Outside::claim("caller"), who);
-    asked.expect("it runs");
-    let (applies, saves) = (node.clone(), node.clone());
-    world.thread("apply", move |outside| {
-        applies.apply_turn(outside).expect("the node runs");
+    let (caller, awaited) = Responder::promise();
+    let node = requested(world, &SnapshotFiles::default(), caller);
+    world.thread_with(&node, "apply", |_, node, _| apply(node));
+    world.thread_with(&node, "snapshot", |_, node, outside| {
+        node.snapshot_turn(outside).expect("the node runs");
     });
-    world.thread("snapshot", move |outside| {
-        saves.snapshot_turn(outside).expect("the node runs");
-    });
-    world.thread("caller", move |outside| {
+    world.thread_with(&node, "caller", |_, node, outside| {
         node.monitor().disturb(outside);
         let taken = awaited.wait(outside).expect("the caller gets a result");
         assert_eq!(taken.expect("the node runs").index, 2);
@@ -133,21 +136,19 @@ fn taken(world: &World) {
 }
 
 fn without_room(world: &World) {
-    let (files, (who, first)) = (SnapshotFiles::default(), Responder::promise());
+    let (files, (caller, first)) = (SnapshotFiles::default(), Responder::promise());
     files.limit(Some(0));
-    let node = frozen(world, &files, who);
-    let (saves, resumes) = (node.clone(), node.clone());
-    world.thread("snapshot", move |outside| {
-        for _ in 0..2 {
-            saves.snapshot_turn(outside).expect("the node runs");
-        }
+    let node = requested(world, &files, caller);
+    apply(&node);
+    world.thread_with(&node, "snapshot", |_, node, outside| {
+        (0..2).for_each(|_| node.snapshot_turn(outside).expect("the node runs"));
     });
     // Loom has no room for a further thread, and the apply thread has nothing to do before.
-    world.thread("leader", move |outside| {
-        resumes.leader_turn(outside).expect("the node runs");
-        resumes.apply_turn(outside).expect("the node runs");
+    world.thread_with(&node, "leader", |_, node, outside| {
+        node.leader_turn(outside).expect("the node runs");
+        node.apply_turn(outside).expect("the node runs");
     });
-    world.thread("caller", move |outside| {
+    world.thread_with(&node, "caller", move |_, node, outside| {
         node.monitor().disturb(outside);
         let refused = first.wait(outside).expect("the caller gets a result");
         assert!(
@@ -155,8 +156,8 @@ fn without_room(world: &World) {
             "a snapshot without room ends with {refused:?}"
         );
         files.limit(None);
-        let (who, second) = Responder::promise();
-        node.snapshot(outside, who).expect("the node runs");
+        let (caller, second) = Responder::promise();
+        node.snapshot(outside, caller).expect("the node runs");
         node.monitor().tick(outside, Time::ZERO + TIMEOUT);
         let taken = second.wait(outside).expect("the caller gets a result");
         assert_eq!(taken.expect("the disk has room").index, 2);
@@ -164,67 +165,48 @@ fn without_room(world: &World) {
 }
 
 fn received(world: &World) {
-    let files = SnapshotFiles::default();
-    let node = world.node(NodeSpec::new(1, 3).instant_disk().snapshot_files(&files));
-    world.elected(2, 1, 3);
+    let node = world.follower(with_files(&SnapshotFiles::default()));
     let snapshot = world.snapshot((2, 1, 1), at(1, 3), &[(2, "a"), (3, "b")]);
     node.receive(&mut Outside::claim("receiver"), snapshot);
     world.elected(3, 2, 2);
-    receive(world, &node, "receiver", [heartbeat(3, 1, 2)]);
-    let writes = node.clone();
-    world.thread("transfer", move |outside| writes.transfer_loop(outside));
-    let there = world.clone();
-    world.thread("time", move |outside| {
+    world.receive(&node, "receiver", [heartbeat(3, 1, 2)]);
+    world.node_thread(&node, "transfer");
+    world.thread_with(&node, "time", |world, node, outside| {
         node.monitor().disturb(outside);
         node.stop(outside, Stopped::Shutdown);
-        let last = node.status(outside).last_log.index;
-        assert!([0, 3].contains(&last), "its log ends at entry {last}");
-        there.reached(match last {
-            0 => "dropped",
-            _ => "installed",
-        });
+        match node.status(outside).last_log.index {
+            0 => world.reached("dropped"),
+            3 => world.reached("installed"),
+            last => panic!("its log ends at entry {last}"),
+        }
     });
 }
 
 fn sent(world: &World) {
-    let files = SnapshotFiles::default();
-    let node = leader(
-        world,
-        NodeSpec::new(1, 3).instant_disk().snapshot_files(&files),
-        1,
-    );
-    let mut outside = Outside::claim("caller");
-    node.receive(&mut outside, world.acknowledged(2, 1, 1, 1));
-    node.apply_turn(&mut outside).expect("it runs");
-    let (who, _awaited) = Responder::promise();
-    node.snapshot(&mut outside, who).expect("it runs");
-    node.apply_turn(&mut outside).expect("it runs");
-    node.snapshot_turn(&mut outside).expect("it runs");
+    let node = world.leader(with_files(&SnapshotFiles::default()), 1);
+    let outside = &mut Outside::claim("caller");
+    node.receive(outside, world.acknowledged(2, 1, 1, 1));
+    save_snapshot(&node, outside);
     // Node 3 has an empty log, which the leader's log no longer continues.
-    node.receive(&mut outside, world.acknowledged(3, 1, 1, 0));
-    receive(world, &node, "receiver", [heartbeat(2, 1, 2)]);
-    let reads = node.clone();
-    world.thread("transfer", move |outside| reads.transfer_loop(outside));
-    let there = world.clone();
-    pass_time_and_stop(world, &node, &[]);
-    world.finally(move || {
-        there.reached(match there.pieces(1) {
-            0 => "not sent",
-            _ => "sent",
-        });
+    node.receive(outside, world.acknowledged(3, 1, 1, 0));
+    world.receive(&node, "receiver", [heartbeat(2, 1, 2)]);
+    world.node_thread(&node, "transfer");
+    world.pass_time_and_stop(&node, &[]);
+    world.finally_with(|world| match world.chunks(1) {
+        0 => world.reached("not sent"),
+        _ => world.reached("sent"),
     });
 }
 
 fn shutdown(world: &World) {
-    let (who, awaited) = Responder::promise();
-    let node = frozen(world, &SnapshotFiles::default(), who);
-    let (saves, waits) = (node.clone(), node.clone());
-    world.thread("snapshot", move |outside| saves.snapshot_loop(outside));
-    let there = world.clone();
-    world.thread("caller", move |outside| {
-        waits.monitor().disturb(outside);
+    let (caller, awaited) = Responder::promise();
+    let node = requested(world, &SnapshotFiles::default(), caller);
+    apply(&node);
+    world.node_thread(&node, "snapshot");
+    world.thread_with(&node, "caller", |world, node, outside| {
+        node.monitor().disturb(outside);
         let taken = awaited.wait(outside).expect("the caller gets a result");
-        there.reached(if taken.is_ok() { "taken" } else { "stopped" });
+        world.reached(if taken.is_ok() { "taken" } else { "stopped" });
     });
-    pass_time_and_stop(world, &node, &[]);
+    world.pass_time_and_stop(&node, &[]);
 }

@@ -19,13 +19,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use biglock::lock::Guarded;
-use biglock::raft::StepContext;
 use biglock::{Members, NodeId, Outside, Time, Transport};
 
 use self::network::{LONG, Network, Peer, entry};
 use self::process::{Port, Process, address, config};
-use crate::harness::{GATED, Model, Start};
-use crate::world::{World, heartbeat};
+use crate::harness::{Model, Start, Topic};
+use crate::world::{World, heartbeat, miss_heartbeat};
+
+const UDP: Model = Model::about(Topic::Transport, &["transport"]);
 
 pub const MODELS: &[Model] = &[
     Model {
@@ -34,7 +35,7 @@ pub const MODELS: &[Model] = &[
         threads: 2,
         goals: &["stopped"],
         body: start,
-        ..GATED
+        ..UDP
     },
     Model {
         name: "udp-stop",
@@ -47,15 +48,16 @@ pub const MODELS: &[Model] = &[
         ],
         start: Start::Free,
         body: stop,
-        ..GATED
+        ..UDP
     },
     Model {
         name: "udp-long-messages",
         property: "long messages arrive in order, whichever threads queue, send and confirm them",
+        rules: &["wake-up", "transport"],
         threads: 3,
         goals: &["something to send", "all queues are empty"],
         body: long_messages,
-        ..GATED
+        ..UDP
     },
     Model {
         name: "udp-follower",
@@ -63,7 +65,7 @@ pub const MODELS: &[Model] = &[
         threads: 2,
         goals: &["replied"],
         body: follower,
-        ..GATED
+        ..UDP
     },
     Model {
         name: "udp-process-checks",
@@ -71,24 +73,23 @@ pub const MODELS: &[Model] = &[
         threads: 2,
         goals: &["a process to check", "reported"],
         body: process_checks,
-        ..GATED
+        ..UDP
     },
     Model {
         name: "udp-lookups",
         property: "a host name is looked up again and again, but once at a time",
+        rules: &["wake-up", "transport"],
         threads: 3,
         goals: &["something to send", "all queues are empty"],
         body: lookups,
-        ..GATED
+        ..UDP
     },
 ];
 
 /// The defaults of a model in which one thread takes all turns, for each combination of choices.
 const SEQUENTIAL: Model = Model {
-    threads: 1,
     goals: &["all queues are empty"],
-    start: Start::Free,
-    ..GATED
+    ..UDP.sequential()
 };
 
 /// The same for a model without a network.
@@ -307,13 +308,7 @@ fn process_checks(world: &World) {
     process.record().port = port;
     let (outside, now) = (&mut Outside::claim("leader"), Time::from_millis(60));
     process.node.receive(outside, heartbeat(2, 1, 1));
-    process.node.monitor().tick(outside, now);
-    let check = process
-        .node
-        .monitor()
-        .enter(outside, "send heartbeats", |section| {
-            section.raft.check_process(StepContext { now, random: 0 })
-        });
+    let check = miss_heartbeat(&process.node, outside, now);
     let checks = Shared::new(Peer::new(process.clone()).checks);
     process.gate();
     checks.thread(world, "process checks", move |checks, outside| {
@@ -327,7 +322,7 @@ fn process_checks(world: &World) {
     });
     let (udp, there) = (process.udp.clone(), world.clone());
     world.thread("leader", move |outside| {
-        udp.check_process(outside, check.expect("a heartbeat is missing"));
+        udp.check_process(outside, check);
         if stops {
             udp.stop(outside);
         }

@@ -7,14 +7,10 @@ pub(super) mod store;
 use biglock::node::{Applier, ApplyResult, Job, Reply};
 use biglock::{Entry, Members, Outside, Payload, Position, Snapshot, StateMachine, Term, Time};
 
-use crate::harness::{GATED, Model, Start};
+use crate::harness::{Model, Topic};
 
 /// The defaults of these models: the body enumerates the cases itself.
-const SEQUENTIAL: Model = Model {
-    threads: 1,
-    start: Start::Free,
-    ..GATED
-};
+const SEQUENTIAL: Model = Model::about(Topic::Sessions, &["section-8-once"]).sequential();
 
 fn run(applier: &mut Applier<impl StateMachine>, job: Job) -> ApplyResult {
     applier.run(&Outside::claim("apply"), job)

@@ -1,34 +1,39 @@
 //! Threads that only read a status or wait for a change of leadership, and spurious wake-ups.
 
+use std::sync::Arc;
+
 use biglock::lock::WaitState;
-use biglock::node::WaiterKind;
+use biglock::node::{NodeState, NodeThreads, WaiterKind};
 use biglock::raft::RoleKind;
 use biglock::{NoLeader, NodeId, Outside, Status, Stopped, Term};
 
-use super::votes::{candidate, disturb, pass_time_and_stop, receive, see_through};
-use crate::harness::{GATED, Model};
+use crate::harness::{Model, Size, Topic};
 use crate::world::{DEADLINE, NodeSpec, Wire, World, heartbeat, request};
+
+const WATCHING: Model = Model::about(Topic::Lock, &["wait", "wake-up"]);
 
 pub const MODELS: &[Model] = &[
     Model {
         name: "watching-leadership",
         property: "callers that wait for a leader or for a term wake up, however often the leadership changes",
+        rules: &["broadcast", "wake-up"],
         threads: 3,
         goals: &[
             "a caller waits",
             "saw the first leader",
             "saw the second leader",
         ],
-        body: leadership,
-        ..GATED
+        body: two_leaders,
+        ..WATCHING
     },
     Model {
         name: "watching-on-the-lock",
         property: "threads that wait on one condition variable for different terms all wake up",
+        rules: &["wake-up"],
         threads: 3,
         goals: &["term 1", "term 2"],
         body: on_the_lock,
-        ..GATED
+        ..WATCHING
     },
     Model {
         name: "watching-own-election",
@@ -36,11 +41,12 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["a caller waits", "votes"],
         body: own_election,
-        ..GATED
+        ..WATCHING
     },
     Model {
         name: "watching-status",
         property: "each status is consistent in term, vote, role and leader, and terms never decrease",
+        rules: &["lock-2", "wake-up", "invariants"],
         threads: 4,
         goals: &[
             "saw a follower",
@@ -49,7 +55,7 @@ pub const MODELS: &[Model] = &[
             "saw a higher term",
         ],
         body: status,
-        ..GATED
+        ..WATCHING
     },
     Model {
         name: "watching-spurious",
@@ -57,7 +63,7 @@ pub const MODELS: &[Model] = &[
         threads: 4,
         goals: &["the election deadline", "the next heartbeat", "the stop"],
         body: spurious,
-        ..GATED
+        ..WATCHING
     },
     Model {
         name: "watching-spurious-votes",
@@ -65,89 +71,111 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["votes", "a leader"],
         body: spurious_votes,
-        ..GATED
+        ..WATCHING
     },
 ];
 
-fn leadership(world: &World) {
-    let node = world.node(NodeSpec::new(1, 3));
-    receive(
-        world,
-        &node,
-        "receiver",
-        [heartbeat(2, 1, 1), heartbeat(3, 1, 2)],
-    );
-    let (there, waiter) = (world.clone(), node.clone());
-    world.thread("caller a", move |outside| {
-        let found = waiter.await_leadership(outside, None, |seen| seen.leader.is_some());
-        there.reached(match found.expect("the node is not stopped").leader {
-            Some(NodeId(2)) => "saw the first leader",
-            _ => "saw the second leader",
-        });
+pub const WIDER: &[Model] = &[Model {
+    name: "wider-leaderships",
+    property: "callers that wait for a leader, for a term, or for their end wake up, through three leaderships",
+    rules: &["broadcast"],
+    size: Size::Larger,
+    threads: 3,
+    goals: &[
+        "a caller waits",
+        "saw leader 2",
+        "saw leader 3",
+        "saw leader 4",
+    ],
+    body: three_leaders,
+    ..WATCHING
+}];
+
+fn two_leaders(world: &World) {
+    let goals = &["saw the first leader", "saw the second leader"];
+    await_leaders(world, &world.node(NodeSpec::new(1, 3)), goals);
+}
+
+fn three_leaders(world: &World) {
+    let node = world.node(NodeSpec::new(1, 5));
+    (1..=3).for_each(|term| world.elected(term + 1, term, 5));
+    let goals = &["saw leader 2", "saw leader 3", "saw leader 4"];
+    await_leaders(world, &node, goals);
+}
+
+/// Node 2 leads term 1, node 3 term 2, and so on: one leader for each goal. One caller waits for
+/// any leader, and another one for the last term.
+fn await_leaders(world: &World, node: &Arc<NodeThreads>, goals: &'static [&'static str]) {
+    let last = goals.len() as u64;
+    let heartbeats = (1..=last).map(|term| heartbeat(term + 1, 1, term));
+    world.receive(node, "receiver", heartbeats);
+    world.thread_with(node, "caller a", move |world, node, outside| {
+        let found = node.await_leadership(outside, None, |seen| seen.leader.is_some());
+        if let Some(NodeId(leader)) = found.expect("the node is not stopped").leader {
+            world.reached(goals[leader as usize - 2]);
+        }
     });
-    let waiter = node;
-    world.thread("caller b", move |outside| {
-        let found = waiter.await_leadership(outside, None, |seen| seen.term >= Term(2));
-        let leader = found.expect("the node is not stopped").leader;
+    world.thread_with(node, "caller b", move |_, node, outside| {
+        let found = node.await_leadership(outside, None, move |seen| seen.term >= Term(last));
         assert_eq!(
-            leader,
-            Some(NodeId(3)),
-            "a thread that waits for term 2 wakes in it"
+            found.expect("the node is not stopped").leader,
+            Some(NodeId(last + 1)),
+            "a thread that waits for term {last} wakes in it"
         );
     });
 }
 
 /// A program may wait on the monitor itself, with a predicate of its own.
+fn wait_on_the_lock(
+    node: &NodeThreads,
+    outside: &mut Outside,
+    what: &'static str,
+    is_ready: impl Fn(&NodeState) -> bool + Copy + Send + Sync + 'static,
+) {
+    node.monitor().enter(outside, "look who leads", |section| {
+        section.wait_checked(WaiterKind::Callers, what, move |state, _| {
+            if is_ready(state) {
+                WaitState::Ready(())
+            } else {
+                WaitState::NotBefore(None)
+            }
+        });
+    });
+}
+
 fn on_the_lock(world: &World) {
     let node = world.node(NodeSpec::new(1, 3));
-    let heartbeats = [heartbeat(2, 1, 1), heartbeat(3, 1, 2)];
-    receive(world, &node, "receiver", heartbeats);
+    world.receive(&node, "receiver", [heartbeat(2, 1, 1), heartbeat(3, 1, 2)]);
     for (thread, what, term) in [("caller a", "term 1", 1), ("caller b", "term 2", 2)] {
-        let node = node.clone();
-        world.thread(thread, move |outside| {
-            node.monitor().enter(outside, "look who leads", |section| {
-                section.wait_checked(WaiterKind::Callers, what, move |state, _| {
-                    if state.leadership().term < Term(term) {
-                        return WaitState::NotBefore(None);
-                    }
-                    WaitState::Ready(())
-                });
-            });
+        let has_term = move |state: &NodeState| state.leadership().term >= Term(term);
+        world.thread_with(&node, thread, move |_, node, outside| {
+            wait_on_the_lock(node, outside, what, has_term);
         });
     }
 }
 
 fn own_election(world: &World) {
-    let (node, ballot) = candidate(world, NodeSpec::new(1, 3));
-    receive(world, &node, "receiver", [world.vote(2, 1, 1)]);
-    let waiter = node.clone();
-    world.thread("caller", move |outside| {
-        let found = waiter.await_leadership(outside, None, |seen| seen.leader == Some(NodeId(1)));
+    let (node, ballot) = world.candidate(NodeSpec::new(1, 3));
+    world.receive(&node, "receiver", [world.vote(2, 1, 1)]);
+    world.thread_with(&node, "caller", |_, node, outside| {
+        let found = node.await_leadership(outside, None, |seen| seen.leader == Some(NodeId(1)));
         assert_eq!(found.expect("the node is not stopped").term, Term(1));
     });
-    world.thread("election", move |outside| {
-        see_through(&node, outside, ballot)
-    });
+    world.count_votes(&node, ballot);
 }
 
 fn status(world: &World) {
-    let node = world.node(NodeSpec::new(1, 3).wire(Wire::Direct));
-    let _voter = world.node(NodeSpec::new(2, 3).wire(Wire::Direct));
+    let [node, _voter] = [1, 2].map(|id| world.node(NodeSpec::new(id, 3).wire(Wire::Direct)));
     node.monitor().tick(&mut Outside::claim("time"), DEADLINE);
-    let (there, reader) = (world.clone(), node.clone());
-    world.thread("caller", move |outside| {
-        let first = consistent(&there, reader.status(outside));
-        let second = consistent(&there, reader.status(outside));
+    world.thread_with(&node, "caller", |world, node, outside| {
+        let first = consistent(world, node.status(outside));
+        let second = consistent(world, node.status(outside));
         assert!(first.term <= second.term, "terms never go back");
     });
-    receive(world, &node, "receiver", [request(3, 1, 2)]);
+    world.receive(&node, "receiver", [request(3, 1, 2)]);
     // A node that voted for node 3 waits for a deadline that never comes.
-    pass_time_and_stop(world, &node, &[]);
-    world.thread("election", move |outside| {
-        if let Ok(Some(ballot)) = node.election_turn(outside, None) {
-            see_through(&node, outside, ballot);
-        }
-    });
+    world.pass_time_and_stop(&node, &[]);
+    world.campaign(&node);
 }
 
 /// Values that must be consistent with each other in one status.
@@ -182,46 +210,27 @@ fn consistent(world: &World, status: Status) -> Status {
 
 fn spurious(world: &World) {
     let node = world.node(NodeSpec::new(1, 3));
-    let waiter = node.clone();
-    world.thread("caller", move |outside| {
-        waiter
-            .monitor()
-            .enter(outside, "look who leads", |section| {
-                section.wait_checked(WaiterKind::Callers, "the stop", |state, _| {
-                    match state.stopped() {
-                        Some(_) => WaitState::Ready(()),
-                        None => WaitState::NotBefore(None),
-                    }
-                });
-            });
+    world.thread_with(&node, "caller", |_, node, outside| {
+        wait_on_the_lock(node, outside, "the stop", |state| state.stopped().is_some());
     });
-    let leader = node.clone();
-    world.thread("leader", move |outside| {
-        assert!(
-            leader.leader_turn(outside).is_err(),
-            "there is no leader, so nothing is sent"
-        );
+    world.thread_with(&node, "leader", |_, node, outside| {
+        let turn = node.leader_turn(outside);
+        assert!(turn.is_err(), "there is no leader, so nothing is sent");
     });
-    let waker = node.clone();
-    world.thread("waker", move |outside| {
-        waker.monitor().disturb(outside);
-        waker.stop(outside, Stopped::Shutdown);
+    world.thread_with(&node, "waker", |_, node, outside| {
+        node.monitor().disturb(outside);
+        node.stop(outside, Stopped::Shutdown);
     });
-    world.thread("election", move |outside| {
-        assert!(
-            node.election_turn(outside, None).is_err(),
-            "the deadline never passes"
-        );
+    world.thread_with(&node, "election", |_, node, outside| {
+        let turn = node.election_turn(outside, None);
+        assert!(turn.is_err(), "the deadline never passes");
     });
 }
 
 fn spurious_votes(world: &World) {
-    let (node, ballot) = candidate(world, NodeSpec::new(1, 3));
-    receive(world, &node, "receiver", [world.vote(2, 1, 1)]);
-    disturb(world, &node, 3);
-    let there = world.clone();
-    world.finally(move || assert_eq!(there.leader_of(1), Some(NodeId(1)), "the vote came"));
-    world.thread("election", move |outside| {
-        see_through(&node, outside, ballot)
-    });
+    let (node, ballot) = world.candidate(NodeSpec::new(1, 3));
+    world.receive(&node, "receiver", [world.vote(2, 1, 1)]);
+    world.disturb(&node, 3);
+    world.count_votes(&node, ballot);
+    world.finally_with(|world| assert_eq!(world.leader_of(1), Some(NodeId(1)), "the vote came"));
 }

@@ -1,6 +1,6 @@
 //! Messages, entries and positions for models, from plain numbers.
 
-use biglock::raft::{Body, HeartbeatRound};
+use biglock::raft::{Body, HeartbeatRound, Refusal, VoteResult};
 use biglock::{Entry, Message, NodeId, Payload, Position, Term, Time};
 use bytes::Bytes;
 
@@ -30,6 +30,18 @@ pub fn request(from: u64, to: u64, term: u64) -> Message {
     let last = Position::default();
     let handed_over = false;
     message(from, to, term, Body::RequestVote { last, handed_over })
+}
+
+/// A vote request to node 1, of a candidate whose log ends at `last`.
+pub(crate) fn request_with_log(from: u64, term: u64, last: Position) -> Message {
+    let handed_over = false;
+    message(from, 1, term, Body::RequestVote { last, handed_over })
+}
+
+/// A voter in `term` refuses its vote to node 1.
+pub(crate) fn refusal(from: u64, term: u64, why: Refusal) -> Message {
+    let answer = VoteResult::Refused(why);
+    message(from, 1, term, Body::VoteReply { answer })
 }
 
 /// An entry with a command.

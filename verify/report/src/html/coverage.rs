@@ -41,7 +41,7 @@ pub(super) fn by_rule(rows: &[ModelRow], scope: &Scope) -> Markup {
         @if !entries.is_empty() {
             h2 id="rules" { "Results by rule" }
             p {
-                (markdown(&rules::summary(&entries), true)) ". The file " code { "verify/data/rules.json" } " lists the checks of each rule. The numbers are from this run. \
+                (markdown(&rules::summary(&entries), true)) ". The file " code { "verify/data/rules.json" } " has the rules, and each model names those that it checks. The numbers are from this run. \
                  Tests and planted bugs run separately: " code { "cargo test" } ", " code { "cargo verify bugs" } "."
             }
             @for entry in &entries { (rule(entry, scope)) }

@@ -225,8 +225,15 @@ fn the_page_says_what_was_not_run() {
 }
 
 #[test]
-fn the_page_has_a_ledger_by_rule_and_what_was_not_checked() {
-    let rules = crate::table::rules::rules();
+fn the_page_has_the_results_by_rule_and_what_was_not_checked() {
+    let mut rules = crate::table::rules::rules();
+    for rule in &mut rules {
+        match &rule.id[..] {
+            "lock-5" => rule.models = vec!["votes-stale".into()],
+            "section-8-reads" => rule.models = vec!["reading".into(), "orders-reads".into()],
+            _ => {}
+        }
+    }
     let scope = Scope {
         rules: rules.clone(),
         ..Scope::default()

@@ -1,6 +1,7 @@
 //! The checks for each rule of the lock and of the paper, and the results of this run by rule.
 //!
-//! `verify/data/rules.json` lists them.
+//! `verify/data/rules.json` has the text, the known bugs and the tests of each rule. A model or an
+//! exploration names its rules itself.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -8,19 +9,13 @@ use std::path::Path;
 use serde::Deserialize;
 
 use crate::output::words::thousands;
-use crate::table::ModelRow;
+use crate::table::{Declared, ModelRow, Size, Topic};
 
 #[cfg(test)]
 mod tests;
 
 const RULES: &str = include_str!("../../../data/rules.json");
 const LIMITS: &str = include_str!("../../../data/limits.json");
-
-/// One line for each model and exploration.
-const COUNTED: [&str; 2] = [
-    include_str!("../../../data/models.golden"),
-    include_str!("../../../data/orders.golden"),
-];
 
 /// Whether the search takes very long. The name shows it.
 pub fn is_deep(name: &str) -> bool {
@@ -39,11 +34,11 @@ pub struct Rule {
     /// Its source.
     #[serde(rename = "source")]
     pub from: String,
-    /// Models of threads. A name may end with `*`.
-    #[serde(default)]
+    /// Models of threads.
+    #[serde(skip)]
     pub models: Vec<String>,
-    /// Explorations of message orders. A name may end with `*`.
-    #[serde(default)]
+    /// Explorations of message orders.
+    #[serde(skip)]
     pub explorations: Vec<String>,
     /// Known bugs that break the rule.
     #[serde(default)]
@@ -56,24 +51,50 @@ pub struct Rule {
 impl Rule {
     /// Whether this model or exploration checks the rule.
     pub fn has(&self, name: &str) -> bool {
-        let mut all = self.models.iter().chain(&self.explorations);
-        all.any(|pattern| fits(pattern, name))
+        self.checks().any(|check| check == name)
+    }
+
+    fn checks(&self) -> impl Iterator<Item = &String> {
+        self.models.iter().chain(&self.explorations)
     }
 }
 
-fn fits(pattern: &str, name: &str) -> bool {
-    match pattern.strip_suffix('*') {
-        Some(start) => name.starts_with(start),
-        None => name == pattern,
-    }
-}
-
-/// All rules.
+/// All rules, without their models and explorations.
 ///
 /// # Panics
 /// If the data file is not what [`Rule`] expects; a test reads it.
 pub fn rules() -> Vec<Rule> {
     serde_json::from_str(RULES).expect("verify/data/rules.json is a list of rules")
+}
+
+/// These rules, each with the `checks` that name it.
+///
+/// # Errors
+/// If a check names no rule or an unknown one, if its name does not show whether it is deep, or if
+/// no check names a rule.
+#[doc(hidden)]
+pub fn with_checks(mut rules: Vec<Rule>, checks: &[Declared]) -> Result<Vec<Rule>, String> {
+    for check @ Declared { name, .. } in checks {
+        if check.rules.is_empty() {
+            return Err(format!("{name} must name the rules that it checks"));
+        }
+        if is_deep(name) != (check.size == Size::Deep) {
+            return Err(format!("{name}: exactly the deep checks end with `-deep`"));
+        }
+        for id in check.rules {
+            let Some(rule) = rules.iter_mut().find(|rule| rule.id == *id) else {
+                return Err(format!("{name}: verify/data/rules.json has no rule {id}"));
+            };
+            match check.topic {
+                Topic::Orders => rule.explorations.push(name.to_string()),
+                _ => rule.models.push(name.to_string()),
+            }
+        }
+    }
+    match rules.iter().find(|rule| rule.checks().next().is_none()) {
+        Some(rule) => Err(format!("no model or exploration checks {}", rule.id)),
+        None => Ok(rules),
+    }
 }
 
 /// The ids of the rules that this model or exploration checks.
@@ -133,11 +154,8 @@ impl Entry<'_> {
 
     /// Whether a check of the rule did not run. Deep ones are optional.
     fn is_in_part(&self) -> bool {
-        let lines = COUNTED.iter().flat_map(|text| text.lines());
-        let names = lines.filter_map(|line| line.split(' ').next());
         let ran = |name: &str| self.rows.iter().any(|row| row.name == name);
-        let mut all = names.filter(|name| self.rule.has(name) && !is_deep(name));
-        all.any(|name| !ran(name))
+        self.rule.checks().any(|name| !ran(name) && !is_deep(name))
     }
 }
 

@@ -1,67 +1,25 @@
 //! The results of a run on one screen: a row for each topic, and the verdict.
 
-use super::ModelRow;
+use std::collections::BTreeMap;
+
 use super::terminal::{aligned, right, verdict_cell};
+use super::{Declared, ModelRow, Topic};
 use crate::output::words::{many, that_hold, thousands};
-
-/// The topic of every check that no other one has.
-const OTHER: &str = "other models";
-
-/// The topics in the order of the table, with the levels of their checks or, for models of threads,
-/// the first words of their names.
-const TOPICS: [(&str, &[&str]); 15] = [
-    (
-        "lock and waiting callers",
-        &["lock", "promises", "futures", "watching"],
-    ),
-    ("elections", &["votes", "campaign", "cluster", "leading"]),
-    (
-        "commits and reads",
-        &[
-            "proposing",
-            "replicating",
-            "durable",
-            "pausing",
-            "reading",
-            "reads",
-            "confirming",
-        ],
-    ),
-    ("snapshots", &["installing", "files"]),
-    (
-        "members and transfers",
-        &["members", "promoting", "transferring"],
-    ),
-    ("start and shutdown", &["started", "shutdown"]),
-    ("sessions and limits", &["sessions", "values"]),
-    ("storage", &["storage", "degraded", "state"]),
-    ("transport", &["udp", "local"]),
-    ("pairs of operations", &["pairs"]),
-    (OTHER, &[]),
-    ("message orders", &["messages"]),
-    ("simulator", &["simulation"]),
-    ("programs of the course", &["course"]),
-    ("the checker itself", &["checker"]),
-];
-
-fn topic(row: &ModelRow) -> &'static str {
-    let key = match &row.level[..] {
-        "threads" => row.name.split('-').next().unwrap_or_default(),
-        level => level,
-    };
-    let known = TOPICS.iter().find(|(_, keys)| keys.contains(&key));
-    known.map_or(OTHER, |(topic, _)| topic)
-}
 
 fn total(rows: &[&ModelRow]) -> u64 {
     rows.iter().map(|row| row.searched.count()).sum()
 }
 
-/// The table with one row for each topic.
-pub fn topic_table(rows: &[ModelRow]) -> String {
-    let cells = TOPICS.iter().filter_map(|&(name, _)| {
-        let rows: Vec<&ModelRow> = rows.iter().filter(|row| topic(row) == name).collect();
-        let first = rows.first()?;
+/// The table with one row for each topic. The samples of the simulator are not among `checks`.
+pub fn topic_table(rows: &[ModelRow], checks: &[Declared]) -> String {
+    let mut topics: BTreeMap<Topic, Vec<&ModelRow>> = BTreeMap::new();
+    for row in rows {
+        let check = checks.iter().find(|check| check.name == row.name);
+        let topic = check.map_or(Topic::Simulator, |check| check.topic);
+        topics.entry(topic).or_default().push(row);
+    }
+    let cells = topics.into_iter().map(|(topic, rows)| {
+        let first = rows[0];
         let failed = rows.iter().filter(|row| !row.passed()).count();
         let result = match failed {
             1.. => format!("{failed} FAILED"),
@@ -70,14 +28,14 @@ pub fn topic_table(rows: &[ModelRow]) -> String {
             0 => "exhausted".into(),
         };
         let seconds: f64 = rows.iter().map(|row| row.seconds).sum();
-        Some(vec![
-            name.into(),
+        vec![
+            topic.title().into(),
             right(rows.len()),
             right(thousands(total(&rows))),
             super::rows::unit_after(total(&rows), first.unit()).into(),
             verdict_cell(&result, failed == 0),
             right(format!("{seconds:.1}")),
-        ])
+        ]
     });
     aligned(
         &["topic", "checks", "searched", "", "result", "seconds"],
@@ -137,7 +95,7 @@ pub fn verdict(rows: &[ModelRow], all_kinds: bool) -> Vec<String> {
 mod tests {
     use super::*;
     use crate::output::layout::assert_fits;
-    use crate::table::{Searched, model_table};
+    use crate::table::{Searched, Size, model_table};
 
     fn row(name: &str, level: &str) -> ModelRow {
         ModelRow {
@@ -153,37 +111,54 @@ mod tests {
         }
     }
 
-    fn every_topic() -> Vec<ModelRow> {
-        let keys = TOPICS[..8].iter().flat_map(|(_, keys)| *keys);
-        let mut rows: Vec<ModelRow> = keys
-            .map(|key| row(&format!("{key}-a"), "threads"))
-            .collect();
-        rows.extend((0..100).map(|n| row(&format!("new{n}-a"), "threads")));
-        rows.extend(["course", "checker"].map(|level| row(level, level)));
-        rows.push(row("orders-joining-by-snapshot-small", "messages"));
+    fn declared(name: &'static str, topic: Topic) -> Declared {
+        let (size, rules) = (Size::Default, &[][..]);
+        Declared {
+            name,
+            size,
+            topic,
+            rules,
+        }
+    }
+
+    fn every_kind() -> (Vec<ModelRow>, [Declared; 6]) {
+        let checks = [
+            ("lock-a", "threads", Topic::Lock),
+            ("promises", "threads", Topic::Lock),
+            ("votes-a", "threads", Topic::Elections),
+            ("course-a", "course", Topic::Course),
+            ("checker-a", "checker", Topic::Checker),
+            (
+                "orders-joining-by-snapshot-small",
+                "messages",
+                Topic::Orders,
+            ),
+        ];
+        let mut rows = Vec::from(checks.map(|(name, level, _)| row(name, level)));
         rows.push(row(&"long_name_".repeat(7), "simulation"));
-        rows
+        (rows, checks.map(|(name, _, topic)| declared(name, topic)))
     }
 
     #[test]
     fn the_summary_has_every_check_and_fits_a_screen() {
-        let rows = every_topic();
-        let table = topic_table(&rows);
+        let (rows, checks) = every_kind();
+        let table = topic_table(&rows, &checks);
         let checks = |line: &str| line.split(' ').find_map(|word| word.parse::<usize>().ok());
         assert_eq!(table.lines().filter_map(checks).sum::<usize>(), rows.len());
         let is_marked = |line: &str| line.starts_with("simulator") && line.contains("sampled");
         assert!(table.lines().any(is_marked), "{table}");
         let text = format!("{table}\n{}", verdict(&rows, false).join("\n"));
         assert_fits(&text);
-        // The rest of 30 lines is for cargo, progress, coverage and notes.
-        assert!(text.lines().count() <= 16, "{text}");
+        // A heading, a line for each of six topics, and two sentences.
+        assert_eq!(text.lines().count(), 9, "{text}");
     }
 
     #[test]
     fn a_failure_shows_in_its_topic() {
         let mut rows = [row("udp-a", "threads"), row("udp-b", "threads")];
         rows[1].fail("lost");
-        assert!(topic_table(&rows).contains("1 FAILED"));
+        let checks = ["udp-a", "udp-b"].map(|name| declared(name, Topic::Transport));
+        assert!(topic_table(&rows, &checks).contains("1 FAILED"));
         assert!(verdict(&rows, false)[0].starts_with("1 of 2 models hold"));
     }
 
@@ -201,7 +176,7 @@ mod tests {
 
     #[test]
     fn the_full_table_fits_and_breaks_no_name() {
-        let rows = every_topic();
+        let (rows, _) = every_kind();
         let table = model_table(&rows);
         assert_fits(&table);
         assert!(rows.iter().all(|row| table.contains(&row.name)));

@@ -4,16 +4,19 @@ use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::Wake;
 
-use biglock::node::{NodeThreads, Responder};
+use biglock::node::Responder;
 use biglock::raft::RoleKind;
 use biglock::{Applied, FrozenState, Node, Outside, RestoreError, StateMachine, Stopped};
 use bytes::Bytes;
 
+use super::STARTED;
 use super::threads::{Source, has_caught_up, lagging};
-use crate::harness::{GATED, Model};
+use crate::harness::Model;
 use crate::models::lock::panic_in_section;
-use crate::models::votes::{pass_time_and_stop, see_through};
-use crate::world::{Cluster, DEADLINE, Failure, HEARTBEAT, Host, Loops, THREADS, Task, World};
+use crate::world::{
+    Cluster, DEADLINE, Failure, HEARTBEAT, Host, Loops, THREADS, Task, World, run_election,
+    run_loop,
+};
 
 pub const MODELS: &[Model] = &[
     Model {
@@ -22,7 +25,7 @@ pub const MODELS: &[Model] = &[
         threads: 1,
         goals: &["stopped", "all calls were tried"],
         body: failures,
-        ..GATED
+        ..STARTED
     },
     Model {
         name: "started-broken",
@@ -30,7 +33,7 @@ pub const MODELS: &[Model] = &[
         threads: 2,
         goals: &["stopped while it waited"],
         body: broken,
-        ..GATED
+        ..STARTED
     },
     Model {
         name: "started-reports",
@@ -38,7 +41,7 @@ pub const MODELS: &[Model] = &[
         threads: 2,
         goals: &["leads", "stopped"],
         body: reports,
-        ..GATED
+        ..STARTED
     },
     Model {
         name: "started-long-snapshot",
@@ -46,7 +49,7 @@ pub const MODELS: &[Model] = &[
         threads: 2,
         goals: &["complete", "interrupted"],
         body: long_snapshot,
-        ..GATED
+        ..STARTED
     },
 ];
 
@@ -116,24 +119,18 @@ fn failures(world: &World) {
 }
 
 fn broken(world: &World) {
-    let loops: [fn(&NodeThreads, &mut Outside); 6] = [
-        NodeThreads::election_loop,
-        NodeThreads::leader_loop,
-        NodeThreads::disk_loop,
-        NodeThreads::apply_loop,
-        NodeThreads::snapshot_loop,
-        NodeThreads::transfer_loop,
-    ];
-    let (thread, run) = world.choose(THREADS.into_iter().zip(loops));
+    let thread = world.choose(THREADS);
     let cluster = Cluster::led(world, 2);
     cluster.propose("a");
     let node = cluster.member(1).node.clone();
-    world.thread(thread, move |outside| run(node.internals(), outside));
+    world.thread(thread, move |outside| {
+        run_loop(node.internals(), outside, thread)
+    });
     let script = |cluster: &mut Cluster| {
         let monitor = cluster.member(1).node.internals().monitor();
         panic_in_section(monitor, &mut Outside::claim("receiver"), |_| ());
     };
-    cluster.run(script, |cluster| cluster.world.all_told());
+    cluster.run(script, |cluster| cluster.world.assert_all_decided());
 }
 
 /// Each way to ask a node whether it leads, in the order of the calls.
@@ -210,15 +207,14 @@ fn long_snapshot(world: &World) {
     let node = Host::new(world, 1).assemble_with(1, LongState(world.clone()));
     let outside = &mut Outside::claim("election");
     node.monitor().tick(outside, DEADLINE);
-    let ballot = node.election_turn(outside, None).ok().flatten();
-    see_through(&node, outside, ballot.expect("it campaigns"));
+    assert!(run_election(&node, outside), "it campaigns");
     let mut loops = Loops::default();
     loops.turn("disk", &node);
     loops.turn("apply", &node);
     node.snapshot(outside, Responder::call(|_, _| ()))
         .expect("it runs");
     loops.turn("apply", &node);
-    pass_time_and_stop(world, &node, &[]);
+    world.pass_time_and_stop(&node, &[]);
     world.thread("snapshot", move |outside| {
         loops.turn("snapshot", &node);
         let length = node.metrics(outside).snapshot_bytes;

@@ -2,8 +2,9 @@
 
 use biglock::Stopped;
 
+use super::STARTED;
 use super::threads::{Source, has_caught_up, lagging};
-use crate::harness::{GATED, Model};
+use crate::harness::Model;
 use crate::world::{Cluster, Failure, HEARTBEAT, World};
 
 pub const MODELS: &[Model] = &[
@@ -13,7 +14,7 @@ pub const MODELS: &[Model] = &[
         threads: 1,
         goals: &["after a failure", "after a shutdown"],
         body: restarts,
-        ..GATED
+        ..STARTED
     },
     Model {
         name: "started-unreadable",
@@ -21,7 +22,7 @@ pub const MODELS: &[Model] = &[
         threads: 1,
         goals: &["continues", "storage", "state machine"],
         body: unreadable,
-        ..GATED
+        ..STARTED
     },
 ];
 

@@ -4,8 +4,10 @@
 use biglock::{NodeId, Outside, ReadError, Stopped, Undecided};
 
 use super::threads::{Source, has_caught_up, lagging};
-use crate::harness::{GATED, Model};
+use crate::harness::{Model, Topic};
 use crate::world::{Cluster, Failure, HEARTBEAT, Loops, World};
+
+const ON_DISK: Model = Model::about(Topic::Storage, &["section-8-once"]);
 
 pub const MODELS: &[Model] = &[
     Model {
@@ -14,7 +16,7 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["something to write", "committed entries"],
         body: follows_the_log,
-        ..GATED
+        ..ON_DISK
     },
     Model {
         name: "state-on-disk-batch",
@@ -22,7 +24,7 @@ pub const MODELS: &[Model] = &[
         threads: 2,
         goals: &["ended", "failed"],
         body: batch,
-        ..GATED
+        ..ON_DISK
     },
     Model {
         name: "state-on-disk-restarts",
@@ -30,7 +32,7 @@ pub const MODELS: &[Model] = &[
         threads: 1,
         goals: &["resumes", "needs its snapshot", "storage", "state machine"],
         body: restarts,
-        ..GATED
+        ..ON_DISK
     },
 ];
 

@@ -4,7 +4,8 @@ use std::task::Wake;
 
 use biglock::{NodeId, Outside, Stopped};
 
-use crate::harness::{GATED, Model};
+use super::STARTED;
+use crate::harness::Model;
 use crate::world::{Cluster, HEARTBEAT, Loops, Task, World};
 
 pub const MODELS: &[Model] = &[
@@ -14,7 +15,7 @@ pub const MODELS: &[Model] = &[
         threads: 3,
         goals: &["something to write", "committed entries", "committed"],
         body: commit,
-        ..GATED
+        ..STARTED
     },
     Model {
         name: "started-receivers",
@@ -22,15 +23,16 @@ pub const MODELS: &[Model] = &[
         threads: 2,
         goals: &["sends", "writes to the disk"],
         body: receivers,
-        ..GATED
+        ..STARTED
     },
     Model {
         name: "started-log-reader",
         property: "a follower gets the entries that the leader has only on disk, whatever happens during the read",
+        rules: &["wake-up", "ends"],
         threads: 2,
         goals: &["pieces of a snapshot", "reads the log"],
         body: log_reader,
-        ..GATED
+        ..STARTED
     },
 ];
 
@@ -53,7 +55,7 @@ fn commit(world: &World) {
         // The callback is the next work of the apply thread.
         Loops::default().turn("apply", member.node.internals());
         assert_eq!(there.ran(1, "a"), 1, "the command runs once");
-        there.all_told();
+        there.assert_all_decided();
     });
 }
 

@@ -8,7 +8,8 @@ use biglock::{
     Change, NodeId, Outside, ProposeError, SessionReply, SessionRequest, Stopped, WaitError,
 };
 
-use crate::harness::{GATED, Model};
+use super::STARTED;
+use crate::harness::Model;
 use crate::world::{Cluster, HEARTBEAT, World};
 
 pub const MODELS: &[Model] = &[
@@ -18,21 +19,21 @@ pub const MODELS: &[Model] = &[
         threads: 2,
         goals: &["no leader", "no change", "not applied", "stopped"],
         body: timeouts,
-        ..GATED
+        ..STARTED
     },
     Model {
         name: "started-handles",
         property: "a proposal outlasts a timeout, and a refused command ends a batch",
         threads: 1,
         body: |world| Cluster::led(world, 2).run(handles, |_| ()),
-        ..GATED
+        ..STARTED
     },
     Model {
         name: "started-abandoned",
         property: "dropped futures do not accumulate, and the others still get their results",
         threads: 1,
         body: abandoned,
-        ..GATED
+        ..STARTED
     },
 ];
 

@@ -15,10 +15,9 @@ use bytes::Bytes;
 
 use super::network::{CLIENT, Fault, LONG, Network, bytes};
 use super::process::{CLUSTER, Datagram, RECEIVE_BUFFER, address, answer, config};
-use super::{SEQUENTIAL, Shared};
-use crate::harness::{GATED, Model};
-use crate::models::votes::see_through;
-use crate::world::{DEADLINE, World, heartbeat};
+use super::{SEQUENTIAL, Shared, UDP};
+use crate::harness::Model;
+use crate::world::{DEADLINE, World, heartbeat, run_election};
 
 pub(crate) const MODELS: &[Model] = &[
     Model {
@@ -27,7 +26,7 @@ pub(crate) const MODELS: &[Model] = &[
         threads: 2,
         goals: &["the copy is dropped", "the copy is answered"],
         body: race,
-        ..GATED
+        ..UDP
     },
     Model {
         name: "udp-request-faults",
@@ -80,9 +79,7 @@ impl Client {
         let mut client = Client::new(Network::new(world, &[config]));
         let (node, outside) = (client.net.process(1).node, &mut Outside::claim("election"));
         node.monitor().tick(outside, DEADLINE);
-        if let Ok(Some(ballot)) = node.election_turn(outside, None) {
-            see_through(&node, outside, ballot);
-        }
+        run_election(&node, outside);
         let session = client.open_session();
         (client, session)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use biglock::lock::{Guarded, Section};
-use biglock::raft::{Change, StepContext};
+use biglock::raft::Change;
 use biglock::{NodeId, Outside, Stopped, Time, Transport};
 use biglock_udp::codec::{AnyAsk, Outcome};
 use biglock_udp::internals::{TransportState, WaiterKind};
@@ -14,9 +14,9 @@ use super::clients::{Client, command};
 use super::network::{Network, Peer, bytes};
 use super::process::{Datagram, Port, Process, address, config};
 use super::single::encode_message;
-use super::{CHECKED, HOST, PLAIN, Shared};
-use crate::harness::{GATED, Model};
-use crate::world::{World, heartbeat};
+use super::{CHECKED, HOST, PLAIN, Shared, UDP};
+use crate::harness::Model;
+use crate::world::{World, heartbeat, miss_heartbeat};
 
 pub(crate) const MODELS: &[Model] = &[
     Model {
@@ -25,7 +25,7 @@ pub(crate) const MODELS: &[Model] = &[
         threads: 2,
         goals: &["the refusal names it", "a notice names it"],
         body: race,
-        ..GATED
+        ..UDP
     },
     Model {
         name: "udp-held-requests",
@@ -197,14 +197,9 @@ fn probe_port(world: &World) {
     for ((term, udp, tcp), millis) in rounds.into_iter().zip([60, 120]) {
         let now = Time::from_millis(millis);
         process.node.receive(outside, heartbeat(2, 1, term));
-        let monitor = process.node.monitor();
-        monitor.tick(outside, now);
-        let check = monitor.enter(outside, "send heartbeats", |section| {
-            section.raft.check_process(StepContext { now, random: 0 })
-        });
+        let check = miss_heartbeat(&process.node, outside, now);
         process.record().port = udp;
         process.record().tcp = tcp;
-        let check = check.expect("a heartbeat is missing");
         process.udp.check_process(outside, check);
         assert!(checks.turn(outside));
         if is_lost && millis == 60 {
@@ -239,12 +234,7 @@ fn late_refusals(world: &World) {
     let bytes = encode_message(&heartbeat(leader, 1, 1));
     (process.record().arrived).push_back(Datagram { from, to, bytes });
     peer.receive();
-    let monitor = process.node.monitor();
-    monitor.tick(outside, now);
-    let check = monitor.enter(outside, "send heartbeats", |section| {
-        section.raft.check_process(StepContext { now, random: 0 })
-    });
-    let check = check.expect("a heartbeat is missing");
+    let check = miss_heartbeat(&process.node, outside, now);
     if leader == 3 {
         process.udp.check_process(outside, check);
         let alarm =

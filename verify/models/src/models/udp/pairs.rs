@@ -16,20 +16,21 @@ use super::clients::{Client, command, done};
 use super::network::{LONG, Network, bytes};
 use super::process::{CLUSTER, Process, address, answer, asking_for, config};
 use crate::checker;
-use crate::harness::{GATED, Gate, Model, Start};
+use crate::harness::{Gate, Model, Size, Start, Topic};
 use crate::pairs::race::{self, Racer};
 use crate::world::{World, heartbeat};
 
 const PAIRS: Model = Model {
     threads: 2,
     start: Start::Free,
-    ..GATED
+    ..Model::about(Topic::Pairs, &["wake-up", "ends"])
 };
 
 pub(crate) const MODELS: &[Model] = &[
     Model {
         name: "pairs-udp-leader",
         property: "a leader answers each request, beside each thread and after each other request",
+        size: Size::Larger,
         goals: &["apply turn", "sender turn", "a copy"],
         body: |world| run(world, State::Leader, |_| true),
         ..PAIRS
@@ -44,6 +45,7 @@ pub(crate) const MODELS: &[Model] = &[
     Model {
         name: "pairs-udp-beside-backup",
         property: "a node that sends a backup answers each other request",
+        size: Size::Larger,
         goals: &[TIMER],
         body: |world| run(world, State::Backup, |it| !it.is_for_backup()),
         ..PAIRS

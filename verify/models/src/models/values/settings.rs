@@ -17,6 +17,7 @@ pub const MODELS: &[Model] = &[
     Model {
         name: "values-config",
         property: "exactly the documented configurations are valid, and each setting arrives",
+        rules: &["section-6"],
         goals: &["valid", "invalid"],
         body: configurations,
         ..SEQUENTIAL
@@ -24,6 +25,7 @@ pub const MODELS: &[Model] = &[
     Model {
         name: "values-starts",
         property: "a node keeps its members, and refuses a list that it cannot have missed",
+        rules: &["section-6"],
         goals: &["starts", "refused"],
         body: starts,
         ..SEQUENTIAL
@@ -31,12 +33,14 @@ pub const MODELS: &[Model] = &[
     Model {
         name: "values-members",
         property: "exactly the documented changes of the members are valid, and change one node",
+        rules: &["section-6"],
         body: members,
         ..SEQUENTIAL
     },
     Model {
         name: "values-transfer",
         property: "only a forced transfer begins if its target is silent or far behind",
+        rules: &["transfer"],
         body: transfer,
         ..SEQUENTIAL
     },

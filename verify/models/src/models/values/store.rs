@@ -17,12 +17,14 @@ pub const MODELS: &[Model] = &[
     Model {
         name: "values-store",
         property: "the store and its frozen states equal an ordinary map as it grows and shrinks",
+        rules: &["section-7"],
         body: grows_and_shrinks,
         ..SEQUENTIAL
     },
     Model {
         name: "values-damaged-state",
         property: "a cut, extended or later snapshot is refused, and a refusal changes nothing",
+        rules: &["section-7"],
         goals: &["refused", "accepted"],
         body: damaged,
         ..SEQUENTIAL

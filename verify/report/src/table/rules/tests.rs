@@ -1,22 +1,12 @@
-//! Whether the ledger leaves nothing out.
+//! Whether the rules leave nothing out.
 
 use std::path::{Path, PathBuf};
 
-use super::{Rule, by_rule, limits, rules, stands_for, summary, tests_in, text};
-use crate::table::{Golden, ModelRow, Searched};
+use super::{Rule, by_rule, limits, rules, stands_for, summary, tests_in, text, with_checks};
+use crate::table::{Declared, ModelRow, Searched, Size, Topic};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
-}
-
-/// The names of all models and explorations: there is a count of each.
-fn names() -> Vec<String> {
-    let golden = ["verify/data/models.golden", "verify/data/orders.golden"];
-    let read = |path: &&str| std::fs::read_to_string(root().join(path)).unwrap();
-    let kept = golden.iter().map(read).collect::<String>();
-    assert!(Golden::parse(&kept) != Golden::default());
-    let names = kept.lines().filter_map(|line| line.split(' ').next());
-    names.map(String::from).collect()
 }
 
 fn row(name: &str) -> ModelRow {
@@ -30,7 +20,7 @@ fn row(name: &str) -> ModelRow {
 
 #[test]
 fn every_rule_has_checks_and_they_exist() {
-    let (all, names) = (rules(), names());
+    let all = rules();
     let bugs = crate::catalogue::read(&root()).unwrap();
     let mut ids: Vec<&str> = all.iter().map(|rule| rule.id.as_str()).collect();
     ids.sort_unstable();
@@ -44,17 +34,9 @@ fn every_rule_has_checks_and_they_exist() {
             "{rule:?}"
         );
         assert!(
-            !rule.models.is_empty() || !rule.explorations.is_empty(),
-            "{id} has no model or exploration"
-        );
-        assert!(
             !rule.bugs.is_empty() || !rule.tests.is_empty(),
             "{id} has no known bug or test"
         );
-        for pattern in rule.models.iter().chain(&rule.explorations) {
-            let there = names.iter().any(|name| super::fits(pattern, name));
-            assert!(there, "{id} names {pattern}, which does not exist");
-        }
         for bug in &rule.bugs {
             assert!(
                 bugs.iter().any(|known| known.id == *bug),
@@ -71,11 +53,8 @@ fn every_rule_has_checks_and_they_exist() {
 }
 
 #[test]
-fn every_model_and_every_bug_stands_for_a_rule() {
+fn every_bug_and_every_test_of_the_paper_stands_for_a_rule() {
     let all = rules();
-    for name in names() {
-        assert_ne!(stands_for(&all, &name), [""; 0], "{name} checks no rule");
-    }
     for bug in crate::catalogue::read(&root()).unwrap() {
         let has = |rule: &Rule| rule.bugs.contains(&bug.id);
         assert!(all.iter().any(has), "{} breaks no rule", bug.id);
@@ -88,35 +67,68 @@ fn every_model_and_every_bug_stands_for_a_rule() {
     }
 }
 
-fn parse(text: &str) -> Vec<Rule> {
-    serde_json::from_str(text).unwrap()
+/// The rule "a" with a known bug, and the rule "b".
+const TWO: &str = r#"[{"id": "a", "rule": "first", "source": "x.", "bugs": ["K1"]},
+    {"id": "b", "rule": "second", "source": "y.", "tests": ["x.rs"]}]"#;
+
+/// These two rules, with checks that each have a name and rules.
+fn declare(checks: &[(&'static str, &'static [&'static str])]) -> Result<Vec<Rule>, String> {
+    let declared = checks.iter().map(|&(name, rules)| Declared {
+        name,
+        size: if name == "m-deep" {
+            Size::Deep
+        } else {
+            Size::Default
+        },
+        topic: if name == "o" {
+            Topic::Orders
+        } else {
+            Topic::Lock
+        },
+        rules,
+    });
+    with_checks(
+        serde_json::from_str(TWO).unwrap(),
+        &Vec::from_iter(declared),
+    )
 }
 
 #[test]
 fn a_rule_is_read_from_its_record() {
-    let text = r#"[{"id": "lock-1", "rule": "it is locked", "source": "From here.",
-        "models": ["a-*", "b"], "bugs": ["K1"], "tests": ["x.rs"]}]"#;
+    let all = declare(&[("m", &["b", "a"]), ("o", &["a"])]).unwrap();
     let rule = Rule {
-        id: "lock-1".into(),
-        says: "it is locked".into(),
-        from: "From here.".into(),
-        models: vec!["a-*".into(), "b".into()],
-        explorations: Vec::new(),
+        id: "a".into(),
+        says: "first".into(),
+        from: "x.".into(),
+        models: vec!["m".into()],
+        explorations: vec!["o".into()],
         bugs: vec!["K1".into()],
-        tests: vec!["x.rs".into()],
+        tests: Vec::new(),
     };
-    assert!(rule.has("a-1") && rule.has("b") && !rule.has("a") && !rule.has("b-1"));
-    assert_eq!(parse(text), [rule]);
-    let misspelt = text.replace("models", "model");
-    assert!(serde_json::from_str::<Vec<Rule>>(&misspelt).is_err());
+    assert!(all[0] == rule && all[1].tests == ["x.rs"], "{all:?}");
+    assert_eq!(stands_for(&all, "m"), ["a", "b"]);
+    assert!(rule.has("o") && !rule.has("m-1"));
+    for key in ["bug", "models"] {
+        assert!(serde_json::from_str::<Vec<Rule>>(&TWO.replace("bugs", key)).is_err());
+    }
 }
 
 #[test]
-fn the_ledger_says_what_this_run_shows_and_what_it_does_not() {
-    let all = parse(
-        r#"[{"id": "a", "rule": "first", "source": "x.", "models": ["m-*"], "bugs": ["K1"]},
-            {"id": "b", "rule": "second", "source": "y.", "models": ["n"]}]"#,
-    );
+fn a_wrong_declaration_is_an_error() {
+    for (check, error) in [
+        (("m", &[][..]), "m must name the rules"),
+        (("m", &["b", "c"]), "has no rule c"),
+        (("m", &["a"]), "no model or exploration checks b"),
+        (("n-deep", &["b"]), "exactly the deep checks"),
+    ] {
+        let found = declare(&[("o", &["a"]), check]).unwrap_err();
+        assert!(found.contains(error), "{found}");
+    }
+}
+
+#[test]
+fn the_text_states_what_this_run_shows_and_what_it_does_not() {
+    let all = declare(&[("m-1", &["a"]), ("n", &["b"])]).unwrap();
     let mut rows = [row("m-1"), row("other")];
     let said = text(&all, &rows);
     assert!(said.contains("a: first\n  x. This run: holds."), "{said}");
@@ -156,17 +168,15 @@ fn the_ledger_says_what_this_run_shows_and_what_it_does_not() {
 
 #[test]
 fn a_rule_of_which_not_all_ran_holds_in_part() {
-    let all = parse(
-        r#"[{"id": "a", "rule": "first", "source": "x.", "models": ["votes-3", "votes-5"]}]"#,
-    );
-    let rows = [row("votes-3"), row("votes-5")];
+    let all = declare(&[("m-1", &["a"]), ("m-2", &["a", "b"]), ("m-deep", &["a"])]).unwrap();
+    let rows = [row("m-1"), row("m-2")];
     assert_eq!(by_rule(&all, &rows)[0].verdict(), "holds");
     let part = by_rule(&all, &rows[1..]);
     assert_eq!(part[0].verdict(), "holds in part");
     let told = summary(&part);
     assert_eq!(
         told,
-        "No rule is broken. This run covers 1 of 1 rules; `--all` has more checks for 1"
+        "No rule is broken. This run covers 2 of 2 rules; `--all` has more checks for 1"
     );
 }
 

@@ -1,0 +1,71 @@
+//! What a check declares about itself where it is defined: its size, its topic and its rules.
+
+/// Which runs include a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Size {
+    /// Every run of `cargo verify`.
+    Default,
+    /// It takes too long for that. `--all` and a part of its name select it.
+    Larger,
+    /// It takes very long. Its name ends with `-deep`; `--deep` and the whole name select it.
+    Deep,
+}
+
+/// The row of the summary that counts a check. The rows have this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "`Topic::title` describes each")]
+pub enum Topic {
+    Lock,
+    Elections,
+    Commits,
+    Snapshots,
+    Members,
+    Shutdown,
+    Sessions,
+    Storage,
+    Transport,
+    Pairs,
+    Other,
+    Orders,
+    Simulator,
+    Course,
+    Checker,
+}
+
+impl Topic {
+    /// The name of its row.
+    pub fn title(self) -> &'static str {
+        match self {
+            Topic::Lock => "lock and waiting callers",
+            Topic::Elections => "elections",
+            Topic::Commits => "commits and reads",
+            Topic::Snapshots => "snapshots",
+            Topic::Members => "members and transfers",
+            Topic::Shutdown => "start and shutdown",
+            Topic::Sessions => "sessions and limits",
+            Topic::Storage => "storage",
+            Topic::Transport => "transport",
+            Topic::Pairs => "pairs of operations",
+            Topic::Other => "other models",
+            Topic::Orders => "message orders",
+            Topic::Simulator => "simulator",
+            Topic::Course => "programs of the course",
+            Topic::Checker => "the checker itself",
+        }
+    }
+}
+
+/// The declaration of a model, an exploration or a check of the checker.
+#[derive(Clone, Copy, Debug)]
+pub struct Declared {
+    /// Its name.
+    pub name: &'static str,
+    /// Which runs include it.
+    pub size: Size,
+    /// Its row of the summary.
+    pub topic: Topic,
+    /// The rules that it checks: their ids in `verify/data/rules.json`.
+    pub rules: &'static [&'static str],
+}
