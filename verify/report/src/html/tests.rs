@@ -263,7 +263,7 @@ fn the_page_has_the_results_by_rule_and_what_was_not_checked() {
         "{assumed}"
     );
     assert!(of("section-7").contains("not run"));
-    assert!(of("section-5-1").contains("tests in core/tests/paper/terms.rs"));
+    assert!(of("section-5-1").contains("tests in core/tests/paper/section_5_1_terms.rs"));
     for rule in &rules {
         assert!(of(&rule.id).contains(&rule.says), "{}", rule.id);
     }
