@@ -40,11 +40,13 @@ mod machine {
             Start(since_boot())
         }
 
+        #[inline]
         pub(super) fn elapsed(&self) -> Duration {
             since_boot().saturating_sub(self.0)
         }
     }
 
+    #[inline]
     fn since_boot() -> Duration {
         let now = clock_gettime(CLOCK);
         // Both are positive, and the second one is below a billion.
@@ -52,7 +54,7 @@ mod machine {
     }
 }
 
-/// Other systems do not promise to count the time in which the machine was suspended.
+/// Other systems do not guarantee to count the time in which the machine was suspended.
 #[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
 mod machine {
     use std::time::{Duration, Instant};
@@ -71,6 +73,7 @@ mod machine {
             Start(Instant::now())
         }
 
+        #[inline]
         pub(super) fn elapsed(&self) -> Duration {
             self.0.elapsed()
         }
@@ -90,6 +93,7 @@ impl Clock {
     }
 
     /// The current time. Never decreases.
+    #[inline]
     pub fn now(&self) -> Time {
         match &self.0 {
             Source::Monotonic(start) => Time::ZERO + start.elapsed(),
@@ -100,7 +104,7 @@ impl Clock {
     }
 
     /// Whether the clock counts while the machine is suspended. That of Linux, Android and the
-    /// systems of Apple does. A lease needs it.
+    /// systems of Apple does. A lease (`biglock::Config::lease`) needs it.
     pub fn counts_suspension(&self) -> bool {
         self.is_manual() || machine::COUNTS_SUSPENSION
     }
@@ -128,6 +132,7 @@ impl Clock {
 
     /// How long a thread may sleep that must wake at `by`; `None` means until the next broadcast. A
     /// manual clock needs no timer, because it is moved together with a broadcast.
+    #[inline]
     pub(super) fn timeout(&self, by: Option<Time>) -> Option<Duration> {
         match (&self.0, by) {
             (Source::Monotonic(_), Some(by)) if by != Time::NEVER => Some(by.since(self.now())),

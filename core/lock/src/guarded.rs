@@ -8,31 +8,31 @@ pub trait Guarded {
     /// has changed.
     type Digest: PartialEq;
 
-    /// The kinds of waiting threads. Each audience waits for one kind of change and has its own
+    /// The kinds of waiting threads. Each kind waits for certain changes, and has its own
     /// condition variable on the one lock. A thread that wakes without need delays every thread
     /// that wants the lock after it.
     type Audience: Copy + PartialEq + 'static;
 
-    /// All audiences.
+    /// All kinds of waiting threads.
     const AUDIENCES: &'static [Self::Audience];
 
     /// The observable part of the current state.
     fn digest(&self) -> Self::Digest;
 
-    /// Whether this audience can observe the difference between two unequal digests. If so, the
-    /// monitor broadcasts to it. Returning `true` without need costs a wake-up; returning `false`
-    /// by mistake loses one. The default is `true`.
+    /// Whether such a waiter can observe the difference between two unequal digests. If so, the
+    /// monitor broadcasts to its kind. Returning `true` without need costs a wake-up; returning
+    /// `false` by mistake loses one. The default is `true`.
     fn concerns(_: Self::Audience, _before: &Self::Digest, _now: &Self::Digest) -> bool {
         true
     }
 
-    /// The next time at which the passing of time changes something for this audience. If it moves
-    /// closer while a thread sleeps until later, the monitor broadcasts to that thread's audience.
+    /// The next time at which the passing of time changes something for such a waiter. If it moves
+    /// closer while a thread sleeps until later, the monitor broadcasts to that thread's kind.
     fn alarm(&self, _: Self::Audience) -> Option<Time> {
         None
     }
 
-    /// Whether the change for which this audience waits is expected within some microseconds. The
+    /// Whether the change for which such a thread waits is expected within some microseconds. The
     /// thread then spins for a moment before it sleeps. The default is `false`.
     fn is_due_soon(&self, _: Self::Audience) -> bool {
         false
@@ -64,6 +64,7 @@ pub enum WaitState<R> {
 impl WaitState<()> {
     /// Ready if the condition holds. Otherwise the thread checks again at `recheck` at the latest.
     #[doc(hidden)]
+    #[inline]
     pub fn ready_if(condition: bool, recheck: Option<Time>) -> WaitState<()> {
         if condition {
             WaitState::Ready(())

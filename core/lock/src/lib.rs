@@ -1,13 +1,12 @@
 //! **When** something may happen: the one big lock, and the only access to it.
 //!
-//! This module knows nothing about Raft. [`Monitor`] owns the shared state and its condition
+//! This package knows nothing about Raft. [`Monitor`] owns the shared state and its condition
 //! variables, and [`Guarded`] is what it needs to know about that state. [`Outside`] is a thread's
 //! permission to block, which entering the monitor borrows. [`Clock`] is the source of time. The
 //! rules that these types enforce are in `biglock::locking`.
 
 #![forbid(unsafe_code)]
 
-mod activity;
 mod clock;
 mod compat;
 mod debug;
@@ -20,10 +19,10 @@ mod spin;
 #[doc(hidden)]
 pub mod sync;
 
-pub use activity::{Activity, ThreadActivity};
 pub use clock::Clock;
 pub use guarded::{Guarded, WaitState};
 pub use monitor::{Monitor, Section};
+pub use observer::{Activity, ThreadActivity};
 pub use oneshot::{OneshotReceiver, Promise, promise};
 pub use outside::Outside;
 #[cfg(feature = "deadlock-detection")]

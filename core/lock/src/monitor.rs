@@ -16,7 +16,7 @@ use super::{
 /// access to the state.
 pub struct Monitor<S: Guarded> {
     guarded: Mutex<Held<S>>,
-    /// One condition variable for each audience. They only broadcast.
+    /// One condition variable for each kind of waiter. They only broadcast.
     changed: Vec<(S::Audience, Condvar)>,
     clock: Clock,
     board: Board,
@@ -36,7 +36,7 @@ struct Held<S: Guarded> {
 type Predicate<S> = Box<dyn Fn(&S, Time) -> bool + Send + Sync>;
 
 struct Sleeper<S: Guarded> {
-    audience: S::Audience,
+    kind: S::Audience,
     thread: &'static str,
     token: u64,
     /// The time at which the thread wakes without a broadcast.
@@ -47,9 +47,9 @@ struct Sleeper<S: Guarded> {
 }
 
 impl<S: Guarded> Sleeper<S> {
-    /// Whether it would sleep past the alarm of its audience.
+    /// Whether it would sleep past the alarm of its kind.
     fn oversleeps(&self, state: &S) -> bool {
-        let alarm = state.alarm(self.audience);
+        let alarm = state.alarm(self.kind);
         alarm.is_some_and(|alarm| alarm < self.until)
     }
 
@@ -78,7 +78,7 @@ impl<S: Guarded> Monitor<S> {
             }),
             changed: S::AUDIENCES
                 .iter()
-                .map(|&audience| (audience, Condvar::new()))
+                .map(|&kind| (kind, Condvar::new()))
                 .collect(),
             clock,
             board: Board::new(),
@@ -151,8 +151,8 @@ impl<S: Guarded> Monitor<S> {
         (name, what): (&'static str, &'static str),
         wait: impl FnOnce() -> R,
     ) -> R {
-        self.board
-            .set(outside.thread, outside.token, Activity::WaitsFor(what));
+        let (thread, token) = (outside.thread, outside.token);
+        self.board.set(thread, token, Activity::WaitsFor(what));
         let result = wait();
         self.publish_outside(outside, name);
         result
@@ -164,7 +164,7 @@ impl<S: Guarded> Monitor<S> {
             self.board
                 .set(thread, token, Activity::OutsideAfter(section));
         } else {
-            self.board.clear(thread, token);
+            self.board.clear(token);
         }
     }
 
@@ -180,10 +180,10 @@ impl<S: Guarded> Monitor<S> {
         );
         self.enter(outside, "let time pass", |section| {
             self.clock.set(to);
-            for &audience in S::AUDIENCES {
-                let due = |s: &Sleeper<S>| s.audience == audience && s.until <= to;
+            for &kind in S::AUDIENCES {
+                let due = |s: &Sleeper<S>| s.kind == kind && s.until <= to;
                 if section.guard.asleep.iter().any(due) {
-                    section.wake(audience);
+                    section.wake(kind);
                 }
             }
         });
@@ -194,8 +194,8 @@ impl<S: Guarded> Monitor<S> {
     #[doc(hidden)]
     pub fn disturb(&self, outside: &mut Outside) {
         self.enter(outside, "disturb the others", |section| {
-            for &audience in S::AUDIENCES {
-                section.wake(audience);
+            for &kind in S::AUDIENCES {
+                section.wake(kind);
             }
         });
     }
@@ -217,12 +217,9 @@ impl<S: Guarded> Monitor<S> {
         }
     }
 
-    fn condvar(&self, audience: S::Audience) -> &Condvar {
-        let mut all = self.changed.iter();
-        let (_, condvar) = all
-            .find(|(other, _)| *other == audience)
-            .expect("AUDIENCES has all");
-        condvar
+    fn condvar(&self, kind: S::Audience) -> &Condvar {
+        let found = self.changed.iter().find(|(other, _)| *other == kind);
+        &found.expect("AUDIENCES has all").1
     }
 
     /// The clock.
@@ -266,8 +263,8 @@ impl<S: Guarded> Section<'_, S> {
         }
     }
 
-    /// Releases the lock and sleeps, as one of this `audience`, until `predicate` returns
-    /// [`WaitState::Ready`]. Calls it again after every broadcast to the audience. `what` completes
+    /// Releases the lock and sleeps, as a waiter of this `kind`, until `predicate` returns
+    /// [`WaitState::Ready`]. Calls it again after every broadcast to that kind. `what` completes
     /// the sentence "the thread waits for ...".
     ///
     /// Everything that was known before the wait may be outdated after it: `predicate` receives
@@ -275,11 +272,11 @@ impl<S: Guarded> Section<'_, S> {
     #[track_caller]
     pub fn wait_until<R>(
         &mut self,
-        audience: S::Audience,
+        kind: S::Audience,
         what: &'static str,
         predicate: impl FnMut(&mut S, Time) -> WaitState<R>,
     ) -> R {
-        self.wait_in_loop(audience, what, predicate, || None)
+        self.wait_in_loop(kind, what, predicate, || None)
     }
 
     /// As [`wait_until`](Section::wait_until), for a predicate that only reads the state and the
@@ -289,7 +286,7 @@ impl<S: Guarded> Section<'_, S> {
     #[track_caller]
     pub fn wait_checked<R>(
         &mut self,
-        audience: S::Audience,
+        kind: S::Audience,
         what: &'static str,
         predicate: impl Fn(&S, Time) -> WaitState<R> + Clone + Send + Sync + 'static,
     ) -> R {
@@ -298,19 +295,19 @@ impl<S: Guarded> Section<'_, S> {
             Box::new(move |state, now| matches!(predicate(state, now), WaitState::Ready(_)))
         };
         let check = |state: &mut S, now| predicate(state, now);
-        self.wait_in_loop(audience, what, check, || CHECKED.then(copy))
+        self.wait_in_loop(kind, what, check, || CHECKED.then(copy))
     }
 
     #[track_caller]
     fn wait_in_loop<R>(
         &mut self,
-        audience: S::Audience,
+        kind: S::Audience,
         what: &'static str,
         mut predicate: impl FnMut(&mut S, Time) -> WaitState<R>,
         copy: impl Fn() -> Option<Predicate<S>>,
     ) -> R {
         let monitor = self.monitor;
-        let changed = monitor.condvar(audience);
+        let changed = monitor.condvar(kind);
         loop {
             let by = match predicate(&mut self.guard.state, self.now) {
                 WaitState::Ready(result) => return result,
@@ -321,13 +318,13 @@ impl<S: Guarded> Section<'_, S> {
             self.publish(Activity::WaitsFor(what));
             let (thread, token) = (self.thread, self.token);
             let until = by.unwrap_or(Time::NEVER);
-            let alarm = self.guard.state.alarm(audience).unwrap_or(Time::NEVER);
+            let alarm = self.guard.state.alarm(kind).unwrap_or(Time::NEVER);
             assert!(
                 !CHECKED || until <= alarm,
                 "a thread that waits for {what} until {until:?} would sleep past {alarm:?}"
             );
             self.guard.asleep.push(Sleeper {
-                audience,
+                kind,
                 thread,
                 token,
                 until,
@@ -336,7 +333,7 @@ impl<S: Guarded> Section<'_, S> {
             });
             self.check_sleepers();
             let timeout = monitor.clock.timeout(by);
-            if self.guard.state.is_due_soon(audience) {
+            if self.guard.state.is_due_soon(kind) {
                 changed.wait_soon(&mut self.guard, timeout)
             } else {
                 changed.wait(&mut self.guard, timeout)
@@ -349,8 +346,8 @@ impl<S: Guarded> Section<'_, S> {
         }
     }
 
-    /// Checks the invariants. Broadcasts, with the lock held, to each audience that can observe a
-    /// difference or would sleep too long.
+    /// Checks the invariants. Broadcasts, with the lock held, to each kind of waiter that can
+    /// observe a difference or would sleep too long.
     fn settle(&mut self) -> bool {
         if let Err(broken) = self.guard.state.check(&self.before) {
             panic!(
@@ -364,10 +361,10 @@ impl<S: Guarded> Section<'_, S> {
         let Held { state, asleep } = &*self.guard;
         let any_oversleeps = asleep.iter().any(|sleeper| sleeper.oversleeps(state));
         let mut broadcast = false;
-        for &audience in S::AUDIENCES {
-            let is_concerned = changed && S::concerns(audience, &self.before, &now);
-            if is_concerned || any_oversleeps && self.oversleeps(audience) {
-                self.wake(audience);
+        for &kind in S::AUDIENCES {
+            let is_concerned = changed && S::concerns(kind, &self.before, &now);
+            if is_concerned || any_oversleeps && self.oversleeps(kind) {
+                self.wake(kind);
                 broadcast = true;
             }
         }
@@ -380,7 +377,7 @@ impl<S: Guarded> Section<'_, S> {
         self.guard.asleep.clear();
         let changed = self.monitor.changed.iter();
         changed.for_each(|(_, condvar)| condvar.notify_all());
-        self.monitor.board.clear(self.thread, self.token);
+        self.monitor.board.clear(self.token);
         sync::report_step(None, self.thread, self.name, self.place, Step::Left(true));
     }
 
@@ -403,22 +400,22 @@ impl<S: Guarded> Section<'_, S> {
         }
     }
 
-    /// Whether a thread of this audience would sleep past the audience's alarm.
-    fn oversleeps(&self, audience: S::Audience) -> bool {
+    /// Whether a waiter of this kind would sleep past its alarm.
+    fn oversleeps(&self, kind: S::Audience) -> bool {
         let Held { state, asleep } = &*self.guard;
-        let mut sleepers = asleep.iter().filter(|sleeper| sleeper.audience == audience);
+        let mut sleepers = asleep.iter().filter(|sleeper| sleeper.kind == kind);
         sleepers.any(|sleeper| sleeper.oversleeps(state))
     }
 
-    /// Broadcasts to this audience.
-    fn wake(&mut self, audience: S::Audience) {
+    /// Broadcasts to the waiters of this kind.
+    fn wake(&mut self, kind: S::Audience) {
         let (monitor, thread, name, place) = (self.monitor, self.thread, self.name, self.place);
-        monitor.condvar(audience).notify_all();
+        monitor.condvar(kind).notify_all();
         self.guard.asleep.retain(|sleeper| {
-            if sleeper.audience == audience {
+            if sleeper.kind == kind {
                 monitor.observe(thread, name, place, Step::Wakes(sleeper.thread), None);
             }
-            sleeper.audience != audience
+            sleeper.kind != kind
         });
     }
 

@@ -246,15 +246,15 @@ mod tests {
         let (requests, received) = std::sync::mpsc::channel::<Promise<usize>>();
         let answers = std::thread::Builder::new().spawn(move || {
             let outside = Outside::claim("answers");
-            for (turn, request) in received.iter().enumerate() {
-                request.fulfill(&outside, turn);
+            for (number, request) in received.iter().enumerate() {
+                request.fulfill(&outside, number);
             }
         });
         let outside = Outside::claim("asks");
-        for turn in 0..10_000 {
+        for number in 0..10_000 {
             let (promise, receiver) = promise();
             requests.send(promise).unwrap();
-            assert_eq!(receiver.wait(&outside), Some(turn));
+            assert_eq!(receiver.wait(&outside), Some(number));
         }
         drop(requests);
         answers.unwrap().join().unwrap();

@@ -135,12 +135,14 @@ pub struct Outside {
 impl Outside {
     /// The permission of the current thread, which gets this name. Call it once per thread, at its
     /// start.
+    #[inline]
     pub fn claim(thread: &'static str) -> Outside {
         Outside::new(thread, true)
     }
 
     /// The permission of a user's thread during one call.
     #[doc(hidden)]
+    #[inline]
     pub fn caller() -> Outside {
         Outside::new("caller", false)
     }
@@ -149,10 +151,12 @@ impl Outside {
     /// lent `self` then. For code that is called with a lent permission and must enter another
     /// monitor. Let the result shadow the lent one, so that the section can use neither.
     #[doc(hidden)]
+    #[inline]
     pub fn again(&self) -> Outside {
         Outside::new(self.thread, false)
     }
 
+    #[inline]
     fn new(thread: &'static str, lasting: bool) -> Outside {
         // Distinguishes threads of the same name on the activity board. Nothing else depends on it.
         static NEXT: AtomicU64 = AtomicU64::new(0);

@@ -54,6 +54,7 @@ impl Backoff {
     }
 
     /// Counts a wait. Returns whether it may spin.
+    #[inline]
     fn permits_spin(&self) -> bool {
         let count_down = |number: &AtomicU32| {
             let less = number.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1));

@@ -19,7 +19,7 @@ use self::scheduled as imp;
 #[cfg(not(biglock_loom))]
 use self::shipped as imp;
 
-pub use super::activity::{Activity, ThreadActivity};
+pub use super::observer::{Activity, ThreadActivity};
 pub(crate) use imp::{Board, report_step};
 // For the transport, whose threads the checker schedules too.
 #[doc(hidden)]
@@ -33,12 +33,17 @@ pub use {
 // The harness and the tests of the checker use the facade directly. No program links such a build.
 #[cfg(biglock_loom)]
 pub use {
-    imp::{Operation, Probe, locks_taken, set_probe, set_spinning},
+    imp::{Operation, OperationHook, locks_taken, set_operation_hook, set_spinning},
     parking::{
-        LockProbe, begin_execution, explore, has_unguarded_broadcast, is_exploring, set_lock_probe,
+        LockHook, begin_execution, explore, has_unguarded_broadcast, is_exploring, set_lock_hook,
         set_parking, stop_exploring,
     },
 };
+
+// The former names.
+#[cfg(biglock_loom)]
+#[doc(hidden)]
+pub use self::{OperationHook as Probe, set_operation_hook as set_probe};
 
 #[cfg(all(feature = "deadlock-detection", not(biglock_loom)))]
 pub use imp::find_deadlocks;
@@ -107,6 +112,7 @@ mod condvar {
         }
 
         /// Wakes all threads that wait. Call it with the lock held.
+        #[inline]
         pub fn notify_all(&self) {
             self.broadcasts.fetch_add(1, Relaxed);
             self.sleepers.notify_all();
@@ -128,6 +134,7 @@ mod shipped {
     use crate::{Activity, Step, ThreadActivity};
 
     /// Whether a thread that expects a broadcast soon spins before it sleeps.
+    #[inline]
     pub(super) fn spins() -> bool {
         true
     }
@@ -194,6 +201,7 @@ mod shipped {
             Board(Mutex::new(Vec::new()))
         }
 
+        #[inline]
         pub(crate) fn set(&self, thread: &'static str, token: u64, activity: Activity) {
             let mut board = self.0.lock();
             match board.iter_mut().find(|(of, _)| *of == token) {
@@ -202,7 +210,8 @@ mod shipped {
             }
         }
 
-        pub(crate) fn clear(&self, _: &'static str, token: u64) {
+        #[inline]
+        pub(crate) fn clear(&self, token: u64) {
             let mut board = self.0.lock();
             if let Some(at) = board.iter().position(|(of, _)| *of == token) {
                 board.swap_remove(at);

@@ -59,7 +59,7 @@ thread_local! {
 
 /// Ends the record of the previous execution and begins a new one.
 pub(super) fn begin_execution() {
-    sync::set_lock_probe(Some(taken));
+    sync::set_lock_hook(Some(taken));
     RECORD.with_borrow_mut(|record| {
         record.phase = Phase::SetUp;
         record.threads.clear();

@@ -16,7 +16,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use loom::thread::{self, Thread, ThreadId};
 
 /// Receives the number of a mutex, and the thread that has taken it.
-pub type LockProbe = fn(u64, ThreadId);
+pub type LockHook = fn(u64, ThreadId);
 
 // All threads of an execution are coroutines on one thread of the system.
 std::thread_local! {
@@ -25,7 +25,7 @@ std::thread_local! {
     static UNGUARDED: Cell<bool> = const { Cell::new(false) };
     static MUTEXES: Cell<u64> = const { Cell::new(0) };
     static HOLDERS: RefCell<Vec<(MutexId, ThreadId)>> = const { RefCell::new(Vec::new()) };
-    static PROBE: Cell<Option<LockProbe>> = const { Cell::new(None) };
+    static HOOK: Cell<Option<LockHook>> = const { Cell::new(None) };
 }
 
 /// Forgets the previous execution and selects loom's `Condvar`. Call it first in each execution.
@@ -67,8 +67,8 @@ pub fn is_exploring() -> bool {
 }
 
 /// Installs the function that records the order of locks.
-pub fn set_lock_probe(probe: Option<LockProbe>) {
-    PROBE.set(probe);
+pub fn set_lock_hook(hook: Option<LockHook>) {
+    HOOK.set(hook);
 }
 
 /// Identifies a mutex. Its address cannot, because a mutex moves and an address is used again.
@@ -84,8 +84,8 @@ impl MutexId {
     pub(super) fn hold(self) -> Holding {
         let thread = thread::current().id();
         HOLDERS.with_borrow_mut(|holders| holders.push((self, thread)));
-        if let Some(probe) = PROBE.get() {
-            probe(self.0, thread);
+        if let Some(hook) = HOOK.get() {
+            hook(self.0, thread);
         }
         Holding(self)
     }

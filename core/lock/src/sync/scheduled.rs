@@ -21,11 +21,11 @@ const POISONED: &str = "a panic ends the whole execution";
 std::thread_local! {
     static TAKEN: Cell<u64> = const { Cell::new(0) };
     static SPINS: Cell<bool> = const { Cell::new(false) };
-    static PROBE: Cell<Option<Probe>> = const { Cell::new(None) };
+    static HOOK: Cell<Option<OperationHook>> = const { Cell::new(None) };
 }
 
 /// Receives each operation of the current thread, with its place in the source.
-pub type Probe = fn(&'static Location<'static>, Operation);
+pub type OperationHook = fn(&'static Location<'static>, Operation);
 
 /// What a thread does with the facade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,14 +52,14 @@ pub enum Operation {
     },
 }
 
-/// Installs the probe of the test harness.
-pub fn set_probe(probe: Option<Probe>) {
-    PROBE.set(probe);
+/// Installs the hook of the test harness.
+pub fn set_operation_hook(hook: Option<OperationHook>) {
+    HOOK.set(hook);
 }
 
 fn report(place: &'static Location<'static>, operation: Operation) {
-    if let Some(probe) = PROBE.get() {
-        probe(place, operation);
+    if let Some(hook) = HOOK.get() {
+        hook(place, operation);
     }
 }
 
@@ -272,7 +272,7 @@ impl Board {
 
     pub(crate) fn set(&self, _: &'static str, _: u64, _: Activity) {}
 
-    pub(crate) fn clear(&self, _: &'static str, _: u64) {}
+    pub(crate) fn clear(&self, _: u64) {}
 
     pub(crate) fn read(&self) -> Vec<ThreadActivity> {
         Vec::new()

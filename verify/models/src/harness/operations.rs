@@ -26,7 +26,7 @@ pub(super) fn begin(run: &Arc<Run>) {
     RUN.set(Arc::downgrade(run));
     probe::begin_execution();
     sync::set_spinning(false);
-    sync::set_probe(Some(on_operation));
+    sync::set_operation_hook(Some(on_operation));
 }
 
 fn on_operation(place: Place, operation: Operation) {

@@ -48,7 +48,7 @@ pub(crate) fn soundly<R>(wait: Wait, search: impl Fn() -> R, discard: impl FnOnc
         let is_unsound = is_unsound();
         // A later search on this thread may not use this harness.
         sync::begin_execution();
-        sync::set_lock_probe(None);
+        sync::set_lock_hook(None);
         (result, is_unsound)
     };
     match run(wait) {
