@@ -3,7 +3,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `log-N.biglock` | a [segment](log::segment) of the log: everything written from write N on |
-//! | `log.next` | the file for the next segment, [prepared](log::spare) while the log is busy |
+//! | `log.next` | the file for the next segment, [prepared](log::segment::Spare) while the log is busy |
 //! | `*.old` | a file that is no longer needed, and will be [recycled](space::recycling) |
 //! | `snapshot-I-T.biglock` | a [snapshot] up to the entry with index I and term T |
 //! | `identity.biglock` | the [identity] of the folder and of its cluster |
@@ -33,7 +33,8 @@
 //! # While it runs
 //!
 //! After a failed read of the log, the next write begins a new segment. So a snapshot that covers
-//! this write lets the storage delete the damaged one. [`presence`] finds a deleted folder.
+//! this write lets the storage delete the damaged one. The [store](snapshot::store) finds a deleted
+//! folder.
 //!
 //! On a full disk, [the log comes first](space::shortage).
 //!
@@ -45,7 +46,7 @@ pub(crate) mod files;
 mod identity;
 pub(crate) mod log;
 mod opening;
-mod presence;
+
 pub(crate) mod salvage;
 pub(crate) mod shared;
 pub(crate) mod sizes;

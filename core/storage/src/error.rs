@@ -63,7 +63,7 @@ impl StorageError {
     /// Whether a full disk is its cause. The storage may have kept a part of the data.
     #[doc(hidden)]
     pub fn lacks_room(&self) -> bool {
-        self.is_refusal || self.source.as_deref().is_some_and(|it| means_no_room(it))
+        self.is_refusal || self.source.as_deref().is_some_and(|why| means_no_room(why))
     }
 
     /// An error whose remedy is left out where the node solves the problem itself.

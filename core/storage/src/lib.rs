@@ -1,4 +1,12 @@
 //! The storage of a node: everything that must survive a crash.
+//!
+//! | to | use |
+//! |---|---|
+//! | keep term, vote, log and snapshots in a folder | [`DiskStorage`] |
+//! | test without a disk | [`MemoryStorage`] |
+//! | write a storage of your own | [`Storage`], and [`WithSnapshotFiles`] for its snapshots |
+//!
+//! The page of the private module `disk` explains the files, and what happens after a crash.
 
 #![forbid(unsafe_code)]
 

@@ -15,10 +15,10 @@ use super::error::StorageError;
 /// Only one thread uses it at a time, without the node's lock. Its methods may block.
 ///
 /// A storage receives each change as a [`Batch`], and returns the sum of them as [`Stored`].
-/// [`Outside`] shows that the calling thread holds no lock, and [`codec`](biglock_base::codec) turns a
-/// batch into bytes. Only `load` and `write` are required.
+/// [`Outside`] shows that the calling thread holds no lock, and [`codec`](biglock_base::codec)
+/// turns a batch into bytes. Only `load` and `write` are required.
 /// [`WithSnapshotFiles`](crate::WithSnapshotFiles) adds files for snapshots, and
-/// `check_storage` tests an implementation.
+/// `biglock::contract::check_storage` tests an implementation.
 ///
 /// # Example
 ///
@@ -101,9 +101,8 @@ pub trait Storage: Send {
     }
 
     /// Releases the locks that keep a second storage out, as the end of the process would, and
-    /// writes nothing. A node never calls this. `check_storage`
-    /// does, to see what a crash would leave, and then only drops this storage. By default it does
-    /// nothing.
+    /// writes nothing. A node never calls this. `biglock::contract::check_storage` does, to see
+    /// what a crash would leave, and then only drops this storage. By default it does nothing.
     fn release_locks(&mut self) {}
 }
 

@@ -148,7 +148,7 @@ const RULES: &[Rule] = &[
         words: &["try_lock"],
         within: "",
         // The lock of a folder, against a second process. No thread waits for it.
-        except: &["storage/disk/files/lock.rs"],
+        except: &["storage/disk/files.rs"],
         why: "an attempt to lock adds a second path, which no model checks",
         bad: (
             "lock/monitor.rs",

@@ -4,19 +4,21 @@
 //! writes the log must not wait for that, because votes wait for that thread. A large file is freed
 //! in many jobs, so the next segment does not wait for it either.
 
-use std::io;
 use std::time::Duration;
+use std::{io, mem};
 
 use biglock_base::Time;
 use biglock_lock::WaitState;
+use biglock_lock::sync::{JoinHandle, spawn};
 
-use super::log::spare::{self, Prepared, Spare};
+use super::log::segment::{self, Prepared, Spare};
 use super::shared::{DiskState, Retired, Shared, WaiterKind};
 use super::snapshot::format;
+use super::space::large_files::{self, Shrinking};
 use super::space::pace::Growth;
 use super::space::recycled_files::{Kind, RecycledFile};
-use super::space::removal::{self, Shrinking};
-use super::space::{recycling, zeros};
+use super::space::recycling;
+use crate::StorageError;
 
 /// While there are old files, the thread checks so often whether the log is idle.
 const IDLE_CHECK: Duration = Duration::from_millis(250);
@@ -34,12 +36,38 @@ enum Job {
     Free(RecycledFile),
 }
 
+/// Starts the thread.
+pub(super) fn start(shared: &Shared) -> Result<JoinHandle, StorageError> {
+    let shared = shared.for_thread("storage");
+    spawn("storage", move || run(&shared, true)).map_err(|cause| {
+        let remedy = "raise the limit on threads for this user";
+        StorageError::new(format!("can't start a thread: {cause} ({remedy})"))
+    })
+}
+
+/// Closes the storage and joins its `thread`. Without one, it runs the last jobs itself. Nothing
+/// changes the folder after this, so another storage can open it.
+pub(super) fn close(shared: &Shared, thread: Option<JoinHandle>) {
+    shared.close();
+    match thread {
+        Some(thread) => _ = thread.join(),
+        None => run(shared, false),
+    }
+    // The files are closed without the lock.
+    drop(shared.enter("release the files", |state| {
+        let log = (mem::take(&mut state.index), state.long_record.take());
+        (log, state.spare.take(), state.receiving.take())
+    }));
+    // The next process deletes those that are left.
+    let _ = recycling::delete_all(&*shared.folder);
+}
+
 /// Runs jobs until the storage closes. Unless it `waits`, it also returns when no job is due.
 pub(super) fn run(shared: &Shared, waits: bool) {
     let mut unlinked: Vec<Shrinking> = Vec::new();
     while let Some(job) = next_job(shared, !unlinked.is_empty(), waits) {
         if let Err(error) = run_job(shared, job, &mut unlinked) {
-            removal::report(&*shared.folder, &error);
+            large_files::report(&*shared.folder, &error);
         }
     }
 }
@@ -56,11 +84,8 @@ fn next_job(shared: &Shared, is_shrinking: bool, waits: bool) -> Option<Job> {
             // Only this thread adds old files.
             let check = (!section.recycled.is_empty()).then(|| now + IDLE_CHECK);
             let due = move |state: &DiskState, now| {
-                if state.closed || state.has_request() || check.is_some_and(|at| at <= now) {
-                    WaitState::Ready(())
-                } else {
-                    WaitState::NotBefore(check)
-                }
+                let is_time = check.is_some_and(|at| at <= now);
+                WaitState::ready_if(state.closed || state.has_request() || is_time, check)
             };
             section.wait_checked(WaiterKind::Background, "a job of the storage", due);
         }
@@ -100,7 +125,7 @@ fn run_job(shared: &Shared, job: Job, unlinked: &mut Vec<Shrinking>) -> io::Resu
             let mut names = retired.segments;
             names.extend(format::complete_before(&*shared.folder, retired.before)?);
             for surplus in recycling::keep(shared, names)? {
-                unlinked.extend(removal::unlink(shared, &surplus)?);
+                unlinked.extend(large_files::unlink(shared, &surplus)?);
             }
         }
         Job::Prepare(length) => prepare_spare(shared, length),
@@ -122,7 +147,7 @@ fn prepare_spare(shared: &Shared, length: u64) {
             // Users filter by this target.
             const TARGET: &str = "biglock::storage::disk::spare";
             tracing::debug!(target: TARGET, "can't prepare the next file of the log: {error}");
-            let _ = shared.folder.remove(spare::NAME);
+            let _ = shared.folder.remove(segment::SPARE);
             Spare::Failed
         }
     };
@@ -130,10 +155,10 @@ fn prepare_spare(shared: &Shared, length: u64) {
 }
 
 fn create_spare(shared: &Shared, length: u64) -> io::Result<Prepared> {
-    let mut file = recycling::recycle_or_create(shared, Kind::Segment, spare::NAME)?;
+    let mut file = recycling::recycle_or_create(shared, Kind::Segment, segment::SPARE)?;
     let mut pacer = shared.pacer();
     pacer.growth = GROWTH;
-    let used = zeros::extend(shared, &mut *file, length, &mut pacer)?;
+    let used = large_files::extend(shared, &mut *file, length, &mut pacer)?;
     Ok(Prepared {
         file,
         length: length.max(used),

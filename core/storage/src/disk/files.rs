@@ -1,11 +1,12 @@
 //! The files of a node's folder, behind traits, so that tests can use a disk that fails.
 
-pub(super) mod lock;
-
-use std::fs::{self, OpenOptions};
+use std::fmt;
+use std::fs::{self, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
-use std::path::{Path, PathBuf};
-use std::{fmt, path};
+use std::path::{self, Path, PathBuf};
+
+use super::error::failed;
+use crate::StorageError;
 
 /// An open file.
 pub trait File: Read + Write + Seek + Send + fmt::Debug {
@@ -113,6 +114,15 @@ impl RealFolder {
         // A relative path must not change its meaning with the current folder of the process.
         let path = path::absolute(path)?;
         Ok(RealFolder { path, anchor: None })
+    }
+
+    /// Creates the folder of a storage if necessary, and locks these files in it.
+    pub(super) fn lock(path: &Path, names: &[&str]) -> Result<(Self, Vec<FileLock>), StorageError> {
+        let remedy = "choose a path where this user may create files";
+        let folder = RealFolder::make(path)
+            .map_err(|cause| failed("make the folder", path, cause, remedy))?;
+        let locks = names.iter().map(|name| FileLock::take(path, name));
+        Ok((folder, locks.collect::<Result<_, _>>()?))
     }
 
     /// From now on the folder is [in place](Folder::is_in_place) as long as it has this very file.
@@ -233,4 +243,37 @@ fn sync(folder: &Path) -> io::Result<()> {
         return Ok(());
     }
     fs::File::open(folder)?.sync_all()
+}
+
+/// The file whose lock keeps a second storage out of a folder.
+pub(crate) const LOCK: &str = "lock";
+
+/// A file that is locked as long as this value exists.
+pub(crate) struct FileLock(fs::File);
+
+impl FileLock {
+    /// Locks a file of the folder, which it creates if necessary.
+    fn take(folder: &Path, name: &str) -> Result<FileLock, StorageError> {
+        let path = folder.join(name);
+        let remedy = "check that this user may write to the folder";
+        let fail = |cause| failed("lock", &path, cause, remedy);
+        let opened = read_write().create(true).truncate(false).open(&path);
+        let file = opened.map_err(fail)?;
+        match file.try_lock() {
+            Ok(()) => Ok(FileLock(file)),
+            Err(TryLockError::WouldBlock) => Err(StorageError::new(format!(
+                "{} is in use: another node runs on it; stop that one, or give this one a folder of its own",
+                folder.display()
+            ))),
+            Err(TryLockError::Error(cause)) => Err(fail(cause)),
+        }
+    }
+}
+
+/// Closing the file is not enough. A child process that another thread starts has a copy of the
+/// descriptor until its `exec`, and the lock lasts as long as any copy.
+impl Drop for FileLock {
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
 }

@@ -4,8 +4,8 @@ pub(super) mod index;
 pub(super) mod reader;
 pub(super) mod record;
 pub(crate) mod recovery;
-pub(crate) mod replay;
+
 pub(crate) mod segment;
-pub(super) mod spare;
+
 pub(crate) mod state;
 pub(crate) mod write_numbers;

@@ -8,11 +8,9 @@ use biglock_lock::Clock;
 use biglock_raft::{NodeId, Position};
 
 use super::error::{REPLACE, damaged, failed, unreadable, unwritable};
-use super::files::lock::{FileLock, LOCK};
-use super::files::{Folder, RealFolder};
+use super::files::{Folder, LOCK, RealFolder};
 use super::log::recovery::{self, Recovered};
 use super::log::segment::{self, Segment};
-use super::log::spare;
 use super::log::state::State;
 use super::log::write_numbers::{self, LastWrites, WriteNumbers};
 use super::shared::Shared;
@@ -20,9 +18,17 @@ use super::sizes::Sizes;
 use super::snapshot::format;
 use super::snapshot::store::Snapshots;
 use super::space::shortage::with_room;
-use super::space::{recycling, removal};
+use super::space::{large_files, recycling};
 use super::storage::{DiskStorage, take_unneeded};
 use crate::{StorageError, compat};
+
+/// Users may delete the lock file, because it seems to be left from a crash. So a file of the
+/// storage is locked, too. Windows would refuse the writes of the storage itself to that file.
+const LOCKED: &[&str] = if cfg!(windows) {
+    &[LOCK]
+} else {
+    &[LOCK, write_numbers::FILE]
+};
 
 impl DiskStorage {
     /// Opens the folder of a node. If the folder does not exist or is empty, creates the storage of
@@ -44,11 +50,7 @@ impl DiskStorage {
         path: impl AsRef<Path>,
         id: impl Into<NodeId>,
     ) -> Result<DiskStorage, StorageError> {
-        let path = path.as_ref();
-        let remedy = "choose a path where this user may create files";
-        let mut folder = RealFolder::make(path)
-            .map_err(|cause| failed("make the folder", path, cause, remedy))?;
-        let locks = lock_folder(path)?;
+        let (mut folder, locks) = RealFolder::lock(path.as_ref(), LOCKED)?;
         folder.recognize_by(write_numbers::FILE);
         let (sizes, clock) = (Sizes::default(), Clock::monotonic());
         let mut storage = DiskStorage::open_in(Arc::new(folder), id.into(), sizes, clock)?;
@@ -117,21 +119,6 @@ impl DiskStorage {
     }
 }
 
-/// Locks the folder for this process. Users may delete the lock file, because it seems to be left
-/// from a crash. So the lock applies to a file of the storage, too.
-fn lock_folder(folder: &Path) -> Result<Vec<FileLock>, StorageError> {
-    // Windows would refuse the writes of the storage itself to a file that is locked here.
-    let names: &[&str] = if cfg!(windows) {
-        &[LOCK]
-    } else {
-        &[LOCK, write_numbers::FILE]
-    };
-    names
-        .iter()
-        .map(|name| FileLock::take(folder, name))
-        .collect()
-}
-
 /// Creates the log of a new node. Returns the number of its first write.
 fn create_log(
     folder: &dyn Folder,
@@ -196,14 +183,14 @@ fn continue_log(
 fn delete_leftovers(shared: &Shared, segments: Vec<String>, latest: Position) {
     let folder = &*shared.folder;
     let _ = folder.remove(segment::UNFINISHED);
-    let _ = folder.remove(spare::NAME);
-    let remove = |name: &String| removal::remove(shared, name);
+    let _ = folder.remove(segment::SPARE);
+    let remove = |name: &String| large_files::remove(shared, name);
     let results = [
         recycling::delete_all(folder),
         recycling::keep(shared, segments).and_then(|surplus| surplus.iter().try_for_each(remove)),
         Snapshots::new(shared).delete_others(latest),
     ];
     for error in results.into_iter().filter_map(Result::err) {
-        removal::report(folder, &error);
+        large_files::report(folder, &error);
     }
 }

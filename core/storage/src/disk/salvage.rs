@@ -14,7 +14,7 @@ use biglock_raft::{Entry, HardState, Members, NodeId, Position, Suffix, Term};
 
 use super::error::{other_owner, refused, unknown_format, unreadable, unwritable};
 use super::files::{Folder, RealFolder};
-use super::log::record::{HEADER, Header};
+use super::log::record::{self, HEADER};
 use super::log::segment::{self, Segment};
 use super::log::state::{Change, State};
 use super::log::write_numbers::{self, WriteNumbers};
@@ -147,7 +147,7 @@ impl Scan {
         // The record with the state has the number of the write before the first.
         let mut expected = first.saturating_sub(1);
         let end = next.unwrap_or(first + (bytes.len() / HEADER) as u64);
-        while let Some((number, payload)) = next_record(&mut rest, salt, expected..end) {
+        while let Some((number, payload)) = record::find(&mut rest, salt, expected..end) {
             if number > expected {
                 if expected < first && number == first {
                     self.damage.push(format!("{name}: its first record"))
@@ -232,10 +232,8 @@ impl Scan {
         let store = Snapshots::new(&Shared::new(folder, Sizes::default(), Clock::monotonic()));
         for last in candidates.into_iter().rev() {
             let data = store.open(last).map_err(io::Error::other);
-            if data
-                .and_then(|mut data| io::copy(&mut data, &mut io::sink()))
-                .is_ok()
-            {
+            let read = data.and_then(|mut data| io::copy(&mut data, &mut io::sink()));
+            if read.is_ok() {
                 return Ok(last);
             }
             self.last = self.last.max(last.index);
@@ -278,28 +276,4 @@ impl Scan {
         folder.create(write_numbers::FILE)?;
         Segment::create(folder, &State::new(id), &changes).map(drop)
     }
-}
-
-/// The next sound record with one of these numbers that begins anywhere in `rest`. Removes it from
-/// `rest`, with all that precedes it.
-fn next_record<'a>(
-    rest: &mut &'a [u8],
-    salt: u32,
-    numbers: std::ops::Range<u64>,
-) -> Option<(u64, &'a [u8])> {
-    while let Some((header, after)) = rest.split_first_chunk::<HEADER>() {
-        // Checksums take longer, so they come last. No payload is empty, and most bytes are zeros.
-        if numbers.contains(&u64::from_be_bytes(*header.first_chunk()?))
-            && header[8..16] != [0; 8]
-            && let Some(header) = Header::read(salt, header)
-            && let Ok(length) = usize::try_from(header.length)
-            && let Some((payload, after)) = after.split_at_checked(length)
-            && header.fits(salt, payload)
-        {
-            *rest = after;
-            return Some((header.number, payload));
-        }
-        *rest = &rest[1..];
-    }
-    None
 }

@@ -14,13 +14,12 @@
 use std::sync::Arc;
 use std::{fmt, io};
 
-use biglock_lock::{Clock, Outside};
-use biglock_lock::{Guarded, Monitor, Section, WaitState};
+use biglock_lock::{Clock, Guarded, Monitor, Outside, Section, WaitState};
 use biglock_raft::{Position, Suffix};
 
 use super::files::Folder;
 use super::log::index::{Index, Place};
-use super::log::spare::{Prepared, Spare};
+use super::log::segment::{Prepared, Spare};
 use super::sizes::Sizes;
 use super::snapshot::blocks::Receiving;
 use super::space::pace::{Load, Pacer};
@@ -122,9 +121,9 @@ impl Guarded for DiskState {
         }
     }
 
-    fn concerns(audience: WaiterKind, before: &Digest, now: &Digest) -> bool {
+    fn concerns(kind: WaiterKind, before: &Digest, now: &Digest) -> bool {
         let closes = now.closed && !before.closed;
-        match audience {
+        match kind {
             WaiterKind::Background => closes || (now.has_request && !before.has_request),
             WaiterKind::Pausing => closes || (now.log_lacks_room && !before.log_lacks_room),
             WaiterKind::Closing if now.log_lacks_room => now.is_quiet && !before.is_quiet,
@@ -215,13 +214,8 @@ impl Shared {
         let (prepared, retired) = self.enter("make room for the log", |section| {
             section.log_lacks_room = true;
             section.shortages += 1;
-            let ended = |state: &DiskState, _| {
-                if state.is_quiet() || state.closed {
-                    WaitState::Ready(())
-                } else {
-                    WaitState::NotBefore(None)
-                }
-            };
+            let ended =
+                |state: &DiskState, _| WaitState::ready_if(state.is_quiet() || state.closed, None);
             section.wait_checked(WaiterKind::Closing, "the end of other work on files", ended);
             section.recycled.clear();
             (section.spare.take(), section.retired.take())
@@ -257,13 +251,9 @@ impl Shared {
                 return section.check_room();
             }
             let end = section.now() + section.now().since(begin) * pacer.pause;
-            let is_cut_short = |state: &DiskState| state.closed || state.log_lacks_room;
             let ended = move |state: &DiskState, now| {
-                if is_cut_short(state) || end <= now {
-                    WaitState::Ready(())
-                } else {
-                    WaitState::NotBefore(Some(end))
-                }
+                let is_cut_short = state.closed || state.log_lacks_room;
+                WaitState::ready_if(is_cut_short || end <= now, Some(end))
             };
             section.wait_checked(WaiterKind::Pausing, "the end of a pause for the log", ended);
             section.check_room()
@@ -274,10 +264,8 @@ impl Shared {
     pub(super) fn close(&self) {
         self.enter("close the storage", |section| {
             section.closed = true;
-            let ended = |state: &DiskState, _| match state.changes {
-                0 => WaitState::Ready(()),
-                _ => WaitState::NotBefore(None),
-            };
+            let ended = |state: &DiskState, _| WaitState::ready_if(state.changes == 0, None);
+
             section.wait_checked(
                 WaiterKind::Closing,
                 "the end of all changes of files",
@@ -321,7 +309,7 @@ impl Drop for ChangeGuard {
 
 /// The [priority](Shared::take_priority) of the log.
 #[must_use]
-pub(super) struct Priority(Shared);
+pub(crate) struct Priority(Shared);
 
 impl Drop for Priority {
     fn drop(&mut self) {

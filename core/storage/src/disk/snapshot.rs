@@ -5,6 +5,5 @@
 
 pub(super) mod blocks;
 pub(super) mod format;
-mod reader;
 pub(crate) mod store;
-mod writer;
+mod stream;

@@ -1,24 +1,22 @@
 //! [`WithSnapshotFiles`]: the snapshot files of a `DiskStorage` beside the log of another storage.
 
+use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
-use std::{fmt, mem};
 
-use biglock_lock::Monitor;
-use biglock_lock::sync::{JoinHandle, spawn};
-use biglock_lock::{Clock, Outside};
+use biglock_lock::sync::JoinHandle;
+use biglock_lock::{Clock, Monitor, Outside};
 use biglock_raft::{Batch, Entry, Identity, Stored};
 
 use super::background;
-use super::error::{failed, refused, unreadable};
-use super::files::lock::{FileLock, LOCK};
-use super::files::{Folder, RealFolder};
+use super::error::{refused, unreadable};
+use super::files::{FileLock, Folder, LOCK, RealFolder};
 use super::log::segment;
 use super::shared::{DiskState, Shared};
 use super::sizes::Sizes;
 use super::snapshot::format;
 use super::snapshot::store::Snapshots;
-use super::space::{recycling, removal, shortage};
+use super::space::{large_files, recycling, shortage};
 use crate::{LogReader, SnapshotStore, Storage, StorageError};
 
 /// Adds the snapshot files of [`DiskStorage`](crate::DiskStorage) to a storage of your own.
@@ -48,7 +46,7 @@ pub struct WithSnapshotFiles<S> {
     /// The thread that frees old files. `None` after the folder was closed.
     thread: Option<JoinHandle>,
     /// Held while the folder is in use.
-    lock: Option<FileLock>,
+    locks: Vec<FileLock>,
 }
 
 impl<S: Storage> WithSnapshotFiles<S> {
@@ -58,14 +56,10 @@ impl<S: Storage> WithSnapshotFiles<S> {
     /// # Errors
     /// If the folder cannot be created, is in use, or is that of a `DiskStorage`.
     pub fn open(storage: S, path: impl AsRef<Path>) -> Result<Self, StorageError> {
-        let path = path.as_ref();
-        let remedy = "choose a path where this user may create files";
-        let folder = RealFolder::make(path)
-            .map_err(|cause| failed("make the folder", path, cause, remedy))?;
-        let lock = FileLock::take(path, LOCK)?;
+        let (folder, locks) = RealFolder::lock(path.as_ref(), &[LOCK])?;
         let (sizes, clock) = (Sizes::default(), Clock::monotonic());
         let mut files = Self::open_in(storage, Arc::new(folder), sizes, clock)?;
-        files.lock = Some(lock);
+        files.locks = locks;
         Ok(files)
     }
 
@@ -84,20 +78,15 @@ impl<S: Storage> WithSnapshotFiles<S> {
         }
         // Before the thread could overwrite one of them.
         if let Err(error) = recycling::delete_all(&*folder) {
-            removal::report(&*folder, &error);
+            large_files::report(&*folder, &error);
         }
         let shared = Shared::new(folder, sizes, clock);
-        let own = shared.for_thread("storage");
-        let thread = spawn("storage", move || background::run(&own, true)).map_err(|cause| {
-            let remedy = "raise the limit on threads for this user";
-            StorageError::new(format!("can't start a thread: {cause} ({remedy})"))
-        })?;
         Ok(WithSnapshotFiles {
+            thread: Some(background::start(&shared)?),
             storage,
             shared,
             stores_snapshots: false,
-            thread: Some(thread),
-            lock: None,
+            locks: Vec::new(),
         })
     }
 
@@ -145,7 +134,7 @@ impl<S: Storage> Storage for WithSnapshotFiles<S> {
         if stored.is_whole()
             && let Err(error) = files.delete_others(latest)
         {
-            removal::report(&*self.shared.folder, &error);
+            large_files::report(&*self.shared.folder, &error);
         }
         Ok(stored)
     }
@@ -187,8 +176,7 @@ impl<S: Storage> Storage for WithSnapshotFiles<S> {
 
     fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
         self.stores_snapshots = true;
-        let shared = self.shared.for_thread("transfer");
-        Some(Arc::new(Snapshots::new(&shared)))
+        Some(Snapshots::store(&self.shared))
     }
 
     fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
@@ -197,26 +185,16 @@ impl<S: Storage> Storage for WithSnapshotFiles<S> {
 
     fn release_locks(&mut self) {
         self.close();
-        self.lock = None;
+        self.locks.clear();
         self.storage.release_locks();
     }
 }
 
 impl<S> WithSnapshotFiles<S> {
-    /// Nothing changes the folder after this, so another storage can open it.
     fn close(&mut self) {
-        let Some(thread) = self.thread.take() else {
-            return;
-        };
-        self.shared.close();
-        thread.join();
-        // The file is closed without the lock.
-        let shared = &self.shared;
-        drop(shared.enter("release the partial snapshot", |state| {
-            mem::take(&mut state.receiving)
-        }));
-        // The next process deletes those that are left.
-        let _ = recycling::delete_all(&*shared.folder);
+        if self.thread.is_some() {
+            background::close(&self.shared, self.thread.take());
+        }
     }
 }
 

@@ -3,23 +3,20 @@
 use std::sync::Arc;
 use std::{fmt, io, mem};
 
-use biglock_lock::Monitor;
-use biglock_lock::Outside;
-use biglock_lock::sync::{JoinHandle, spawn};
+use biglock_lock::sync::JoinHandle;
+use biglock_lock::{Monitor, Outside};
 use biglock_raft::{Batch, Identity, Stored};
 
 use super::error::{misused, unwritable};
-use super::files::lock::FileLock;
+use super::files::FileLock;
 use super::log::index::Index;
 use super::log::reader::Reader;
 use super::log::recovery;
-use super::log::segment::{self, Segment};
-use super::log::spare::Prepared;
+use super::log::segment::{self, Prepared, Segment};
 use super::log::state::{Change, Progress, State};
 use super::log::write_numbers::WriteNumbers;
 use super::shared::{DiskState, Shared};
 use super::snapshot::store::Snapshots;
-use super::space::recycling;
 use super::space::shortage::with_room;
 use super::{background, identity};
 use crate::error::means_no_room;
@@ -84,12 +81,7 @@ impl DiskStorage {
     /// Starts the background thread. Call it once.
     #[doc(hidden)]
     pub fn start_thread(&mut self) -> Result<(), StorageError> {
-        let shared = self.shared.for_thread("storage");
-        let thread = spawn("storage", move || background::run(&shared, true));
-        self.thread = Some(thread.map_err(|cause| {
-            let remedy = "raise the limit on threads for this user";
-            StorageError::new(format!("can't start a thread: {cause} ({remedy})"))
-        })?);
+        self.thread = Some(background::start(&self.shared)?);
         Ok(())
     }
 
@@ -231,21 +223,9 @@ impl fmt::Debug for DiskStorage {
     }
 }
 
-/// Nothing changes the folder after this, so another storage can open it.
 impl Drop for DiskStorage {
     fn drop(&mut self) {
-        self.shared.close();
-        self.run_jobs();
-        if let Some(thread) = self.thread.take() {
-            thread.join();
-        }
-        // The files are closed without the lock.
-        drop(self.shared.enter("release the files", |state| {
-            let log = (mem::take(&mut state.index), state.long_record.take());
-            (log, state.spare.take(), state.receiving.take())
-        }));
-        // The next process deletes those that are left.
-        let _ = recycling::delete_all(&*self.shared.folder);
+        background::close(&self.shared, self.thread.take());
     }
 }
 
@@ -310,8 +290,7 @@ impl Storage for DiskStorage {
 
     fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
         self.stores_snapshots = true;
-        let shared = self.shared.for_thread("transfer");
-        Some(Arc::new(Snapshots::new(&shared)))
+        Some(Snapshots::store(&self.shared))
     }
 
     fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {

@@ -20,11 +20,11 @@ use biglock_raft::{
 use bytes::Bytes;
 
 use super::files::{File, Folder, RealFolder};
+use super::log::segment;
 use super::log::write_numbers::{self, WriteNumbers};
-use super::log::{segment, spare};
 use super::shared::Shared;
 use super::sizes::{BLOCK, Sizes};
-use super::space::removal;
+use super::space::large_files;
 use super::{DiskStorage, background};
 use crate::{SnapshotStore, Storage, StorageError};
 pub(crate) use fake_disk::FakeDisk;

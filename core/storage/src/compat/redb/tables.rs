@@ -21,7 +21,7 @@ use biglock_raft::{Entry, NodeId, Position, Snapshot, SnapshotHead, Stored, Term
 use redb::{Database, ReadOnlyTable, ReadableDatabase, TableDefinition, TableError, TableHandle};
 
 use crate::disk::error::{other_owner, unknown_format};
-use crate::disk::log::replay::{check_term, missing};
+use crate::disk::log::recovery::{check_term, missing};
 use crate::disk::log::state::{Progress, State};
 
 type Definition<K> = TableDefinition<'static, K, &'static [u8]>;

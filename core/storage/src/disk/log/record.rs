@@ -13,6 +13,7 @@
 //! segment, and neither does an old block of the disk.
 
 use std::io::{self, Read};
+use std::ops::Range;
 
 use biglock_base::codec;
 use serde::Serialize;
@@ -45,7 +46,7 @@ impl Header {
     }
 
     /// Whether this is the payload that belongs to the header.
-    pub(crate) fn fits(&self, salt: u32, payload: &[u8]) -> bool {
+    fn fits(&self, salt: u32, payload: &[u8]) -> bool {
         payload.len() as u64 == self.length && checksum_of(salt, payload) == self.checksum
     }
 }
@@ -80,29 +81,31 @@ pub(crate) fn read(file: &mut impl Read, salt: u32) -> io::Result<Option<(Header
     Ok(header.fits(salt, &payload).then_some((header, payload)))
 }
 
-/// The number of a sound record after `number` that begins anywhere in `bytes`, if there is one.
-/// The numbers of a segment have no gaps.
-pub(crate) fn find_after(number: u64, salt: u32, bytes: &[u8]) -> Option<u64> {
-    let last = number + (bytes.len() / HEADER) as u64;
-    let mut from = 0;
+/// The next sound record with one of these numbers that begins anywhere in `rest`. Removes it from
+/// `rest`, with all that precedes it.
+pub(crate) fn find<'a>(
+    rest: &mut &'a [u8],
+    salt: u32,
+    numbers: Range<u64>,
+) -> Option<(u64, &'a [u8])> {
     loop {
-        // Most bytes are zeros. The number of a record is greater than zero, so a record begins at
-        // most 7 bytes before the first byte that is not zero.
-        let zeros = bytes[from..].iter().position(|byte| *byte != 0)?;
-        from += zeros.saturating_sub(7);
-        let rest = &bytes[from..];
-        let header: &[u8; HEADER] = rest.first_chunk()?;
-        let found = u64::from_be_bytes(*header.first_chunk()?);
+        // Most bytes are zeros. No payload is empty, so a record begins at most 15 bytes before the
+        // first byte that is not zero.
+        let zeros = rest.iter().position(|byte| *byte != 0)?;
+        *rest = &rest[zeros.saturating_sub(15)..];
+        let (header, after) = rest.split_first_chunk::<HEADER>()?;
         // Checksums take longer, so they come last.
-        if (number + 1..=last).contains(&found)
+        if numbers.contains(&u64::from_be_bytes(*header.first_chunk()?))
+            && header[8..16] != [0; 8]
             && let Some(header) = Header::read(salt, header)
             && let Ok(length) = usize::try_from(header.length)
-            && let Some(payload) = rest[HEADER..].get(..length)
+            && let Some((payload, after)) = after.split_at_checked(length)
             && header.fits(salt, payload)
         {
-            return Some(found);
+            *rest = after;
+            return Some((header.number, payload));
         }
-        from += 1;
+        *rest = &rest[1..];
     }
 }
 

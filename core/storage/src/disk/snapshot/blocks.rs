@@ -65,7 +65,7 @@ fn checksum(number: u64, block: &[u8]) -> [u8; CHECKSUM] {
     checksum_of(number as u32, block).to_be_bytes()
 }
 
-/// A file that does not have all its blocks yet. A [writer](super::writer) continues it.
+/// A file that does not have all its blocks yet. A [writer](super::stream::Writer) continues it.
 #[derive(Debug)]
 pub(super) struct Unfinished {
     pub(super) blocks: BlockFile,

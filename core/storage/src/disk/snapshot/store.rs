@@ -1,6 +1,7 @@
 //! Saves, opens, receives and deletes the snapshots of a folder.
 
 use std::io::{self, Read, Write};
+use std::sync::Arc;
 
 use biglock_raft::{PartialSnapshot, Position, Snapshot, SnapshotHead};
 
@@ -8,15 +9,14 @@ use super::blocks::{BlockFile, Receiving, Unfinished};
 use super::format::{
     COMPLETE, UNFINISHED, encode_head, name, partial_name, partial_position, position, read_head,
 };
-use super::reader::Reader;
-use super::writer::Writer;
-use crate::disk::error::{damaged, misused, unreadable, unsaved};
+use super::stream::{Reader, Writer};
+use crate::disk::error::{damaged, misused, unreadable, unsaved, vanished};
 use crate::disk::files::File;
-use crate::disk::presence;
+use crate::disk::log::segment;
 use crate::disk::shared::{ChangeGuard, Shared};
+use crate::disk::space::large_files;
 use crate::disk::space::recycled_files::Kind;
 use crate::disk::space::recycling::{self, ReadGuard};
-use crate::disk::space::{removal, zeros};
 use crate::error::means_no_room;
 use crate::{SnapshotData, SnapshotStore, StorageError};
 
@@ -34,6 +34,11 @@ impl Snapshots {
     pub(crate) fn new(shared: &Shared) -> Snapshots {
         let shared = shared.clone();
         Snapshots { shared }
+    }
+
+    /// The store that a node uses.
+    pub(crate) fn store(shared: &Shared) -> Arc<dyn SnapshotStore> {
+        Arc::new(Snapshots::new(&shared.for_thread("transfer")))
     }
 
     /// Writes a snapshot whose data is in memory, durably.
@@ -103,7 +108,7 @@ impl Snapshots {
     fn delete(&self, which: impl Fn(&str) -> bool) -> io::Result<()> {
         let names = self.shared.folder.names()?;
         let mut old = names.iter().filter(|name| which(name));
-        old.try_for_each(|name| removal::remove(&self.shared, name))
+        old.try_for_each(|name| large_files::remove(&self.shared, name))
     }
 
     /// Writes the head at the beginning of a file. The blocks follow it.
@@ -123,10 +128,10 @@ impl Snapshots {
         let mut file = data.blocks.file;
         if length >= shared.sizes.piece as u64 {
             let headroom = length.min(shared.sizes.headroom);
-            zeros::extend(shared, &mut *file, end + headroom, &mut data.pacer)?;
+            large_files::extend(shared, &mut *file, end + headroom, &mut data.pacer)?;
         }
         // A recycled file may have old bytes behind the data, too.
-        removal::shorten(shared, file, end)
+        large_files::shorten(shared, file, end)
     }
 
     /// Makes a written file durable, and gives it its final name.
@@ -145,7 +150,7 @@ impl Snapshots {
     /// make room for the next attempt.
     fn discard(&self, name: &str, why: &io::Error) {
         if means_no_room(why) {
-            let _ = removal::remove(&self.shared, name);
+            let _ = large_files::remove(&self.shared, name);
             let _ = recycling::free_all(&self.shared);
         } else {
             let _ = self.shared.folder.remove(name);
@@ -246,7 +251,7 @@ impl SnapshotStore for Snapshots {
                 .inspect_err(|why| self.discard(&partial, why))
                 .map_err(unsaved(&path)),
             None => {
-                let what = format!("the piece at {received} does not continue it");
+                let what = format!("the chunk at {received} does not continue it");
                 Err(misused(&path, what))
             }
         };
@@ -269,8 +274,35 @@ impl SnapshotStore for Snapshots {
             .map_err(unsaved(&self.shared.folder.path(&partial)))
     }
 
+    /// Writes to an open file succeed after its name was deleted, but they end with the process. So
+    /// this checks that the folder, and the segment to which the storage appends, have their names.
+    /// Other errors of the system prove no loss, and are left to the next write.
     fn check_files(&self) -> Result<(), StorageError> {
-        presence::check(&self.shared)
+        let (shared, folder) = (&self.shared, &*self.shared.folder);
+        let last_segment = || {
+            shared.enter("find the last segment", |state| {
+                Some(state.last_segment).filter(|_| !state.closed)
+            })
+        };
+        let Some(first) = last_segment() else {
+            return Ok(());
+        };
+        if !folder.is_in_place() {
+            return Err(vanished(&folder.path("")));
+        }
+        if first == 0 {
+            // The folder has only snapshots, beside the log of another storage.
+            return Ok(());
+        }
+        let name = segment::name(first);
+        let opened = folder.open(&name);
+        let is_missing = opened.is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        // The storage itself may have begun another segment meanwhile, and deleted this one.
+        if is_missing && last_segment() == Some(first) {
+            Err(vanished(&folder.path(&name)))
+        } else {
+            Ok(())
+        }
     }
 
     fn partial(&self) -> Option<PartialSnapshot> {

@@ -11,8 +11,8 @@
 
 use std::io;
 
+use super::large_files;
 use super::recycled_files::{Kind, RecycledFile, stem};
-use super::removal;
 use crate::disk::files::{File, Folder};
 use crate::disk::shared::Shared;
 
@@ -122,7 +122,7 @@ pub(crate) fn recycle(shared: &Shared, kind: Kind, name: &str) -> Option<Box<dyn
 pub(crate) fn free_all(shared: &Shared) -> io::Result<()> {
     let all = shared.enter("take all old files", |state| state.recycled.take_all());
     all.iter()
-        .try_for_each(|old| removal::remove(shared, &old.name))
+        .try_for_each(|old| large_files::remove(shared, &old.name))
 }
 
 /// Frees the end of a file, and keeps the rest.

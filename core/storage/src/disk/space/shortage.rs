@@ -13,7 +13,7 @@ use std::io;
 use super::recycled_files::Kind;
 use super::recycling;
 use crate::disk::files::Folder;
-use crate::disk::log::spare;
+use crate::disk::log::segment;
 use crate::disk::shared::{Priority, Shared};
 use crate::disk::snapshot::format;
 use crate::error::means_no_room;
@@ -37,12 +37,12 @@ pub(crate) fn with_room<T>(
 
 /// Deletes unfinished snapshots, the prepared segment and old files. No other thread takes room
 /// while the result exists. A file that stays is no error: the write may succeed all the same.
-pub(in crate::disk) fn make_room(shared: &Shared) -> Priority {
+pub(crate) fn make_room(shared: &Shared) -> Priority {
     let folder = &*shared.folder;
     let (priority, prepared, retired) = shared.take_priority();
     drop(prepared);
     let segments = retired.segments.iter().map(String::as_str);
-    for name in segments.chain([spare::NAME]) {
+    for name in segments.chain([segment::SPARE]) {
         let _ = folder.remove(name);
     }
     let is_replaced = |name: &str| recycling::is_old(name) && Kind::of(name) == Kind::Snapshot;

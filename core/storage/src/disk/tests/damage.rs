@@ -4,7 +4,7 @@ use super::*;
 
 /// Opens a folder that may be damaged, and returns its contents. If it is refused, the error names
 /// a file and the remedy, and nothing was changed.
-fn look(disk: &FakeDisk, name: &str) -> Option<(Stored, Option<String>)> {
+fn reopen(disk: &FakeDisk, name: &str) -> Option<(Stored, Option<String>)> {
     let before = disk.state();
     match open(disk) {
         Ok(mut storage) => {
@@ -68,7 +68,7 @@ fn a_record_that_is_cut_off_at_any_byte_is_dropped_and_reported() {
                 }
                 disk.put(&name, &cut);
                 disk.put(write_numbers::FILE, &begun);
-                let (found, dropped) = look(&disk, &name_of).expect(&name_of);
+                let (found, dropped) = reopen(&disk, &name_of).expect(&name_of);
                 // The last bytes of a record may be zeros.
                 let complete =
                     whole[at..end].iter().all(|byte| *byte == 0) && (longer || at == end);
@@ -84,7 +84,7 @@ fn a_record_that_is_cut_off_at_any_byte_is_dropped_and_reported() {
         }
         // If it was acknowledged, the same is damage.
         before.put(&name, &whole[..end - 1]);
-        assert_eq!(look(&before, "acknowledged"), None);
+        assert_eq!(reopen(&before, "acknowledged"), None);
     }
 }
 
@@ -115,7 +115,7 @@ fn damage_never_hides_an_acknowledged_write() {
                     None => disk.remove(&name).unwrap(),
                 }
                 let what = format!("{segments:?}: {name}: {what}");
-                match look(&disk, &what) {
+                match reopen(&disk, &what) {
                     Some((found, _)) => {
                         assert!(found == expected, "{what}");
                         sound += 1;
@@ -159,7 +159,7 @@ fn damage_before_the_end_is_no_interrupted_write() {
         flipped[at] ^= 0x10;
         disk.put(&name, &flipped);
         disk.remove(write_numbers::FILE).unwrap();
-        assert_eq!(look(&disk, &format!("byte {at}")), None, "byte {at}");
+        assert_eq!(reopen(&disk, &format!("byte {at}")), None, "byte {at}");
     }
 }
 
@@ -179,7 +179,7 @@ fn a_dropped_write_is_reported_as_possibly_acknowledged() {
         let mut content = disk.content(&name);
         content[storage.segment.end as usize - 1] ^= 1;
         disk.put(&name, &content);
-        let (found, warning) = look(&disk, &name).unwrap();
+        let (found, warning) = reopen(&disk, &name).unwrap();
         assert_eq!(found.hard_state.term, Term(5));
         let warning = warning.expect("the lost vote is reported");
         assert!(

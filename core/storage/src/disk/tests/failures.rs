@@ -180,7 +180,7 @@ fn a_large_file_is_deleted_in_parts() {
         let storage = open(&disk).unwrap();
         let reader = is_read.then(|| storage.snapshots.open(last).unwrap());
         disk.take_tape();
-        removal::remove(&storage.shared, "snapshot-000000000001-1.biglock").unwrap();
+        large_files::remove(&storage.shared, "snapshot-000000000001-1.biglock").unwrap();
         drop(reader);
         disk.sync().unwrap();
         let bytes: Vec<usize> = disk.take_tape().iter().map(|at| at.bytes()).collect();

@@ -157,7 +157,10 @@ fn the_log_fails_only_when_no_other_file_can_give_way() {
         };
         assert!(!error.is_refusal(), "{error}");
         let names = disk.names().unwrap();
-        assert!(names.iter().all(|it| it.contains("biglock")), "{names:?}");
+        assert!(
+            names.iter().all(|name| name.contains("biglock")),
+            "{names:?}"
+        );
         assert!(disk.room() < Some(3_200), "{segments:?}: {:?}", disk.room());
         assert_eq!(last_index_after_a_crash(&disk), last);
     }

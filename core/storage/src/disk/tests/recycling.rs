@@ -37,7 +37,7 @@ fn an_old_segment_becomes_the_next_one_as_it_is() {
         storage.write(&outside(), batch).unwrap();
     }
     let mut next = Vec::new();
-    let mut file = disk.open(spare::NAME).unwrap();
+    let mut file = disk.open(segment::SPARE).unwrap();
     file.read_to_end(&mut next).unwrap();
     assert!(next.starts_with(b"biglock-log"));
 
@@ -209,7 +209,7 @@ fn no_old_file_stays_without_an_open_storage() {
 
 fn retire(shared: &Shared, name: &str) {
     for surplus in keep(shared, vec![name.into()]).unwrap() {
-        removal::remove(shared, &surplus).unwrap();
+        large_files::remove(shared, &surplus).unwrap();
     }
 }
 
@@ -228,6 +228,6 @@ fn a_hard_link_to_a_deleted_file_keeps_its_content() {
     let content = vec![7; 3 * shared.sizes.freed as usize];
     fs::write(&file, &content).unwrap();
     fs::hard_link(&file, &link).unwrap();
-    removal::remove(&shared, "log").unwrap();
+    large_files::remove(&shared, "log").unwrap();
     assert!(!file.exists() && fs::read(link).unwrap() == content);
 }
