@@ -1,8 +1,10 @@
 //! Writes a backup to a file. An incomplete file is deleted, and a complete one never.
 
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
-use std::path::{Path, PathBuf};
+use std::io::{self, ErrorKind, Read, Write};
+use std::path::{self, Path};
+
+use tempfile::{Builder, NamedTempFile};
 
 use super::error::BackupError;
 use super::format::{BackupInfo, Blocks};
@@ -23,103 +25,141 @@ pub fn save(input: impl Read, path: impl AsRef<Path>) -> Result<BackupInfo, Back
         path: path.into(),
         source,
     };
-    let mut partial = PartialFile::beside(path).map_err(failed)?;
+    let partial = create_beside(path).map_err(failed)?;
+    let (mut file, mut unsynced) = (partial.as_file(), 0);
     let mut blocks = Blocks::open(input)?;
     loop {
-        partial.append(&blocks.block).map_err(failed)?;
+        if unsynced >= BYTES_PER_SYNC {
+            unsynced = 0;
+            file.sync_data().map_err(failed)?;
+        }
+        unsynced += blocks.block.len();
+        file.write_all(&blocks.block).map_err(failed)?;
         match blocks.advance() {
             Ok(true) => {}
             Ok(false) => break,
-            // The read only looked for surplus bytes.
+            // The read only checked for surplus bytes.
             Err(BackupError::Input(_)) if blocks.is_at_end() => break,
             Err(why) => return Err(why),
         }
     }
-    partial.publish(path)?;
+    publish(partial, path)?;
     Ok(blocks.head.info())
 }
 
-/// Dropping it deletes the file, unless that is complete.
-struct PartialFile {
-    file: File,
-    path: PathBuf,
-    is_complete: bool,
-    unsynced: usize,
+/// Creates a private file in the folder of `target`. Dropping the result deletes it.
+fn create_beside(target: &Path) -> io::Result<NamedTempFile> {
+    if target.symlink_metadata().is_ok() {
+        return Err(name_is_taken());
+    }
+    // With the ending, a path that names a missing folder fails here, and not after the last byte.
+    let mut path = target.as_os_str().to_owned();
+    path.push(".partial");
+    let path = path::absolute(path)?;
+    let mut prefix = path.file_stem().unwrap_or_default().to_owned();
+    prefix.push(".");
+    let folder = path.parent().unwrap_or(&path);
+    Builder::new()
+        .prefix(&prefix)
+        .suffix(".partial")
+        .tempfile_in(folder)
 }
 
-impl PartialFile {
-    fn beside(target: &Path) -> io::Result<PartialFile> {
-        check_free(target)?;
-        let mut path = target.as_os_str().to_owned();
-        let random = getrandom::u32().map_err(io::Error::other)?;
-        path.push(format!(".{random:08x}.partial"));
-        let mut options = File::options();
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        Ok(PartialFile {
-            file: options.write(true).create_new(true).open(&path)?,
+/// Makes a complete file durable under the name `target`.
+fn publish(mut partial: NamedTempFile, target: &Path) -> Result<(), BackupError> {
+    partial.disable_cleanup(true);
+    let kept = |path: &Path, step: &str, why: io::Error| {
+        let text = format!("cannot {step} {}: {why}", target.display());
+        BackupError::Kept {
             path: path.into(),
-            is_complete: false,
-            unsynced: 0,
-        })
-    }
-
-    fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
-        if self.unsynced >= BYTES_PER_SYNC {
-            self.unsynced = 0;
-            self.file.sync_data()?;
+            source: io::Error::new(why.kind(), text),
         }
-        self.unsynced += bytes.len();
-        self.file.write_all(bytes)
-    }
-
-    fn publish(mut self, target: &Path) -> Result<(), BackupError> {
-        self.is_complete = true;
-        let kept = |path: &Path, step: &str, why: io::Error| {
-            let text = format!("cannot {step} {}: {why}", target.display());
-            BackupError::Kept {
-                path: path.into(),
-                source: io::Error::new(why.kind(), text),
-            }
-        };
-        (self.file.sync_all()).map_err(|why| kept(&self.path, "sync", why))?;
-        rename_if_free(&self.path, target).map_err(|why| kept(&self.path, "create", why))?;
-        sync_folder_of(target).map_err(|why| kept(target, "sync the folder of", why))
-    }
+    };
+    let path = partial.path().to_owned();
+    (partial.as_file().sync_all()).map_err(|why| kept(&path, "sync", why))?;
+    // Some file systems have neither links nor a rename that refuses an existing name.
+    let renamed = partial.persist_noclobber(target).map(drop);
+    let renamed = renamed.or_else(|_| reserve_and_rename(&path, target));
+    renamed.map_err(|why| kept(&path, "create", why))?;
+    sync_folder_of(&path).map_err(|why| kept(target, "sync the folder of", why))
 }
 
-impl Drop for PartialFile {
-    fn drop(&mut self) {
-        if !self.is_complete {
-            let _ = fs::remove_file(&self.path);
-        }
+/// A rename alone would replace a backup that another process has just completed. So an empty file
+/// takes the name first, and only one process can create that.
+fn reserve_and_rename(from: &Path, to: &Path) -> io::Result<()> {
+    match File::create_new(to) {
+        Err(why) if why.kind() == ErrorKind::AlreadyExists => return Err(name_is_taken()),
+        reserved => drop(reserved?),
     }
-}
-
-/// A rename would replace a backup that another process has just completed, and a link does not.
-fn rename_if_free(from: &Path, to: &Path) -> io::Result<()> {
-    if fs::hard_link(from, to).is_ok() {
-        // After an error, the file has both names.
-        let _ = fs::remove_file(from);
-        return Ok(());
-    }
-    // Some file systems have no links.
-    check_free(to)?;
-    fs::rename(from, to)
+    fs::rename(from, to).inspect_err(|_| drop(fs::remove_file(to)))
 }
 
 fn sync_folder_of(file: &Path) -> io::Result<()> {
     // Windows cannot open a folder like a file.
-    match std::path::absolute(file)?.parent().filter(|_| cfg!(unix)) {
+    match file.parent().filter(|_| cfg!(unix)) {
         Some(folder) => File::open(folder)?.sync_all(),
         None => Ok(()),
     }
 }
 
-fn check_free(path: &Path) -> io::Result<()> {
+fn name_is_taken() -> io::Error {
     let why = "it exists already: choose another name";
-    match path.symlink_metadata() {
-        Ok(_) => Err(io::Error::new(io::ErrorKind::AlreadyExists, why)),
-        Err(_) => Ok(()),
+    io::Error::new(ErrorKind::AlreadyExists, why)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+    use std::thread;
+
+    use super::*;
+
+    /// Two writers complete their files at the same moment. One gets the name, and the other one
+    /// keeps its file.
+    fn race(finish: fn(NamedTempFile, &Path) -> bool) {
+        let folder = tempfile::tempdir().unwrap();
+        for round in 0..50 {
+            let (target, start) = (&folder.path().join(round.to_string()), &Barrier::new(2));
+            let files = ["first", "second"].map(|text| {
+                let mut partial = create_beside(target).unwrap();
+                partial.write_all(text.as_bytes()).unwrap();
+                (text, partial)
+            });
+            let [first, second] = thread::scope(|scope| {
+                let writers = files.map(|(text, partial)| {
+                    scope.spawn(move || {
+                        let path = partial.path().to_owned();
+                        start.wait();
+                        (text, path, finish(partial, target))
+                    })
+                });
+                writers.map(|writer| writer.join().unwrap())
+            });
+            assert_ne!(first.2, second.2, "exactly one gets the name");
+            for (text, path, has_name) in [first, second] {
+                assert_eq!(path.exists(), !has_name);
+                let file = if has_name { target } else { &path };
+                assert_eq!(fs::read_to_string(file).unwrap(), text);
+            }
+        }
+    }
+
+    #[test]
+    fn no_backup_replaces_another() {
+        race(|partial, target| publish(partial, target).is_ok());
+    }
+
+    #[test]
+    fn no_backup_replaces_another_on_a_file_system_without_links() {
+        race(|partial, target| reserve_and_rename(&partial.keep().unwrap().1, target).is_ok());
+    }
+
+    #[test]
+    fn a_path_that_names_a_missing_folder_fails_at_once() {
+        let folder = tempfile::tempdir().unwrap();
+        for path in ["missing/", "missing/backup"] {
+            let error = create_beside(&folder.path().join(path)).unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::NotFound, "{path}");
+        }
     }
 }
