@@ -7,13 +7,13 @@ mod calls;
 mod changes;
 mod config;
 mod error;
-mod find_node;
+
 mod fragments;
 mod kv;
-mod kv_parts;
+
 mod pool;
 mod retry;
-mod round_trip;
+
 mod search;
 mod servers;
 pub(crate) mod socket;
@@ -24,8 +24,8 @@ pub use backup::RemoteBackup;
 pub use calls::Client;
 pub use config::ClientConfig;
 pub use error::{ClientError, LastResponse};
-pub use find_node::find_node;
+
 pub use kv::{KvClient, Swapped, kv_reader};
 pub use pool::{ClientPool, PoolCall};
-pub use status_query::QueryError;
+pub use status_query::{QueryError, find_node};
 pub use typed::{TypedClient, TypedClientError, typed_reader};

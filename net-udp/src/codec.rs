@@ -54,18 +54,18 @@
 //!
 //! | kind | name | payload |
 //! |---|---|---|
-//! | 1 | greeting of 1,200 bytes | number (4 bytes), padding |
-//! | 5 | other greeting | number (4), padding up to the length that is tried |
-//! | 6 | greeting reply | number (4), length that arrived (4), size of the receive buffer (4) |
+//! | 1 | handshake of 1,200 bytes | number (4 bytes), padding |
+//! | 5 | other handshake | number (4), padding up to the length that is tried |
+//! | 6 | handshake reply | number (4), length that arrived (4), size of the receive buffer (4) |
 //! | 7 | [`Fragment`] | transfer (8), number (4), total (4), size (2), index (4), the bytes |
 //! | 8 | [`Ack`] | transfer (8), copy (4), latest (4), next (4), a bit per later fragment |
 //!
 //! Before each payload, there is the id of the receiving node, or 0 if a client is the receiver or
 //! does not know the id (8 bytes), and one reserved byte. A datagram is dropped unless that is 0.
 //!
-//! Release 0.1.0 decodes the first greeting as a status request, because it ignores the padding and
-//! the sender of one, and answers with a status report. So a sender learns that a node does not
-//! know transfers, and sends it no fragments.
+//! Release 0.1.0 decodes the first handshake as a status request, because it ignores the padding
+//! and the sender of one, and answers with a status report. So a sender learns that a node does not
+//! support fragments, and sends it no fragments.
 //!
 //! The fragments together are the [`Content`]: the kind of the message (1 byte) and its payload, as
 //! in a datagram. Raft messages have no receiver's id before them, and each length has 4 bytes.
@@ -112,11 +112,10 @@
 //!
 //! A status request with a forged source address makes a node send its answer to that address. The
 //! request is as long as the longest answer, so an attacker gains no amplification. A client
-//! request is not padded, and its answer may be longer. An address that has answered no greeting
-//! gets one greeting for each request or query, and no fragment. An attacker who can send a request
-//! can also send messages that make it the leader.
+//! request is not padded, and its answer may be longer. An address that has answered no handshake
+//! gets one handshake for each request or query, and no fragment. An attacker who can send a
+//! request can also send messages that make it the leader.
 
-pub(crate) mod backup;
 mod client_messages;
 mod content;
 mod counters;
@@ -125,7 +124,7 @@ mod fragments;
 mod header;
 pub(crate) mod kv_questions;
 pub(crate) mod leader_query;
-pub(crate) mod probe_port;
+
 mod raft_messages;
 mod report;
 mod request;

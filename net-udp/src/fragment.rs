@@ -3,7 +3,7 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `sender` | greets a receiver, finds the length of datagrams, sends one message at a time |
+//! | `sender` | makes the handshake, finds the length of datagrams, sends one message at a time |
 //! | `retransmission` | sends a fragment again if later ones have arrived, or after a timeout |
 //! | `congestion` | adapts the bytes in flight to delay and loss, so that queues stay short |
 //! | `reassembly` | stores what has arrived, within a limit of memory, and acknowledges it |

@@ -79,7 +79,7 @@
 //!
 //! # Clients
 //! A [`Client`] times its repetitions by the measured round trip. If it misses the leader, it waits
-//! at the other nodes, which tell it the next one as soon as they know it. It learns the
+//! at the other nodes, which name the next one as soon as they know it. It learns the
 //! members while it is in use, so one [address](ClientConfig::addresses) of the cluster is enough.
 //!
 //! A [`Client`] has one request at a time, and repeats it until there is an answer. A node drops a
@@ -103,6 +103,7 @@ mod link;
 mod locked_state;
 mod peers;
 mod random;
+mod round_trip;
 mod server;
 mod small_file;
 mod socket;
@@ -139,6 +140,7 @@ mod manual {
 /// For the models of `cargo verify`, and for the program.
 #[doc(hidden)]
 pub mod internals {
+    pub use crate::authentication::tickets::{Admission, Header, Kind, Ticket, Tickets};
     pub use crate::link::probe::{Finding, OpenProbe, Probe, Question};
     pub use crate::link::system::System;
     pub use crate::locked_state::{TransportState, WaiterKind};

@@ -108,17 +108,14 @@ impl Link {
         let route = self.enter(outside, "find a node", |state| {
             let now = state.now();
             let sending = state.sending_to(now, to);
-            let (address, stranger) = (state.addresses.find(to)?, state.addresses.stranger(to));
+            let addresses = (
+                state.addresses.find(to)?,
+                state.addresses.unknown_source(to),
+            );
             let is_old = state.old_nodes.contains(now, to);
-            Some((
-                sending,
-                address,
-                stranger,
-                is_old,
-                state.long.backlog(to, mine()),
-            ))
+            Some((sending, addresses, is_old, state.long.backlog(to, mine())))
         });
-        let Some((sending, address, stranger, is_old, mut backlog)) = route else {
+        let Some((sending, (address, unknown), is_old, mut backlog)) = route else {
             mine().for_each(|message| self.not_sent(message, &"no known address of the receiver"));
             return;
         };
@@ -137,9 +134,9 @@ impl Link {
         };
         for message in mine() {
             tracing::trace!(target: LOG, node = self.id.0, %message, "sending");
-            if let (Body::Introduction(_), Some(stranger)) = (&message.body, stranger) {
-                // It tells the members of another cluster that they have a wrong address.
-                self.send_whole(outside, message, stranger);
+            if let (Body::Introduction(_), Some(unknown)) = (&message.body, unknown) {
+                // It shows the members of another cluster that they have a wrong address.
+                self.send_whole(outside, message, unknown);
             }
             // Entries must not overtake the ones before them.
             let follows = backlog.holds_back(message);

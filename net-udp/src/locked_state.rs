@@ -11,12 +11,11 @@ pub(crate) mod lookups;
 pub(crate) mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use biglock::lock::Guarded;
 use biglock::lock::sync::{CHECKED, JoinHandle};
+use biglock::lock::{Guarded, opaque_debug};
 use biglock::raft::ProcessCheck;
 use biglock::{NodeId, Time};
 
@@ -183,8 +182,4 @@ impl Guarded for TransportState {
     }
 }
 
-impl fmt::Debug for TransportState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TransportState").finish_non_exhaustive()
-    }
-}
+opaque_debug!(TransportState);

@@ -1,11 +1,11 @@
 //! How a process reaches a node. Nodes, clients and the program share it: `address` parses an
-//! address, `resolver` looks up a host name, `hosts` stores the result, and `route` chooses among
+//! address, `resolver` looks up a host name, and `route` stores the result and chooses among
 //! the IP addresses of a node. `addresses` and `contact` add what only a node needs.
 
 mod address;
 mod addresses;
 mod contact;
-mod hosts;
+
 mod resolver;
 mod route;
 
@@ -13,6 +13,6 @@ pub(crate) use address::canonical;
 pub use address::{InvalidAddress, NodeAddress};
 pub(crate) use addresses::Addresses;
 pub(crate) use contact::{Contacts, Sending};
-pub(crate) use hosts::{Hosts, usable};
+
 pub(crate) use resolver::{Resolve, Resolver};
-pub(crate) use route::Route;
+pub(crate) use route::{Hosts, Route, usable};

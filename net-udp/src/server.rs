@@ -24,7 +24,6 @@ use bytes::Bytes;
 
 use crate::codec::{
     self, AnyAsk, ClientRequest, Details, Outcome, Refused, Report, STATUS_DATAGRAM, leader_query,
-    probe_port,
 };
 use crate::compat::log_targets::RECEIVER;
 use crate::link::Link;
@@ -82,15 +81,12 @@ impl Server {
         let subject = leader_query::subject(xid, &ask);
         let (is_full, is_new, has_subject) = self.link.enter(outside, "begin a request", |state| {
             if subject.is_some() {
-                state.long.permit_greeting(from);
+                state.long.permit_handshake(from);
             }
             let pending = &mut state.requests.pending;
             let has_subject = subject.is_some_and(|xid| pending.contains(&(client, xid)));
-            (
-                pending.len() >= MAX_PENDING,
-                pending.insert(id),
-                has_subject,
-            )
+            let is_full = pending.len() >= MAX_PENDING;
+            (is_full, pending.insert(id), has_subject)
         });
         if !is_new {
             return;
@@ -301,13 +297,13 @@ impl Server {
     }
 
     /// Answers a status request. The answer is not longer than the request.
-    pub(crate) fn report(&self, outside: &mut Outside, request: &[u8], asker: SocketAddr) {
+    pub(crate) fn report(&self, outside: &mut Outside, request: &[u8], from: SocketAddr) {
         let (link, buffer) = (&*self.link, &mut [0; STATUS_DATAGRAM]);
         link.counts.status_requests.add(1);
         let status = self.inbox.status(outside);
-        let (encoded, what) = if probe_port::is_request(request) {
+        let (encoded, what) = if codec::asks_for_port(request) {
             let port = link.socket.probe_port();
-            let encoded = probe_port::encode_answer(buffer, link.cluster, link.id, port);
+            let encoded = codec::encode_port(buffer, link.cluster, link.id, port);
             (encoded, "probe port")
         } else if codec::asks_for_details(request) {
             let disk = codec::requested_part(request, status.disk);
@@ -329,8 +325,8 @@ impl Server {
             };
             (encode(buffer, link.cluster, &report), "status")
         };
-        if let Err(error) = link.send_encoded(outside, encoded, asker) {
-            tracing::debug!(target: RECEIVER, node = link.id.0, %asker, %error, "{what} not sent");
+        if let Err(error) = link.send_encoded(outside, encoded, from) {
+            tracing::debug!(target: RECEIVER, node = link.id.0, asker = %from, %error, "{what} not sent");
         }
     }
 }

@@ -1,31 +1,30 @@
 //! The UDP socket of a node or a client. It can answer from the address that was asked, and reaches
 //! IPv4 addresses from an IPv6 socket.
 
-#[cfg_attr(
-    not(any(target_os = "linux", target_os = "android")),
-    path = "socket/no_reply_address.rs"
-)]
-mod reply_address;
-
-#[cfg_attr(
-    not(any(target_os = "linux", target_os = "android")),
-    path = "socket/no_delivery.rs"
-)]
-mod delivery;
-mod own_address;
+mod addresses;
 pub(crate) mod probe_port;
+#[cfg_attr(
+    any(target_os = "linux", target_os = "android"),
+    path = "socket/linux.rs"
+)]
+#[cfg_attr(
+    not(any(target_os = "linux", target_os = "android")),
+    path = "socket/other_systems.rs"
+)]
+mod system;
 
 use std::cell::Cell;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
+use std::net::{IpAddr, SocketAddr, SocketAddrV6, UdpSocket};
 use std::time::Duration;
 
 use biglock::lock::spin_wait;
 use socket2::{Domain, Protocol, SockRef, Type};
 
-pub(crate) use own_address::own_address;
+use addresses::without_mapping;
+pub(crate) use addresses::{any_address, own_address};
 use probe_port::ProbePort;
-use reply_address::ReplyAddresses;
+use system::ReplyAddresses;
 
 /// The length of a datagram, its source, and the own address to which it was sent if the socket
 /// listens on several.
@@ -74,7 +73,7 @@ impl Socket {
             // Without IPv4, IPv6 is still useful.
             let _ = socket.set_only_v6(false);
         }
-        permit_fragments(&socket);
+        system::permit_fragments(&socket);
         if cfg!(target_vendor = "apple") {
             // There, no datagram may be longer than this buffer, which has 9,216 bytes by default.
             let _ = socket.set_send_buffer_size(1 << 17);
@@ -101,12 +100,12 @@ impl Socket {
     /// Lets the system report the datagrams that found no process, if it can. The next call of the
     /// socket fails after such a report.
     pub(crate) fn report_closed_ports(&self) {
-        delivery::report_errors(&self.udp, self.is_ipv6);
+        system::report_errors(&self.udp, self.is_ipv6);
     }
 
     /// Waits for a datagram. Fails with a timeout after this time, and otherwise at such a report.
     pub(crate) fn receive_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<Received> {
-        match delivery::wait_for_event(&self.udp, wait) {
+        match system::wait_for_event(&self.udp, wait) {
             Some(true) => self.receive_now(buffer).ok_or(io::ErrorKind::Other.into()),
             Some(false) => Err(io::ErrorKind::TimedOut.into()),
             None => {
@@ -118,7 +117,7 @@ impl Socket {
 
     /// Takes the next of these reports.
     pub(crate) fn next_closed_port(&self) -> Option<SocketAddr> {
-        delivery::next_closed_port(&self.udp).map(without_mapping)
+        system::next_closed_port(&self.udp).map(without_mapping)
     }
 
     /// The form of an address for the system.
@@ -192,7 +191,7 @@ impl Datagrams for Socket {
     }
 
     fn is_congested(&self) -> bool {
-        delivery::is_congested(&self.udp)
+        system::is_congested(&self.udp)
     }
 
     fn probe_port(&self) -> Option<u16> {
@@ -213,39 +212,10 @@ pub(crate) fn with_buffer(length: usize, body: impl FnOnce(&mut [u8])) {
     BUFFER.set(buffer);
 }
 
-/// Any local address and port from which an IPv4 or an IPv6 address can be reached.
-pub(crate) fn any_address(is_ipv4: bool) -> SocketAddr {
-    if is_ipv4 {
-        (Ipv4Addr::UNSPECIFIED, 0).into()
-    } else {
-        (Ipv6Addr::UNSPECIFIED, 0).into()
-    }
-}
-
 /// Whether a receive call has timed out. Systems use one of two names for that.
 pub(crate) fn is_timeout(error: &io::Error) -> bool {
     use io::ErrorKind::{TimedOut, WouldBlock};
     matches!(error.kind(), WouldBlock | TimedOut)
-}
-
-/// Lets routers divide IPv4 datagrams that are too long for the next network. Otherwise they drop
-/// them, and their reports are often lost, too.
-#[cfg(any(target_os = "linux", target_os = "android"))]
-fn permit_fragments(socket: &socket2::Socket) {
-    use rustix::net::sockopt::{Ipv4PathMtuDiscovery, set_ip_mtu_discover};
-    let _ = set_ip_mtu_discover(socket, Ipv4PathMtuDiscovery::DONT);
-}
-
-/// Other systems permit it by default.
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
-fn permit_fragments(_: &socket2::Socket) {}
-
-/// The IPv4 address that an IPv6 socket shows as an IPv6 address.
-fn without_mapping(address: SocketAddr) -> SocketAddr {
-    match address.ip().to_canonical() {
-        IpAddr::V4(ip) => (ip, address.port()).into(),
-        IpAddr::V6(_) => address,
-    }
 }
 
 #[cfg(test)]

@@ -39,21 +39,20 @@ thread_local! {
 }
 
 impl Admission {
-    /// Sends the ticket that the sender needs, if it needs one.
-    pub(crate) fn send_answer(&self, keys: &Keys, send: impl FnOnce(&[u8]) -> io::Result<()>) {
+    /// Sends the ticket that the sender needs, if it needs one. Returns the content of the datagram
+    /// of this length in `buffer`, or `None` if it only concerned tickets.
+    pub(crate) fn open<'b>(
+        &self,
+        keys: &Keys,
+        header: Header,
+        buffer: &'b mut [u8],
+        length: usize,
+        send: impl FnOnce(&[u8]) -> io::Result<()>,
+    ) -> Result<Option<&'b [u8]>, Refused> {
         if let Some((answer, number)) = self.answer {
             // A lost answer is like a lost datagram: the sender repeats what matters.
             let _ = seal(keys, answer, &number.to_be_bytes(), send);
         }
-    }
-
-    /// The content of the datagram of this length in `buffer`. `None` if it only concerned tickets.
-    pub(crate) fn content<'b>(
-        &self,
-        header: Header,
-        buffer: &'b mut [u8],
-        length: usize,
-    ) -> Result<Option<&'b [u8]>, Refused> {
         let end = length - HASH;
         if self.refused {
             return Err(Refused::Replayed);

@@ -11,8 +11,8 @@ const KEY: &str = "0123456789abcdef0123456789abcdef";
 fn socket(key: &str) -> ClientSocket {
     let keys = Keys::new([key]).unwrap();
     let socket = ClientSocket::bind("127.0.0.1:0".parse().unwrap(), Some(&keys)).unwrap();
-    let patience = Some(Duration::from_secs(20));
-    socket.plain.udp.set_read_timeout(patience).unwrap();
+    let timeout = Some(Duration::from_secs(20));
+    socket.plain.udp.set_read_timeout(timeout).unwrap();
     socket
 }
 

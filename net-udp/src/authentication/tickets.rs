@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use biglock::Time;
+use biglock::lock::opaque_debug;
 
 /// A ticket is valid in the period in which it was issued, and in the next one.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -28,15 +29,16 @@ const MAX_WAITING: usize = 64;
 
 /// What a datagram must carry to be accepted by the process that issued this.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Ticket {
+pub struct Ticket {
     /// The random number of a socket.
-    pub(super) process: u64,
+    pub process: u64,
     /// The number of a period, from 1.
-    pub(super) period: u32,
+    pub period: u32,
 }
 
+/// The purpose of a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub enum Kind {
     /// A datagram, or an empty one that only brings a ticket.
     Datagram = 0,
     /// Asks for a ticket.
@@ -47,27 +49,31 @@ pub(super) enum Kind {
 
 /// What precedes the content of a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Header {
-    pub(super) kind: Kind,
-    pub(super) from: Ticket,
-    pub(super) to: Ticket,
-    pub(super) number: u64,
+pub struct Header {
+    /// The purpose.
+    pub kind: Kind,
+    /// A ticket of the sender.
+    pub from: Ticket,
+    /// A ticket of the receiver.
+    pub to: Ticket,
+    /// The sender counts all its datagrams.
+    pub number: u64,
 }
 
 /// The consequences of an authenticated datagram.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Admission {
+pub struct Admission {
     /// Whether it must have no further effect.
-    pub(super) refused: bool,
+    pub refused: bool,
     /// The header of an answer, and the number that this answers.
-    pub(super) answer: Option<(Header, u64)>,
+    pub answer: Option<(Header, u64)>,
     /// Datagrams that waited for a ticket.
-    pub(crate) waiting: Vec<(Box<[u8]>, SocketAddr)>,
+    pub waiting: Vec<(Box<[u8]>, SocketAddr)>,
 }
 
 /// The tickets of one socket and of its peers.
 #[derive(Default)]
-pub(crate) struct Tickets {
+pub struct Tickets {
     /// The random number of this socket.
     me: u64,
     /// Periods that ended early.
@@ -77,6 +83,8 @@ pub(crate) struct Tickets {
     processes: BTreeMap<u64, Process>,
     routes: BTreeMap<SocketAddr, Route>,
 }
+
+opaque_debug!(Tickets);
 
 struct Process {
     /// The latest period of its tickets.
@@ -97,7 +105,8 @@ struct Route {
 }
 
 impl Tickets {
-    pub(crate) fn new(random: u64) -> Tickets {
+    /// The tickets of a new socket with this random number.
+    pub fn new(random: u64) -> Tickets {
         Tickets {
             // 0 is the process in a question.
             me: random.max(1),
@@ -123,7 +132,7 @@ impl Tickets {
 
     /// The header for a datagram to this address. If there is no valid ticket, it is that of a
     /// question, and the datagram waits for the answer.
-    pub(crate) fn outgoing(&mut self, now: Time, to: SocketAddr, datagram: &[u8]) -> Header {
+    pub fn outgoing(&mut self, now: Time, to: SocketAddr, datagram: &[u8]) -> Header {
         let process = self.routes.get(&to).and_then(|route| route.process);
         let ticket = process.and_then(|process| {
             let known = self.processes.get(&process)?;
@@ -147,7 +156,7 @@ impl Tickets {
     }
 
     /// Handles a datagram whose hash is valid.
-    pub(crate) fn incoming(
+    pub fn incoming(
         &mut self,
         now: Time,
         from: SocketAddr,
@@ -187,7 +196,7 @@ impl Tickets {
             let asked = self.routes.iter().find(|(_, route)| has_asked(route));
             found.extend(asked.map(|(to, _)| *to).filter(|to| *to != from));
         }
-        let mut taken = Admission::default();
+        let mut admission = Admission::default();
         for address in found {
             let route = self.routes.entry(address).or_default();
             route.process = process;
@@ -195,9 +204,9 @@ impl Tickets {
             let waiting =
                 waiting.filter(|(of, since, _)| now < *since + MAX_WAIT || answered == Some(*of));
             let waiting = waiting.map(|(_, _, datagram)| (datagram, address));
-            taken.waiting.extend(waiting);
+            admission.waiting.extend(waiting);
         }
-        taken
+        admission
     }
 
     /// Records the number and the ticket of a datagram. Returns false if the number arrived before.
@@ -302,10 +311,10 @@ mod tests {
     fn exchange(now: Time, a: &mut Tickets, b: &mut Tickets) -> Header {
         let mut header = a.outgoing(now, at(2), b"x");
         if header.kind == Kind::Question {
-            let taken = b.incoming(now, at(1), header, b"");
-            let (answer, number) = taken.answer.unwrap();
-            let taken = a.incoming(now, at(2), answer, &number.to_be_bytes());
-            assert_eq!(taken.waiting, [(b"x"[..].into(), at(2))]);
+            let admission = b.incoming(now, at(1), header, b"");
+            let (answer, number) = admission.answer.unwrap();
+            let admission = a.incoming(now, at(2), answer, &number.to_be_bytes());
+            assert_eq!(admission.waiting, [(b"x"[..].into(), at(2))]);
             header = a.outgoing(now, at(2), b"x");
         }
         assert_eq!(header.kind, Kind::Datagram);
@@ -351,10 +360,10 @@ mod tests {
         assert!(b.incoming(second(2), at(1), old, b"x").refused);
 
         let mut new_b = Tickets::new(4);
-        let taken = new_b.incoming(second(3), at(1), old, b"x");
-        assert!(taken.refused);
-        // If the datagram was not a replay, this answer tells its sender the new ticket.
-        let (answer, number) = taken.answer.unwrap();
+        let admission = new_b.incoming(second(3), at(1), old, b"x");
+        assert!(admission.refused);
+        // If the datagram was not a replay, this answer brings its sender the new ticket.
+        let (answer, number) = admission.answer.unwrap();
         let number = number.to_be_bytes();
         assert!(new_a.incoming(second(3), at(2), answer, &number).refused);
         assert!(!a.incoming(second(3), at(2), answer, &number).refused);
@@ -377,8 +386,8 @@ mod tests {
         let (mut a, mut b) = (Tickets::new(1), Tickets::new(2));
         let question = a.outgoing(second(0), at(2), b"x");
         let (answer, number) = b.incoming(second(0), at(1), question, b"").answer.unwrap();
-        let taken = a.incoming(second(0), at(7), answer, &number.to_be_bytes());
-        assert_eq!(taken.waiting, [(b"x"[..].into(), at(2))]);
+        let admission = a.incoming(second(0), at(7), answer, &number.to_be_bytes());
+        assert_eq!(admission.waiting, [(b"x"[..].into(), at(2))]);
     }
 
     #[test]

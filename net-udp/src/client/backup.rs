@@ -12,8 +12,7 @@ use super::calls::Client;
 use super::error::{ClientError, LastResponse};
 use super::retry::{Requester, Target};
 use super::status_query::query_details_with_keys;
-use crate::codec::backup::{BackupReply, MAX_CHUNK};
-use crate::codec::{AnyAsk, MAX_CONTENT, Outcome};
+use crate::codec::{AnyAsk, BackupReply, MAX_CHUNK, MAX_CONTENT, Outcome};
 use crate::random;
 
 /// The length of the first chunk, and the shortest length that the client requests, in bytes. It
@@ -33,7 +32,7 @@ impl Client {
     /// client prefers a follower, which leaves the leader's disk and network to the commands.
     ///
     /// A large snapshot takes longer than the [timeout](crate::ClientConfig::timeout), and a node
-    /// sends one backup at a time. So the client waits up to `patience` for a node that is busy.
+    /// sends one backup at a time. So the client waits up to `max_wait` for a node that is busy.
     /// It asks the next node if the disk of that one has hung for the length of the timeout.
     ///
     /// ```no_run
@@ -47,7 +46,7 @@ impl Client {
     ///
     /// # Errors
     /// If there is no answer in time, or the nodes fail or run a release without backups.
-    pub fn backup(&mut self, patience: Duration) -> Result<RemoteBackup<'_>, ClientError> {
+    pub fn backup(&mut self, max_wait: Duration) -> Result<RemoteBackup<'_>, ClientError> {
         let (members, leader) = self.members()?;
         let mut nodes = Vec::from_iter(members.into_keys().filter(|id| self.requester.knows(*id)));
         nodes.sort_by_key(|id| Some(*id) == leader);
@@ -61,7 +60,7 @@ impl Client {
             fastest: Duration::MAX,
             unread: Bytes::new(),
         };
-        backup.begin(nodes, patience)?;
+        backup.begin(nodes, max_wait)?;
         Ok(backup)
     }
 }
@@ -97,10 +96,10 @@ impl RemoteBackup<'_> {
     }
 
     /// Asks these nodes in turn, until one sends the first chunk.
-    fn begin(&mut self, mut nodes: Vec<NodeId>, patience: Duration) -> Result<(), ClientError> {
+    fn begin(&mut self, mut nodes: Vec<NodeId>, max_wait: Duration) -> Result<(), ClientError> {
         let (now, timeout) = (self.requester.now(), self.requester.config.timeout);
-        let (attempt, limit) = (timeout / ATTEMPTS_PER_TIMEOUT, now + patience.max(timeout));
-        let (mut until, mut heard) = (now + timeout, LastResponse::Nothing);
+        let (attempt, limit) = (timeout / ATTEMPTS_PER_TIMEOUT, now + max_wait.max(timeout));
+        let (mut until, mut response) = (now + timeout, LastResponse::Nothing);
         let (mut ignored, mut failure) = (BTreeMap::new(), None);
         while let Some(&node) = nodes.first().filter(|_| self.requester.now() < until) {
             self.node = node;
@@ -110,7 +109,7 @@ impl RemoteBackup<'_> {
                     heard: busy @ LastResponse::Busy(_),
                     ..
                 }) => {
-                    (until, heard) = (limit.min(self.requester.now() + timeout), busy);
+                    (until, response) = (limit.min(self.requester.now() + timeout), busy);
                     ignored.remove(&node);
                     if nodes.len() > 1 && self.has_hung_disk(attempt) {
                         nodes.rotate_left(1);
@@ -133,12 +132,12 @@ impl RemoteBackup<'_> {
                 }
             }
         }
-        let is_busy = heard != LastResponse::Nothing && until == limit;
+        let is_busy = response != LastResponse::Nothing && until == limit;
         Err(failure
             .filter(|_| !is_busy)
             .unwrap_or(ClientError::TimedOut {
                 timeout: if is_busy { limit.since(now) } else { timeout },
-                heard,
+                heard: response,
                 may_have_run: false,
             }))
     }
@@ -156,7 +155,9 @@ impl RemoteBackup<'_> {
         let query = |at| query_details_with_keys(at, config.cluster, wait, config.keys.as_ref());
         let address = self.requester.address(self.node);
         let disk = address.and_then(|at| query(at).ok()??.disk);
-        disk.is_some_and(|it| it.condition == DiskCondition::Hung && it.delay >= config.timeout)
+        disk.is_some_and(|disk| {
+            disk.condition == DiskCondition::Hung && disk.delay >= config.timeout
+        })
     }
 
     fn ask(&self, length: u32) -> AnyAsk {
@@ -180,10 +181,8 @@ impl RemoteBackup<'_> {
             BackupReply::Chunk { total, bytes } => (self.total, self.unread) = (total, bytes),
         }
         self.received += self.unread.len() as u64;
-        let (took, timeout) = (
-            self.requester.now().since(begun),
-            self.requester.config.timeout,
-        );
+        let took = self.requester.now().since(begun);
+        let timeout = self.requester.config.timeout;
         self.fastest = self.fastest.min(took);
         self.chunk_length = next_length(self.chunk_length, took, self.fastest, timeout);
         Ok(())
@@ -191,7 +190,7 @@ impl RemoteBackup<'_> {
 }
 
 /// The length of the chunk after one that took this time. A chunk should take a small part of the
-/// timeout and far less than the node's patience, but several round trips if both permit that.
+/// timeout and far less than the node's idle timeout, but several round trips if both permit that.
 fn next_length(length: u32, took: Duration, fastest: Duration, timeout: Duration) -> u32 {
     let part = timeout.min(Duration::from_secs(20));
     let goal = (fastest * 4).clamp(part / 20, part / 5);

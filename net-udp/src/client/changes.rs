@@ -8,11 +8,11 @@ use biglock::{NodeId, Time};
 
 use super::calls::{Client, MemberList};
 use super::error::ClientError;
-use super::find_node::find_node;
 use super::retry::Target;
-use super::round_trip::{LONGEST, SHORTEST};
+use super::status_query::find_node;
 use crate::codec::{AnyAsk, Outcome, Refused};
 use crate::peers::NodeAddress;
+use crate::round_trip::{LONGEST, SHORTEST};
 
 /// The longest pause between two attempts to promote a learner.
 const LONGEST_PAUSE: Duration = Duration::from_millis(100);
@@ -33,17 +33,17 @@ impl Client {
     /// If the change is invalid or refused, or there is no answer in time.
     pub fn change_members(&mut self, change: Change) -> Result<(), ClientError> {
         let (begun, until) = (self.requester.now(), self.until());
-        let patience = self.requester.config.timeout / 2;
+        let max_wait = self.requester.config.timeout / 2;
         loop {
             let result = self.change(change.clone(), AnyAsk::Change, until);
             let waited = self.requester.now().since(begun);
             match result {
                 Err(ClientError::Refused(Refused::CatchingUp { .. } | Refused::Silent))
-                    if waited < patience => {}
+                    if waited < max_wait => {}
                 result => return result,
             }
             let pause = (waited / 4).clamp(SHORTEST, LONGEST_PAUSE);
-            self.requester.pause(pause.min(patience - waited));
+            self.requester.pause(pause.min(max_wait - waited));
         }
     }
 

@@ -28,7 +28,7 @@ pub(super) struct LongRequests {
     begun: Time,
     next_copy: Time,
     reassembler: Reassembler,
-    /// Whether the node that gets the request has answered a greeting with its status.
+    /// Whether the node that gets the request has answered a handshake with its status.
     old: bool,
     /// The size of the receive buffer of the system, in bytes.
     receive_buffer: usize,
@@ -84,13 +84,9 @@ impl LongRequests {
         }
     }
 
-    /// Whether the node is of release 0.1.0, which does not know transfers.
+    /// Whether the node is of release 0.1.0, which does not support fragments.
     pub(super) fn is_old(&self) -> bool {
-        self.old
-            && self
-                .to
-                .as_ref()
-                .is_some_and(|(_, sender)| !sender.is_known())
+        self.old && matches!(&self.to, Some((_, sender)) if !sender.is_known())
     }
 
     /// Sends the fragments that are due. Returns when to call this again.
@@ -161,7 +157,7 @@ impl LongRequests {
         };
         match (part, &mut self.to) {
             (Part::Greeting { number, length }, _) => {
-                let reply = Part::greeting_reply(number, length, self.receive_buffer);
+                let reply = Part::handshake_reply(number, length, self.receive_buffer);
                 send_part(socket, self.cluster, &reply, (id, from));
                 Arrived::Part
             }
@@ -218,9 +214,9 @@ mod tests {
             };
             match codec::decode_part(&buffer[..length], 1).unwrap().unwrap().2 {
                 Part::Greeting { number, length } => {
-                    answer(&Part::greeting_reply(number, length, 1 << 20));
+                    answer(&Part::handshake_reply(number, length, 1 << 20));
                 }
-                Part::Piece(it) => drop(reassembler.add(at(2), (NO_NODE, from), &it)),
+                Part::Piece(fragment) => drop(reassembler.add(at(2), (NO_NODE, from), &fragment)),
                 other => panic!("{other:?}"),
             }
             reassembler.send_acks(|_, ack| answer(ack));

@@ -3,12 +3,17 @@
 use biglock::codec;
 use biglock::kv::{Command, KeyPage, KvStore, Reply};
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 
 use super::calls::Client;
 use super::config::ClientConfig;
 use super::error::ClientError;
-use super::kv_parts;
-use crate::codec::{MAX_CONTENT, MAX_LONG, kv_questions};
+
+use crate::codec::kv_questions::{self, Digest, Question, decode_marked, digest, encode_marked};
+use crate::codec::{MAX_CONTENT, MAX_LONG};
+
+/// How often the client reads a long value that is replaced meanwhile.
+const ATTEMPTS: usize = 5;
 
 /// A reader for clients of a key-value store: the question is a key, and the answer is a
 /// [`Reply::Value`]. It also answers the questions of [`KvClient`] for lists of keys and for parts
@@ -56,7 +61,7 @@ impl KvClient {
     pub fn get(&mut self, key: impl Into<String>) -> Result<Option<Bytes>, ClientError> {
         let key = key.into();
         let answer = match self.client.read(key.clone()) {
-            Err(why) if is_too_long(&why) => return kv_parts::long_value(&mut self.client, &key),
+            Err(why) if is_too_long(&why) => return self.long_value(&key),
             answer => answer?,
         };
         match decode(&answer)? {
@@ -76,7 +81,14 @@ impl KvClient {
         after: Option<&str>,
         limit: usize,
     ) -> Result<KeyPage, ClientError> {
-        kv_parts::keys(&mut self.client, prefix, after, limit)
+        let question = Question::Keys {
+            prefix: prefix.into(),
+            after: after.map(Into::into),
+            limit: u32::try_from(limit).unwrap_or(u32::MAX),
+        };
+        let mut page = KeyPage::default();
+        (page.keys, page.has_more) = self.ask(&question, "lists of keys")?;
+        Ok(page)
     }
 
     /// Sets the value of a key.
@@ -141,6 +153,42 @@ impl KvClient {
     /// The underlying client, for requests that do not concern keys.
     pub fn client(&mut self) -> &mut Client {
         &mut self.client
+    }
+
+    /// Reads a value of any length. The result is the value at the time of the first question,
+    /// because it has that hash. Appends do not disturb it: they leave its beginning as it is.
+    fn long_value(&mut self, key: &str) -> Result<Option<Bytes>, ClientError> {
+        let (feature, mut size) = ("reads of long values", 0);
+        for _ in 0..ATTEMPTS {
+            let question = Question::Digest { key: key.into() };
+            let Some(expected) = self.ask::<Option<Digest>>(&question, feature)? else {
+                return Ok(None);
+            };
+            size = expected.0;
+            let mut value = Vec::new();
+            while (value.len() as u64) < size {
+                let (key, offset) = (key.into(), value.len() as u64);
+                let part: Bytes = self.ask(&Question::Part { key, offset }, feature)?;
+                if part.is_empty() {
+                    break;
+                }
+                let needed = (size - offset).min(part.len() as u64);
+                value.extend_from_slice(&part[..needed as usize]);
+            }
+            if digest(&value) == expected {
+                return Ok(Some(value.into()));
+            }
+        }
+        Err(ClientError::AnswerTooLarge { size })
+    }
+
+    fn ask<T: DeserializeOwned>(
+        &mut self,
+        question: &Question,
+        feature: &'static str,
+    ) -> Result<T, ClientError> {
+        let answer = self.client.read(encode_marked(question))?;
+        Ok(decode_marked(&answer).ok_or(ClientError::Unsupported(feature))??)
     }
 
     fn run(&mut self, command: Command) -> Result<(), ClientError> {

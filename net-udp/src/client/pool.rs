@@ -1,12 +1,11 @@
 //! Clients for async code.
 
-use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::thread;
 
 use biglock::Outside;
-use biglock::lock::{OneshotReceiver, promise};
+use biglock::lock::{OneshotReceiver, opaque_debug, promise};
 use crossbeam_channel::{Receiver, Sender};
 
 use super::error::ClientError;
@@ -107,14 +106,6 @@ impl<C> Clone for ClientPool<C> {
     }
 }
 
-impl<C> fmt::Debug for ClientPool<C> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClientPool").finish_non_exhaustive()
-    }
-}
+opaque_debug!(ClientPool<C> where C);
 
-impl<T> fmt::Debug for PoolCall<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PoolCall").finish_non_exhaustive()
-    }
-}
+opaque_debug!(PoolCall<T> where T);

@@ -22,9 +22,8 @@ use socket2::SockRef;
 use super::config::ClientConfig;
 use super::error::ClientError;
 use super::fragments::{Arrived, LongRequests};
-use super::round_trip::{RoundTrip, UNMEASURED};
 pub(super) use super::search::Target;
-use super::search::{Search, Sought, Step, is_final};
+use super::search::{RequestInfo, Search, Step, is_final};
 use super::servers::Servers;
 use super::socket::ClientSocket;
 use crate::authentication::Keys;
@@ -32,9 +31,10 @@ use crate::codec::{
     self, AnyAsk, ClientReply, ClientRequest, MAX_DATAGRAM, MAX_LONG, NO_NODE, Outcome,
     SAFE_DATAGRAM, leader_query,
 };
-use crate::compat::command_limit;
+use crate::compat::old_nodes;
 use crate::peers::NodeAddress;
 use crate::random;
+use crate::round_trip::{ReplyTimer, UNMEASURED};
 use crate::socket::any_address;
 
 /// The shortest timeout of the socket.
@@ -66,7 +66,7 @@ pub(super) struct Requester {
     /// The node that was asked for the members last, and when to ask it again.
     members_due: Option<(NodeId, Time)>,
     /// The times of reads, and of the other requests, which wait for disks.
-    round_trips: [RoundTrip; 2],
+    timers: [ReplyTimer; 2],
     request: Vec<u8>,
     /// The request, if it is longer than a datagram.
     long_request: Option<Bytes>,
@@ -116,7 +116,7 @@ impl Requester {
             servers: Servers::new(&config, local, NodeAddress::resolve),
             current: NO_NODE,
             members_due: None,
-            round_trips: [RoundTrip::new(), RoundTrip::new()],
+            timers: [ReplyTimer::new(), ReplyTimer::new()],
             request: vec![0; socket.room(config.max_datagram)],
             long_request: None,
             long: LongRequests::new(config.cluster, config.max_datagram, &socket, number()?),
@@ -156,17 +156,17 @@ impl Requester {
             self.ask_for_members(lists_members);
         }
         let work = Duration::from_nanos(pending.size as u64 * TIME_PER_BYTE);
-        let sought = Sought {
+        let info = RequestInfo {
             target,
-            timeout: self.round_trips[usize::from(writes)].timeout(),
+            timeout: self.timers[usize::from(writes)].timeout,
             long: self.long_request.is_some().then_some(work),
             stretch: 1.0 + self.random.f64() / 2.0,
         };
         let (begun, nodes) = (self.now(), self.servers.nodes().collect());
         let first = self.current;
-        let mut search = Search::new(begun, sought, nodes, first);
+        let mut search = Search::new(begun, info, nodes, first);
         while self.now() < until {
-            match self.turn(&mut search, &mut pending, until) {
+            match self.poll(&mut search, &mut pending, until) {
                 // The limit is the same for all copies at this node. Other nodes may have a higher
                 // one, and so may this node before a restart.
                 Some(Outcome::TooLarge { size, limit }) => {
@@ -178,11 +178,11 @@ impl Requester {
                 }
                 Some(outcome) => {
                     let time = self.now().since(begun);
-                    let round_trip = &mut self.round_trips[usize::from(writes)];
+                    let timer = &mut self.timers[usize::from(writes)];
                     match pending.sent {
                         _ if !search.is_typical() => {}
-                        1 => round_trip.measure(time),
-                        _ => round_trip.back_off(),
+                        1 => timer.measure(time),
+                        _ => timer.back_off(),
                     }
                     self.ask_for_members(lists_members);
                     return Ok(outcome);
@@ -208,7 +208,7 @@ impl Requester {
     }
 
     /// Asks the current node for the members, unless it was asked a moment ago or the call itself
-    /// does so. So the client knows the nodes that replace this one. A later turn gets the reply.
+    /// does so. So the client knows the nodes that replace this one. A later poll gets the reply.
     fn ask_for_members(&mut self, call_does_so: bool) {
         let (now, node) = (self.now(), self.current);
         if (self.members_due).is_some_and(|(asked, due)| asked == node && now < due) {
@@ -251,7 +251,7 @@ impl Requester {
             AnyAsk::Read(question) => question.len(),
             _ => 0,
         };
-        let old_limit = command_limit::in_one_datagram(&ask, self.request.len());
+        let old_limit = old_nodes::command_limit(&ask, self.request.len());
         let limit = match self.config.max_command_bytes {
             Some(limit) => limit.min(MAX_LONG),
             None if self.config.max_datagram == SAFE_DATAGRAM => MAX_LONG,
@@ -292,9 +292,7 @@ impl Requester {
             return;
         };
         match &self.long_request {
-            Some(content) => self
-                .long
-                .begin(self.socket.clock.now(), to, content.clone()),
+            Some(content) => self.long.begin(self.now(), to, content.clone()),
             None => drop(self.socket.send(&self.request[..length], to)),
         }
     }
@@ -311,7 +309,7 @@ impl Requester {
 
     /// Takes the steps of the search, and handles one event: a closed port, a datagram or a
     /// timeout. Returns a final answer.
-    fn turn(
+    fn poll(
         &mut self,
         search: &mut Search,
         pending: &mut PendingRequest,
@@ -344,10 +342,9 @@ impl Requester {
             return None;
         }
         let fragments = self.long.send(now, &mut self.socket).unwrap_or(Time::NEVER);
-        let wait = search.due().min(until).min(fragments).since(now);
-        let (length, address) = self
-            .socket
-            .receive(&mut self.reply, wait.max(SHORTEST_WAIT))?;
+        let due = search.due().min(until).min(fragments);
+        let wait = due.since(now).max(SHORTEST_WAIT);
+        let (length, address) = self.socket.receive(&mut self.reply, wait)?;
         let datagram = self.socket.open(&mut self.reply, length, address).ok()??;
         let now = self.socket.clock.now();
         match self.long.receive(now, &mut self.socket, datagram, address) {
@@ -365,7 +362,7 @@ impl Requester {
             }
             Arrived::Reply(..) | Arrived::Nothing => {}
         }
-        // The node has answered the greeting as release 0.1.0 does. No reply will follow.
+        // The node has answered the handshake as release 0.1.0 does. No reply will follow.
         let is_current = pending.to == Some(address);
         if is_current && self.long_request.is_some() && self.long.is_old() {
             if pending.length == 0 {

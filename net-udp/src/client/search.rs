@@ -11,8 +11,8 @@ use std::time::Duration;
 use biglock::{NodeId, Time};
 
 use super::error::LastResponse;
-use super::round_trip::{LONGEST, SHORTEST, UNMEASURED};
 use crate::codec::{Outcome, Refused};
+use crate::round_trip::{LONGEST, SHORTEST, UNMEASURED};
 
 /// The time between two timeouts doubles up to this, and then grows with a quarter of the time.
 const SLOW: Duration = Duration::from_millis(160);
@@ -43,7 +43,7 @@ pub(super) enum Step {
 
 /// What is known about the latest copy of the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum CopyState {
     /// Nothing since the latest timeout.
     Unknown,
     /// Its node has answered a query since then.
@@ -60,7 +60,7 @@ enum Fate {
 
 /// What a search needs to know about its request.
 #[derive(Clone, Copy)]
-pub(super) struct Sought {
+pub(super) struct RequestInfo {
     pub(super) target: Target,
     /// The time within which a reply usually arrives.
     pub(super) timeout: Duration,
@@ -72,14 +72,14 @@ pub(super) struct Sought {
 
 /// The search for a node that gives a final answer to one request.
 pub(super) struct Search {
-    sought: Sought,
+    info: RequestInfo,
     nodes: BTreeSet<NodeId>,
     begun: Time,
     /// The node that got the latest copy.
     current: NodeId,
-    fate: Fate,
+    state: CopyState,
     /// Until then, silence is no reason to send a long message again or to give up the node.
-    patience: Time,
+    grace_end: Time,
     /// The next timeout.
     due: Time,
     /// The leader according to the latest answer.
@@ -95,14 +95,19 @@ pub(super) struct Search {
 
 impl Search {
     /// Begins at the node `first`.
-    pub(super) fn new(now: Time, sought: Sought, nodes: BTreeSet<NodeId>, first: NodeId) -> Self {
+    pub(super) fn new(
+        now: Time,
+        info: RequestInfo,
+        nodes: BTreeSet<NodeId>,
+        first: NodeId,
+    ) -> Self {
         let mut search = Search {
-            sought,
+            info,
             nodes,
             begun: now,
             current: first,
-            fate: Fate::Unknown,
-            patience: now,
+            state: CopyState::Unknown,
+            grace_end: now,
             due: now,
             named: None,
             tried: BTreeSet::new(),
@@ -131,7 +136,7 @@ impl Search {
 
     /// Whether an answer of this node counts.
     pub(super) fn accepts(&self, from: NodeId) -> bool {
-        !matches!(self.sought.target, Target::Only(id) if id != from)
+        !matches!(self.info.target, Target::Only(id) if id != from)
     }
 
     pub(super) fn current(&self) -> NodeId {
@@ -144,8 +149,11 @@ impl Search {
 
     /// Whether the time of this request shows how long the cluster usually takes.
     pub(super) fn is_typical(&self) -> bool {
-        let was_refused = matches!(self.fate, Fate::Busy | Fate::Refused | Fate::Closed);
-        self.tried.len() == 1 && self.sought.long.is_none() && !was_refused
+        let was_refused = matches!(
+            self.state,
+            CopyState::Busy | CopyState::Refused | CopyState::Closed
+        );
+        self.tried.len() == 1 && self.info.long.is_none() && !was_refused
     }
 
     /// Replaces the nodes that have an address.
@@ -158,8 +166,8 @@ impl Search {
 
     /// The latest copy has reached this node, and not the one for which it was meant.
     pub(super) fn on_other_node(&mut self, now: Time, id: NodeId) {
-        if matches!(self.sought.target, Target::Only(_)) {
-            return self.leave(now, Fate::Refused);
+        if matches!(self.info.target, Target::Only(_)) {
+            return self.leave(now, CopyState::Refused);
         }
         self.tried.remove(&self.current);
         self.tried.insert(id);
@@ -168,28 +176,28 @@ impl Search {
 
     /// Sends the request to the current node again, as one datagram.
     pub(super) fn send_whole(&mut self, now: Time) {
-        self.sought.long = None;
+        self.info.long = None;
         self.send_to(now, self.current);
     }
 
     /// A part of a long message has arrived, of the request or of its reply.
     pub(super) fn on_progress(&mut self, now: Time) {
-        self.sought.long.get_or_insert_default();
-        self.patience = self.patience.max(self.patience_from(now));
-        self.due = now + self.interval(now, self.sought.timeout);
+        self.info.long.get_or_insert_default();
+        self.grace_end = self.grace_end.max(self.grace_end_from(now));
+        self.due = now + self.interval(now, self.info.timeout);
     }
 
     /// No process listens at the address of this node.
     pub(super) fn on_closed(&mut self, now: Time, id: NodeId) {
-        let is_news = self.closed.insert(id);
-        if id != self.current || self.fate == Fate::Closed {
+        let is_new = self.closed.insert(id);
+        if id != self.current || self.state == CopyState::Closed {
             return;
         }
-        if is_news {
+        if is_new {
             // Earlier queries may have found the process still running.
             self.queried = None;
         }
-        self.leave(now, Fate::Closed);
+        self.leave(now, CopyState::Closed);
     }
 
     /// A node has answered the request, or a query. The answer is [not final](is_final).
@@ -202,13 +210,13 @@ impl Search {
             } => return self.on_leader(now, from, leader),
             Outcome::Busy if to_query => {
                 if is_current && self.is_open() {
-                    self.fate = Fate::InProgress;
+                    self.state = CopyState::InProgress;
                 }
                 return;
             }
             Outcome::Busy => {
                 if is_current {
-                    self.fate = Fate::Busy;
+                    self.state = CopyState::Busy;
                     self.retry_soon(now);
                 }
                 self.last_response = LastResponse::Busy(from);
@@ -220,24 +228,24 @@ impl Search {
         };
         self.named = None;
         if is_current {
-            self.leave(now, Fate::Refused);
+            self.leave(now, CopyState::Refused);
         }
     }
 
     /// A node has named the leader, which may be the node itself.
     fn on_leader(&mut self, now: Time, from: NodeId, leader: NodeId) {
         let is_current = from == self.current;
-        if is_current && self.fate == Fate::Unknown {
-            self.fate = Fate::NodeRuns;
+        if is_current && self.state == CopyState::Unknown {
+            self.state = CopyState::NodeRuns;
         }
-        if self.sought.target != Target::Leader {
+        if self.info.target != Target::Leader {
             return;
         }
         self.named = self.nodes.get(&leader).copied();
-        let has_it = leader == self.current && self.is_open();
+        let has_request = leader == self.current && self.is_open();
         // A node that has failed this request counts again if it states itself that it leads.
-        let is_promising = from == leader || !self.tried.contains(&leader);
-        if self.named.is_some() && !has_it && is_promising && self.hops < MAX_HOPS {
+        let may_lead = from == leader || !self.tried.contains(&leader);
+        if self.named.is_some() && !has_request && may_lead && self.hops < MAX_HOPS {
             self.hops += 1;
             return self.send_to(now, leader);
         }
@@ -245,27 +253,28 @@ impl Search {
             self.last_response = LastResponse::SilentLeader { from, leader };
         }
         if is_current && from != leader {
-            self.leave(now, Fate::Refused);
+            self.leave(now, CopyState::Refused);
         }
     }
 
     /// Repeats the request, to the same node or to another one.
     pub(super) fn on_timeout(&mut self, now: Time) {
-        let (current, fate) = (self.current, self.fate);
-        let is_long = self.sought.long.is_some();
-        let is_waiting = self.is_open() && (fate == Fate::InProgress || now < self.patience);
-        if fate == Fate::Unknown && !is_waiting {
+        let (current, state) = (self.current, self.state);
+        let is_long = self.info.long.is_some();
+        let is_waiting = self.is_open() && (state == CopyState::InProgress || now < self.grace_end);
+        if state == CopyState::Unknown && !is_waiting {
             self.steps.push(Step::TryOtherAddress(current));
         }
-        let ignores_queries = fate == Fate::Unknown && self.queried == Some(current) && !is_long;
+        let ignores_queries =
+            state == CopyState::Unknown && self.queried == Some(current) && !is_long;
         // A node whose state machine or disk hangs still answers, but it serves no read.
-        let stalls = fate == Fate::Busy || now >= self.patience + LONGEST;
-        let next = match (self.sought.target, self.named) {
+        let stalls = state == CopyState::Busy || now >= self.grace_end + LONGEST;
+        let next = match (self.info.target, self.named) {
             (Target::Only(id), _) | (Target::Leader, Some(id)) => id,
             (Target::Any, _) if ignores_queries || stalls => self.after(current),
-            _ if is_waiting || fate == Fate::Busy => current,
+            _ if is_waiting || state == CopyState::Busy => current,
             // While no leader is known, queries are enough.
-            (Target::Leader, None) if is_long && fate == Fate::Refused => {
+            (Target::Leader, None) if is_long && state == CopyState::Refused => {
                 self.due = now + self.interval(now, SHORTEST);
                 self.hops = 0;
                 return self.query(self.after(self.queried.unwrap_or(current)));
@@ -274,13 +283,13 @@ impl Search {
         };
         self.hops = 0;
         if next == current && is_waiting {
-            self.fate = Fate::Unknown;
-            self.due = now + self.interval(now, self.sought.timeout);
+            self.state = CopyState::Unknown;
+            self.due = now + self.interval(now, self.info.timeout);
             if !is_long {
                 // A node drops this copy if it has the first one.
                 self.steps.push(Step::Request(current));
             }
-            match self.sought.target {
+            match self.info.target {
                 Target::Any => self.query(current),
                 _ if is_long => self.steps.push(Step::Query(current)),
                 _ => {}
@@ -289,9 +298,9 @@ impl Search {
             self.send_to(now, next);
         }
         // A node that is busy runs. One that has refused is replaced by the next one in turn.
-        let has_answered = matches!(fate, Fate::Busy | Fate::InProgress)
-            || fate == Fate::Refused && self.named.is_none();
-        if self.sought.target == Target::Leader && !has_answered && !self.query_all() {
+        let has_answered = matches!(state, CopyState::Busy | CopyState::InProgress)
+            || state == CopyState::Refused && self.named.is_none();
+        if self.info.target == Target::Leader && !has_answered && !self.query_all() {
             let mut other = self.after(self.queried.unwrap_or(next));
             if other == next {
                 other = self.after(other);
@@ -304,15 +313,18 @@ impl Search {
 
     /// Whether the latest copy may still get a final answer.
     fn is_open(&self) -> bool {
-        matches!(self.fate, Fate::Unknown | Fate::NodeRuns | Fate::InProgress)
+        matches!(
+            self.state,
+            CopyState::Unknown | CopyState::NodeRuns | CopyState::InProgress
+        )
     }
 
     /// Looks for another node, because the current one cannot process the request.
-    fn leave(&mut self, now: Time, fate: Fate) {
-        self.fate = fate;
+    fn leave(&mut self, now: Time, state: CopyState) {
+        self.state = state;
         self.retry_soon(now);
         let next = self.after(self.current);
-        match self.sought.target {
+        match self.info.target {
             Target::Leader => drop(self.query_all()),
             Target::Any if !self.tried.contains(&next) => self.send_to(now, next),
             _ => {}
@@ -320,10 +332,10 @@ impl Search {
     }
 
     fn send_to(&mut self, now: Time, id: NodeId) {
-        (self.current, self.fate) = (id, Fate::Unknown);
+        (self.current, self.state) = (id, CopyState::Unknown);
         self.tried.insert(id);
-        self.patience = self.patience_from(now);
-        self.due = now + self.interval(now, self.sought.timeout);
+        self.grace_end = self.grace_end_from(now);
+        self.due = now + self.interval(now, self.info.timeout);
         self.steps.push(Step::Request(id));
     }
 
@@ -361,13 +373,13 @@ impl Search {
     fn interval(&self, now: Time, at_least: Duration) -> Duration {
         let taken = now.since(self.begun);
         let wait = taken.min(SLOW.max(taken / 4)).clamp(at_least, LONGEST);
-        wait.mul_f64(self.sought.stretch)
+        wait.mul_f64(self.info.stretch)
     }
 
     /// For a long message, it includes two timeouts, so that the node can answer a query.
-    fn patience_from(&self, now: Time) -> Time {
-        let timeouts = self.interval(now, self.sought.timeout) * 2;
-        let long = self.sought.long.map(|work| timeouts + work);
+    fn grace_end_from(&self, now: Time) -> Time {
+        let timeouts = self.interval(now, self.info.timeout) * 2;
+        let long = self.info.long.map(|work| timeouts + work);
         now + UNMEASURED.max(long.unwrap_or_default())
     }
 }

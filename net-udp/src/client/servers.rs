@@ -86,7 +86,11 @@ impl Servers {
         clock: &Clock,
         until: Time,
     ) -> Result<NodeId, ClientError> {
-        let found = |servers: &Servers| servers.nodes().find(|id| only.is_none_or(|it| it == *id));
+        let found = |servers: &Servers| {
+            servers
+                .nodes()
+                .find(|id| only.is_none_or(|only| only == *id))
+        };
         if found(self).is_none() {
             self.hurry();
         }
@@ -147,7 +151,8 @@ impl Servers {
     /// The host names that are listed for this node, or all.
     fn names(&self, only: Option<NodeId>) -> BTreeSet<NodeAddress> {
         let listed = self.listed.iter();
-        let names = listed.filter(|(id, at)| at.ip().is_none() && only.is_none_or(|it| it == *id));
+        let names =
+            listed.filter(|(id, at)| at.ip().is_none() && only.is_none_or(|only| only == *id));
         names.map(|(_, name)| name.clone()).collect()
     }
 
@@ -173,7 +178,7 @@ impl Servers {
 
     /// Records a part of a long message from this address.
     pub(super) fn on_part(&mut self, from: SocketAddr) {
-        if let Some(route) = self.routes.values_mut().find(|it| it.contains(from)) {
+        if let Some(route) = self.routes.values_mut().find(|route| route.contains(from)) {
             route.answered(from);
         }
     }
@@ -194,7 +199,10 @@ impl Servers {
     }
 
     fn node_at(&self, address: SocketAddr) -> Option<NodeId> {
-        let here = self.routes.iter().find(|(_, it)| it.contains(address));
+        let here = self
+            .routes
+            .iter()
+            .find(|(_, route)| route.contains(address));
         here.map(|(id, _)| *id)
     }
 
@@ -214,7 +222,8 @@ impl Servers {
         }
         if self.learned.len() < MAX_LEARNED || self.learned.contains_key(&id) {
             self.learned.insert(id, address);
-            self.answered.retain(|at, it| *at != address || *it == id);
+            self.answered
+                .retain(|at, node| *at != address || *node == id);
             self.merge();
         }
     }

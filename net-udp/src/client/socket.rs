@@ -7,6 +7,7 @@ use std::time::Duration;
 use biglock::Clock;
 
 use crate::authentication::{self, Keys, Refused, Tickets};
+use crate::codec::STATUS_DATAGRAM;
 use crate::random;
 use crate::socket::{Datagrams, Socket, is_timeout};
 
@@ -52,11 +53,29 @@ impl ClientSocket {
         })
     }
 
-    /// From now on, the system accepts only datagrams from this address, and reports an error if no
-    /// process listens there.
-    pub(crate) fn connect(&mut self, to: SocketAddr) -> io::Result<()> {
-        self.state.is_connected = true;
-        self.plain.udp.connect(to)
+    /// A socket that accepts only datagrams from `to`, and reports an error if no process listens
+    /// there.
+    pub(crate) fn connect(
+        from: SocketAddr,
+        to: SocketAddr,
+        keys: Option<&Keys>,
+    ) -> io::Result<Self> {
+        let mut socket = ClientSocket::bind(from, keys)?;
+        socket.state.is_connected = true;
+        socket.plain.udp.connect(to)?;
+        Ok(socket)
+    }
+
+    /// Receives the answer to a status request on a connected socket. `None` if the datagram only
+    /// brought a ticket or is not from the node, or if a signal interrupted the call.
+    pub(crate) fn receive_answer(&mut self, from: SocketAddr) -> io::Result<Option<Vec<u8>>> {
+        let buffer = &mut [0; STATUS_DATAGRAM + 1];
+        let length = match self.plain.udp.recv(buffer) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => return Ok(None),
+            received => received?,
+        };
+        let answer = self.open(buffer, length, from).ok().flatten();
+        Ok(answer.map(<[u8]>::to_vec))
     }
 
     /// From now on, a datagram to a closed port ends the wait of
@@ -110,12 +129,14 @@ impl ClientSocket {
             return Ok(Some(&buffer[..length]));
         };
         let (header, content) = authentication::check(keys, &buffer[..length])?;
-        let now = self.clock.now();
-        let taken = self.tickets.incoming(now, from, header, content);
-        taken.send_answer(keys, |sealed| self.state.send(&self.plain, sealed, from));
-        for (datagram, to) in &taken.waiting {
+        let admission = self
+            .tickets
+            .incoming(self.clock.now(), from, header, content);
+        let answer = |sealed: &[u8]| self.state.send(&self.plain, sealed, from);
+        let content = admission.open(keys, header, buffer, length, answer);
+        for (datagram, to) in &admission.waiting {
             let _ = self.send(datagram, *to);
         }
-        taken.content(header, buffer, length)
+        content
     }
 }

@@ -280,3 +280,20 @@ pub fn decode_client_reply(bytes: &[u8], cluster: u64) -> Result<(NodeId, Client
         _ => Err(Invalid::Kind),
     }
 }
+
+/// The maximum length of a chunk of a backup, in bytes.
+pub(crate) const MAX_CHUNK: u32 = 4 << 20;
+
+/// The answer to [`AnyAsk::Backup`], encoded in an
+/// [`Outcome::Value`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum BackupReply {
+    /// Bytes of the backup, from the requested offset on.
+    Chunk {
+        /// The length of the whole backup.
+        total: u64,
+        bytes: Bytes,
+    },
+    /// The node has ended this backup for this reason.
+    Ended(String),
+}

@@ -1,15 +1,17 @@
-//! The details of a status. They have a request of their own, because the report fills a datagram.
+//! The details of a status, and the TCP port for probes. Each has a request of its own, because the
+//! report fills a datagram. Earlier releases answer these requests with their report.
 
 use biglock::codec::TooLong;
 use biglock::{DiskStatus, Metrics, NodeId, StatusDetails};
 use serde::{Deserialize, Serialize};
 
-use super::header::kind::{STATUS_DETAILS, STATUS_REPORT};
+use super::header::kind::{PROBE_PORT, STATUS_DETAILS, STATUS_REPORT};
 use super::header::{HEADER, Invalid, STATUS_DATAGRAM, decode, encode, split};
 use super::report::encode_status_request;
 
 /// The last byte of the question.
 const FOR_DETAILS: u8 = 1;
+const FOR_PORT: u8 = 2;
 
 /// The first byte of the padding, if the [`DiskStatus`] may follow the details. Earlier releases
 /// ignore it.
@@ -109,6 +111,40 @@ fn decode_with_disk(payload: &[u8]) -> Result<Details, Invalid> {
     })
 }
 
+/// Decodes the answer, and returns only how many elections the process has won.
+pub(crate) fn decode_elections(bytes: &[u8], cluster: u64) -> Result<Option<u64>, Invalid> {
+    Ok(decode_details(bytes, cluster)?.map(|details| details.metrics.elections_won))
+}
+
+pub(crate) fn encode_port_request(buffer: &mut [u8; STATUS_DATAGRAM], cluster: u64) -> &[u8] {
+    encode_status_request(buffer, cluster);
+    buffer[STATUS_DATAGRAM - 1] = FOR_PORT;
+    buffer
+}
+
+/// Whether this status request asks for the port.
+pub(crate) fn asks_for_port(request: &[u8]) -> bool {
+    request.len() == STATUS_DATAGRAM && request.last() == Some(&FOR_PORT)
+}
+
+pub(crate) fn encode_port(
+    buffer: &mut [u8],
+    cluster: u64,
+    from: NodeId,
+    port: Option<u16>,
+) -> Result<&[u8], TooLong> {
+    encode(buffer, cluster, from, PROBE_PORT, &port)
+}
+
+/// `None` if the node has no such port.
+pub(crate) fn decode_port(bytes: &[u8], cluster: u64) -> Result<Option<u16>, Invalid> {
+    match split(bytes, cluster)? {
+        (_, PROBE_PORT, payload) => decode(payload),
+        (_, STATUS_REPORT, _) => Ok(None),
+        _ => Err(Invalid::Kind),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -175,5 +211,15 @@ mod tests {
         let mut buffer = [0xff; STATUS_DATAGRAM];
         assert!(asks_for_details(encode_details_request(&mut buffer, 1)));
         assert!(!asks_for_details(encode_status_request(&mut buffer, 1)));
+    }
+
+    #[test]
+    fn the_answer_with_the_port_keeps_its_bytes() {
+        let buffer = &mut [0; STATUS_DATAGRAM];
+        let bytes = encode_port(buffer, 7, NodeId(3), Some(0x1234)).unwrap();
+        assert_eq!(bytes[17..], [17, 1, 0x12, 0x34]);
+        assert_eq!(decode_port(bytes, 7), Ok(Some(0x1234)));
+        assert!(asks_for_port(encode_port_request(buffer, 7)));
+        assert!(!asks_for_port(encode_status_request(buffer, 7)));
     }
 }

@@ -1,11 +1,11 @@
-//! The datagrams of a transfer: greetings, fragments and acks.
+//! The datagrams of a transfer: handshakes, fragments and acks.
 
 use biglock::NodeId;
 use biglock::codec::{TooLong, encode_into};
 use serde::Serialize;
 
 use super::content::MAX_CONTENT;
-use super::header::kind::{ACK, FRAGMENT, GREETING, GREETING_REPLY, STATUS_REQUEST};
+use super::header::kind::{ACK, FRAGMENT, HANDSHAKE, HANDSHAKE_REPLY, STATUS_REQUEST};
 use super::header::{HEADER, Invalid, STATUS_DATAGRAM, split, write_header};
 
 /// The bytes before the payload: the header, the receiver, and the length of authentication data.
@@ -67,18 +67,19 @@ pub struct Ack<B> {
 /// A datagram that belongs to the transfer of a long message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part<'a> {
-    /// Asks whether the receiver knows transfers, and whether a datagram of this length arrives.
+    /// A handshake: asks whether the receiver supports fragments, and whether a datagram of this
+    /// length arrives.
     Greeting {
-        /// The number of the greeting, which is not 0.
+        /// The number of the handshake, which is not 0.
         number: u32,
         /// The length of the datagram, in bytes.
         length: u32,
     },
-    /// The reply to a greeting.
+    /// The reply to a handshake.
     GreetingReply {
-        /// The number of the greeting.
+        /// The number of the handshake.
         number: u32,
-        /// The length of the greeting that arrived, in bytes.
+        /// The length of the handshake that arrived, in bytes.
         length: u32,
         /// The size of the sender's receive buffer, in bytes.
         buffer: u32,
@@ -90,7 +91,7 @@ pub enum Part<'a> {
 }
 
 impl Part<'_> {
-    /// Encodes the datagram from `from` to `to`; each is 0 for a client. A greeting fills the
+    /// Encodes the datagram from `from` to `to`; each is 0 for a client. A handshake fills the
     /// buffer up to its length.
     ///
     /// # Errors
@@ -112,17 +113,23 @@ impl Part<'_> {
                 encode_into(number, padded)?;
                 match length {
                     STATUS_DATAGRAM => (STATUS_REQUEST, padded.len()),
-                    _ => (GREETING, padded.len()),
+                    _ => (HANDSHAKE, padded.len()),
                 }
             }
             Part::GreetingReply {
                 number,
                 length,
                 buffer,
-            } => (GREETING_REPLY, put(room, (number, length, buffer), &[])?),
-            Part::Piece(it) => {
-                let fields = (it.transfer, it.number, it.total, it.size, it.index);
-                (FRAGMENT, put(room, fields, it.bytes)?)
+            } => (HANDSHAKE_REPLY, put(room, (number, length, buffer), &[])?),
+            Part::Piece(fragment) => {
+                let fields = (
+                    fragment.transfer,
+                    fragment.number,
+                    fragment.total,
+                    fragment.size,
+                    fragment.index,
+                );
+                (FRAGMENT, put(room, fields, fragment.bytes)?)
             }
             Part::Receipt(ack) => {
                 let fields = (ack.transfer, ack.copy, ack.latest, ack.next);
@@ -135,8 +142,8 @@ impl Part<'_> {
         Ok(&buffer[..BEFORE + length])
     }
 
-    /// The reply to a greeting, from a socket with a receive buffer of this size.
-    pub(crate) fn greeting_reply(number: u32, length: u32, buffer: usize) -> Part<'static> {
+    /// The reply to a handshake, from a socket with a receive buffer of this size.
+    pub(crate) fn handshake_reply(number: u32, length: u32, buffer: usize) -> Part<'static> {
         let buffer = u32::try_from(buffer).unwrap_or(u32::MAX);
         Part::GreetingReply {
             number,
@@ -164,8 +171,8 @@ pub fn decode_part(
     cluster: u64,
 ) -> Result<Option<(NodeId, NodeId, Part<'_>)>, Invalid> {
     let is_part = match datagram.get(HEADER - 1) {
-        Some(&STATUS_REQUEST) => is_greeting(datagram),
-        kind => matches!(kind, Some(GREETING..=ACK)),
+        Some(&STATUS_REQUEST) => is_handshake(datagram),
+        kind => matches!(kind, Some(HANDSHAKE..=ACK)),
     };
     if !is_part {
         return Ok(None);
@@ -177,11 +184,11 @@ pub fn decode_part(
         return Err(Invalid::Malformed);
     }
     let part = match kind {
-        GREETING | STATUS_REQUEST => Part::Greeting {
+        HANDSHAKE | STATUS_REQUEST => Part::Greeting {
             number: fields.number()?,
             length: datagram.len() as u32,
         },
-        GREETING_REPLY => Part::GreetingReply {
+        HANDSHAKE_REPLY => Part::GreetingReply {
             number: fields.number()?,
             length: fields.number()?,
             buffer: fields.number()?,
@@ -211,8 +218,8 @@ pub fn decode_part(
     }
 }
 
-/// Whether a status request is a greeting. Otherwise its padding consists of zeros.
-fn is_greeting(request: &[u8]) -> bool {
+/// Whether a status request is a handshake. Otherwise its padding consists of zeros.
+fn is_handshake(request: &[u8]) -> bool {
     let number = request.get(BEFORE..BEFORE + 4);
     request.len() == STATUS_DATAGRAM && number.is_some_and(|number| number != [0; 4])
 }

@@ -32,8 +32,8 @@ pub(super) mod kind {
     pub(crate) const STATUS_REPORT: u8 = 2;
     pub(crate) const CLIENT_REQUEST: u8 = 3;
     pub(crate) const CLIENT_REPLY: u8 = 4;
-    pub(crate) const GREETING: u8 = 5;
-    pub(crate) const GREETING_REPLY: u8 = 6;
+    pub(crate) const HANDSHAKE: u8 = 5;
+    pub(crate) const HANDSHAKE_REPLY: u8 = 6;
     pub(crate) const FRAGMENT: u8 = 7;
     pub(crate) const ACK: u8 = 8;
     pub(crate) const STATUS_DETAILS: u8 = 16;

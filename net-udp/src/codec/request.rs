@@ -1,4 +1,4 @@
-//! Tells apart the datagrams that a node receives.
+//! Distinguishes the datagrams that a node receives.
 
 use super::client_messages::ClientRequest;
 use super::header::kind::{CLIENT_REQUEST, MESSAGES, STATUS_REQUEST};

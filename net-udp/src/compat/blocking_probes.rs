@@ -5,10 +5,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use socket2::{Domain, Socket, Type};
-
 use crate::authentication::Keys;
 use crate::client::status_query::Query;
+use crate::socket::probe_port::Connection;
 
 const TIMEOUT: Duration = Duration::from_millis(100);
 
@@ -21,8 +20,5 @@ pub(crate) fn query(
 }
 
 pub(crate) fn connect((from, to): (SocketAddr, SocketAddr)) -> io::Result<()> {
-    let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
-    socket.set_linger(Some(Duration::ZERO))?;
-    socket.bind(&from.into())?;
-    socket.connect_timeout(&to.into(), TIMEOUT)
+    Connection::socket(from, to)?.connect_timeout(&to.into(), TIMEOUT)
 }

@@ -9,7 +9,7 @@ use crate::codec::{Frame, MAX_DATAGRAM};
 use crate::link::Link;
 
 impl Link {
-    /// Handles a status report, which is the reply of such a node to a greeting.
+    /// Handles a status report, which is the reply of such a node to a handshake.
     pub(crate) fn on_status_report(&self, outside: &mut Outside, from: NodeId) {
         self.enter(outside, "handle a status report", |state| {
             let now = state.now();

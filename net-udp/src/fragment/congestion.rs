@@ -8,6 +8,7 @@ use std::time::Duration;
 use biglock::Time;
 
 use crate::codec::SAFE_DATAGRAM;
+use crate::round_trip::RoundTrip;
 
 /// The longest datagram between two processes of one machine, in bytes. Loopback carries 65,536
 /// bytes with headers, but the system needs twice the memory for datagrams that exceed half of it.
@@ -61,8 +62,7 @@ pub(super) struct Path {
     pub(super) least: usize,
     /// The length that the sender would like to use.
     pub(super) longest: usize,
-    /// The average time of a round trip, and its average deviation.
-    round_trip: Option<(Duration, Duration)>,
+    round_trip: RoundTrip,
     /// The time of a round trip without a queue, and the latest times.
     shortest: Duration,
     recent: [Duration; 3],
@@ -96,7 +96,7 @@ impl Path {
             // The difference is the envelope of an authenticated datagram.
             least: MIN_DATAGRAM - (SAFE_DATAGRAM - safe),
             longest,
-            round_trip: None,
+            round_trip: RoundTrip::default(),
             shortest: Duration::ZERO,
             recent: [Duration::ZERO; 3],
             measured: None,
@@ -151,24 +151,20 @@ impl Path {
     /// Records the time of a round trip.
     pub(super) fn measured(&mut self, now: Time, time: Duration) {
         if self.measured.replace(now).is_none() {
-            (self.round_trip, self.shortest, self.recent) = (None, time, [time; 3]);
+            (self.round_trip.mean, self.round_trip.deviation) = (time, time / 2);
+            (self.shortest, self.recent) = (time, [time; 3]);
+        } else {
+            self.round_trip.add(time);
         }
         self.shortest = self.shortest.min(time);
         self.recent = [self.recent[1], self.recent[2], time];
-        self.round_trip = Some(match self.round_trip {
-            None => (time, time / 2),
-            Some((average, deviation)) => {
-                let off = average.abs_diff(time);
-                ((average * 7 + time) / 8, (deviation * 3 + off) / 4)
-            }
-        });
     }
 
     /// The time without an ack after which fragments are sent again.
     pub(super) fn timeout(&self) -> Duration {
-        let (average, deviation) = self.round_trip.unwrap_or_default();
+        let RoundTrip { mean, deviation } = self.round_trip;
         let least = self.measured.map_or(FIRST_TIMEOUT, |_| MIN_TIMEOUT);
-        (average * 2 + deviation * 4).clamp(least, self.longest_timeout())
+        (mean * 2 + deviation * 4).clamp(least, self.longest_timeout())
     }
 
     /// The limit of that time, also after it has doubled.

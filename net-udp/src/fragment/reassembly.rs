@@ -226,7 +226,8 @@ impl Incoming {
     /// most twice of what has arrived, and not more than the whole.
     fn capacity_for(&self, next: &Fragment<&[u8]>) -> usize {
         let following = self.later.iter().zip(self.next + 1..);
-        let following = following.map_while(|((at, it), due)| (*at == due).then_some(it.len()));
+        let following =
+            following.map_while(|((at, bytes), due)| (*at == due).then_some(bytes.len()));
         let length = self.content.len() + next.bytes.len() + following.sum::<usize>();
         match self.content.capacity() {
             capacity if length <= capacity => capacity,

@@ -15,7 +15,7 @@ const REORDERED: u32 = 3;
 
 /// One message that is being sent.
 #[derive(Debug, Default)]
-pub(super) struct Transfer {
+pub(super) struct OutgoingMessage {
     id: u64,
     pub(super) content: Bytes,
     /// The length of a fragment.
@@ -41,7 +41,7 @@ pub(super) struct Transfer {
     /// whatever the window is.
     pub(super) timeouts: u32,
     urgent: usize,
-    /// When the latest ack arrived, or the transfer began.
+    /// When the latest ack arrived, or the message began.
     pub(super) last_ack: Time,
 }
 
@@ -56,20 +56,20 @@ struct Flight {
     is_repeated: bool,
 }
 
-impl Transfer {
-    pub(super) fn new(now: Time, id: u64, content: Bytes, path: &Path) -> Transfer {
+impl OutgoingMessage {
+    pub(super) fn new(now: Time, id: u64, content: Bytes, path: &Path) -> OutgoingMessage {
         let size = path.datagram - BESIDE_FRAGMENT;
         let count = content.len().div_ceil(size);
-        Transfer {
+        OutgoingMessage {
             id,
-            // A transfer in one fragment may be shorter than the shortest fragment.
+            // A message in one fragment may be shorter than the shortest fragment.
             size: size.min(content.len()),
             content,
             arrived: vec![false; count],
             missing: count,
             timer: now + path.timeout(),
             last_ack: now,
-            ..Transfer::default()
+            ..OutgoingMessage::default()
         }
     }
 
@@ -187,7 +187,7 @@ impl Transfer {
     fn measure(&mut self, now: Time, latest: u32, path: &mut Path) {
         if latest > self.latest {
             self.latest = latest;
-            let flight = self.in_flight.iter().find(|it| it.number == latest);
+            let flight = self.in_flight.iter().find(|flight| flight.number == latest);
             if let Some(flight) = flight {
                 path.measured(now, now.since(flight.at));
                 path.adapt_to_delay(flight.position, self.size);
@@ -227,7 +227,7 @@ impl Transfer {
         let doubled = path.timeout() * (1 << self.timeouts.min(8));
         self.timer = now + doubled.min(path.longest_timeout());
         self.urgent = 2;
-        let is_missing = |it: &&mut Flight| !it.is_repeated && !self.arrived[it.index];
+        let is_missing = |flight: &&mut Flight| !flight.is_repeated && !self.arrived[flight.index];
         for flight in self.in_flight.iter_mut().filter(is_missing).take(2) {
             flight.is_repeated = true;
             self.lost.push_front(flight.index);

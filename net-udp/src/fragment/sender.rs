@@ -1,4 +1,4 @@
-//! The sender's side of transfers. Greetings show that the receiver knows transfers, and which
+//! The sender's side of transfers. Handshakes show that the receiver supports fragments, and which
 //! length of datagrams arrives. If long ones cease to arrive, the sender returns to shorter ones.
 
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 
 use super::congestion::{LOOPBACK_DATAGRAM, Path};
-use super::retransmission::Transfer;
+use super::retransmission::OutgoingMessage;
 use crate::codec::{Fragment, Part, STATUS_DATAGRAM};
 
 /// After this many timeouts in sequence, long datagrams may no longer arrive.
@@ -18,16 +18,16 @@ const TIMEOUTS_UNTIL_SHORTER: u32 = 4;
 /// After this many, even those of [`SAFE_DATAGRAM`](crate::codec::SAFE_DATAGRAM) may not.
 const TIMEOUTS_UNTIL_LEAST: u32 = 6;
 
-/// The time until a greeting is repeated. Doubles each time,
-const FIRST_GREETING: Duration = Duration::from_millis(20);
+/// The time until a handshake is repeated. Doubles each time,
+const FIRST_HANDSHAKE: Duration = Duration::from_millis(20);
 /// up to this limit.
-const LAST_GREETING: Duration = Duration::from_millis(160);
+const LAST_HANDSHAKE: Duration = Duration::from_millis(160);
 
 /// A message may be given up after this many of the longest timeouts without an ack: two seconds,
 /// or four round trips if they take longer.
 const TIMEOUTS_UNTIL_GIVEN_UP: u32 = 2;
 
-/// A reply to an older greeting is ignored.
+/// A reply to an older handshake is ignored.
 const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(10);
 
 /// The time after which a sender tries longer datagrams again.
@@ -56,24 +56,24 @@ impl SenderFactory {
 #[derive(Debug)]
 pub(crate) struct FragmentSender {
     path: Path,
-    /// The number of the next transfer.
+    /// The number of the next message.
     next: u64,
     contact: Contact,
-    /// The length of the greeting to send now.
-    greeting: Option<usize>,
-    /// Whether the next greeting without an answer is a short one.
+    /// The length of the handshake to send now.
+    handshake: Option<usize>,
+    /// Whether the next handshake without an answer is a short one.
     short_next: bool,
-    /// Whether a greeting is permitted, if each needs that until the receiver has answered one.
+    /// Whether a handshake is permitted, if each needs that until the receiver has answered one.
     permit: Option<bool>,
-    transfer: Option<Transfer>,
+    message: Option<OutgoingMessage>,
 }
 
-/// Whether the receiver knows transfers.
+/// Whether the receiver supports fragments.
 #[derive(Debug)]
 enum Contact {
     Unknown,
-    Greeting {
-        /// When to repeat the greeting, or to continue without a reply to the longer one.
+    Handshake {
+        /// When to repeat the handshake, or to continue without a reply to the longer one.
         until: Time,
         pause: Duration,
         answered: bool,
@@ -85,14 +85,14 @@ enum Contact {
 /// A datagram to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Packet {
-    Greeting { number: u32, length: u32 },
+    Handshake { number: u32, length: u32 },
     Fragment(Fragment<Bytes>),
 }
 
 impl Packet {
     pub(crate) fn part(&self) -> Part<'_> {
         match self {
-            &Packet::Greeting { number, length } => Part::Greeting { number, length },
+            &Packet::Handshake { number, length } => Part::Greeting { number, length },
             Packet::Fragment(fragment) => Part::Piece(Fragment {
                 transfer: fragment.transfer,
                 number: fragment.number,
@@ -113,10 +113,10 @@ impl FragmentSender {
             path: Path::new(longest, safe),
             next: u64::from(random) << 32,
             contact: Contact::Unknown,
-            greeting: None,
+            handshake: None,
             short_next: false,
             permit: None,
-            transfer: None,
+            message: None,
         }
     }
 
@@ -125,41 +125,42 @@ impl FragmentSender {
         self.path.resume(now);
         let tries_longer = match self.contact {
             Contact::Unknown => true,
-            Contact::Greeting { .. } => false,
+            Contact::Handshake { .. } => false,
             Contact::Known(since) => {
                 self.path.datagram < self.path.longest && now >= since + TRY_LONGER
             }
         };
         if tries_longer {
-            self.greet(now, FIRST_GREETING);
+            self.begin_handshake(now, FIRST_HANDSHAKE);
         }
         self.start(now, content);
     }
 
-    fn start(&mut self, now: Time, content: Bytes) -> &mut Transfer {
+    fn start(&mut self, now: Time, content: Bytes) -> &mut OutgoingMessage {
         self.next += 1;
-        let transfer = Transfer::new(now, self.next, content, &self.path);
-        self.transfer.insert(transfer)
+        let message = OutgoingMessage::new(now, self.next, content, &self.path);
+        self.message.insert(message)
     }
 
-    fn greet(&mut self, now: Time, pause: Duration) {
-        // Every release can decode a greeting of the first length. If there is no answer, the
+    fn begin_handshake(&mut self, now: Time, pause: Duration) {
+        // Every release can decode a handshake of the first length. If there is no answer, the
         // network may not carry it.
-        self.short_next = pause == LAST_GREETING && !self.short_next;
-        self.greeting = Some(if self.short_next {
+        self.short_next = pause == LAST_HANDSHAKE && !self.short_next;
+        self.handshake = Some(if self.short_next {
             self.path.least
         } else {
             STATUS_DATAGRAM
         });
-        self.contact = Contact::Greeting {
+        self.contact = Contact::Handshake {
             until: now + pause,
             pause,
             answered: false,
         };
     }
 
-    /// Permits one greeting to a receiver that has answered none. From now on, each needs this call.
-    pub(crate) fn permit_greeting(&mut self) {
+    /// Permits one handshake to a receiver that has answered none. From now on, each needs this
+    /// call.
+    pub(crate) fn permit_handshake(&mut self) {
         self.permit = Some(true);
     }
 
@@ -169,14 +170,14 @@ impl FragmentSender {
 
     /// Whether a message is being sent.
     pub(crate) fn is_busy(&self) -> bool {
-        self.transfer.is_some()
+        self.message.is_some()
     }
 
-    /// Whether the receiver has shown that it knows transfers.
+    /// Whether the receiver has shown that it supports fragments.
     pub(crate) fn is_known(&self) -> bool {
         match self.contact {
             Contact::Unknown => false,
-            Contact::Greeting { answered, .. } => answered,
+            Contact::Handshake { answered, .. } => answered,
             Contact::Known(_) => true,
         }
     }
@@ -187,33 +188,33 @@ impl FragmentSender {
     }
 
     /// From when on the receiver of the current message counts as gone, unless it sends an ack.
-    pub(crate) fn end_of_patience(&self) -> Option<Time> {
-        let patience = self.path.longest_timeout() * TIMEOUTS_UNTIL_GIVEN_UP;
-        Some(self.transfer.as_ref()?.last_ack + patience)
+    pub(crate) fn ack_deadline(&self) -> Option<Time> {
+        let timeout = self.path.longest_timeout() * TIMEOUTS_UNTIL_GIVEN_UP;
+        Some(self.message.as_ref()?.last_ack + timeout)
     }
 
     /// Ends the current message, which is no longer needed.
     pub(crate) fn cancel(&mut self) {
-        self.transfer = None;
+        self.message = None;
     }
 
-    /// Abandons the current message. The next one begins with a greeting, because the receiver may
+    /// Abandons the current message. The next one begins with a handshake, because the receiver may
     /// be down, or be another program.
     pub(crate) fn abandon(&mut self) {
-        self.transfer = None;
-        self.greeting = None;
+        self.message = None;
+        self.handshake = None;
         self.contact = Contact::Unknown;
     }
 
     /// When to call [`poll`](FragmentSender::poll) again although nothing has arrived.
     pub(crate) fn due(&self) -> Option<Time> {
         if self.lacks_permit() {
-            return self.end_of_patience();
+            return self.ack_deadline();
         }
-        let transfer = self.transfer.as_ref()?;
+        let message = self.message.as_ref()?;
         Some(match self.contact {
-            Contact::Greeting { until, .. } => until,
-            _ => transfer.due(&self.path),
+            Contact::Handshake { until, .. } => until,
+            _ => message.due(&self.path),
         })
     }
 
@@ -222,7 +223,7 @@ impl FragmentSender {
         if !self.is_busy() || self.lacks_permit() {
             return None;
         }
-        if let Contact::Greeting {
+        if let Contact::Handshake {
             until,
             pause,
             answered,
@@ -232,31 +233,31 @@ impl FragmentSender {
             if answered {
                 self.settle(now)
             } else {
-                self.greet(now, LAST_GREETING.min(pause * 2))
+                self.begin_handshake(now, LAST_HANDSHAKE.min(pause * 2))
             }
         }
-        if matches!(self.contact, Contact::Greeting { .. }) {
-            let (number, length) = (greeting_number(now), self.greeting.take()? as u32);
+        if matches!(self.contact, Contact::Handshake { .. }) {
+            let (number, length) = (handshake_number(now), self.handshake.take()? as u32);
             self.permit = self.permit.map(|_| false);
-            return Some(Packet::Greeting { number, length });
+            return Some(Packet::Handshake { number, length });
         }
-        if self.transfer.as_ref()?.timer <= now {
+        if self.message.as_ref()?.timer <= now {
             self.time_out(now);
         }
-        let (transfer, path) = (self.transfer.as_mut()?, &mut self.path);
-        transfer.next_fragment(now, path).map(Packet::Fragment)
+        let (message, path) = (self.message.as_mut()?, &mut self.path);
+        message.next_fragment(now, path).map(Packet::Fragment)
     }
 
     /// The length of datagrams is determined. Fragments have that length from now on.
     fn settle(&mut self, now: Time) {
         self.contact = Contact::Known(now);
-        self.greeting = None;
-        if let Some(transfer) = self.transfer.take() {
-            self.start(now, transfer.content);
+        self.handshake = None;
+        if let Some(message) = self.message.take() {
+            self.start(now, message.content);
         }
     }
 
-    /// Handles a greeting reply or an ack. Returns whether the message has arrived completely.
+    /// Handles a handshake reply or an ack. Returns whether the message has arrived completely.
     pub(crate) fn on_reply(&mut self, now: Time, reply: &Part<'_>) -> bool {
         match reply {
             &Part::GreetingReply {
@@ -264,24 +265,25 @@ impl FragmentSender {
                 length,
                 buffer,
             } => {
-                self.on_greeting_reply(now, number, length as usize, buffer as usize);
+                self.on_handshake_reply(now, number, length as usize, buffer as usize);
                 false
             }
             Part::Receipt(ack) => {
-                let is_done = |it: &mut Transfer| it.on_ack(now, ack, &mut self.path);
-                self.transfer.take_if(is_done).is_some()
+                let is_done =
+                    |message: &mut OutgoingMessage| message.on_ack(now, ack, &mut self.path);
+                self.message.take_if(is_done).is_some()
             }
             Part::Greeting { .. } | Part::Piece(_) => false,
         }
     }
 
-    fn on_greeting_reply(&mut self, now: Time, number: u32, length: usize, buffer: usize) {
-        // Other greetings may have been sent since this one.
-        let round_trip = greeting_number(now).wrapping_sub(number);
+    fn on_handshake_reply(&mut self, now: Time, number: u32, length: usize, buffer: usize) {
+        // Other handshakes may have been sent since this one.
+        let round_trip = handshake_number(now).wrapping_sub(number);
         let round_trip = Duration::from_micros(round_trip.into());
         let (until, answered) = match &mut self.contact {
             _ if round_trip > LONGEST_ROUND_TRIP => return,
-            Contact::Greeting {
+            Contact::Handshake {
                 until, answered, ..
             } => (until, answered),
             // The message was given up too early. The next one gets more time.
@@ -292,13 +294,13 @@ impl FragmentSender {
             *answered = true;
             self.path.measured(now, round_trip);
             self.path.start_slowly();
-            // The reply to a longer greeting follows soon, or not at all.
+            // The reply to a longer handshake follows soon, or not at all.
             *until = now + self.path.timeout();
             if length == STATUS_DATAGRAM {
                 self.path.shorten();
-                self.greeting = Some(self.path.longest).filter(|longest| *longest > length);
+                self.handshake = Some(self.path.longest).filter(|longest| *longest > length);
             } else {
-                (self.path.datagram, self.greeting) = (length, None);
+                (self.path.datagram, self.handshake) = (length, None);
             }
         } else if length == STATUS_DATAGRAM && self.path.datagram == self.path.least {
             self.path.shorten();
@@ -313,26 +315,26 @@ impl FragmentSender {
 
     /// Repeats fragments. After several timeouts, begins again with shorter datagrams.
     fn time_out(&mut self, now: Time) {
-        let Some(transfer) = &mut self.transfer else {
+        let Some(message) = &mut self.message else {
             return;
         };
-        transfer.on_timeout(now, &self.path);
+        message.on_timeout(now, &self.path);
         let (limit, shorter) = if self.path.datagram > self.path.safe {
             (TIMEOUTS_UNTIL_SHORTER, self.path.safe)
         } else {
             (TIMEOUTS_UNTIL_LEAST, self.path.least)
         };
-        if transfer.timeouts >= limit && self.path.datagram > shorter {
+        if message.timeouts >= limit && self.path.datagram > shorter {
             self.path.datagram = shorter;
             self.contact = Contact::Known(now);
-            let (content, last_ack) = (transfer.content.clone(), transfer.last_ack);
+            let (content, last_ack) = (message.content.clone(), message.last_ack);
             self.start(now, content).last_ack = last_ack;
         }
     }
 }
 
-/// The number of a greeting that is sent now: the time in microseconds, so that its reply shows the
-/// time of the round trip. It is not 0.
-fn greeting_number(now: Time) -> u32 {
+/// The number of a handshake that is sent now: the time in microseconds, so that its reply shows
+/// the time of the round trip. It is not 0.
+fn handshake_number(now: Time) -> u32 {
     (now.since(Time::ZERO).as_micros() as u32).max(1)
 }

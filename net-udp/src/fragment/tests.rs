@@ -138,7 +138,7 @@ impl World {
             let (_, _, part) = decode_part(&datagram, 9).unwrap().unwrap();
             match (to_receiver, part) {
                 (true, Part::Greeting { number, length }) => {
-                    let reply = Part::greeting_reply(number, length, self.network.queue);
+                    let reply = Part::handshake_reply(number, length, self.network.queue);
                     self.put(false, &reply);
                 }
                 (true, Part::Piece(fragment)) => {
@@ -266,7 +266,7 @@ fn the_longest_message_is_fast_and_leaves_room_for_heartbeats() {
     }
 }
 
-/// The path carries 1,400 bytes, and no error message shows it. First the greetings find the
+/// The path carries 1,400 bytes, and no error message shows it. First the handshakes find the
 /// length, then it changes during a transfer.
 #[test]
 fn long_datagrams_survive_a_smaller_path_mtu() {
@@ -311,7 +311,7 @@ fn messages_survive_a_network_that_carries_only_short_datagrams() {
     }
 }
 
-/// Between continents, or over a satellite, a greeting is repeated before its reply can arrive.
+/// Between continents, or over a satellite, a handshake is repeated before its reply can arrive.
 #[test]
 fn messages_arrive_over_long_distances() {
     for delay in [80, 150, 300] {
@@ -334,7 +334,7 @@ fn no_fragment_is_repeated_at_a_round_trip_of_seconds() {
     world.transfer(&[7]);
     let before = world.sent;
     world.transfer(&[7; 10 * (SAFE_DATAGRAM - BESIDE_FRAGMENT)]);
-    // Late replies to the greetings were sent before, and each fragment may have its own ack.
+    // Late replies to the handshakes were sent before, and each fragment may have its own ack.
     assert!(world.sent - before <= 20, "{}", world.sent - before);
 }
 

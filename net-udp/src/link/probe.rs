@@ -1,6 +1,6 @@
 //! One question to another machine about a process. It has a socket of its own, and never blocks.
 
-use std::io::ErrorKind::{ConnectionRefused, ConnectionReset, Interrupted, WouldBlock};
+use std::io::ErrorKind::{ConnectionRefused, ConnectionReset, WouldBlock};
 use std::net::SocketAddr;
 use std::{fmt, io};
 
@@ -87,7 +87,9 @@ impl Probe<'_> {
     /// Sends the question.
     pub(crate) fn begin(&self) -> OpenProbe {
         let begun = match self.question {
-            Question::Connection => self.connect().map_err(|it| Finding::of_connection(Err(it))),
+            Question::Connection => self
+                .connect()
+                .map_err(|why| Finding::of_connection(Err(why))),
             _ => self.request().map_err(Finding::of_udp_error),
         };
         begun.unwrap_or_else(Finding::at_once)
@@ -102,30 +104,23 @@ impl Probe<'_> {
 
     fn request(&self) -> io::Result<OpenProbe> {
         let (question, to, cluster) = (self.question, self.to, self.cluster);
-        let mut socket = ClientSocket::bind(self.from, self.keys)?;
-        socket.connect(to)?;
+        let mut socket = ClientSocket::connect(self.from, to, self.keys)?;
         socket.plain.udp.set_nonblocking(true)?;
         let buffer = &mut [0; STATUS_DATAGRAM];
         let request = match question {
-            Question::Port => codec::probe_port::encode_request(buffer, cluster),
+            Question::Port => codec::encode_port_request(buffer, cluster),
             _ => codec::encode_disk_request(buffer, cluster),
         };
         socket.send(request, to)?;
         Ok(Box::new(move || {
-            let buffer = &mut [0; STATUS_DATAGRAM + 1];
-            let length = match socket.plain.udp.recv(buffer) {
-                Ok(length) => length,
-                Err(error) if matches!(error.kind(), WouldBlock | Interrupted) => return None,
+            let answer = match socket.receive_answer(to) {
+                Ok(answer) => answer?,
+                Err(error) if error.kind() == WouldBlock => return None,
                 Err(error) => return Some(Finding::of_udp_error(error)),
             };
-            // Otherwise it brought a ticket, or is not from the node.
-            let answer = socket.open(buffer, length, to).ok()??;
             let finding = match question {
-                Question::Port => {
-                    codec::probe_port::decode_answer(answer, cluster).map(Finding::Port)
-                }
-                _ => codec::decode_details(answer, cluster)
-                    .map(|details| Finding::Elections(details.map(|it| it.metrics.elections_won))),
+                Question::Port => codec::decode_port(&answer, cluster).map(Finding::Port),
+                _ => codec::decode_elections(&answer, cluster).map(Finding::Elections),
             };
             Some(finding.unwrap_or_else(Finding::failed))
         }))

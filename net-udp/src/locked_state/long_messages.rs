@@ -6,7 +6,7 @@
 //! Only this layer sends lost data again. The leader does that if the reply to a *loss probe* shows
 //! a gap, so a queue drops the probes for data that it still has.
 //!
-//! The source address of a request may be forged. So until a client has answered a greeting, it
+//! The source address of a request may be forged. So until a client has answered a handshake, it
 //! gets one for each of its requests, and nothing else of a long reply.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -205,7 +205,7 @@ impl LongMessages {
         let queue = self.to.entry(client);
         let queue = queue.or_insert_with(|| Queue::new(self.senders.to(address), address, now));
         queue.used = now;
-        queue.sender.permit_greeting();
+        queue.sender.permit_handshake();
         if queue.reply != Some(xid) {
             queue.end_current(&mut self.discarded);
             queue.reply = Some(xid);
@@ -215,10 +215,10 @@ impl LongMessages {
         true
     }
 
-    /// A client asks about its request, so it may have missed the greeting.
-    pub(crate) fn permit_greeting(&mut self, address: SocketAddr) {
+    /// A client asks about its request, so it may have missed the handshake.
+    pub(crate) fn permit_handshake(&mut self, address: SocketAddr) {
         if let Some(queue) = self.to.get_mut(&To::Client(address)) {
-            queue.sender.permit_greeting();
+            queue.sender.permit_handshake();
             self.alarm = self.due();
         }
     }
@@ -233,7 +233,7 @@ impl LongMessages {
         self.packets(now)
     }
 
-    /// Handles a greeting reply or an ack. Also returns the number of Raft messages that have
+    /// Handles a handshake reply or an ack. Also returns the number of Raft messages that have
     /// arrived completely.
     pub(crate) fn on_reply(&mut self, now: Time, to: To, reply: &Part<'_>) -> (Packets, usize) {
         let mut arrived = 0;
@@ -247,8 +247,8 @@ impl LongMessages {
         (self.packets(now), arrived)
     }
 
-    /// Lets the current messages to a node wait again, unless it has shown that it knows transfers.
-    /// Returns whether they do.
+    /// Lets the current messages to a node wait again, unless it has shown that it supports
+    /// fragments. Returns whether they do.
     pub(crate) fn take_back(&mut self, node: NodeId) -> bool {
         let queue = self.to.get_mut(&To::Node(node));
         let Some(queue) = queue.filter(|queue| !queue.sender.is_known()) else {
@@ -419,7 +419,7 @@ impl Queue {
 
     /// Abandons a message whose receiver is silent. Raft and clients repeat what matters.
     fn give_up(&mut self, now: Time, discarded: &mut Discarded) {
-        if self.sender.end_of_patience().is_some_and(|end| end <= now) {
+        if self.sender.ack_deadline().is_some_and(|end| end <= now) {
             self.sender.abandon();
             self.clear(discarded);
         }

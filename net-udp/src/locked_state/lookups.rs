@@ -70,7 +70,10 @@ impl Lookups {
 
     /// Begins a lookup that is due.
     pub(crate) fn begin(&mut self, now: Time) -> Option<Subject> {
-        let (subject, schedule) = self.0.iter_mut().find(|(_, it)| it.due <= now)?;
+        let (subject, schedule) = self
+            .0
+            .iter_mut()
+            .find(|(_, schedule)| schedule.due <= now)?;
         schedule.due = Time::NEVER;
         Some(subject.clone())
     }

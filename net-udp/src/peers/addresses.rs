@@ -8,8 +8,7 @@ use biglock::NodeId;
 use biglock::raft::Members;
 
 use super::address::NodeAddress;
-use super::hosts::Hosts;
-use super::route::Route;
+use super::route::{Hosts, Route};
 
 /// The maximum number of source addresses that are stored.
 const MAX_SOURCES: usize = 32;
@@ -47,7 +46,7 @@ pub(crate) struct Addresses {
     sources: VecDeque<(NodeId, SocketAddr)>,
     /// For nodes with a known IP address, another one from which a message with their number came.
     /// Its sender may belong to another cluster.
-    strangers: BTreeMap<NodeId, SocketAddr>,
+    unknown_sources: BTreeMap<NodeId, SocketAddr>,
 }
 
 impl Addresses {
@@ -56,28 +55,25 @@ impl Addresses {
         peers: BTreeMap<NodeId, SocketAddr>,
         hosts: BTreeMap<NodeId, NodeAddress>,
     ) -> Addresses {
-        let all = peers
-            .into_iter()
-            .map(|(id, at)| (id, at.into()))
-            .chain(hosts);
+        let peers = peers.into_iter().map(|(id, at)| (id, at.into()));
         let mut addresses = Addresses {
             me,
+            configured: peers.chain(hosts).filter(|(id, _)| *id != me).collect(),
             hosts: Hosts::default(),
-            configured: all.filter(|(id, _)| *id != me).collect(),
             members: Members::default(),
             named: BTreeMap::new(),
             former: BTreeMap::new(),
             merged: BTreeMap::new(),
             routes: BTreeMap::new(),
             sources: VecDeque::new(),
-            strangers: BTreeMap::new(),
+            unknown_sources: BTreeMap::new(),
         };
         addresses.merge();
         addresses
     }
 
     pub(crate) fn check_limits(&self) -> Result<(), &'static str> {
-        if self.sources.len().max(self.strangers.len()) <= MAX_SOURCES {
+        if self.sources.len().max(self.unknown_sources.len()) <= MAX_SOURCES {
             Ok(())
         } else {
             Err("the number of source addresses is limited")
@@ -148,8 +144,8 @@ impl Addresses {
     }
 
     /// The latest address of a sender that has this number and another address than the node.
-    pub(crate) fn stranger(&self, id: NodeId) -> Option<SocketAddr> {
-        self.strangers.get(&id).copied()
+    pub(crate) fn unknown_source(&self, id: NodeId) -> Option<SocketAddr> {
+        self.unknown_sources.get(&id).copied()
     }
 
     /// The current members according to the node.
@@ -169,12 +165,8 @@ impl Addresses {
 
     fn merge(&mut self) {
         self.merged.clear();
-        for (id, address) in self
-            .named
-            .iter()
-            .chain(&self.configured)
-            .chain(&self.former)
-        {
+        let current = self.named.iter().chain(&self.configured);
+        for (id, address) in current.chain(&self.former) {
             let all = self.merged.entry(*id).or_default();
             if !all.contains(address) {
                 all.push(address.clone());
@@ -195,9 +187,9 @@ impl Addresses {
             route.contains(from)
         });
         if self.addresses(id).any(|at| at.ip().is_some()) {
-            let has_room = self.strangers.len() < MAX_SOURCES;
-            if !is_named && (has_room || self.strangers.contains_key(&id)) {
-                self.strangers.insert(id, from);
+            let has_room = self.unknown_sources.len() < MAX_SOURCES;
+            if !is_named && (has_room || self.unknown_sources.contains_key(&id)) {
+                self.unknown_sources.insert(id, from);
             }
             return;
         }
@@ -234,8 +226,8 @@ impl Addresses {
                 self.routes.remove(&id);
             } else if named.get(&id) != self.named.get(&id) {
                 let ip = self.routes.get(&id).and_then(Route::current);
-                let has_it = |at: &&NodeAddress| self.hosts.ips(at).any(|it| Some(it) == ip);
-                let in_use = self.addresses(id).find(has_it);
+                let has_ip = |at: &&NodeAddress| self.hosts.ips(at).any(|known| Some(known) == ip);
+                let in_use = self.addresses(id).find(has_ip);
                 let in_use = in_use.or_else(|| self.addresses(id).next()).cloned();
                 self.former.extend(in_use.map(|address| (id, address)));
                 if let (Some(route), Some(ip)) = (self.routes.get_mut(&id), ip) {

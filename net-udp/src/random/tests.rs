@@ -115,6 +115,6 @@ fn a_seeded_program_gets_new_transfer_numbers() {
                     _ => None,
                 },
             );
-        transfer.expect("a fragment follows the greetings")
+        transfer.expect("a fragment follows the handshakes")
     });
 }

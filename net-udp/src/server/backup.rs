@@ -14,14 +14,13 @@ use biglock::{Inbox, Outside};
 use bytes::Bytes;
 
 use super::reply::OpenRequest;
-use crate::codec::Outcome;
-use crate::codec::backup::{BackupReply, MAX_CHUNK};
+use crate::codec::{BackupReply, MAX_CHUNK, Outcome};
 use crate::link::Link;
 use crate::locked_state::WaiterKind;
 use crate::locked_state::backup::{ChunkRequest, Immediate, OpenBackup};
 
 /// A backup ends if its client sends no request for this time.
-const PATIENCE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The latest thread. The receiver joins it when it ends itself, or starts the next one.
 #[derive(Default)]
@@ -115,15 +114,11 @@ fn serve(outside: &mut Outside, link: &Link, inbox: &Inbox) {
 fn next_request(outside: &mut Outside, link: &Link) -> Option<ChunkRequest> {
     link.enter(outside, "take a backup request", |state| {
         state.backup.as_mut()?.is_ready = true;
-        let until = state.now() + PATIENCE;
+        let until = state.now() + IDLE_TIMEOUT;
         let what = "a request for a backup";
         state.wait_checked(WaiterKind::Backup, what, move |state, now| {
             let is_due = state.backup.as_ref().is_some_and(OpenBackup::is_due);
-            if is_due || state.stopping || until <= now {
-                WaitState::Ready(())
-            } else {
-                WaitState::NotBefore(Some(until))
-            }
+            WaitState::ready_if(is_due || state.stopping || until <= now, Some(until))
         });
         state.backup.as_mut()?.request.take()
     })
@@ -147,7 +142,7 @@ fn ended(why: String) -> Outcome {
 
 fn unknown() -> Outcome {
     ended(format!(
-        "it has restarted, or no request arrived for {PATIENCE:?}: begin again"
+        "it has restarted, or no request arrived for {IDLE_TIMEOUT:?}: begin again"
     ))
 }
 

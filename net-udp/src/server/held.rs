@@ -21,7 +21,7 @@ pub(super) struct HeldRequests {
     by_client: BTreeMap<u64, Held>,
     /// The leader with which the requests were compared.
     compared: Option<NodeId>,
-    /// Whether a client was told another leader since then.
+    /// Whether a client got the name of another leader since then.
     has_others: bool,
     /// When to remove the requests that have expired.
     sweep_at: Time,
@@ -42,7 +42,7 @@ enum State {
     Refused(Option<NodeId>),
 }
 
-/// A client to tell which node leads.
+/// A client to notify of the leader.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Notice {
     pub(super) id: RequestId,
@@ -78,7 +78,7 @@ impl HeldRequests {
         }
     }
 
-    /// The clients that assume another leader than this one. That there is none is news only to
+    /// The clients that assume another leader than this one. That there is none concerns only
     /// those that wait for this node, `me`. Each client gets one notice.
     pub(super) fn take_notices(
         &mut self,
@@ -143,10 +143,10 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_is_elected_again_is_news() {
+    fn a_leader_that_is_elected_again_is_reported() {
         let (mut held, now, two) = (HeldRequests::default(), Time::ZERO, Some(NodeId(2)));
         hold(&mut held, now, 7, two);
-        let notices = [two, None, two, None].map(|it| held.take_notices(now, ME, it).len());
+        let notices = [two, None, two, None].map(|leader| held.take_notices(now, ME, leader).len());
         assert_eq!(notices, [0, 0, 1, 0]);
     }
 

@@ -95,7 +95,7 @@ impl OpenRequest {
     }
 }
 
-/// Tells the clients of held requests which node leads now.
+/// Notifies the clients of held requests of the current leader.
 pub(super) fn send_notices(
     link: &Link,
     outside: &mut Outside,

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-use super::own_address::own_address;
+use super::addresses::own_address;
 
 /// The maximum number of connections that wait until they are closed.
 const BACKLOG: i32 = 1024;
@@ -93,11 +93,17 @@ impl Drop for ProbePort {
 pub(crate) struct Connection(TcpStream);
 
 impl Connection {
-    /// Begins to connect, without waiting.
-    pub(crate) fn begin(from: SocketAddr, to: SocketAddr) -> io::Result<Connection> {
+    /// A socket that is not connected yet.
+    pub(crate) fn socket(from: SocketAddr, to: SocketAddr) -> io::Result<Socket> {
         let socket = Socket::new(Domain::for_address(to), Type::STREAM, None)?;
         socket.set_linger(Some(Duration::ZERO))?;
         socket.bind(&from.into())?;
+        Ok(socket)
+    }
+
+    /// Begins to connect, without waiting.
+    pub(crate) fn begin(from: SocketAddr, to: SocketAddr) -> io::Result<Connection> {
+        let socket = Connection::socket(from, to)?;
         // The system continues after this timeout.
         match socket.connect_timeout(&to.into(), Duration::ZERO) {
             Err(error) if error.kind() != TimedOut => return Err(error),
@@ -130,10 +136,10 @@ mod tests {
     #[test]
     fn each_connection_is_accepted_and_closed_until_the_port_is_dropped() {
         let port = ProbePort::open((Ipv4Addr::LOCALHOST, 0).into(), 0).expect("a port");
-        let (address, patience) = (port.address, Duration::from_secs(60));
+        let (address, timeout) = (port.address, Duration::from_secs(60));
         for _ in 0..200 {
-            let mut stream = TcpStream::connect_timeout(&address, patience).expect("it is open");
-            stream.set_read_timeout(Some(patience)).expect("a timeout");
+            let mut stream = TcpStream::connect_timeout(&address, timeout).expect("it is open");
+            stream.set_read_timeout(Some(timeout)).expect("a timeout");
             assert_eq!(stream.read(&mut [0]).expect("it is closed"), 0);
         }
         let listener = Arc::downgrade(&port.listener);

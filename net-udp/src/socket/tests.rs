@@ -6,8 +6,8 @@ use super::*;
 /// A socket of a test, which waits only if the test fails.
 fn bind(address: &str) -> Socket {
     let socket = Socket::bind(address.parse().unwrap()).unwrap();
-    let patience = Some(Duration::from_secs(20));
-    socket.udp.set_read_timeout(patience).unwrap();
+    let timeout = Some(Duration::from_secs(20));
+    socket.udp.set_read_timeout(timeout).unwrap();
     socket.with_reply_addresses()
 }
 

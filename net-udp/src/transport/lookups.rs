@@ -3,12 +3,11 @@
 //! A lookup may block for long. So each has a thread that ends with it, and that no other thread
 //! waits for, not even to stop the transport. It keeps neither the socket nor the node.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use biglock::Outside;
-use biglock::lock::{Monitor, sync};
+use biglock::lock::{Monitor, opaque_debug, sync};
 
 use crate::authentication::Keys;
 use crate::compat::log_targets::HOST_NAMES as LOG;
@@ -99,11 +98,7 @@ impl Lookup {
     }
 }
 
-impl fmt::Debug for Lookup {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lookup").finish_non_exhaustive()
-    }
-}
+opaque_debug!(Lookup);
 
 #[cfg(test)]
 mod tests;

@@ -14,17 +14,16 @@
 //! node asks for its [TCP port](crate::socket::probe_port) and tries it. If that works, later
 //! checks in the same term ask there, too.
 //!
-//! No probe blocks, and an answer counts however late it is. The thread looks for answers at once,
+//! No probe blocks, and an answer counts however late it is. The thread polls for answers at once,
 //! and then after pauses that grow with the age of the latest probe. It waits only in the monitor,
 //! so a probe without an answer delays neither the next one nor a stop.
 
 use std::cell::RefCell;
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use biglock::lock::WaitState;
+use biglock::lock::{WaitState, opaque_debug};
 use biglock::raft::ProcessCheck;
 use biglock::{Inbox, Outside, Term, Time};
 
@@ -37,9 +36,9 @@ use crate::socket::any_address;
 const ATTEMPTS: u32 = 5;
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// The pause between two looks for answers is this part of the age of the latest probe, but not
+/// The pause between two polls for answers is this part of the age of the latest probe, but not
 /// shorter than this time.
-const LOOKS_PER_AGE: u32 = 4;
+const POLLS_PER_AGE: u32 = 4;
 const SHORTEST_PAUSE: Duration = Duration::from_micros(100);
 
 /// The socket of a probe without an answer is closed after this time, which no round trip takes.
@@ -65,7 +64,7 @@ pub(super) struct Leader {
     checks: u16,
     /// The probes without a result, in the order in which they began.
     open: Vec<Sent>,
-    next_look: Option<Time>,
+    next_poll: Option<Time>,
 }
 
 struct Sent {
@@ -84,7 +83,7 @@ enum Purpose {
 }
 
 impl ProcessChecks {
-    /// Waits for a question or for the time to look for answers, and reports a process that has
+    /// Waits for a question or for the time to poll for answers, and reports a process that has
     /// ended. Returns false when the transport stops.
     pub fn turn(&self, outside: &mut Outside) -> bool {
         let (link, known) = (&*self.link, &mut *self.known.borrow_mut());
@@ -93,11 +92,8 @@ impl ProcessChecks {
             let what = "a process to check";
             state.wait_checked(WaiterKind::ProcessChecks, what, move |state, now| {
                 let is_due = due.is_some_and(|due| due <= now);
-                if state.stopping || state.process_check.is_some() || is_due {
-                    WaitState::Ready(())
-                } else {
-                    WaitState::NotBefore(due)
-                }
+                let is_asked = state.process_check.is_some();
+                WaitState::ready_if(state.stopping || is_asked || is_due, due)
             });
             let asked = state.process_check.take();
             (!state.stopping).then_some(asked)
@@ -112,7 +108,7 @@ impl ProcessChecks {
             leader.begin_check(link, check);
         }
         if let Some(leader) = known {
-            leader.look(link, |check| self.inbox.process_ended(outside, check));
+            leader.poll(link, |check| self.inbox.process_ended(outside, check));
         }
         true
     }
@@ -129,19 +125,19 @@ impl Leader {
             latest: None,
             checks: 0,
             open: Vec::new(),
-            next_look: None,
+            next_poll: None,
         }
     }
 
-    /// When to call [`look`](Leader::look) again.
+    /// When to call [`poll`](Leader::poll) again.
     fn due(&self) -> Option<Time> {
-        self.next_look.into_iter().chain(self.next_attempt).min()
+        self.next_poll.into_iter().chain(self.next_attempt).min()
     }
 
     fn begin_check(&mut self, link: &Link, check: ProcessCheck) {
         let slot = self.next_slot(check);
         self.open
-            .retain(|it| !matches!(it.purpose, Purpose::Check { slot: of, .. } if of == slot));
+            .retain(|sent| !matches!(sent.purpose, Purpose::Check { slot: of, .. } if of == slot));
         let purpose = Purpose::Check { check, slot };
         if let Some(port) = self.port {
             self.send(link, purpose, Question::Connection, port);
@@ -179,7 +175,7 @@ impl Leader {
     }
 
     /// Handles the results that have arrived, and asks for the TCP port if that is due.
-    fn look(&mut self, link: &Link, mut report_end: impl FnMut(ProcessCheck)) {
+    fn poll(&mut self, link: &Link, mut report_end: impl FnMut(ProcessCheck)) {
         self.take_results(link, &mut report_end);
         let now = link.now();
         if self.next_attempt.is_some_and(|attempt| attempt <= now) {
@@ -188,13 +184,13 @@ impl Leader {
             self.send(link, Purpose::FindPort, Question::Port, self.address);
             self.take_results(link, &mut report_end);
         }
-        self.open.retain(|it| now < it.begun + LIFETIME);
-        let pause = |latest: &Sent| SHORTEST_PAUSE.max(now.since(latest.begun) / LOOKS_PER_AGE);
-        self.next_look = self.open.last().map(|latest| now + pause(latest));
+        self.open.retain(|sent| now < sent.begun + LIFETIME);
+        let pause = |latest: &Sent| SHORTEST_PAUSE.max(now.since(latest.begun) / POLLS_PER_AGE);
+        self.next_poll = self.open.last().map(|latest| now + pause(latest));
     }
 
     fn take_results(&mut self, link: &Link, report_end: &mut impl FnMut(ProcessCheck)) {
-        let finding = |(at, it): (usize, &mut Sent)| Some((at, (it.result)()?));
+        let finding = |(at, sent): (usize, &mut Sent)| Some((at, (sent.result)()?));
         while let Some((at, finding)) = self.open.iter_mut().enumerate().find_map(finding) {
             // Closing the socket can wait until the node knows the result.
             let sent = self.open.remove(at);
@@ -204,7 +200,7 @@ impl Leader {
                     report_end(check);
                     self.next_attempt = None;
                     self.open.retain(
-                        |it| matches!(it.purpose, Purpose::Check { check: of, .. } if of != check),
+                        |sent| matches!(sent.purpose, Purpose::Check { check: of, .. } if of != check),
                     );
                 }
                 (Purpose::FindPort, Finding::Port(Some(port))) if self.port.is_none() => {
@@ -239,11 +235,7 @@ fn with_port(mut address: SocketAddr, port: u16) -> SocketAddr {
     address
 }
 
-impl fmt::Debug for ProcessChecks {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ProcessChecks").finish_non_exhaustive()
-    }
-}
+opaque_debug!(ProcessChecks);
 
 #[cfg(test)]
 mod tests;

@@ -3,13 +3,13 @@
 
 mod wrong_keys;
 
+use std::io;
 use std::io::ErrorKind::{ConnectionRefused, ConnectionReset, Interrupted};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, io};
 
-use biglock::lock::{Section, WaitState};
+use biglock::lock::{Section, WaitState, opaque_debug};
 use biglock::raft::Body;
 use biglock::{Inbox, Message, NodeId, Outside, Time};
 
@@ -200,7 +200,7 @@ impl Receiver {
         let authentic = sealed.and_then(Result::ok);
         let mismatch = Mismatch::of(&buffer[..length], keys.is_some());
         let mismatch = mismatch.filter(|_| authentic.is_none());
-        let (taken, is_node) = link.enter(outside, "admit a datagram", |state| {
+        let (admission, is_node) = link.enter(outside, "admit a datagram", |state| {
             if state.stopping {
                 return Err(Stopping);
             }
@@ -218,15 +218,16 @@ impl Receiver {
         {
             mismatch.warn(link.id, from);
         }
-        let content = match (keys, taken) {
+        let content = match (keys, admission) {
             (None, _) => Ok(Some(&buffer[..length])),
             (Some(_), None) => Err(Refused::Unauthenticated),
-            (Some(keys), Some((header, taken))) => {
-                taken.send_answer(keys, |sealed| link.socket.send(sealed, from, own));
-                for (datagram, to) in &taken.waiting {
+            (Some(keys), Some((header, admission))) => {
+                let answer = |sealed: &[u8]| link.socket.send(sealed, from, own);
+                let content = admission.open(keys, header, buffer, length, answer);
+                for (datagram, to) in &admission.waiting {
                     let _ = link.send(outside, datagram, *to);
                 }
-                taken.content(header, buffer, length)
+                content
             }
         };
         match content {
@@ -303,12 +304,12 @@ impl Receiver {
         let (packets, arrived) = match part {
             Part::Piece(fragment) => return self.take_fragment(outside, from, to, fragment),
             &Part::Greeting { number, length } => {
-                let reply = Part::greeting_reply(number, length, link.receive_buffer);
+                let reply = Part::handshake_reply(number, length, link.receive_buffer);
                 link.send_part(outside, &reply, from);
                 return Ok(());
             }
-            Part::GreetingReply { .. } => link.enter(outside, "handle a greeting reply", on_reply),
-            Part::Receipt(_) => link.enter(outside, "handle a receipt", on_reply),
+            Part::GreetingReply { .. } => link.enter(outside, "handle a handshake reply", on_reply),
+            Part::Receipt(_) => link.enter(outside, "handle an ack", on_reply),
         };
         link.counts.sent.add(arrived as u64);
         link.send_packets(outside, packets, BY_RECEIVER);
@@ -439,11 +440,7 @@ impl Receiver {
     }
 }
 
-impl fmt::Debug for Receiver {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Receiver").finish_non_exhaustive()
-    }
-}
+opaque_debug!(Receiver);
 
 /// Whether another message of an election follows soon: after a pre-vote the vote, and after a vote
 /// the first message of the leader.

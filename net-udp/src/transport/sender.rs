@@ -1,9 +1,8 @@
 //! The sender thread. It sends long messages, repeats their lost fragments, and starts the lookups.
 
-use std::fmt;
 use std::sync::Arc;
 
-use biglock::lock::WaitState;
+use biglock::lock::{WaitState, opaque_debug};
 use biglock::{Inbox, Outside};
 use bytes::Bytes;
 
@@ -28,11 +27,7 @@ impl Sender {
         let work = link.enter(outside, "take what to send", |state| {
             state.wait_checked(WaiterKind::Sender, "something to send", |state, now| {
                 let due = state.long.due().min(state.lookups.due());
-                if state.stopping || due <= now {
-                    WaitState::Ready(())
-                } else {
-                    WaitState::NotBefore(Some(due))
-                }
+                WaitState::ready_if(state.stopping || due <= now, Some(due))
             });
             if let Some(section) = state.broken {
                 panic!("a thread panicked while it held the lock of the transport to {section}");
@@ -69,8 +64,4 @@ impl Sender {
     }
 }
 
-impl fmt::Debug for Sender {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Sender").finish_non_exhaustive()
-    }
-}
+opaque_debug!(Sender);

@@ -5,7 +5,7 @@ mod cluster;
 mod keys;
 mod list;
 mod members;
-mod no_leader;
+
 mod output;
 mod snapshot;
 mod transfer;
@@ -30,26 +30,25 @@ pub enum Command {
 }
 
 /// Runs a subcommand.
-pub fn run(command: Command) -> anyhow::Result<ExitCode> {
-    let reasons = no_leader::Reasons::new(command.cluster());
-    let explained = |result: anyhow::Result<ExitCode>| result.inspect_err(|why| reasons.print(why));
-    let (codes, result) = match command {
-        Command::Put(args) => (args.cluster.exit_codes, keys::put(args)),
-        Command::Get(args) => {
-            let codes = args.cluster.exit_codes;
-            return codes.apply_to_get(explained(keys::get(args)));
-        }
-        Command::Append(args) => (args.cluster.exit_codes, keys::append(args)),
-        Command::Delete(args) => (args.cluster.exit_codes, keys::delete(args)),
-        Command::Cas(args) => (args.cluster.exit_codes, keys::cas(args)),
-        Command::List(args) => (args.cluster.exit_codes, list::list(args)),
-        Command::Members(args) => (args.cluster.exit_codes, members::members(&args)),
-        Command::Transfer(args) => (args.cluster.exit_codes, transfer::transfer(&args)),
-        Command::Snapshot(args) => (args.cluster.exit_codes, snapshot::snapshot(&args)),
-        Command::Backup(args) => (args.cluster.exit_codes, backup::backup(&args)),
+pub fn run(command: &Command) -> anyhow::Result<ExitCode> {
+    let cluster = command.cluster();
+    let result = match &command {
+        Command::Put(args) => keys::put(args),
+        Command::Get(args) => keys::get(args),
+        Command::Append(args) => keys::append(args),
+        Command::Delete(args) => keys::delete(args),
+        Command::Cas(args) => keys::cas(args),
+        Command::List(args) => list::list(args),
+        Command::Members(args) => members::members(args),
+        Command::Transfer(args) => transfer::transfer(args),
+        Command::Snapshot(args) => snapshot::snapshot(args),
+        Command::Backup(args) => backup::backup(args),
     };
-    codes.apply(explained(result))?;
-    Ok(ExitCode::SUCCESS)
+    let result = result.inspect_err(|why| cluster.explain_no_leader(why));
+    match command {
+        Command::Get(_) => cluster.exit_codes.apply_to_get(result),
+        _ => cluster.exit_codes.apply(result),
+    }
 }
 
 impl Command {

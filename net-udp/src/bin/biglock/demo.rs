@@ -2,7 +2,7 @@
 //! checks the result.
 
 mod args;
-mod clock;
+
 mod cluster;
 mod cluster_state;
 mod load;
@@ -55,8 +55,8 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     // A short number, which is easy to type again.
     let seed = args.seed.unwrap_or_else(|| fastrand::u64(..1_000_000));
 
-    let (signal, signals) = crossbeam_channel::unbounded();
-    signals::listen(move |it| signal.send(it).is_ok())?;
+    let (sender, signals) = crossbeam_channel::unbounded();
+    signals::listen(move |signal| sender.send(signal).is_ok())?;
     let screen = Screen::new(args, &config, seed)?;
     let mut demo = Supervisor::new(args, seed, &config, screen, signals)?;
     let result = demo.run();

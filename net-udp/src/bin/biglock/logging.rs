@@ -36,7 +36,10 @@ pub fn only_warnings(prefix: &'static str) -> impl Subscriber + Send + Sync {
 
 /// Whether a filter has a level for this target, or for all targets.
 fn has_level(filter: &str, target: &str) -> bool {
-    let mut directives = filter.split(',').map(str::trim).filter(|it| !it.is_empty());
+    let mut directives = filter
+        .split(',')
+        .map(str::trim)
+        .filter(|part| !part.is_empty());
     directives.any(|directive| match directive.split_once('=') {
         Some((start, _)) => target.starts_with(start),
         None => directive.parse::<LevelFilter>().is_ok(),
@@ -60,7 +63,7 @@ pub fn of_node() -> anyhow::Result<impl Subscriber + for<'a> LookupSpan<'a> + Se
                  write for example RUST_LOG=biglock=debug"
             )
         })?;
-        let others = warnings().and(filter_fn(move |it| !has_level(&filter, it.target())));
+        let others = warnings().and(filter_fn(move |event| !has_level(&filter, event.target())));
         tracing_subscriber::fmt::layer()
             .with_writer(|| Stderr)
             .with_ansi(io::stderr().is_terminal())

@@ -5,11 +5,10 @@
 mod client;
 mod demo;
 mod election_options;
-mod error_text;
-mod exit_codes;
+mod errors;
 mod logging;
 mod new_folder;
-mod new_terms;
+
 mod node;
 mod node_event;
 mod progress;
@@ -58,7 +57,7 @@ fn main() -> ExitCode {
     }
     let result = match command {
         Command::Node(args) => node::run(args),
-        Command::Client(command) => client::run(command),
+        Command::Client(command) => client::run(&command),
         Command::Status(args) => status::run(&args),
         Command::Restore(args) => restore::run(&args),
         Command::Recover(args) => recover::run(&args),
@@ -72,8 +71,8 @@ fn main() -> ExitCode {
             (ExitCode::FAILURE, String::new())
         }
         Err(error) => {
-            let text = error_text::with_causes(&error);
-            (exit_codes::of(&error), format!("biglock: {text}\n"))
+            let text = errors::with_causes(&error);
+            (errors::exit_code(&error), format!("biglock: {text}\n"))
         }
     };
     logging::stderr::print_last(&last_line);

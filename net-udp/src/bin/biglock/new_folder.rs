@@ -7,6 +7,7 @@ use std::io;
 use std::path::{self, Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
+use biglock::Term;
 
 use crate::value_parsers;
 
@@ -122,7 +123,7 @@ pub fn has_data(folder: &Path, name: &OsString) -> bool {
     let text = name.to_string_lossy();
     let is_lasting = text.ends_with(".biglock") || text.starts_with("biglock.");
     let metadata = folder.join(name).metadata();
-    is_of_storage(name) && is_lasting && metadata.is_ok_and(|it| it.is_file() && it.len() > 0)
+    is_of_storage(name) && is_lasting && metadata.is_ok_and(|file| file.is_file() && file.len() > 0)
 }
 
 /// Whether a storage gives this name to a file.
@@ -144,4 +145,26 @@ fn sync(folder: &Path) -> io::Result<()> {
     } else {
         Ok(())
     }
+}
+
+/// Where the terms of a new cluster begin.
+#[derive(Debug, clap::Args)]
+pub struct NewTerms {
+    /// Give each leader of the new cluster a higher term than this one. If terms serve as fencing
+    /// tokens, name the highest one that the former cluster gave out
+    #[arg(long, value_name = "TERM", value_parser = term)]
+    above_term: Option<Term>,
+}
+
+impl NewTerms {
+    /// The term that each leader must exceed.
+    pub fn above(&self) -> Term {
+        self.above_term.unwrap_or_default()
+    }
+}
+
+fn term(text: &str) -> Result<Term, String> {
+    let term = text.parse().map(Term);
+    let term = term.map_err(|_| "a term is expected: write for example 5000")?;
+    biglock::check_next_term(term).map(|()| term)
 }

@@ -93,7 +93,10 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
     let listen = transport.local_addr();
     match &events {
         Some(events) => events.send(&NodeEvent::Started { node: id.0, listen }),
-        None => print_stderr(format_args!("{}", status::greeting(&node.status(), listen))),
+        None => print_stderr(format_args!(
+            "{}",
+            status::ready_line(&node.status(), listen)
+        )),
     }
     // The demo has just created its folder.
     if is_new && settings.scratch.is_none() {

@@ -15,7 +15,7 @@ use crate::signals::{self, Signal, StopSignals};
 const INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a signal to stop waits for a pipe, whose other end may never continue.
-const PIPE_PATIENCE: Duration = Duration::from_secs(3);
+const PIPE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An input whose progress appears on standard error. It fails after a signal to stop, so that its
 /// reader deletes what it has written.
@@ -45,7 +45,7 @@ impl<R> Progress<R> {
             if let Signal::Stop(_) = signal {
                 flag.store(true, Relaxed);
                 let is_blocked =
-                    || returned.recv_timeout(PIPE_PATIENCE) == Err(RecvTimeoutError::Timeout);
+                    || returned.recv_timeout(PIPE_TIMEOUT) == Err(RecvTimeoutError::Timeout);
                 if stops.is_later(clock.now()) || (is_piped && is_blocked()) {
                     signal_hook::low_level::exit(1);
                 }

@@ -14,9 +14,8 @@ use biglock::{
     Batch, DiskStorage, Entry, HardState, Member, Members, NodeId, Outside, Payload, Storage, Term,
 };
 
-use crate::new_folder::NewFolder;
-use crate::new_terms::NewTerms;
-use crate::{error_text, value_parsers};
+use crate::new_folder::{NewFolder, NewTerms};
+use crate::{errors, value_parsers};
 use folder_copy::Source;
 
 /// Make a new cluster of one node from the data folder of a stopped one. For a cluster whose
@@ -134,7 +133,7 @@ fn print_losses(out: &mut impl Write, salvaged: &Salvaged) -> io::Result<()> {
 /// An error about the contents names the copy, which is deleted, and the remedy for a node whose
 /// cluster runs. Replaces both.
 fn explain(error: anyhow::Error, copy: &Path, args: &Args) -> anyhow::Error {
-    let text = error_text::with_causes(&error);
+    let text = errors::with_causes(&error);
     // The disk of the copy has failed.
     if text.starts_with("storage: can't") {
         return error;

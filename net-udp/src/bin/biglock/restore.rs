@@ -9,8 +9,7 @@ use anyhow::{Context, ensure};
 use biglock::backup::{self, BackupInfo, RestoreOptions};
 use biglock::{DiskStorage, NodeId};
 
-use crate::new_folder::{self, NewFolder};
-use crate::new_terms::NewTerms;
+use crate::new_folder::{self, NewFolder, NewTerms};
 use crate::progress::Progress;
 use crate::value_parsers;
 

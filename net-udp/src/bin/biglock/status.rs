@@ -15,7 +15,7 @@ use biglock_udp::{Details, Keys, NodeAddress, Report, find_node, query_details_w
 use comfy_table::{Table, presets};
 use serde::Serialize;
 
-use crate::exit_codes::ExitCodes;
+use crate::errors::ExitCodes;
 use crate::value_parsers::{self, Servers};
 
 /// Print the status of one node: role, term, leader, log, followers, datagrams and threads.
@@ -133,7 +133,7 @@ fn who(status: &Status) -> String {
 }
 
 /// The line that `biglock node` prints to standard error when it is ready.
-pub fn greeting(status: &Status, listens: SocketAddr) -> String {
+pub fn ready_line(status: &Status, listens: SocketAddr) -> String {
     let comma = if aside(status).is_some() { "," } else { "" };
     format!(
         "node {}{comma} listens on {listens}; Ctrl-C stops it",

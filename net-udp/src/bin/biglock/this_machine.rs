@@ -1,4 +1,4 @@
-//! Tells which IP addresses belong to this machine.
+//! Finds out which IP addresses belong to this machine.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 

@@ -20,14 +20,14 @@ enum Leader {
 struct Case {
     leader: Leader,
     end: Time,
-    sought: Sought,
-    /// Whether nodes tell their clients about a new leader, as those of earlier releases do not.
+    info: RequestInfo,
+    /// Whether nodes notify their clients of a new leader, as those of earlier releases do not.
     holds: bool,
 }
 
 impl Case {
     fn new(leader: Leader, millis: u64) -> Case {
-        let sought = Sought {
+        let info = RequestInfo {
             target: Target::Leader,
             timeout: SHORTEST,
             long: None,
@@ -36,7 +36,7 @@ impl Case {
         Case {
             leader,
             end: Time::from_millis(millis),
-            sought,
+            info,
             holds: true,
         }
     }
@@ -56,7 +56,7 @@ impl Case {
     /// Returns when the request is served, and all that was sent with its time.
     fn run(&self) -> (Time, Vec<(Time, Step)>) {
         let (mut now, mut sent, mut holders) = (Time::ZERO, Vec::new(), BTreeSet::new());
-        let mut search = Search::new(now, self.sought, (1..=5).map(NodeId).collect(), ONE);
+        let mut search = Search::new(now, self.info, (1..=5).map(NodeId).collect(), ONE);
         while sent.len() < 1000 {
             let steps = search.take_steps();
             for &step in &steps {
@@ -65,7 +65,7 @@ impl Case {
                 };
                 sent.push((now, step));
                 let serves =
-                    id == TWO && now >= self.end || id != ONE && self.sought.target == Target::Any;
+                    id == TWO && now >= self.end || id != ONE && self.info.target == Target::Any;
                 if step == Step::Request(id) && serves {
                     return (now, sent);
                 }
@@ -116,7 +116,7 @@ fn a_client_reaches_the_next_leader_at_the_moment_of_its_election() {
         for millis in [6, 40, 150, 700, 5000] {
             for long in [None, Some(Duration::from_millis(10))] {
                 let mut case = Case::new(leader, millis);
-                case.sought.long = long;
+                case.info.long = long;
                 assert_eq!(case.run().0, case.end, "{leader:?}, {long:?}");
             }
         }
@@ -138,7 +138,7 @@ fn a_thousand_clients_cause_no_storm() {
             let (mut random, mut all) = (fastrand::Rng::with_seed(1), Vec::new());
             for _ in 0..1000 {
                 let mut case = Case::new(leader, millis);
-                case.sought.stretch += random.f64() / 2.0;
+                case.info.stretch += random.f64() / 2.0;
                 let (_, sent) = case.run();
                 let successor = requests(&sent).into_iter().filter(|&id| id == TWO);
                 assert_eq!(successor.count(), 1, "the next leader gets one copy");
@@ -160,11 +160,11 @@ fn a_thousand_clients_cause_no_storm() {
 fn a_slow_command_stays_at_its_node_and_a_long_one_is_sent_once() {
     for target in [Target::Leader, Target::Any] {
         let mut case = Case::new(Leader::Slow, 1000);
-        case.sought.target = target;
+        case.info.target = target;
         let (_, sent) = case.run();
         assert!(requests(&sent).iter().all(|&id| id == ONE), "{sent:?}");
         assert!(sent.len() <= 27, "{sent:?}");
-        case.sought.long = Some(Duration::ZERO);
+        case.info.long = Some(Duration::ZERO);
         assert_eq!(requests(&case.run().1), [ONE]);
     }
 }
@@ -173,7 +173,7 @@ fn a_slow_command_stays_at_its_node_and_a_long_one_is_sent_once() {
 fn a_read_leaves_a_node_that_ignores_a_query_or_has_ended() {
     for (leader, millis) in [(Leader::Silent, 10), (Leader::Killed, 0)] {
         let mut case = Case::new(leader, 1000);
-        case.sought.target = Target::Any;
+        case.info.target = Target::Any;
         assert_eq!(case.run().0, Time::from_millis(millis));
     }
 }
@@ -183,7 +183,7 @@ fn a_read_leaves_a_node_that_ignores_a_query_or_has_ended() {
 fn a_read_leaves_a_node_that_answers_but_does_not_serve_it() {
     for leader in [Leader::Slow, Leader::HandsOver] {
         let mut case = Case::new(leader, 60_000);
-        case.sought.target = Target::Any;
+        case.info.target = Target::Any;
         let served = case.run().0;
         assert!(served < Time::ZERO + 2 * LONGEST, "{leader:?}: {served:?}");
     }
@@ -206,8 +206,8 @@ fn nodes_of_earlier_releases_are_asked_again() {
 
 #[test]
 fn nodes_that_contradict_themselves_cause_no_loop() {
-    let (now, sought) = (Time::ZERO, Case::new(Leader::Slow, 0).sought);
-    let mut search = Search::new(now, sought, [ONE, TWO].into(), ONE);
+    let (now, info) = (Time::ZERO, Case::new(Leader::Slow, 0).info);
+    let mut search = Search::new(now, info, [ONE, TWO].into(), ONE);
     for id in [TWO, ONE].repeat(50) {
         search.on_answer(now, id, &names(id), false);
     }

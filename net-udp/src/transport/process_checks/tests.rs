@@ -14,7 +14,7 @@ use crate::{Keys, UdpConfig, UdpTransport};
 const CLUSTER: u64 = 7;
 
 /// The limit for every wait; only a test that hangs reaches it.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn keys() -> Keys {
     Keys::new(["46f1c5a3d2b07e98c4416a0be5d92f73"]).expect("a long key")
@@ -36,7 +36,7 @@ fn result(mut open: OpenProbe) -> Finding {
         if let Some(finding) = open() {
             return finding;
         }
-        assert!(clock.now() < Time::ZERO + PATIENCE, "there is no answer");
+        assert!(clock.now() < Time::ZERO + TIMEOUT, "there is no answer");
         thread::yield_now();
     }
 }
@@ -80,14 +80,14 @@ fn a_port_without_a_process_is_refused() {
 #[test]
 fn a_probe_does_not_wait_for_its_answer_and_takes_it_later() {
     let process = UdpSocket::bind("127.0.0.1:0").expect("a socket");
-    process.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    process.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     let address = process.local_addr().expect("it has an address");
     let mut open = OperatingSystem.begin_probe(&probe(Question::Port, address, None));
     let buffer = &mut [0; STATUS_DATAGRAM + 1];
     let (length, from) = process.recv_from(buffer).expect("the question arrived");
     let request = decode_request(&buffer[..length], CLUSTER);
     assert_eq!((request, open()), (Ok(Request::Status), None));
-    let answer = codec::probe_port::encode_answer(buffer, CLUSTER, NodeId(1), Some(9));
+    let answer = codec::encode_port(buffer, CLUSTER, NodeId(1), Some(9));
     let sent = process.send_to(answer.expect("it fits"), from);
     sent.expect("it is sent");
     assert_eq!(result(open), Finding::Port(Some(9)));
@@ -133,7 +133,7 @@ fn a_process_that_never_led_has_won_no_election() {
         let (threads, mut outside) = (node.internals(), Outside::claim("test"));
         let before = node.leadership();
         threads.monitor().tick(&mut outside, Time::from_millis(300));
-        node.wait_for_change(before, Some(PATIENCE))
+        node.wait_for_change(before, Some(TIMEOUT))
             .expect("it campaigns");
         let vote = Message {
             from: NodeId(2),
@@ -144,10 +144,10 @@ fn a_process_that_never_led_has_won_no_election() {
             },
         };
         threads.receive(&mut outside, vote);
-        let leading = node.wait_for_leader(PATIENCE).expect("it wins");
+        let leading = node.wait_for_leader(TIMEOUT).expect("it wins");
         assert_eq!(ask(), Finding::Elections(Some(1)), "it leads");
         threads.monitor().tick(&mut outside, Time::from_millis(900));
-        node.wait_for_change(leading, Some(PATIENCE))
+        node.wait_for_change(leading, Some(TIMEOUT))
             .expect("it lacks a quorum");
         assert_eq!(ask(), Finding::Elections(Some(1)), "it has led");
     }

@@ -13,7 +13,7 @@ use crate::codec::VERSION;
 /// are only counted.
 const MAX_ADDRESSES: usize = 512;
 
-/// A sender is forgotten after this time without such a datagram, so its next mistake is news.
+/// A sender is forgotten after this time without such a datagram, so its next mistake is logged.
 const QUIET: Duration = Duration::from_secs(600);
 
 /// How the keys of a sender differ.
@@ -95,8 +95,8 @@ mod tests {
         let (mut senders, mut now) = (WrongKeys::default(), Time::ZERO);
         for round in 0..5 {
             let all = [(1, true), (2, true), (100 + round, false)];
-            let news = all.map(|(port, is_node)| senders.is_new(now, at(1, port), is_node));
-            assert_eq!(news, [round == 0; 3]);
+            let logged = all.map(|(port, is_node)| senders.is_new(now, at(1, port), is_node));
+            assert_eq!(logged, [round == 0; 3]);
             now = now + QUIET / 2;
         }
         assert!(senders.is_new(now + QUIET, at(1, 1), true));

@@ -13,7 +13,7 @@ use indicatif::DecimalBytes;
 use serde_json::json;
 
 use super::cluster::Cluster;
-use super::members::note;
+use super::output::note;
 use crate::progress::Progress;
 use crate::value_parsers;
 
@@ -78,8 +78,8 @@ fn take(args: &Backup) -> anyhow::Result<(NodeId, BackupInfo)> {
     }
     let mut client = args.cluster.connect()?;
     note(format_args!("waiting for a snapshot"));
-    let patience = Duration::from_millis(args.snapshot_timeout_ms);
-    let remote = client.client().backup(patience)?;
+    let timeout = Duration::from_millis(args.snapshot_timeout_ms);
+    let remote = client.client().backup(timeout)?;
     let (node, length) = (remote.node(), remote.length());
     let input = Progress::of(remote, Some(length), args.is_piped())?;
     let saved = if args.is_piped() {

@@ -5,10 +5,13 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
-use biglock::Status;
-use biglock_udp::{ClientConfig, Keys, KvClient, NodeAddress, find_node};
+use biglock::{NoLeader, Status};
+use biglock_udp::{
+    ClientConfig, ClientError, Keys, KvClient, LastResponse, NodeAddress, find_node,
+};
 
-use crate::exit_codes::ExitCodes;
+use super::output::note;
+use crate::errors::ExitCodes;
 use crate::value_parsers::{self, Server, Servers};
 
 /// Which cluster to contact, with which limits, and how to report the result.
@@ -96,5 +99,27 @@ impl Cluster {
     pub fn status(&self, addr: &NodeAddress, wait: Duration) -> anyhow::Result<Status> {
         let (_, report) = find_node(addr, self.cluster, wait, self.keys()?.as_ref())?;
         Ok(report.status)
+    }
+
+    /// Prints the reason to standard error if a command failed because a node knows no leader, and
+    /// a majority would not help. Only that node knows the reason.
+    pub fn explain_no_leader(&self, error: &anyhow::Error) {
+        let without = error.chain().find_map(|cause| match cause.downcast_ref() {
+            Some(ClientError::TimedOut {
+                heard: LastResponse::NoLeader(id),
+                ..
+            }) => Some(*id),
+            _ => None,
+        });
+        let servers = self.servers();
+        let server = servers.iter().find(|server| server.id == without);
+        // Another node may answer there.
+        if without.is_some()
+            && let Some(server) = server.or(servers.first())
+            && let Ok(status) = self.status(&server.addr, self.short_timeout())
+            && let Some(why @ NoLeader::Mismatched(_)) = status.no_leader
+        {
+            note(format_args!("{} has no leader: {why}", status.id));
+        }
     }
 }

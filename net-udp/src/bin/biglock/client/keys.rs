@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::output::print_json;
-use crate::exit_codes::Negative;
+use crate::errors::Negative;
 
 /// Set the value of a key.
 #[derive(Debug, clap::Args)]
@@ -121,21 +121,16 @@ fn value_in_json(value: &[u8]) -> Value {
 }
 
 /// Runs `biglock put`.
-pub fn put(args: Put) -> anyhow::Result<ExitCode> {
-    let Put {
-        key,
-        value,
-        cluster,
-    } = args;
-    let done = cluster.connect()?.put(&key, value);
-    explain(done, "put", &key, KEY_AND_VALUE)?;
-    changed(&cluster, &key)
+pub fn put(args: &Put) -> anyhow::Result<ExitCode> {
+    let done = args.cluster.connect()?.put(&args.key, args.value.clone());
+    explain(done, "put", &args.key, KEY_AND_VALUE)?;
+    changed(&args.cluster, &args.key)
 }
 
 /// Runs `biglock get`.
-pub fn get(args: Get) -> anyhow::Result<ExitCode> {
+pub fn get(args: &Get) -> anyhow::Result<ExitCode> {
     let Get { key, cluster } = args;
-    let value = explain(cluster.connect()?.get(&key), "get", &key, KEY)?;
+    let value = explain(cluster.connect()?.get(key), "get", key, KEY)?;
     if cluster.json {
         let value = value.as_deref().map(value_in_json);
         print_json(&json!({ "key": key, "value": value }))?;
@@ -145,31 +140,27 @@ pub fn get(args: Get) -> anyhow::Result<ExitCode> {
     }
     match value {
         Some(_) => Ok(ExitCode::SUCCESS),
-        None => Err(Negative::NoSuchKey(key).into()),
+        None => Err(Negative::NoSuchKey(key.clone()).into()),
     }
 }
 
 /// Runs `biglock append`.
-pub fn append(args: Append) -> anyhow::Result<ExitCode> {
-    let Append {
-        key,
-        value,
-        cluster,
-    } = args;
-    let done = cluster.connect()?.append(&key, value);
-    explain(done, "append to", &key, KEY_AND_VALUE)?;
-    changed(&cluster, &key)
+pub fn append(args: &Append) -> anyhow::Result<ExitCode> {
+    let (key, value) = (&args.key, args.value.clone());
+    let done = args.cluster.connect()?.append(key, value);
+    explain(done, "append to", key, KEY_AND_VALUE)?;
+    changed(&args.cluster, key)
 }
 
 /// Runs `biglock delete`.
-pub fn delete(args: Delete) -> anyhow::Result<ExitCode> {
+pub fn delete(args: &Delete) -> anyhow::Result<ExitCode> {
     let Delete { key, cluster } = args;
-    explain(cluster.connect()?.delete(&key), "delete", &key, KEY)?;
-    changed(&cluster, &key)
+    explain(cluster.connect()?.delete(key), "delete", key, KEY)?;
+    changed(cluster, key)
 }
 
 /// Runs `biglock cas`.
-pub fn cas(args: Cas) -> anyhow::Result<ExitCode> {
+pub fn cas(args: &Cas) -> anyhow::Result<ExitCode> {
     let Cas {
         key,
         value,
@@ -183,11 +174,11 @@ pub fn cas(args: Cas) -> anyhow::Result<ExitCode> {
     };
     let swapped = cluster
         .connect()?
-        .compare_and_swap(&key, expected, value.clone());
-    let swapped = explain(swapped, "swap", &key, counted)?;
+        .compare_and_swap(key, expected, value.clone());
+    let swapped = explain(swapped, "swap", key, counted)?;
     if cluster.json {
         let (done, value) = match &swapped {
-            Swapped::Done => (true, Some(value.into())),
+            Swapped::Done => (true, Some(value.as_str().into())),
             Swapped::Found(value) => (false, value.as_deref().map(value_in_json)),
         };
         print_json(&json!({ "key": key, "swapped": done, "value": value }))?;

@@ -8,7 +8,7 @@ use anyhow::Context;
 use serde_json::json;
 
 use super::cluster::Cluster;
-use super::members::note;
+use super::output::note;
 
 /// The number of keys in one request.
 const PAGE: usize = 1000;
@@ -29,13 +29,14 @@ pub struct List {
 }
 
 /// Runs `biglock list`.
-pub fn list(args: List) -> anyhow::Result<ExitCode> {
+pub fn list(args: &List) -> anyhow::Result<ExitCode> {
     let mut client = args.cluster.connect()?;
-    let (prefix, mut after) = (args.prefix.unwrap_or_default(), args.after);
+    let prefix = args.prefix.as_deref().unwrap_or_default();
+    let mut after = args.after.clone();
     let mut left = args.limit.map_or(usize::MAX, NonZeroUsize::get);
     let mut out = BufWriter::new(io::stdout().lock());
     loop {
-        let page = client.keys(&prefix, after.as_deref(), left.min(PAGE));
+        let page = client.keys(prefix, after.as_deref(), left.min(PAGE));
         let page = page.context("cannot list the keys")?;
         for key in &page.keys {
             if args.cluster.json {

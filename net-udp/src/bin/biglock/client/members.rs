@@ -1,7 +1,7 @@
 //! `biglock members`: lists the members, adds, moves or removes one.
 
 use std::collections::BTreeMap;
-use std::fmt;
+
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
@@ -16,9 +16,8 @@ use comfy_table::{Table, presets};
 use serde_json::json;
 
 use super::cluster::Cluster;
-use super::output::{or_force, print_json};
-use crate::error_text;
-use crate::exit_codes::TooLate;
+use super::output::{note, or_force, print_json};
+use crate::errors::{self, TooLate};
 use crate::this_machine;
 use crate::value_parsers::{self, Peer};
 
@@ -117,11 +116,6 @@ fn list(client: &mut Client, in_json: bool) -> anyhow::Result<()> {
     }
     writeln!(io::stdout(), "{}", table.trim_fmt())?;
     Ok(())
-}
-
-/// Prints a note to standard error: standard output has the list alone.
-pub(super) fn note(text: fmt::Arguments<'_>) {
-    let _ = writeln!(io::stderr(), "biglock: {text}");
 }
 
 /// Removes a member. It reads the list first: afterwards, a node that this request removed cannot
@@ -256,7 +250,7 @@ fn add(cluster: &Cluster, client: &mut Client, node: &Peer, force: bool) -> anyh
                 }
             }
             Ok(_) => {}
-            Err(why) => reason = error_text::with_causes(&why),
+            Err(why) => reason = errors::with_causes(&why),
         }
         pause();
     }

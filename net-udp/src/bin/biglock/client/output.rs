@@ -1,5 +1,6 @@
 //! The results and the errors of the subcommands.
 
+use std::fmt;
 use std::io::{self, Write};
 
 use anyhow::anyhow;
@@ -18,4 +19,9 @@ pub fn or_force(result: Result<(), ClientError>) -> anyhow::Result<()> {
 pub fn print_json(result: &impl Serialize) -> anyhow::Result<()> {
     writeln!(io::stdout(), "{}", serde_json::to_string(result)?)?;
     Ok(())
+}
+
+/// Prints a note to standard error: standard output has the result alone.
+pub fn note(text: fmt::Arguments<'_>) {
+    let _ = writeln!(io::stderr(), "biglock: {text}");
 }

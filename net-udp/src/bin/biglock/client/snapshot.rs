@@ -9,10 +9,9 @@ use biglock_udp::Client;
 use serde_json::json;
 
 use super::cluster::Cluster;
-use super::members::{note, pause};
-use super::output::print_json;
-use crate::error_text;
-use crate::exit_codes::TooLate;
+use super::members::pause;
+use super::output::{note, print_json};
+use crate::errors::{self, TooLate};
 use crate::value_parsers::{self, Server};
 
 /// Take a snapshot of a node's state now, so that it can discard older log entries.
@@ -50,7 +49,7 @@ pub fn snapshot(args: &Snapshot) -> anyhow::Result<ExitCode> {
             Ok(taken) => taken,
             Err(why) => {
                 if let Some(earlier) = failed.replace(why) {
-                    note(format_args!("{}", error_text::with_causes(&earlier)));
+                    note(format_args!("{}", errors::with_causes(&earlier)));
                 }
                 continue;
             }

@@ -163,12 +163,12 @@ fn write(
         Err(_) => Err(true),
     };
     let mut expected = None;
-    for turn in 1.. {
+    for iteration in 1.. {
         let append = writes.next_append();
         let done = kv.append(append.key, append.value).map(|()| true);
         writes.append_was(count(done, &mut unanswered));
 
-        if turn % COUNTS == 0 {
+        if iteration % COUNTS == 0 {
             let (old, new) = Counter::step(expected);
             let swapped = kv.compare_and_swap(COUNTER, old, new.to_string());
             let done = swapped.map(|swapped| match swapped {
@@ -184,7 +184,7 @@ fn write(
             });
             counter.swap_was(count(done, &mut unanswered));
         }
-        if turn % READS == 0 {
+        if iteration % READS == 0 {
             let key_writes = writes.key_writes();
             match kv.get(key_writes.key()) {
                 Ok(value) => {

@@ -8,7 +8,6 @@ use std::time::Instant;
 use anyhow::Context;
 use crossbeam_channel::Sender;
 
-use super::clock;
 use crate::node_event::NodeEvent;
 
 #[cfg(windows)]
@@ -126,11 +125,11 @@ impl Process {
                 let lines = BufReader::new(pipe).lines().map_while(Result::ok);
                 for line in lines {
                     // Read the clock before parsing: the time of arrival is measured.
-                    let at = clock::now();
+                    let at = now();
                     let _ = send(at, kind(line));
                 }
                 if let Some(end) = end {
-                    let _ = send(clock::now(), end);
+                    let _ = send(now(), end);
                 }
             })
             .context("cannot start a thread that reads a node's output")?;
@@ -146,7 +145,7 @@ impl Process {
     /// Kills the process with SIGKILL, and returns the time of the kill. Dropping this value reaps
     /// it.
     pub fn kill(&mut self) -> anyhow::Result<Instant> {
-        let at = clock::now();
+        let at = now();
         self.child
             .kill()
             .context("cannot kill the process of a node")?;
@@ -183,4 +182,13 @@ impl Drop for Process {
             let _ = reader.join();
         }
     }
+}
+
+/// The clock of the demo.
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the demo measures failover times"
+)]
+pub fn now() -> Instant {
+    Instant::now()
 }

@@ -9,9 +9,9 @@ use console::{Style, Term, style};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::args::{Args, Kill};
-use super::clock::now;
+
 use super::cluster_state::{ClusterState, NodeState, ProcessState};
-use super::process::{Event, EventKind};
+use super::process::{Event, EventKind, now};
 use super::summary::{Failover, Summary};
 use crate::node_event::NodeEvent;
 
@@ -109,7 +109,7 @@ impl Screen {
     /// An event of a node; `before` is the node's state before the event.
     pub fn event(&mut self, event: &Event, before: Option<&NodeState>) -> io::Result<()> {
         let node = event.incarnation.node;
-        let (text, look) = match &event.kind {
+        let (text, colour) = match &event.kind {
             EventKind::Reported(line) => match describe(node, line, before) {
                 Some(description) => description,
                 None => return Ok(()),
@@ -127,14 +127,14 @@ impl Screen {
         } else {
             text
         };
-        self.row(event.at, &format!("node {node}"), &text, &look)
+        self.row(event.at, &format!("node {node}"), &text, &colour)
     }
 
     /// Updates the panel.
     pub fn draw(&mut self, cluster_state: &ClusterState, progress: &Progress<'_>) {
         let Some(panel) = &self.panel else { return };
         let failover = progress.last;
-        let failover = failover.map(|it| format!("last failover {:.1} ms", it.ms));
+        let failover = failover.map(|last| format!("last failover {:.1} ms", last.ms));
         let writes = progress.writes.map(|many| format!("{many} writes"));
         let both: Vec<String> = failover.into_iter().chain(writes).collect();
         panel.set_prefix(both.join(", "));
@@ -181,10 +181,10 @@ impl Screen {
             .try_for_each(|line| self.line(line))
     }
 
-    fn row(&mut self, at: Instant, who: &str, text: &str, look: &Style) -> io::Result<()> {
+    fn row(&mut self, at: Instant, who: &str, text: &str, colour: &Style) -> io::Result<()> {
         let time = at.saturating_duration_since(self.start);
         let time = style(format!("{:>8.3} s", Duration::as_secs_f64(&time))).dim();
-        self.line(&format!("{time}  {who:<10}{}", look.apply_to(text)))
+        self.line(&format!("{time}  {who:<10}{}", colour.apply_to(text)))
     }
 
     fn line(&mut self, text: &str) -> io::Result<()> {
@@ -245,7 +245,7 @@ fn describe(node: u64, line: &NodeEvent, before: Option<&NodeState>) -> Option<(
 /// One line of the panel.
 fn row_of(node: &NodeState) -> String {
     let role = node.role();
-    let look = match role {
+    let colour = match role {
         "leader" => Style::new().green().bold(),
         "follower" => Style::new().green(),
         "electing" => Style::new().yellow(),
@@ -259,9 +259,10 @@ fn row_of(node: &NodeState) -> String {
         (term, Some(id)) => format!("node {id} in term {term}"),
     };
     let mark = if role == "killed" { "✗" } else { "●" };
-    look.apply_to(format!(
-        "  {mark} node {}  {role:<8}{:>6}  {leader:<6}  {vote:<17}  {}",
-        node.incarnation.node, node.term, node.pid
-    ))
-    .to_string()
+    colour
+        .apply_to(format!(
+            "  {mark} node {}  {role:<8}{:>6}  {leader:<6}  {vote:<17}  {}",
+            node.incarnation.node, node.term, node.pid
+        ))
+        .to_string()
 }

@@ -11,7 +11,7 @@ use super::args::{Args, Kill};
 use super::cluster_state::Leadership;
 use super::load::CheckedWrites;
 use super::safety_checks::{Checked, SafetyChecks};
-use crate::error_text;
+use crate::errors;
 
 /// The failover of one round.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -127,13 +127,13 @@ impl Summary {
             heartbeat_ms: ms(config.heartbeat_interval),
             pre_vote: config.pre_vote,
             check_quorum: config.check_quorum,
-            failover_ms: Statistics::of(failovers.iter().map(|it| it.ms)),
-            noticed_ms: Statistics::of(failovers.iter().map(|it| it.noticed_ms)),
-            elected_ms: Statistics::of(failovers.iter().map(|it| it.elected_ms)),
+            failover_ms: Statistics::of(failovers.iter().map(|failover| failover.ms)),
+            noticed_ms: Statistics::of(failovers.iter().map(|failover| failover.noticed_ms)),
+            elected_ms: Statistics::of(failovers.iter().map(|failover| failover.elected_ms)),
             failovers,
             checked: checks.checked(),
             writes,
-            ended_by: ended_by.map(error_text::with_causes),
+            ended_by: ended_by.map(errors::with_causes),
         }
     }
 
@@ -187,7 +187,7 @@ impl Summary {
 
     /// A histogram of the failover times: one line per range, at most `width` columns wide.
     pub fn histogram(&self, width: usize) -> Vec<String> {
-        let Some(histogram) = histogram(self.failovers.iter().map(|it| it.ms)) else {
+        let Some(histogram) = histogram(self.failovers.iter().map(|failover| failover.ms)) else {
             return Vec::new();
         };
         let step = step(histogram.max() - histogram.min());

@@ -13,11 +13,11 @@ use fastrand::Rng;
 use thiserror::Error;
 
 use super::args::{Args, Kill};
-use super::clock::now;
+
 use super::cluster::Cluster;
 use super::cluster_state::{ClusterState, Leadership};
 use super::load::{CheckedWrites, Load};
-use super::process::{Event, EventKind};
+use super::process::{Event, EventKind, now};
 use super::safety_checks::SafetyChecks;
 use super::screen::{Progress, Screen};
 use super::summary::Failover;
@@ -360,7 +360,7 @@ impl<'a> Supervisor<'a> {
     /// Processes one event, or returns at `by`. Returns the time of the event.
     fn step(&mut self, by: Instant) -> anyhow::Result<Option<Instant>> {
         let (events, signals) = (self.cluster.events().clone(), self.signals.clone());
-        let patience = by.saturating_duration_since(now()).min(REDRAW);
+        let timeout = by.saturating_duration_since(now()).min(REDRAW);
         let mut arrived = None;
         select! {
             recv(events) -> event => {
@@ -377,7 +377,7 @@ impl<'a> Supervisor<'a> {
                     return Err(end.into());
                 }
             },
-            default(patience) => {}
+            default(timeout) => {}
         }
         self.draw();
         match self.cluster_state.ended() {

@@ -13,7 +13,7 @@ use crossbeam_channel::{Receiver, Sender};
 const CAPACITY: usize = 8192;
 
 /// How long the end of the process waits for room in the queue, and then for the writer.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The queue of an output. Clones share it.
 #[derive(Clone)]
@@ -58,8 +58,8 @@ impl LineQueue {
     pub fn finish(&self, text: impl Into<Vec<u8>>) {
         let (written, is_written) = crossbeam_channel::bounded(0);
         let line = self.line(text.into(), Some(written));
-        if self.lines.send_timeout(line, PATIENCE).is_ok() {
-            let _ = is_written.recv_timeout(PATIENCE);
+        if self.lines.send_timeout(line, TIMEOUT).is_ok() {
+            let _ = is_written.recv_timeout(TIMEOUT);
         }
     }
 

@@ -112,7 +112,7 @@ mod tests {
             tracing::info!("no warning");
         }
         let levels: Vec<Level> = levels.try_iter().collect();
-        let count = |level| levels.iter().filter(|it| **it == level).count() as u64;
+        let count = |level| levels.iter().filter(|seen| **seen == level).count() as u64;
         assert_eq!(
             [Level::WARN, Level::INFO].map(count),
             [2 * BURST, 3 * BURST]

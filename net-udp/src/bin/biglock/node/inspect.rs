@@ -10,7 +10,7 @@ use biglock_udp::UdpTransport;
 use crate::logging::stderr::print_stderr;
 
 /// How long to wait for the lock before the status counts as unavailable.
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Responds to SIGQUIT.
 #[derive(Default)]
@@ -30,7 +30,7 @@ impl Inspector {
         match self.status(node) {
             Some(status) => print_stderr(format_args!("status: {status}")),
             None => print_stderr(format_args!(
-                "status: unknown, because the lock was not available within {PATIENCE:?}; \
+                "status: unknown, because the lock was not available within {TIMEOUT:?}; \
                  see `holds the lock` above"
             )),
         }
@@ -54,7 +54,7 @@ impl Inspector {
                 let _ = answer.send(node.status().to_string());
             });
         self.asking = thread.ok();
-        let status = answered.recv_timeout(PATIENCE).ok()?;
+        let status = answered.recv_timeout(TIMEOUT).ok()?;
         self.finish();
         Some(status)
     }

@@ -25,7 +25,7 @@ pub fn page(report: &Report, details: &Details) -> anyhow::Result<String> {
     };
     // A node of an earlier release does not watch its disk.
     let is_known = |name: &str| details.disk.is_some() || !name.starts_with("biglock_disk_");
-    for metric in details.metrics.all().filter(|it| is_known(it.name)) {
+    for metric in details.metrics.all().filter(|metric| is_known(metric.name)) {
         page.add(metric.name, metric.help, metric.kind, [("", metric.value)]);
     }
     let followers = &details.status.followers;

@@ -1,15 +1,11 @@
 //! The tickets against replays, at their limits. These need more datagrams than an execution can
 //! have sections, so the models call the plain value directly.
 
-#[allow(dead_code, reason = "only the transport uses some parts")]
-#[path = "../../../../../net-udp/src/authentication/tickets.rs"]
-mod shipped;
-
 use std::net::{Ipv4Addr, SocketAddr};
 
 use biglock::Time;
+use biglock_udp::internals::{Header, Kind, Tickets};
 
-use self::shipped::{Header, Kind, Tickets};
 use super::{CHECKED, PLAIN};
 use crate::harness::Model;
 use crate::world::World;

@@ -195,7 +195,7 @@ impl Counter {
 mod tests {
     use super::*;
 
-    /// The ledger of a client whose appends had these outcomes.
+    /// The writes of a client whose appends had these outcomes.
     fn writes(outcomes: &[WriteOutcome]) -> ClientWrites {
         let mut writes = ClientWrites::new(7);
         for &outcome in outcomes {

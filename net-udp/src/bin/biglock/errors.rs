@@ -1,4 +1,4 @@
-//! The exit status of a failed command, so that scripts can tell the cases apart.
+//! How a failed command ends: the text of its error, and an exit status for scripts.
 
 use std::error::Error as StdError;
 use std::process::ExitCode;
@@ -6,8 +6,6 @@ use std::{fmt, io};
 
 use biglock_udp::{ClientError, LastResponse, QueryError};
 use thiserror::Error;
-
-use crate::error_text;
 
 /// Why a command failed. clap uses 2 for wrong flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +76,7 @@ fn with_status(error: anyhow::Error, wanted: impl Fn(Failure) -> bool) -> anyhow
 }
 
 /// The exit status for an error.
-pub fn of(error: &anyhow::Error) -> ExitCode {
+pub fn exit_code(error: &anyhow::Error) -> ExitCode {
     let coded = error.downcast_ref::<Coded>();
     let failure = coded.map_or(Failure::Other, |coded| coded.failure);
     ExitCode::from(failure as u8)
@@ -119,8 +117,38 @@ impl Failure {
 
 impl fmt::Display for Coded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&error_text::with_causes(&self.error))
+        f.write_str(&with_causes(&self.error))
     }
 }
 
 impl StdError for Coded {}
+
+/// All messages of the chain. An error may contain the text of its cause, for programs that print
+/// nothing else; it is not repeated.
+pub fn with_causes(error: &anyhow::Error) -> String {
+    let mut text = String::new();
+    for cause in error.chain().map(ToString::to_string) {
+        if text.is_empty() {
+            text = cause;
+        } else if !text.ends_with(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use anyhow::{Context, anyhow};
+
+    use super::*;
+
+    #[test]
+    fn a_cause_is_named_once() {
+        let error = Err::<(), _>(anyhow!("no such file"))
+            .context("cannot read keys: no such file")
+            .context("cannot start");
+        let text = with_causes(&error.unwrap_err());
+        assert_eq!(text, "cannot start: cannot read keys: no such file");
+    }
+}
