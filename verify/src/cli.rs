@@ -1,7 +1,14 @@
 //! The command line: `cargo verify` and its subcommands.
 
+#![cfg_attr(
+    not(biglock_loom),
+    allow(
+        dead_code,
+        reason = "without loom, only the tests of the arguments run"
+    )
+)]
+
 #[cfg(any(biglock_loom, test))]
-#[cfg_attr(not(biglock_loom), allow(dead_code, reason = "only for its tests"))]
 mod arguments;
 #[cfg(biglock_loom)]
 mod audit;
@@ -23,11 +30,10 @@ mod labs;
 mod retired;
 #[cfg(biglock_loom)]
 mod search;
+#[cfg(any(biglock_loom, test))]
+mod task;
 #[cfg(biglock_loom)]
 mod worker;
-#[cfg(any(biglock_loom, test))]
-#[cfg_attr(not(biglock_loom), allow(dead_code, reason = "only for its tests"))]
-mod worker_arguments;
 
 #[cfg(biglock_loom)]
 pub use command::main;

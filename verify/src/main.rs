@@ -9,7 +9,7 @@ mod stacks;
 #[cfg(biglock_loom)]
 fn main() -> std::process::ExitCode {
     biglock_verify::cli::main(biglock_verify::loom::stack_reuse::StackReuse {
-        is_possible: stacks::CAN,
+        is_possible: stacks::IS_SUPPORTED,
         switch: stacks::reuse,
         count: stacks::reused,
     })
@@ -19,7 +19,8 @@ fn main() -> std::process::ExitCode {
 fn main() -> std::process::ExitCode {
     eprintln!(
         "This build has no model checker: run `cargo verify`.\n\
-         If you did, the variable RUSTFLAGS or CARGO_BUILD_RUSTFLAGS replaces `--cfg biglock_loom`. Unset it, or add that flag to it."
+         If you did, the variable RUSTFLAGS or CARGO_BUILD_RUSTFLAGS replaces \
+         `--cfg biglock_loom`. Unset it, or add that flag to it."
     );
     std::process::ExitCode::from(2)
 }

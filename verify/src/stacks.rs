@@ -49,12 +49,12 @@ mod kept {
         SYS_mprotect, SYS_munmap, c_int, c_long, off_t, size_t,
     };
 
-    pub const CAN: bool = true;
+    pub const IS_SUPPORTED: bool = true;
     /// Stacks of models have 256 kB, and loom's first one has 32 kB, each with its guard page.
     const LARGEST: usize = 1 << 20;
 
     static ON: AtomicBool = AtomicBool::new(false);
-    static AGAIN: AtomicU64 = AtomicU64::new(0);
+    static REUSED: AtomicU64 = AtomicU64::new(0);
     static SLOTS: Mutex<[Slot; 16]> = Mutex::new([Slot::EMPTY; 16]);
 
     /// One stack. Its length is zero if the slot is empty.
@@ -85,7 +85,7 @@ mod kept {
     }
 
     pub fn reused() -> u64 {
-        AGAIN.load(Ordering::Relaxed)
+        REUSED.load(Ordering::Relaxed)
     }
 
     fn is_on() -> bool {
@@ -132,7 +132,7 @@ mod kept {
             .find(|slot| !slot.in_use && slot.length == length)
         {
             kept.in_use = true;
-            AGAIN.fetch_add(1, Ordering::Relaxed);
+            REUSED.fetch_add(1, Ordering::Relaxed);
             return kept.start as *mut c_void;
         }
         let stack = fresh();
@@ -209,7 +209,7 @@ mod kept {
     target_pointer_width = "64"
 )))]
 mod kept {
-    pub const CAN: bool = false;
+    pub const IS_SUPPORTED: bool = false;
 
     pub fn reuse(_: bool) {}
 
@@ -219,7 +219,7 @@ mod kept {
 }
 
 /// Whether this system supports it.
-pub const CAN: bool = kept::CAN;
+pub const IS_SUPPORTED: bool = kept::IS_SUPPORTED;
 
 /// Switches the reuse of stacks on or off, where it is supported.
 pub fn reuse(on: bool) {

@@ -28,21 +28,21 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
+use biglock_models::harness::{GATED, Model};
+use biglock_models::in_process;
 pub use biglock_models::scenario::{Scenario, Setup};
 use biglock_verify_report::goal_pictures::{self, Drawn};
+use biglock_verify_report::html::Scope;
+use biglock_verify_report::options::Options;
+use biglock_verify_report::report::check_writable::try_to_write;
+use biglock_verify_report::report::failures::{self, Outcome};
+use biglock_verify_report::report::{ModelRow, layout, many, model_table, summary};
+use biglock_verify_report::workers::Run;
+use biglock_verify_report::workers::batch::{Batch, Planned};
+use biglock_verify_report::workers::search_runner::print_pictures;
 use clap::Parser;
 
 use self::counts::Counts;
-use crate::cli::options::Options;
-use crate::html_report::Scope;
-use crate::loom::harness::{GATED, Model};
-use crate::loom::in_process;
-use crate::report::check_writable::try_to_write;
-use crate::report::failures::{self, Outcome};
-use crate::report::{ModelRow, layout, many, model_table, summary};
-use crate::workers::Run;
-use crate::workers::batch::{Batch, Planned};
-use crate::workers::search_runner::print_pictures;
 
 /// One check: what runs, which goals must be reached, and what must hold.
 pub struct Check {
@@ -55,20 +55,20 @@ pub struct Check {
 static CHOSEN: OnceLock<&'static Check> = OnceLock::new();
 
 impl Check {
-    /// Creates a check with this name. `shows` is its property as a sentence. `threads` is the
+    /// Creates a check with this name. `property` is one sentence. `threads` is the
     /// number of threads, from 1 to 4, including those of the node that take part.
     ///
     /// The name must be unique and may have letters, digits, `-` and `_`.
     pub const fn new(
         name: &'static str,
-        shows: &'static str,
+        property: &'static str,
         threads: usize,
         body: fn(&Scenario),
     ) -> Check {
         Check {
             model: Model {
                 name,
-                property: shows,
+                property,
                 threads,
                 body: |world| {
                     let check = CHOSEN.get().expect("chosen before it runs");
@@ -89,9 +89,9 @@ impl Check {
     }
 
     /// Declares that the check is broken on purpose. It passes if an execution fails with a message
-    /// that contains `says`.
-    pub const fn finds(mut self, says: &'static str) -> Check {
-        self.finds = Some(says);
+    /// that contains `message`.
+    pub const fn finds(mut self, message: &'static str) -> Check {
+        self.finds = Some(message);
         self
     }
 }
@@ -144,7 +144,8 @@ fn are_usable(checks: &[Check]) -> Result<(), String> {
         let usable = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
         if name.is_empty() || name.starts_with('-') || !name.chars().all(usable) {
             return Err(format!(
-                "{name:?} is not a valid name for a check: use letters, digits, - and _, and do not start with -"
+                "{name:?} is not a valid name for a check: use letters, digits, - and _, \
+                 and do not start with -"
             ));
         }
         if !names.insert(name) {
@@ -153,9 +154,10 @@ fn are_usable(checks: &[Check]) -> Result<(), String> {
             ));
         }
         if !(1..loom::MAX_THREADS).contains(&threads) {
-            let most = loom::MAX_THREADS - 1;
+            let max = loom::MAX_THREADS - 1;
             return Err(format!(
-                "{name} has {threads} threads: the number must be from 1 to {most}, including the threads of the node"
+                "{name} has {threads} threads: the number must be from 1 to {max}, including the \
+                 threads of the node"
             ));
         }
     }

@@ -9,10 +9,10 @@ use std::process::{Command, Output};
 use std::sync::Arc;
 use std::time::Instant;
 
-use crate::bugs::catalogue::{Bug, Check, Source};
-use crate::report::{BugRow, ModelRow, PASSES, Searched};
-use crate::simulator::lab;
-use crate::workers::{Run, WorkerMessage};
+use biglock_simulator::lab;
+use biglock_verify_report::catalogue::{Bug, Check, Source};
+use biglock_verify_report::report::{BugRow, ModelRow, PASSES, Searched};
+use biglock_verify_report::workers::{Run, WorkerMessage};
 
 /// The parts of the source tree that a build needs.
 const PARTS: [&str; 5] = ["Cargo.toml", "Cargo.lock", "core", "net-udp", "verify"];
@@ -159,18 +159,18 @@ impl SourceCopy {
             "biglock-udp" | "biglock-verify" => &["-p", "biglock-udp", "-p", "biglock-verify"],
             _ => &["-p", package],
         };
-        let of = [&["test", "--test", target], packages].concat();
+        let command = [&["test", "--test", target], packages].concat();
         // Not the folder of the checked build: they would invalidate each other.
         let folder = self.target.with_file_name("tests");
-        let built = self.cargo(&of, &folder, &["--no-run"])?;
+        let built = self.cargo(&command, &folder, &["--no-run"])?;
         if !built.status.success() {
             let errors = String::from_utf8_lossy(&built.stderr);
             return Err(format!("the planted source does not compile:\n{errors}"));
         }
-        let ended = self.cargo(&of, &folder, &["--", "--exact", name])?;
-        let said = String::from_utf8_lossy(&ended.stdout);
-        let errors = String::from_utf8_lossy(&ended.stderr);
-        let failure = failure(&said, name);
+        let ended = self.cargo(&command, &folder, &["--", "--exact", name])?;
+        let stdout = String::from_utf8_lossy(&ended.stdout);
+        let stderr = String::from_utf8_lossy(&ended.stderr);
+        let failure = failure(&stdout, name);
         row.searched = Searched::of(1, None);
         row.found = failure
             .as_ref()
@@ -178,8 +178,8 @@ impl SourceCopy {
         row.message = match &failure {
             Some(_) if row.found => format!("{name} fails"),
             Some(text) => format!("{name} fails for another reason: {text}"),
-            None if said.contains("1 passed") => format!("{name}{PASSES}"),
-            None => format!("{name} gave no result:\n{said}{errors}"),
+            None if stdout.contains("1 passed") => format!("{name}{PASSES}"),
+            None => format!("{name} gave no result:\n{stdout}{stderr}"),
         };
         row.diagram = failure;
         Ok(())
@@ -346,9 +346,9 @@ fn row_of(bug: &Bug, blank: Blank) -> BugRow {
 
 /// The output of a failed test, without the parts that change from run to run. Returns `None` if
 /// this test is not among the failed ones.
-fn failure(said: &str, test: &str) -> Option<String> {
+fn failure(stdout: &str, test: &str) -> Option<String> {
     let heading = format!("---- {test} stdout ----\n");
-    let (_, after) = said.split_once(&heading)?;
+    let (_, after) = stdout.split_once(&heading)?;
     let (text, _) = after.split_once("\nfailures:\n").unwrap_or((after, ""));
     let lines = text.trim().lines();
     let lines = lines.filter(|line| !line.starts_with("note: run with"));
@@ -360,8 +360,8 @@ fn failure(said: &str, test: &str) -> Option<String> {
     });
     // The path of the standard library differs between machines.
     let lines = lines.map(|line| match line.split_once(" panicked at /") {
-        Some((who, place)) => match place.split_once("/rust/library/") {
-            Some((_, place)) => format!("{who} panicked at library/{place}"),
+        Some((thread, place)) => match place.split_once("/rust/library/") {
+            Some((_, place)) => format!("{thread} panicked at library/{place}"),
             None => line,
         },
         None => line,
@@ -413,18 +413,19 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
 mod tests {
     use std::collections::BTreeSet;
 
+    use biglock_explorer::{Order, orders};
+    use biglock_verify_report::report::ROW;
+
     use super::*;
-    use crate::explore::{Order, orders};
-    use crate::report::ROW;
 
     #[test]
-    fn what_a_test_said_is_the_same_on_each_machine() {
-        let said = "\nrunning 1 test\n---- a::b stdout ----\n\nthread 'a::b' (4711) panicked at /somewhere/lib/rust/library/core/base/src/time.rs:1:2:\n\
+    fn the_output_of_a_test_is_the_same_on_each_machine() {
+        let stdout = "\nrunning 1 test\n---- a::b stdout ----\n\nthread 'a::b' (4711) panicked at /somewhere/lib/rust/library/core/base/src/time.rs:1:2:\n\
                     overflow\nnote: run with `RUST_BACKTRACE=1`\n\nthread 'a::b' (4711) panicked at core/tests/a.rs:3:4:\nworse\nwatchdog: node 1: disk waits\n\nfailures:\n    a::b\n";
         let text = "thread 'a::b' panicked at library/core/base/src/time.rs:1:2:\noverflow\n\n\
                     thread 'a::b' panicked at core/tests/a.rs:3:4:\nworse";
-        assert_eq!(failure(said, "a::b").as_deref(), Some(text));
-        assert_eq!(failure(said, "a::c"), None);
+        assert_eq!(failure(stdout, "a::b").as_deref(), Some(text));
+        assert_eq!(failure(stdout, "a::c"), None);
     }
 
     /// Covers every kind of check that a page names.
@@ -437,7 +438,7 @@ mod tests {
             Some(order.map_or(model, Order::row))
         };
         let mut kinds = BTreeSet::new();
-        for page in crate::bugs::catalogue::read(&root).unwrap() {
+        for page in biglock_verify_report::catalogue::read(&root).unwrap() {
             let others: Vec<Bug> = page.by_others().chain(page.by_blind()).collect();
             for bug in iter::once(&page).chain(&others) {
                 let row = serde_json::to_value(row_of(bug, blank)).unwrap();
@@ -470,11 +471,14 @@ mod tests {
     }
 
     #[test]
-    fn what_a_test_said_is_found_and_its_thread_has_no_number() {
-        let said = "\nrunning 1 test\nF\nfailures:\n\n---- a::b stdout ----\n\nthread 'a::b' (4711) panicked at x.rs:1:2:\n\
+    fn the_output_of_a_test_is_found_and_its_thread_has_no_number() {
+        let stdout = "\nrunning 1 test\nF\nfailures:\n\n---- a::b stdout ----\n\nthread 'a::b' (4711) panicked at x.rs:1:2:\n\
                     two (and more)\nnote: run with `RUST_BACKTRACE=1`\n\n\nfailures:\n    a::b\n";
         let text = "thread 'a::b' panicked at x.rs:1:2:\ntwo (and more)";
-        assert_eq!(failure(said, "a::b").as_deref().map(str::trim), Some(text));
-        assert_eq!(failure(said, "b"), None);
+        assert_eq!(
+            failure(stdout, "a::b").as_deref().map(str::trim),
+            Some(text)
+        );
+        assert_eq!(failure(stdout, "b"), None);
     }
 }

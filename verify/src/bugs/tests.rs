@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use super::catalogue::{Check, read};
+use biglock_verify_report::catalogue::{Check, read};
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
@@ -20,7 +20,7 @@ fn exists(check: &Check) -> bool {
             kept.any(|line| line.split_whitespace().next() == Some(name))
         }
         Check::Test { target, name, .. } if target == "lab" => {
-            crate::simulator::lab::find(name).is_some()
+            biglock_simulator::lab::find(name).is_some()
         }
         Check::Test {
             package,

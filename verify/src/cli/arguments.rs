@@ -3,11 +3,12 @@
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use biglock_explorer::laws::GOALS;
+use biglock_verify_report::options::{Options, at_once};
 use clap::{Args, Parser, Subcommand};
 
-use super::options::{Options, at_once};
-use super::worker_arguments::{self, range};
-use crate::explore::laws::GOALS;
+use super::retired::FormerFlags;
+use super::task::{Selection, Task, parse_programs, parse_seeds};
 
 /// Checks the source of Biglock that ships: every interleaving of each model's threads, and every
 /// order of the messages between several nodes, within bounds.
@@ -21,7 +22,7 @@ use crate::explore::laws::GOALS;
     max_term_width = 80,
     after_long_help = goals()
 )]
-pub struct Arguments {
+pub(super) struct Arguments {
     /// Run every check whose name contains this, the larger ones included.
     name: Option<String>,
     /// Also run the larger models and explorations: about 18 minutes of processor time.
@@ -37,9 +38,9 @@ pub struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
-    former: Former,
+    former: FormerFlags,
     #[command(flatten)]
-    pub(super) worker: worker_arguments::Arguments,
+    pub(super) worker: WorkerArguments,
 }
 
 /// The goals of the explorations, for the help. Those of the models are too many.
@@ -122,8 +123,8 @@ enum Command {
         name: Option<String>,
         #[arg(long, hide = true)]
         deep: bool,
-        #[arg(long, hide = true)]
-        ledger: bool,
+        #[arg(long = "ledger", hide = true)]
+        by_rule: bool,
     },
     /// Explore every order of the messages between several nodes.
     Orders {
@@ -132,8 +133,8 @@ enum Command {
         /// Also run the explorations that take a night.
         #[arg(long)]
         deep: bool,
-        #[arg(long, hide = true)]
-        ledger: bool,
+        #[arg(long = "ledger", hide = true)]
+        by_rule: bool,
     },
     /// Plant known bugs in a copy of the source, and fail if a check misses one.
     Bugs {
@@ -146,7 +147,7 @@ enum Command {
         /// the file to which their diff applies, or of their check. Uncommitted files count.
         #[arg(long, value_name = "REV")]
         changed: Option<String>,
-        /// Plant nothing: write the pictures in the pages again, from their saved data.
+        /// Plant nothing: write the diagrams in the pages again, from their saved data.
         #[arg(long, conflicts_with_all = ["also", "changed"])]
         redraw: bool,
     },
@@ -155,7 +156,7 @@ enum Command {
         /// Run only the tests whose name contains this.
         name: Option<String>,
         /// The seeds: a range such as 1-25, or one number.
-        #[arg(long, value_name = "FROM-TO", value_parser = range, default_value = "1-25")]
+        #[arg(long, value_name = "FROM-TO", value_parser = parse_seeds, default_value = "1-25")]
         seeds: RangeInclusive<u64>,
     },
     /// Check the traces of a real cluster, written by `biglock node --trace`.
@@ -167,7 +168,7 @@ enum Command {
     /// Check the checkers, and list the checks for each rule of the lock and of the paper.
     Audit {
         /// Only compare loom with a brute-force search on N random programs.
-        #[arg(long, value_name = "N", value_parser = programs)]
+        #[arg(long, value_name = "N", value_parser = parse_programs)]
         programs: Option<u64>,
         /// The seed of these programs.
         #[arg(long, value_name = "S", requires = "programs")]
@@ -175,91 +176,25 @@ enum Command {
     },
 }
 
-/// Flags of earlier releases that are subcommands now.
+/// Arguments that only this program passes to itself.
 #[derive(Debug, Args)]
-struct Former {
-    #[arg(long, hide = true)]
-    bugs: bool,
-    #[arg(long, hide = true)]
-    also: bool,
-    #[arg(long, hide = true)]
-    ledger: bool,
-    #[arg(long, hide = true, value_name = "FILE", num_args = 1..)]
-    trace: Vec<PathBuf>,
-    #[arg(long, hide = true, value_name = "N", value_parser = programs)]
-    differential: Option<u64>,
-    #[arg(long, hide = true, value_name = "S")]
-    seed: Option<u64>,
-    #[arg(long, hide = true, value_name = "FROM-TO", value_parser = range)]
-    seeds: Option<RangeInclusive<u64>>,
-}
-
-/// Selects models and explorations.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Selection {
-    /// The default set.
-    Default,
-    /// All except the deep ones.
-    All,
-    /// All.
-    Deep,
-    /// The lessons of the course.
-    Course,
-    /// The explorations.
-    Orders {
-        /// Whether to include the deep ones.
-        deep: bool,
-    },
-    /// The checks of the checkers.
-    Checkers,
-}
-
-/// Options of a run of known bugs.
-#[derive(Debug, PartialEq, Eq)]
-pub struct BugFlags {
-    /// Whether to run the other checks that their pages name, too.
-    pub(super) also: bool,
-    /// Selects the bugs that a change since this commit concerns.
-    pub(super) changed: Option<String>,
-}
-
-/// What to do.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Task {
-    /// Run models and explorations.
-    Search {
-        /// Which ones.
-        selection: Selection,
-        /// Whether to print the results by rule, too.
-        by_rule: bool,
-    },
-    /// Plant known bugs.
-    Bugs {
-        /// The options that apply besides the common ones.
-        flags: BugFlags,
-    },
-    /// Write the pictures in the pages of known bugs again.
-    Redraw,
-    /// Run the lab suite with these seeds.
-    Labs(RangeInclusive<u64>),
-    /// Check traces.
-    Trace(Vec<PathBuf>),
-    /// Compare loom with the brute-force search on random programs.
-    Compare {
-        /// The number of programs.
-        programs: u64,
-        /// Their seed.
-        seed: Option<u64>,
-    },
-    /// Check the checkers and list the rules.
-    Audit,
-}
-
-impl Selection {
-    /// Whether it includes the default set.
-    pub(super) fn has_all_topics(self) -> bool {
-        matches!(self, Selection::Default | Selection::All | Selection::Deep)
-    }
+#[group(skip)]
+pub(super) struct WorkerArguments {
+    /// Run programs for the comparison of this name.
+    #[arg(long = "worker", hide = true, value_name = "CHECK")]
+    pub(super) programs: Option<String>,
+    /// Run the search of this name.
+    #[arg(long = "child", hide = true, value_name = "MODEL")]
+    pub(super) search: Option<String>,
+    /// Draw the first execution that reaches this goal.
+    #[arg(long, hide = true, value_name = "GOAL", requires = "search")]
+    pub(super) reaching: Option<String>,
+    /// Run the simulated test of that name, with these seeds.
+    #[arg(long, hide = true, value_parser = parse_seeds, requires = "search")]
+    pub(super) child_seeds: Option<RangeInclusive<u64>>,
+    /// How many threads the search may use.
+    #[arg(long, hide = true, value_name = "N", default_value_t = 1)]
+    pub(super) threads: usize,
 }
 
 impl Arguments {
@@ -267,90 +202,40 @@ impl Arguments {
     ///
     /// # Errors
     /// If the arguments contradict each other.
-    pub fn task(self) -> Result<(Task, Options), String> {
-        let Former {
-            bugs,
-            also,
-            ledger,
-            trace,
-            differential,
-            seed,
-            seeds,
-        } = self.former;
-        let deep = self.deep;
-        let is_former = bugs || !trace.is_empty() || differential.is_some() || seeds.is_some();
-        // `course` and `orders` were names of searches, so these two flags may precede them.
-        let is_search = matches!(
-            self.command,
-            None | Some(Command::Course { .. } | Command::Orders { .. })
-        );
-        if self.command.is_some()
-            && (is_former || also || seed.is_some() || self.all || self.name.is_some())
-            || (deep || ledger) && !is_search
-        {
-            return Err(
-                "put names and options after the subcommand, for example `cargo verify bugs K2 --exact`".into(),
-            );
-        }
-        let one_of = [
-            bugs,
-            !trace.is_empty(),
-            differential.is_some(),
-            seeds.is_some(),
-        ];
-        if one_of.iter().filter(|given| **given).count() > 1 {
-            return Err(
-                "--bugs, --trace, --differential and --seeds exclude each other: use only one"
-                    .into(),
-            );
-        }
-        if also && !bugs {
-            return Err("--also works only with known bugs: `cargo verify bugs --also`".into());
-        }
-        if seed.is_some() && differential.is_none() {
-            return Err("--seed works only with `cargo verify audit --programs N`; for a range of seeds, use `cargo verify labs --seeds FROM-TO`".into());
-        }
-        if (self.all || deep || ledger) && one_of.contains(&true) {
-            return Err(
-                "--all, --deep and --ledger work only with models and explorations: remove them"
-                    .into(),
-            );
-        }
+    pub(super) fn task(self) -> Result<(Task, Options), String> {
+        self.check_order()?;
+        let (all, deep, by_rule) = (self.all, self.deep, self.former.by_rule);
         let (name, task) = match self.command {
             None => {
-                let task = match (seeds, differential) {
-                    (Some(seeds), _) => Task::Labs(seeds),
-                    (_, Some(programs)) => Task::Compare { programs, seed },
-                    _ if bugs => Task::bugs(also, None),
-                    _ if !trace.is_empty() => Task::Trace(trace),
-                    _ => Task::Search {
-                        selection: match (deep, self.all) {
-                            (true, _) => Selection::Deep,
-                            (false, true) => Selection::All,
-                            (false, false) => Selection::Default,
-                        },
-                        by_rule: ledger,
-                    },
+                let selection = if deep {
+                    Selection::Deep
+                } else if all {
+                    Selection::All
+                } else {
+                    Selection::Default
                 };
-                (self.name, task)
+                let former = self.former.task(all || deep)?;
+                let search = Task::Search { selection, by_rule };
+                (self.name, former.unwrap_or(search))
             }
             Some(Command::Course {
                 name,
                 // No lesson is deep.
                 deep: _,
-                ledger: by_rule,
+                by_rule: own_by_rule,
             }) => {
                 let selection = Selection::Course;
-                let by_rule = by_rule || ledger;
+                let by_rule = by_rule || own_by_rule;
                 (name, Task::Search { selection, by_rule })
             }
             Some(Command::Orders {
                 name,
-                deep: all,
-                ledger: by_rule,
+                deep: own_deep,
+                by_rule: own_by_rule,
             }) => {
-                let selection = Selection::Orders { deep: deep || all };
-                let by_rule = by_rule || ledger;
+                let deep = deep || own_deep;
+                let selection = Selection::Orders { deep };
+                let by_rule = by_rule || own_by_rule;
                 (name, Task::Search { selection, by_rule })
             }
             Some(Command::Bugs {
@@ -386,97 +271,25 @@ impl Arguments {
         self.search.check(&task, &options)?;
         Ok((task, options))
     }
-}
 
-impl Task {
-    fn bugs(also: bool, changed: Option<String>) -> Task {
-        let flags = BugFlags { also, changed };
-        Task::Bugs { flags }
-    }
-
-    /// Rejects options that this task would ignore.
-    fn check(&self, options: &Options) -> Result<(), String> {
-        let Options {
-            filter,
-            exact,
-            list,
-            show,
-            draw,
-            json,
-            report,
-            bless,
-            jobs,
-        } = options;
-        if *exact && filter.is_none() {
-            return Err("--exact needs the whole name of a check".into());
-        }
-        let given = [
-            ("--list", *list),
-            ("--show", *show),
-            ("--draw", draw.is_some()),
-            ("--json", json.is_some()),
-            ("--report", report.is_some()),
-            ("--bless", *bless),
-            ("--jobs", jobs.is_some()),
-            ("a name", filter.is_some()),
-            (
-                "--ledger",
-                matches!(self, Task::Search { by_rule: true, .. }),
-            ),
-        ];
-        let (task, ignored): (&str, &[&str]) = match self {
-            _ if *list => (
-                "--list",
-                &[
-                    "--show", "--draw", "--json", "--report", "--bless", "--jobs", "--ledger",
-                ],
-            ),
-            Task::Search { .. } if draw.is_some() => {
-                ("--draw", &["--show", "--json", "--bless", "--ledger"])
-            }
-            Task::Search { .. } => return Ok(()),
-            Task::Audit => ("the check of the checkers", &["--draw"]),
-            Task::Bugs { flags } if flags.also => ("--also", &["--draw", "--bless"]),
-            Task::Bugs { .. } => ("the search for known bugs", &["--draw"]),
-            Task::Redraw => (
-                "--redraw",
-                &[
-                    "--show", "--draw", "--json", "--report", "--bless", "--jobs",
-                ],
-            ),
-            Task::Labs(_) => (
-                "the lab suite",
-                &["--show", "--draw", "--report", "--bless"],
-            ),
-            Task::Trace(_) => (
-                "the check of traces",
-                &[
-                    "--list", "--show", "--draw", "--json", "--report", "--bless", "--jobs",
-                    "a name",
-                ],
-            ),
-            Task::Compare { .. } => (
-                "the comparison of random programs",
-                &[
-                    "--list", "--show", "--draw", "--json", "--report", "--bless", "a name",
-                ],
-            ),
+    /// Rejects names and options that precede a subcommand and do not apply to it.
+    fn check_order(&self) -> Result<(), String> {
+        let Some(command) = &self.command else {
+            return Ok(());
         };
-        match given
-            .iter()
-            .find(|(name, given)| *given && ignored.contains(name))
+        // `course` and `orders` were names of searches, so two flags may precede them.
+        let is_search = matches!(command, Command::Course { .. } | Command::Orders { .. });
+        let needs_search = self.deep || self.former.by_rule;
+        if self.former.has_task_flag()
+            || self.all
+            || self.name.is_some()
+            || needs_search && !is_search
         {
-            Some((name, _)) => Err(format!("{task} does not support {name}: remove it")),
-            None => Ok(()),
+            return Err("put names and options after the subcommand, for example \
+                        `cargo verify bugs K2 --exact`"
+                .into());
         }
-    }
-}
-
-fn programs(text: &str) -> Result<u64, String> {
-    match text.parse() {
-        Ok(0) => Err("the number of programs must be greater than 0, for example 10000".into()),
-        Ok(programs) => Ok(programs),
-        Err(_) => Err("expected a number of programs, for example 10000".into()),
+        Ok(())
     }
 }
 

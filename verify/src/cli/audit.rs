@@ -1,10 +1,11 @@
 //! Compares loom with the brute-force search, and lists the checks for each rule.
 
+use biglock_models::audit::{self, CHECKS, Compared};
+use biglock_verify_report::options::Options;
+use biglock_verify_report::report::{layout, rules};
+use biglock_verify_report::workers::spread;
+
 use super::jobs::all_rules;
-use super::options::Options;
-use crate::audit::{self, CHECKS, Compared};
-use crate::report::{layout, rules};
-use crate::workers::spread;
 
 /// Prints each rule with its checks.
 pub(super) fn print_rules() -> Result<(), String> {

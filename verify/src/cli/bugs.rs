@@ -1,15 +1,16 @@
 //! Plants known bugs and prints the results.
 
-use crate::bugs::catalogue::{self, Bug, Changes, Check, Picture};
-use crate::bugs::plant::{SourceCopy, priority};
-use crate::html_report::Scope;
-use crate::report::{BugRow, ModelRow, bug_table, layout, many, that_were_found};
-use crate::workers::spread;
+use biglock_verify_report::catalogue::{self, Bug, Changes, Check, Picture};
+use biglock_verify_report::html::Scope;
+use biglock_verify_report::options::Options;
+use biglock_verify_report::report::{BugRow, ModelRow, bug_table, layout, many, that_were_found};
+use biglock_verify_report::workers::spread;
 
-use super::arguments::BugFlags;
+use crate::bugs::plant::{SourceCopy, priority};
+
 use super::context::{print_list, print_report, root, scope, typed};
 use super::jobs::JOBS;
-use super::options::Options;
+use super::task::BugFlags;
 
 /// The selected bugs, and the number of the others.
 fn select(options: &Options) -> Result<(Vec<Bug>, usize), String> {
@@ -47,7 +48,7 @@ fn listed<'a>(filter: &str, all: &'a [Bug]) -> Option<Vec<&'a str>> {
         .then(|| filter.split(',').map(find).collect())?
 }
 
-/// Writes the pictures in the pages again, from their saved data.
+/// Writes the diagrams in the pages again, from their saved data.
 pub(super) fn redraw(options: &Options) -> Result<bool, String> {
     let (bugs, _) = select(options)?;
     if options.list {
@@ -109,18 +110,18 @@ pub(super) fn run(options: &Options, flags: BugFlags) -> Result<bool, String> {
             (false, true) => copy.run_with_picture(bug, progress),
             (false, false) => vec![copy.run_cheapest(bug, progress)],
         };
-        let picture = picture(bug, &rows);
+        let diagram = best_diagram(bug, &rows);
         // A check that ran only for its diagram has no row, unless it missed the bug.
         if !also && rows.iter().all(BugRow::passed) {
             rows.truncate(1);
         }
-        let blessed = match &picture {
-            Some(picture) if stores => bug.bless(picture),
+        let blessed = match &diagram {
+            Some(diagram) if stores => bug.bless(diagram),
             _ if options.bless && !stores => bug.remove_picture(),
             _ => Ok(()),
         };
         let blessed = blessed.map_err(|e| format!("{}: {e}", bug.page.display()));
-        (rows, blessed.map(|()| picture))
+        (rows, blessed.map(|()| diagram))
     };
     let finished = |(rows, _): &(Vec<BugRow>, _)| {
         let line = |row: &BugRow| {
@@ -137,14 +138,16 @@ pub(super) fn run(options: &Options, flags: BugFlags) -> Result<bool, String> {
     };
     let first = |at: usize| priority(&bugs[at], &bugs);
     let planted = spread(&names, at_once, "executions", first, job, finished);
-    let (mut of, mut rows) = (Vec::new(), Vec::new());
-    for (bug, (its, picture)) in bugs.iter().zip(planted) {
-        let picture = picture?;
+    let (mut pages, mut rows) = (Vec::new(), Vec::new());
+    for (bug, (own_rows, diagram)) in bugs.iter().zip(planted) {
+        let diagram = diagram?;
         if options.show || is_named && !also {
-            for row in its.iter().filter(|row| row.passed()) {
-                print_picture(bug, row);
+            for row in own_rows.iter().filter(|row| row.passed()) {
+                print_diagram(bug, row);
             }
-            let by_other = picture.as_ref().filter(|it| !also && it.by != bug.check);
+            let by_other = diagram
+                .as_ref()
+                .filter(|diagram| !also && diagram.by != bug.check);
             if let Some(Picture {
                 by,
                 drawing: Some(drawing),
@@ -158,13 +161,13 @@ pub(super) fn run(options: &Options, flags: BugFlags) -> Result<bool, String> {
                 layout::print_unwrapped(&drawing.screen_text());
             }
         }
-        let picture = bug.picture.clone().or(picture);
+        let diagram = bug.picture.clone().or(diagram);
         let bug = Bug {
-            picture,
+            picture: diagram,
             ..bug.clone()
         };
-        of.extend(its.iter().map(|_| bug.clone()));
-        rows.extend(its);
+        pages.extend(own_rows.iter().map(|_| bug.clone()));
+        rows.extend(own_rows);
     }
     if !rows.is_empty() {
         print_results(&rows);
@@ -181,12 +184,12 @@ pub(super) fn run(options: &Options, flags: BugFlags) -> Result<bool, String> {
             filter: options.filter.clone().filter(|_| changed.is_none()),
             ..scope(options)
         };
-        let all = of.iter().cloned().zip(rows.iter().cloned());
-        let (of, find): (Vec<Bug>, Vec<BugRow>) = all.filter(|(_, row)| row.finds).unzip();
-        report.bugs(&of, &find, &scope)?;
+        let all = pages.iter().cloned().zip(rows.iter().cloned());
+        let (bugs, finding): (Vec<Bug>, Vec<BugRow>) = all.filter(|(_, row)| row.finds).unzip();
+        report.bugs(&bugs, &finding, &scope)?;
         print_report(report, []);
     }
-    for (bug, row) in of.iter().zip(&rows).filter(|(_, row)| !row.passed()) {
+    for (bug, row) in pages.iter().zip(&rows).filter(|(_, row)| !row.passed()) {
         print_failure(bug, row, also);
     }
     Ok(passed)
@@ -206,17 +209,17 @@ fn print_results(rows: &[BugRow]) {
     }
 }
 
-fn print_picture(bug: &Bug, row: &BugRow) {
+fn print_diagram(bug: &Bug, row: &BugRow) {
     let fitted = row.drawing.as_ref().map(|drawing| drawing.screen_text());
-    if let Some(picture) = fitted.as_ref().or(row.diagram.as_ref()) {
+    if let Some(diagram) = fitted.as_ref().or(row.diagram.as_ref()) {
         layout::print(&format!("\n{}: {}\n", bug.id, bug.title));
-        layout::print_unwrapped(picture);
+        layout::print_unwrapped(diagram);
     }
 }
 
 /// Prints a result that differs from the page of the bug.
 fn print_failure(bug: &Bug, row: &BugRow, also: bool) {
-    print_picture(bug, row);
+    print_diagram(bug, row);
     let (id, check, message) = (&bug.id, &row.check, row.message.trim());
     layout::print(&if row.finds {
         format!("\n{id} was not found: {message}")
@@ -242,7 +245,7 @@ fn list(bugs: &[Bug]) {
 
 /// The diagram of the cheapest check that drew one, or else the output of the cheapest check.
 /// `None` if the check that the page names first did not find the bug.
-fn picture(bug: &Bug, rows: &[BugRow]) -> Option<Picture> {
+fn best_diagram(bug: &Bug, rows: &[BugRow]) -> Option<Picture> {
     let shown = bug.checks().filter_map(|by| {
         let row = rows.iter().find(|row| row.check == by.to_string())?;
         Some((by, row)).filter(|(_, row)| row.found)

@@ -4,17 +4,19 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
+use biglock_models::stack_reuse::{self, StackReuse};
+use biglock_spec::trace::{self, Wrong};
+use biglock_verify_report::catalogue;
+use biglock_verify_report::options::Options;
+use biglock_verify_report::report::check_writable::try_to_write;
+use biglock_verify_report::report::layout;
+
 use clap::Parser;
 
-use super::arguments::{Arguments, Selection, Task};
+use super::arguments::Arguments;
 use super::context::{COUNT_FILES, root};
-use super::options::Options;
+use super::task::{Selection, Task};
 use super::{audit, bugs, labs, retired, search, worker};
-use crate::bugs::catalogue;
-use crate::loom::stack_reuse::{self, StackReuse};
-use crate::report::check_writable::try_to_write;
-use crate::report::layout;
-use crate::spec::trace::{self, Wrong};
 
 /// Runs the program with the arguments of this process. `stacks` reuses the stacks of loom's
 /// threads.

@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use super::options::Options;
-use crate::html_report::{Report, Scope};
+use biglock_verify_report::html::{Report, Scope};
+use biglock_verify_report::options::Options;
 
 /// Where the numbers of executions, and of states, are stored.
 pub(super) const COUNT_FILES: [&str; 2] =
@@ -42,8 +42,8 @@ pub(super) fn print_list(lines: impl Iterator<Item = String>) {
     }
 }
 
-pub(super) fn print_report(report: &Report, pictures: impl IntoIterator<Item = String>) {
-    for name in pictures {
+pub(super) fn print_report(report: &Report, diagrams: impl IntoIterator<Item = String>) {
+    for name in diagrams {
         println!("Diagram of {name}: {}", report.file(&name).display());
     }
     println!("Report: {}", report.page().display());

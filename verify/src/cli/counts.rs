@@ -2,9 +2,10 @@
 
 use std::fs;
 
+use biglock_verify_report::report::{Golden, ModelRow};
+
 use super::context::{COUNT_FILES, root};
 use super::jobs::all_names;
-use crate::report::{Golden, ModelRow};
 
 /// The cost of a search without a stored count.
 const UNKNOWN_COST: u64 = 20_000;

@@ -1,8 +1,8 @@
 //! What `cargo verify course` prints: for each lesson the measured verdict and the conclusion
 //! of the lecture.
 
-use crate::course::{self, Lesson, Verdict};
-use crate::report::{ModelRow, layout, many};
+use biglock_models::course::{self, Lesson, Verdict};
+use biglock_verify_report::report::{ModelRow, layout, many};
 
 /// The lesson on data races.
 const DATA_RACES: &str = "verify/models/src/course/data_race.rs";
@@ -37,7 +37,7 @@ fn line(lesson: &Lesson, row: &ModelRow) -> String {
 
 /// What the search has shown. `None` if it was not completed and no execution failed.
 fn verdict(row: &ModelRow) -> Option<Verdict> {
-    // Only a failed execution has a picture. Other failures are about the search, not the program.
+    // Only a failed execution has a diagram. Other failures are about the search, not the program.
     let failure = row.found.as_ref().or(row.failure.as_ref());
     let failure = failure.filter(|failure| failure.drawing.is_some());
     match failure {

@@ -4,15 +4,15 @@ use std::sync::LazyLock;
 
 use biglock_verify_report::goal_pictures::Drawn;
 
-use crate::audit::waits::COMPARISONS;
-use crate::audit::{self, CHECKS};
-use crate::course;
-use crate::explore::orders;
-use crate::loom::harness::{GATED, Model};
-use crate::loom::world::{NodeSpec, World};
-use crate::loom::{models, stack_reuse};
-use crate::report::rules::{self, Rule};
-use crate::report::{Declared, ModelRow, Size, Topic, many};
+use biglock_explorer::orders;
+use biglock_models::audit::waits::COMPARISONS;
+use biglock_models::audit::{self, CHECKS};
+use biglock_models::course;
+use biglock_models::harness::{GATED, Model};
+use biglock_models::world::{NodeSpec, World};
+use biglock_models::{models, stack_reuse};
+use biglock_verify_report::report::rules::{self, Rule};
+use biglock_verify_report::report::{Declared, ModelRow, Size, Topic, many};
 
 /// A model, an exploration or a check of the checker.
 pub struct Job {
@@ -42,7 +42,7 @@ pub static JOBS: LazyLock<Vec<Job>> = LazyLock::new(|| {
         of_checker(waits.name, waits.property, waits.size(), sizes, waits.finds)
     }));
     jobs.extend(STACKS.iter().map(|check| {
-        let sizes = many(check.many(), "model") + ", twice";
+        let sizes = many(check.model_count(), "model") + ", twice";
         of_checker(check.name, check.property, check.size, sizes, check.finds)
     }));
     jobs.extend(orders::all().map(|order| Job {
@@ -125,7 +125,7 @@ impl Stacks {
     }
 
     /// The number of models that it names.
-    pub fn many(&self) -> u64 {
+    pub fn model_count(&self) -> u64 {
         self.models.len() as u64
     }
 }

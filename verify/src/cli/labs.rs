@@ -6,16 +6,17 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use biglock::Clock;
+use biglock_models::in_process::broke;
+use biglock_simulator::lab::seeds::{MAX_FAILURES, Ran, Until, run_seeds, run_until};
+use biglock_simulator::lab::{self, ALL, Test};
+use biglock_verify_report::options::Options;
+use biglock_verify_report::report::{ModelRow, Searched, layout, many};
+use biglock_verify_report::workers::batch::Planned;
+use biglock_verify_report::workers::{Run, WorkerMessage, send};
+
 use super::context::print_list;
 use super::counts::SEED_COST;
-use crate::cli::options::Options;
-use crate::loom::in_process::broke;
-use crate::report::{ModelRow, Searched, layout, many};
-use crate::simulator::lab::seeds::{MAX_FAILURES, Ran, Until, run_seeds, run_until};
-use crate::simulator::lab::{self, ALL, Test};
-use crate::workers::batch::Planned;
-use crate::workers::{Run, WorkerMessage, send};
-use biglock::Clock;
 
 /// The simulations of the default run: one process of `program` for each test.
 pub(super) fn default_sample(program: &Path) -> impl Iterator<Item = Planned> {

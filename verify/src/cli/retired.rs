@@ -1,9 +1,83 @@
-//! Translates retired commands into those that replace them, so that old scripts work.
+//! Translates retired commands and flags into those that replace them, so that old scripts work.
 
 use std::ffi::OsString;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use clap::{Parser, value_parser};
+use clap::{Args, Parser, value_parser};
+
+use super::task::{Task, parse_programs, parse_seeds};
+
+/// Flags of earlier releases that are subcommands now.
+#[derive(Debug, Args)]
+pub(super) struct FormerFlags {
+    #[arg(long, hide = true)]
+    bugs: bool,
+    #[arg(long, hide = true)]
+    also: bool,
+    #[arg(long = "ledger", hide = true)]
+    pub(super) by_rule: bool,
+    #[arg(long, hide = true, value_name = "FILE", num_args = 1..)]
+    trace: Vec<PathBuf>,
+    #[arg(long, hide = true, value_name = "N", value_parser = parse_programs)]
+    differential: Option<u64>,
+    #[arg(long, hide = true, value_name = "S")]
+    seed: Option<u64>,
+    #[arg(long, hide = true, value_name = "FROM-TO", value_parser = parse_seeds)]
+    seeds: Option<RangeInclusive<u64>>,
+}
+
+impl FormerFlags {
+    /// How many tasks the flags name.
+    fn task_count(&self) -> usize {
+        let given = [
+            self.bugs,
+            !self.trace.is_empty(),
+            self.differential.is_some(),
+            self.seeds.is_some(),
+        ];
+        given.into_iter().filter(|given| *given).count()
+    }
+
+    /// Whether a flag names a task, or belongs to one that does.
+    pub(super) fn has_task_flag(&self) -> bool {
+        self.task_count() > 0 || self.also || self.seed.is_some()
+    }
+
+    /// The task that the flags name, if any. `has_size` is set by `--all` and `--deep`.
+    ///
+    /// # Errors
+    /// If the flags contradict each other.
+    pub(super) fn task(self, has_size: bool) -> Result<Option<Task>, &'static str> {
+        if self.task_count() > 1 {
+            return Err(
+                "--bugs, --trace, --differential and --seeds exclude each other: use only one",
+            );
+        }
+        if self.also && !self.bugs {
+            return Err("--also works only with known bugs: `cargo verify bugs --also`");
+        }
+        if self.seed.is_some() && self.differential.is_none() {
+            return Err(
+                "--seed works only with `cargo verify audit --programs N`; for a range of seeds, \
+                 use `cargo verify labs --seeds FROM-TO`",
+            );
+        }
+        if (has_size || self.by_rule) && self.task_count() > 0 {
+            return Err(
+                "--all, --deep and --ledger work only with models and explorations: remove them",
+            );
+        }
+        let seed = self.seed;
+        Ok(match (self.seeds, self.differential) {
+            (Some(seeds), _) => Some(Task::Labs(seeds)),
+            (_, Some(programs)) => Some(Task::Compare { programs, seed }),
+            _ if self.bugs => Some(Task::bugs(self.also, None)),
+            _ if !self.trace.is_empty() => Some(Task::Trace(self.trace)),
+            _ => None,
+        })
+    }
+}
 
 /// The command that runs in place of a retired one.
 #[derive(Debug)]
@@ -89,7 +163,7 @@ fn cases(arguments: &[OsString]) -> Replacement {
 /// Whether this is a filter for names such as `schedules-5-pct-seed-1`, and no option or number.
 fn names_a_former_case(word: &str) -> bool {
     let is_name = |part: &str| ["schedules", "random", "pct", "seed"].contains(&part);
-    let is_known = |part: &str| is_name(part) || part.bytes().all(|it| it.is_ascii_digit());
+    let is_known = |part: &str| is_name(part) || part.bytes().all(|byte| byte.is_ascii_digit());
     !word.starts_with('-') && word.split('-').any(is_name) && word.split('-').all(is_known)
 }
 
@@ -106,8 +180,9 @@ fn measure(given: &[OsString]) -> Replacement {
 
 #[cfg(test)]
 mod tests {
+    use biglock_simulator::lab;
+
     use super::*;
-    use crate::simulator::lab;
 
     fn replace(line: &str) -> Result<Option<Replacement>, clap::Error> {
         let words = ["verify"].into_iter().chain(line.split_whitespace());

@@ -1,23 +1,26 @@
 //! Runs models of threads, explorations of message orders and the sample of the simulator.
 
+use biglock_models::audit;
+use biglock_simulator::lab;
+use biglock_verify_report::catalogue::{self, Bug};
 use biglock_verify_report::coverage::Coverage;
 use biglock_verify_report::goal_pictures::{self, Drawn};
+use biglock_verify_report::html::{Report, Scope};
+use biglock_verify_report::options::Options;
+use biglock_verify_report::report::failures::{self, Outcome};
+use biglock_verify_report::report::rules::{self, Rule};
+use biglock_verify_report::report::{
+    Declared, ModelRow, Size, Topic, layout, many, model_table, summary,
+};
+use biglock_verify_report::workers::Run;
+use biglock_verify_report::workers::batch::{Batch, Planned};
+use biglock_verify_report::workers::search_runner::print_pictures;
 
-use super::arguments::{SearchFlags, Selection};
+use super::arguments::SearchFlags;
 use super::context::{print_list, print_report, root, scope, typed};
 use super::jobs::{JOBS, Job, all_names, all_rules, declared};
-use super::options::Options;
+use super::task::Selection;
 use super::{counts, course_summary, labs};
-use crate::audit;
-use crate::bugs::catalogue::{self, Bug};
-use crate::html_report::{Report, Scope};
-use crate::report::failures::{self, Outcome};
-use crate::report::rules::{self, Rule};
-use crate::report::{Declared, ModelRow, Size, Topic, layout, many, model_table, summary};
-use crate::simulator::lab;
-use crate::workers::Run;
-use crate::workers::batch::{Batch, Planned};
-use crate::workers::search_runner::print_pictures;
 
 impl Selection {
     /// Whether it has this search.
@@ -251,11 +254,11 @@ impl Call<'_> {
             ..scope(self.options)
         };
         report.models(rows, &scope)?;
-        let pictures = rows.iter().filter(|row| {
+        let diagrams = rows.iter().filter(|row| {
             let failure = row.failure.as_ref();
             failure.is_some_and(|failure| failure.drawing.is_some())
         });
-        print_report(report, pictures.map(|row| row.name.clone()));
+        print_report(report, diagrams.map(|row| row.name.clone()));
         Ok(())
     }
 }
@@ -265,7 +268,8 @@ fn no_model(options: &Options) -> String {
     let names: Vec<&str> = all_names().collect();
     if let Some(deep) = all_names().find(|name| rules::is_deep(name) && options.want(name)) {
         return format!(
-            "{deep} takes very long, so only its whole name or `--deep` selects it: `cargo verify {deep}`"
+            "{deep} takes very long, so only its whole name or `--deep` selects it: \
+             `cargo verify {deep}`"
         );
     }
     if let Some(test) = lab::ALL.iter().find(|test| options.want(test.name)) {

@@ -4,28 +4,29 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::audit::waits::{self, COMPARISONS, Comparison, Subject, Sums};
-use crate::audit::{self, CHECKS, Check};
-use crate::course;
-use crate::explore::{self, Order, orders};
-use crate::loom::harness::{self, Found, Goals, Model, Size};
-use crate::loom::in_process::{self, broke, panic_message};
-use crate::loom::models;
-use crate::workers::{WorkerMessage, send};
+use biglock_explorer::search::{search, search_for};
+use biglock_explorer::{Order, orders};
+use biglock_models::audit::waits::{self, COMPARISONS, Comparison, Subject, Sums};
+use biglock_models::audit::{self, CHECKS, Check};
+use biglock_models::course;
+use biglock_models::harness::{self, Found, Goals, Model, Size};
+use biglock_models::in_process::{self, broke, panic_message};
+use biglock_models::models;
+use biglock_models::stack_reuse;
+use biglock_verify_report::workers::{WorkerMessage, send};
 
+use super::arguments::WorkerArguments;
 use super::jobs::{STACKS, Stacks};
 use super::labs;
-use super::worker_arguments::Arguments;
-use crate::loom::stack_reuse;
 
 /// Runs the search that the arguments name. Returns `None` if this process is not a child.
-pub fn run(arguments: &Arguments, fresh_stacks: bool) -> Option<ExitCode> {
+pub(super) fn run(arguments: &WorkerArguments, fresh_stacks: bool) -> Option<ExitCode> {
     if let Some(name) = &arguments.search {
         if let Some(seeds) = &arguments.child_seeds {
             return Some(labs::run_child(name, seeds.clone()));
         }
         stack_reuse::switch(!fresh_stacks);
-        return Some(search(name, arguments));
+        return Some(run_search(name, arguments));
     }
     let name = arguments.programs.as_deref()?;
     stack_reuse::switch(!fresh_stacks);
@@ -43,9 +44,9 @@ fn run_programs(name: &str) -> ExitCode {
 }
 
 /// Runs one search in this process. It reports progress and result as lines of JSON.
-fn search(name: &str, how: &Arguments) -> ExitCode {
+fn run_search(name: &str, arguments: &WorkerArguments) -> ExitCode {
     if let Some(order) = orders::all().find(|order| order.name == name) {
-        explore(order, how);
+        explore(order, arguments);
         return ExitCode::SUCCESS;
     }
     if let Some(check) = CHECKS.iter().find(|check| check.name == name) {
@@ -66,7 +67,7 @@ fn search(name: &str, how: &Arguments) -> ExitCode {
         eprintln!("unknown model {name}");
         return ExitCode::from(2);
     };
-    match &how.reaching {
+    match &arguments.reaching {
         Some(goal) => in_process::draw(model, goal),
         None => in_process::run(model),
     }
@@ -74,11 +75,11 @@ fn search(name: &str, how: &Arguments) -> ExitCode {
 }
 
 /// Runs one exploration in this process.
-fn explore(order: &'static Order, how: &Arguments) {
+fn explore(order: &'static Order, arguments: &WorkerArguments) {
     let progress = |states| send(&WorkerMessage::Progress(states));
-    let found = match &how.reaching {
-        Some(goal) => explore::search::search_for(order, goal, how.threads, progress),
-        None => explore::search::search(order, how.threads, progress),
+    let found = match &arguments.reaching {
+        Some(goal) => search_for(order, goal, arguments.threads, progress),
+        None => search(order, arguments.threads, progress),
     };
     let (executions, depth) = (found.states, Some(found.depth));
     let goals = owned(found.goals);
@@ -207,7 +208,7 @@ fn compare_stacks(row: &Stacks) {
     send(&WorkerMessage::Found {
         executions,
         depth: None,
-        exhausted: goals["a model"] == row.many(),
+        exhausted: goals["a model"] == row.model_count(),
         goals,
     });
 }

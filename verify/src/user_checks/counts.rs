@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::report::{Golden, ModelRow, many};
+use biglock_verify_report::report::{Golden, ModelRow, many};
 
 const HEADING: &str = "# counted by biglock-verify ";
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
@@ -80,7 +80,8 @@ impl Counts {
         let changed = rows.iter().filter(differs).count() as u64;
         (changed > 0).then(|| {
             format!(
-                "Note: another release stored different counts for {}; `--bless` stores the present ones.",
+                "Note: another release stored different counts for {}; `--bless` stores the \
+                 present ones.",
                 many(changed, "check")
             )
         })

@@ -2,9 +2,10 @@
 
 use std::process::{Command, Stdio};
 
+use biglock_verify_report::catalogue::{Bug, Check};
+use biglock_verify_report::report::{BugRow, PASSES, Searched};
+
 use super::SourceCopy;
-use crate::bugs::catalogue::{Bug, Check};
-use crate::report::{BugRow, PASSES, Searched};
 
 /// The number of seeds with which a simulated test must pass, where a page states that it does not
 /// find the bug.

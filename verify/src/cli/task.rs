@@ -1,0 +1,193 @@
+//! What one call of `cargo verify` does, and which options apply to it.
+
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+
+use biglock_verify_report::options::Options;
+
+/// Selects models and explorations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Selection {
+    /// The default set.
+    Default,
+    /// All except the deep ones.
+    All,
+    /// All.
+    Deep,
+    /// The lessons of the course.
+    Course,
+    /// The explorations.
+    Orders {
+        /// Whether to include the deep ones.
+        deep: bool,
+    },
+    /// The checks of the checkers.
+    Checkers,
+}
+
+/// Options of a run of known bugs.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct BugFlags {
+    /// Whether to run the other checks that their pages name, too.
+    pub(super) also: bool,
+    /// Selects the bugs that a change since this commit concerns.
+    pub(super) changed: Option<String>,
+}
+
+/// What to do.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Task {
+    /// Run models and explorations.
+    Search {
+        /// Which ones.
+        selection: Selection,
+        /// Whether to print the results by rule, too.
+        by_rule: bool,
+    },
+    /// Plant known bugs.
+    Bugs {
+        /// The options that apply besides the common ones.
+        flags: BugFlags,
+    },
+    /// Write the diagrams in the pages of known bugs again.
+    Redraw,
+    /// Run the lab suite with these seeds.
+    Labs(RangeInclusive<u64>),
+    /// Check traces.
+    Trace(Vec<PathBuf>),
+    /// Compare loom with the brute-force search on random programs.
+    Compare {
+        /// The number of programs.
+        programs: u64,
+        /// Their seed.
+        seed: Option<u64>,
+    },
+    /// Check the checkers and list the rules.
+    Audit,
+}
+
+impl Selection {
+    /// Whether it includes the default set.
+    pub(super) fn has_all_topics(self) -> bool {
+        matches!(self, Selection::Default | Selection::All | Selection::Deep)
+    }
+}
+
+impl Task {
+    pub(super) fn bugs(also: bool, changed: Option<String>) -> Task {
+        let flags = BugFlags { also, changed };
+        Task::Bugs { flags }
+    }
+
+    /// Rejects options that this task would ignore.
+    pub(super) fn check(&self, options: &Options) -> Result<(), String> {
+        let Options {
+            filter,
+            exact,
+            list,
+            show,
+            draw,
+            json,
+            report,
+            bless,
+            jobs,
+        } = options;
+        if *exact && filter.is_none() {
+            return Err("--exact needs the whole name of a check".into());
+        }
+        let given = [
+            ("--list", *list),
+            ("--show", *show),
+            ("--draw", draw.is_some()),
+            ("--json", json.is_some()),
+            ("--report", report.is_some()),
+            ("--bless", *bless),
+            ("--jobs", jobs.is_some()),
+            ("a name", filter.is_some()),
+            (
+                "--ledger",
+                matches!(self, Task::Search { by_rule: true, .. }),
+            ),
+        ];
+        let (task, ignored): (&str, &[&str]) = match self {
+            _ if *list => (
+                "--list",
+                &[
+                    "--show", "--draw", "--json", "--report", "--bless", "--jobs", "--ledger",
+                ],
+            ),
+            Task::Search { .. } if draw.is_some() => {
+                ("--draw", &["--show", "--json", "--bless", "--ledger"])
+            }
+            Task::Search { .. } => return Ok(()),
+            Task::Audit => ("the check of the checkers", &["--draw"]),
+            Task::Bugs { flags } if flags.also => ("--also", &["--draw", "--bless"]),
+            Task::Bugs { .. } => ("the search for known bugs", &["--draw"]),
+            Task::Redraw => (
+                "--redraw",
+                &[
+                    "--show", "--draw", "--json", "--report", "--bless", "--jobs",
+                ],
+            ),
+            Task::Labs(_) => (
+                "the lab suite",
+                &["--show", "--draw", "--report", "--bless"],
+            ),
+            Task::Trace(_) => (
+                "the check of traces",
+                &[
+                    "--list", "--show", "--draw", "--json", "--report", "--bless", "--jobs",
+                    "a name",
+                ],
+            ),
+            Task::Compare { .. } => (
+                "the comparison of random programs",
+                &[
+                    "--list", "--show", "--draw", "--json", "--report", "--bless", "a name",
+                ],
+            ),
+        };
+        match given
+            .iter()
+            .find(|(name, given)| *given && ignored.contains(name))
+        {
+            Some((name, _)) => Err(format!("{task} does not support {name}: remove it")),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Parses a number of random programs.
+pub(super) fn parse_programs(text: &str) -> Result<u64, String> {
+    match text.parse() {
+        Ok(0) => Err("the number of programs must be greater than 0, for example 10000".into()),
+        Ok(programs) => Ok(programs),
+        Err(_) => Err("expected a number of programs, for example 10000".into()),
+    }
+}
+
+/// Parses `1-25` or `7`.
+pub(super) fn parse_seeds(text: &str) -> Result<RangeInclusive<u64>, String> {
+    let (from, to) = text.split_once('-').unwrap_or((text, text));
+    match (from.parse(), to.parse()) {
+        (Ok(from), Ok(to)) if from <= to => Ok(from..=to),
+        (Ok(_), Ok(_)) => {
+            Err("the first seed must not be greater than the last, for example 1-25".into())
+        }
+        _ => Err("expected a range of seeds, for example 1-25".into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn seeds_are_a_range_or_one_alone() {
+        assert_eq!(parse_seeds("1-25"), Ok(1..=25));
+        assert_eq!(parse_seeds("7"), Ok(7..=7));
+        for wrong in ["", "-", "1-", "-3", "a", "9-8"] {
+            parse_seeds(wrong).unwrap_err();
+        }
+    }
+}
