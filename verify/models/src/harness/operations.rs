@@ -17,6 +17,9 @@ use crate::probe::{self, Place};
 /// that a model creates come before.
 const FIRST_INNER_MONITOR: u64 = FIRST_MONITOR + 100;
 
+/// How the type names of the guarded values of the shipped source start.
+const SHIPPED: [&str; 3] = ["biglock::", "biglock_storage::", "biglock_udp::"];
+
 thread_local! {
     static RUN: RefCell<Weak<Run>> = const { RefCell::new(Weak::new()) };
 }
@@ -40,7 +43,7 @@ fn on_operation(place: Place, operation: Operation) {
             thread,
             section,
             step,
-        } if state.starts_with("biglock::") || state.starts_with("biglock_udp::") => {
+        } if SHIPPED.iter().any(|prefix| state.starts_with(prefix)) => {
             run.inner_step((address, state), thread, section, step);
         }
         Operation::Join => probe::assert_unlocked("joins another one"),
