@@ -30,6 +30,8 @@ pub mod bugs;
 pub mod cli;
 #[cfg(feature = "checks")]
 mod compat;
+#[cfg(test)]
+mod tests;
 #[cfg(all(feature = "checks", biglock_loom))]
 pub mod user_checks;
 
