@@ -6,82 +6,42 @@ mod common;
 mod random_datagrams;
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::mpsc::{Sender, channel};
-use std::thread::{self, JoinHandle};
-use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
 use biglock::{Config, MemoryStorage, NoLeader, Node, NodeId, Term};
+use biglock_doubles::udp::FakeServer;
 use biglock_doubles::watchdog::start_node;
 use biglock_udp::UdpTransport;
-use biglock_udp::codec::MAX_DATAGRAM;
-use common::{LONG_TIMEOUT, bind, loopback};
+use common::{LONG_TIMEOUT, bind};
 use fastrand::Rng;
 
 /// The number of altered datagrams.
 const ALTERED: u32 = 30_000;
 
-/// A connection from one node to another. It delivers each datagram, and then altered ones.
-struct Wire {
-    at: SocketAddr,
-    over: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl Wire {
-    /// `left` is the number of altered datagrams that all wires together still send. Its end is
-    /// reported to `done`.
-    fn to(node: SocketAddr, seed: u64, left: Arc<AtomicU32>, done: Sender<()>) -> Wire {
-        let socket = UdpSocket::bind(loopback()).unwrap();
-        let wait = Duration::from_millis(20);
-        socket.set_read_timeout(Some(wait)).unwrap();
-        let at = socket.local_addr().unwrap();
-        let over = Arc::new(AtomicBool::new(false));
-        let stop = over.clone();
-        let carry = move || {
-            let mut rng = Rng::with_seed(seed);
-            let mut buffer = vec![0; MAX_DATAGRAM];
-            let (mut seen, mut altered) = (Vec::new(), Vec::new());
-            while !stop.load(Ordering::Relaxed) {
-                let Ok((length, _)) = socket.recv_from(&mut buffer) else {
-                    continue;
-                };
-                let _ = socket.send_to(&buffer[..length], node);
-                let less = |left: u32| left.checked_sub(50);
-                let Ok(before) = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less)
-                else {
-                    continue;
-                };
-                seen.push(buffer[..length].to_vec());
-                for _ in 0..50 {
-                    alter(&mut rng, &seen, &mut altered);
-                    let _ = socket.send_to(&altered, node);
-                }
-                if before == 50 {
-                    done.send(()).unwrap();
-                }
-            }
+/// A connection to a node. It delivers each datagram, and then altered ones. `left` is the number
+/// of altered datagrams that all wires together still send. Its end is reported to `done`.
+fn wire_to(node: SocketAddr, seed: u64, left: Arc<AtomicU32>, done: Sender<()>) -> FakeServer {
+    let mut rng = Rng::with_seed(seed);
+    let (mut seen, mut altered) = (Vec::new(), Vec::new());
+    FakeServer::new(move |socket, datagram, _| {
+        let _ = socket.send_to(datagram, node);
+        let less = |left: u32| left.checked_sub(50);
+        let Ok(before) = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less) else {
+            return;
         };
-        let thread = thread::Builder::new().spawn(carry).unwrap();
-        Wire {
-            at,
-            over,
-            thread: Some(thread),
+        seen.push(datagram.to_vec());
+        for _ in 0..50 {
+            alter(&mut rng, &seen, &mut altered);
+            let _ = socket.send_to(&altered, node);
         }
-    }
-}
-
-impl Drop for Wire {
-    fn drop(&mut self) {
-        self.over.store(true, Ordering::Relaxed);
-        let ended = self.thread.take().unwrap().join();
-        if !thread::panicking() {
-            ended.unwrap();
+        if before == 50 {
+            done.send(()).unwrap();
         }
-    }
+    })
 }
 
 /// Alters one of these datagrams: anywhere, or its sender or term, as far as it has them.
@@ -117,8 +77,8 @@ fn altered_datagrams_neither_stop_a_node_nor_prevent_elections() {
     for (id, transport) in (1..).zip(&transports) {
         let mut peers = BTreeMap::new();
         for (other, to) in (1..).zip(&transports).filter(|(other, _)| *other != id) {
-            let wire = Wire::to(to.local_addr(), 10 * id + other, left.clone(), done.clone());
-            peers.insert(NodeId(other), wire.at);
+            let wire = wire_to(to.local_addr(), 10 * id + other, left.clone(), done.clone());
+            peers.insert(NodeId(other), wire.address);
             wires.push(wire);
         }
         let transport = transport.clone().with_peers(peers);

@@ -5,16 +5,17 @@ mod common;
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::mpsc::{Receiver, channel};
+use std::sync::{Arc, LazyLock};
 use std::thread;
 
 use biglock::raft::{Body, HeartbeatRound, Members, Payload, Position};
 use biglock::{
-    Batch, Clock, Config, Entry, Inbox, MemoryStorage, Message, Node, NodeId, Outside, Storage,
-    StorageError, Stored, Term, Time, Transport, TransportError,
+    Clock, Config, Entry, MemoryStorage, Message, Node, NodeId, Outside, Storage, Stored, Term,
+    Time, Transport,
 };
 use biglock_doubles::watchdog::start_node;
+use biglock_doubles::{HookedStorage, SharedStorage};
 use biglock_udp::codec::{self, Part, SAFE_DATAGRAM};
 use biglock_udp::{UdpConfig, UdpTransport, query_status};
 use common::{TIMEOUT, socket};
@@ -136,39 +137,30 @@ fn stop_while_datagrams_flood_in() {
 }
 
 /// A storage that signals the begin of a write, runs `meanwhile`, and records the end.
-struct Disk<F> {
-    meanwhile: F,
-    begins: Sender<()>,
-    ended: Arc<AtomicBool>,
-}
-
-impl<F: Fn(&Outside) + Send> Storage for Disk<F> {
-    fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
-        // The storage is not new, so the start of the node writes nothing.
-        let founders = Members::voting([NodeId(1), NodeId(2)]);
-        Ok(Stored::default().with_founders(Some(founders)))
-    }
-
-    fn write(&mut self, outside: &Outside, _: Batch) -> Result<(), StorageError> {
+fn disk(
+    mut meanwhile: impl FnMut(&Outside) + Send + 'static,
+) -> (HookedStorage, Receiver<()>, Arc<AtomicBool>) {
+    let ((begins, begun), ended) = (channel(), Arc::new(AtomicBool::new(false)));
+    let ends = ended.clone();
+    // The storage is not new, so the start of the node writes nothing.
+    let founders = Members::voting([NodeId(1), NodeId(2)]);
+    let stored = Stored::default().with_founders(Some(founders));
+    let storage = HookedStorage::new(SharedStorage::new(stored)).on_write(move |_, outside, _| {
         assert_eq!(thread::current().name(), Some("receiver"));
-        self.begins.send(()).unwrap();
-        (self.meanwhile)(outside);
-        self.ended.store(true, Ordering::SeqCst);
+        begins.send(()).unwrap();
+        meanwhile(outside);
+        ends.store(true, Ordering::SeqCst);
         Ok(())
-    }
+    });
+    (storage, begun, ended)
 }
 
 #[test]
 fn stop_during_a_write() {
     let transport = bind(LOOPBACK);
     let address = transport.local_addr();
-    let ((begins, begun), (go, wait)) = (channel(), channel::<()>());
-    let ended = Arc::new(AtomicBool::new(false));
-    let disk = Disk {
-        meanwhile: move |_: &Outside| wait.recv_timeout(TIMEOUT).unwrap(),
-        begins,
-        ended: ended.clone(),
-    };
+    let (go, wait) = channel::<()>();
+    let (disk, begun, ended) = disk(move |_| wait.recv_timeout(TIMEOUT).unwrap());
     let node = start(disk, transport);
     ask_for_vote(address);
     begun.recv_timeout(TIMEOUT).unwrap();
@@ -187,43 +179,12 @@ fn stop_during_a_write() {
     must_be_free(address);
 }
 
-/// A transport that the node and the storage share.
-#[derive(Clone)]
-struct Both(Arc<UdpTransport>);
-
-impl Transport for Both {
-    fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
-        self.0.start(inbox)
-    }
-
-    fn send(&self, outside: &Outside, messages: &[Message]) {
-        self.0.send(outside, messages);
-    }
-
-    fn max_payload(&self) -> usize {
-        self.0.max_payload()
-    }
-
-    fn stop(&self, outside: &Outside) {
-        self.0.stop(outside);
-    }
-}
-
 #[test]
 fn stop_by_the_receiver_itself() {
-    let transport = Both(Arc::new(bind(LOOPBACK)));
-    let address = transport.0.local_addr();
-    let (begins, begun) = channel();
-    let ended = Arc::new(AtomicBool::new(false));
-    let for_the_disk = Mutex::new(Some(transport.clone()));
-    let disk = Disk {
-        meanwhile: move |outside: &Outside| {
-            let transport = for_the_disk.lock().unwrap().take();
-            transport.unwrap().stop(outside);
-        },
-        begins,
-        ended: ended.clone(),
-    };
+    let transport = Arc::new(bind(LOOPBACK));
+    let address = transport.local_addr();
+    let mut shared = Some(transport.clone());
+    let (disk, begun, ended) = disk(move |outside| shared.take().unwrap().stop(outside));
     let node = start(disk, transport);
     ask_for_vote(address);
     begun.recv_timeout(TIMEOUT).unwrap();
@@ -234,8 +195,8 @@ fn stop_by_the_receiver_itself() {
 
 #[test]
 fn stop_twice() {
-    let transport = Both(Arc::new(bind(LOOPBACK)));
-    let address = transport.0.local_addr();
+    let transport = Arc::new(bind(LOOPBACK));
+    let address = transport.local_addr();
     let node = start(MemoryStorage::new(), transport.clone());
     must_end(move || node.shutdown()).unwrap();
     let transport = must_end(move || {

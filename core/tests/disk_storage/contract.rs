@@ -13,26 +13,16 @@ use biglock::{
     SnapshotData, SnapshotHead, SnapshotStore, Storage, StorageError, Stored, Time,
     WithSnapshotFiles, codec,
 };
+use biglock_doubles::{HookedStorage, SharedStorage};
 
 use crate::folder;
 
-/// A `MemoryStorage` that outlives its node.
-#[derive(Clone, Default)]
-pub struct Kept(Arc<Mutex<MemoryStorage>>);
-
-impl Storage for Kept {
-    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
-        self.0.lock().unwrap().load(outside)
-    }
-
-    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
-        self.0.lock().unwrap().write(outside, batch)
-    }
-}
-
 #[test]
 fn the_storages_of_the_library_pass() {
-    let (folder, memory) = (folder(), [Kept::default(), Kept::default()]);
+    let (folder, memory) = (
+        folder(),
+        [SharedStorage::default(), SharedStorage::default()],
+    );
     check_storage(|| Ok(memory[0].clone())).unwrap();
     check_storage(|| DiskStorage::open(folder.path().join("disk"), 1)).unwrap();
     let files = folder.path().join("files");
@@ -345,7 +335,7 @@ fn each_wrong_storage_fails_for_its_reason() {
 
 #[test]
 fn a_storage_must_be_empty_at_first_and_the_same_each_time() {
-    let used = Kept::default();
+    let used = SharedStorage::default();
     check_storage(|| Ok(used.clone())).unwrap();
     let again = check_storage(|| Ok(used.clone())).unwrap_err();
     assert!(again.rule.starts_with("a new storage"), "{again}");
@@ -406,7 +396,7 @@ fn writes_that_happen_only_on_drop_are_found_also_behind_snapshot_files() {
 #[test]
 fn a_correct_storage_with_a_lock_passes_whether_it_refuses_or_waits() {
     for waits in [false, true] {
-        let (folder, memory) = (folder(), Kept::default());
+        let (folder, memory) = (folder(), SharedStorage::default());
         let checked = check_storage(|| {
             let lock = File::create(folder.path().join("lock")).unwrap();
             if waits {
@@ -414,27 +404,24 @@ fn a_correct_storage_with_a_lock_passes_whether_it_refuses_or_waits() {
             } else {
                 lock.try_lock().map_err(|_| StorageError::new("in use"))?
             }
-            Ok(Locked(memory.clone(), lock))
+            // The hook owns the lock, so `release_locks` does not release it.
+            let lock = Lock(lock);
+            Ok(
+                HookedStorage::basic(memory.clone()).on_load(move |inner, outside| {
+                    let _owned = &lock;
+                    inner.load(outside)
+                }),
+            )
         });
         checked.unwrap();
     }
 }
 
-/// A storage with a lock, and without `release_locks`.
-struct Locked(Kept, File);
+/// Unlocks its file when it is dropped.
+struct Lock(File);
 
-impl Storage for Locked {
-    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
-        self.0.load(outside)
-    }
-
-    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
-        self.0.write(outside, batch)
-    }
-}
-
-impl Drop for Locked {
+impl Drop for Lock {
     fn drop(&mut self) {
-        self.1.unlock().unwrap();
+        self.0.unlock().unwrap();
     }
 }

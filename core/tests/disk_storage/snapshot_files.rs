@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
 use biglock::{
-    Batch, Clock, Config, DiskStorage, LocalNetwork, Outside, StartError, Storage, StorageError,
-    Stored, Time, WithSnapshotFiles,
+    Clock, Config, DiskStorage, LocalNetwork, Outside, StartError, Storage, Time, WithSnapshotFiles,
 };
 use biglock_doubles::watchdog::start_node;
+use biglock_doubles::{HookedStorage, SharedStorage};
 
-use crate::contract::Kept;
 use crate::folder;
 
 /// Runs the only node of a cluster, appends a letter, and takes a snapshot. Returns all letters.
@@ -32,7 +31,7 @@ fn run(storage: impl Storage + 'static, letter: &'static str) -> Result<String, 
     Ok(String::from_utf8_lossy(&store.get("word").unwrap()).into())
 }
 
-fn with_files(log: &Kept, folder: &Path) -> WithSnapshotFiles<Kept> {
+fn with_files(log: &SharedStorage, folder: &Path) -> WithSnapshotFiles<SharedStorage> {
     WithSnapshotFiles::open(log.clone(), folder).unwrap()
 }
 
@@ -45,11 +44,8 @@ fn snapshot_files(folder: &Path) -> usize {
 
 #[test]
 fn a_storage_with_a_snapshot_gets_files_and_keeps_only_the_latest() {
-    let (log, folder) = (Kept::default(), folder());
-    let bytes_in_log = || {
-        let stored = log.clone().load(&Outside::claim("test")).unwrap();
-        stored.snapshot.unwrap().data.len()
-    };
+    let (log, folder) = (SharedStorage::default(), folder());
+    let bytes_in_log = || log.stored().snapshot.as_ref().unwrap().data.len();
     run(log.clone(), "a").unwrap();
     assert!(bytes_in_log() > 0);
     assert_eq!(run(with_files(&log, folder.path()), "b").unwrap(), "ab");
@@ -57,36 +53,24 @@ fn a_storage_with_a_snapshot_gets_files_and_keeps_only_the_latest() {
     assert_eq!((bytes_in_log(), snapshot_files(folder.path())), (0, 1));
 
     // A wrapper that does not forward the store passes snapshots with their data.
-    struct Plain(WithSnapshotFiles<Kept>);
-    impl Storage for Plain {
-        fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
-            self.0.load(outside)
-        }
-
-        fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
-            self.0.write(outside, batch)
-        }
-    }
-    assert_eq!(
-        run(Plain(with_files(&log, folder.path())), "d").unwrap(),
-        "abcd"
-    );
+    let basic = HookedStorage::basic(with_files(&log, folder.path()));
+    assert_eq!(run(basic, "d").unwrap(), "abcd");
     assert_eq!((bytes_in_log(), snapshot_files(folder.path())), (0, 1));
     assert_eq!(run(with_files(&log, folder.path()), "e").unwrap(), "abcde");
 }
 
 #[test]
 fn a_folder_that_does_not_fit_is_refused_and_keeps_its_files() {
-    let (log, root) = (Kept::default(), folder());
+    let (log, root) = (SharedStorage::default(), folder());
     let [own, empty, disk] = ["own", "empty", "disk"].map(|name| root.path().join(name));
-    let refusal = |log: &Kept, folder: &Path| {
+    let refusal = |log: &SharedStorage, folder: &Path| {
         let opened = WithSnapshotFiles::open(log.clone(), folder);
         let ran = opened.map_err(StartError::from).and_then(|it| run(it, "x"));
         ran.unwrap_err().to_string()
     };
     run(with_files(&log, &own), "a").unwrap();
     assert!(refusal(&log, &empty).contains("it is missing"));
-    assert!(refusal(&Kept::default(), &own).contains("the storage is new"));
+    assert!(refusal(&SharedStorage::default(), &own).contains("the storage is new"));
     drop(DiskStorage::open(&disk, 1).unwrap());
     assert!(refusal(&log, &disk).contains("the folder of a `DiskStorage`"));
     let open = with_files(&log, &own);

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use biglock::raft::{Change, ChangeRefused, RoleKind};
 use biglock::{ChangeError, Config, LocalNetwork, MemoryStorage, NoLeader, Node, NodeId, Storage};
+use biglock_doubles::SharedStorage;
 use biglock_doubles::watchdog::start_node;
 
-use crate::harness::{Disk, Keeper, Kept, begin, change, config, ends, leader, tick};
+use crate::harness::{Keeper, Kept, begin, change, config, ends, leader, tick};
 
 struct Cluster {
     network: LocalNetwork,
@@ -234,7 +235,7 @@ fn a_change_that_makes_no_sense_is_refused() {
 /// acknowledged is lost.
 #[test]
 fn a_cluster_restarts_with_what_was_acknowledged() {
-    let disks: Vec<Disk> = (0..3).map(|_| Disk::default()).collect();
+    let disks: Vec<SharedStorage> = (0..3).map(|_| SharedStorage::default()).collect();
     let mut expected = Vec::new();
     for life in 0..3 {
         let network = LocalNetwork::new();

@@ -11,8 +11,8 @@ use biglock::{
 use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{
-    Gate, PATIENCE, Word, append, begin, bench_with, change, config, deliver, ends, heartbeat,
-    leader, matched, request_vote, tick,
+    PATIENCE, Word, append, begin, bench_with, blocking_storage, change, config, deliver, ends,
+    heartbeat, leader, matched, request_vote, tick,
 };
 
 const SOON: Duration = Duration::from_secs(1);
@@ -26,7 +26,7 @@ fn vote(term: u64, id: u64) -> HardState {
 
 #[test]
 fn a_vote_leaves_only_when_it_is_durable() {
-    let (gate, asked, word) = Gate::new();
+    let (gate, asked, word) = blocking_storage();
     let bench = bench_with(3, gate, |_| {});
     let inbox = bench.wire.inbox();
     let voting = begin("vote", move || deliver(&inbox, 2, 1, request_vote()));
@@ -43,7 +43,7 @@ fn a_vote_leaves_only_when_it_is_durable() {
 /// sees the effect of the ones before it.
 #[test]
 fn messages_that_arrive_together_share_a_write_and_an_answer() {
-    let (gate, asked, word) = Gate::new();
+    let (gate, asked, word) = blocking_storage();
     let bench = bench_with(3, gate, |_| {});
     let inbox = bench.wire.inbox();
     let message = |body| Message {
@@ -71,7 +71,7 @@ fn messages_that_arrive_together_share_a_write_and_an_answer() {
 /// durable.
 #[test]
 fn a_stuck_disk_blocks_only_one_thread() {
-    let (gate, asked, word) = Gate::new();
+    let (gate, asked, word) = blocking_storage();
     let bench = bench_with(3, gate, |_| {});
     let inbox = bench.wire.inbox();
     let voting = begin("vote", move || deliver(&inbox, 2, 1, request_vote()));
@@ -97,7 +97,7 @@ fn a_stuck_disk_blocks_only_one_thread() {
 /// writer, the writes are in order, and the latest one includes the others.
 #[test]
 fn there_is_one_writer_and_it_writes_the_latest() {
-    let (gate, asked, word) = Gate::new();
+    let (gate, asked, word) = blocking_storage();
     let bench = bench_with(3, gate, |_| {});
     let inbox = bench.wire.inbox();
     let voting = begin("vote", move || deliver(&inbox, 2, 1, request_vote()));
@@ -122,7 +122,7 @@ fn there_is_one_writer_and_it_writes_the_latest() {
 
 #[test]
 fn a_write_that_fails_stops_the_node_and_is_not_tried_again() {
-    let (gate, asked, word) = Gate::new();
+    let (gate, asked, word) = blocking_storage();
     let bench = bench_with(3, gate, |_| {});
     let node = bench.node.clone();
     let waiting = begin("wait", move || node.wait_for_leader(SOON));
@@ -155,7 +155,7 @@ fn a_write_that_fails_stops_the_node_and_is_not_tried_again() {
 /// A candidate whose own vote cannot be written sends no requests.
 #[test]
 fn a_candidate_whose_write_fails_requests_no_votes() {
-    let (gate, _asked, word) = Gate::new();
+    let (gate, _asked, word) = blocking_storage();
     let bench = bench_with(3, gate, |config| config.pre_vote = false);
     word.send(Word::Fail).unwrap();
     bench.tick(300);
@@ -171,7 +171,7 @@ fn a_candidate_whose_write_fails_requests_no_votes() {
 /// accumulate.
 #[test]
 fn a_candidate_with_a_stuck_disk_neither_leads_nor_sends() {
-    let (gate, asked, word) = Gate::new();
+    let (gate, asked, word) = blocking_storage();
     let bench = bench_with(1, gate, |_| {});
     bench.tick(300);
     assert_eq!(asked.recv_timeout(PATIENCE).unwrap(), vote(1, 1));
@@ -191,7 +191,7 @@ fn a_candidate_with_a_stuck_disk_neither_leads_nor_sends() {
 
 #[test]
 fn a_storage_that_panics_stops_the_node() {
-    let (gate, _asked, word) = Gate::new();
+    let (gate, _asked, word) = blocking_storage();
     let bench = bench_with(1, gate, |_| {});
     let node = bench.node.clone();
     let waiting = begin("wait", move || {

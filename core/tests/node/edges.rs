@@ -2,63 +2,28 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::channel;
 
 use biglock::kv::{Command, KvStore};
 use biglock::node::{Activity, MIN_PAYLOAD, ThreadActivity};
 use biglock::raft::{Body, Change, Entry, Members, Payload, Position};
 use biglock::{
-    Clock, Config, ConfigError, Inbox, LocalNetwork, MemoryStorage, Message, Node, NodeId, Outside,
-    SessionRequest, StartError, Stopped, Storage, Term, Time, Transport, TransportError, WaitError,
-    codec,
+    Clock, Config, ConfigError, LocalNetwork, MemoryStorage, Message, Node, NodeId, Outside,
+    SessionRequest, StartError, Stopped, Storage, Term, Time, WaitError, codec,
 };
+use biglock_doubles::HookedTransport;
+use biglock_doubles::SharedStorage;
 use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{
-    Disk, PATIENCE, Wire, append, begin, bench, config, deliver, ends, heartbeat, leader,
+    PATIENCE, Wire, append, begin, bench, config, deliver, ends, heartbeat, leader,
     leader_of_three, matched, tick,
 };
-
-/// A transport that delivers nothing. It has this payload size, and reports the members that it
-/// receives.
-struct Unconnected {
-    max_payload: usize,
-    members: Sender<Vec<u64>>,
-}
-
-impl Unconnected {
-    fn new(max_payload: usize) -> (Unconnected, Receiver<Vec<u64>>) {
-        let (members, received) = channel();
-        let transport = Unconnected {
-            max_payload,
-            members,
-        };
-        (transport, received)
-    }
-}
-
-impl Transport for Unconnected {
-    fn start(&self, _: Inbox) -> Result<(), TransportError> {
-        Ok(())
-    }
-
-    fn send(&self, _: &Outside, _: &[Message]) {}
-
-    fn max_payload(&self) -> usize {
-        self.max_payload
-    }
-
-    fn members_changed(&self, _: &Outside, members: &Members) {
-        let _ = self.members.send(members.ids().map(|id| id.0).collect());
-    }
-
-    fn stop(&self, _: &Outside) {}
-}
 
 #[test]
 fn messages_must_have_room_for_a_list_of_members() {
     let start = |max_payload| {
-        let (transport, _members) = Unconnected::new(max_payload);
+        let transport = HookedTransport::unconnected().with_max_payload(max_payload);
         start_node(
             Config::new(1, [1, 2, 3]),
             MemoryStorage::new(),
@@ -80,7 +45,7 @@ fn messages_must_have_room_for_a_list_of_members() {
 /// A transport may be shared: calls go to the shared value.
 #[test]
 fn a_transport_and_a_storage_may_be_behind_a_pointer() {
-    let (transport, _members) = Unconnected::new(7);
+    let transport = HookedTransport::unconnected().with_max_payload(7);
     let storage = || -> Box<dyn Storage> { Box::new(MemoryStorage::new()) };
     let refused = start_node(config(1, 3), storage(), Arc::new(transport), ());
     let max_payload = 7;
@@ -91,7 +56,7 @@ fn a_transport_and_a_storage_may_be_behind_a_pointer() {
 
     let (wire, _sent) = Wire::new();
     let wire = Arc::new(wire);
-    let disk = Disk::default();
+    let disk = SharedStorage::default();
     let boxed: Box<dyn Storage> = Box::new(disk.clone());
     let node = start_node(config(1, 3), boxed, wire.clone(), ()).expect("it starts");
     deliver(&wire.inbox(), 2, 5, heartbeat());
@@ -104,7 +69,8 @@ fn a_transport_and_a_storage_may_be_behind_a_pointer() {
     assert_eq!(node.status().term.0, 5);
     ends("shutdown", move || node.shutdown()).unwrap();
     assert!(storage().is_instant());
-    assert!(!Box::new(Disk::default()).is_instant());
+    let boxed: Box<dyn Storage> = Box::new(SharedStorage::default());
+    assert!(!boxed.is_instant());
 }
 
 /// The receiving thread belongs to the transport. Without it the node would receive nothing and
@@ -133,7 +99,12 @@ fn a_receiver_that_panics_stops_the_node() {
 /// is in the log.
 #[test]
 fn the_transport_receives_the_members() {
-    let (transport, received) = Unconnected::new(MIN_PAYLOAD);
+    let (sender, received) = channel();
+    let transport = HookedTransport::unconnected()
+        .with_max_payload(MIN_PAYLOAD)
+        .on_members(move |members| {
+            let _ = sender.send(Vec::from_iter(members.ids().map(|id| id.0)));
+        });
     let node = start_node(config(1, 1), MemoryStorage::new(), transport, ()).unwrap();
     let node = Arc::new(node);
     tick(&node, 300);
@@ -159,7 +130,12 @@ fn the_transport_receives_the_members() {
 /// not passed on then.
 #[test]
 fn the_transport_receives_the_members_in_order() {
-    let (transport, received) = Unconnected::new(MIN_PAYLOAD);
+    let (sender, received) = channel();
+    let transport = HookedTransport::unconnected()
+        .with_max_payload(MIN_PAYLOAD)
+        .on_members(move |members| {
+            let _ = sender.send(Vec::from_iter(members.ids().map(|id| id.0)));
+        });
     let node = start_node(config(1, 3), MemoryStorage::new(), transport, ()).unwrap();
     let node = Arc::new(node);
     let grow = |node: &Node, index: u64, ids: u64| {
@@ -288,7 +264,7 @@ fn handles_have_a_debug_format() {
 fn a_node_alone_leads_by_the_machines_clock() {
     let mut config = config(1, 1);
     config.clock = Clock::monotonic();
-    let (transport, _members) = Unconnected::new(MIN_PAYLOAD);
+    let transport = HookedTransport::unconnected().with_max_payload(MIN_PAYLOAD);
     let node = Arc::new(start_node(config, MemoryStorage::new(), transport, ()).unwrap());
     let there = node.clone();
     let seen = ends("wait", move || there.wait_for_leader(PATIENCE)).unwrap();

@@ -3,15 +3,17 @@
 use biglock::kv::KvStore;
 use biglock::raft::{Entry, Member, Members, Payload, Snapshot};
 use biglock::{
-    Batch, Config, HardState, LocalNetwork, NodeId, Outside, Position, StartError, Storage,
-    StorageError, Stored, Term, Time,
+    Batch, Config, HardState, LocalNetwork, NodeId, Outside, Position, StartError, Storage, Stored,
+    Term, Time,
 };
+use biglock_doubles::HookedStorage;
+use biglock_doubles::SharedStorage;
 use biglock_doubles::watchdog::start_node;
 
-use crate::harness::{Disk, snapshot_of};
+use crate::harness::snapshot_of;
 
 /// Starts node 1 on this disk, and shuts it down again. Returns the error if it does not start.
-fn start(disk: &Disk, config: Config) -> Result<(), String> {
+fn start(disk: &SharedStorage, config: Config) -> Result<(), String> {
     let transport = LocalNetwork::new().transport(1);
     let before = stored(disk);
     match start_node(config, disk.clone(), transport, KvStore::new()) {
@@ -27,14 +29,12 @@ fn start(disk: &Disk, config: Config) -> Result<(), String> {
     }
 }
 
-fn stored(disk: &Disk) -> Stored {
-    disk.clone()
-        .load(&Outside::claim("test"))
-        .expect("it is read")
+fn stored(disk: &SharedStorage) -> Stored {
+    disk.stored().clone()
 }
 
 /// Writes these members to the log.
-fn log(disk: &Disk, members: impl IntoIterator<Item = (u64, bool)>) {
+fn log(disk: &SharedStorage, members: impl IntoIterator<Item = (u64, bool)>) {
     let members = members.into_iter().map(|(id, voter)| {
         let address = "127.0.0.1:7001".into();
         (NodeId(id), Member { voter, address })
@@ -56,7 +56,7 @@ fn log(disk: &Disk, members: impl IntoIterator<Item = (u64, bool)>) {
 }
 
 /// Writes a vote.
-fn vote(disk: &Disk) {
+fn vote(disk: &SharedStorage) {
     let hard_state = HardState {
         term: Term(1),
         voted_for: Some(NodeId(2)),
@@ -70,7 +70,7 @@ fn vote(disk: &Disk) {
 /// the new list may be the wrong one.
 #[test]
 fn a_new_node_is_reported_as_new() {
-    let disk = Disk::default();
+    let disk = SharedStorage::default();
     start(&disk, Config::new(1, [1, 2, 4])).expect("a new one");
     let other = "a node with other members does not start";
     let why = start(&disk, Config::new(1, [1, 2, 3])).expect_err(other);
@@ -87,7 +87,7 @@ fn a_new_node_is_reported_as_new() {
 /// what they never receive.
 #[test]
 fn a_node_restarts_only_with_its_founding_members() {
-    let disk = Disk::default();
+    let disk = SharedStorage::default();
     start(&disk, Config::new(1, [1, 2, 3])).expect("a new one");
     let founders = stored(&disk).founders;
     assert_eq!(founders, Some(Members::voting([1, 2, 3].map(NodeId))));
@@ -121,7 +121,7 @@ fn a_node_restarts_only_with_its_founding_members() {
 
 #[test]
 fn the_current_members_are_accepted() {
-    let disk = Disk::default();
+    let disk = SharedStorage::default();
     start(&disk, Config::new(1, [1, 2, 3])).expect("a new one");
     log(&disk, [(1, true), (2, true), (3, true), (4, false)]);
     start(&disk, Config::new(1, [1, 2, 3, 4])).expect("as they are now");
@@ -137,7 +137,7 @@ fn the_current_members_are_accepted() {
 /// Members were added, removed or replaced while the node was down.
 #[test]
 fn a_node_that_missed_a_change_starts_and_keeps_its_members() {
-    let disk = Disk::default();
+    let disk = SharedStorage::default();
     start(&disk, Config::new(1, [1, 2, 3])).expect("a new one");
     log(&disk, [(1, true), (2, true), (3, true), (4, true)]);
     let known = stored(&disk).members().expect("in the log").clone();
@@ -157,7 +157,7 @@ fn a_node_that_missed_a_change_starts_and_keeps_its_members() {
 #[test]
 fn a_node_that_every_majority_needs_cannot_have_missed_a_change() {
     for count in [1, 2] {
-        let disk = Disk::default();
+        let disk = SharedStorage::default();
         start(&disk, Config::new(1, [1, 2])).expect("a new one");
         log(&disk, (1..=count).map(|id| (id, true)));
         start(&disk, Config::new(1, [1, 2, 3])).expect_err("it would have the change");
@@ -166,7 +166,7 @@ fn a_node_that_every_majority_needs_cannot_have_missed_a_change() {
 
 #[test]
 fn a_joined_node_starts_no_new_cluster() {
-    let disk = Disk::default();
+    let disk = SharedStorage::default();
     start(&disk, Config::joining(1)).expect("a new one");
     assert_eq!(stored(&disk).founders, Some(Members::default()));
     start(&disk, Config::joining(1)).expect("the same");
@@ -186,7 +186,7 @@ fn a_joined_node_starts_no_new_cluster() {
 /// has none, the list in the settings is accepted once more. Both are stored.
 #[test]
 fn an_older_disk_keeps_the_members_in_its_log() {
-    let disk = Disk::default();
+    let disk = SharedStorage::default();
     log(&disk, [(1, true), (2, true), (3, true), (4, true)]);
     let other = "a node with other members does not start";
     for members in [vec![1], vec![1, 2, 3]] {
@@ -204,13 +204,13 @@ fn an_older_disk_keeps_the_members_in_its_log() {
     let founders = stored(&disk).founders;
     assert_eq!(founders, Some(Members::voting([1, 2, 3, 4].map(NodeId))));
 
-    let disk = Disk::default();
+    let disk = SharedStorage::default();
     vote(&disk);
     start(&disk, Config::new(1, [1, 2, 3])).expect("an older one");
     start(&disk, Config::new(1, [1])).expect_err(other);
 
     // A node that had joined.
-    let disk = Disk::default();
+    let disk = SharedStorage::default();
     log(&disk, [(1, false), (2, true)]);
     start(&disk, Config::joining(1)).expect("it joins");
 }
@@ -218,27 +218,20 @@ fn an_older_disk_keeps_the_members_in_its_log() {
 /// A user's storage that lost the entries between snapshot and log.
 #[test]
 fn a_storage_with_a_gap_is_refused() {
-    struct Gap;
-    impl Storage for Gap {
-        fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
-            let mut stored = Stored::default();
-            stored.snapshot = Some(Snapshot {
-                last: Position {
-                    term: Term(1),
-                    index: 7,
-                },
-                time: Time::ZERO,
-                members: Members::voting([NodeId(1)]),
-                data: snapshot_of(b"state"),
-            });
-            Ok(stored)
-        }
-        fn write(&mut self, _: &Outside, _: Batch) -> Result<(), StorageError> {
-            unreachable!("it does not start")
-        }
-    }
+    let mut stored = Stored::default();
+    stored.snapshot = Some(Snapshot {
+        last: Position {
+            term: Term(1),
+            index: 7,
+        },
+        time: Time::ZERO,
+        members: Members::voting([NodeId(1)]),
+        data: snapshot_of(b"state"),
+    });
+    let storage = HookedStorage::new(SharedStorage::new(stored))
+        .on_write(|_, _, _| unreachable!("it does not start"));
     let transport = LocalNetwork::new().transport(1);
-    let refused = start_node(Config::new(1, [1, 2]), Gap, transport, KvStore::new());
+    let refused = start_node(Config::new(1, [1, 2]), storage, transport, KvStore::new());
     let why = refused.expect_err("a gap").to_string();
     assert!(
         why.contains("does not begin where its snapshot ends"),

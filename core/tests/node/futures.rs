@@ -12,7 +12,7 @@ use biglock::{
     Undecided,
 };
 
-use crate::harness::{Bench, PATIENCE, bench, ends, heartbeat, leader_of_three, matched};
+use crate::harness::{PATIENCE, add_learner, bench, ends, heartbeat, leader_of_three, matched};
 
 /// A task that waits for a future, without an executor.
 struct Task<T> {
@@ -69,16 +69,6 @@ fn ended<T>(future: impl Future<Output = T>) -> T {
         Poll::Ready(result) => result,
         Poll::Pending => panic!("the future has not ended"),
     }
-}
-
-fn learner(id: u64) -> Change {
-    let (id, address) = (NodeId(id), String::new());
-    Change::AddLearner { id, address }
-}
-
-fn shut_down(bench: &Bench) {
-    let node = bench.node.clone();
-    ends("shutdown", move || node.shutdown()).unwrap();
 }
 
 #[test]
@@ -181,7 +171,7 @@ fn a_transfer_that_succeeds_and_one_that_is_given_up() {
 #[test]
 fn a_learner_that_becomes_a_voter_when_it_has_caught_up() {
     let bench = leader_of_three(MemoryStorage::new(), ());
-    let added = Task::waiting(bench.node.change_members_async(&learner(4)));
+    let added = Task::waiting(bench.node.change_members_async(&add_learner(4)));
     bench.deliver(2, 1, matched(2));
     added.result().unwrap();
     let promote = Change::Promote(NodeId(4));
@@ -200,7 +190,7 @@ fn a_learner_that_becomes_a_voter_when_it_has_caught_up() {
     promoted.result().unwrap();
 
     // One that does not catch up is refused by the clock.
-    let added = Task::waiting(bench.node.change_members_async(&learner(5)));
+    let added = Task::waiting(bench.node.change_members_async(&add_learner(5)));
     for id in [2, 3, 4] {
         bench.deliver(id, 1, matched(4));
     }
@@ -229,7 +219,7 @@ fn a_stopping_node_ends_every_future() {
     let applied = Task::waiting(node.wait_for_applied_async(9));
     let stopped = Task::waiting(node.wait_until_stopped_async());
     let transfer = Task::waiting(node.transfer_leadership_async(3));
-    shut_down(&bench);
+    bench.shut_down();
     assert!(matches!(proposal.result(), Err(Undecided::Stopped(_))));
     assert!(matches!(read.result(), Err(ReadError::Stopped(_))));
     assert!(matches!(change.result(), Err(Stopped::Shutdown)));
@@ -241,7 +231,7 @@ fn a_stopping_node_ends_every_future() {
     assert!(ended(node.read_barrier_async()).is_err());
     assert!(ended(node.snapshot_async()).is_err());
     assert!(ended(node.wait_for_leader_async()).is_err());
-    assert!(ended(node.change_members_async(&learner(4))).is_err());
+    assert!(ended(node.change_members_async(&add_learner(4))).is_err());
     assert!(ended(node.change_members_async(&Change::Promote(NodeId(4)))).is_err());
 }
 
@@ -262,6 +252,6 @@ fn dropped_futures_do_not_accumulate() {
     }
     assert!((1..200).contains(&waiting()), "{}", waiting());
     assert!(!kept.is_woken());
-    shut_down(&bench);
+    bench.shut_down();
     assert!(kept.result().is_err());
 }

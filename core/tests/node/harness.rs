@@ -10,15 +10,20 @@ use std::time::Duration;
 use biglock::lock::{Monitor, Observer, Step};
 use biglock::node::{NodeState, NodeThreads};
 use biglock::raft::{
-    AppendResult, Body, Chunk, Entry, HeartbeatRound, Members, Payload, Position, Raft, Sessions,
+    Body, Change, Chunk, Entry, HeartbeatRound, Members, Payload, Position, Raft, Sessions,
     SnapshotHead, StepContext,
 };
 use biglock::{
-    Applied, Batch, Clock, Config, HardState, Inbox, Leadership, MemoryStorage, Message, Node,
-    NodeId, Outside, RestoreError, StateMachine, Storage, StorageError, Stored, Term, Time,
+    Applied, Clock, Config, HardState, Inbox, Leadership, LocalNetwork, MemoryStorage, Message,
+    Node, NodeId, Outside, RestoreError, StateMachine, Storage, StorageError, Term, Time,
     Transport, TransportError, WaitError, codec,
 };
+use biglock_doubles::HookedStorage;
+pub use biglock_doubles::cluster::{granted, heartbeat, matched, request_vote};
+use biglock_doubles::watchdog::{self, start_node};
 use bytes::Bytes;
+
+use crate::database::Database;
 
 /// How long a test waits for an event before it fails. Never part of what is tested.
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -184,51 +189,30 @@ impl Transport for Wire {
     }
 }
 
-/// The next action of a [`Gate`].
+/// How a call ends that waits for the test.
 pub enum Word {
     Done,
     Fail,
     Panic,
 }
 
-/// A storage whose every write waits for the test.
-pub struct Gate {
-    stored: HardState,
-    began: Sender<HardState>,
-    go: Receiver<Word>,
-}
-
-impl Gate {
-    /// The storage, the batches that it is asked to write, and the channel that lets it continue.
-    /// When that channel is dropped, it writes at once.
-    pub fn new() -> (Gate, Receiver<HardState>, Sender<Word>) {
-        let (began, asked) = channel();
-        let (word, go) = channel();
-        let stored = HardState::default();
-        (Gate { stored, began, go }, asked, word)
-    }
-}
-
-impl Storage for Gate {
-    fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
-        Ok(Stored::new(self.stored))
-    }
-
-    fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {
+/// A storage whose every write waits for the test, the term and vote of each write that begins, and
+/// the channel that lets it continue. When that channel is dropped, it writes at once.
+pub fn blocking_storage() -> (HookedStorage, Receiver<HardState>, Sender<Word>) {
+    let ((began, asked), (word, go)) = (channel(), channel());
+    let storage = HookedStorage::basic(MemoryStorage::new()).on_write(move |_, _, batch| {
         if batch.founders.is_some() {
             // The node does not run yet.
             return Ok(());
         }
-        let _ = self.began.send(batch.hard_state);
-        match self.go.recv_timeout(PATIENCE) {
-            Ok(Word::Done) | Err(_) => {
-                self.stored = batch.hard_state;
-                Ok(())
-            }
+        let _ = began.send(batch.hard_state);
+        match go.recv_timeout(PATIENCE) {
+            Ok(Word::Done) | Err(_) => Ok(()),
             Ok(Word::Fail) => Err(StorageError::new("the disk is on fire")),
             Ok(Word::Panic) => panic!("the disk's own code is broken"),
         }
-    }
+    });
+    (storage, asked, word)
 }
 
 /// A state machine that keeps every command, and returns the command itself.
@@ -331,20 +315,6 @@ pub fn empty_snapshot(index: u64, term: u64) -> Body {
     Body::InstallSnapshot { chunk, beat }
 }
 
-/// A storage that outlives its node.
-#[derive(Clone, Default)]
-pub struct Disk(Arc<Mutex<MemoryStorage>>);
-
-impl Storage for Disk {
-    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
-        self.0.lock().unwrap().load(outside)
-    }
-
-    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
-        self.0.lock().unwrap().write(outside, batch)
-    }
-}
-
 /// A node and its surroundings.
 pub struct Bench {
     /// Taken when the node is shut down.
@@ -390,7 +360,7 @@ pub fn bench_of(
     let monitor = Monitor::with_clock(shared, config.clock).observed_by(Arc::new(Notes(notes)));
     let threads = NodeThreads::new(monitor, config.id, Arc::new(wire.clone()));
     let threads = Arc::new(threads);
-    biglock_doubles::watchdog::watch("node 1", &threads, |node| node.monitor().threads());
+    watchdog::watch("node 1", &threads, |node| node.monitor().threads());
     let node = Arc::new(Node::run(threads).expect("it starts"));
     Bench {
         node,
@@ -426,6 +396,17 @@ pub fn config(id: u64, n: u64) -> Config {
     config.clock = Clock::manual();
     config.seed = Some(id);
     config
+}
+
+/// The only node of a cluster, once it leads and has applied its log. Its clock is at one second.
+pub fn only_node(storage: impl Storage + 'static, database: &Database) -> Arc<Node> {
+    let transport = LocalNetwork::new().transport(1);
+    let node = start_node(config(1, 1), storage, transport, database.reopen());
+    let node = Arc::new(node.unwrap());
+    tick(&node, 1000);
+    leader(&node).unwrap();
+    node.read_barrier().unwrap();
+    node
 }
 
 /// Sets the time of this node to `millis` after the start.
@@ -513,6 +494,12 @@ impl Bench {
         }
     }
 
+    /// Shuts the node down, while other handles may exist.
+    pub fn shut_down(&self) {
+        let node = self.node.clone();
+        ends("shutdown", move || node.shutdown()).unwrap();
+    }
+
     /// Shuts the node down from the current thread.
     pub fn shutdown(self) -> Result<(), biglock::Stopped> {
         let node = Arc::into_inner(self.node).expect("the last handle");
@@ -530,28 +517,10 @@ pub fn deliver(inbox: &Inbox, from: u64, term: u64, body: Body) {
     inbox.deliver(&mut Outside::claim("receiver"), message);
 }
 
-pub fn request_vote() -> Body {
-    Body::RequestVote {
-        last: Position::default(),
-        handed_over: false,
-    }
-}
-
-pub fn heartbeat() -> Body {
-    Body::AppendEntries {
-        prev: Position::default(),
-        entries: Default::default(),
-        commit: 0,
-        beat: HeartbeatRound::default(),
-    }
-}
-
-/// The answer of a follower whose log equals the leader's up to this index.
-pub fn matched(index: u64) -> Body {
-    Body::AppendReply {
-        beat: HeartbeatRound::default(),
-        answer: AppendResult::Matched(index),
-    }
+/// Adds a learner without an address.
+pub fn add_learner(id: u64) -> Change {
+    let (id, address) = (NodeId(id), String::new());
+    Change::AddLearner { id, address }
 }
 
 /// AppendEntries with entries of these terms after this index.
@@ -569,11 +538,5 @@ pub fn append(index: u64, term: u64, new: &[u64], commit: u64) -> Body {
         entries: new.iter().map(entry).collect(),
         commit,
         beat: HeartbeatRound::default(),
-    }
-}
-
-pub fn granted() -> Body {
-    Body::VoteReply {
-        answer: biglock::raft::VoteResult::Granted,
     }
 }

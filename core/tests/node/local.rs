@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use biglock::{Applied, LocalNetwork, Node, NodeId, RestoreError, StateMachine};
+use biglock_doubles::SharedStorage;
 use biglock_doubles::watchdog::start_node;
 use bytes::Bytes;
 
-use crate::harness::{Disk, begin, config, ends, leader, tick};
+use crate::harness::{begin, config, ends, leader, tick};
 
 /// A state machine that keeps a reference, to show how long it lives.
 struct Held {
@@ -32,7 +33,7 @@ impl StateMachine for Held {
     }
 }
 
-fn start(network: &LocalNetwork, id: u64, disk: &Disk) -> (Arc<Node>, Arc<()>) {
+fn start(network: &LocalNetwork, id: u64, disk: &SharedStorage) -> (Arc<Node>, Arc<()>) {
     let token = Arc::new(());
     let _token = token.clone();
     let mut config = config(id, 3);
@@ -43,8 +44,8 @@ fn start(network: &LocalNetwork, id: u64, disk: &Disk) -> (Arc<Node>, Arc<()>) {
 }
 
 /// Nodes 1 to 3, led by node 1. The last one uses this disk.
-fn cluster(network: &LocalNetwork, last: &Disk) -> Vec<(Arc<Node>, Arc<()>)> {
-    let disks = [&Disk::default(), &Disk::default(), last];
+fn cluster(network: &LocalNetwork, last: &SharedStorage) -> Vec<(Arc<Node>, Arc<()>)> {
+    let disks = [&SharedStorage::default(), &SharedStorage::default(), last];
     let nodes = (1..).zip(disks).map(|(id, disk)| start(network, id, disk));
     let nodes: Vec<_> = nodes.collect();
     tick(&nodes[0].0, 300);
@@ -76,7 +77,7 @@ fn read(node: &Arc<Node>, leader: &Arc<Node>) {
 #[test]
 fn a_node_that_is_cut_off_receives_and_sends_nothing() {
     for network in [LocalNetwork::new(), LocalNetwork::direct()] {
-        let nodes = cluster(&network, &Disk::default());
+        let nodes = cluster(&network, &SharedStorage::default());
         propose(&nodes[0].0);
         read(&nodes[2].0, &nodes[0].0);
         network.cut(3);
@@ -98,7 +99,7 @@ fn a_node_that_is_cut_off_receives_and_sends_nothing() {
 #[test]
 fn a_node_that_has_ended_is_gone() {
     for network in [LocalNetwork::new(), LocalNetwork::direct()] {
-        let disk = Disk::default();
+        let disk = SharedStorage::default();
         let mut nodes = cluster(&network, &disk);
         let (node, token) = nodes.pop().expect("there are three");
         let ended = node.clone();

@@ -2,30 +2,17 @@
 
 use std::io::{self, Read, Write};
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use biglock::node::{Applier, ApplyResult, Job};
 use biglock::{
-    Applied, Bytes, DiskStorage, FrozenState, LocalNetwork, Members, MemoryStorage, Node, Outside,
-    Position, RestoreError, SessionReply, SessionRequest, SnapshotHead, StateMachine,
-    StateMachineError, Stopped, Storage, Time, Undecided,
+    Applied, Bytes, DiskStorage, FrozenState, Members, MemoryStorage, Outside, Position,
+    RestoreError, SessionReply, SessionRequest, SnapshotHead, StateMachine, StateMachineError,
+    Stopped, Time, Undecided,
 };
-use biglock_doubles::watchdog::start_node;
 
 use crate::database::{Database, Step};
-use crate::harness::{config, leader, snapshot_of, tick};
-
-/// The only node of a cluster, once it leads and has applied its log.
-fn start(storage: impl Storage + 'static, database: &Database) -> Arc<Node> {
-    let transport = LocalNetwork::new().transport(1);
-    let node = start_node(config(1, 1), storage, transport, database.reopen());
-    let node = Arc::new(node.unwrap());
-    tick(&node, 1000);
-    leader(&node).unwrap();
-    node.read_barrier().unwrap();
-    node
-}
+use crate::harness::{only_node, snapshot_of};
 
 fn on_disk(folder: &Path) -> DiskStorage {
     DiskStorage::open(folder, 1).unwrap()
@@ -43,7 +30,7 @@ fn failure(why: Stopped) -> StateMachineError {
 fn a_call_whose_batch_fails_runs_once_after_the_restart_and_keeps_its_reply() {
     for step in [Step::Apply, Step::EndBatch] {
         let (folder, database) = (tempfile::tempdir().unwrap(), Database::default());
-        let node = start(on_disk(folder.path()), &database);
+        let node = only_node(on_disk(folder.path()), &database);
         let patience = Duration::from_secs(60);
         let opened = node.call(SessionRequest::Open { patience }).unwrap();
         let SessionReply::Opened { session } = opened.wait().unwrap() else {
@@ -72,7 +59,7 @@ fn a_call_whose_batch_fails_runs_once_after_the_restart_and_keeps_its_reply() {
 
         database.file().failing = None;
         for _ in 0..2 {
-            let node = start(on_disk(folder.path()), &database);
+            let node = only_node(on_disk(folder.path()), &database);
             let reply = node.call(request.clone()).unwrap().wait().unwrap();
             assert_eq!(reply, SessionReply::Done("1a".into()));
             node.shutdown().unwrap();
@@ -93,9 +80,9 @@ fn a_snapshot_that_the_state_machine_cannot_take_is_no_failure_of_the_storage() 
     ] {
         let (folder, database) = (tempfile::tempdir().unwrap(), Database::default());
         let node = if has_files {
-            start(on_disk(folder.path()), &database)
+            only_node(on_disk(folder.path()), &database)
         } else {
-            start(MemoryStorage::new(), &database)
+            only_node(MemoryStorage::new(), &database)
         };
         database.file().failing = Some(step);
         let why = failure(node.snapshot().unwrap_err());

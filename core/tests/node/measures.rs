@@ -1,20 +1,19 @@
 //! What a node reports about its followers, its commits, its lost leaders and its counters.
 
-use std::sync::mpsc::{Sender, channel};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use biglock::node::MIN_PAYLOAD;
-use biglock::raft::{Body, Change, ProcessCheck};
+use biglock::raft::{Body, Change};
 use biglock::{
-    Inbox, LeaderLoss, MemoryStorage, Message, Metrics, NodeId, Outside, Position, Status,
-    StatusDetails, Term, Transport, TransportError,
+    LeaderLoss, MemoryStorage, Metrics, NodeId, Outside, Position, Status, StatusDetails, Term,
 };
+use biglock_doubles::HookedTransport;
 use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{
-    Bench, Keeper, PATIENCE, bench, bench_of, bench_with, change, config, deliver, empty_snapshot,
-    heartbeat, leader_of_three, matched, request_vote, tick,
+    Bench, Keeper, PATIENCE, Wire, bench, bench_of, bench_with, change, config, deliver,
+    empty_snapshot, heartbeat, leader_of_three, matched, request_vote, tick,
 };
 
 fn details(bench: &Bench) -> StatusDetails {
@@ -114,45 +113,14 @@ fn why_a_follower_lost_its_leader() {
     assert_eq!(ago, Some(Duration::from_millis(250)));
 }
 
-/// A transport that passes the questions about processes to the test.
-struct Questions {
-    inbox: Mutex<Option<Inbox>>,
-    asked: Sender<ProcessCheck>,
-}
-
-impl Transport for Questions {
-    fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
-        *self.inbox.lock().unwrap() = Some(inbox);
-        Ok(())
-    }
-
-    fn send(&self, _: &Outside, _: &[Message]) {}
-
-    fn max_payload(&self) -> usize {
-        MIN_PAYLOAD
-    }
-
-    fn checks_processes(&self) -> bool {
-        true
-    }
-
-    fn check_process(&self, _: &Outside, check: ProcessCheck) {
-        self.asked.send(check).unwrap();
-    }
-
-    fn stop(&self, _: &Outside) {
-        *self.inbox.lock().unwrap() = None;
-    }
-}
-
 #[test]
 fn a_leader_whose_process_has_ended() {
     let (asked, questions) = channel();
-    let inbox = Mutex::default();
-    let transport = Arc::new(Questions { inbox, asked });
-    let node = start_node(config(1, 3), MemoryStorage::new(), transport.clone(), ());
-    let node = Arc::new(node.unwrap());
-    let inbox = transport.inbox.lock().unwrap().clone().unwrap();
+    let (wire, _sent) = Wire::new();
+    let transport = HookedTransport::new(wire.clone())
+        .on_check_process(move |check| asked.send(check).unwrap());
+    let node = start_node(config(1, 3), MemoryStorage::new(), transport, ());
+    let (node, inbox) = (Arc::new(node.unwrap()), wire.inbox());
     deliver(&inbox, 2, 1, heartbeat());
     let led = node.leadership();
     // The answer to the first question only shows whether answers are right.

@@ -4,10 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use biglock::raft::{Change, ChangeRefused};
-use biglock::{
-    ChangeError, Inbox, LocalNetwork, MemoryStorage, Message, NoLeader, NodeId, Outside, ReadError,
-    Transport, TransportError,
-};
+use biglock::{ChangeError, LocalNetwork, MemoryStorage, NoLeader, NodeId, ReadError};
+use biglock_doubles::HookedTransport;
 use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{Bench, PATIENCE, append, begin, bench_of, config, ends, leader, matched};
@@ -144,34 +142,15 @@ fn a_removed_node_names_the_removal() {
     assert_eq!(bench.node.status().no_leader, None);
 }
 
-/// A transport that can only send to node names with a dot.
-struct Dotted;
-
-impl Transport for Dotted {
-    fn start(&self, _: Inbox) -> Result<(), TransportError> {
-        Ok(())
-    }
-
-    fn send(&self, _: &Outside, _: &[Message]) {}
-
-    fn max_payload(&self) -> usize {
-        64 << 10
-    }
-
-    fn check_address(&self, node: NodeId, address: &str) -> Result<(), String> {
-        if address.contains('.') {
-            Ok(())
-        } else {
-            Err(format!("{address} of {node} has no dot"))
-        }
-    }
-
-    fn stop(&self, _: &Outside) {}
-}
-
 #[test]
 fn an_address_is_checked_before_it_is_in_the_log() {
-    let node = start_node(config(1, 1), MemoryStorage::new(), Arc::new(Dotted), ()).unwrap();
+    let transport = HookedTransport::unconnected().on_check_address(|node, address| {
+        if !address.contains('.') {
+            return Err(format!("{address} of {node} has no dot"));
+        }
+        Ok(())
+    });
+    let node = start_node(config(1, 1), MemoryStorage::new(), Arc::new(transport), ()).unwrap();
     let node = Arc::new(node);
     tick(&node, 300);
     assert!(node.wait_for_leader(PATIENCE).is_ok());

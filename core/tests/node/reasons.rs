@@ -5,7 +5,9 @@ use std::time::Duration;
 use biglock::raft::{Body, Refusal, VoteResult};
 use biglock::{MemoryStorage, NoLeader, NodeId, Status};
 
-use crate::harness::{Bench, Gate, PATIENCE, bench, bench_with, change, heartbeat, request_vote};
+use crate::harness::{
+    Bench, PATIENCE, bench, bench_with, blocking_storage, change, heartbeat, request_vote,
+};
 
 fn why(bench: &Bench) -> NoLeader {
     bench.node.status().no_leader.expect("there is no leader")
@@ -95,7 +97,7 @@ fn votes_are_missing() {
 
 #[test]
 fn its_own_vote_is_not_durable() {
-    let (gate, asked, word) = Gate::new();
+    let (gate, asked, word) = blocking_storage();
     let bench = bench_with(3, gate, |config| config.pre_vote = false);
     bench.tick(300);
     asked.recv_timeout(PATIENCE).unwrap();

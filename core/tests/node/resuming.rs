@@ -1,8 +1,6 @@
 //! A state on disk across crashes. The test takes the turns of a follower's threads itself, so it
 //! can crash the node after each of them.
 
-use std::sync::mpsc::Receiver;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use biglock::node::{Applier, ApplyResult, Job, NodeState};
@@ -11,42 +9,22 @@ use biglock::raft::{
     StorageId,
 };
 use biglock::{
-    Batch, Bytes, Entry, Members, Message, Node, NodeId, Outside, Payload, Position, ResumeError,
-    SessionRequest, Snapshot, SnapshotHead, StartError, Storage, StorageError, Stored, Term, Time,
+    Bytes, Entry, Members, Message, Node, NodeId, Outside, Payload, Position, ResumeError,
+    SessionRequest, Snapshot, SnapshotHead, StartError, Stored, Term, Time,
 };
+use biglock_doubles::{HookedTransport, SharedStorage};
 
 use crate::database::{Database, Step};
-use crate::harness::{Wire, config};
+use crate::harness::config;
 
-/// A storage with an identity, which outlives its node.
-#[derive(Clone)]
-struct Folder(Arc<Mutex<Stored>>);
-
-impl Folder {
-    fn new(number: u64) -> Folder {
-        let (folder, registry) = (StorageId(number), None);
-        let stored = Stored::default().with_identity(Some(Identity { folder, registry }));
-        Folder(Arc::new(Mutex::new(stored)))
-    }
-
-    fn snapshot(&self) -> Option<Snapshot> {
-        self.0.lock().unwrap().snapshot.clone()
-    }
+/// An empty storage with this identity.
+fn new_folder(number: u64) -> SharedStorage {
+    let (folder, registry) = (StorageId(number), None);
+    SharedStorage::new(Stored::default().with_identity(Some(Identity { folder, registry })))
 }
 
-impl Storage for Folder {
-    fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
-        Ok(self.0.lock().unwrap().clone())
-    }
-
-    fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {
-        self.0.lock().unwrap().apply(batch);
-        Ok(())
-    }
-
-    fn identity(&mut self, _: &Outside) -> Result<Option<Identity>, StorageError> {
-        Ok(self.0.lock().unwrap().identity.clone())
-    }
+fn snapshot_in(folder: &SharedStorage) -> Option<Snapshot> {
+    folder.stored().snapshot.clone()
 }
 
 fn members() -> Members {
@@ -205,15 +183,14 @@ enum Input {
 /// Node 1 without threads.
 struct Follower {
     node: Node,
-    _sent: Receiver<Message>,
 }
 
 impl Follower {
-    fn start(folder: &Folder, database: &Database) -> Result<Follower, StartError> {
-        let (wire, _sent) = Wire::new();
+    fn start(folder: &SharedStorage, database: &Database) -> Result<Follower, StartError> {
+        let wire = HookedTransport::unconnected();
         let threads = Node::assemble(config(1, 3), folder.clone(), wire, database.reopen(), None)?;
         let node = Node::over(threads);
-        Ok(Follower { node, _sent })
+        Ok(Follower { node })
     }
 
     fn look<T>(&self, at: impl FnOnce(&NodeState) -> T) -> T {
@@ -267,7 +244,7 @@ fn a_crash_at_any_point_changes_neither_the_state_nor_the_sessions() {
     for seed in 0..6 {
         for crash_after in 0.. {
             println!("seed {seed}, a crash after {crash_after} turns");
-            let (folder, database) = (Folder::new(1), Database::default());
+            let (folder, database) = (new_folder(1), Database::default());
             let random = &mut fastrand::Rng::with_seed(seed);
             let follower = Follower::start(&folder, &database).unwrap();
             if follower.run(&inputs, random, crash_after) {
@@ -283,7 +260,7 @@ fn a_crash_at_any_point_changes_neither_the_state_nor_the_sessions() {
             database.file().batches.truncate(kept);
 
             let (state, restores) = (database.committed(), database.file().restores);
-            let snapshot = folder.snapshot().map_or(0, |snapshot| snapshot.last.index);
+            let snapshot = snapshot_in(&folder).map_or(0, |snapshot| snapshot.last.index);
             let follower = Follower::start(&folder, &database).unwrap();
             assert!(follower.run(&[], random, 100));
             let applied = follower.look(|it| it.raft.applied());
@@ -297,11 +274,11 @@ fn a_crash_at_any_point_changes_neither_the_state_nor_the_sessions() {
             for rest in [&[][..], &inputs] {
                 assert!(follower.run(rest, random, 1000));
                 follower.handle([Input::TakeSnapshot]);
-                if let Some(snapshot) = folder.snapshot() {
+                if let Some(snapshot) = snapshot_in(&folder) {
                     assert_eq!(snapshot, expected[snapshot.last.index as usize - 1]);
                 }
             }
-            assert_eq!(folder.snapshot().as_ref(), expected.last());
+            assert_eq!(snapshot_in(&folder).as_ref(), expected.last());
             assert_eq!(database.committed().commands.len(), 8);
         }
     }
@@ -322,14 +299,14 @@ fn bookmarks_grow_with_the_changes_and_take_at_most_twice_the_room_of_the_sessio
 }
 
 /// The folder with this number and the database of a follower after these inputs.
-fn after(number: u64, inputs: impl IntoIterator<Item = Input>) -> (Folder, Database) {
-    let (folder, database) = (Folder::new(number), Database::default());
+fn after(number: u64, inputs: impl IntoIterator<Item = Input>) -> (SharedStorage, Database) {
+    let (folder, database) = (new_folder(number), Database::default());
     Follower::start(&folder, &database).unwrap().handle(inputs);
     (folder, database)
 }
 
 /// Why the node does not start. The state must stay as it is.
-fn refusal(folder: &Folder, database: &Database) -> ResumeError {
+fn refusal(folder: &SharedStorage, database: &Database) -> ResumeError {
     let before = database.committed();
     let Err(StartError::Resume(why)) = Follower::start(folder, database) else {
         panic!("the state is not refused");
@@ -342,7 +319,7 @@ fn refusal(folder: &Folder, database: &Database) -> ResumeError {
 fn a_state_ahead_of_the_log_is_refused() {
     let history = History::new(7);
     let (_, database) = after(1, [history.up_to(12)]);
-    for (folder, end) in [(Folder::new(2), 0), (after(1, [history.up_to(11)]).0, 11)] {
+    for (folder, end) in [(new_folder(2), 0), (after(1, [history.up_to(11)]).0, 11)] {
         let why = refusal(&folder, &database);
         assert!(matches!(why, ResumeError::Ahead { state: 12, log, .. } if log == end));
         assert!(why.to_string().contains("ahead of the log"), "{why}");

@@ -1,20 +1,20 @@
 //! Shutdown works in every state and from every thread.
 
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::sync::{Arc, Mutex};
 
 use biglock::lock::Step;
 use biglock::{
-    Inbox, Leadership, LocalNetwork, LocalTransport, MemoryStorage, Message, NoLeader, Node,
-    Outside, StartError, Stopped, Storage, StorageError, Stored, Transport, TransportError,
-    WaitError,
+    Leadership, LocalNetwork, MemoryStorage, NoLeader, Node, Outside, StartError, Stopped,
+    StorageError, TransportError, WaitError,
 };
 use biglock_doubles::watchdog::start_node;
+use biglock_doubles::{HookedStorage, HookedTransport};
 
 use crate::harness::{
-    Bench, Event, Gate, PATIENCE, Word, begin, bench, bench_with, config, deliver, ends, heartbeat,
-    leader, request_vote, tick,
+    Bench, Event, PATIENCE, Word, begin, bench, bench_with, blocking_storage, config, deliver,
+    ends, heartbeat, leader, request_vote, tick,
 };
 
 /// Waits until the section in which the node stops has ended.
@@ -118,7 +118,7 @@ fn from_several_threads_at_once() {
 /// Shutdown waits for the write in progress. Nothing is sent because of it.
 #[test]
 fn while_a_write_is_under_way() {
-    let (gate, asked, word) = Gate::new();
+    let (gate, asked, word) = blocking_storage();
     let Bench {
         node, sent, events, ..
     } = bench_with(3, gate, |config| config.pre_vote = false);
@@ -139,7 +139,7 @@ fn while_a_write_is_under_way() {
 /// stops.
 #[test]
 fn while_a_receiver_writes_and_then_the_disk_is_closed() {
-    let (gate, asked, word) = Gate::new();
+    let (gate, asked, word) = blocking_storage();
     let bench = bench_with(3, gate, |config| config.pre_vote = false);
     let inbox = bench.wire.inbox();
     let receiving = begin("receive", move || deliver(&inbox, 2, 1, request_vote()));
@@ -158,7 +158,7 @@ fn while_a_receiver_writes_and_then_the_disk_is_closed() {
 /// What was decided during a write is not written after the shutdown. Nothing relies on it.
 #[test]
 fn while_a_write_is_under_way_and_another_waits() {
-    let (gate, asked, word) = Gate::new();
+    let (gate, asked, word) = blocking_storage();
     let bench = bench_with(3, gate, |config| config.pre_vote = false);
     bench.tick(300);
     asked.recv_timeout(PATIENCE).unwrap();
@@ -191,7 +191,7 @@ fn the_first_reason_stays() {
 /// A write that fails after the shutdown began does not replace the reason.
 #[test]
 fn while_a_write_is_under_way_that_fails() {
-    let (gate, asked, word) = Gate::new();
+    let (gate, asked, word) = blocking_storage();
     let Bench { node, events, .. } = bench_with(1, gate, |_| {});
     tick(&node, 300);
     asked.recv_timeout(PATIENCE).unwrap();
@@ -235,36 +235,6 @@ fn from_a_thread_that_delivers() {
     assert!(done.recv_timeout(PATIENCE).unwrap());
 }
 
-/// A [`LocalTransport`] that runs an action once, in the sending thread.
-struct Armed {
-    inner: LocalTransport,
-    node: Arc<Mutex<Option<Node>>>,
-    ended: Mutex<Sender<bool>>,
-}
-
-impl Transport for Armed {
-    fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
-        self.inner.start(inbox)
-    }
-
-    fn send(&self, outside: &Outside, messages: &[Message]) {
-        let node = self.node.lock().unwrap().take();
-        if let Some(node) = node {
-            let ended = node.shutdown().is_ok();
-            let _ = self.ended.lock().unwrap().send(ended);
-        }
-        self.inner.send(outside, messages);
-    }
-
-    fn max_payload(&self) -> usize {
-        self.inner.max_payload()
-    }
-
-    fn stop(&self, outside: &Outside) {
-        self.inner.stop(outside);
-    }
-}
-
 /// From the election thread, with the first messages of an election, and from the local network's
 /// receiving thread, with an answer. A thread does not wait for itself.
 #[test]
@@ -272,14 +242,17 @@ fn from_the_nodes_own_threads() {
     for receiver in [false, true] {
         let network = LocalNetwork::new();
         let (ended, done) = channel();
-        let slot = Arc::new(Mutex::new(None));
-        let (node, ended) = (slot.clone(), Mutex::new(ended));
-        let armed = Armed {
-            inner: network.transport(1),
-            node,
-            ended,
-        };
-        let node = start_node(config(1, 2), MemoryStorage::new(), armed, ()).unwrap();
+        let slot = Arc::new(Mutex::new(None::<Node>));
+        let to_stop = slot.clone();
+        let transport = HookedTransport::new(network.transport(1));
+        let transport = transport.on_send(move |inner, outside, messages| {
+            let node = to_stop.lock().unwrap().take();
+            if let Some(node) = node {
+                let _ = ended.send(node.shutdown().is_ok());
+            }
+            inner.send(outside, messages);
+        });
+        let node = start_node(config(1, 2), MemoryStorage::new(), transport, ()).unwrap();
         let other =
             start_node(config(2, 2), MemoryStorage::new(), network.transport(2), ()).unwrap();
         if receiver {
@@ -303,38 +276,21 @@ fn from_the_nodes_own_threads() {
 /// leaves nothing behind.
 #[test]
 fn a_start_that_fails_leaves_nothing_behind() {
-    struct Unreadable;
-    impl Storage for Unreadable {
-        fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
-            Err(StorageError::new("no such disk"))
-        }
-        fn write(&mut self, _: &Outside, _: biglock::Batch) -> Result<(), StorageError> {
-            unreachable!("it never started")
-        }
-    }
+    let unreadable = HookedStorage::basic(MemoryStorage::new())
+        .on_load(|_, _| Err(StorageError::new("no such disk")))
+        .on_write(|_, _, _| unreachable!("it never started"));
     let network = LocalNetwork::new();
-    let failed = start_node(config(1, 1), Unreadable, network.transport(1), ())
+    let failed = start_node(config(1, 1), unreadable, network.transport(1), ())
         .err()
         .unwrap();
     assert_eq!(failed.to_string(), "storage: no such disk");
 
-    struct Unstartable {
-        _alive: Arc<()>,
-    }
-    impl Transport for Unstartable {
-        fn start(&self, _: Inbox) -> Result<(), TransportError> {
-            Err(TransportError::new("the port is taken", None))
-        }
-        fn send(&self, _: &Outside, _: &[Message]) {}
-        fn max_payload(&self) -> usize {
-            64 << 10
-        }
-        fn stop(&self, _: &Outside) {}
-    }
     let alive = Arc::new(());
-    let transport = Unstartable {
-        _alive: alive.clone(),
-    };
+    let owned = alive.clone();
+    let transport = HookedTransport::unconnected().on_start(move |_, _| {
+        let _owned = &owned;
+        Err(TransportError::new("the port is taken", None))
+    });
     let failed = ends("start", || {
         start_node(config(1, 1), MemoryStorage::new(), transport, ()).err()
     });

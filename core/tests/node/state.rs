@@ -8,10 +8,11 @@ use biglock::{
     Batch, Config, HardState, MemoryStorage, NodeId, Outside, Position, Stopped, Storage, Term,
     Time, Undecided,
 };
+use biglock_doubles::SharedStorage;
 
 use crate::harness::{
-    Disk, Gate, Keeper, PATIENCE, Word, append, begin, bench_of, ends, leader_of_three, matched,
-    request_vote, snapshot_of,
+    Keeper, PATIENCE, Word, append, begin, bench_of, blocking_storage, ends, leader_of_three,
+    matched, request_vote, snapshot_of,
 };
 
 /// A slow state machine delays the callers that wait for its replies, and nothing else.
@@ -81,8 +82,8 @@ fn a_state_machine_that_panics_stops_the_node() {
 }
 
 /// A storage with a snapshot of this state up to entry 3, and one entry after it.
-fn disk_with(state: &[u8]) -> Disk {
-    let mut disk = Disk::default();
+fn disk_with(state: &[u8]) -> SharedStorage {
+    let mut disk = SharedStorage::default();
     let last = Position {
         index: 3,
         term: Term(1),
@@ -137,7 +138,7 @@ fn a_node_starts_with_snapshot_and_log() {
 #[test]
 fn a_snapshot_is_taken_on_call() {
     let (keeper, _) = Keeper::new();
-    let disk = Disk::default();
+    let disk = SharedStorage::default();
     let bench = bench_of(3, disk.clone(), keeper, |config| {
         config.pre_vote = false;
         config.check_quorum = false;
@@ -234,7 +235,7 @@ fn a_snapshot_of_nothing_is_nothing() {
 /// No caller learns of a snapshot that a crash could revert.
 #[test]
 fn a_snapshot_returns_when_it_is_durable() {
-    let (gate, asked, word) = Gate::new();
+    let (gate, asked, word) = blocking_storage();
     // The vote and the no-op.
     word.send(Word::Done).unwrap();
     word.send(Word::Done).unwrap();

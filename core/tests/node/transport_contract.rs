@@ -10,6 +10,7 @@ use biglock::{
     Inbox, LocalNetwork, LocalTransport, Message, NodeId, Outside, Term, Transport, TransportError,
     codec,
 };
+use biglock_doubles::HookedTransport;
 
 use crate::harness::PATIENCE;
 
@@ -33,41 +34,29 @@ enum Fault {
 
 const PAYLOAD: usize = 2000;
 
-struct Faulty {
-    fault: Fault,
-    inner: LocalTransport,
-    /// The inboxes of all nodes.
-    inboxes: Arc<Mutex<Vec<Inbox>>>,
-    random: Mutex<fastrand::Rng>,
-}
+type Inboxes = Arc<Mutex<Vec<Inbox>>>;
 
-impl Faulty {
-    fn inbox(&self, node: usize) -> Option<Inbox> {
-        self.inboxes.lock().unwrap().get(node - 1).cloned()
-    }
-}
-
-impl Transport for Faulty {
-    fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
-        use Fault::*;
+/// The transport of one node. `inboxes` has those of all nodes, if the fault needs them.
+fn faulty(fault: Fault, inner: LocalTransport, seed: u64, inboxes: Inboxes) -> HookedTransport {
+    use Fault::*;
+    let (started, random) = (inboxes.clone(), Mutex::new(fastrand::Rng::with_seed(seed)));
+    let start = move |inner: &dyn Transport, inbox: Inbox| {
         // A transport may ask its node, as one does that serves clients.
         assert_eq!(inbox.status(&mut Outside::claim("start")).term, Term(0));
-        match self.fault {
+        match fault {
             NoStart => return Err(TransportError::new("the port is in use", None)),
             Broadcasts | SendsUnderALock | KeepsTheInbox => {
-                self.inboxes.lock().unwrap().push(inbox.clone());
+                started.lock().unwrap().push(inbox.clone())
             }
             _ => {}
         }
-        self.inner.start(inbox)
-    }
-
-    fn send(&self, outside: &Outside, messages: &[Message]) {
-        use Fault::*;
+        inner.start(inbox)
+    };
+    let send = move |inner: &dyn Transport, outside: &Outside, messages: &[Message]| {
         let mut messages = messages.to_vec();
-        match self.fault {
+        match fault {
             Unreliable => {
-                let mut random = self.random.lock().unwrap();
+                let mut random = random.lock().unwrap();
                 messages.extend(messages.clone());
                 random.shuffle(&mut messages);
                 messages.retain(|_| random.bool());
@@ -75,52 +64,40 @@ impl Transport for Faulty {
             AltersTerms => messages[0].term.0 += 1,
             Unwraps => messages[0].body = messages[0].body.inner().clone(),
             Broadcasts => {
-                let third = self.inbox(3).unwrap();
+                let third = inboxes.lock().unwrap()[2].clone();
                 third.deliver_all(&mut Outside::claim("receiver"), messages.clone());
             }
-            KnowsFewKinds => messages.retain(|it| !matches!(it.body, Body::PreVote { .. })),
+            KnowsFewKinds => {
+                messages.retain(|message| !matches!(message.body, Body::PreVote { .. }))
+            }
             SendsOnlyTheFirst => messages.truncate(1),
             SendsUnderALock => {
-                let inboxes = self.inboxes.lock().unwrap();
+                let inboxes = inboxes.lock().unwrap();
                 for message in messages.drain(..) {
                     let inbox = &inboxes[message.to.0 as usize - 1];
                     inbox.deliver(&mut Outside::claim("receiver"), message);
                 }
             }
-            NoRoomForHeaders => messages.retain(|it| codec::encode(it).len() <= PAYLOAD),
-            NoLongMessages => messages.retain(|it| codec::encode(it).len() <= 2 * PAYLOAD),
+            NoRoomForHeaders => messages.retain(|message| codec::encode(message).len() <= PAYLOAD),
+            NoLongMessages => {
+                messages.retain(|message| codec::encode(message).len() <= 2 * PAYLOAD)
+            }
             PanicsAtStrangers => assert!(messages[0].to <= NodeId(3), "no such node"),
             TinyPayload | NoStart | KeepsTheInbox => {}
         }
-        self.inner.send(outside, &messages);
-    }
-
-    fn max_payload(&self) -> usize {
-        if self.fault == Fault::TinyPayload {
-            500
-        } else {
-            PAYLOAD
-        }
-    }
-
-    fn long_messages(&self) -> Option<LongMessages> {
-        Some(LongMessages::new(4 * PAYLOAD, 8 * PAYLOAD))
-    }
-
-    fn stop(&self, outside: &Outside) {
-        self.inner.stop(outside);
-    }
+        inner.send(outside, &messages);
+    };
+    HookedTransport::new(inner)
+        .on_start(start)
+        .on_send(send)
+        .with_max_payload(if fault == TinyPayload { 500 } else { PAYLOAD })
+        .with_long_messages(Some(LongMessages::new(4 * PAYLOAD, 8 * PAYLOAD)))
 }
 
 fn check(fault: Fault, patience: Duration) -> Result<(), Violation> {
     // Without threads, a message that is not dropped has arrived when `send` returns.
-    let (network, inboxes) = (LocalNetwork::direct(), Arc::default());
-    let transports = [1, 2, 3].map(|id| Faulty {
-        fault,
-        inner: network.transport(id),
-        inboxes: Arc::clone(&inboxes),
-        random: Mutex::new(fastrand::Rng::with_seed(id)),
-    });
+    let (network, inboxes) = (LocalNetwork::direct(), Inboxes::default());
+    let transports = [1, 2, 3].map(|id| faulty(fault, network.transport(id), id, inboxes.clone()));
     check_transport(transports, patience)
 }
 

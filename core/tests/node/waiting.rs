@@ -11,19 +11,9 @@ use biglock::{
 };
 
 use crate::harness::{
-    Bench, Gate, Keeper, PATIENCE, Word, begin, bench, bench_of, bench_with, empty_snapshot, ends,
-    heartbeat, leader_of_three, matched,
+    Bench, Keeper, PATIENCE, Word, add_learner, begin, bench, bench_of, bench_with,
+    blocking_storage, empty_snapshot, ends, heartbeat, leader_of_three, matched,
 };
-
-fn add(id: u64) -> Change {
-    let (id, address) = (NodeId(id), String::new());
-    Change::AddLearner { id, address }
-}
-
-fn shut_down(bench: &Bench) {
-    let node = bench.node.clone();
-    ends("shutdown", move || node.shutdown()).unwrap();
-}
 
 #[test]
 fn for_a_proposal() {
@@ -33,7 +23,7 @@ fn for_a_proposal() {
         node.propose(b"x".as_slice()).unwrap().wait()
     });
     bench.until_left("propose");
-    shut_down(&bench);
+    bench.shut_down();
     assert!(matches!(
         waiting.result(),
         Err(Undecided::Stopped(Stopped::Shutdown))
@@ -47,7 +37,7 @@ fn for_a_read() {
     let node = bench.node.clone();
     let waiting = begin("read", move || node.read_barrier());
     bench.until_left("read");
-    shut_down(&bench);
+    bench.shut_down();
     assert!(matches!(
         waiting.result(),
         Err(ReadError::Stopped(Stopped::Shutdown))
@@ -161,7 +151,7 @@ fn for_more_reads_than_allowed() {
     let node = bench.node.clone();
     let refused = ends("one read too many", move || node.read_barrier());
     assert!(matches!(refused, Err(ReadError::Busy)), "{refused:?}");
-    shut_down(&bench);
+    bench.shut_down();
     for read in waiting {
         assert!(read.result().is_err());
     }
@@ -195,7 +185,7 @@ fn for_a_transfer() {
     let node = bench.node.clone();
     let waiting = begin("transfer", move || node.transfer_leadership(3));
     bench.until_watches("caller");
-    shut_down(&bench);
+    bench.shut_down();
     assert!(matches!(
         waiting.result(),
         Err(TransferError::Stopped(Stopped::Shutdown))
@@ -212,9 +202,9 @@ fn for_a_transfer() {
 fn for_a_change_of_the_members() {
     let bench = leader_of_three(MemoryStorage::new(), ());
     let node = bench.node.clone();
-    let waiting = begin("change", move || node.change_members(&add(4)));
+    let waiting = begin("change", move || node.change_members(&add_learner(4)));
     bench.until_left("change the members");
-    shut_down(&bench);
+    bench.shut_down();
     let ended = waiting.result();
     assert!(
         matches!(ended, Err(ChangeError::Undecided(Undecided::Stopped(_)))),
@@ -236,7 +226,7 @@ fn for_a_learner_to_catch_up() {
     );
     bench.until_left("change the members");
     let node = bench.node.clone();
-    let adding = begin("add", move || node.change_members(&add(4)));
+    let adding = begin("add", move || node.change_members(&add_learner(4)));
     bench.until_left("change the members");
     bench.deliver(2, 1, matched(2));
     adding.result().unwrap();
@@ -254,7 +244,7 @@ fn for_a_learner_to_catch_up() {
     // A learner that does not answer is given up at 300 ms and three of the longest election
     // timeouts.
     let node = bench.node.clone();
-    let adding = begin("add", move || node.change_members(&add(5)));
+    let adding = begin("add", move || node.change_members(&add_learner(5)));
     bench.until_left("change the members");
     for id in [2, 3] {
         bench.deliver(id, 1, matched(4));
@@ -277,7 +267,7 @@ fn for_a_learner_to_catch_up() {
     let node = bench.node.clone();
     let waiting = begin("promote", move || node.change_members(&promoted(5)));
     bench.until_watches("caller");
-    shut_down(&bench);
+    bench.shut_down();
     let ended = waiting.result();
     assert!(
         matches!(ended, Err(ChangeError::Stopped(Stopped::Shutdown))),
@@ -288,7 +278,7 @@ fn for_a_learner_to_catch_up() {
 /// Every call to a stopped node returns the reason.
 #[test]
 fn after_the_node_stopped() {
-    let (gate, asked, word) = Gate::new();
+    let (gate, asked, word) = blocking_storage();
     word.send(Word::Done).unwrap();
     word.send(Word::Done).unwrap();
     let bench = leader_of_three(gate, ());
@@ -305,7 +295,7 @@ fn after_the_node_stopped() {
         "{ended:?}"
     );
     let late = Arc::clone(&bench.node);
-    let change = ends("change", move || late.change_members(&add(4)));
+    let change = ends("change", move || late.change_members(&add_learner(4)));
     assert!(change.is_err(), "{change:?}");
     // A change has two sections: it waits until it may begin, and begins. The node can stop between
     // them, so the second one must refuse it too.
@@ -314,7 +304,7 @@ fn after_the_node_stopped() {
         let (mut outside, (caller, awaited)) = (Outside::claim("caller"), Responder::promise());
         let threads = late.internals();
         threads
-            .change_members(&mut outside, &add(4), caller)
+            .change_members(&mut outside, &add_learner(4), caller)
             .unwrap();
         awaited.wait(&outside)
     });
@@ -400,7 +390,7 @@ fn a_transfer_waits_for_the_next_leader() {
 /// down, and its status has the reason.
 #[test]
 fn a_leader_whose_disk_is_stuck_steps_down() {
-    let (gate, asked, word) = Gate::new();
+    let (gate, asked, word) = blocking_storage();
     let bench = bench_with(3, gate, |config| config.pre_vote = false);
     // The vote and the no-op.
     word.send(Word::Done).unwrap();
@@ -451,7 +441,7 @@ fn a_leader_whose_disk_is_stuck_steps_down() {
 /// Requests that arrive while the disk is busy share the next write and its sync (group commit).
 #[test]
 fn requests_during_a_write_share_the_next_write() {
-    let (gate, asked, word) = Gate::new();
+    let (gate, asked, word) = blocking_storage();
     let bench = bench_with(1, gate, |_| {});
     word.send(Word::Done).unwrap();
     word.send(Word::Done).unwrap();

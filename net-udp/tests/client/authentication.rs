@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use biglock::raft::{Body, Position};
 use biglock::{Message, NodeId, Term};
+use biglock_doubles::udp::FakeServer;
 use biglock_udp::codec::{self, SAFE_DATAGRAM};
 use biglock_udp::{ClientError, Keys, KvClient, Report, query_status_with_keys};
 use bytes::Bytes;
 
 use crate::cluster::{CLUSTER, Cluster};
 use crate::common::{TIMEOUT, loopback};
-use crate::lost_replies::Fake;
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 const OTHER: &str = "fedcba9876543210fedcba9876543210";
@@ -89,18 +89,15 @@ fn altered_and_replayed_requests_are_counted_and_change_nothing() {
     let cluster = Cluster::start_with_keys(1, &keys(KEY));
     let server = cluster.addresses[&NodeId(1)];
     let seen = Arc::new(Mutex::new(Vec::new()));
-    let (sent, mut client_at) = (seen.clone(), None);
-    let network = Fake::new(move |socket, datagram, from| {
-        if from == server {
-            socket.send_to(datagram, client_at.unwrap()).unwrap();
-            return;
+    let sent = seen.clone();
+    let network = FakeServer::relay(None, server, move |datagram| {
+        if !datagram.is_reply {
+            sent.lock().unwrap().push(datagram.bytes.to_vec());
         }
-        client_at = Some(from);
-        sent.lock().unwrap().push(datagram.to_vec());
-        socket.send_to(datagram, server).unwrap();
+        datagram.forward();
     });
     let mut config = cluster.config();
-    config.servers = [(NodeId(1), network.at)].into();
+    config.servers = [(NodeId(1), network.address)].into();
     let mut client = KvClient::connect(config).unwrap();
     for _ in 0..10 {
         client.append("log", "x").unwrap();

@@ -1,21 +1,19 @@
 //! Backups over the network.
 
 use std::io::Read;
-use std::net::UdpSocket;
-use std::sync::{Arc, Mutex};
-use std::thread;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use biglock::kv::KvStore;
-use biglock::{
-    Batch, Config, MemoryStorage, NodeId, Outside, Storage, StorageError, Stored, backup,
-};
+use biglock::{Config, MemoryStorage, NodeId, StorageError, backup};
+use biglock_doubles::HookedStorage;
 use biglock_doubles::watchdog::start_node;
-use biglock_udp::codec::{self, AnyAsk, ClientReply, MemberInfo, Outcome, Refused};
+use biglock_udp::codec::{AnyAsk, MemberInfo, Outcome, Refused};
 use biglock_udp::{Client, ClientConfig, ClientError, UdpTransport, query_details};
 
 use crate::cluster::{CLUSTER, Cluster, Server, bind};
 use crate::common::{TIMEOUT, addresses, loopback};
+use crate::fake_node::fake_node;
 
 /// Clients with ever longer timeouts. A test waits for a timeout to pass, so it begins with a short
 /// one, which a busy machine may exceed.
@@ -60,29 +58,19 @@ fn a_node_stops_during_a_backup_and_its_client_fails() {
     assert!(error.contains("no answer within"), "{error}");
 }
 
-/// A storage that has room only for its log.
-struct Small(MemoryStorage);
-
-impl Storage for Small {
-    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
-        self.0.load(outside)
-    }
-
-    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
-        match batch.snapshot {
-            Some(_) => Err(StorageError::no_room("/data is full")),
-            None => self.0.write(outside, batch),
-        }
-    }
-}
-
 #[test]
 fn a_node_without_room_names_its_disk_and_serves_on() {
     let bound = [bind(1, loopback())];
     let addresses = addresses(&bound);
     let [transport] = bound;
-    let (config, storage) = (Config::new(1, [1]), Small(MemoryStorage::new()));
-    let node = start_node(config, storage, transport, KvStore::new()).unwrap();
+    // It has room only for its log.
+    let storage = HookedStorage::basic(MemoryStorage::new()).on_write(|inner, outside, batch| {
+        if batch.snapshot.is_some() {
+            return Err(StorageError::no_room("/data is full"));
+        }
+        inner.write(outside, batch)
+    });
+    let node = start_node(Config::new(1, [1]), storage, transport, KvStore::new()).unwrap();
     node.wait_for_leader(TIMEOUT).unwrap();
     let mut config = ClientConfig::new(CLUSTER, addresses.clone());
     config.timeout = TIMEOUT;
@@ -102,24 +90,10 @@ fn a_node_without_room_names_its_disk_and_serves_on() {
     node.propose("afterwards").unwrap().wait().unwrap();
 }
 
-/// A storage whose writes wait for a lock.
-struct Gated(MemoryStorage, Arc<Mutex<()>>);
-
-impl Storage for Gated {
-    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
-        self.0.load(outside)
-    }
-
-    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
-        drop(self.1.lock());
-        self.0.write(outside, batch)
-    }
-}
-
 #[test]
 fn a_follower_with_a_hung_disk_is_passed_over() {
     let bound = Vec::from_iter((1..=3).map(|id| bind(id, loopback())));
-    let (addresses, gate) = (addresses(&bound), Arc::<Mutex<()>>::default());
+    let (addresses, disk) = (addresses(&bound), Arc::<Mutex<()>>::default());
     let start = |(id, transport): (u64, UdpTransport)| {
         let transport = transport.with_peers(addresses.clone());
         let (mut config, store) = (Config::new(id, 1..=3), KvStore::new());
@@ -128,7 +102,11 @@ fn a_follower_with_a_hung_disk_is_passed_over() {
         }
         // So node 1 is a follower, and the first that a client asks.
         (config.election_timeout_min, config.election_timeout_max) = (TIMEOUT, TIMEOUT * 2);
-        let storage = Gated(MemoryStorage::new(), gate.clone());
+        let (storage, disk) = (HookedStorage::basic(MemoryStorage::new()), disk.clone());
+        let storage = storage.on_write(move |inner, outside, batch| {
+            drop(disk.lock());
+            inner.write(outside, batch)
+        });
         let node = start_node(config, storage, transport.clone(), store.clone()).unwrap();
         let server = Server {
             node,
@@ -146,7 +124,7 @@ fn a_follower_with_a_hung_disk_is_passed_over() {
     let mut writer = cluster.client_of([2, 3]);
     writer.put("key", "before").unwrap();
     cluster.nodes[&1].node.wait_for_applied(1, TIMEOUT).unwrap();
-    let _closed = gate.lock().unwrap();
+    let _hung = disk.lock().unwrap();
     writer.put("key", "after").unwrap();
 
     let sender = ever_more_patient(cluster.config(), 2000).find_map(|mut client| {
@@ -159,37 +137,16 @@ fn a_follower_with_a_hung_disk_is_passed_over() {
 
 #[test]
 fn a_node_without_backups_is_recognised() {
-    let socket = UdpSocket::bind(loopback()).unwrap();
-    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let (id, address) = (NodeId(1), socket.local_addr().unwrap());
-    // It lists the members, and drops all else, until it receives an empty datagram.
-    let old_node = move || {
-        let mut buffer = [0; 1200];
-        while let Ok((length @ 1.., from)) = socket.recv_from(&mut buffer) {
-            let request = codec::decode_client_request(&buffer[..length], CLUSTER);
-            let Some(request) = request
-                .ok()
-                .flatten()
-                .filter(|it| it.ask == AnyAsk::Members)
-            else {
-                continue;
-            };
-            let (voter, address, leader) = (true, Some(address), Some(id));
-            let members = [(id, MemberInfo { voter, address })].into();
-            let reply = ClientReply {
-                client: request.client,
-                xid: request.xid,
-                outcome: Outcome::Members { members, leader },
-            };
-            let reply = codec::encode_client_reply(&mut buffer, CLUSTER, id, &reply);
-            socket.send_to(reply.unwrap(), from).unwrap();
-        }
-    };
-    let old_node = thread::Builder::new().spawn(old_node).unwrap();
+    // It lists the members, and drops all else.
+    let (id, own) = (NodeId(1), Arc::new(OnceLock::new()));
+    let listed = own.clone();
+    let old_node = fake_node(1, move |request| {
+        let (voter, address, leader) = (true, listed.get().copied(), Some(id));
+        let members = [(id, MemberInfo { voter, address })].into();
+        (request.ask == AnyAsk::Members).then_some(Outcome::Members { members, leader })
+    });
+    let address = *own.get_or_init(|| old_node.address);
     let mut errors = ever_more_patient(ClientConfig::new(CLUSTER, [(id, address)]), 3000)
         .map(|mut client| client.backup(TIMEOUT).unwrap_err());
     assert!(errors.any(|error| matches!(error, ClientError::Unsupported(_))));
-    let ends = UdpSocket::bind(loopback()).unwrap();
-    ends.send_to(&[], address).unwrap();
-    old_node.join().unwrap();
 }

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use biglock::raft::{Change, MAX_REPLY_BYTES};
 use biglock::{Applied, Config, MemoryStorage, NodeId, RestoreError, SessionRequest, StateMachine};
+use biglock_doubles::udp::FakeServer;
 use biglock_doubles::watchdog::start_node;
 use biglock_udp::codec::{self, AnyAsk, ClientRequest, Outcome};
 use biglock_udp::{Client, ClientConfig, ClientError};
@@ -15,42 +16,37 @@ use bytes::Bytes;
 
 use crate::cluster::{CLUSTER, Cluster, bind};
 use crate::common::{TIMEOUT, loopback};
-use crate::lost_replies::{Fake, request};
+use crate::fake_node::request;
 
 /// Simulates such a network in front of a server. For each request of this kind, the first answer
 /// is lost, and the request is sent again.
-fn network(server: SocketAddr, kind: fn(&AnyAsk) -> bool) -> Fake {
-    let mut client_at = None;
+fn network(server: SocketAddr, kind: fn(&AnyAsk) -> bool) -> FakeServer {
     // The requests whose answer has not been lost yet.
     let mut requests: BTreeMap<u64, Option<Vec<u8>>> = BTreeMap::new();
-    Fake::new(move |socket, datagram, from| {
-        if from != server {
-            client_at = Some(from);
-            let ClientRequest { xid, ask, .. } = request(datagram).unwrap();
+    FakeServer::relay(None, server, move |datagram| {
+        if !datagram.is_reply {
+            let ClientRequest { xid, ask, .. } = request(datagram.bytes).unwrap();
             if kind(&ask) {
-                requests
-                    .entry(xid)
-                    .or_insert_with(|| Some(datagram.to_vec()));
+                requests.entry(xid).or_insert(Some(datagram.bytes.to_vec()));
             }
-            socket.send_to(datagram, server).unwrap();
-            return;
+            return datagram.forward();
         }
-        let (_, reply) = codec::decode_client_reply(datagram, CLUSTER).unwrap();
+        let (_, reply) = codec::decode_client_reply(datagram.bytes, CLUSTER).unwrap();
         let first = requests.get_mut(&reply.xid).and_then(Option::take);
         match (first, reply.outcome) {
             // This copy had no effect.
             (Some(request), Outcome::NotLeader { .. } | Outcome::Busy) => {
                 requests.insert(reply.xid, Some(request));
-                socket.send_to(datagram, client_at.unwrap()).unwrap();
+                datagram.forward();
             }
-            (Some(request), _) => drop(socket.send_to(&request, server).unwrap()),
-            (None, _) => drop(socket.send_to(datagram, client_at.unwrap()).unwrap()),
+            (Some(request), _) => datagram.send_back(&request),
+            (None, _) => datagram.forward(),
         }
     })
 }
 
-fn client(network: &Fake) -> Client {
-    let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), network.at)]);
+fn client(network: &FakeServer) -> Client {
+    let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), network.address)]);
     config.timeout = TIMEOUT;
     Client::connect(config).unwrap()
 }

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use biglock::raft::{Body, HeartbeatRound};
 use biglock::{Clock, Config, Message, NodeId, Position, SessionRequest, Term};
-use biglock_udp::codec::{self, AnyAsk, ClientReply, ClientRequest, Outcome, SAFE_DATAGRAM};
+use biglock_doubles::udp::FakeServer;
+use biglock_udp::codec::{self, AnyAsk, ClientRequest, Outcome, SAFE_DATAGRAM};
 use biglock_udp::{ClientConfig, KvClient};
 
 use crate::cluster::{CLUSTER, Cluster, Server, bind};
 use crate::common::{TIMEOUT, loopback, socket};
-use crate::lost_replies::{Fake, request, send};
+use crate::fake_node::{fake_node, request};
 
 /// The number of a query about the request 1.
 const QUERY: u64 = 1 << 63 | 1;
@@ -42,11 +43,11 @@ fn a_client_notices_a_closed_port() {
     for last in ["127.0.0.1:0", "[::1]:0"].map(UdpSocket::bind) {
         let Ok(last) = last else { continue };
         let (arrived, arrivals) = mpsc::channel();
-        let second = Fake::new(move |_, datagram, _| drop(arrived.send(request(datagram))));
+        let second = FakeServer::new(move |_, datagram, _| drop(arrived.send(request(datagram))));
         // It keeps its port, and the system refuses all other senders.
         let first = socket();
-        first.connect(second.at).unwrap();
-        let addresses = [first.local_addr(), Ok(second.at), last.local_addr()];
+        first.connect(second.address).unwrap();
+        let addresses = [first.local_addr(), Ok(second.address), last.local_addr()];
         let servers = (1..).map(NodeId).zip(addresses.map(Result::unwrap));
         let mut config = ClientConfig::new(CLUSTER, servers);
         config.timeout = Duration::from_millis(90);
@@ -65,23 +66,15 @@ fn a_client_notices_a_closed_port() {
 #[test]
 fn the_next_read_avoids_a_node_that_kept_the_last_one() {
     let node = |id| {
-        Fake::new(move |socket, datagram, from| {
-            let ClientRequest { client, xid, ask } = request(datagram).unwrap();
-            let outcome = match ask {
-                AnyAsk::Read(_) if id == 1 => return,
-                AnyAsk::Read(question) => Outcome::Value(question),
-                _ => Outcome::Busy,
-            };
-            let reply = ClientReply {
-                client,
-                xid,
-                outcome,
-            };
-            send(socket, id, &reply, from);
+        fake_node(id, move |request| match request.ask {
+            AnyAsk::Read(_) if id == 1 => None,
+            AnyAsk::Read(question) => Some(Outcome::Value(question)),
+            _ => Some(Outcome::Busy),
         })
     };
     let nodes = [node(1), node(2)];
-    let mut config = ClientConfig::new(CLUSTER, (1..).map(NodeId).zip(nodes.iter().map(|n| n.at)));
+    let addresses = nodes.iter().map(|node| node.address);
+    let mut config = ClientConfig::new(CLUSTER, (1..).map(NodeId).zip(addresses));
     config.timeout = Duration::from_millis(90);
     let mut client = biglock_udp::Client::connect(config).unwrap();
     // On a busy machine, a call to node 2 may time out, too.

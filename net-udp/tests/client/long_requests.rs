@@ -22,15 +22,10 @@ fn start(network: &mut LossyNetwork, max_datagram: usize, seconds: u64) -> BTree
     let mut peers: BTreeMap<u64, BTreeMap<NodeId, SocketAddr>> = BTreeMap::new();
     for (first, second) in [(1, 2), (1, 3), (2, 3)] {
         let address = |id: u64| bound[id as usize - 1].local_addr();
-        let [to_second, to_first] = network.connect(Some(address(first)), address(second));
-        peers
-            .entry(first)
-            .or_default()
-            .insert(NodeId(second), to_second);
-        peers
-            .entry(second)
-            .or_default()
-            .insert(NodeId(first), to_first);
+        let relay = network.connect(Some(address(first)), address(second));
+        for (from, to) in [(first, second), (second, first)] {
+            peers.entry(from).or_default().insert(NodeId(to), relay);
+        }
     }
     let start = |(id, transport): (u64, UdpTransport)| {
         let mut config = Config::new(id, 1..=3);
@@ -45,7 +40,7 @@ fn start(network: &mut LossyNetwork, max_datagram: usize, seconds: u64) -> BTree
 /// A client that reaches the nodes through the network.
 fn client(network: &mut LossyNetwork, nodes: &BTreeMap<u64, Server>) -> KvClient {
     let reach = |(&id, server): (&u64, &Server)| {
-        let [to_node, _] = network.connect(None, server.transport.local_addr());
+        let to_node = network.connect(None, server.transport.local_addr());
         (NodeId(id), to_node)
     };
     let servers: Vec<_> = nodes.iter().map(reach).collect();
@@ -98,7 +93,7 @@ fn long_datagrams_survive_a_smaller_path_mtu() {
     let nodes = start(&mut network, 8900, 1);
     let mut client = client(&mut network, &nodes);
     for (number, longest) in (1..).zip([9000, 1400, MAX_DATAGRAM, SAFE_DATAGRAM]) {
-        network.faults.longest.store(longest, Ordering::Relaxed);
+        network.longest.store(longest, Ordering::Relaxed);
         for length in [1300, 5000, 300_000] {
             let value = value(number, length);
             client.put("a", value.clone()).unwrap();

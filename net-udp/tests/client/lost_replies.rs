@@ -1,82 +1,27 @@
 //! Clients with lost replies, duplicated requests and servers with unusual answers.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
-use std::thread::{self, JoinHandle};
+use std::thread::{self};
 use std::time::Duration;
 
 use biglock::{NodeId, SessionReply, SessionRequest};
-use biglock_udp::codec::{
-    self, AnyAsk, ClientReply, ClientRequest, MAX_DATAGRAM, Outcome, SAFE_DATAGRAM,
-};
+use biglock_doubles::udp::FakeServer;
+use biglock_udp::codec::{self, AnyAsk, ClientRequest, Outcome};
 use biglock_udp::{Client, ClientConfig, ClientError, KvClient, LastResponse};
 use bytes::Bytes;
 
 use crate::bytes;
 use crate::cluster::{CLUSTER, Cluster, bind};
-use crate::common::{TIMEOUT, loopback};
+use crate::common::TIMEOUT;
+use crate::fake_node::fake_node;
 
-/// A server that runs until it is dropped.
-pub struct Fake {
-    pub at: SocketAddr,
-    over: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
-}
-
-impl Fake {
-    /// Each datagram is passed to `handle`, with a socket for the answer.
-    pub fn new(mut handle: impl FnMut(&UdpSocket, &[u8], SocketAddr) + Send + 'static) -> Fake {
-        let socket = UdpSocket::bind(loopback()).unwrap();
-        let wait = Duration::from_millis(20);
-        socket.set_read_timeout(Some(wait)).unwrap();
-        let at = socket.local_addr().unwrap();
-        let over = Arc::new(AtomicBool::new(false));
-        let stop = over.clone();
-        let run = move || {
-            let mut buffer = vec![0; MAX_DATAGRAM];
-            while !stop.load(Ordering::Relaxed) {
-                if let Ok((length, from)) = socket.recv_from(&mut buffer) {
-                    handle(&socket, &buffer[..length], from);
-                }
-            }
-        };
-        let thread = thread::Builder::new().spawn(run).unwrap();
-        Fake {
-            at,
-            over,
-            thread: Some(thread),
-        }
-    }
-
-    fn client(&self) -> KvClient {
-        let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), self.at)]);
-        config.timeout = TIMEOUT;
-        KvClient::connect(config).unwrap()
-    }
-}
-
-impl Drop for Fake {
-    fn drop(&mut self) {
-        self.over.store(true, Ordering::Relaxed);
-        let ended = self.thread.take().unwrap().join();
-        if !thread::panicking() {
-            ended.unwrap();
-        }
-    }
-}
-
-pub fn request(datagram: &[u8]) -> Option<ClientRequest<AnyAsk>> {
-    let decoded = codec::decode_client_request(datagram, CLUSTER);
-    decoded.ok().flatten()
-}
-
-/// Sends a reply in the name of this node.
-pub fn send(socket: &UdpSocket, id: u64, reply: &ClientReply, to: SocketAddr) {
-    let mut buffer = [0; SAFE_DATAGRAM];
-    let datagram = codec::encode_client_reply(&mut buffer, CLUSTER, NodeId(id), reply).unwrap();
-    socket.send_to(datagram, to).unwrap();
+fn client_of(server: &FakeServer) -> KvClient {
+    let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), server.address)]);
+    config.timeout = TIMEOUT;
+    KvClient::connect(config).unwrap()
 }
 
 /// A network that loses the first reply to every request, and delivers every request three times.
@@ -84,25 +29,20 @@ pub fn send(socket: &UdpSocket, id: u64, reply: &ClientReply, to: SocketAddr) {
 fn lost_replies_and_duplicated_requests_change_nothing() {
     let cluster = Cluster::start(1);
     let server = cluster.addresses[&NodeId(1)];
-    let mut client_at = None;
     let mut replies: BTreeMap<Vec<u8>, u32> = BTreeMap::new();
-    let network = Fake::new(move |socket, datagram, from| {
-        if from != server {
-            client_at = Some(from);
-            for _ in 0..3 {
-                socket.send_to(datagram, server).unwrap();
-            }
-            return;
+    let network = FakeServer::relay(None, server, move |datagram| {
+        if !datagram.is_reply {
+            return (0..3).for_each(|_| datagram.forward());
         }
         // The numbers of the client and of the request come first.
-        let number = datagram[codec::HEADER..codec::HEADER + 16].to_vec();
+        let number = datagram.bytes[codec::HEADER..codec::HEADER + 16].to_vec();
         let replies = replies.entry(number).or_default();
         *replies += 1;
         if *replies > 1 {
-            socket.send_to(datagram, client_at.unwrap()).unwrap();
+            datagram.forward();
         }
     });
-    let mut client = network.client();
+    let mut client = client_of(&network);
     for number in 0..8 {
         client.append("log", format!("{number} ")).unwrap();
     }
@@ -118,23 +58,22 @@ fn a_command_that_a_dead_leader_ran_does_not_run_again() {
     let drop_replies = Arc::new(AtomicBool::new(false));
     let network = |server: SocketAddr| {
         let drop_replies = drop_replies.clone();
-        let mut client_at = None;
-        Fake::new(move |socket, datagram, from| {
-            if from != server {
-                client_at = Some(from);
-                socket.send_to(datagram, server).unwrap();
-            } else if !drop_replies.load(Ordering::SeqCst) {
-                socket.send_to(datagram, client_at.unwrap()).unwrap();
+        FakeServer::relay(None, server, move |datagram| {
+            if !datagram.is_reply || !drop_replies.load(Ordering::SeqCst) {
+                datagram.forward();
             }
         })
     };
-    let networks: BTreeMap<NodeId, Fake> = cluster
+    let networks: BTreeMap<NodeId, FakeServer> = cluster
         .addresses
         .iter()
         .map(|(&id, &at)| (id, network(at)))
         .collect();
     let mut config = cluster.config();
-    config.servers = networks.iter().map(|(&id, it)| (id, it.at)).collect();
+    config.servers = networks
+        .iter()
+        .map(|(&id, relay)| (id, relay.address))
+        .collect();
     let mut client = KvClient::connect(config).unwrap();
     client.append("log", "0 ").unwrap();
 
@@ -161,28 +100,17 @@ fn a_command_that_a_dead_leader_ran_does_not_run_again() {
 }
 
 /// A server that opens every session, and answers commands with the result of `answer`.
-fn server(mut answer: impl FnMut(u32) -> Vec<Outcome> + Send + 'static) -> Fake {
+fn server(mut answer: impl FnMut(u32) -> Vec<Outcome> + Send + 'static) -> FakeServer {
     let mut calls = 0;
-    Fake::new(move |socket, datagram, from| {
-        let ClientRequest { client, xid, ask } = request(datagram).unwrap();
-        let outcomes = match ask {
-            AnyAsk::Session(SessionRequest::Open { .. }) => {
-                vec![Outcome::Session(SessionReply::Opened { session: 1 })]
-            }
-            AnyAsk::Session(SessionRequest::Call { .. }) => {
-                calls += 1;
-                answer(calls)
-            }
-            _ => vec![],
-        };
-        for outcome in outcomes {
-            let reply = ClientReply {
-                client,
-                xid,
-                outcome,
-            };
-            send(socket, 1, &reply, from);
+    fake_node(1, move |request| match request.ask {
+        AnyAsk::Session(SessionRequest::Open { .. }) => {
+            vec![Outcome::Session(SessionReply::Opened { session: 1 })]
         }
+        AnyAsk::Session(SessionRequest::Call { .. }) => {
+            calls += 1;
+            answer(calls)
+        }
+        _ => vec![],
     })
 }
 
@@ -193,7 +121,7 @@ fn a_session_that_expired_during_a_doubtful_call_is_reported() {
         1 => vec![],
         _ => vec![Outcome::Session(SessionReply::Expired)],
     });
-    let error = server.client().put("a", "1").unwrap_err();
+    let error = client_of(&server).put("a", "1").unwrap_err();
     assert!(matches!(error, ClientError::SessionExpired), "{error}");
     assert!(error.may_have_run());
     assert!(error.to_string().contains("may have run"), "{error}");
@@ -210,7 +138,7 @@ fn a_duplicated_not_leader_reply_does_not_settle_a_call() {
         2 => vec![no_leader.clone(), no_leader.clone()],
         _ => vec![expired.clone()],
     });
-    let error = server.client().put("a", "1").unwrap_err();
+    let error = client_of(&server).put("a", "1").unwrap_err();
     assert!(matches!(error, ClientError::SessionExpired), "{error}");
 }
 
@@ -223,7 +151,7 @@ fn an_expired_session_is_reported_once_and_then_replaced() {
             _ => SessionReply::Done(done()),
         })]
     });
-    let mut client = server.client();
+    let mut client = client_of(&server);
     let error = client.put("a", "1").unwrap_err();
     assert!(matches!(error, ClientError::SessionExpired), "{error}");
     client.put("a", "1").unwrap();
@@ -241,10 +169,10 @@ fn a_session_that_may_expire_during_a_call_is_replaced_first() {
         let (sender, receiver) = mpsc::channel();
         // The requests that opened a session, and whether a close request has arrived.
         let (mut opens, mut closing) = (Vec::new(), false);
-        let server = Fake::new(move |socket, datagram, from| {
-            let ClientRequest { client, xid, ask } = request(datagram).unwrap();
+        let server = fake_node(1, move |ClientRequest { xid, ask, .. }| {
             let AnyAsk::Session(ask) = ask else {
-                return assert_eq!(ask, AnyAsk::Members);
+                assert_eq!(ask, AnyAsk::Members);
+                return None;
             };
             let (what, reply) = match ask {
                 SessionRequest::Open { .. } => {
@@ -263,21 +191,15 @@ fn a_session_that_may_expire_during_a_call_is_replaced_first() {
                 SessionRequest::Close { session } => {
                     // The first one is lost.
                     if !std::mem::replace(&mut closing, true) {
-                        return;
+                        return None;
                     }
                     (format!("close {session}"), SessionReply::Expired)
                 }
             };
             let _ = sender.send(what);
-            let outcome = Outcome::Session(reply);
-            let reply = ClientReply {
-                client,
-                xid,
-                outcome,
-            };
-            send(socket, 1, &reply, from);
+            Some(Outcome::Session(reply))
         });
-        let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), server.at)]);
+        let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), server.address)]);
         config.timeout = TIMEOUT;
         config.patience = patience;
         let mut client = Client::connect(config).unwrap();
@@ -315,8 +237,8 @@ fn one_session_after_the_other_runs_each_command_once() {
 #[test]
 fn a_command_that_is_too_long_for_one_node_may_have_run_at_another() {
     let limit = || Outcome::TooLarge { size: 9, limit: 5 };
-    let put = |fake: &Fake, nodes| {
-        let servers = (1..=nodes).map(|id| (NodeId(id), fake.at));
+    let put = |fake: &FakeServer, nodes| {
+        let servers = (1..=nodes).map(|id| (NodeId(id), fake.address));
         let mut config = ClientConfig::new(CLUSTER, servers);
         config.timeout = TIMEOUT;
         let mut client = KvClient::connect(config).unwrap();
@@ -340,21 +262,12 @@ fn a_command_that_is_too_long_for_one_node_may_have_run_at_another() {
 #[test]
 fn a_late_answer_is_the_reason_of_a_timeout() {
     let mut requests = 0;
-    let both = Fake::new(move |socket, datagram, from| {
-        let ClientRequest { client, xid, .. } = request(datagram).unwrap();
+    let both = fake_node(1, move |_| {
         requests += 1;
         // Node 1 answers when the client has sent the request to node 2, which is silent.
-        if requests % 2 == 0 {
-            let outcome = Outcome::NotLeader { leader: None };
-            let reply = ClientReply {
-                client,
-                xid,
-                outcome,
-            };
-            send(socket, 1, &reply, from);
-        }
+        (requests % 2 == 0).then_some(Outcome::NotLeader { leader: None })
     });
-    let servers = [1, 2].map(|id| (NodeId(id), both.at));
+    let servers = [1, 2].map(|id| (NodeId(id), both.address));
     let mut config = ClientConfig::new(CLUSTER, servers);
     config.timeout = Duration::from_secs(1);
     let error = KvClient::connect(config).unwrap().get("a").unwrap_err();
@@ -384,12 +297,12 @@ fn a_cluster_that_lost_its_data_is_a_new_one() {
 #[test]
 fn an_answer_to_another_question_is_an_error() {
     let server = server(|_| vec![Outcome::Session(SessionReply::Closed)]);
-    let error = server.client().put("a", "1").unwrap_err();
+    let error = client_of(&server).put("a", "1").unwrap_err();
     assert!(matches!(error, ClientError::Nonsense(_)), "{error}");
 
     let garbage =
         crate::lost_replies::server(|_| vec![Outcome::Session(SessionReply::Done(bytes("?")))]);
-    let error = garbage.client().put("a", "1").unwrap_err();
+    let error = client_of(&garbage).put("a", "1").unwrap_err();
     assert!(error.to_string().contains("state machine"), "{error}");
     assert!(error.may_have_run());
 }

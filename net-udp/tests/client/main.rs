@@ -8,6 +8,7 @@ mod cluster;
 mod common;
 mod duplicated_requests;
 mod failover;
+mod fake_node;
 mod kv_parts;
 mod long_requests;
 mod lossy_network;

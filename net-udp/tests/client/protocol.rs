@@ -6,12 +6,9 @@ use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
 use biglock::raft::Change;
-use biglock::{
-    Clock, Config, Inbox, MemoryStorage, Message, NodeId, Outside, RoleKind, SessionReply,
-    SessionRequest, Transport, TransportError,
-};
+use biglock::{Clock, Config, MemoryStorage, NodeId, RoleKind, SessionReply, SessionRequest};
+use biglock_doubles::HookedTransport;
 use biglock_doubles::watchdog::start_node;
-use biglock_udp::UdpTransport;
 use biglock_udp::codec::{
     self, ClientReply, ClientRequest, Outcome, Refused, RequestBody, SAFE_DATAGRAM,
 };
@@ -115,33 +112,13 @@ fn a_pending_duplicate_is_not_proposed_again() {
     assert!(raw.socket.recv(&mut [0; 9]).is_err());
 }
 
-/// The limits of a cluster that has a member of release 0.1.0.
-struct ShortMessages(UdpTransport);
-
-impl Transport for ShortMessages {
-    fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
-        self.0.start(inbox)
-    }
-
-    fn send(&self, outside: &Outside, messages: &[Message]) {
-        self.0.send(outside, messages);
-    }
-
-    fn max_payload(&self) -> usize {
-        self.0.max_payload()
-    }
-
-    fn stop(&self, outside: &Outside) {
-        self.0.stop(outside);
-    }
-}
-
 /// Requests that arrive together are proposed together. If one is refused, the others are not
 /// affected.
 #[test]
 fn simultaneous_requests_get_individual_answers() {
     let (transport, store) = (bind(1, loopback()), KvStore::new());
-    let short = ShortMessages(transport.clone());
+    // The limits of a cluster that has a member of release 0.1.0.
+    let short = HookedTransport::new(transport.clone()).with_long_messages(None);
     let storage = MemoryStorage::new();
     let node = start_node(Config::new(1, [1]), storage, short, store.clone()).unwrap();
     node.wait_for_leader(TIMEOUT).unwrap();

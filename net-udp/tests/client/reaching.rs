@@ -1,17 +1,18 @@
 //! How a client finds the nodes: by names, by wrong numbers, and after they were replaced.
 
 use std::net::UdpSocket;
-use std::thread;
+use std::sync::mpsc;
 use std::time::Duration;
 
 use biglock::raft::Change;
 use biglock::{Config, NodeId};
-use biglock_udp::codec::{self, AnyAsk, ClientReply, Outcome};
+use biglock_udp::codec::{AnyAsk, Outcome};
 use biglock_udp::{Client, ClientConfig, KvClient, NodeAddress};
 
 use crate::bytes;
 use crate::cluster::{CLUSTER, Cluster, Server, bind};
 use crate::common::{TIMEOUT, loopback};
+use crate::fake_node::fake_node;
 
 fn connect(mut config: ClientConfig) -> KvClient {
     config.timeout = TIMEOUT;
@@ -91,42 +92,25 @@ fn a_client_learns_the_members_without_a_failure() {
 /// With keys, a list that waits in the socket until a much later call has expired by then.
 #[test]
 fn after_a_pause_a_client_asks_for_the_members_before_its_request() {
-    let socket = UdpSocket::bind(loopback()).unwrap();
-    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let id = NodeId(1);
-    let mut config = ClientConfig::new(CLUSTER, [(id, socket.local_addr().unwrap())]);
-    config.timeout = TIMEOUT;
-    // It answers reads, and counts the requests for the members up to the second one.
-    let node = move || {
-        let (mut buffer, mut lists) = ([0; 1200], 0);
-        loop {
-            let (length, from) = socket.recv_from(&mut buffer).unwrap();
-            let request = codec::decode_client_request(&buffer[..length], CLUSTER);
-            let request = request.unwrap().unwrap();
-            let (client, xid) = (request.client, request.xid);
-            let AnyAsk::Read(question) = request.ask else {
-                lists += u32::from(xid == 0);
-                continue;
-            };
-            let (is_last, outcome) = (question == "second", Outcome::Value(question));
-            let reply = ClientReply {
-                client,
-                xid,
-                outcome,
-            };
-            let reply = codec::encode_client_reply(&mut buffer, CLUSTER, id, &reply);
-            socket.send_to(reply.unwrap(), from).unwrap();
-            if is_last {
-                return lists;
-            }
+    // It answers reads, and reports the requests for the members up to the second one.
+    let (mut lists, (report, reported)) = (0, mpsc::channel());
+    let node = fake_node(1, move |request| {
+        let AnyAsk::Read(question) = request.ask else {
+            lists += u32::from(request.xid == 0);
+            return None;
+        };
+        if question == "second" {
+            let _ = report.send(lists);
         }
-    };
-    let node = thread::Builder::new().spawn(node).unwrap();
+        Some(Outcome::Value(question))
+    });
+    let mut config = ClientConfig::new(CLUSTER, [(NodeId(1), node.address)]);
+    config.timeout = TIMEOUT;
     let mut client = Client::connect(config).unwrap();
     client.read("first").unwrap();
     let _ = crossbeam_channel::after(Duration::from_millis(1100)).recv();
     client.read("second").unwrap();
-    assert_eq!(node.join().unwrap(), 2);
+    assert_eq!(reported.try_recv(), Ok(2));
 }
 
 /// The timeout is shorter than the time after which a call tries another address.

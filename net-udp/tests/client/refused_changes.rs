@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use biglock::NodeId;
 use biglock::raft::{BadChange, Change};
-use biglock_udp::codec::{AnyAsk, ClientReply, ClientRequest, MemberInfo, Outcome, Refused};
+use biglock_doubles::udp::FakeServer;
+use biglock_udp::codec::{AnyAsk, MemberInfo, Outcome, Refused};
 use biglock_udp::{Client, ClientConfig, ClientError};
 
 use crate::cluster::CLUSTER;
 use crate::common::TIMEOUT;
-use crate::lost_replies::{Fake, request, send};
+use crate::fake_node::fake_node;
 
 const FOUR: NodeId = NodeId(4);
 
@@ -20,55 +22,48 @@ fn at(port: u16) -> SocketAddr {
 }
 
 /// A client that knows `nodes` nodes, all of which are the same fake server.
-fn client(fake: &Fake, nodes: u64, timeout: Duration) -> Client {
-    let servers = (1..=nodes).map(|id| (NodeId(id), fake.at));
+fn client(fake: &FakeServer, nodes: u64, timeout: Duration) -> Client {
+    let servers = (1..=nodes).map(|id| (NodeId(id), fake.address));
     let mut config = ClientConfig::new(CLUSTER, servers);
     config.timeout = timeout;
     Client::connect(config).unwrap()
 }
 
 /// A server whose list of members contains node 1, and node 4 if it is given. For a change,
-/// `answer` receives the number of changes so far and the change, and returns the replies with
-/// their senders.
+/// `answer` receives the number of changes so far and the change, and returns the replies.
 fn lists(
     four: Option<MemberInfo>,
-    mut answer: impl FnMut(u32, Change) -> Vec<(u64, Outcome)> + Send + 'static,
-) -> Fake {
+    mut answer: impl FnMut(u32, Change) -> Vec<Outcome> + Send + 'static,
+) -> FakeServer {
     let mut changes = 0;
-    Fake::new(move |socket, datagram, from| {
-        let ClientRequest { client, xid, ask } = request(datagram).unwrap();
-        let replies = match ask {
-            AnyAsk::Members => {
-                let one = MemberInfo {
-                    voter: true,
-                    address: socket.local_addr().ok(),
-                };
-                let mut members = BTreeMap::from([(NodeId(1), one)]);
-                members.extend(four.clone().map(|four| (FOUR, four)));
-                let leader = Some(NodeId(1));
-                vec![(1, Outcome::Members { members, leader })]
-            }
-            AnyAsk::Change(change) => {
-                changes += 1;
-                answer(changes, change)
-            }
-            // A query about a request whose answer is late.
-            AnyAsk::Transfer(_) => vec![],
-            AnyAsk::Move { id, .. } => {
-                let why = BadChange::SameAddress(id);
-                vec![(1, Outcome::Refused(Refused::Change(why)))]
-            }
-            other => panic!("{other:?}"),
-        };
-        for (id, outcome) in replies {
-            let reply = ClientReply {
-                client,
-                xid,
-                outcome,
+    // The address at which the server lists itself.
+    let own = Arc::new(OnceLock::new());
+    let listed = own.clone();
+    let server = fake_node(1, move |request| match request.ask {
+        AnyAsk::Members => {
+            let one = MemberInfo {
+                voter: true,
+                address: listed.get().copied(),
             };
-            send(socket, id, &reply, from);
+            let mut members = BTreeMap::from([(NodeId(1), one)]);
+            members.extend(four.clone().map(|four| (FOUR, four)));
+            let leader = Some(NodeId(1));
+            vec![Outcome::Members { members, leader }]
         }
-    })
+        AnyAsk::Change(change) => {
+            changes += 1;
+            answer(changes, change)
+        }
+        // A query about a request whose answer is late.
+        AnyAsk::Transfer(_) => vec![],
+        AnyAsk::Move { id, .. } => {
+            let why = BadChange::SameAddress(id);
+            vec![Outcome::Refused(Refused::Change(why))]
+        }
+        other => panic!("{other:?}"),
+    });
+    own.set(server.address).unwrap();
+    server
 }
 
 /// Another copy of the request may have made the change. That is assumed exactly if the list of
@@ -109,7 +104,7 @@ fn a_refused_change_counts_as_made_only_if_the_members_show_it() {
                 Change::Promote(id) | Change::Demote(id) => BadChange::NoDifference(id),
                 Change::Remove(id) => BadChange::NotAMember(id),
             };
-            vec![(1, Outcome::Refused(Refused::Change(why)))]
+            vec![Outcome::Refused(Refused::Change(why))]
         });
         match client(&fake, 1, TIMEOUT).change_members(change) {
             Ok(()) => assert!(made, "a refused change was reported as made: {case}"),
@@ -140,7 +135,7 @@ fn a_learner_reported_as_behind_is_a_voter_if_the_members_show_it() {
     let promote = |voter, timeout| {
         let address = None;
         let fake = lists(Some(MemberInfo { voter, address }), |_, _| {
-            vec![(1, Outcome::Refused(Refused::CatchingUp { entries: 7 }))]
+            vec![Outcome::Refused(Refused::CatchingUp { entries: 7 })]
         });
         client(&fake, 1, timeout).change_members(Change::Promote(FOUR))
     };
@@ -163,7 +158,7 @@ fn a_promotion_waits_until_the_learner_replies_and_has_caught_up() {
             2..=4 => Outcome::Refused(Refused::CatchingUp { entries: 7 }),
             _ => Outcome::Changed,
         };
-        vec![(1, outcome)]
+        vec![outcome]
     });
     let promoted = client(&fake, 1, TIMEOUT).change_members(Change::Promote(FOUR));
     promoted.unwrap();
@@ -172,18 +167,13 @@ fn a_promotion_waits_until_the_learner_replies_and_has_caught_up() {
 /// Without the list of members, the outcome remains unknown, and the error shows that.
 #[test]
 fn a_refused_change_may_have_run_if_the_members_are_unknown() {
-    let fake = Fake::new(move |socket, datagram, from| {
-        let ClientRequest { client, xid, ask } = request(datagram).unwrap();
-        let AnyAsk::Change(Change::Promote(id)) = ask else {
-            return;
+    let fake = fake_node(1, |request| {
+        let AnyAsk::Change(Change::Promote(id)) = request.ask else {
+            return None;
         };
-        let outcome = Outcome::Refused(Refused::Change(BadChange::NoDifference(id)));
-        let reply = ClientReply {
-            client,
-            xid,
-            outcome,
-        };
-        send(socket, 1, &reply, from);
+        Some(Outcome::Refused(Refused::Change(BadChange::NoDifference(
+            id,
+        ))))
     });
     let timeout = Duration::from_millis(500);
     let error = client(&fake, 1, timeout).change_members(Change::Promote(FOUR));
@@ -207,13 +197,12 @@ fn a_duplicated_not_leader_reply_does_not_settle_a_change() {
         match sent {
             1 => vec![],
             2 => vec![
-                (1, Outcome::NotLeader { leader: None }),
-                (1, Outcome::NotLeader { leader: None }),
+                Outcome::NotLeader { leader: None },
+                Outcome::NotLeader { leader: None },
             ],
-            _ => vec![(
-                1,
-                Outcome::Refused(Refused::Change(BadChange::AlreadyAMember(id))),
-            )],
+            _ => vec![Outcome::Refused(Refused::Change(
+                BadChange::AlreadyAMember(id),
+            ))],
         }
     });
     let change = Change::AddLearner {

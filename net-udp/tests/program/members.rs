@@ -1,9 +1,9 @@
 //! Members that move, that were removed while they were down, and changes by force.
 
-use std::net::UdpSocket;
+use std::sync::mpsc;
 use std::time::Duration;
-use std::{io, thread};
 
+use biglock_doubles::udp::FakeServer;
 use rustix::process::Signal;
 
 use crate::cluster::Cluster;
@@ -150,24 +150,22 @@ fn a_needed_voter_is_removed_by_force() {
 #[test]
 fn a_move_recognises_a_distant_node() {
     let cluster = Cluster::start(1);
-    let [near, far] = [(); 2].map(|()| UdpSocket::bind("127.0.0.1:0").expect("a socket"));
-    far.connect(&cluster.addresses[0]).expect("an address");
-    let moved = format!("1={}", near.local_addr().expect("an address"));
+    let node = cluster.addresses[0].parse().expect("an address");
     // It passes on one request, and delays the answer.
-    let relay = move || -> io::Result<usize> {
-        let (buffer, patience) = (&mut [0; 2000], Some(Duration::from_secs(60)));
-        near.set_read_timeout(patience)?;
-        far.set_read_timeout(patience)?;
-        let (length, from) = near.recv_from(buffer)?;
-        far.send(&buffer[..length])?;
-        let length = far.recv(buffer)?;
-        let _ = crossbeam_channel::after(Duration::from_millis(700)).recv();
-        near.send_to(&buffer[..length], from)
-    };
-    let relay = thread::Builder::new().spawn(relay).expect("a thread");
+    let (mut is_first, (answers, answered)) = (true, mpsc::channel());
+    let relay = FakeServer::relay(None, node, move |datagram| {
+        if datagram.is_reply {
+            let _ = crossbeam_channel::after(Duration::from_millis(700)).recv();
+            let _ = answers.send(());
+            datagram.forward();
+        } else if std::mem::take(&mut is_first) {
+            datagram.forward();
+        }
+    });
+    let moved = format!("1={}", relay.address);
     let servers = format!("--servers={}", cluster.servers(1));
     let ended = run(&["members", "move", &moved, &servers, "--timeout-ms=300000"]);
     ended.succeeded();
     assert_eq!(ended.stderr, "");
-    relay.join().expect("no panic").expect("an answer");
+    answered.try_recv().expect("an answer");
 }
