@@ -1,32 +1,13 @@
 use std::collections::BTreeSet;
 use std::net::UdpSocket;
-use std::sync::Mutex;
+use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use biglock::{Clock, Config, MemoryStorage, Message, Node, Transport, TransportError};
+use biglock::{Clock, Config, MemoryStorage, Node};
+use biglock_doubles::HookedTransport;
 
 use super::*;
 use crate::{UdpConfig, UdpTransport};
-
-/// A transport that sends nothing, and makes its inbox available to the test.
-struct Nowhere(Arc<Mutex<Option<Inbox>>>);
-
-impl Transport for Nowhere {
-    fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
-        *self.0.lock().unwrap() = Some(inbox);
-        Ok(())
-    }
-
-    fn send(&self, _: &Outside, _: &[Message]) {}
-
-    fn max_payload(&self) -> usize {
-        2000
-    }
-
-    fn stop(&self, _: &Outside) {
-        *self.0.lock().unwrap() = None;
-    }
-}
 
 fn pending<R>(link: &Link, body: impl FnOnce(&mut BTreeSet<(u64, u64)>) -> R) -> R {
     let outside = &mut Outside::caller();
@@ -37,10 +18,13 @@ fn pending<R>(link: &Link, body: impl FnOnce(&mut BTreeSet<(u64, u64)>) -> R) ->
 fn pending_requests_are_limited_and_each_is_answered_once() {
     let mut config = Config::new(1, [1, 2]);
     config.clock = Clock::manual();
-    let slot = Arc::new(Mutex::new(None));
-    let nowhere = Nowhere(slot.clone());
-    let node = Node::start(config, MemoryStorage::new(), nowhere, ()).unwrap();
-    let inbox = slot.lock().unwrap().clone().unwrap();
+    let (started, inboxes) = channel();
+    let transport = HookedTransport::unconnected().on_start(move |_, inbox| {
+        started.send(inbox).unwrap();
+        Ok(())
+    });
+    let node = Node::start(config, MemoryStorage::new(), transport, ()).unwrap();
+    let inbox = inboxes.try_recv().unwrap();
 
     let loopback = || "127.0.0.1:0".parse().unwrap();
     let transport = UdpTransport::bind(UdpConfig::new(NodeId(1), 1, loopback())).unwrap();

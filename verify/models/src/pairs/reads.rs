@@ -3,10 +3,8 @@
 use std::time::Duration;
 
 use biglock::backup::{self, BackupError};
-use biglock::{
-    Batch, ConfirmError, DiskCondition, Leadership, Outside, RoleKind, Stopped, Storage,
-    StorageError, Stored, WaitError,
-};
+use biglock::{ConfirmError, DiskCondition, Leadership, RoleKind, Stopped, WaitError};
+use biglock_doubles::SharedStorage;
 
 use super::caller::{Caller, Outcome};
 use crate::history::View;
@@ -65,21 +63,6 @@ pub(super) async fn snapshot(it: &Caller) -> Outcome {
     Ok(())
 }
 
-/// Receives a restored backup.
-#[derive(Default)]
-struct Restored(Stored);
-
-impl Storage for Restored {
-    fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
-        Ok(self.0.clone())
-    }
-
-    fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {
-        self.0.apply(batch);
-        Ok(())
-    }
-}
-
 pub(super) async fn backup(it: &Caller) -> Outcome {
     let backup = it.node().backup().map_err(|why| match why {
         BackupError::Unavailable(why) => it.unread(&why),
@@ -91,10 +74,11 @@ pub(super) async fn backup(it: &Caller) -> Outcome {
         info.last.index >= committed,
         "a backup lacks entry {committed}, which was committed before the call"
     );
-    let mut storage = Restored::default();
+    let mut storage = SharedStorage::default();
     let restored = backup::restore(backup, &mut storage, 1).expect("a backup can be restored");
     assert_eq!(restored, info, "a backup describes its content");
-    let mut snapshot = storage.0.snapshot.expect("a backup has a snapshot");
+    let snapshot = storage.stored().snapshot.take();
+    let mut snapshot = snapshot.expect("a backup has a snapshot");
     assert!(snapshot.last > info.last, "a new cluster skips indexes");
     snapshot.last = info.last;
     it.scene.world.check_commands(&snapshot);

@@ -1,13 +1,13 @@
 //! The checks of a configuration, of a start, of a change of the members and of a transfer.
 
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use biglock::raft::{Raft, StepContext, TransferRefused};
 use biglock::{
-    Batch, Change, Clock, Config, Entry, Inbox, Member, Members, Message, Node, NodeId, Outside,
-    Payload, StartError, Storage, StorageError, Stored, Time, Transport, TransportError,
+    Change, Clock, Config, Entry, Member, Members, Node, NodeId, Outside, Payload, StartError,
+    Stored, Time,
 };
+use biglock_doubles::{HookedTransport, SharedStorage};
 
 use super::SEQUENTIAL;
 use crate::harness::Model;
@@ -98,37 +98,6 @@ fn configurations(world: &World) {
     }
 }
 
-/// A storage that outlasts its node.
-struct Kept(Arc<Mutex<Stored>>);
-
-impl Storage for Kept {
-    fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
-        Ok(self.0.lock().expect("no panic").clone())
-    }
-
-    fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {
-        self.0.lock().expect("no panic").apply(batch);
-        Ok(())
-    }
-}
-
-/// A transport with this largest message.
-struct Limited(usize);
-
-impl Transport for Limited {
-    fn start(&self, _: Inbox) -> Result<(), TransportError> {
-        Ok(())
-    }
-
-    fn max_payload(&self) -> usize {
-        self.0
-    }
-
-    fn send(&self, _: &Outside, _: &[Message]) {}
-
-    fn stop(&self, _: &Outside) {}
-}
-
 /// Starts node 1 with these members, or as a joining node. Returns the members that it then has.
 fn start(stored: &mut Stored, told: &[u64], max_payload: usize) -> Result<Members, StartError> {
     let mut config = match told {
@@ -136,9 +105,10 @@ fn start(stored: &mut Stored, told: &[u64], max_payload: usize) -> Result<Member
         _ => Config::new(1, told.iter().copied()),
     };
     config.clock = Clock::manual();
-    let kept = Arc::new(Mutex::new(stored.clone()));
-    let node = Node::assemble(config, Kept(kept.clone()), Limited(max_payload), (), None);
-    *stored = kept.lock().expect("no panic").clone();
+    let storage = SharedStorage::new(stored.clone());
+    let transport = HookedTransport::unconnected().with_max_payload(max_payload);
+    let node = Node::assemble(config, storage.clone(), transport, (), None);
+    *stored = storage.stored().clone();
     let outside = &mut Outside::claim("operator");
     let members = (node?.monitor()).enter(outside, "read", |state| state.raft.members().clone());
     Ok(members)
