@@ -11,7 +11,7 @@ use biglock::{Clock, Outside, Time};
 use biglock_doubles::watchdog;
 
 /// How long a test waits for an event before it fails.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Two numbers, with an audience each. For the second audience, time alone may change something.
 #[derive(Default)]
@@ -98,7 +98,7 @@ fn wakes_of(
     let monitor = watchdog::monitor(Monitor::with_clock(Two::default(), Clock::manual()));
     for &side in asleep {
         sleeper(&monitor, &sender, side, until);
-        assert_eq!(checks.recv_timeout(PATIENCE), Ok((side, 0)));
+        assert_eq!(checks.recv_timeout(TIMEOUT), Ok((side, 0)));
     }
     let mut outside = Outside::claim("test");
     // All threads sleep when this one has the lock.
@@ -118,7 +118,7 @@ fn wakes_of(
 }
 
 fn next_check(checks: &Receiver<Checked>, round: u64) -> Side {
-    let (side, when) = checks.recv_timeout(PATIENCE).expect("a thread wakes");
+    let (side, when) = checks.recv_timeout(TIMEOUT).expect("a thread wakes");
     assert_eq!(when, round, "{side:?} was woken too");
     side
 }
@@ -229,7 +229,7 @@ fn a_change_back_after_a_wait_is_a_change() {
         });
     };
     thread::Builder::new().spawn(change_back).expect("a thread");
-    assert_eq!(checks.recv_timeout(PATIENCE), Ok("changer"));
+    assert_eq!(checks.recv_timeout(TIMEOUT), Ok("changer"));
     let mut outside = Outside::claim("test");
     monitor.enter(&mut outside, "change", |two| two.right = 1);
     let sleeper = monitor.clone();
@@ -245,11 +245,11 @@ fn a_change_back_after_a_wait_is_a_change() {
         });
     };
     thread::Builder::new().spawn(wait).expect("a thread");
-    assert_eq!(checks.recv_timeout(PATIENCE), Ok("sleeper"));
+    assert_eq!(checks.recv_timeout(TIMEOUT), Ok("sleeper"));
     monitor.enter(&mut outside, "give the sign", |two| two.left = 1);
-    assert_eq!(checks.recv_timeout(PATIENCE), Ok("changer"));
+    assert_eq!(checks.recv_timeout(TIMEOUT), Ok("changer"));
     assert_eq!(
-        checks.recv_timeout(PATIENCE),
+        checks.recv_timeout(TIMEOUT),
         Ok("woken"),
         "a thread wakes when a change is reverted"
     );

@@ -11,7 +11,7 @@ use biglock::{Clock, Outside, Time};
 use biglock_doubles::watchdog;
 
 /// How long a test waits for an event before it fails.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Some numbers. Waiting threads observe two of them.
 #[derive(Debug, Default)]
@@ -82,7 +82,7 @@ fn watched() -> (Arc<Monitor<Numbers>>, Receiver<Event>) {
 fn until(events: &Receiver<Event>, thread: &str, fits: impl Fn(Step) -> bool) {
     loop {
         let event = events
-            .recv_timeout(PATIENCE)
+            .recv_timeout(TIMEOUT)
             .unwrap_or_else(|e| panic!("{thread}: {e}"));
         if event.0 == thread && fits(event.2) {
             return;
@@ -182,11 +182,11 @@ fn a_change_before_a_wait_wakes_the_others() {
             WaitState::Ready(numbers.seen)
         }
     });
-    assert_eq!(first.recv_timeout(PATIENCE), Ok(1));
+    assert_eq!(first.recv_timeout(TIMEOUT), Ok(1));
     monitor.enter(&mut Outside::claim("test"), "act", |numbers| {
         numbers.seen = 2
     });
-    assert_eq!(second.recv_timeout(PATIENCE), Ok(2));
+    assert_eq!(second.recv_timeout(TIMEOUT), Ok(2));
 }
 
 /// After a wait, the state is compared with that at the wake-up. Other threads have broadcast their
@@ -201,7 +201,7 @@ fn a_waiter_that_changes_nothing_does_not_broadcast() {
     monitor.enter(&mut Outside::claim("test"), "act", |numbers| {
         numbers.seen = 1
     });
-    waiting.recv_timeout(PATIENCE).unwrap();
+    waiting.recv_timeout(TIMEOUT).unwrap();
     let left = |event: &Event| event.0 == "waiter" && matches!(event.2, Step::Left(_));
     let left: Vec<Event> = events.try_iter().filter(left).collect();
     assert_eq!(
@@ -225,7 +225,7 @@ fn all_waiters_wake() {
         numbers.seen = 5
     });
     for waiting in waiting {
-        assert_eq!(waiting.recv_timeout(PATIENCE), Ok(5));
+        assert_eq!(waiting.recv_timeout(TIMEOUT), Ok(5));
     }
 }
 
@@ -252,7 +252,7 @@ fn a_waiter_tolerates_spurious_wake_ups() {
     assert!(waiting.try_recv().is_err());
     monitor.enter(&mut outside, "act", |numbers| numbers.seen = 3);
     assert_eq!(
-        waiting.recv_timeout(PATIENCE),
+        waiting.recv_timeout(TIMEOUT),
         Ok(6),
         "one check each, and no more"
     );
@@ -275,7 +275,7 @@ fn a_deadline_ends_a_wait_by_the_clock_and_not_before() {
     until(&events, "waiter", sleeps);
     assert!(waiting.try_recv().is_err());
     monitor.tick(&mut outside, by);
-    assert_eq!(waiting.recv_timeout(PATIENCE), Ok(by));
+    assert_eq!(waiting.recv_timeout(TIMEOUT), Ok(by));
     monitor.tick(&mut outside, Time::ZERO);
     assert_eq!(monitor.clock().now(), by, "the clock never goes back");
 }
@@ -309,7 +309,7 @@ fn the_machines_clock_cannot_be_set() {
     let panic = catch_unwind(AssertUnwindSafe(tick)).expect_err("it panics");
     let text = panic.downcast_ref::<&str>().copied().unwrap_or_default();
     assert!(text.contains("cannot be set"), "{text}");
-    let gave_up = monitor.enter(&mut outside, "look", |numbers| numbers.gave_up);
+    let gave_up = monitor.enter(&mut outside, "inspect", |numbers| numbers.gave_up);
     assert_eq!(gave_up, None);
 }
 
@@ -359,9 +359,9 @@ fn a_section_that_panics_gives_up_and_wakes_everyone() {
             );
         }
         for waiting in waiting {
-            assert_eq!(waiting.recv_timeout(PATIENCE), Ok("break things"));
+            assert_eq!(waiting.recv_timeout(TIMEOUT), Ok("break things"));
         }
-        let gave_up = monitor.enter(&mut Outside::claim("test"), "look", |numbers| {
+        let gave_up = monitor.enter(&mut Outside::claim("test"), "inspect", |numbers| {
             numbers.gave_up
         });
         assert_eq!(
@@ -384,10 +384,10 @@ fn the_result_of_a_broken_section_is_dropped_without_the_lock() {
     struct NeedsTheLock(Arc<Monitor<Numbers>>, Sender<Option<&'static str>>);
     impl Drop for NeedsTheLock {
         fn drop(&mut self) {
-            let look = |numbers: &mut Section<'_, Numbers>| numbers.gave_up;
+            let read = |numbers: &mut Section<'_, Numbers>| numbers.gave_up;
             let _ = self
                 .1
-                .send(self.0.enter(&mut Outside::claim("drop"), "look", look));
+                .send(self.0.enter(&mut Outside::claim("drop"), "inspect", read));
         }
     }
     let (monitor, _events) = watched();
@@ -400,7 +400,7 @@ fn the_result_of_a_broken_section_is_dropped_without_the_lock() {
         })
     };
     let _ = thread::Builder::new().spawn(run).expect("a thread");
-    assert_eq!(dropped.recv_timeout(PATIENCE), Ok(Some("break things")));
+    assert_eq!(dropped.recv_timeout(TIMEOUT), Ok(Some("break things")));
 }
 
 fn shown(monitor: &Monitor<Numbers>, thread: &str) -> Vec<Activity> {
@@ -422,9 +422,9 @@ fn the_board_shows_what_each_thread_waits_for() {
     });
     let mut outside = Outside::claim("test");
     // The waiting thread sleeps when this one has the lock.
-    monitor.enter(&mut outside, "look", |_| {
+    monitor.enter(&mut outside, "inspect", |_| {
         assert_eq!(shown(&monitor, "waiter"), [Activity::WaitsFor("a sign")]);
-        assert_eq!(shown(&monitor, "test"), [Activity::Inside("look")]);
+        assert_eq!(shown(&monitor, "test"), [Activity::Inside("inspect")]);
 
         let (sender, received) = channel();
         let other = monitor.clone();
@@ -440,9 +440,9 @@ fn the_board_shows_what_each_thread_waits_for() {
         );
         assert!(received.try_recv().is_err(), "it does not get it meanwhile");
     });
-    assert_eq!(shown(&monitor, "test"), [Activity::OutsideAfter("look")]);
+    assert_eq!(shown(&monitor, "test"), [Activity::OutsideAfter("inspect")]);
     monitor.enter(&mut outside, "act", |numbers| numbers.seen = 1);
-    waiting.recv_timeout(PATIENCE).unwrap();
+    waiting.recv_timeout(TIMEOUT).unwrap();
     assert_eq!(shown(&monitor, "waiter"), [Activity::OutsideAfter("wait")]);
 }
 
@@ -501,7 +501,7 @@ fn the_observer_sees_which_threads_wake() {
         numbers.seen = 2;
     });
     until(&events, "test", wakes);
-    result.recv_timeout(PATIENCE).expect("it is two");
+    result.recv_timeout(TIMEOUT).expect("it is two");
     // No thread sleeps any more.
     monitor.enter(&mut Outside::claim("test"), "act", |numbers| {
         numbers.seen = 3;

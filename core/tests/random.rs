@@ -82,8 +82,8 @@ fn observable(shared: &NodeState, who: WaiterKind, ballot: Option<&Ballot>) -> S
         WaiterKind::Apply => format!("{} {stopped}", shared.has_apply_work()),
         WaiterKind::Snapshot => format!("{} {stopped}", shared.has_frozen()),
         WaiterKind::Transfer => {
-            let (pieces, sends) = (shared.has_pieces(), shared.sends_snapshots());
-            format!("{pieces} {sends} {stopped}")
+            let (chunks, sends) = (shared.has_pieces(), shared.sends_snapshots());
+            format!("{chunks} {sends} {stopped}")
         }
         WaiterKind::Callers => format!("{:?} {stopped}", shared.leadership()),
     }
@@ -118,7 +118,7 @@ fn any_body(random: &mut fastrand::Rng, raft: &Raft) -> Body {
     };
     match random.u32(..9) {
         8 => Body::InstallSnapshot {
-            chunk: piece(end.index + 1, raft.term(), random),
+            chunk: chunk_of(end.index + 1, raft.term(), random),
             beat,
         },
         0 => Body::PreVote { attempt, last: end },
@@ -143,8 +143,8 @@ fn any_body(random: &mut fastrand::Rng, raft: &Raft) -> Body {
     }
 }
 
-/// The first or the second of two pieces of a snapshot.
-fn piece(index: u64, term: Term, random: &mut fastrand::Rng) -> Chunk {
+/// The first or the second of two chunks of a snapshot.
+fn chunk_of(index: u64, term: Term, random: &mut fastrand::Rng) -> Chunk {
     let last = Position { term, index };
     let second = random.bool();
     let head = SnapshotHead {
@@ -249,8 +249,8 @@ fn others_act(shared: &mut NodeState, now: Time, random: &mut fastrand::Rng) {
         }
         55..60 => shared.upkeep(now),
         60..65 => {
-            let tell = Responder::call(|_, _| {});
-            let _ = shared.propose(now, [(command(&[0; 40]), tell)]);
+            let responder = Responder::call(|_, _| {});
+            let _ = shared.propose(now, [(command(&[0; 40]), responder)]);
         }
         65..69 => drop(shared.read(now, Responder::call(|_, _| {}))),
         69..71 => drop(shared.want_snapshot(Responder::call(|_, _| {}))),
@@ -271,8 +271,8 @@ fn others_act(shared: &mut NodeState, now: Time, random: &mut fastrand::Rng) {
             if let Some(frozen) = shared.take_frozen() {
                 shared.finish_snapshot(now, frozen.head.clone(), Ok(100));
             }
-            for piece in shared.take_pieces().to_store {
-                shared.finish_piece(now, &piece.so_far, piece.bytes.len(), Ok(()));
+            for chunk in shared.take_pieces().to_store {
+                shared.finish_piece(now, &chunk.so_far, chunk.bytes.len(), Ok(()));
             }
         }
         _ if random.u32(..5) == 0 => shared.stop(Stopped::Shutdown),

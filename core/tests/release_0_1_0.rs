@@ -67,7 +67,7 @@ fn of_answer(answer: AppendResult) -> u64 {
     match answer {
         AppendResult::Matched(index) => index,
         AppendResult::Conflict(Conflict { prev, term, first }) => {
-            prev + first + term.map_or(0, |it| it.0)
+            prev + first + term.map_or(0, |term| term.0)
         }
         AppendResult::Stale => 0,
     }
@@ -107,7 +107,9 @@ fn of_command(command: &Command) -> &str {
 
 fn of_value(reply: &Reply) -> usize {
     match reply {
-        Reply::Value(value) | Reply::Mismatch(value) => value.as_ref().map_or(0, |it| it.len()),
+        Reply::Value(value) | Reply::Mismatch(value) => {
+            value.as_ref().map_or(0, |value| value.len())
+        }
         Reply::Done | Reply::Malformed => 0,
     }
 }

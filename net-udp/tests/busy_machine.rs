@@ -143,7 +143,7 @@ fn a_living_leader_is_never_taken_for_ended() {
         let metrics = node.metrics();
         assert_eq!(
             metrics.leader_ends_reported, 0,
-            "node {id} was told that its leader has ended, and lost {} leaders",
+            "node {id} was notified that its leader has ended, and lost {} leaders",
             metrics.leaders_lost
         );
     }

@@ -218,7 +218,9 @@ fn a_session_exists_only_in_the_cluster_that_opened_it() {
     let child = restored(&bytes_of(&one));
 
     let clusters = [first, one, other, child];
-    let mut sessions = clusters.each_ref().map(|it| open_sessions(it).to_vec());
+    let mut sessions = clusters
+        .each_ref()
+        .map(|cluster| open_sessions(cluster).to_vec());
     sessions[0].extend(in_backup);
     sessions[1].extend(in_later_backup);
     for (cluster, node) in clusters.iter().enumerate() {

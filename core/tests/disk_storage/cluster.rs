@@ -10,7 +10,7 @@ use biglock_doubles::watchdog::start_node;
 use crate::folder;
 
 /// How long the test waits for an event before it fails.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Member {
     node: Node,
@@ -41,7 +41,7 @@ fn put(members: &[Member], away: usize, key: &str, value: &str) {
         {
             return;
         }
-        asked.wait_for_change(known, Some(PATIENCE)).unwrap();
+        asked.wait_for_change(known, Some(TIMEOUT)).unwrap();
     }
     panic!("no leader accepts {key}");
 }
@@ -65,7 +65,7 @@ fn a_node_that_returns_gets_what_it_missed() {
         members[away] = start(away as u64 + 1);
         let back = &members[away];
         while back.node.read_barrier().is_err() {
-            back.node.wait_for_leader(PATIENCE).unwrap();
+            back.node.wait_for_leader(TIMEOUT).unwrap();
         }
         for (key, value) in &written {
             let found = back.state.get(key);

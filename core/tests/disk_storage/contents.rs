@@ -250,11 +250,11 @@ fn a_node_restarts_in_its_term() {
         let transport = LocalNetwork::new().transport(1);
         start_node(Config::new(1, [1]), open(folder.path(), 1), transport, ()).unwrap()
     };
-    let patience = std::time::Duration::from_secs(30);
+    let timeout = std::time::Duration::from_secs(30);
     let node = start();
-    let first = node.wait_for_leader(patience).unwrap().term;
+    let first = node.wait_for_leader(timeout).unwrap().term;
     node.shutdown().unwrap();
     let node = start();
     assert!(node.status().term >= first);
-    assert!(node.wait_for_leader(patience).unwrap().term > first);
+    assert!(node.wait_for_leader(timeout).unwrap().term > first);
 }

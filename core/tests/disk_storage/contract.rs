@@ -116,7 +116,7 @@ impl Storage for Faulty {
             KeepsOldVotes => new.voted_for = new.voted_for.or(old.voted_for),
             ForgetsTerms => new.term = old.term,
             OverwritesFounders => tables.head.founders = Option::None,
-            IgnoresEmptySuffixes => drop(batch.log.take_if(|it| it.entries.is_empty())),
+            IgnoresEmptySuffixes => drop(batch.log.take_if(|suffix| suffix.entries.is_empty())),
             ForgetsSnapshots => batch.snapshot = Option::None,
             KeepsTheFirstSnapshot if tables.head.snapshot.is_some() => {
                 batch.snapshot = Option::None

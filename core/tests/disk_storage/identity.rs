@@ -16,7 +16,7 @@ use biglock_doubles::watchdog::start_node;
 use crate::folder;
 
 const FILE: &str = "identity.biglock";
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn identity(storage: &mut DiskStorage) -> Result<Identity, StorageError> {
     let identity = storage.identity(&Outside::claim("test"))?;
@@ -112,12 +112,7 @@ fn a_node_that_lost_its_folder_is_refused_and_both_sides_say_why() {
     let (network, folder) = (LocalNetwork::new(), folder());
     let start = |id: u64| start(&network, folder.path(), id);
     let mut nodes: Vec<(Node, KvStore)> = (1..=3).map(start).collect();
-    let leader = nodes[0]
-        .0
-        .wait_for_leader(PATIENCE)
-        .unwrap()
-        .leader
-        .unwrap();
+    let leader = nodes[0].0.wait_for_leader(TIMEOUT).unwrap().leader.unwrap();
     let put = |node: &Node, value: &str| {
         node.propose(Command::put("key", value.to_owned()))
             .unwrap()

@@ -12,7 +12,7 @@ use biglock_doubles::watchdog::start_node;
 use crate::{FILE, folder};
 
 /// How long the test waits for an event before it fails.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 const KEYS: usize = 12;
 
@@ -36,7 +36,7 @@ fn start(network: &LocalNetwork, mut config: Config, folder: &Path) -> (Node, Kv
 /// A cluster of one with more entries than it keeps in memory.
 fn filled(network: &LocalNetwork, folder: &Path) -> Node {
     let (node, _) = start(network, Config::new(1, [1]), folder);
-    node.wait_for_leader(PATIENCE).unwrap();
+    node.wait_for_leader(TIMEOUT).unwrap();
     for key in 0..KEYS {
         let proposal = node.propose(Command::put(key.to_string(), value()));
         proposal.unwrap().wait().unwrap();
@@ -58,7 +58,11 @@ fn flip(folder: &Path, prefix: &str) -> PathBuf {
 
 fn assert_has_all(state: &KvStore) {
     for key in 0..KEYS {
-        assert!(state.get(&key.to_string()).is_some_and(|it| it == value()));
+        assert!(
+            state
+                .get(&key.to_string())
+                .is_some_and(|found| found == value())
+        );
     }
 }
 
@@ -71,7 +75,7 @@ fn check_replacement(network: &LocalNetwork, leader: Node, folder: &Path, damage
         .change_members(&Change::AddLearner { id, address })
         .unwrap();
     let goal = leader.status().applied_index;
-    learner.wait_for_applied(goal, PATIENCE).unwrap();
+    learner.wait_for_applied(goal, TIMEOUT).unwrap();
     assert_has_all(&state);
     assert!(leader.metrics().disk_failed_reads > 0);
     // It returns when the latest snapshot is durable.
@@ -81,7 +85,7 @@ fn check_replacement(network: &LocalNetwork, leader: Node, folder: &Path, damage
     assert!(!damaged.exists());
 
     let (leader, state) = start(network, Config::new(1, [1]), folder);
-    leader.wait_for_applied(goal, PATIENCE).unwrap();
+    leader.wait_for_applied(goal, TIMEOUT).unwrap();
     assert_has_all(&state);
 }
 

@@ -16,7 +16,7 @@ fn damage(file: &Path, text: &str) {
     let mut bytes = fs::read(file).unwrap();
     let at = bytes
         .windows(text.len())
-        .position(|it| it == text.as_bytes());
+        .position(|window| window == text.as_bytes());
     bytes[at.unwrap()] ^= 1;
     fs::write(file, bytes).unwrap();
 }

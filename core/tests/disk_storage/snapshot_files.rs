@@ -38,7 +38,7 @@ fn with_files(log: &SharedStorage, folder: &Path) -> WithSnapshotFiles<SharedSto
 fn snapshot_files(folder: &Path) -> usize {
     let names = fs::read_dir(folder)
         .unwrap()
-        .map(|it| it.unwrap().file_name());
+        .map(|entry| entry.unwrap().file_name());
     names.filter(|name| name != "lock").count()
 }
 
@@ -65,7 +65,9 @@ fn a_folder_that_does_not_fit_is_refused_and_keeps_its_files() {
     let [own, empty, disk] = ["own", "empty", "disk"].map(|name| root.path().join(name));
     let refusal = |log: &SharedStorage, folder: &Path| {
         let opened = WithSnapshotFiles::open(log.clone(), folder);
-        let ran = opened.map_err(StartError::from).and_then(|it| run(it, "x"));
+        let ran = opened
+            .map_err(StartError::from)
+            .and_then(|storage| run(storage, "x"));
         ran.unwrap_err().to_string()
     };
     run(with_files(&log, &own), "a").unwrap();

@@ -13,9 +13,9 @@ use crate::SAMPLES;
 /// The batches that a release wrote, with their bytes.
 fn batches(release: &str) -> Vec<(Batch, Vec<u8>)> {
     let samples = samples(SAMPLES).into_iter();
-    let of_release = samples.filter(|it| (it.name, it.releases) == ("Batch", release));
+    let of_release = samples.filter(|sample| (sample.name, sample.releases) == ("Batch", release));
     let batches: Vec<_> = of_release
-        .map(|it| (serde_json::from_str(it.json).unwrap(), it.bytes))
+        .map(|sample| (serde_json::from_str(sample.json).unwrap(), sample.bytes))
         .collect();
     assert!(batches.len() > 4);
     batches

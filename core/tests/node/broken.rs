@@ -62,7 +62,7 @@ fn a_broken_invariant_panics_in_one_thread_only() {
     let enter = |body: fn(&mut NodeState)| {
         catch_unwind(AssertUnwindSafe(|| {
             let mut outside = Outside::claim("test");
-            monitor.enter(&mut outside, "look", |section| {
+            monitor.enter(&mut outside, "inspect", |section| {
                 body(section);
                 section.stopped().cloned()
             })

@@ -8,7 +8,7 @@ use biglock::raft::{AppendResult, Body};
 use biglock::{ConfirmError, MemoryStorage, NodeId, Stopped, Term};
 
 use crate::harness::{
-    Bench, Keeper, PATIENCE, Word, append, begin, bench, bench_with, ends, heartbeat,
+    Bench, Keeper, Release, TIMEOUT, append, begin, bench, bench_with, ends, heartbeat,
     leader_of_three, matched,
 };
 
@@ -18,11 +18,11 @@ fn poll<F: Future + Unpin>(future: &mut F) -> Poll<F::Output> {
 
 /// The reply to the latest message that the leader has sent, from a log that ends at `index`.
 fn latest_reply(bench: &Bench, index: u64) -> Body {
-    let beats = bench.sent.try_iter().filter_map(|sent| match sent.body {
+    let rounds = bench.sent.try_iter().filter_map(|sent| match sent.body {
         Body::AppendEntries { beat, .. } => Some(beat),
         _ => None,
     });
-    let beat = beats.max().expect("a round has begun");
+    let beat = rounds.max().expect("a round has begun");
     let answer = AppendResult::Matched(index);
     Body::AppendReply { beat, answer }
 }
@@ -101,15 +101,15 @@ fn a_lease_confirms_nothing_and_serves_reads_again_afterwards() {
 
 #[test]
 fn a_confirmation_waits_for_the_state_machine() {
-    let (keeper, kept, applying, go) = Keeper::gated();
+    let (keeper, kept, applying, go) = Keeper::blocking();
     let bench = leader_of_three(MemoryStorage::new(), keeper);
     let proposal = bench.node.propose("step 1").unwrap();
     bench.deliver(2, 1, matched(proposal.index()));
-    applying.recv_timeout(PATIENCE).unwrap();
+    applying.recv_timeout(TIMEOUT).unwrap();
     let mut confirmation = bench.node.confirm_leadership_async();
     bench.deliver(2, 1, latest_reply(&bench, 2));
     assert!(poll(&mut confirmation).is_pending());
-    go.send(Word::Done).unwrap();
+    go.send(Release::Done).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let token = ends("a confirmation", || runtime.unwrap().block_on(confirmation));
     assert_eq!((token.unwrap(), kept.all().len()), (Term(1), 1));

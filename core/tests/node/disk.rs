@@ -11,7 +11,7 @@ use biglock::{
 use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{
-    PATIENCE, Word, append, begin, bench_with, blocking_storage, change, config, deliver, ends,
+    Release, TIMEOUT, append, begin, bench_with, blocking_storage, change, config, deliver, ends,
     heartbeat, leader, matched, request_vote, tick,
 };
 
@@ -26,13 +26,13 @@ fn vote(term: u64, id: u64) -> HardState {
 
 #[test]
 fn a_vote_leaves_only_when_it_is_durable() {
-    let (gate, asked, word) = blocking_storage();
-    let bench = bench_with(3, gate, |_| {});
+    let (storage, asked, release) = blocking_storage();
+    let bench = bench_with(3, storage, |_| {});
     let inbox = bench.wire.inbox();
     let voting = begin("vote", move || deliver(&inbox, 2, 1, request_vote()));
-    assert_eq!(asked.recv_timeout(PATIENCE).unwrap(), vote(1, 2));
+    assert_eq!(asked.recv_timeout(TIMEOUT).unwrap(), vote(1, 2));
     assert!(bench.sent.try_recv().is_err(), "nothing is sent before");
-    word.send(Word::Done).unwrap();
+    release.send(Release::Done).unwrap();
     voting.result();
     let reply = bench.next_sent();
     assert_eq!((reply.to, reply.body.name()), (NodeId(2), "VoteReply"));
@@ -43,8 +43,8 @@ fn a_vote_leaves_only_when_it_is_durable() {
 /// sees the effect of the ones before it.
 #[test]
 fn messages_that_arrive_together_share_a_write_and_an_answer() {
-    let (gate, asked, word) = blocking_storage();
-    let bench = bench_with(3, gate, |_| {});
+    let (storage, asked, release) = blocking_storage();
+    let bench = bench_with(3, storage, |_| {});
     let inbox = bench.wire.inbox();
     let message = |body| Message {
         from: NodeId(2),
@@ -52,13 +52,13 @@ fn messages_that_arrive_together_share_a_write_and_an_answer() {
         term: Term(1),
         body,
     };
-    let news = [append(0, 0, &[1, 1], 0), append(2, 1, &[1], 2)].map(message);
+    let appends = [append(0, 0, &[1, 1], 0), append(2, 1, &[1], 2)].map(message);
     let receiving = begin("receive", move || {
-        inbox.deliver_all(&mut Outside::claim("test"), news.into());
+        inbox.deliver_all(&mut Outside::claim("test"), appends.into());
     });
     // The term and all three entries, and no other write after them.
-    asked.recv_timeout(PATIENCE).unwrap();
-    word.send(Word::Done).unwrap();
+    asked.recv_timeout(TIMEOUT).unwrap();
+    release.send(Release::Done).unwrap();
     receiving.result();
     let answer = bench.next_sent();
     assert_eq!(answer.body, matched(3), "{answer:?}");
@@ -71,11 +71,11 @@ fn messages_that_arrive_together_share_a_write_and_an_answer() {
 /// durable.
 #[test]
 fn a_stuck_disk_blocks_only_one_thread() {
-    let (gate, asked, word) = blocking_storage();
-    let bench = bench_with(3, gate, |_| {});
+    let (storage, asked, release) = blocking_storage();
+    let bench = bench_with(3, storage, |_| {});
     let inbox = bench.wire.inbox();
     let voting = begin("vote", move || deliver(&inbox, 2, 1, request_vote()));
-    asked.recv_timeout(PATIENCE).unwrap();
+    asked.recv_timeout(TIMEOUT).unwrap();
 
     let node = bench.node.clone();
     let status = ends("status", move || node.status());
@@ -87,7 +87,7 @@ fn a_stuck_disk_blocks_only_one_thread() {
     assert_eq!(leader(&bench.node).unwrap().leader, Some(NodeId(2)));
     assert!(bench.sent.try_recv().is_err(), "but no answer leaves");
 
-    word.send(Word::Done).unwrap();
+    release.send(Release::Done).unwrap();
     voting.result();
     let names = [bench.next_sent().body.name(), bench.next_sent().body.name()];
     assert_eq!(names, ["VoteReply", "AppendReply"], "in order");
@@ -97,20 +97,20 @@ fn a_stuck_disk_blocks_only_one_thread() {
 /// writer, the writes are in order, and the latest one includes the others.
 #[test]
 fn there_is_one_writer_and_it_writes_the_latest() {
-    let (gate, asked, word) = blocking_storage();
-    let bench = bench_with(3, gate, |_| {});
+    let (storage, asked, release) = blocking_storage();
+    let bench = bench_with(3, storage, |_| {});
     let inbox = bench.wire.inbox();
     let voting = begin("vote", move || deliver(&inbox, 2, 1, request_vote()));
-    assert_eq!(asked.recv_timeout(PATIENCE).unwrap(), vote(1, 2));
+    assert_eq!(asked.recv_timeout(TIMEOUT).unwrap(), vote(1, 2));
     for term in 2..=5 {
         let inbox = bench.wire.inbox();
         ends("vote", move || deliver(&inbox, 3, term, request_vote()));
     }
     assert!(asked.try_recv().is_err(), "one at a time");
-    word.send(Word::Done).unwrap();
-    assert_eq!(asked.recv_timeout(PATIENCE).unwrap(), vote(5, 3));
+    release.send(Release::Done).unwrap();
+    assert_eq!(asked.recv_timeout(TIMEOUT).unwrap(), vote(5, 3));
     assert!(bench.sent.try_recv().is_err(), "the latest is not durable");
-    word.send(Word::Done).unwrap();
+    release.send(Release::Done).unwrap();
     voting.result();
     let reply = bench.next_sent();
     assert_eq!((reply.to, reply.term), (NodeId(3), Term(5)));
@@ -122,12 +122,12 @@ fn there_is_one_writer_and_it_writes_the_latest() {
 
 #[test]
 fn a_write_that_fails_stops_the_node_and_is_not_tried_again() {
-    let (gate, asked, word) = blocking_storage();
-    let bench = bench_with(3, gate, |_| {});
+    let (storage, asked, release) = blocking_storage();
+    let bench = bench_with(3, storage, |_| {});
     let node = bench.node.clone();
     let waiting = begin("wait", move || node.wait_for_leader(SOON));
     bench.until_watches("caller");
-    word.send(Word::Fail).unwrap();
+    release.send(Release::Fail).unwrap();
     bench.deliver(2, 1, request_vote());
     let Err(WaitError::Stopped(Stopped::Storage(error))) = waiting.result() else {
         panic!("the waiting caller gets the reason");
@@ -138,7 +138,7 @@ fn a_write_that_fails_stops_the_node_and_is_not_tried_again() {
     };
     assert!(why.contains("the disk is on fire"), "{why}");
 
-    asked.recv_timeout(PATIENCE).unwrap();
+    asked.recv_timeout(TIMEOUT).unwrap();
     bench.deliver(3, 9, request_vote());
     bench.deliver(3, 9, heartbeat());
     bench.tick(10_000);
@@ -155,9 +155,9 @@ fn a_write_that_fails_stops_the_node_and_is_not_tried_again() {
 /// A candidate whose own vote cannot be written sends no requests.
 #[test]
 fn a_candidate_whose_write_fails_requests_no_votes() {
-    let (gate, _asked, word) = blocking_storage();
-    let bench = bench_with(3, gate, |config| config.pre_vote = false);
-    word.send(Word::Fail).unwrap();
+    let (storage, _asked, release) = blocking_storage();
+    let bench = bench_with(3, storage, |config| config.pre_vote = false);
+    release.send(Release::Fail).unwrap();
     bench.tick(300);
     let stopped = leader(&bench.node);
     assert!(
@@ -171,10 +171,10 @@ fn a_candidate_whose_write_fails_requests_no_votes() {
 /// accumulate.
 #[test]
 fn a_candidate_with_a_stuck_disk_neither_leads_nor_sends() {
-    let (gate, asked, word) = blocking_storage();
-    let bench = bench_with(1, gate, |_| {});
+    let (storage, asked, release) = blocking_storage();
+    let bench = bench_with(1, storage, |_| {});
     bench.tick(300);
-    assert_eq!(asked.recv_timeout(PATIENCE).unwrap(), vote(1, 1));
+    assert_eq!(asked.recv_timeout(TIMEOUT).unwrap(), vote(1, 1));
     for round in 1..=100 {
         bench.tick(300 + round * 300);
     }
@@ -183,22 +183,22 @@ fn a_candidate_with_a_stuck_disk_neither_leads_nor_sends() {
         (status.role, status.no_leader),
         (RoleKind::Candidate, Some(NoLeader::VoteNotDurable))
     );
-    word.send(Word::Done).unwrap();
+    release.send(Release::Done).unwrap();
     assert_eq!(leader(&bench.node).unwrap().term, Term(1));
     // The no-op at the start of its term may be written too.
-    drop(word);
+    drop(release);
 }
 
 #[test]
 fn a_storage_that_panics_stops_the_node() {
-    let (gate, _asked, word) = blocking_storage();
-    let bench = bench_with(1, gate, |_| {});
+    let (storage, _asked, release) = blocking_storage();
+    let bench = bench_with(1, storage, |_| {});
     let node = bench.node.clone();
     let waiting = begin("wait", move || {
         node.wait_for_change(Default::default(), None)
     });
     bench.until_watches("caller");
-    word.send(Word::Panic).unwrap();
+    release.send(Release::Panic).unwrap();
     // The candidacy begins a term, which is a change. The waiting thread may see that first.
     bench.tick(300);
     let mut seen = waiting.result();

@@ -16,8 +16,8 @@ use biglock_doubles::SharedStorage;
 use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{
-    PATIENCE, Wire, append, begin, bench, config, deliver, ends, heartbeat, leader,
-    leader_of_three, matched, tick,
+    TIMEOUT, Wire, append, begin, bench, config, deliver, ends, heartbeat, leader, leader_of_three,
+    matched, tick,
 };
 
 #[test]
@@ -79,7 +79,7 @@ fn a_transport_and_a_storage_may_be_behind_a_pointer() {
 fn a_receiver_that_panics_stops_the_node() {
     let bench = bench(3);
     let node = bench.node.clone();
-    let waiting = begin("wait", move || node.wait_for_leader(PATIENCE));
+    let waiting = begin("wait", move || node.wait_for_leader(TIMEOUT));
     bench.until_watches("caller");
     let inbox = bench.wire.inbox();
     let broken = std::panic::catch_unwind(std::panic::AssertUnwindSafe(move || {
@@ -109,7 +109,7 @@ fn the_transport_receives_the_members() {
     let node = Arc::new(node);
     tick(&node, 300);
     leader(&node).unwrap();
-    assert_eq!(received.recv_timeout(PATIENCE), Ok(vec![1]));
+    assert_eq!(received.recv_timeout(TIMEOUT), Ok(vec![1]));
     // A leader accepts a change of the members once it has committed an entry of its term.
     let there = node.clone();
     ends("read", move || there.read_barrier()).unwrap();
@@ -117,7 +117,7 @@ fn the_transport_receives_the_members() {
         let (id, address) = (NodeId(id), String::new());
         let (there, change) = (node.clone(), Change::AddLearner { id, address });
         ends("add", move || there.change_members(&change)).unwrap();
-        assert_eq!(received.recv_timeout(PATIENCE), Ok(all));
+        assert_eq!(received.recv_timeout(TIMEOUT), Ok(all));
     }
     ends("shutdown", move || node.shutdown()).unwrap();
     assert!(
@@ -171,15 +171,15 @@ fn the_transport_receives_the_members_in_order() {
     let (go, gone) = channel::<()>();
     let lines = crate::log::Lines::default().with_first(move || {
         halts.send(()).expect("the test listens");
-        let _ = gone.recv_timeout(PATIENCE);
+        let _ = gone.recv_timeout(TIMEOUT);
     });
     let there = node.clone();
     let first = begin("the first change", move || {
         tracing::subscriber::with_default(lines, || grow(&there, 1, 4));
     });
-    halted.recv_timeout(PATIENCE).expect("there is a leader");
+    halted.recv_timeout(TIMEOUT).expect("there is a leader");
     grow(&node, 2, 5);
-    assert_eq!(received.recv_timeout(PATIENCE), Ok(vec![1, 2, 3, 4, 5]));
+    assert_eq!(received.recv_timeout(TIMEOUT), Ok(vec![1, 2, 3, 4, 5]));
     drop(go);
     first.result();
     assert!(
@@ -206,11 +206,11 @@ fn an_instant_write_and_apply_are_both_done() {
 fn the_activity_of_each_thread_is_visible() {
     let bench = bench(3);
     let node = bench.node.clone();
-    let waiting = begin("wait", move || node.wait_for_leader(PATIENCE));
+    let waiting = begin("wait", move || node.wait_for_leader(TIMEOUT));
     bench.until_watches("caller");
     // The thread reports this shortly after. A request over the network returns the same.
     let (node, inbox) = (bench.node.clone(), bench.wire.inbox());
-    ends("look", move || {
+    ends("inspect", move || {
         let waits = |one: &ThreadActivity| {
             let waits = Activity::WaitsFor("a change of leadership");
             one.thread == "caller" && one.activity == waits
@@ -249,7 +249,7 @@ fn handles_have_a_debug_format() {
     let put = codec::encode(&Command::put("a", "x"));
     let proposal = bench.node.propose(put).unwrap();
     assert_eq!(format!("{proposal:?}"), "Proposal { .. }");
-    let patience = PATIENCE;
+    let patience = TIMEOUT;
     let call = bench.node.call(SessionRequest::Open { patience }).unwrap();
     assert_eq!(format!("{call:?}"), "SessionCall { .. }");
     assert_eq!(format!("{:?}", bench.node), "Node { .. }");
@@ -267,7 +267,7 @@ fn a_node_alone_leads_by_the_machines_clock() {
     let transport = HookedTransport::unconnected().with_max_payload(MIN_PAYLOAD);
     let node = Arc::new(start_node(config, MemoryStorage::new(), transport, ()).unwrap());
     let there = node.clone();
-    let seen = ends("wait", move || there.wait_for_leader(PATIENCE)).unwrap();
+    let seen = ends("wait", move || there.wait_for_leader(TIMEOUT)).unwrap();
     assert_eq!(seen.leader, Some(NodeId(1)));
     ends("shutdown", move || node.shutdown()).unwrap();
 }

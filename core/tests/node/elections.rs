@@ -9,7 +9,7 @@ use biglock::{Leadership, LocalNetwork, MemoryStorage, Node, NodeId, Outside, Te
 use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{
-    PATIENCE, Wire, begin, bench, bench_with, change, config, deliver, ends, granted, heartbeat,
+    TIMEOUT, Wire, begin, bench, bench_with, change, config, deliver, ends, granted, heartbeat,
     leader, tick,
 };
 
@@ -102,7 +102,7 @@ fn reads_of_two_lives_have_different_numbers() {
         let reader = node.clone();
         let reading = begin("read", move || reader.read_barrier());
         let number = loop {
-            let message = sent.recv_timeout(PATIENCE).expect("it asks");
+            let message = sent.recv_timeout(TIMEOUT).expect("it asks");
             if let Body::ReadIndex { read } = message.body {
                 break read;
             }
@@ -129,7 +129,7 @@ fn waiting_for_a_leader_ends_by_the_clock_and_not_before() {
     let monitor = bench.node.internals().monitor();
     let outside = &mut Outside::claim("test");
     monitor.disturb(outside);
-    let waits = monitor.enter(outside, "look", |state| state.watch_count());
+    let waits = monitor.enter(outside, "inspect", |state| state.watch_count());
     assert_eq!(waits, 1);
     assert!(!waiting.has_ended());
     bench.tick(1000);

@@ -12,7 +12,7 @@ use biglock::{
     Undecided,
 };
 
-use crate::harness::{PATIENCE, add_learner, bench, ends, heartbeat, leader_of_three, matched};
+use crate::harness::{TIMEOUT, add_learner, bench, ends, heartbeat, leader_of_three, matched};
 
 /// A task that waits for a future, without an executor.
 struct Task<T> {
@@ -54,7 +54,7 @@ impl<T> Task<T> {
     /// Polls whenever the task is woken, until the future ends.
     fn result(mut self) -> T {
         loop {
-            let woken = self.woken.recv_timeout(PATIENCE);
+            let woken = self.woken.recv_timeout(TIMEOUT);
             woken.expect("the task is woken");
             if let Poll::Ready(result) = self.poll() {
                 return result;
@@ -82,7 +82,7 @@ fn a_proposal_and_a_wait_for_its_index() {
     applied.result().unwrap();
     assert!(!later.is_woken());
     ended(bench.node.wait_for_applied_async(2)).unwrap();
-    bench.node.wait_for_applied(2, PATIENCE).unwrap();
+    bench.node.wait_for_applied(2, TIMEOUT).unwrap();
 }
 
 #[test]

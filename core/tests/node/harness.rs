@@ -26,7 +26,7 @@ use bytes::Bytes;
 use crate::database::Database;
 
 /// How long a test waits for an event before it fails. Never part of what is tested.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs `body` in its own thread and returns its result. Panics if it does not end.
 pub fn ends<R: Send + 'static>(what: &str, body: impl FnOnce() -> R + Send + 'static) -> R {
@@ -55,7 +55,7 @@ pub struct Begun<R> {
 
 impl<R> Begun<R> {
     pub fn result(self) -> R {
-        let result = self.result.recv_timeout(PATIENCE);
+        let result = self.result.recv_timeout(TIMEOUT);
         result.unwrap_or_else(|e| panic!("\"{}\" does not end: {e}", self.what))
     }
 
@@ -67,7 +67,7 @@ impl<R> Begun<R> {
     /// other threads can follow.
     pub fn result_while(self, mut step: impl FnMut()) -> R {
         let pause = Duration::from_millis(5);
-        for _ in 0..PATIENCE.as_millis() / pause.as_millis() {
+        for _ in 0..TIMEOUT.as_millis() / pause.as_millis() {
             match self.result.recv_timeout(pause) {
                 Ok(result) => return result,
                 Err(_) => step(),
@@ -102,9 +102,9 @@ pub struct Event {
     pub deadline: Option<Time>,
 }
 
-struct Notes(Sender<Event>);
+struct EventSender(Sender<Event>);
 
-impl Observer<NodeState> for Notes {
+impl Observer<NodeState> for EventSender {
     fn observe(
         &self,
         thread: &'static str,
@@ -190,7 +190,7 @@ impl Transport for Wire {
 }
 
 /// How a call ends that waits for the test.
-pub enum Word {
+pub enum Release {
     Done,
     Fail,
     Panic,
@@ -198,28 +198,28 @@ pub enum Word {
 
 /// A storage whose every write waits for the test, the term and vote of each write that begins, and
 /// the channel that lets it continue. When that channel is dropped, it writes at once.
-pub fn blocking_storage() -> (HookedStorage, Receiver<HardState>, Sender<Word>) {
-    let ((began, asked), (word, go)) = (channel(), channel());
+pub fn blocking_storage() -> (HookedStorage, Receiver<HardState>, Sender<Release>) {
+    let ((began, asked), (release, go)) = (channel(), channel());
     let storage = HookedStorage::basic(MemoryStorage::new()).on_write(move |_, _, batch| {
         if batch.founders.is_some() {
             // The node does not run yet.
             return Ok(());
         }
         let _ = began.send(batch.hard_state);
-        match go.recv_timeout(PATIENCE) {
-            Ok(Word::Done) | Err(_) => Ok(()),
-            Ok(Word::Fail) => Err(StorageError::new("the disk is on fire")),
-            Ok(Word::Panic) => panic!("the disk's own code is broken"),
+        match go.recv_timeout(TIMEOUT) {
+            Ok(Release::Done) | Err(_) => Ok(()),
+            Ok(Release::Fail) => Err(StorageError::new("the disk is on fire")),
+            Ok(Release::Panic) => panic!("the disk's own code is broken"),
         }
     });
-    (storage, asked, word)
+    (storage, asked, release)
 }
 
 /// A state machine that keeps every command, and returns the command itself.
 pub struct Keeper {
     kept: Kept,
     /// Receives each command before it is applied, and waits for the test.
-    gate: Option<(Sender<Vec<u8>>, Receiver<Word>)>,
+    blocker: Option<(Sender<Vec<u8>>, Receiver<Release>)>,
     /// Receives the number of commands in each snapshot.
     pub snapshots: Option<Sender<usize>>,
 }
@@ -239,7 +239,7 @@ impl Keeper {
         let kept = Kept::default();
         let keeper = Keeper {
             kept: kept.clone(),
-            gate: None,
+            blocker: None,
             snapshots: None,
         };
         (keeper, kept)
@@ -247,20 +247,20 @@ impl Keeper {
 
     /// A state machine whose every command waits for the test. When the channel is dropped, it
     /// continues.
-    pub fn gated() -> (Keeper, Kept, Receiver<Vec<u8>>, Sender<Word>) {
+    pub fn blocking() -> (Keeper, Kept, Receiver<Vec<u8>>, Sender<Release>) {
         let (mut keeper, kept) = Keeper::new();
         let (began, asked) = channel();
-        let (word, go) = channel();
-        keeper.gate = Some((began, go));
-        (keeper, kept, asked, word)
+        let (release, go) = channel();
+        keeper.blocker = Some((began, go));
+        (keeper, kept, asked, release)
     }
 }
 
 impl StateMachine for Keeper {
     fn apply(&mut self, _: Applied, command: &[u8]) -> Bytes {
-        if let Some((began, go)) = &self.gate {
+        if let Some((began, go)) = &self.blocker {
             let _ = began.send(command.to_vec());
-            if matches!(go.recv_timeout(PATIENCE), Ok(Word::Panic)) {
+            if matches!(go.recv_timeout(TIMEOUT), Ok(Release::Panic)) {
                 panic!("the user's own code is broken");
             }
         }
@@ -356,8 +356,9 @@ pub fn bench_of(
     let raft = Raft::new(at, settings, stored.expect("it can be read"));
     let shared = NodeState::new(raft, Box::new(storage), Box::new(machine), 7);
     let (wire, sent) = Wire::new();
-    let (notes, events) = channel();
-    let monitor = Monitor::with_clock(shared, config.clock).observed_by(Arc::new(Notes(notes)));
+    let (sender, events) = channel();
+    let monitor =
+        Monitor::with_clock(shared, config.clock).observed_by(Arc::new(EventSender(sender)));
     let threads = NodeThreads::new(monitor, config.id, Arc::new(wire.clone()));
     let threads = Arc::new(threads);
     watchdog::watch("node 1", &threads, |node| node.monitor().threads());
@@ -441,7 +442,7 @@ impl Bench {
     /// Waits until a thread has made such a step.
     pub fn until(&self, thread: &str, fits: impl Fn(Step) -> bool) -> Event {
         loop {
-            let event = self.events.recv_timeout(PATIENCE);
+            let event = self.events.recv_timeout(TIMEOUT);
             let event = event.unwrap_or_else(|e| panic!("{thread} does not do it: {e}"));
             if event.thread == thread && fits(event.step) {
                 return event;
@@ -452,7 +453,7 @@ impl Bench {
     /// Waits until a caller has left this section.
     pub fn until_left(&self, section: &'static str) {
         loop {
-            let event = self.events.recv_timeout(PATIENCE);
+            let event = self.events.recv_timeout(TIMEOUT);
             let event = event.unwrap_or_else(|e| panic!("no thread leaves \"{section}\": {e}"));
             if event.section == section && matches!(event.step, Step::Left(_)) {
                 return;
@@ -473,7 +474,7 @@ impl Bench {
 
     /// The next message that the node sends.
     pub fn next_sent(&self) -> Message {
-        self.sent.recv_timeout(PATIENCE).expect("a message leaves")
+        self.sent.recv_timeout(TIMEOUT).expect("a message leaves")
     }
 
     /// Makes node 1 of 3 the leader of term 1, without pre-vote. Returns when its first heartbeats

@@ -12,7 +12,7 @@ use biglock_doubles::HookedTransport;
 use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{
-    Bench, Keeper, PATIENCE, Wire, bench, bench_of, bench_with, change, config, deliver,
+    Bench, Keeper, TIMEOUT, Wire, bench, bench_of, bench_with, change, config, deliver,
     empty_snapshot, heartbeat, leader_of_three, matched, request_vote, tick,
 };
 
@@ -126,7 +126,7 @@ fn a_leader_whose_process_has_ended() {
     // The answer to the first question only shows whether answers are right.
     for (millis, reported) in [(15, 0), (45, 1)] {
         tick(&node, millis);
-        let check = questions.recv_timeout(PATIENCE).unwrap();
+        let check = questions.recv_timeout(TIMEOUT).unwrap();
         if reported > 0 {
             inbox.process_ended(&mut Outside::claim("test"), check);
         }

@@ -8,7 +8,7 @@ use biglock::{ChangeError, LocalNetwork, MemoryStorage, NoLeader, NodeId, ReadEr
 use biglock_doubles::HookedTransport;
 use biglock_doubles::watchdog::start_node;
 
-use crate::harness::{Bench, PATIENCE, append, begin, bench_of, config, ends, leader, matched};
+use crate::harness::{Bench, TIMEOUT, append, begin, bench_of, config, ends, leader, matched};
 use crate::harness::{leader_of_three, tick};
 
 fn add(id: u64, address: &str) -> Change {
@@ -153,7 +153,7 @@ fn an_address_is_checked_before_it_is_in_the_log() {
     let node = start_node(config(1, 1), MemoryStorage::new(), Arc::new(transport), ()).unwrap();
     let node = Arc::new(node);
     tick(&node, 300);
-    assert!(node.wait_for_leader(PATIENCE).is_ok());
+    assert!(node.wait_for_leader(TIMEOUT).is_ok());
     let there = node.clone();
     let (added, refused) = ends("change", move || {
         let added = there.change_members(&add(2, "a.b"));

@@ -100,7 +100,9 @@ fn a_refused_snapshot_inside_a_write_is_tried_again_after_growing_pauses() {
     tick(&node, 2199);
     put(&node, "during the first pause");
     assert_eq!(attempts(&node), 1);
-    pass_until(&node, 2200, |it| it.metrics().disk_abandoned_snapshots == 2);
+    pass_until(&node, 2200, |node| {
+        node.metrics().disk_abandoned_snapshots == 2
+    });
     tick(&node, 4599);
     put(&node, "during the second pause");
     assert_eq!((attempts(&node), node.metrics().disk_lacks_room), (2, 1));

@@ -15,7 +15,7 @@ use biglock::{
 use bytes::Bytes;
 
 use crate::harness::{
-    Bench, Keeper, PATIENCE, append, begin, bench, bench_of, empty_snapshot, ends, granted,
+    Bench, Keeper, TIMEOUT, append, begin, bench, bench_of, empty_snapshot, ends, granted,
     heartbeat, leader_of_three, matched, pass_until, request_vote,
 };
 
@@ -448,7 +448,7 @@ fn a_reply_at_the_last_moment_is_not_lost() {
         cells.send(cell).unwrap();
         // From no time to longer than the reply takes.
         let first = awaited.wait_for(&outside, Duration::from_micros(round % 200));
-        done.recv_timeout(PATIENCE).unwrap();
+        done.recv_timeout(TIMEOUT).unwrap();
         let found = first.or_else(|later| later.wait_for(&outside, Duration::ZERO));
         let found =
             found.unwrap_or_else(|_| panic!("a reply that came is found, in round {round}"));

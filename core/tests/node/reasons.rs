@@ -6,7 +6,7 @@ use biglock::raft::{Body, Refusal, VoteResult};
 use biglock::{MemoryStorage, NoLeader, NodeId, Status};
 
 use crate::harness::{
-    Bench, PATIENCE, bench, bench_with, blocking_storage, change, heartbeat, request_vote,
+    Bench, TIMEOUT, bench, bench_with, blocking_storage, change, heartbeat, request_vote,
 };
 
 fn why(bench: &Bench) -> NoLeader {
@@ -97,16 +97,16 @@ fn votes_are_missing() {
 
 #[test]
 fn its_own_vote_is_not_durable() {
-    let (gate, asked, word) = blocking_storage();
-    let bench = bench_with(3, gate, |config| config.pre_vote = false);
+    let (storage, asked, release) = blocking_storage();
+    let bench = bench_with(3, storage, |config| config.pre_vote = false);
     bench.tick(300);
-    asked.recv_timeout(PATIENCE).unwrap();
+    asked.recv_timeout(TIMEOUT).unwrap();
     assert_eq!(why(&bench), NoLeader::VoteNotDurable);
     assert_eq!(
         sentence(&bench),
         "node 1: candidate in term 1, no leader: its own vote is not durable yet"
     );
-    drop(word);
+    drop(release);
 }
 
 #[test]

@@ -193,9 +193,9 @@ impl Follower {
         Ok(Follower { node })
     }
 
-    fn look<T>(&self, at: impl FnOnce(&NodeState) -> T) -> T {
+    fn inspect<T>(&self, at: impl FnOnce(&NodeState) -> T) -> T {
         let monitor = self.node.internals().monitor();
-        monitor.enter(&mut Outside::claim("test"), "look", |state| at(state))
+        monitor.enter(&mut Outside::claim("test"), "inspect", |state| at(state))
     }
 
     /// Takes turns in a random order, but at most `limit`. Returns whether no work is left.
@@ -203,7 +203,8 @@ impl Follower {
         let (threads, outside) = (self.node.internals(), &mut Outside::claim("test"));
         let mut inputs = inputs.iter();
         for _ in 0..limit {
-            let (writes, applies) = self.look(|it| (it.has_write(), it.has_apply_work()));
+            let (writes, applies) =
+                self.inspect(|state| (state.has_write(), state.has_apply_work()));
             let due = [writes, applies, inputs.len() > 0];
             match random.choice(Vec::from_iter((0..3).filter(|thread| due[*thread]))) {
                 None => return true,
@@ -263,7 +264,7 @@ fn a_crash_at_any_point_changes_neither_the_state_nor_the_sessions() {
             let snapshot = snapshot_in(&folder).map_or(0, |snapshot| snapshot.last.index);
             let follower = Follower::start(&folder, &database).unwrap();
             assert!(follower.run(&[], random, 100));
-            let applied = follower.look(|it| it.raft.applied());
+            let applied = follower.inspect(|state| state.raft.applied());
             assert_eq!(applied, state.index.max(snapshot));
             let restored = database.file().restores > restores;
             assert_eq!(restored, state.index < snapshot);
@@ -294,7 +295,9 @@ fn bookmarks_grow_with_the_changes_and_take_at_most_twice_the_room_of_the_sessio
     let table = batches[0].bookmarks[0].len();
     let sizes = batches.iter().map(|batch| batch.bookmarks.concat().len());
     assert!(sizes.max().unwrap() <= 2 * table);
-    let written = batches.iter().map(|it| it.bookmarks.last().unwrap().len());
+    let written = batches
+        .iter()
+        .map(|batch| batch.bookmarks.last().unwrap().len());
     assert!(written.sum::<usize>() < batches.len() * table / 4);
 }
 
@@ -346,7 +349,7 @@ fn a_state_of_another_log_is_refused_without_an_identity() {
     ];
     for (change, last) in changes
         .into_iter()
-        .flat_map(|it| [(it, 3), (it, 4), (it, 5)])
+        .flat_map(|change| [(change, 3), (change, 4), (change, 5)])
     {
         let mut theirs = ours.clone();
         change(&mut theirs.entries[last - 1]);
@@ -362,7 +365,7 @@ fn a_state_of_another_member_or_from_before_a_recovery_fits() {
     for last in [24, 25] {
         let (folder, _) = after(1, [history.up_to(last)]);
         let follower = Follower::start(&folder, &database).unwrap();
-        assert_eq!(follower.look(|it| it.raft.applied()), 20);
+        assert_eq!(follower.inspect(|state| state.raft.applied()), 20);
     }
 }
 
@@ -419,7 +422,7 @@ fn bookmarks_keep_their_bytes() {
     // A bookmark ends with the checksum of its other bytes.
     let ends = bookmarks
         .iter()
-        .map(|it| (it.len(), it.last_chunk().unwrap()));
+        .map(|bookmark| (bookmark.len(), bookmark.last_chunk().unwrap()));
     let ends = ends.map(|(length, checksum)| (length, u32::from_be_bytes(*checksum)));
     assert_eq!(
         Vec::from_iter(ends),

@@ -13,14 +13,14 @@ use biglock_doubles::watchdog::start_node;
 use biglock_doubles::{HookedStorage, HookedTransport};
 
 use crate::harness::{
-    Bench, Event, PATIENCE, Word, begin, bench, bench_with, blocking_storage, config, deliver,
+    Bench, Event, Release, TIMEOUT, begin, bench, bench_with, blocking_storage, config, deliver,
     ends, heartbeat, leader, request_vote, tick,
 };
 
 /// Waits until the section in which the node stops has ended.
 fn until_stopped(events: &Receiver<Event>) {
     let over = |event: &Event| event.section == "stop" && matches!(event.step, Step::Left(_));
-    while !over(&events.recv_timeout(PATIENCE).expect("it stops")) {}
+    while !over(&events.recv_timeout(TIMEOUT).expect("it stops")) {}
 }
 
 #[test]
@@ -118,17 +118,17 @@ fn from_several_threads_at_once() {
 /// Shutdown waits for the write in progress. Nothing is sent because of it.
 #[test]
 fn while_a_write_is_under_way() {
-    let (gate, asked, word) = blocking_storage();
+    let (storage, asked, release) = blocking_storage();
     let Bench {
         node, sent, events, ..
-    } = bench_with(3, gate, |config| config.pre_vote = false);
+    } = bench_with(3, storage, |config| config.pre_vote = false);
     tick(&node, 300);
-    asked.recv_timeout(PATIENCE).unwrap();
+    asked.recv_timeout(TIMEOUT).unwrap();
     let node = Arc::into_inner(node).unwrap();
     let stopping = begin("shutdown", move || node.shutdown());
     until_stopped(&events);
     assert!(!stopping.has_ended(), "the write is not done");
-    word.send(Word::Done).unwrap();
+    release.send(Release::Done).unwrap();
     assert!(stopping.result().is_ok());
     assert!(sent.try_recv().is_err(), "nothing was sent");
     assert!(asked.try_recv().is_err(), "nothing more was written");
@@ -139,13 +139,13 @@ fn while_a_write_is_under_way() {
 /// stops.
 #[test]
 fn while_a_receiver_writes_and_then_the_disk_is_closed() {
-    let (gate, asked, word) = blocking_storage();
-    let bench = bench_with(3, gate, |config| config.pre_vote = false);
+    let (storage, asked, release) = blocking_storage();
+    let bench = bench_with(3, storage, |config| config.pre_vote = false);
     let inbox = bench.wire.inbox();
     let receiving = begin("receive", move || deliver(&inbox, 2, 1, request_vote()));
-    asked.recv_timeout(PATIENCE).unwrap();
+    asked.recv_timeout(TIMEOUT).unwrap();
     *bench.wire.on_stop.lock().unwrap() = Some(Box::new(move || {
-        word.send(Word::Done).unwrap();
+        release.send(Release::Done).unwrap();
         receiving.result();
     }));
     let node = bench.node.clone();
@@ -158,15 +158,15 @@ fn while_a_receiver_writes_and_then_the_disk_is_closed() {
 /// What was decided during a write is not written after the shutdown. Nothing relies on it.
 #[test]
 fn while_a_write_is_under_way_and_another_waits() {
-    let (gate, asked, word) = blocking_storage();
-    let bench = bench_with(3, gate, |config| config.pre_vote = false);
+    let (storage, asked, release) = blocking_storage();
+    let bench = bench_with(3, storage, |config| config.pre_vote = false);
     bench.tick(300);
-    asked.recv_timeout(PATIENCE).unwrap();
+    asked.recv_timeout(TIMEOUT).unwrap();
     bench.deliver(2, 9, request_vote());
     let node = Arc::into_inner(bench.node).unwrap();
     let stopping = begin("shutdown", move || node.shutdown());
     until_stopped(&bench.events);
-    word.send(Word::Done).unwrap();
+    release.send(Release::Done).unwrap();
     assert!(stopping.result().is_ok());
     assert!(asked.try_recv().is_err(), "nothing more was written");
     assert!(bench.sent.try_recv().is_err(), "nothing was sent");
@@ -191,14 +191,14 @@ fn the_first_reason_stays() {
 /// A write that fails after the shutdown began does not replace the reason.
 #[test]
 fn while_a_write_is_under_way_that_fails() {
-    let (gate, asked, word) = blocking_storage();
-    let Bench { node, events, .. } = bench_with(1, gate, |_| {});
+    let (storage, asked, release) = blocking_storage();
+    let Bench { node, events, .. } = bench_with(1, storage, |_| {});
     tick(&node, 300);
-    asked.recv_timeout(PATIENCE).unwrap();
+    asked.recv_timeout(TIMEOUT).unwrap();
     let node = Arc::into_inner(node).unwrap();
     let stopping = begin("shutdown", move || node.shutdown());
     until_stopped(&events);
-    word.send(Word::Fail).unwrap();
+    release.send(Release::Fail).unwrap();
     assert!(stopping.result().is_ok());
 }
 
@@ -232,7 +232,7 @@ fn from_a_thread_that_delivers() {
     ends("deliver", move || {
         deliver(&inbox, 2, 1, heartbeat());
     });
-    assert!(done.recv_timeout(PATIENCE).unwrap());
+    assert!(done.recv_timeout(TIMEOUT).unwrap());
 }
 
 /// From the election thread, with the first messages of an election, and from the local network's
@@ -265,7 +265,7 @@ fn from_the_nodes_own_threads() {
             *slot = Some(node);
         }
         assert!(
-            done.recv_timeout(PATIENCE).expect("it ends"),
+            done.recv_timeout(TIMEOUT).expect("it ends"),
             "receiver: {receiver}"
         );
         ends("shutdown", move || other.shutdown()).unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use biglock::{Config, LeaderLoss, LocalNetwork, MemoryStorage, Node, NodeId, Outside};
 use biglock_doubles::watchdog::start_node;
 
-use crate::harness::{PATIENCE, begin, bench_with, ends, leader_of_three};
+use crate::harness::{TIMEOUT, begin, bench_with, ends, leader_of_three};
 
 /// Three nodes on the clock of the machine, led by node 1. The election timeouts of the others are
 /// longer than a test waits.
@@ -16,7 +16,7 @@ fn led_by_1() -> Vec<Node> {
         let timeout = match id {
             // It waits for its successor for this time, which a busy machine must not exceed.
             1 => Duration::from_secs(2),
-            _ => 10 * PATIENCE,
+            _ => 10 * TIMEOUT,
         };
         (config.election_timeout_min, config.election_timeout_max) = (timeout, timeout);
         config.check_quorum = false;
@@ -25,7 +25,7 @@ fn led_by_1() -> Vec<Node> {
     };
     let nodes: Vec<Node> = (1..=3).map(start).collect();
     for node in &nodes {
-        let seen = node.wait_for_leader(PATIENCE).expect("a leader");
+        let seen = node.wait_for_leader(TIMEOUT).expect("a leader");
         assert_eq!(seen.leader, Some(NodeId(1)));
     }
     // An answered entry shows that the others reply.
@@ -44,7 +44,7 @@ fn a_leader_that_is_shut_down_names_its_successor() {
         let mut next = node.leadership();
         while next.leader.is_none() || next == seen {
             next = node
-                .wait_for_change(next, Some(PATIENCE))
+                .wait_for_change(next, Some(TIMEOUT))
                 .expect("the next leader");
         }
         assert_ne!(next.leader, Some(NodeId(1)));
@@ -99,5 +99,5 @@ fn no_call_reports_a_stopped_node_as_the_leader() {
     assert_eq!([status.leader, node.leadership().leader], [None; 2]);
     assert_eq!([metrics.leads, metrics.has_leader], [0; 2]);
     assert!(status.details.followers.is_empty());
-    assert!(node.wait_for_leader(PATIENCE).is_err());
+    assert!(node.wait_for_leader(TIMEOUT).is_err());
 }

@@ -11,18 +11,18 @@ use biglock::{
 use biglock_doubles::SharedStorage;
 
 use crate::harness::{
-    Keeper, PATIENCE, Word, append, begin, bench_of, blocking_storage, ends, leader_of_three,
+    Keeper, Release, TIMEOUT, append, begin, bench_of, blocking_storage, ends, leader_of_three,
     matched, request_vote, snapshot_of,
 };
 
 /// A slow state machine delays the callers that wait for its replies, and nothing else.
 #[test]
 fn a_slow_state_machine_delays_nothing_else() {
-    let (keeper, kept, asked, word) = Keeper::gated();
+    let (keeper, kept, asked, release) = Keeper::blocking();
     let bench = leader_of_three(MemoryStorage::new(), keeper);
     let slow = bench.node.propose(b"slow".as_slice()).unwrap();
     bench.deliver(2, 1, matched(2));
-    assert_eq!(asked.recv_timeout(PATIENCE).unwrap(), b"slow");
+    assert_eq!(asked.recv_timeout(TIMEOUT).unwrap(), b"slow");
 
     // Proposals are accepted, sent and committed.
     let next = bench.node.propose(b"next".as_slice()).unwrap();
@@ -41,7 +41,7 @@ fn a_slow_state_machine_delays_nothing_else() {
     assert_eq!(bench.node.status().leader, Some(NodeId(3)));
     assert!(kept.all().is_empty());
 
-    drop(word);
+    drop(release);
     assert_eq!(
         ends("wait", move || slow.wait()).unwrap(),
         b"slow".as_slice()
@@ -55,11 +55,11 @@ fn a_slow_state_machine_delays_nothing_else() {
 
 #[test]
 fn a_state_machine_that_panics_stops_the_node() {
-    let (keeper, _, _asked, word) = Keeper::gated();
+    let (keeper, _, _asked, release) = Keeper::blocking();
     let bench = leader_of_three(MemoryStorage::new(), keeper);
     let one = bench.node.propose(b"x".as_slice()).unwrap();
     let two = bench.node.propose(b"y".as_slice()).unwrap();
-    word.send(Word::Panic).unwrap();
+    release.send(Release::Panic).unwrap();
     bench.deliver(2, 1, matched(2));
     for proposal in [one, two] {
         let ended = ends("wait", move || proposal.wait());
@@ -124,15 +124,15 @@ fn an_unreadable_snapshot_stops_the_node() {
 #[test]
 fn a_node_starts_with_snapshot_and_log() {
     let before = vec![b"1".to_vec(), b"2".to_vec()];
-    let (keeper, kept, asked, word) = Keeper::gated();
+    let (keeper, kept, asked, release) = Keeper::blocking();
     let disk = disk_with(&biglock::codec::encode(&before));
     let bench = bench_of(3, disk, keeper, |_| {});
     let status = bench.node.status();
     assert_eq!((status.last_snapshot.index, status.last_log.index), (3, 4));
     bench.deliver(2, 2, append(4, 1, &[], 4));
-    assert_eq!(asked.recv_timeout(PATIENCE).unwrap(), b"after");
+    assert_eq!(asked.recv_timeout(TIMEOUT).unwrap(), b"after");
     assert_eq!(kept.all(), before, "restored before the rest is applied");
-    drop(word);
+    drop(release);
 }
 
 #[test]
@@ -235,21 +235,21 @@ fn a_snapshot_of_nothing_is_nothing() {
 /// No caller learns of a snapshot that a crash could revert.
 #[test]
 fn a_snapshot_returns_when_it_is_durable() {
-    let (gate, asked, word) = blocking_storage();
+    let (storage, asked, release) = blocking_storage();
     // The vote and the no-op.
-    word.send(Word::Done).unwrap();
-    word.send(Word::Done).unwrap();
-    let bench = leader_of_three(gate, Keeper::new().0);
+    release.send(Release::Done).unwrap();
+    release.send(Release::Done).unwrap();
+    let bench = leader_of_three(storage, Keeper::new().0);
     bench.until_left("finish applying");
     for _ in 0..2 {
-        asked.recv_timeout(PATIENCE).unwrap();
+        asked.recv_timeout(TIMEOUT).unwrap();
     }
     let node = bench.node.clone();
     let taking = begin("snapshot", move || node.snapshot());
-    asked.recv_timeout(PATIENCE).expect("it is written");
+    asked.recv_timeout(TIMEOUT).expect("it is written");
     assert_eq!(bench.node.status().last_snapshot.index, 1, "it is taken");
     assert!(!taking.has_ended(), "and not yet durable");
-    word.send(Word::Done).unwrap();
+    release.send(Release::Done).unwrap();
     assert_eq!(taking.result().unwrap().index, 1);
 }
 
@@ -285,13 +285,13 @@ fn a_snapshot_is_taken_by_policy() {
     });
     bench.tick(300);
     let node = bench.node.clone();
-    ends("wait for a leader", move || node.wait_for_leader(PATIENCE)).unwrap();
+    ends("wait for a leader", move || node.wait_for_leader(TIMEOUT)).unwrap();
     for round in 1..=3 {
         for _ in 0..11 {
             let proposal = bench.node.propose(vec![7; 68]).unwrap();
             ends("wait", move || proposal.wait()).unwrap();
         }
-        let many = snapshots.recv_timeout(PATIENCE).expect("one is due");
+        let many = snapshots.recv_timeout(TIMEOUT).expect("one is due");
         assert!(many > (round - 1) * 9, "{many}");
     }
     // An entry is applied only after an earlier snapshot has replaced the log. So its reply shows
@@ -305,21 +305,21 @@ fn a_snapshot_is_taken_by_policy() {
 /// command.
 #[test]
 fn a_snapshot_waits_for_the_command_that_is_applied() {
-    let (keeper, _, asked, word) = Keeper::gated();
+    let (keeper, _, asked, release) = Keeper::blocking();
     let bench = leader_of_three(MemoryStorage::new(), keeper);
     let first = bench.node.propose(b"first".as_slice()).unwrap();
     bench.deliver(2, 1, matched(2));
-    word.send(Word::Done).unwrap();
+    release.send(Release::Done).unwrap();
     ends("wait", move || first.wait()).unwrap();
-    asked.recv_timeout(PATIENCE).unwrap();
+    asked.recv_timeout(TIMEOUT).unwrap();
     let proposal = bench.node.propose(b"x".as_slice()).unwrap();
     bench.deliver(2, 1, matched(3));
-    asked.recv_timeout(PATIENCE).unwrap();
+    asked.recv_timeout(TIMEOUT).unwrap();
     let node = bench.node.clone();
     let taking = begin("snapshot", move || node.snapshot());
     bench.until_left("ask for a snapshot");
     assert!(!taking.has_ended());
-    drop(word);
+    drop(release);
     assert_eq!(taking.result().unwrap().index, 3);
     ends("wait", move || proposal.wait()).unwrap();
 }

@@ -16,7 +16,7 @@ use biglock::{
 use biglock_doubles::watchdog::start_node;
 use bytes::Bytes;
 
-use super::harness::{Keeper, Kept, PATIENCE, ends, snapshot_of};
+use super::harness::{Keeper, Kept, TIMEOUT, ends, snapshot_of};
 
 /// A storage in memory whose snapshots are apart. All clones share the contents, so a node can be
 /// started again with them.
@@ -33,18 +33,18 @@ struct Contents {
     /// The offsets at which chunks were received.
     offsets: Mutex<Vec<u64>>,
     /// Receives each snapshot that is being saved, and waits for the test.
-    gate: Mutex<Option<(Sender<SnapshotHead>, Receiver<()>)>>,
+    blocker: Mutex<Option<(Sender<SnapshotHead>, Receiver<()>)>>,
     /// The number of received chunks after which the disk fails.
     chunks_left: Mutex<Option<usize>>,
 }
 
 impl Disk {
-    /// Makes each snapshot wait until the test sends a word, or drops the sender.
-    fn gate(&self) -> (Receiver<SnapshotHead>, Sender<()>) {
+    /// Makes each snapshot wait until the test sends a signal, or drops the sender.
+    fn block_snapshots(&self) -> (Receiver<SnapshotHead>, Sender<()>) {
         let (began, asked) = channel();
-        let (word, go) = channel();
-        *self.0.gate.lock().unwrap() = Some((began, go));
-        (asked, word)
+        let (release, go) = channel();
+        *self.0.blocker.lock().unwrap() = Some((began, go));
+        (asked, release)
     }
 
     /// The data of a correct snapshot: the state after exactly the entries up to this one.
@@ -115,9 +115,9 @@ impl SnapshotStore for Disk {
         head: &SnapshotHead,
         state: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
     ) -> Result<u64, StorageError> {
-        if let Some((began, go)) = &*self.0.gate.lock().unwrap() {
+        if let Some((began, go)) = &*self.0.blocker.lock().unwrap() {
             let _ = began.send(head.clone());
-            let _ = go.recv_timeout(PATIENCE);
+            let _ = go.recv_timeout(TIMEOUT);
         }
         let mut data = Vec::new();
         state(&mut data).map_err(|_| StorageError::new("the state could not be written"))?;
@@ -197,9 +197,9 @@ fn put(node: &Node, command: &[u8]) {
 #[test]
 fn commands_are_applied_while_a_snapshot_is_written() {
     let (network, disk) = (LocalNetwork::new(), Disk::default());
-    let (asked, go) = disk.gate();
+    let (asked, go) = disk.block_snapshots();
     let (node, kept) = start(&network, Config::new(1, [1]), &disk);
-    node.wait_for_leader(PATIENCE).expect("a leader");
+    node.wait_for_leader(TIMEOUT).expect("a leader");
     put(&node, b"before");
     let snapshot = {
         let node = node.clone();
@@ -207,7 +207,7 @@ fn commands_are_applied_while_a_snapshot_is_written() {
             .spawn(move || node.snapshot())
             .expect("a thread")
     };
-    let head = asked.recv_timeout(PATIENCE).expect("it begins to write");
+    let head = asked.recv_timeout(TIMEOUT).expect("it begins to write");
     // The snapshot thread is busy now, and everything else works.
     put(&node, b"during");
     node.read_barrier().expect("a read");
@@ -219,9 +219,12 @@ fn commands_are_applied_while_a_snapshot_is_written() {
 
     // The snapshot has the state at its last entry. The log has the rest.
     let stored = disk.0.stored.lock().unwrap().clone();
-    assert_eq!(stored.snapshot.as_ref().map(|it| it.last), Some(head.last));
+    assert_eq!(
+        stored.snapshot.as_ref().map(|snapshot| snapshot.last),
+        Some(head.last)
+    );
     let (node, kept) = start(&network, Config::new(1, [1]), &disk);
-    node.wait_for_leader(PATIENCE).expect("a leader");
+    node.wait_for_leader(TIMEOUT).expect("a leader");
     node.read_barrier().expect("a read");
     assert_eq!(kept.all(), [b"before", b"during"]);
 }
@@ -231,9 +234,9 @@ fn commands_are_applied_while_a_snapshot_is_written() {
 #[test]
 fn a_request_during_a_snapshot_gets_one_that_covers_it() {
     let (network, disk) = (LocalNetwork::new(), Disk::default());
-    let (asked, go) = disk.gate();
+    let (asked, go) = disk.block_snapshots();
     let (node, _) = start(&network, Config::new(1, [1]), &disk);
-    node.wait_for_leader(PATIENCE).expect("a leader");
+    node.wait_for_leader(TIMEOUT).expect("a leader");
     put(&node, b"1");
     let request = |node: &Arc<Node>| {
         let node = node.clone();
@@ -242,7 +245,7 @@ fn a_request_during_a_snapshot_gets_one_that_covers_it() {
             .expect("a thread")
     };
     let first = request(&node);
-    let head = asked.recv_timeout(PATIENCE).expect("the first one");
+    let head = asked.recv_timeout(TIMEOUT).expect("the first one");
     put(&node, b"2");
     let applied = node.status().applied_index;
     let second = request(&node);
@@ -274,7 +277,7 @@ fn leader_with_snapshot(network: &LocalNetwork, disk: &Disk) -> (Arc<Node>, Kept
     let mut config = Config::new(1, [1]);
     config.snapshot_after_bytes = 64 << 10;
     let (node, kept) = start(network, config, disk);
-    node.wait_for_leader(PATIENCE).expect("a leader");
+    node.wait_for_leader(TIMEOUT).expect("a leader");
     for number in 0..40u8 {
         put(&node, &vec![number; 50_000]);
     }
@@ -291,7 +294,7 @@ fn leader_with_snapshot(network: &LocalNetwork, disk: &Disk) -> (Arc<Node>, Kept
 }
 
 #[test]
-fn a_follower_receives_a_snapshot_in_pieces_and_continues_after_a_restart() {
+fn a_follower_receives_a_snapshot_in_chunks_and_continues_after_a_restart() {
     let network = LocalNetwork::new();
     let (first, second) = (Disk::default(), Disk::default());
     // The disk of the learner fails after the first chunk.
@@ -344,7 +347,7 @@ fn a_follower_that_lags_gets_entries_from_disk() {
         start(&network, config, &disks[id as usize - 1])
     };
     let nodes: Vec<_> = (1..=3).map(start).collect();
-    let leader = nodes[0].0.wait_for_leader(PATIENCE).expect("a leader");
+    let leader = nodes[0].0.wait_for_leader(TIMEOUT).expect("a leader");
     let leader = leader.leader.expect("it is known").0;
     let away = leader % 3 + 1;
     let (node, all) = &nodes[leader as usize - 1];
@@ -360,7 +363,7 @@ fn a_follower_that_lags_gets_entries_from_disk() {
     let first = {
         let mut outside = Outside::claim("test");
         let monitor = node.internals().monitor();
-        monitor.enter(&mut outside, "look at the log", |section| {
+        monitor.enter(&mut outside, "inspect the log", |section| {
             section.raft.log().first()
         })
     };
@@ -435,11 +438,11 @@ fn a_shutdown_ends_a_snapshot() {
     let node = start_node(Config::new(1, [1]), Disk::default(), transport, state);
     let node = Arc::new(node.unwrap());
     known.set(Arc::downgrade(&node)).unwrap();
-    node.wait_for_leader(PATIENCE).unwrap();
+    node.wait_for_leader(TIMEOUT).unwrap();
     put(&node, b"something to save");
     let asks = node.clone();
     let asked = thread::Builder::new().spawn(move || asks.snapshot());
-    begins.recv_timeout(PATIENCE).unwrap();
+    begins.recv_timeout(TIMEOUT).unwrap();
     node.shutdown().unwrap();
     assert!(ends.try_recv().is_err(), "the snapshot was not completed");
     assert!(asked.unwrap().join().unwrap().is_err());

@@ -12,7 +12,7 @@ use biglock::{
 };
 use biglock_doubles::HookedTransport;
 
-use crate::harness::PATIENCE;
+use crate::harness::TIMEOUT;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
@@ -28,7 +28,7 @@ enum Fault {
     SendsUnderALock,
     NoRoomForHeaders,
     NoLongMessages,
-    PanicsAtStrangers,
+    PanicsAtUnknownPeers,
     KeepsTheInbox,
 }
 
@@ -82,7 +82,7 @@ fn faulty(fault: Fault, inner: LocalTransport, seed: u64, inboxes: Inboxes) -> H
             NoLongMessages => {
                 messages.retain(|message| codec::encode(message).len() <= 2 * PAYLOAD)
             }
-            PanicsAtStrangers => assert!(messages[0].to <= NodeId(3), "no such node"),
+            PanicsAtUnknownPeers => assert!(messages[0].to <= NodeId(3), "no such node"),
             TinyPayload | NoStart | KeepsTheInbox => {}
         }
         inner.send(outside, &messages);
@@ -94,34 +94,34 @@ fn faulty(fault: Fault, inner: LocalTransport, seed: u64, inboxes: Inboxes) -> H
         .with_long_messages(Some(LongMessages::new(4 * PAYLOAD, 8 * PAYLOAD)))
 }
 
-fn check(fault: Fault, patience: Duration) -> Result<(), Violation> {
+fn check(fault: Fault, timeout: Duration) -> Result<(), Violation> {
     // Without threads, a message that is not dropped has arrived when `send` returns.
     let (network, inboxes) = (LocalNetwork::direct(), Inboxes::default());
     let transports = [1, 2, 3].map(|id| faulty(fault, network.transport(id), id, inboxes.clone()));
-    check_transport(transports, patience)
+    check_transport(transports, timeout)
 }
 
 #[test]
 fn correct_transports_pass() {
     for network in [LocalNetwork::new(), LocalNetwork::direct()] {
-        check_transport([1, 2, 3].map(|id| network.transport(id)), PATIENCE).unwrap();
+        check_transport([1, 2, 3].map(|id| network.transport(id)), TIMEOUT).unwrap();
     }
-    check(Fault::Unreliable, PATIENCE).unwrap();
+    check(Fault::Unreliable, TIMEOUT).unwrap();
 }
 
 #[test]
 fn each_wrong_transport_fails_for_its_reason() {
     use Fault::*;
-    // Five of them use up their patience, at the same time.
+    // Five of them use up their timeout, at the same time.
     let short = Duration::from_secs(2);
     let cases = [
-        (TinyPayload, PATIENCE, "at least `MIN_PAYLOAD`", "500"),
-        (NoStart, PATIENCE, "`start` succeeds", "the port is in use"),
-        (AltersTerms, PATIENCE, "neither alters", "TimeoutNow"),
-        (Unwraps, PATIENCE, "neither alters", "Stale"),
+        (TinyPayload, TIMEOUT, "at least `MIN_PAYLOAD`", "500"),
+        (NoStart, TIMEOUT, "`start` succeeds", "the port is in use"),
+        (AltersTerms, TIMEOUT, "neither alters", "TimeoutNow"),
+        (Unwraps, TIMEOUT, "neither alters", "Stale"),
         (
             Broadcasts,
-            PATIENCE,
+            TIMEOUT,
             "only the node that it names",
             "received",
         ),
@@ -140,23 +140,23 @@ fn each_wrong_transport_fails_for_its_reason() {
             "did not arrive",
         ),
         (NoLongMessages, short, "`long_messages`", "did not arrive"),
-        (PanicsAtStrangers, PATIENCE, "`send` drops", "panicked"),
-        (KeepsTheInbox, PATIENCE, "dropped its inbox", "still exists"),
+        (PanicsAtUnknownPeers, TIMEOUT, "`send` drops", "panicked"),
+        (KeepsTheInbox, TIMEOUT, "dropped its inbox", "still exists"),
     ];
     thread::scope(|scope| {
-        for (fault, patience, rule, observed) in cases {
+        for (fault, timeout, rule, observed) in cases {
             scope.spawn(move || {
-                let mut patience = patience;
+                let mut timeout = timeout;
                 loop {
-                    let Err(found) = check(fault, patience) else {
+                    let Err(found) = check(fault, timeout) else {
                         panic!("{fault:?} passes");
                     };
                     if found.rule.contains(rule) && found.observed.contains(observed) {
                         break;
                     }
-                    // On a busy machine, an earlier step may have used up a short patience.
-                    assert!(patience < PATIENCE, "{fault:?}: {found}");
-                    patience = PATIENCE.min(patience * 4);
+                    // On a busy machine, an earlier step may have used up a short timeout.
+                    assert!(timeout < TIMEOUT, "{fault:?}: {found}");
+                    timeout = TIMEOUT.min(timeout * 4);
                 }
             });
         }

@@ -12,7 +12,7 @@ use biglock::{
 use biglock_doubles::watchdog::{self, start_node};
 use serde::{Deserialize, Serialize};
 
-use crate::harness::{PATIENCE, config, tick};
+use crate::harness::{TIMEOUT, config, tick};
 
 #[derive(Serialize, Deserialize)]
 enum Visit {
@@ -67,7 +67,7 @@ fn cluster() -> [(Node, Typed<Visits>); 2] {
     });
     tick(&nodes[0].0, 300);
     for (node, _) in &nodes {
-        node.wait_for_leader(PATIENCE).unwrap();
+        node.wait_for_leader(TIMEOUT).unwrap();
     }
     nodes
 }
@@ -75,7 +75,7 @@ fn cluster() -> [(Node, Typed<Visits>); 2] {
 /// Waits until the follower has applied this index. Its read makes the leader send the commit.
 fn catch_up(follower: &Node, index: u64) {
     drop(follower.read_barrier_async());
-    follower.wait_for_applied(index, PATIENCE).unwrap();
+    follower.wait_for_applied(index, TIMEOUT).unwrap();
 }
 
 #[test]
@@ -102,7 +102,7 @@ fn every_kind_of_proposal_has_the_index_at_which_it_is_applied() {
     }
 
     let open = leader
-        .call(SessionRequest::Open { patience: PATIENCE })
+        .call(SessionRequest::Open { patience: TIMEOUT })
         .unwrap();
     let session = open.index();
     assert_eq!(open.wait().unwrap(), SessionReply::Opened { session });
@@ -112,7 +112,7 @@ fn every_kind_of_proposal_has_the_index_at_which_it_is_applied() {
         seen: 1,
         command,
     };
-    let [first, again] = [request.clone(), request].map(|it| leader.call(it).unwrap());
+    let [first, again] = [request.clone(), request].map(|request| leader.call(request).unwrap());
     let (ran_at, repeated_at) = (first.index(), again.index());
     let SessionReply::Done(reply) = again.wait().unwrap() else {
         panic!("the session is open");
@@ -138,7 +138,7 @@ fn typed_cluster() -> [TypedNode<Visits>; 2] {
     });
     tick(nodes[0].node(), 300);
     for node in &nodes {
-        node.node().wait_for_leader(PATIENCE).unwrap();
+        node.node().wait_for_leader(TIMEOUT).unwrap();
     }
     nodes
 }
@@ -164,7 +164,7 @@ fn a_typed_handle_proposes_and_reads_in_blocking_and_async_code() {
     assert!(proposals.is_empty() && matches!(refusal, Err(TypedError::Propose(_))));
     // Without a barrier, both reads would succeed.
     leader.node().shutdown().unwrap();
-    assert_eq!(leader.state().read(|it| it.0.len()), 2);
+    assert_eq!(leader.state().read(|state| state.0.len()), 2);
     assert!(leader.read(|_| ()).is_err());
     assert!(runtime.block_on(leader.read_async(|_| ())).is_err());
 }
@@ -172,7 +172,7 @@ fn a_typed_handle_proposes_and_reads_in_blocking_and_async_code() {
 #[test]
 fn a_typed_handle_runs_a_command_once_in_a_session() {
     let [leader, _follower] = typed_cluster();
-    let open = SessionRequest::Open { patience: PATIENCE };
+    let open = SessionRequest::Open { patience: TIMEOUT };
     let SessionReply::Opened { session } = leader.node().call(open).unwrap().wait().unwrap() else {
         panic!("the reply to `Open` is `Opened`");
     };
@@ -184,7 +184,7 @@ fn a_typed_handle_runs_a_command_once_in_a_session() {
     let first = call(1);
     let index = first.index();
     assert_eq!(first.wait().unwrap(), index);
-    assert_eq!(call(1).wait_for(PATIENCE).unwrap().unwrap(), index);
+    assert_eq!(call(1).wait_for(TIMEOUT).unwrap().unwrap(), index);
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     assert!(runtime.unwrap().block_on(call(2)).unwrap() > index);
     assert!(matches!(call(1).wait(), Err(TypedError::Forgotten)));
@@ -234,9 +234,12 @@ fn all_nodes_skip_what_is_no_command_and_continue() {
         );
     }
     let last = leader.propose_typed(&visit("Bob")).unwrap();
-    catch_up(&follower, last.wait_for(PATIENCE).unwrap().unwrap());
+    catch_up(&follower, last.wait_for(TIMEOUT).unwrap().unwrap());
     for state in [state, replica] {
-        assert_eq!(state.read(|it| it.0.clone()), [("Bob".into(), 1)].into());
+        assert_eq!(
+            state.read(|state| state.0.clone()),
+            [("Bob".into(), 1)].into()
+        );
     }
 }
 
@@ -314,7 +317,10 @@ fn a_snapshot_replaces_the_state_unless_it_is_of_another_type() {
     let refused = target.restore(&other).unwrap_err().to_string();
     assert!(refused.contains("Visits`"), "{refused}");
     target.restore(&source.snapshot()).unwrap();
-    assert_eq!(target.read(|it| it.0.clone()), [("Ada".into(), 1)].into());
+    assert_eq!(
+        target.read(|state| state.0.clone()),
+        [("Ada".into(), 1)].into()
+    );
 }
 
 #[test]

@@ -11,7 +11,7 @@ use biglock::{
 };
 
 use crate::harness::{
-    Bench, Keeper, PATIENCE, Word, add_learner, begin, bench, bench_of, bench_with,
+    Bench, Keeper, Release, TIMEOUT, add_learner, begin, bench, bench_of, bench_with,
     blocking_storage, empty_snapshot, ends, heartbeat, leader_of_three, matched,
 };
 
@@ -43,11 +43,11 @@ fn for_a_read() {
         Err(ReadError::Stopped(Stopped::Shutdown))
     ));
 
-    let (keeper, _, asked, word) = Keeper::gated();
+    let (keeper, _, asked, release) = Keeper::blocking();
     let bench = leader_of_three(MemoryStorage::new(), keeper);
     let slow = bench.node.propose(b"slow".as_slice()).unwrap();
     bench.deliver(2, 1, matched(2));
-    asked.recv_timeout(PATIENCE).unwrap();
+    asked.recv_timeout(TIMEOUT).unwrap();
     let node = bench.node.clone();
     let waiting = begin("read", move || node.read_barrier());
     bench.until_left("read");
@@ -65,7 +65,7 @@ fn for_a_read() {
         Err(ReadError::Stopped(Stopped::Shutdown))
     ));
     assert!(slow.wait().is_err());
-    drop(word);
+    drop(release);
     stopping.result().unwrap();
 }
 
@@ -159,23 +159,23 @@ fn for_more_reads_than_allowed() {
 
 #[test]
 fn for_a_snapshot() {
-    let (keeper, _, asked, word) = Keeper::gated();
+    let (keeper, _, asked, release) = Keeper::blocking();
     let bench = leader_of_three(MemoryStorage::new(), keeper);
     let first = bench.node.propose(b"first".as_slice()).unwrap();
     bench.deliver(2, 1, matched(2));
-    word.send(Word::Done).unwrap();
+    release.send(Release::Done).unwrap();
     ends("wait", move || first.wait()).unwrap();
-    asked.recv_timeout(PATIENCE).unwrap();
+    asked.recv_timeout(TIMEOUT).unwrap();
     drop(bench.node.propose(b"slow".as_slice()).unwrap());
     bench.deliver(2, 1, matched(3));
-    asked.recv_timeout(PATIENCE).unwrap();
+    asked.recv_timeout(TIMEOUT).unwrap();
     let node = bench.node.clone();
     let waiting = begin("snapshot", move || node.snapshot());
     bench.until_left("ask for a snapshot");
     let node = bench.node.clone();
     let stopping = begin("shutdown", move || node.shutdown());
     assert!(matches!(waiting.result(), Err(Stopped::Shutdown)));
-    drop(word);
+    drop(release);
     stopping.result().unwrap();
 }
 
@@ -218,8 +218,8 @@ fn for_a_change_of_the_members() {
 fn for_a_learner_to_catch_up() {
     let promoted = |id| Change::Promote(NodeId(id));
     let bench = leader_of_three(MemoryStorage::new(), ());
-    let stranger = Arc::clone(&bench.node);
-    let refused = ends("promote", move || stranger.change_members(&promoted(4)));
+    let operator = Arc::clone(&bench.node);
+    let refused = ends("promote", move || operator.change_members(&promoted(4)));
     assert!(
         matches!(refused, Err(ChangeError::Refused(ChangeRefused::Bad(_)))),
         "{refused:?}"
@@ -278,16 +278,16 @@ fn for_a_learner_to_catch_up() {
 /// Every call to a stopped node returns the reason.
 #[test]
 fn after_the_node_stopped() {
-    let (gate, asked, word) = blocking_storage();
-    word.send(Word::Done).unwrap();
-    word.send(Word::Done).unwrap();
-    let bench = leader_of_three(gate, ());
+    let (storage, asked, release) = blocking_storage();
+    release.send(Release::Done).unwrap();
+    release.send(Release::Done).unwrap();
+    let bench = leader_of_three(storage, ());
     for _ in 0..2 {
-        asked.recv_timeout(PATIENCE).unwrap();
+        asked.recv_timeout(TIMEOUT).unwrap();
     }
     let node = bench.node.clone();
     // Its storage fails, without a shutdown.
-    word.send(Word::Fail).unwrap();
+    release.send(Release::Fail).unwrap();
     let proposal = node.propose(b"x".as_slice()).unwrap();
     let ended = ends("wait", move || proposal.wait());
     assert!(
@@ -365,7 +365,10 @@ fn a_transfer_waits_for_the_next_leader() {
             bench.node.internals().monitor(),
             &mut Outside::claim("test"),
         );
-        assert_eq!(monitor.enter(outside, "look", |it| it.watch_count()), 1);
+        assert_eq!(
+            monitor.enter(outside, "inspect", |state| state.watch_count()),
+            1
+        );
         assert_eq!(bench.node.leadership().leader, None);
         waiting
     };
@@ -390,21 +393,21 @@ fn a_transfer_waits_for_the_next_leader() {
 /// down, and its status has the reason.
 #[test]
 fn a_leader_whose_disk_is_stuck_steps_down() {
-    let (gate, asked, word) = blocking_storage();
-    let bench = bench_with(3, gate, |config| config.pre_vote = false);
+    let (storage, asked, release) = blocking_storage();
+    let bench = bench_with(3, storage, |config| config.pre_vote = false);
     // The vote and the no-op.
-    word.send(Word::Done).unwrap();
-    word.send(Word::Done).unwrap();
+    release.send(Release::Done).unwrap();
+    release.send(Release::Done).unwrap();
     bench.elect();
     let led = bench.node.leadership();
     bench.deliver(2, 1, matched(1));
     bench.deliver(3, 1, matched(1));
     for _ in 0..2 {
-        asked.recv_timeout(PATIENCE).unwrap();
+        asked.recv_timeout(TIMEOUT).unwrap();
     }
 
     let proposal = bench.node.propose(b"x".as_slice()).unwrap();
-    asked.recv_timeout(PATIENCE).unwrap();
+    asked.recv_timeout(TIMEOUT).unwrap();
     // The entry is sent all the same, and the others commit it.
     for to in [2, 3] {
         let sent = bench.next_sent();
@@ -435,30 +438,30 @@ fn a_leader_whose_disk_is_stuck_steps_down() {
     let status = bench.node.status();
     assert_eq!(status.no_leader, Some(NoLeader::StuckDisk));
     assert!(status.to_string().contains("its disk is stuck"), "{status}");
-    drop(word);
+    drop(release);
 }
 
 /// Requests that arrive while the disk is busy share the next write and its sync (group commit).
 #[test]
 fn requests_during_a_write_share_the_next_write() {
-    let (gate, asked, word) = blocking_storage();
-    let bench = bench_with(1, gate, |_| {});
-    word.send(Word::Done).unwrap();
-    word.send(Word::Done).unwrap();
+    let (storage, asked, release) = blocking_storage();
+    let bench = bench_with(1, storage, |_| {});
+    release.send(Release::Done).unwrap();
+    release.send(Release::Done).unwrap();
     bench.tick(300);
     let node = bench.node.clone();
-    ends("wait for a leader", move || node.wait_for_leader(PATIENCE)).unwrap();
+    ends("wait for a leader", move || node.wait_for_leader(TIMEOUT)).unwrap();
     for _ in 0..2 {
-        asked.recv_timeout(PATIENCE).unwrap();
+        asked.recv_timeout(TIMEOUT).unwrap();
     }
     let first = bench.node.propose(b"first".as_slice()).unwrap();
-    asked.recv_timeout(PATIENCE).unwrap();
+    asked.recv_timeout(TIMEOUT).unwrap();
     let others: Vec<_> = (0..100)
         .map(|_| bench.node.propose(b"x".as_slice()).unwrap())
         .collect();
-    word.send(Word::Done).unwrap();
+    release.send(Release::Done).unwrap();
     ends("wait", move || first.wait()).unwrap();
-    word.send(Word::Done).unwrap();
+    release.send(Release::Done).unwrap();
     ends("wait", move || {
         others.into_iter().for_each(|p| drop(p.wait().unwrap()))
     });

@@ -51,7 +51,7 @@ fn the_term_is_incremented_only_after_a_successful_pre_vote() {
                     (cluster.role(1), cluster.term(1)),
                     (RoleKind::PreCandidate, 0)
                 );
-                cluster.tell(1, voter, 0, yes(this));
+                cluster.inject(1, voter, 0, yes(this));
             }
             assert_eq!(cluster.role(1), RoleKind::Candidate, "{needed} of {n}");
         }
@@ -73,7 +73,7 @@ fn a_pre_vote_is_refused_if_the_log_is_behind() {
             attempt: 1,
             last: last(&[1, 2]),
         };
-        let reply = cluster.tell(1, 2, 3, asked);
+        let reply = cluster.inject(1, 2, 3, asked);
         let why = VoteResult::Refused(Refusal::LogBehind);
         let answer = if ok { VoteResult::Granted } else { why };
         assert_eq!(
@@ -89,16 +89,16 @@ fn a_pre_vote_is_refused_if_the_log_is_behind() {
 #[test]
 fn a_pre_vote_is_refused_while_there_is_a_leader() {
     let mut cluster = with_pre_vote(3);
-    cluster.tell(1, 2, 1, heartbeat());
-    let heard = cluster.now;
+    cluster.inject(1, 2, 1, heartbeat());
+    let last_contact = cluster.now;
     let why = VoteResult::Refused(Refusal::LeaderAlive);
     for (now, answer) in [
-        (heard, why),
-        (Time::from_nanos((heard + MIN).as_nanos() - 1), why),
-        (heard + MIN, VoteResult::Granted),
+        (last_contact, why),
+        (Time::from_nanos((last_contact + MIN).as_nanos() - 1), why),
+        (last_contact + MIN, VoteResult::Granted),
     ] {
         cluster.now = now;
-        let reply = cluster.tell(1, 3, 1, pre_vote(7));
+        let reply = cluster.inject(1, 3, 1, pre_vote(7));
         assert_eq!(
             reply[0].body,
             Body::PreVoteReply { attempt: 7, answer },
@@ -113,7 +113,7 @@ fn a_leader_refuses_every_pre_vote_of_its_term() {
     let mut cluster = with_pre_vote(3);
     cluster.elect(1);
     cluster.pass(MAX * 10);
-    assert!(!grants(&cluster.tell(1, 2, 1, pre_vote(1))[0].body));
+    assert!(!grants(&cluster.inject(1, 2, 1, pre_vote(1))[0].body));
     assert_eq!(cluster.role(1), RoleKind::Leader);
 }
 
@@ -126,7 +126,7 @@ fn a_pre_vote_changes_nothing_at_the_voter() {
     let before = cluster.raft(1).clone();
     for candidate in [2, 3, 2] {
         assert!(grants(
-            &cluster.tell(1, candidate, 0, pre_vote(candidate))[0].body
+            &cluster.inject(1, candidate, 0, pre_vote(candidate))[0].body
         ));
         assert_eq!(
             cluster.raft(1).election_deadline(),
@@ -135,7 +135,7 @@ fn a_pre_vote_changes_nothing_at_the_voter() {
         );
         assert_eq!(cluster.raft(1), &before, "nor does it change anything else");
     }
-    assert!(grants(&cluster.tell(1, 3, 1, request_vote())[0].body));
+    assert!(grants(&cluster.inject(1, 3, 1, request_vote())[0].body));
 }
 
 /// A vote does not prevent a pre-vote, which is about the next term. But as long as the winner of
@@ -143,12 +143,12 @@ fn a_pre_vote_changes_nothing_at_the_voter() {
 #[test]
 fn a_vote_delays_pre_votes_for_others() {
     let mut cluster = with_pre_vote(3);
-    cluster.tell(1, 2, 1, request_vote());
+    cluster.inject(1, 2, 1, request_vote());
     for (passes, for_the_other) in [(MIN - HEARTBEAT, false), (HEARTBEAT, true)] {
         cluster.pass(passes);
-        assert!(grants(&cluster.tell(1, 2, 1, pre_vote(1))[0].body));
-        let said = cluster.tell(1, 3, 1, pre_vote(1));
-        assert_eq!(grants(&said[0].body), for_the_other);
+        assert!(grants(&cluster.inject(1, 2, 1, pre_vote(1))[0].body));
+        let sent = cluster.inject(1, 3, 1, pre_vote(1));
+        assert_eq!(grants(&sent[0].body), for_the_other);
     }
 }
 
@@ -284,12 +284,12 @@ fn a_late_answer_to_an_earlier_attempt_does_not_count() {
     cluster.time_out(1);
     let new = attempt(&cluster, 1);
     assert_ne!(old, new);
-    cluster.tell(1, 2, 0, yes(old));
+    cluster.inject(1, 2, 0, yes(old));
     assert_eq!(
         (cluster.role(1), cluster.term(1)),
         (RoleKind::PreCandidate, 0)
     );
-    cluster.tell(1, 2, 0, yes(new));
+    cluster.inject(1, 2, 0, yes(new));
     assert_eq!((cluster.role(1), cluster.term(1)), (RoleKind::Candidate, 1));
 }
 
@@ -299,15 +299,15 @@ fn pre_votes_are_not_votes() {
     let mut cluster = with_pre_vote(3);
     cluster.time_out(1);
     let this = attempt(&cluster, 1);
-    cluster.tell(1, 2, 0, granted());
+    cluster.inject(1, 2, 0, granted());
     assert_eq!(
         cluster.role(1),
         RoleKind::PreCandidate,
         "a vote is no pre-vote"
     );
-    cluster.tell(1, 2, 0, yes(this));
-    cluster.tell(1, 3, 1, yes(this));
-    cluster.look_again(1);
+    cluster.inject(1, 2, 0, yes(this));
+    cluster.inject(1, 3, 1, yes(this));
+    cluster.recount_votes(1);
     assert_eq!((cluster.role(1), cluster.term(1)), (RoleKind::Candidate, 1));
 }
 
@@ -317,9 +317,9 @@ fn a_pre_candidate_votes_for_another_and_gives_up_its_own_attempt() {
     let mut cluster = with_pre_vote(3);
     cluster.time_out(1);
     let this = attempt(&cluster, 1);
-    assert!(grants(&cluster.tell(1, 2, 1, request_vote())[0].body));
-    cluster.tell(1, 3, 1, yes(this));
-    cluster.look_again(1);
+    assert!(grants(&cluster.inject(1, 2, 1, request_vote())[0].body));
+    cluster.inject(1, 3, 1, yes(this));
+    cluster.recount_votes(1);
     assert_eq!(
         (cluster.role(1), cluster.vote(1)),
         (RoleKind::Follower, Some(2))
@@ -348,7 +348,7 @@ fn pre_votes_do_not_split() {
 fn a_pre_candidate_whose_term_is_behind_learns_it_from_the_answers() {
     let mut cluster = with_pre_vote(3);
     for id in [2, 3] {
-        cluster.tell(id, 5 - id, 6, stale());
+        cluster.inject(id, 5 - id, 6, stale());
     }
     cluster.time_out(1);
     cluster.deliver_all();
@@ -412,8 +412,8 @@ fn only_answers_to_heartbeats_keep_a_leader() {
     while cluster.role(1) == RoleKind::Leader && cluster.now < Time::ZERO + MAX * 3 {
         cluster.heartbeat(1);
         cluster.wire.clear();
-        cluster.tell(1, 2, 1, granted());
-        cluster.tell(1, 2, 0, matched(0));
+        cluster.inject(1, 2, 1, granted());
+        cluster.inject(1, 2, 0, matched(0));
     }
     assert_eq!(
         cluster.role(1),
@@ -436,9 +436,9 @@ fn a_leader_that_stepped_down_lets_others_be_elected() {
     }
     let last = cluster.raft(1).log().last();
     let asked = Body::PreVote { attempt: 1, last };
-    assert!(grants(&cluster.tell(1, 2, 1, asked)[0].body));
+    assert!(grants(&cluster.inject(1, 2, 1, asked)[0].body));
     assert!(grants(
-        &cluster.tell(1, 2, 2, request_vote_with(last))[0].body
+        &cluster.inject(1, 2, 2, request_vote_with(last))[0].body
     ));
 }
 

@@ -65,8 +65,8 @@ fn a_granted_vote_does_not_cancel_a_waiting_refusal() {
     server.receive(Time::ZERO, message(3, 1, 2, better));
     assert!(server.raft.take_messages().is_empty(), "nothing is durable");
     server.sync();
-    let said = server.raft.take_messages();
-    let to: Vec<u64> = said.iter().map(|message| message.to.0).collect();
+    let messages = server.raft.take_messages();
+    let to: Vec<u64> = messages.iter().map(|message| message.to.0).collect();
     assert_eq!(to, [2, 3]);
 }
 

@@ -20,7 +20,7 @@ fn a_probed_follower_receives_nothing_until_it_answers() {
         cluster.propose(1, b"x");
     }
     assert_eq!(cluster.wire, [], "both have been asked");
-    let answer = cluster.tell(1, 2, 1, matched(0));
+    let answer = cluster.inject(1, 2, 1, matched(0));
     let sent: Vec<_> = answer.iter().map(append_of).collect();
     assert_eq!(sent, [((0, 0), vec![1; 4], 0)]);
 }
@@ -40,7 +40,7 @@ fn after_a_conflict_the_leader_skips_to_the_last_possible_match() {
             term: term.map(Term),
             first,
         };
-        let answer = cluster.tell(1, 2, 5, appended(AppendResult::Conflict(conflict)));
+        let answer = cluster.inject(1, 2, 5, appended(AppendResult::Conflict(conflict)));
         let ((prev, _), sent, _) = append_of(&answer[0]);
         assert_eq!(prev + 1, next, "{conflict:?}");
         assert_eq!(sent.len() as u64, 9 - next, "all from there on");
@@ -75,19 +75,19 @@ fn a_new_member_is_probed_at_the_end_of_the_log() {
 #[test]
 fn new_entries_are_acknowledged_once() {
     let mut cluster = Cluster::of(3);
-    cluster.tell(1, 2, 1, heartbeat());
+    cluster.inject(1, 2, 1, heartbeat());
     cluster.stuck = Some(1);
-    assert_eq!(cluster.tell(1, 2, 1, append(&[], &[1], 0)), []);
-    let before = cluster.said.len();
+    assert_eq!(cluster.inject(1, 2, 1, append(&[], &[1], 0)), []);
+    let before = cluster.sent.len();
     cluster.finish_one_write(1);
-    let said: Vec<_> = cluster.said[before..].iter().map(|m| &m.body).collect();
-    assert_eq!(said, [&matched(1)]);
+    let output: Vec<_> = cluster.sent[before..].iter().map(|m| &m.body).collect();
+    assert_eq!(output, [&matched(1)]);
     // Write something else: the vote that the follower still has in this term.
     cluster.stuck = None;
     let other = request_vote_with(last(&[1]));
-    let said = cluster.tell(1, 3, 1, other);
-    let said: Vec<_> = said.iter().map(|m| &m.body).collect();
-    assert_eq!(said, [&granted()]);
+    let output = cluster.inject(1, 3, 1, other);
+    let output: Vec<_> = output.iter().map(|m| &m.body).collect();
+    assert_eq!(output, [&granted()]);
 }
 
 /// The numbers of entries in the messages on their way to server 2.
@@ -166,8 +166,8 @@ fn rounds(cluster: &Cluster, since: usize) -> Vec<u64> {
         Body::AppendEntries { beat, .. } => Some(beat.round),
         _ => None,
     };
-    let said = cluster.said[since..].iter();
-    let mut rounds: Vec<u64> = said.filter_map(|m| round(&m.body)).collect();
+    let output = cluster.sent[since..].iter();
+    let mut rounds: Vec<u64> = output.filter_map(|m| round(&m.body)).collect();
     rounds.dedup();
     rounds
 }
@@ -178,22 +178,22 @@ fn rounds(cluster: &Cluster, since: usize) -> Vec<u64> {
 fn a_repeated_read_request_starts_no_new_round() {
     let mut cluster = Cluster::of(3);
     cluster.elect(1);
-    let before = cluster.said.len();
+    let before = cluster.sent.len();
     for _ in 0..2 {
-        cluster.tell(1, 3, 1, Body::ReadIndex { read: 4 });
+        cluster.inject(1, 3, 1, Body::ReadIndex { read: 4 });
     }
     cluster.deliver_all();
     let began = rounds(&cluster, before);
     assert_eq!(began.len(), 1, "{began:?}");
-    let before = cluster.said.len();
+    let before = cluster.sent.len();
     for read in [5, 5, 6, 6] {
-        cluster.tell(1, 3, 1, Body::ReadIndex { read });
+        cluster.inject(1, 3, 1, Body::ReadIndex { read });
     }
     let began = rounds(&cluster, before);
     assert_eq!(began.len(), 1, "{began:?}");
     cluster.lose(|m| m.to.0 == 3);
     cluster.deliver_all();
-    let replies = cluster.said[before..].iter();
+    let replies = cluster.sent[before..].iter();
     let replies: Vec<u64> = replies
         .filter_map(|m| match m.body {
             Body::ReadIndexReply { read, .. } => Some(read),
@@ -217,19 +217,19 @@ fn a_reader_receives_the_commit_index_if_it_lacks_it() {
     cluster.heartbeat(1);
     cluster.deliver_all();
     let asks = |read, cluster: &mut Cluster| {
-        let said = cluster.tell(1, 3, 1, Body::ReadIndex { read });
+        let output = cluster.inject(1, 3, 1, Body::ReadIndex { read });
         cluster.wire.clear();
-        let names: Vec<_> = said.iter().map(|m| m.body.name()).collect();
-        (names, said.last().and_then(as_append))
+        let names: Vec<_> = output.iter().map(|m| m.body.name()).collect();
+        (names, output.last().and_then(as_append))
     };
     assert_eq!(asks(1, &mut cluster), (vec!["ReadIndexReply"], None));
     let index = cluster.propose(1, b"x").index;
     cluster.deliver(1, 3);
     cluster.deliver(3, 1);
     assert_eq!((cluster.commit(1), cluster.commit(3)), (index, index - 1));
-    let (names, told) = asks(2, &mut cluster);
+    let (names, last_append) = asks(2, &mut cluster);
     assert_eq!(names, ["ReadIndexReply", "AppendEntries"]);
-    assert_eq!(told, Some(((index, 1), vec![], index)));
+    assert_eq!(last_append, Some(((index, 1), vec![], index)));
     assert_eq!(asks(3, &mut cluster), (vec!["ReadIndexReply"], None));
 }
 

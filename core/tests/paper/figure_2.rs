@@ -16,13 +16,13 @@ fn state_is_on_stable_storage_before_the_response() {
         let mut cluster = Cluster::of(3);
         cluster.stuck = Some(1);
         assert_eq!(
-            cluster.tell(1, 2, 5, body),
+            cluster.inject(1, 2, 5, body),
             [],
             "nothing leaves before it is durable"
         );
         assert_eq!(cluster.disk(1), HardState::default());
         cluster.release(1);
-        assert_eq!(cluster.said.len(), 1);
+        assert_eq!(cluster.sent.len(), 1);
         assert_eq!(
             (
                 cluster.disk(1).term.0,
@@ -40,9 +40,9 @@ fn a_candidates_own_vote_is_durable_before_it_is_sent_or_counted() {
     let mut cluster = Cluster::of(3);
     cluster.stuck = Some(1);
     cluster.time_out(1);
-    assert_eq!(cluster.said, []);
-    cluster.tell(1, 2, 1, granted());
-    cluster.look_again(1);
+    assert_eq!(cluster.sent, []);
+    cluster.inject(1, 2, 1, granted());
+    cluster.recount_votes(1);
     assert_eq!(
         cluster.role(1),
         RoleKind::Candidate,
@@ -71,9 +71,9 @@ fn a_write_includes_all_replaced_entries() {
     cluster.stuck = Some(1);
     // While entry 5 is being written and entry 6 waits, the next leader replaces all entries from 3
     // on.
-    cluster.tell(1, 2, 1, append(&[1, 1, 1, 1], &[1], 0));
-    cluster.tell(1, 2, 1, append(&[1, 1, 1, 1, 1], &[1], 0));
-    cluster.tell(1, 3, 2, append(&[1, 1], &[2, 2], 0));
+    cluster.inject(1, 2, 1, append(&[1, 1, 1, 1], &[1], 0));
+    cluster.inject(1, 2, 1, append(&[1, 1, 1, 1, 1], &[1], 0));
+    cluster.inject(1, 3, 2, append(&[1, 1], &[2, 2], 0));
     cluster.release(1);
     let on_disk = cluster.stored(1).log.iter();
     let on_disk: Vec<_> = on_disk.map(|(_, entry)| entry.term.0).collect();
@@ -91,21 +91,21 @@ fn a_write_includes_all_replaced_entries() {
 fn messages_that_wait_for_the_disk_are_sent_once_and_in_order() {
     let mut cluster = Cluster::of(3);
     cluster.stuck = Some(1);
-    cluster.tell(1, 2, 1, request_vote());
-    cluster.tell(1, 3, 1, request_vote());
-    cluster.tell(1, 2, 1, heartbeat());
-    assert_eq!(cluster.said, []);
+    cluster.inject(1, 2, 1, request_vote());
+    cluster.inject(1, 3, 1, request_vote());
+    cluster.inject(1, 2, 1, heartbeat());
+    assert_eq!(cluster.sent, []);
     cluster.release(1);
-    let said: Vec<_> = cluster
-        .said
+    let sent: Vec<_> = cluster
+        .sent
         .iter()
         .map(|m| (m.to.0, m.body.name()))
         .collect();
     assert_eq!(
-        said,
+        sent,
         [(2, "VoteReply"), (3, "VoteReply"), (2, "AppendReply")]
     );
-    assert!(grants(&cluster.said[0].body) && !grants(&cluster.said[1].body));
+    assert!(grants(&cluster.sent[0].body) && !grants(&cluster.sent[1].body));
 }
 
 /// currentTerm: "initialized to 0 on first boot, increases monotonically"; votedFor: "or null if
@@ -132,10 +132,10 @@ fn the_first_boot_is_term_zero_without_a_vote() {
 #[test]
 fn a_new_term_frees_the_vote() {
     let mut cluster = Cluster::of(3);
-    assert!(grants(&cluster.tell(1, 2, 1, request_vote())[0].body));
-    cluster.tell(1, 2, 2, stale());
+    assert!(grants(&cluster.inject(1, 2, 1, request_vote())[0].body));
+    cluster.inject(1, 2, 2, stale());
     assert_eq!((cluster.term(1), cluster.vote(1)), (2, None));
-    assert!(grants(&cluster.tell(1, 3, 2, request_vote())[0].body));
+    assert!(grants(&cluster.inject(1, 3, 2, request_vote())[0].body));
 }
 
 /// AppendEntries 1: "Reply false if term < currentTerm." An old leader does not reset the election
@@ -143,10 +143,10 @@ fn a_new_term_frees_the_vote() {
 #[test]
 fn append_entries_of_an_earlier_term_is_refused_and_resets_no_timeout() {
     let mut cluster = Cluster::of(3);
-    cluster.tell(1, 2, 5, heartbeat());
+    cluster.inject(1, 2, 5, heartbeat());
     let deadline = cluster.deadline(1);
     cluster.pass(MIN / 2);
-    let reply = cluster.tell(1, 3, 4, heartbeat());
+    let reply = cluster.inject(1, 3, 4, heartbeat());
     assert_eq!(reply[0].body, stale());
     assert_eq!(
         (cluster.deadline(1), cluster.leader(1)),
@@ -174,7 +174,7 @@ fn a_refused_append_entries_still_resets_the_timeout() {
     for (prev, answer) in prevs {
         let mut cluster = Cluster::with_logs(3, |_| {}, |_| own.to_vec());
         cluster.pass(MIN / 2);
-        let reply = cluster.tell(1, 2, 3, append(prev, &[], 9));
+        let reply = cluster.inject(1, 2, 3, append(prev, &[], 9));
         assert_eq!(reply[0].body, appended(answer), "after {prev:?}");
         assert_eq!(cluster.leader(1), Some(2));
         assert!(cluster.deadline(1) >= cluster.now + MIN);
@@ -192,9 +192,9 @@ fn a_refused_append_entries_still_resets_the_timeout() {
 fn the_commit_index_stops_at_the_last_matching_entry() {
     for (commit, prev, expected) in [(1, 2, 1), (2, 2, 2), (9, 2, 2), (9, 3, 3), (0, 3, 0)] {
         let mut cluster = Cluster::with_logs(3, |_| {}, |_| vec![1, 1, 1]);
-        cluster.tell(1, 2, 2, append(&vec![1; prev], &[], commit));
+        cluster.inject(1, 2, 2, append(&vec![1; prev], &[], commit));
         assert_eq!(cluster.raft(1).commit(), expected);
-        cluster.tell(1, 2, 2, heartbeat());
+        cluster.inject(1, 2, 2, heartbeat());
         assert_eq!(cluster.raft(1).commit(), expected, "and never goes back");
     }
 }
@@ -203,8 +203,8 @@ fn the_commit_index_stops_at_the_last_matching_entry() {
 #[test]
 fn request_vote_of_an_earlier_term_is_refused() {
     let mut cluster = Cluster::of(3);
-    cluster.tell(1, 2, 5, stale());
-    let reply = cluster.tell(1, 3, 4, request_vote());
+    cluster.inject(1, 2, 5, stale());
+    let reply = cluster.inject(1, 3, 4, request_vote());
     let why = VoteResult::Refused(Refusal::StaleTerm);
     assert_eq!(
         (&reply[0].body, reply[0].term),
@@ -219,9 +219,9 @@ fn request_vote_of_an_earlier_term_is_refused() {
 fn a_repeated_vote_request_is_granted_again() {
     let mut cluster = Cluster::of(5);
     for _ in 0..3 {
-        assert!(grants(&cluster.tell(1, 2, 1, request_vote())[0].body));
+        assert!(grants(&cluster.inject(1, 2, 1, request_vote())[0].body));
     }
-    assert!(!grants(&cluster.tell(1, 3, 1, request_vote())[0].body));
+    assert!(!grants(&cluster.inject(1, 3, 1, request_vote())[0].body));
 }
 
 /// All servers: "If RPC request **or response** contains term T > currentTerm: set currentTerm = T,
@@ -231,7 +231,7 @@ fn a_response_with_a_later_term_deposes_too() {
     let mut cluster = Cluster::of(3);
     cluster.elect(1);
     let deposed = cluster.now;
-    cluster.tell(1, 2, 7, stale());
+    cluster.inject(1, 2, 7, stale());
     assert_eq!(
         (cluster.role(1), cluster.term(1), cluster.vote(1)),
         (RoleKind::Follower, 7, None)
@@ -268,7 +268,7 @@ fn only_the_current_leader_and_a_granted_vote_reset_the_timeout() {
         let deadline = cluster.deadline(1);
         for term in 2..5 {
             cluster.pass(MIN / 10);
-            cluster.tell(1, 2, term, body.clone());
+            cluster.inject(1, 2, term, body.clone());
             assert_eq!(
                 cluster.deadline(1),
                 deadline,
@@ -297,7 +297,7 @@ fn a_majority_of_votes_makes_a_leader_even_after_the_timeout() {
     let mut cluster = Cluster::of(3);
     cluster.time_out(1);
     cluster.now = cluster.deadline(1) + MIN;
-    cluster.tell(1, 2, 1, granted());
+    cluster.inject(1, 2, 1, granted());
     assert_eq!(cluster.role(1), RoleKind::Leader);
 }
 
@@ -313,7 +313,7 @@ fn a_refused_candidate_waits_for_its_timeout() {
         };
         let mut decided = 0;
         for voter in 2..=n {
-            cluster.tell(1, voter, 1, refusal.clone());
+            cluster.inject(1, voter, 1, refusal.clone());
             let possible = n - (voter - 1);
             let lost = possible < n / 2 + 1;
             decided += u64::from(lost);
@@ -337,12 +337,12 @@ fn a_refused_candidate_waits_for_its_timeout() {
 fn a_candidate_that_finds_a_leader_keeps_its_vote() {
     let mut cluster = Cluster::of(3);
     cluster.time_out(1);
-    cluster.tell(1, 2, 1, heartbeat());
+    cluster.inject(1, 2, 1, heartbeat());
     assert_eq!(
         (cluster.role(1), cluster.vote(1)),
         (RoleKind::Follower, Some(1))
     );
-    assert!(!grants(&cluster.tell(1, 3, 1, request_vote())[0].body));
+    assert!(!grants(&cluster.inject(1, 3, 1, request_vote())[0].body));
 }
 
 /// Leaders: "Upon election: send initial empty AppendEntries RPCs (heartbeat) to each server;
@@ -361,8 +361,8 @@ fn heartbeats_prevent_election_timeouts() {
 #[should_panic(expected = "two leaders in term 1")]
 fn a_second_leader_of_a_term_is_not_believed() {
     let mut cluster = Cluster::of(3);
-    cluster.tell(1, 2, 1, heartbeat());
-    cluster.tell(1, 3, 1, heartbeat());
+    cluster.inject(1, 2, 1, heartbeat());
+    cluster.inject(1, 3, 1, heartbeat());
 }
 
 /// The same if this node is the first leader.
@@ -371,7 +371,7 @@ fn a_second_leader_of_a_term_is_not_believed() {
 fn a_leader_believes_no_other_of_its_term() {
     let mut cluster = Cluster::of(3);
     cluster.elect(1);
-    cluster.tell(1, 3, 1, heartbeat());
+    cluster.inject(1, 3, 1, heartbeat());
 }
 
 /// A follower that has not voted in its leader's term may still grant its vote ("if votedFor is
@@ -380,8 +380,8 @@ fn a_leader_believes_no_other_of_its_term() {
 #[test]
 fn a_late_vote_does_not_forget_the_leader() {
     let mut cluster = Cluster::of(3);
-    cluster.tell(1, 2, 1, heartbeat());
-    cluster.tell(1, 3, 1, request_vote());
+    cluster.inject(1, 2, 1, heartbeat());
+    cluster.inject(1, 3, 1, request_vote());
     let leader = cluster.leader(1);
     assert_eq!(leader, Some(2), "its vote does not forget the leader");
 }
@@ -394,15 +394,15 @@ fn the_queue_for_a_stuck_disk_does_not_grow() {
         let mut cluster = Cluster::with(3, |settings| settings.pre_vote = pre_vote);
         cluster.stuck = Some(1);
         // From here on, nothing becomes durable.
-        cluster.tell(1, 2, 1, stale());
+        cluster.inject(1, 2, 1, stale());
         let end = cluster.now + MAX * 50;
         cluster.run(HEARTBEAT, end, &[2, 3]);
-        assert_eq!(cluster.said, []);
+        assert_eq!(cluster.sent, []);
         cluster.release(1);
         assert!(
-            cluster.said.len() <= 4,
+            cluster.sent.len() <= 4,
             "{} messages were queued",
-            cluster.said.len()
+            cluster.sent.len()
         );
     }
 }

@@ -229,7 +229,7 @@ fn a_request_without_an_address_is_refused_once_the_registry_is_committed() {
     cluster.heartbeat(1);
     cluster.deliver_all();
     for body in [request_vote(), heartbeat(), append(&[], &[9], 1)] {
-        let answers = cluster.tell(3, 2, 9, body);
+        let answers = cluster.inject(3, 2, 9, body);
         let [answer] = answers.as_slice() else {
             panic!("{answers:?}");
         };
@@ -245,14 +245,14 @@ fn a_reply_without_an_address_counts_if_the_member_has_an_earlier_release() {
         let mut cluster = committed();
         cluster.time_out(2);
         cluster.lose(|_| true);
-        let probe = cluster.tell(2, 3, 2, granted()).remove(0);
+        let probe = cluster.inject(2, 3, 2, granted()).remove(0);
         assert_eq!(cluster.role(2), RoleKind::Candidate);
-        let mut answer = cluster.tell(3, 2, probe.term.0, probe.body).remove(0);
+        let mut answer = cluster.inject(3, 2, probe.term.0, probe.body).remove(0);
         assert_eq!((cluster.term(3), cluster.leader(3)), (1, Some(1)));
         if is_earlier {
             answer.body = answer.body.request().clone();
         }
-        cluster.tell(2, 3, answer.term.0, answer.body);
+        cluster.inject(2, 3, answer.term.0, answer.body);
         assert_eq!(cluster.role(2) == RoleKind::Leader, is_earlier);
     }
 }
@@ -291,8 +291,8 @@ fn no_reply_of_another_cluster_counts() {
     for reply in replies {
         let request = Box::new(reply.clone());
         for body in [reply, Body::Addressed { to, request }] {
-            cluster.tell(1, 2, 1, body.clone());
-            cluster.tell(1, 2, 9, body);
+            cluster.inject(1, 2, 1, body.clone());
+            cluster.inject(1, 2, 9, body);
             assert_eq!((cluster.term(1), cluster.commit(1)), (1, last.index - 1));
         }
     }
@@ -357,11 +357,11 @@ fn a_member_that_catches_up_is_not_reported_as_foreign() {
         })
     };
     for number in [10, 7] {
-        cluster.tell(1, 3, 0, introduction(number));
+        cluster.inject(1, 3, 0, introduction(number));
         assert_eq!(mismatches(&cluster, 1), []);
     }
     cluster.pass(cluster.raft(1).settings().election_timeout_max);
-    cluster.tell(1, 3, 0, introduction(7));
+    cluster.inject(1, 3, 0, introduction(7));
     assert_eq!(mismatches(&cluster, 1), [(3, Mismatch::OtherCluster)]);
 }
 
@@ -375,12 +375,12 @@ fn an_objection_that_the_leader_has_refuted_is_not_reported_in_the_next_election
         yours: Some(StorageId(9)),
         asks: false,
     });
-    cluster.tell(2, 3, 0, objection.clone());
+    cluster.inject(2, 3, 0, objection.clone());
     cluster.heartbeat(1);
     cluster.deliver_all();
     cluster.time_out(2);
     assert_eq!(mismatches(&cluster, 2), []);
-    cluster.tell(2, 3, 0, objection);
+    cluster.inject(2, 3, 0, objection);
     assert_eq!(mismatches(&cluster, 2), [(3, Mismatch::ThisFolder)]);
 }
 
@@ -388,7 +388,7 @@ fn an_objection_that_the_leader_has_refuted_is_not_reported_in_the_next_election
 #[test]
 fn a_founder_without_a_registry_takes_its_cluster_from_its_leader() {
     let mut cluster = new_cluster();
-    cluster.tell(3, 1, 1, addressed(10, 30, heartbeat()));
+    cluster.inject(3, 1, 1, addressed(10, 30, heartbeat()));
     for (number, reported) in [(10, 0), (7, 1)] {
         let objection = Body::Introduction(Introduction {
             cluster: Some(ClusterId(number)),
@@ -397,7 +397,7 @@ fn a_founder_without_a_registry_takes_its_cluster_from_its_leader() {
             yours: None,
             asks: false,
         });
-        cluster.tell(3, 2, 0, objection);
+        cluster.inject(3, 2, 0, objection);
         assert_eq!(mismatches(&cluster, 3).len(), reported);
     }
 }
@@ -413,11 +413,11 @@ fn a_member_of_an_earlier_release_gets_the_former_messages() {
         cluster.heartbeat(1);
         cluster.lose(|m| m.to.0 == 3 && matches!(m.body, Body::ReadIndex { .. }));
         let read = u64::MAX - 1;
-        cluster.tell(1, 3, 1, Body::ReadIndexReply { read, index: None });
+        cluster.inject(1, 3, 1, Body::ReadIndexReply { read, index: None });
         cluster.deliver_all();
     }
     let new = |body: &Body| matches!(body, Body::Addressed { .. } | Body::Introduction(_));
-    assert!(cluster.said.iter().all(|m| m.to.0 != 3 || !new(&m.body)));
+    assert!(cluster.sent.iter().all(|m| m.to.0 != 3 || !new(&m.body)));
     assert!(cluster.raft(1).registry().is_none());
 }
 
@@ -433,7 +433,7 @@ fn a_forged_introduction_registers_no_folder() {
         asks: false,
     };
     cluster.lose(|_| true);
-    cluster.tell(1, 3, 0, Body::Introduction(forged));
+    cluster.inject(1, 3, 0, Body::Introduction(forged));
     for _ in 0..5 {
         cluster.heartbeat(1);
         cluster.deliver_all();
@@ -442,7 +442,7 @@ fn a_forged_introduction_registers_no_folder() {
     assert_eq!(registry.folders[&NodeId(3)], Some(StorageId(30)));
     // Later ones change nothing either.
     for to in 1..=3 {
-        cluster.tell(
+        cluster.inject(
             to,
             if to == 1 { 3 } else { 1 },
             0,
@@ -569,20 +569,20 @@ fn addressed(cluster: u64, folder: u64, request: Body) -> Body {
 #[test]
 fn a_registered_folder_accepts_requests_of_one_cluster_even_after_its_removal() {
     let mut cluster = committed();
-    cluster.tell(3, 2, 9, addressed(7, 30, request_vote()));
+    cluster.inject(3, 2, 9, addressed(7, 30, request_vote()));
     assert_eq!(cluster.term(3), 1);
     let remove = Change::Remove(NodeId(3));
     let removed = cluster.with_raft(1, |raft, at| raft.change_members(at, &remove));
     cluster.deliver_all();
     assert_eq!(cluster.commit(3), removed.unwrap().index);
     cluster.restart(3);
-    cluster.tell(3, 2, 9, addressed(7, 30, request_vote()));
+    cluster.inject(3, 2, 9, addressed(7, 30, request_vote()));
     assert_eq!(
         cluster.term(3),
         1,
         "a removed folder refuses another cluster"
     );
-    cluster.tell(3, 2, 9, addressed(10, 30, request_vote()));
+    cluster.inject(3, 2, 9, addressed(10, 30, request_vote()));
     assert_eq!(cluster.term(3), 9);
 }
 
@@ -598,14 +598,14 @@ fn a_new_member_belongs_to_the_cluster_of_its_leader() {
         beat: HeartbeatRound::default(),
     };
     cluster.restart_with(3, folder(31));
-    cluster.tell(3, 2, 2, addressed(7, 31, history));
+    cluster.inject(3, 2, 2, addressed(7, 31, history));
     assert_eq!(cluster.raft(3).registry(), cluster.raft(1).registry());
     for term in [8, 9] {
         for (other, folder) in [(10, 31), (7, 30)] {
-            cluster.tell(3, 2, term, addressed(other, folder, request_vote()));
+            cluster.inject(3, 2, term, addressed(other, folder, request_vote()));
             assert!(cluster.term(3) < term);
         }
-        cluster.tell(3, 2, term, addressed(7, 31, request_vote()));
+        cluster.inject(3, 2, term, addressed(7, 31, request_vote()));
         assert_eq!(cluster.term(3), term);
         cluster.restart(3);
     }

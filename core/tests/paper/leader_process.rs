@@ -39,7 +39,7 @@ fn settled(n: u64, change: impl Fn(&mut Settings)) -> Cluster {
 
 /// How often servers have asked for pre-votes: once for each campaign.
 fn pre_votes(cluster: &Cluster) -> usize {
-    let mut asked: Vec<(NodeId, u64)> = cluster.said.iter().filter_map(attempt).collect();
+    let mut asked: Vec<(NodeId, u64)> = cluster.sent.iter().filter_map(attempt).collect();
     asked.dedup();
     asked.len()
 }
@@ -67,12 +67,12 @@ fn led_by_1(n: u64, change: impl Fn(&mut Settings)) -> Cluster {
     for id in 2..=n {
         ask(&mut cluster, id);
     }
-    beat(&mut cluster);
+    next_heartbeat(&mut cluster);
     cluster
 }
 
 /// All followers receive the next heartbeat of server 1, and it gets their replies.
-fn beat(cluster: &mut Cluster) {
+fn next_heartbeat(cluster: &mut Cluster) {
     cluster.heartbeat(1);
     cluster.deliver_all();
 }
@@ -129,7 +129,7 @@ fn one_wrong_answer_costs_one_pre_vote() {
         cluster.deliver_all();
         assert_eq!(cluster.role(2), RoleKind::PreCandidate);
         for _ in 0..10 {
-            beat(&mut cluster);
+            next_heartbeat(&mut cluster);
         }
         assert_eq!(states(&cluster), before);
         assert_eq!(pre_votes(&cluster), had + 1);
@@ -175,7 +175,7 @@ fn under_load_a_cluster_behaves_as_without_questions() {
             cluster.cut = (1..=5).filter(|_| random.u8(..10) < 3).collect();
             cluster.run(DELAY, cluster.now + HEARTBEAT, &[]);
         }
-        (cluster.questions, cluster.term(1), cluster.said)
+        (cluster.questions, cluster.term(1), cluster.sent)
     };
     let (with, without) = (history(true), history(false));
     assert!(with.0 > 100 && without.0 == 0, "heartbeats are missing");
@@ -189,7 +189,7 @@ fn an_answer_counts_only_for_the_present_silence_of_the_present_leader() {
     // A message has arrived since the question.
     let mut cluster = led_by_1(3, |_| {});
     let check = ask(&mut cluster, 2);
-    beat(&mut cluster);
+    next_heartbeat(&mut cluster);
     let deadline = cluster.deadline(2);
     assert!(!cluster.process_ended(2, check));
     cluster.pass(HEARTBEAT * 2);
@@ -200,7 +200,7 @@ fn an_answer_counts_only_for_the_present_silence_of_the_present_leader() {
     for next in [3, 1] {
         let mut cluster = led_by_1(3, |settings| settings.check_quorum = false);
         let check = ask(&mut cluster, 2);
-        cluster.tell(2, next, 5, heartbeat());
+        cluster.inject(2, next, 5, heartbeat());
         cluster.pass(HEARTBEAT * 2);
         assert!(!cluster.process_ended(2, check), "led by {next} in term 5");
     }
@@ -230,7 +230,7 @@ fn the_first_answer_ends_no_leader() {
     let check = dead.check_process(at).expect("it is due");
     assert!(dead.process_ended(at, check));
     // If it was wrong, a later heartbeat shows that.
-    (0..3).for_each(|_| beat(&mut cluster));
+    (0..3).for_each(|_| next_heartbeat(&mut cluster));
     assert_eq!(cluster.raft(2).process_check_due(), None);
     assert!(cluster.raft(3).process_check_due().is_some());
 }
@@ -251,8 +251,8 @@ fn a_wrong_answer_does_not_end_the_promise_behind_a_lease() {
         );
     }
     let vote = |cluster: &mut Cluster| {
-        let said = cluster.tell(2, 3, 2, request_vote_with(last));
-        said.iter().any(|message| grants(&message.body))
+        let sent = cluster.inject(2, 3, 2, request_vote_with(last));
+        sent.iter().any(|message| grants(&message.body))
     };
     assert!(
         !vote(&mut cluster),
@@ -270,26 +270,26 @@ fn a_voter_that_waits_for_its_own_answer_grants_later() {
     let check = ask(&mut cluster, 3);
     let last = cluster.raft(3).log().last();
     let request = Body::PreVote { attempt: 7, last };
-    let said = cluster.tell(3, 2, 1, request);
-    assert!(!grants(&said[0].body), "{said:?}");
-    let before = cluster.said.len();
+    let sent = cluster.inject(3, 2, 1, request);
+    assert!(!grants(&sent[0].body), "{sent:?}");
+    let before = cluster.sent.len();
     assert!(cluster.process_ended(3, check));
     let granted = Body::PreVoteReply {
         attempt: 7,
         answer: VoteResult::Granted,
     };
-    let said = &cluster.said[before..];
-    assert_eq!((said[0].to.0, &said[0].body), (2, &granted));
+    let sent = &cluster.sent[before..];
+    assert_eq!((sent[0].to.0, &sent[0].body), (2, &granted));
 
-    // A heartbeat ends that, and strangers are not remembered.
+    // A heartbeat ends that, and unknown peers are not remembered.
     let mut cluster = led_by_1(3, |_| {});
-    cluster.tell(3, 2, 1, pre_vote(7));
-    beat(&mut cluster);
-    cluster.tell(3, 9, 1, pre_vote(8));
+    cluster.inject(3, 2, 1, pre_vote(7));
+    next_heartbeat(&mut cluster);
+    cluster.inject(3, 9, 1, pre_vote(8));
     let check = ask(&mut cluster, 3);
-    let before = cluster.said.len();
+    let before = cluster.sent.len();
     assert!(cluster.process_ended(3, check));
-    assert_eq!(cluster.said[before..], []);
+    assert_eq!(cluster.sent[before..], []);
 }
 
 /// Only a node that could campaign asks, and only if its transport has answers.
@@ -332,7 +332,7 @@ fn the_second_question_is_due_when_a_heartbeat_is_missing() {
     let mut cluster = asking(3, |_| {});
     cluster.elect(1);
     cluster.pass(DELAY);
-    beat(&mut cluster);
+    next_heartbeat(&mut cluster);
     let missing_at = cluster.now + HEARTBEAT * 3 / 2;
     let first = ask(&mut cluster, 2);
     assert!(!cluster.process_ended(2, first));
@@ -352,7 +352,7 @@ fn suspect(cluster: &mut Cluster, id: u64) -> Option<ProcessCheck> {
 #[test]
 fn a_suspicion_makes_the_answer_count_before_a_heartbeat_is_missing() {
     let mut cluster = led_by_1(3, |_| {});
-    beat(&mut cluster);
+    next_heartbeat(&mut cluster);
     let check = suspect(&mut cluster, 2).expect("it asks at once");
     assert!(cluster.process_ended(2, check));
 }
@@ -360,7 +360,7 @@ fn a_suspicion_makes_the_answer_count_before_a_heartbeat_is_missing() {
 #[test]
 fn suspicions_cause_a_few_questions_per_heartbeat_at_most() {
     let mut cluster = led_by_1(3, |_| {});
-    beat(&mut cluster);
+    next_heartbeat(&mut cluster);
     let mut questions = 0;
     for _ in 0..1000 {
         questions += u32::from(suspect(&mut cluster, 2).is_some());
@@ -381,7 +381,7 @@ fn suspicions_do_not_make_wrong_answers_count() {
             }
         }
         match step % 10 {
-            0 => beat(&mut cluster),
+            0 => next_heartbeat(&mut cluster),
             _ => cluster.pass(HEARTBEAT / 10),
         }
     }
@@ -398,7 +398,7 @@ fn an_outdated_answer_still_shows_that_the_answers_are_wrong() {
     for (id, check) in first {
         assert!(!cluster.process_ended(id, check));
     }
-    (0..3).for_each(|_| beat(&mut cluster));
+    (0..3).for_each(|_| next_heartbeat(&mut cluster));
     for id in [2, 3] {
         if let Some(check) = suspect(&mut cluster, id) {
             cluster.process_ended(id, check);

@@ -74,7 +74,7 @@ fn removed_entries_do_not_count_towards_the_limit() {
         |settings| settings.max_unapplied = 1000,
         |id| vec![1; if id == 1 { 20 } else { 0 }],
     );
-    cluster.tell(1, 2, 2, append(&[], &[2], 0));
+    cluster.inject(1, 2, 2, append(&[], &[2], 0));
     assert_eq!(cluster.log(1), [2]);
     cluster.elect(1);
     for _ in 0..5 {
@@ -206,7 +206,7 @@ fn a_learner_that_lacks_a_little_may_vote() {
         change(&mut cluster, &Change::AddLearner { id, address }).expect("it leads");
         cluster.deliver_without(&[4]);
         let end = cluster.end(1);
-        cluster.tell(1, 4, 1, biglock_doubles::cluster::matched(end));
+        cluster.inject(1, 4, 1, biglock_doubles::cluster::matched(end));
         for _ in 0..lacks {
             cluster.propose(1, b"");
         }
@@ -229,15 +229,15 @@ fn the_readers_stored_by_a_leader_are_limited() {
     let mut cluster = Cluster::with(5, |settings| settings.max_reads = 2);
     cluster.elect(1);
     cluster.deliver_all();
-    let before = cluster.said.len();
+    let before = cluster.sent.len();
     // The first one starts a round. Two of the others are stored.
     for id in [2, 3, 4, 5] {
-        cluster.tell(1, id, 1, Body::ReadIndex { read: 1 });
+        cluster.inject(1, id, 1, Body::ReadIndex { read: 1 });
     }
     // A reader that is already stored may update its request.
-    cluster.tell(1, 3, 1, Body::ReadIndex { read: 2 });
+    cluster.inject(1, 3, 1, Body::ReadIndex { read: 2 });
     cluster.deliver_all();
-    let replies = cluster.said[before..].iter();
+    let replies = cluster.sent[before..].iter();
     let replies: Vec<(u64, u64)> = replies
         .filter_map(|m| match m.body {
             Body::ReadIndexReply { read, .. } => Some((m.to.0, read)),

@@ -85,7 +85,7 @@ fn a_long_command_is_refused_while_a_member_may_be_unable_to_receive_it() {
             cluster.deliver_without(&[3]);
             if answers {
                 let (read, index) = (u64::MAX, None);
-                cluster.tell(1, 3, 1, Body::ReadIndexReply { read, index });
+                cluster.inject(1, 3, 1, Body::ReadIndexReply { read, index });
             }
         }
         assert_eq!(heartbeats, if answers { 1 } else { 10 });
@@ -144,9 +144,9 @@ fn heartbeats_do_not_repeat_a_long_message_that_is_on_its_way() {
     cluster.lose(|_| true);
     let repeated = |cluster: &mut Cluster| {
         cluster.heartbeat(1);
-        let before = cluster.said.len();
+        let before = cluster.sent.len();
         cluster.deliver_all();
-        let to_two = cluster.said[before..].iter().filter(|m| m.to.0 == 2);
+        let to_two = cluster.sent[before..].iter().filter(|m| m.to.0 == 2);
         let entries = to_two.filter_map(|m| match &m.body {
             Body::AppendEntries { entries, .. } => Some(entries.len()),
             _ => None,

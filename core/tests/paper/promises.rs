@@ -19,8 +19,8 @@ fn protected(n: u64) -> Cluster {
 }
 
 fn answer(cluster: &mut Cluster, from: u64, term: u64, body: Body) -> Option<VoteResult> {
-    let said = cluster.tell(2, from, term, body);
-    said.iter().find_map(|message| match message.body {
+    let sent = cluster.inject(2, from, term, body);
+    sent.iter().find_map(|message| match message.body {
         Body::VoteReply { answer } => Some(answer),
         _ => None,
     })
@@ -39,8 +39,8 @@ fn handed_over() -> Body {
 #[test]
 fn a_vote_is_refused_while_there_is_a_leader_even_in_the_voters_term() {
     let mut cluster = protected(5);
-    cluster.tell(2, 1, 1, heartbeat());
-    cluster.tell(2, 5, 2, pre_vote(9));
+    cluster.inject(2, 1, 1, heartbeat());
+    cluster.inject(2, 5, 2, pre_vote(9));
     assert_eq!(cluster.term(2), 2, "a pre-vote of term 2 was here");
     let refused = Some(VoteResult::Refused(Refusal::LeaderAlive));
     let answered = answer(&mut cluster, 4, 2, request_vote());
@@ -59,7 +59,7 @@ fn a_vote_is_refused_while_there_is_a_leader_even_in_the_voters_term() {
 #[test]
 fn a_vote_for_a_transfer_target_is_not_refused() {
     let mut cluster = protected(5);
-    cluster.tell(2, 1, 1, heartbeat());
+    cluster.inject(2, 1, 1, heartbeat());
     let granted = Some(VoteResult::Granted);
     assert_eq!(answer(&mut cluster, 4, 2, handed_over()), granted);
 }
@@ -69,13 +69,13 @@ fn a_vote_for_a_transfer_target_is_not_refused() {
 #[test]
 fn a_timeout_now_request_ends_with_its_term() {
     let mut cluster = protected(5);
-    cluster.tell(2, 1, 1, heartbeat());
-    cluster.tell(2, 1, 1, Body::TimeoutNow);
-    cluster.tell(2, 5, 2, pre_vote(9));
+    cluster.inject(2, 1, 1, heartbeat());
+    cluster.inject(2, 1, 1, Body::TimeoutNow);
+    cluster.inject(2, 5, 2, pre_vote(9));
     cluster.time_out(2);
     let asks = |message: &&biglock::Message| matches!(message.body, Body::RequestVote { .. });
     assert_eq!(
-        cluster.said.iter().find(asks),
+        cluster.sent.iter().find(asks),
         None,
         "it campaigns without the transfer flag"
     );
@@ -175,13 +175,13 @@ fn an_unreachable_follower_gets_one_snapshot_chunk_at_a_time() {
     });
     let mut pieces = Vec::new();
     for _ in 0..8 {
-        let before = cluster.said.len();
+        let before = cluster.sent.len();
         cluster.heartbeat(1);
         let to_dead = |m: &&biglock::Message| {
             m.to == NodeId(3)
                 && matches!(&m.body, Body::InstallSnapshot { chunk, .. } if !chunk.bytes.is_empty())
         };
-        pieces.push(cluster.said[before..].iter().filter(to_dead).count());
+        pieces.push(cluster.sent[before..].iter().filter(to_dead).count());
         cluster.deliver_without(&[3]);
     }
     let leading = cluster.raft(1).role().leading().expect("it leads");

@@ -32,8 +32,8 @@ fn removed(since: u64) -> Body {
 /// The vote requests that server 3 has sent.
 fn requests(cluster: &Cluster) -> usize {
     let asks = |body: &Body| matches!(body, Body::PreVote { .. } | Body::RequestVote { .. });
-    let said = cluster.said.iter();
-    said.filter(|m| m.from.0 == 3 && asks(&m.body)).count()
+    let sent = cluster.sent.iter();
+    sent.filter(|m| m.from.0 == 3 && asks(&m.body)).count()
 }
 
 /// Without pre-vote, the voters ignore the term of its request, and still answer.
@@ -83,7 +83,7 @@ fn a_message_of_a_leader_ends_the_pause() {
     cluster.run(DELAY, end, &[]);
     assert!(cluster.raft(3).is_removed() && cluster.deadline(3) > end + MAX * 50);
     let term = cluster.term(3);
-    cluster.tell(3, 1, term, heartbeat());
+    cluster.inject(3, 1, term, heartbeat());
     assert!(!cluster.raft(3).is_removed());
     assert!(cluster.deadline(3) <= cluster.now + MAX);
 }
@@ -100,7 +100,7 @@ fn an_old_answer_does_not_concern_a_server_that_was_added_again() {
         cluster.time_out(3);
         cluster.wire.clear();
         for voter in [1, 2] {
-            cluster.tell(3, voter, 2, removed(since));
+            cluster.inject(3, voter, 2, removed(since));
         }
         assert_eq!(cluster.raft(3).is_removed(), concerns);
         let candidate = cluster.role(3) == RoleKind::Candidate;
@@ -113,7 +113,7 @@ fn an_old_answer_does_not_concern_a_server_that_was_added_again() {
 fn one_answer_does_not_end_the_campaigns() {
     let mut cluster = Cluster::of(3);
     cluster.time_out(3);
-    cluster.tell(3, 1, 1, removed(0));
+    cluster.inject(3, 1, 1, removed(0));
     cluster.wire.clear();
     let end = cluster.now + MAX * 5;
     cluster.run(DELAY, end, &[1, 2]);
@@ -136,8 +136,8 @@ fn a_server_that_is_no_member_may_still_get_a_vote() {
         handed_over: false,
     };
     let term = cluster.term(2) + 1;
-    let refused = cluster.tell(2, 3, term, asked(Default::default()));
+    let refused = cluster.inject(2, 3, term, asked(Default::default()));
     assert_eq!(refused[0].body, removed(2));
-    let granted = cluster.tell(2, 3, term, asked(last));
+    let granted = cluster.inject(2, 3, term, asked(last));
     assert!(biglock_doubles::cluster::grants(&granted[0].body));
 }

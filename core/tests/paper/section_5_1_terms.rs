@@ -26,9 +26,9 @@ fn every_body() -> Vec<Body> {
 fn followers_are_passive() {
     let mut cluster = Cluster::of(3);
     cluster.run(HEARTBEAT, Time::ZERO + MIN / 2, &[]);
-    assert!(cluster.said.is_empty(), "no follower sent a request");
+    assert!(cluster.sent.is_empty(), "no follower sent a request");
     for (to, body) in [(1, heartbeat()), (2, request_vote()), (3, pre_vote(9))] {
-        let replies = cluster.tell(to, to % 3 + 1, 1, body);
+        let replies = cluster.inject(to, to % 3 + 1, 1, body);
         assert_eq!(replies.len(), 1, "one answer to one request: {replies:?}");
     }
 }
@@ -93,8 +93,8 @@ fn at_most_one_leader_in_a_term() {
 fn the_current_term_never_decreases() {
     for body in every_body() {
         let mut cluster = Cluster::of(3);
-        cluster.tell(1, 2, 7, heartbeat());
-        cluster.tell(1, 3, 6, body);
+        cluster.inject(1, 2, 7, heartbeat());
+        cluster.inject(1, 3, 6, body);
         assert_eq!(cluster.term(1), 7);
         cluster.restart(1);
         assert_eq!(cluster.term(1), 7);
@@ -109,9 +109,9 @@ fn every_message_carries_its_senders_current_term() {
         cluster.time_out(id);
         while let Some(message) = cluster.wire.first().cloned() {
             let (from, to) = (message.from.0, message.to.0);
-            let spoken = cluster.said.len();
+            let spoken = cluster.sent.len();
             cluster.deliver(from, to);
-            for new in &cluster.said[spoken..] {
+            for new in &cluster.sent[spoken..] {
                 assert_eq!(new.term.0, cluster.term(new.from.0), "{new}");
             }
         }
@@ -125,7 +125,7 @@ fn every_message_carries_its_senders_current_term() {
 fn a_smaller_term_is_updated_to_the_larger() {
     for body in every_body() {
         let mut cluster = Cluster::of(3);
-        cluster.tell(1, 2, 5, body.clone());
+        cluster.inject(1, 2, 5, body.clone());
         assert_eq!(cluster.term(1), 5, "{}", body.name());
     }
 }
@@ -138,7 +138,7 @@ fn a_candidate_or_leader_whose_term_is_out_of_date_reverts_to_follower() {
         let mut cluster = Cluster::with(3, |settings| settings.pre_vote = true);
         cluster.time_out(1);
         assert_eq!(cluster.role(1), RoleKind::PreCandidate);
-        cluster.tell(1, 2, 5, body.clone());
+        cluster.inject(1, 2, 5, body.clone());
         assert_eq!(
             cluster.role(1),
             RoleKind::Follower,
@@ -149,7 +149,7 @@ fn a_candidate_or_leader_whose_term_is_out_of_date_reverts_to_follower() {
         let mut cluster = Cluster::of(3);
         cluster.time_out(1);
         assert_eq!(cluster.role(1), RoleKind::Candidate);
-        cluster.tell(1, 2, 5, body.clone());
+        cluster.inject(1, 2, 5, body.clone());
         assert_eq!(
             cluster.role(1),
             RoleKind::Follower,
@@ -158,7 +158,7 @@ fn a_candidate_or_leader_whose_term_is_out_of_date_reverts_to_follower() {
         );
 
         cluster.elect(1);
-        cluster.tell(1, 2, 9, body.clone());
+        cluster.inject(1, 2, 9, body.clone());
         assert_eq!(
             cluster.role(1),
             RoleKind::Follower,
@@ -190,9 +190,9 @@ fn a_request_with_a_stale_term_is_rejected() {
     ];
     for (request, rejection) in rejections {
         let mut cluster = Cluster::of(3);
-        cluster.tell(1, 2, 7, heartbeat());
+        cluster.inject(1, 2, 7, heartbeat());
         let before = cluster.raft(1).clone();
-        let replies = cluster.tell(1, 3, 6, request);
+        let replies = cluster.inject(1, 3, 6, request);
         assert_eq!(replies.len(), 1);
         assert_eq!((&replies[0].body, replies[0].term.0), (&rejection, 7));
         assert_eq!(cluster.raft(1), &before, "a stale request changes nothing");
@@ -207,10 +207,10 @@ fn an_obsolete_reply_is_not_counted() {
     cluster.time_out(1);
     cluster.wire.clear();
     cluster.time_out(1);
-    cluster.tell(1, 2, 1, granted());
-    cluster.tell(1, 3, 1, granted());
+    cluster.inject(1, 2, 1, granted());
+    cluster.inject(1, 3, 1, granted());
     assert_eq!((cluster.role(1), cluster.term(1)), (RoleKind::Candidate, 2));
-    cluster.tell(1, 2, 2, granted());
+    cluster.inject(1, 2, 2, granted());
     assert_eq!(cluster.role(1), RoleKind::Leader);
 }
 
@@ -228,7 +228,7 @@ fn requests_are_sent_in_parallel_and_repeated_until_answered() {
         cluster.wire.clear();
 
         cluster.pass(HEARTBEAT);
-        cluster.look_again(1);
+        cluster.recount_votes(1);
         assert_eq!(asked(&cluster), [2, 4, 5], "3 has answered");
         cluster.deliver_all();
         assert_eq!(cluster.role(1), RoleKind::Leader);
@@ -242,7 +242,7 @@ fn messages_for_others_are_ignored() {
     cluster.time_out(1);
     let before = cluster.raft(1).clone();
     for body in every_body() {
-        assert!(cluster.tell(1, 1, 9, body.clone()).is_empty());
+        assert!(cluster.inject(1, 1, 9, body.clone()).is_empty());
         let astray = message(2, 3, 9, body);
         cluster.with_raft(1, |raft, at| raft.receive(at, astray));
     }
@@ -254,21 +254,21 @@ fn messages_for_others_are_ignored() {
 #[test]
 fn replies_from_servers_outside_the_configuration_do_not_count() {
     let mut cluster = Cluster::of(3);
-    assert!(grants(&cluster.tell(1, 9, 1, request_vote())[0].body));
-    let reply = cluster.tell(1, 8, 2, heartbeat());
+    assert!(grants(&cluster.inject(1, 9, 1, request_vote())[0].body));
+    let reply = cluster.inject(1, 8, 2, heartbeat());
     assert_eq!((&reply[0].body, cluster.leader(1)), (&matched(0), Some(8)));
 
     cluster.time_out(1);
-    for stranger in [7, 8, 9] {
-        cluster.tell(1, stranger, 3, granted());
+    for unknown_peer in [7, 8, 9] {
+        cluster.inject(1, unknown_peer, 3, granted());
     }
     assert_eq!(cluster.role(1), RoleKind::Candidate);
-    cluster.tell(1, 2, 3, granted());
+    cluster.inject(1, 2, 3, granted());
     assert_eq!(cluster.role(1), RoleKind::Leader);
-    for stranger in [7, 8, 9] {
-        cluster.tell(1, stranger, 3, matched(1));
+    for unknown_peer in [7, 8, 9] {
+        cluster.inject(1, unknown_peer, 3, matched(1));
     }
     assert_eq!(cluster.commit(1), 0);
-    cluster.tell(1, 3, 3, matched(1));
+    cluster.inject(1, 3, 3, matched(1));
     assert_eq!(cluster.commit(1), 1);
 }

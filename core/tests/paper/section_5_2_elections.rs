@@ -35,7 +35,7 @@ fn a_follower_remains_one_while_heartbeats_arrive() {
     for _ in 0..50 {
         cluster.pass(MIN / 2);
         assert!(cluster.now < cluster.deadline(1), "no reason to campaign");
-        cluster.tell(1, 2, 1, heartbeat());
+        cluster.inject(1, 2, 1, heartbeat());
     }
     assert_eq!((cluster.role(1), cluster.term(1)), (RoleKind::Follower, 1));
 }
@@ -47,7 +47,7 @@ fn a_granted_vote_resets_the_election_timeout() {
     for term in 1..50 {
         cluster.pass(MIN / 2);
         assert!(cluster.now < cluster.deadline(1), "no reason to campaign");
-        cluster.tell(1, 2, term, request_vote());
+        cluster.inject(1, 2, term, request_vote());
     }
     assert_eq!((cluster.role(1), cluster.term(1)), (RoleKind::Follower, 49));
 }
@@ -82,8 +82,8 @@ fn leaders_send_periodic_heartbeats_to_all() {
 fn a_follower_without_heartbeats_begins_an_election() {
     let mut cluster = Cluster::of(5);
     cluster.elect(1);
-    let heard = cluster.now;
-    cluster.run(HEARTBEAT / 4, heard + MAX * 2, &[1]);
+    let last_contact = cluster.now;
+    cluster.run(HEARTBEAT / 4, last_contact + MAX * 2, &[1]);
     let next = cluster.leaders().into_iter().find(|&id| id != 1);
     assert!(next.is_some(), "the others chose a new one");
     assert!(cluster.term(next.unwrap()) >= 2);
@@ -94,7 +94,7 @@ fn a_follower_without_heartbeats_begins_an_election() {
 #[test]
 fn to_begin_an_election_the_term_is_incremented() {
     let mut cluster = Cluster::of(3);
-    cluster.tell(1, 2, 41, heartbeat());
+    cluster.inject(1, 2, 41, heartbeat());
     cluster.time_out(1);
     assert_eq!(
         (cluster.term(1), cluster.role(1)),
@@ -140,7 +140,7 @@ fn a_candidate_wins_by_a_majority_of_the_full_cluster() {
                 "{} of {n} votes",
                 voter - 1
             );
-            cluster.tell(1, voter, 1, granted());
+            cluster.inject(1, voter, 1, granted());
         }
         assert_eq!(cluster.role(1), RoleKind::Leader, "{needed} of {n} votes");
     }
@@ -152,10 +152,10 @@ fn a_repeated_vote_counts_once() {
     let mut cluster = Cluster::of(5);
     cluster.time_out(1);
     for _ in 0..5 {
-        cluster.tell(1, 2, 1, granted());
+        cluster.inject(1, 2, 1, granted());
     }
     assert_eq!(cluster.role(1), RoleKind::Candidate);
-    cluster.tell(1, 3, 1, granted());
+    cluster.inject(1, 3, 1, granted());
     assert_eq!(cluster.role(1), RoleKind::Leader);
 }
 
@@ -164,8 +164,8 @@ fn a_repeated_vote_counts_once() {
 #[test]
 fn one_vote_in_a_term_first_come_first_served() {
     let mut cluster = Cluster::of(3);
-    let first = cluster.tell(1, 2, 1, request_vote());
-    let second = cluster.tell(1, 3, 1, request_vote());
+    let first = cluster.inject(1, 2, 1, request_vote());
+    let second = cluster.inject(1, 3, 1, request_vote());
     let why = VoteResult::Refused(Refusal::VotedForAnother);
     assert!(grants(&first[0].body));
     assert_eq!(second[0].body, Body::VoteReply { answer: why });
@@ -176,11 +176,11 @@ fn one_vote_in_a_term_first_come_first_served() {
 #[test]
 fn one_vote_in_a_term_across_a_crash() {
     let mut cluster = Cluster::of(3);
-    assert!(grants(&cluster.tell(1, 2, 1, request_vote())[0].body));
+    assert!(grants(&cluster.inject(1, 2, 1, request_vote())[0].body));
     cluster.restart(1);
-    assert!(!grants(&cluster.tell(1, 3, 1, request_vote())[0].body));
+    assert!(!grants(&cluster.inject(1, 3, 1, request_vote())[0].body));
     assert!(
-        grants(&cluster.tell(1, 2, 1, request_vote())[0].body),
+        grants(&cluster.inject(1, 2, 1, request_vote())[0].body),
         "the same answer again"
     );
 }
@@ -190,10 +190,10 @@ fn one_vote_in_a_term_across_a_crash() {
 fn a_candidate_refuses_its_rival() {
     let mut cluster = Cluster::of(3);
     cluster.time_out(1);
-    assert!(!grants(&cluster.tell(1, 2, 1, request_vote())[0].body));
+    assert!(!grants(&cluster.inject(1, 2, 1, request_vote())[0].body));
     cluster.restart(1);
     assert!(
-        !grants(&cluster.tell(1, 2, 1, request_vote())[0].body),
+        !grants(&cluster.inject(1, 2, 1, request_vote())[0].body),
         "not after a crash either"
     );
 }
@@ -218,8 +218,8 @@ fn a_new_leader_sends_heartbeats_at_once() {
     let mut cluster = Cluster::of(5);
     cluster.time_out(1);
     cluster.wire.clear();
-    cluster.tell(1, 2, 1, granted());
-    cluster.tell(1, 3, 1, granted());
+    cluster.inject(1, 2, 1, granted());
+    cluster.inject(1, 3, 1, granted());
     assert_eq!(cluster.wire.len(), 4);
     let calls = |m: &Message| matches!(m.body, Body::AppendEntries { .. });
     assert!(cluster.wire.iter().all(calls));
@@ -241,18 +241,18 @@ fn a_candidate_recognizes_a_leader_of_its_term_or_a_later() {
     for pre_vote in [false, true] {
         for term in [1, 2, 9] {
             let mut cluster = Cluster::with(3, |settings| settings.pre_vote = pre_vote);
-            cluster.tell(1, 2, u64::from(pre_vote), heartbeat());
+            cluster.inject(1, 2, u64::from(pre_vote), heartbeat());
             cluster.time_out(1);
             assert_ne!(cluster.role(1), RoleKind::Follower);
-            cluster.tell(1, 2, term, heartbeat());
+            cluster.inject(1, 2, term, heartbeat());
             assert_eq!(
                 (cluster.role(1), cluster.leader(1)),
                 (RoleKind::Follower, Some(2))
             );
             assert_eq!(cluster.term(1), term);
             // Late messages for the finished campaign have no effect.
-            cluster.tell(1, 3, term, granted());
-            cluster.look_again(1);
+            cluster.inject(1, 3, term, granted());
+            cluster.recount_votes(1);
             assert_eq!(cluster.role(1), RoleKind::Follower);
         }
     }
@@ -265,7 +265,7 @@ fn a_candidate_rejects_a_leader_of_an_earlier_term() {
     let mut cluster = Cluster::of(3);
     cluster.time_out(1);
     cluster.time_out(1);
-    let reply = cluster.tell(1, 2, 1, heartbeat());
+    let reply = cluster.inject(1, 2, 1, heartbeat());
     assert_eq!(reply[0].body, stale());
     assert_eq!(
         reply[0].term,
@@ -305,7 +305,7 @@ fn election_timeouts_are_drawn_from_the_whole_interval() {
     let mut cluster = Cluster::of(3);
     let mut drawn = Vec::new();
     for term in 1..=1000 {
-        cluster.tell(1, 2, term, heartbeat());
+        cluster.inject(1, 2, term, heartbeat());
         drawn.push(cluster.deadline(1).since(cluster.now));
     }
     assert!(drawn.iter().all(|timeout| (MIN..=MAX).contains(timeout)));
@@ -332,7 +332,7 @@ fn a_candidate_restarts_its_timeout_and_waits_for_it() {
     let (began, next) = (cluster.now, cluster.deadline(1));
     assert!(next >= began + MIN && next <= began + MAX);
     // Repeated requests and refusals do not move the deadline.
-    cluster.tell(
+    cluster.inject(
         1,
         2,
         1,
@@ -341,7 +341,7 @@ fn a_candidate_restarts_its_timeout_and_waits_for_it() {
         },
     );
     cluster.pass(HEARTBEAT);
-    cluster.look_again(1);
+    cluster.recount_votes(1);
     assert_eq!(cluster.deadline(1), next);
     cluster.run(
         HEARTBEAT * 100,
@@ -362,7 +362,7 @@ fn in_most_cases_a_single_server_times_out_and_wins() {
         let mut cluster = Cluster::of(5);
         cluster.pass(HEARTBEAT * round);
         (1..=5).for_each(|id| {
-            (0..round).for_each(|_| drop(cluster.tell(id, id % 5 + 1, 1, heartbeat())))
+            (0..round).for_each(|_| drop(cluster.inject(id, id % 5 + 1, 1, heartbeat())))
         });
         let term = cluster.term(1);
         let end = cluster.now + MAX * 2;

@@ -173,7 +173,7 @@ fn append_entries_includes_the_previous_index_and_term() {
 fn entries_without_a_matching_previous_entry_are_refused() {
     for prev in [&[1, 1, 1, 1][..], &[1, 2], &[2], &[1, 1, 2]] {
         let mut cluster = Cluster::with_logs(3, |_| {}, |_| vec![1, 1, 1]);
-        let reply = cluster.tell(1, 2, 5, append(prev, &[5], 9));
+        let reply = cluster.inject(1, 2, 5, append(prev, &[5], 9));
         let refused = AppendResult::Conflict(Conflict {
             prev: last(prev).index,
             term: (prev.len() < 4).then_some(Term(1)),
@@ -189,7 +189,7 @@ fn entries_without_a_matching_previous_entry_are_refused() {
 #[test]
 fn a_conflict_truncates_the_log() {
     let mut cluster = Cluster::with_logs(3, |_| {}, |_| vec![1, 1, 2, 2, 2]);
-    let reply = cluster.tell(1, 2, 5, append(&[1], &[1, 3], 0));
+    let reply = cluster.inject(1, 2, 5, append(&[1], &[1, 3], 0));
     assert_eq!(reply[0].body, matched(3));
     assert_eq!(cluster.log(1), [1, 1, 3]);
     cluster.restart(1);
@@ -235,7 +235,7 @@ fn figure_7() {
             };
             m.from.0 == id && answer(&m.body)
         };
-        cluster.said.iter().filter(conflict).count()
+        cluster.sent.iter().filter(conflict).count()
     };
     let counted: Vec<usize> = (2..=7).map(refusals).collect();
     // (a), (b) and (e) are too short, which costs one message. (e) and (f) have one and two terms
@@ -259,7 +259,7 @@ fn a_long_divergent_tail_is_skipped_term_by_term() {
     cluster.elect(1);
     assert_eq!(cluster.log(3), cluster.log(1));
     let to = |m: &&biglock::Message| m.to.0 == 3 && as_append(m).is_some();
-    let asked = cluster.said.iter().filter(to).count();
+    let asked = cluster.sent.iter().filter(to).count();
     assert!(asked <= 6, "{asked} messages");
 }
 
@@ -270,7 +270,7 @@ fn a_leaders_log_only_grows() {
     cluster.elect(3);
     let led = cluster.log(3);
     for body in [append(&[], &[2, 2], 2), append(&[1], &[1], 2), heartbeat()] {
-        cluster.tell(3, 1, 1, body);
+        cluster.inject(3, 1, 1, body);
         assert_eq!(
             (cluster.log(3), cluster.role(3)),
             (led.clone(), RoleKind::Leader)
@@ -282,7 +282,7 @@ fn a_leaders_log_only_grows() {
 #[test]
 #[should_panic(expected = "an entry of term 1 cannot follow one of term 2")]
 fn entries_whose_terms_go_back_stop_the_node() {
-    Cluster::of(3).tell(1, 2, 2, append(&[], &[1, 2, 1], 0));
+    Cluster::of(3).inject(1, 2, 2, append(&[], &[1, 2, 1], 0));
 }
 
 /// 5.5: "if a follower receives an AppendEntries request that includes log entries already present
@@ -291,16 +291,16 @@ fn entries_whose_terms_go_back_stop_the_node() {
 fn existing_entries_are_ignored() {
     let mut cluster = Cluster::of(3);
     let whole = append(&[], &[1, 1, 1, 1], 0);
-    let first = cluster.tell(1, 2, 1, whole.clone());
+    let first = cluster.inject(1, 2, 1, whole.clone());
     let write = cluster.raft(1).latest_write();
-    assert_eq!(cluster.tell(1, 2, 1, whole), first);
+    assert_eq!(cluster.inject(1, 2, 1, whole), first);
     assert_eq!(
         cluster.raft(1).latest_write(),
         write,
         "entries that are there already are ignored: there is nothing to write"
     );
     // A late request leaves the entries after its own unchanged.
-    let reply = cluster.tell(1, 2, 1, append(&[1], &[1], 0));
+    let reply = cluster.inject(1, 2, 1, append(&[1], &[1], 0));
     assert_eq!(
         (reply[0].body.clone(), cluster.log(1).len()),
         (matched(4), 4)
@@ -319,7 +319,7 @@ fn the_match_index_never_decreases() {
     }
     cluster.wire.clear();
     for index in [4, 2, 4, 0, 3] {
-        cluster.tell(1, 2, 1, matched(index));
+        cluster.inject(1, 2, 1, matched(index));
         assert_eq!(cluster.commit(1), 4);
     }
     // A conflict that was already resolved.
@@ -328,9 +328,9 @@ fn the_match_index_never_decreases() {
         term: None,
         first: 1,
     };
-    cluster.tell(1, 2, 1, appended(AppendResult::Conflict(old)));
+    cluster.inject(1, 2, 1, appended(AppendResult::Conflict(old)));
     let next = cluster.propose(1, b"x").index;
-    cluster.tell(1, 2, 1, matched(next));
+    cluster.inject(1, 2, 1, matched(next));
     assert_eq!(cluster.commit(1), next);
 }
 
@@ -339,13 +339,13 @@ fn the_match_index_never_decreases() {
 #[test]
 fn a_follower_commits_only_matching_entries() {
     let mut cluster = Cluster::with_logs(3, |_| {}, |_| vec![1, 1, 1, 1]);
-    cluster.tell(1, 2, 2, append(&[1], &[], 4));
+    cluster.inject(1, 2, 2, append(&[1], &[], 4));
     assert_eq!(
         cluster.commit(1),
         1,
         "a follower commits no further than a request proved it equal to the leader"
     );
-    cluster.tell(1, 2, 2, append(&[1], &[1, 2], 4));
+    cluster.inject(1, 2, 2, append(&[1], &[1, 2], 4));
     assert_eq!((cluster.commit(1), cluster.log(1)), (3, vec![1, 1, 2]));
 }
 
@@ -364,9 +364,9 @@ fn entries_are_batched_by_bytes() {
     cluster.heartbeat(1);
     cluster.deliver_all();
     assert_eq!(cluster.end(2), before + 25);
-    let batches = cluster.said.iter().filter_map(as_append).map(|a| a.1.len());
-    let most = room / (Entry::OVERHEAD + 8);
-    assert_eq!(batches.max(), Some(most));
+    let batches = cluster.sent.iter().filter_map(as_append).map(|a| a.1.len());
+    let max_entries = room / (Entry::OVERHEAD + 8);
+    assert_eq!(batches.max(), Some(max_entries));
 }
 
 /// The number of unanswered messages with entries is limited for each follower. Heartbeats are
@@ -481,14 +481,14 @@ fn a_lagging_follower_limits_its_unapplied_entries() {
     // The follower still answers, although it accepts no entries: without the other server, its
     // replies keep the leader in office.
     cluster.cut = vec![2];
-    let said = cluster.said.len();
+    let sent = cluster.sent.len();
     let end = cluster.now + MAX * 3;
     cluster.run(HEARTBEAT / 4, end, &[2]);
     assert_eq!(cluster.role(1), RoleKind::Leader);
-    let said = cluster.said.len() - said;
+    let sent = cluster.sent.len() - sent;
     assert!(
-        said < 100,
-        "{said} messages to a follower that accepts none"
+        sent < 100,
+        "{sent} messages to a follower that accepts none"
     );
 
     cluster.lagging = None;
@@ -527,17 +527,17 @@ fn a_follower_that_lost_acknowledged_entries_is_probed_at_heartbeats_only() {
         }))
     };
     for prev in [6, 3, 0] {
-        let answer = cluster.tell(1, 2, 1, conflict(prev));
+        let answer = cluster.inject(1, 2, 1, conflict(prev));
         assert_eq!(answer, [], "where logs are known to be equal there is none");
     }
     // The same for a follower in probing mode.
     cluster.time_out(3);
     cluster.deliver_without(&[2]);
-    cluster.tell(3, 2, 2, matched(6));
-    cluster.tell(3, 2, 2, conflict(7));
+    cluster.inject(3, 2, 2, matched(6));
+    cluster.inject(3, 2, 2, conflict(7));
     // The leader probes the last index that is known to match, and the follower reports a conflict.
     for prev in [7, 6, 6, 6] {
-        let answer = cluster.tell(3, 2, 2, conflict(prev));
+        let answer = cluster.inject(3, 2, 2, conflict(prev));
         assert_eq!(answer, [], "it is not probed after every reply");
     }
 }

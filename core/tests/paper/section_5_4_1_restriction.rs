@@ -11,7 +11,7 @@ fn votes(voter: &[u64], candidate: &[u64]) -> bool {
         |id| if id == 1 { voter.to_vec() } else { Vec::new() },
     );
     let request = request_vote_with(last(candidate));
-    grants(&cluster.tell(1, 2, 10, request)[0].body)
+    grants(&cluster.inject(1, 2, 10, request)[0].body)
 }
 
 /// "The RPC includes information about the candidate's log."
@@ -37,7 +37,7 @@ fn the_request_includes_the_end_of_the_candidates_log() {
 #[test]
 fn a_voter_with_a_more_up_to_date_log_denies_its_vote() {
     let mut cluster = Cluster::with_logs(3, |_| {}, |_| vec![1, 2]);
-    let replies = cluster.tell(1, 2, 10, request_vote_with(last(&[1])));
+    let replies = cluster.inject(1, 2, 10, request_vote_with(last(&[1])));
     let why = VoteResult::Refused(Refusal::LogBehind);
     assert_eq!(replies[0].body, Body::VoteReply { answer: why });
     assert_eq!(
@@ -46,7 +46,7 @@ fn a_voter_with_a_more_up_to_date_log_denies_its_vote() {
         "the vote is still free"
     );
     assert!(grants(
-        &cluster.tell(1, 3, 10, request_vote_with(last(&[1, 2])))[0].body
+        &cluster.inject(1, 3, 10, request_vote_with(last(&[1, 2])))[0].body
     ));
 }
 
@@ -96,7 +96,7 @@ fn a_candidate_without_a_committed_entry_does_not_win() {
                 };
                 let mut cluster =
                     Cluster::with_logs(n, |settings| settings.pre_vote = pre_vote, held);
-                cluster.tell(candidate, candidate % n + 1, 2, stale());
+                cluster.inject(candidate, candidate % n + 1, 2, stale());
                 cluster.time_out(candidate);
                 cluster.deliver_all();
                 let won = cluster.role(candidate) == RoleKind::Leader;

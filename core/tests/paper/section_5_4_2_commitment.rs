@@ -12,22 +12,22 @@ fn entries_of_earlier_terms_are_not_committed_by_counting() {
     let mut cluster = Cluster::with_logs(5, |_| {}, |_| vec![1, 1, 2]);
     cluster.time_out(1);
     for id in 2..=5 {
-        cluster.tell(1, id, 3, biglock_doubles::cluster::granted());
+        cluster.inject(1, id, 3, biglock_doubles::cluster::granted());
     }
     assert_eq!(cluster.role(1), RoleKind::Leader);
     for id in 2..=5 {
-        cluster.tell(1, id, 3, matched(3));
+        cluster.inject(1, id, 3, matched(3));
         assert_eq!(
             cluster.commit(1),
             0,
             "all have it, and it is of an earlier term"
         );
     }
-    cluster.tell(1, 2, 3, matched(4));
+    cluster.inject(1, 2, 3, matched(4));
     assert_eq!(cluster.commit(1), 0);
     // "Once an entry from the current term has been committed in this way, then all prior entries
     // are committed indirectly."
-    cluster.tell(1, 3, 3, matched(4));
+    cluster.inject(1, 3, 3, matched(4));
     assert_eq!(cluster.commit(1), 4);
 }
 
@@ -264,15 +264,15 @@ fn a_leader_may_commit_before_its_own_write_finishes() {
 #[test]
 fn a_follower_acknowledges_only_durable_entries() {
     let mut cluster = Cluster::of(3);
-    cluster.tell(1, 2, 1, append(&[], &[1], 0));
+    cluster.inject(1, 2, 1, append(&[], &[1], 0));
     cluster.stuck = Some(1);
-    assert_eq!(cluster.tell(1, 2, 1, append(&[1], &[1, 1], 0)), []);
-    let reply = cluster.tell(1, 2, 1, append(&[1, 1, 1], &[], 0));
+    assert_eq!(cluster.inject(1, 2, 1, append(&[1], &[1, 1], 0)), []);
+    let reply = cluster.inject(1, 2, 1, append(&[1, 1, 1], &[], 0));
     assert_eq!(reply[0].body, matched(1));
-    let before = cluster.said.len();
+    let before = cluster.sent.len();
     cluster.release(1);
-    let said: Vec<&Body> = cluster.said[before..].iter().map(|m| &m.body).collect();
-    assert_eq!(said, [&matched(3)], "once it is durable, unasked");
+    let messages: Vec<&Body> = cluster.sent[before..].iter().map(|m| &m.body).collect();
+    assert_eq!(messages, [&matched(3)], "once it is durable, unasked");
 }
 
 /// A finished write identifies its last entry by index and term. Entries that replaced it in the
@@ -281,17 +281,17 @@ fn a_follower_acknowledges_only_durable_entries() {
 fn a_finished_write_does_not_make_replaced_entries_durable() {
     let mut cluster = Cluster::of(3);
     cluster.stuck = Some(1);
-    cluster.tell(1, 2, 1, append(&[], &[1, 1], 0));
-    cluster.tell(1, 3, 2, append(&[], &[2, 2], 0));
+    cluster.inject(1, 2, 1, append(&[], &[1, 1], 0));
+    cluster.inject(1, 3, 2, append(&[], &[2, 2], 0));
     // The first write finishes. The disk has the entries of term 1, the log has those of term 2.
     cluster.finish_one_write(1);
     assert_eq!(cluster.raft(1).durable_log(), 0);
     assert_eq!(cluster.log(1), [2, 2]);
     let acknowledged = |m: &biglock::Message| m.body == matched(2);
-    assert!(!cluster.said.iter().any(acknowledged));
+    assert!(!cluster.sent.iter().any(acknowledged));
     cluster.release(1);
     assert_eq!(cluster.raft(1).durable_log(), 2);
-    assert!(cluster.said.iter().any(acknowledged));
+    assert!(cluster.sent.iter().any(acknowledged));
 }
 
 /// A write that finishes after its leader was deposed does not commit anything.
@@ -301,8 +301,8 @@ fn a_deposed_leaders_write_commits_nothing() {
     cluster.elect(1);
     cluster.stuck = Some(1);
     cluster.propose(1, b"x");
-    cluster.tell(1, 2, 1, matched(1));
-    cluster.tell(1, 2, 2, appended(AppendResult::Stale));
+    cluster.inject(1, 2, 1, matched(1));
+    cluster.inject(1, 2, 2, appended(AppendResult::Stale));
     cluster.release(1);
     assert_eq!(
         (cluster.role(1), cluster.commit(1)),
@@ -310,7 +310,7 @@ fn a_deposed_leaders_write_commits_nothing() {
     );
     assert!(
         cluster
-            .said
+            .sent
             .iter()
             .filter(|m| m.term.0 == 2)
             .all(|m| as_append(m).is_none())

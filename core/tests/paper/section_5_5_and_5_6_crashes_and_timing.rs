@@ -39,16 +39,16 @@ fn requests_to_a_crashed_server_are_retried_until_it_is_back() {
 fn a_duplicate_request_is_answered_again_without_further_effect() {
     for body in [request_vote(), heartbeat()] {
         let mut cluster = Cluster::of(3);
-        let first = cluster.tell(1, 2, 1, body.clone());
+        let first = cluster.inject(1, 2, 1, body.clone());
         let (before, write) = (cluster.raft(1).hard_state(), cluster.raft(1).latest_write());
-        let again = cluster.tell(1, 2, 1, body.clone());
+        let again = cluster.inject(1, 2, 1, body.clone());
         assert_eq!(first, again);
         assert_eq!(
             (cluster.raft(1).hard_state(), cluster.raft(1).latest_write()),
             (before, write)
         );
         cluster.restart(1);
-        assert_eq!(first, cluster.tell(1, 2, 1, body), "and after a crash");
+        assert_eq!(first, cluster.inject(1, 2, 1, body), "and after a crash");
     }
 }
 
@@ -56,10 +56,10 @@ fn a_duplicate_request_is_answered_again_without_further_effect() {
 #[test]
 fn a_repeated_request_vote_does_not_put_off_the_voters_own_campaign() {
     let mut cluster = Cluster::of(3);
-    cluster.tell(1, 2, 1, request_vote());
+    cluster.inject(1, 2, 1, request_vote());
     let deadline = cluster.deadline(1);
     cluster.pass(MIN / 2);
-    assert!(grants(&cluster.tell(1, 2, 1, request_vote())[0].body));
+    assert!(grants(&cluster.inject(1, 2, 1, request_vote())[0].body));
     assert_eq!(cluster.deadline(1), deadline);
 }
 
@@ -129,13 +129,13 @@ fn late_votes_for_a_restarted_candidate_do_not_count() {
     let mut cluster = Cluster::of(3);
     cluster.time_out(1);
     cluster.restart(1);
-    cluster.tell(1, 2, 1, granted());
-    cluster.tell(1, 3, 1, granted());
-    cluster.look_again(1);
+    cluster.inject(1, 2, 1, granted());
+    cluster.inject(1, 3, 1, granted());
+    cluster.recount_votes(1);
     assert_eq!(cluster.role(1), RoleKind::Follower);
     assert!(
         !cluster
-            .said
+            .sent
             .iter()
             .any(|m| matches!(m.body, Body::AppendEntries { .. }))
     );

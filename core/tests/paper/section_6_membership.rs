@@ -97,10 +97,10 @@ fn a_configuration_that_is_removed_from_the_log_falls_back() {
         commit: 2,
         beat: Default::default(),
     };
-    cluster.tell(2, 3, 2, body);
+    cluster.inject(2, 3, 2, body);
     assert_eq!(voters(&cluster, 2), [1, 2, 3]);
     cluster.restart(2);
-    cluster.tell(2, 3, 2, heartbeat());
+    cluster.inject(2, 3, 2, heartbeat());
     assert_eq!(voters(&cluster, 2), [1, 2, 3], "after a restart too");
 }
 
@@ -317,9 +317,9 @@ fn a_learner_forgets_a_silent_leader() {
 #[test]
 fn a_new_server_learns_the_members_from_a_snapshot_that_its_log_contains() {
     let mut cluster = cluster(1, 1);
-    cluster.tell(2, 1, 1, append(&[], &[1, 1], 0));
+    cluster.inject(2, 1, 1, append(&[], &[1, 1], 0));
     assert!(voters(&cluster, 2).is_empty());
-    cluster.tell(2, 1, 1, whole(2, 1));
+    cluster.inject(2, 1, 1, whole(2, 1));
     assert_eq!(voters(&cluster, 2), [1, 2, 3]);
     cluster.restart(2);
     assert_eq!(voters(&cluster, 2), [1, 2, 3]);
@@ -457,17 +457,17 @@ fn a_removed_server_does_not_disrupt_the_cluster() {
 fn a_vote_is_not_considered_within_the_minimum_timeout() {
     use biglock_doubles::cluster::MIN;
     let mut cluster = cluster_with(3, 0, |settings| settings.check_quorum = true);
-    cluster.tell(1, 2, 1, heartbeat());
-    let heard = cluster.now;
-    cluster.now = Time::from_nanos((heard + MIN).as_nanos() - 1);
+    cluster.inject(1, 2, 1, heartbeat());
+    let last_contact = cluster.now;
+    cluster.now = Time::from_nanos((last_contact + MIN).as_nanos() - 1);
     assert_eq!(
-        cluster.tell(1, 3, 5, request_vote()),
+        cluster.inject(1, 3, 5, request_vote()),
         [],
         "no answer at all"
     );
     assert_eq!((cluster.term(1), cluster.leader(1)), (1, Some(2)));
-    cluster.now = heard + MIN;
-    assert!(grants(&cluster.tell(1, 3, 5, request_vote())[0].body));
+    cluster.now = last_contact + MIN;
+    assert!(grants(&cluster.inject(1, 3, 5, request_vote())[0].body));
 }
 
 /// 4.2.3: "This does not affect normal elections, where each server waits at least a minimum
@@ -491,12 +491,12 @@ fn normal_elections_are_not_affected() {
 #[test]
 fn an_election_that_the_leader_asked_for_is_not_ignored() {
     let mut cluster = cluster_with(3, 0, |settings| settings.check_quorum = true);
-    cluster.tell(1, 2, 1, heartbeat());
+    cluster.inject(1, 2, 1, heartbeat());
     let asked = Body::RequestVote {
         last: last(&[]),
         handed_over: true,
     };
-    assert!(grants(&cluster.tell(1, 3, 2, asked)[0].body));
+    assert!(grants(&cluster.inject(1, 3, 2, asked)[0].body));
 }
 
 /// A removed server receives the commit index once, and no messages after that.
@@ -542,23 +542,23 @@ fn votes_are_counted_by_the_latest_members() {
     cluster.elect(1);
     change(&mut cluster, 1, &Change::Demote(NodeId(3)));
     cluster.wire.clear();
-    cluster.tell(1, 3, 1, matched(2));
+    cluster.inject(1, 3, 1, matched(2));
     assert_eq!(cluster.commit(1), 1, "a learner's answer");
-    cluster.tell(1, 2, 1, matched(2));
+    cluster.inject(1, 2, 1, matched(2));
     assert_eq!(cluster.commit(1), 2);
 
-    cluster.tell(1, 2, 5, appended(AppendResult::Stale));
+    cluster.inject(1, 2, 5, appended(AppendResult::Stale));
     cluster.time_out(1);
     assert!(cluster.between(1, 3).is_empty());
-    cluster.tell(1, 3, 6, granted());
+    cluster.inject(1, 3, 6, granted());
     assert_eq!(cluster.role(1), RoleKind::Candidate);
-    cluster.tell(1, 2, 6, granted());
+    cluster.inject(1, 2, 6, granted());
     assert_eq!(cluster.role(1), RoleKind::Leader);
     let calls = cluster.between(1, 3);
     assert_eq!(append_of(&calls[0]).1, [6], "it gets the log all the same");
     let vote = request_vote_with(last(&[7, 7, 7, 7]));
     assert!(
-        grants(&cluster.tell(1, 3, 9, vote)[0].body),
+        grants(&cluster.inject(1, 3, 9, vote)[0].body),
         "and may be voted for"
     );
 }

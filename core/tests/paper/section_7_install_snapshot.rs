@@ -16,7 +16,7 @@ fn snapshot_chunks_are_sent_in_order_and_fit_the_transport() {
     cluster.heartbeat(1);
     cluster.deliver_all();
     let mut end = 0;
-    for message in cluster.said.iter().filter(|m| is_chunk(m)) {
+    for message in cluster.sent.iter().filter(|m| is_chunk(m)) {
         let Body::InstallSnapshot { chunk, .. } = &message.body else {
             continue;
         };
@@ -32,7 +32,7 @@ fn snapshot_chunks_are_sent_in_order_and_fit_the_transport() {
         assert_eq!(
             chunk.head.is_some(),
             chunk.offset == 0,
-            "with the first piece alone"
+            "with the first chunk alone"
         );
         assert_eq!(chunk.offset, end);
         end += chunk.bytes.len() as u64;
@@ -48,13 +48,13 @@ fn the_snapshot_chunks_in_flight_are_limited() {
         settings.max_in_flight = 3;
     });
     cluster.heartbeat(1);
-    let mut most = 0;
+    let mut max_in_flight = 0;
     while !cluster.wire.is_empty() {
-        most = most.max(cluster.wire.iter().filter(|m| is_chunk(m)).count());
+        max_in_flight = max_in_flight.max(cluster.wire.iter().filter(|m| is_chunk(m)).count());
         let (from, to) = (cluster.wire[0].from.0, cluster.wire[0].to.0);
         cluster.deliver(from, to);
     }
-    assert!((2..=5).contains(&most), "{most}");
+    assert!((2..=5).contains(&max_in_flight), "{max_in_flight}");
     assert_eq!(data(&cluster, 3).len(), 100_000);
 }
 
@@ -63,8 +63,8 @@ fn the_snapshot_chunks_in_flight_are_limited() {
 #[test]
 fn entries_that_follow_the_snapshot_are_retained() {
     let mut cluster = cluster(3);
-    cluster.tell(1, 2, 1, append(&[], &[1, 1, 1, 1], 0));
-    let reply = cluster.tell(1, 3, 2, whole(2, 1));
+    cluster.inject(1, 2, 1, append(&[], &[1, 1, 1, 1], 0));
+    let reply = cluster.inject(1, 3, 2, whole(2, 1));
     assert_eq!(reply[0].body, matched(2));
     assert_eq!(
         (cluster.log(1), cluster.end(1), cluster.commit(1)),
@@ -86,8 +86,8 @@ fn entries_that_follow_the_snapshot_are_retained() {
 fn a_log_that_does_not_contain_the_snapshots_end_is_discarded() {
     for own in [&[1, 1, 1, 1][..], &[1], &[]] {
         let mut cluster = cluster(3);
-        cluster.tell(1, 2, 1, append(&[], own, 0));
-        let reply = cluster.tell(1, 2, 3, whole(2, 3));
+        cluster.inject(1, 2, 1, append(&[], own, 0));
+        let reply = cluster.inject(1, 2, 3, whole(2, 3));
         assert_eq!(reply[0].body, matched(2), "{own:?}");
         assert_eq!(
             (cluster.log(1), cluster.end(1), cluster.commit(1)),
@@ -112,7 +112,7 @@ fn head(index: u64, term: u64, length: u64) -> SnapshotHead {
 }
 
 /// A chunk of the snapshot `0, 1, 2, .. 9`.
-fn piece(index: u64, term: u64, from: u64, to: u64) -> Body {
+fn chunk_of(index: u64, term: u64, from: u64, to: u64) -> Body {
     let head = head(index, term, 10);
     Body::InstallSnapshot {
         chunk: Chunk {
@@ -126,7 +126,7 @@ fn piece(index: u64, term: u64, from: u64, to: u64) -> Body {
 }
 
 pub fn whole(index: u64, term: u64) -> Body {
-    piece(index, term, 0, 10)
+    chunk_of(index, term, 0, 10)
 }
 
 /// The number of bytes that the follower confirms.
@@ -146,37 +146,37 @@ fn received(replies: &[Message]) -> u64 {
 fn snapshot_chunks_may_be_duplicated_and_reordered() {
     let mut cluster = cluster(3);
     assert_eq!(
-        received(&cluster.tell(1, 2, 1, piece(5, 1, 4, 8))),
+        received(&cluster.inject(1, 2, 1, chunk_of(5, 1, 4, 8))),
         0,
         "too early"
     );
-    assert_eq!(received(&cluster.tell(1, 2, 1, piece(5, 1, 0, 4))), 4);
+    assert_eq!(received(&cluster.inject(1, 2, 1, chunk_of(5, 1, 0, 4))), 4);
     assert_eq!(
-        received(&cluster.tell(1, 2, 1, piece(5, 1, 0, 4))),
+        received(&cluster.inject(1, 2, 1, chunk_of(5, 1, 0, 4))),
         4,
         "again"
     );
     assert_eq!(
-        received(&cluster.tell(1, 2, 1, piece(5, 1, 8, 10))),
+        received(&cluster.inject(1, 2, 1, chunk_of(5, 1, 8, 10))),
         4,
         "too early"
     );
-    assert_eq!(received(&cluster.tell(1, 2, 1, piece(5, 1, 4, 8))), 8);
+    assert_eq!(received(&cluster.inject(1, 2, 1, chunk_of(5, 1, 4, 8))), 8);
     assert_eq!(
-        received(&cluster.tell(1, 2, 1, piece(5, 1, 4, 8))),
+        received(&cluster.inject(1, 2, 1, chunk_of(5, 1, 4, 8))),
         8,
         "again"
     );
     assert_eq!(
-        received(&cluster.tell(1, 2, 1, piece(5, 1, 0, 4))),
+        received(&cluster.inject(1, 2, 1, chunk_of(5, 1, 0, 4))),
         8,
         "the first again"
     );
     assert!(cluster.raft(1).snapshot().is_none());
-    let done = cluster.tell(1, 2, 1, piece(5, 1, 8, 10));
+    let done = cluster.inject(1, 2, 1, chunk_of(5, 1, 8, 10));
     assert_eq!(done[0].body, matched(5));
     assert_eq!(data(&cluster, 1).as_ref(), [0, 1, 2, 3, 4, 5, 6, 7, 8, 9]);
-    let late = cluster.tell(1, 2, 1, piece(5, 1, 0, 4));
+    let late = cluster.inject(1, 2, 1, chunk_of(5, 1, 0, 4));
     assert_eq!(late[0].body, matched(5), "after it is done");
 }
 
@@ -184,14 +184,14 @@ fn snapshot_chunks_may_be_duplicated_and_reordered() {
 #[test]
 fn a_later_snapshot_replaces_a_partial_one() {
     let mut cluster = cluster(3);
-    cluster.tell(1, 2, 1, piece(5, 1, 0, 4));
-    assert_eq!(received(&cluster.tell(1, 2, 1, piece(9, 1, 0, 4))), 4);
+    cluster.inject(1, 2, 1, chunk_of(5, 1, 0, 4));
+    assert_eq!(received(&cluster.inject(1, 2, 1, chunk_of(9, 1, 0, 4))), 4);
     // Late chunks of the first snapshot, including the one with the metadata.
-    let late = received(&cluster.tell(1, 2, 1, piece(5, 1, 0, 4)));
+    let late = received(&cluster.inject(1, 2, 1, chunk_of(5, 1, 0, 4)));
     assert_eq!(late, 0, "an earlier one takes no later one's place");
-    assert_eq!(received(&cluster.tell(1, 2, 1, piece(5, 1, 4, 8))), 0);
-    assert_eq!(received(&cluster.tell(1, 2, 1, piece(9, 1, 4, 8))), 8);
-    cluster.tell(1, 2, 1, piece(9, 1, 8, 10));
+    assert_eq!(received(&cluster.inject(1, 2, 1, chunk_of(5, 1, 4, 8))), 0);
+    assert_eq!(received(&cluster.inject(1, 2, 1, chunk_of(9, 1, 4, 8))), 8);
+    cluster.inject(1, 2, 1, chunk_of(9, 1, 8, 10));
     assert_eq!((cluster.end(1), cluster.commit(1)), (9, 9));
 }
 
@@ -201,16 +201,16 @@ fn a_later_snapshot_replaces_a_partial_one() {
 fn a_partial_snapshot_is_dropped_at_the_end_of_its_term() {
     for campaigns in [false, true] {
         let mut cluster = cluster(3);
-        cluster.tell(1, 2, 1, piece(9, 1, 0, 4));
+        cluster.inject(1, 2, 1, chunk_of(9, 1, 0, 4));
         if campaigns {
             cluster.time_out(1);
         }
         assert_eq!(
-            received(&cluster.tell(1, 3, 2, piece(5, 1, 0, 4))),
+            received(&cluster.inject(1, 3, 2, chunk_of(5, 1, 0, 4))),
             4,
-            "the piece of the new leader is taken"
+            "the chunk of the new leader is taken"
         );
-        cluster.tell(1, 3, 2, piece(5, 1, 4, 10));
+        cluster.inject(1, 3, 2, chunk_of(5, 1, 4, 10));
         assert_eq!((cluster.end(1), cluster.commit(1)), (5, 5));
     }
 }
@@ -220,11 +220,11 @@ fn a_partial_snapshot_is_dropped_at_the_end_of_its_term() {
 #[test]
 fn a_late_chunk_of_an_installed_snapshot_does_not_affect_the_next_one() {
     let mut cluster = cluster(3);
-    cluster.tell(1, 2, 1, whole(5, 1));
+    cluster.inject(1, 2, 1, whole(5, 1));
     assert_eq!(cluster.commit(1), 5);
-    assert_eq!(received(&cluster.tell(1, 2, 1, piece(9, 1, 0, 4))), 4);
-    cluster.tell(1, 2, 1, piece(5, 1, 4, 10));
-    let received = received(&cluster.tell(1, 2, 1, piece(9, 1, 4, 8)));
+    assert_eq!(received(&cluster.inject(1, 2, 1, chunk_of(9, 1, 0, 4))), 4);
+    cluster.inject(1, 2, 1, chunk_of(5, 1, 4, 10));
+    let received = received(&cluster.inject(1, 2, 1, chunk_of(9, 1, 4, 8)));
     assert_eq!(received, 8, "the first half of the next one is still there");
 }
 
@@ -232,8 +232,8 @@ fn a_late_chunk_of_an_installed_snapshot_does_not_affect_the_next_one() {
 #[test]
 fn a_snapshot_of_a_stale_leader_is_refused() {
     let mut cluster = cluster(3);
-    cluster.tell(1, 2, 5, append(&[], &[], 0));
-    let reply = cluster.tell(1, 3, 4, whole(5, 4));
+    cluster.inject(1, 2, 5, append(&[], &[], 0));
+    let reply = cluster.inject(1, 3, 4, whole(5, 4));
     let stale = |body: &Body| {
         matches!(
             body,
@@ -265,13 +265,13 @@ fn snapshot_chunks_reset_the_election_timeout() {
 #[test]
 fn a_snapshot_of_committed_entries_changes_nothing() {
     let mut cluster = cluster(3);
-    cluster.tell(1, 2, 1, append(&[], &[1, 1, 1], 3));
+    cluster.inject(1, 2, 1, append(&[], &[1, 1, 1], 3));
     let before = (
         cluster.log(1),
         cluster.commit(1),
         cluster.raft(1).latest_write(),
     );
-    let reply = cluster.tell(1, 2, 1, whole(2, 1));
+    let reply = cluster.inject(1, 2, 1, whole(2, 1));
     assert!(matches!(
         reply[0].body,
         Body::AppendReply { answer: AppendResult::Matched(i), .. } if i >= 2
@@ -387,8 +387,8 @@ fn a_lost_chunk_is_sent_again_when_later_ones_arrive() {
     // Five chunks are lost. The last one has no later chunk, so it waits for a heartbeat, and then
     // for another one.
     assert!(heartbeats <= 3, "{heartbeats} heartbeats");
-    let pieces = 30_000 / 400;
-    assert!(sent < pieces * 2, "{sent} for {pieces}");
+    let chunks = 30_000 / 400;
+    assert!(sent < chunks * 2, "{sent} for {chunks}");
 }
 
 /// The leader takes another snapshot during the transfer: the follower receives the first one

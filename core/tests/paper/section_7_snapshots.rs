@@ -102,7 +102,7 @@ fn the_first_entry_after_a_snapshot_passes_the_consistency_check() {
     assert_eq!(append_of(&cluster.wire[0]), ((2, 1), vec![1], 2));
     cluster.deliver_all();
     assert_eq!((cluster.log(3), cluster.commit(1)), (vec![1], 3));
-    let refused = cluster.tell(3, 1, 2, append(&[1, 2], &[2], 0));
+    let refused = cluster.inject(3, 1, 2, append(&[1, 2], &[2], 0));
     assert_eq!(
         refused[0].body,
         matched(3),
@@ -143,7 +143,7 @@ fn a_follower_that_is_a_little_late_gets_entries() {
     late.snapshot(1, 10);
     late.heartbeat(1);
     late.deliver_all();
-    assert!(!late.said.iter().any(is_chunk) && late.end(3) == 11);
+    assert!(!late.sent.iter().any(is_chunk) && late.end(3) == 11);
 }
 
 /// "The snapshot also includes the latest configuration in the log as of last included index."
@@ -188,7 +188,7 @@ fn the_members_are_in_the_snapshot() {
     assert_eq!(voters(&cluster, 3), [1, 3], "from snapshot and log");
     // If the entry is removed, the members of the snapshot apply again.
     let body = append(&[1, 1], &[9], 0);
-    cluster.tell(3, 2, 9, body);
+    cluster.inject(3, 2, 9, body);
     assert_eq!(voters(&cluster, 3), [1, 2, 3]);
 }
 
@@ -197,7 +197,7 @@ fn the_members_are_in_the_snapshot() {
 #[test]
 fn a_snapshot_covers_only_applied_entries() {
     let mut cluster = cluster(3);
-    cluster.tell(1, 2, 1, append(&[], &[1, 1, 1], 2));
+    cluster.inject(1, 2, 1, append(&[], &[1, 1, 1], 2));
     assert_eq!(cluster.raft(1).applied(), 2);
     assert!(cluster.raft(1).snapshot_head(2).is_some());
     assert_eq!(cluster.raft(1).snapshot_head(3), None);
@@ -244,11 +244,11 @@ fn a_snapshot_is_due_when_the_log_reaches_a_size() {
 fn a_crash_while_a_snapshot_is_installed_leaves_the_old_or_the_new() {
     for written in [false, true] {
         let mut cluster = cluster(3);
-        cluster.tell(1, 2, 1, append(&[], &[1, 1, 1], 1));
+        cluster.inject(1, 2, 1, append(&[], &[1, 1, 1], 1));
         cluster.stuck = Some(1);
-        cluster.tell(1, 2, 2, whole(5, 2));
-        let said = cluster.said.iter().any(|m| m.body == matched(5));
-        assert!(!said, "not before it is durable");
+        cluster.inject(1, 2, 2, whole(5, 2));
+        let sent = cluster.sent.iter().any(|m| m.body == matched(5));
+        assert!(!sent, "not before it is durable");
         if written {
             cluster.release(1);
         }

@@ -55,9 +55,9 @@ fn a_read_waits_for_a_round_of_heartbeats() {
     let mut cluster = Cluster::of(5);
     cluster.elect(1);
     let end = cluster.end(1);
-    let before = cluster.said.len();
+    let before = cluster.sent.len();
     let read = cluster.read(1);
-    assert_eq!(cluster.said[before..].len(), 4);
+    assert_eq!(cluster.sent[before..].len(), 4);
     assert!(cluster.wire.iter().all(|m| append_of(m).1.is_empty()));
     assert_eq!(cluster.served(1), []);
     for id in [2, 3] {
@@ -108,7 +108,7 @@ fn a_read_waits_until_the_leader_commits_an_entry_of_its_term() {
     };
     let answer = AppendResult::Matched(2);
     for id in [1, 3] {
-        cluster.tell(2, id, 2, Body::AppendReply { beat, answer });
+        cluster.inject(2, id, 2, Body::AppendReply { beat, answer });
     }
     cluster.wire.clear();
     assert_eq!(
@@ -176,13 +176,13 @@ fn a_heartbeat_round_of_an_earlier_term_confirms_no_read() {
 fn reads_share_a_heartbeat_round() {
     let mut cluster = Cluster::of(3);
     cluster.elect(1);
-    let before = cluster.said.len();
+    let before = cluster.sent.len();
     let reads: Vec<_> = (0..100).map(|_| cluster.read(1)).collect();
     cluster.deliver_all();
     let served = cluster.served(1);
     assert_eq!(served.iter().map(|a| a.id).collect::<Vec<_>>(), reads);
     assert!(
-        cluster.said.len() - before <= 8,
+        cluster.sent.len() - before <= 8,
         "two rounds and their answers"
     );
 }
@@ -230,13 +230,13 @@ fn a_follower_requests_the_read_index_from_the_leader() {
 fn reads_on_a_follower_share_a_request() {
     let mut cluster = Cluster::of(3);
     cluster.elect(1);
-    let before = cluster.said.len();
+    let before = cluster.sent.len();
     let reads: Vec<_> = (0..100).map(|_| cluster.read(3)).collect();
     cluster.deliver_all();
     let served = cluster.served(3);
     assert_eq!(served.iter().map(|a| a.id).collect::<Vec<_>>(), reads);
-    let said = &cluster.said[before..];
-    let questions = said
+    let messages = &cluster.sent[before..];
+    let questions = messages
         .iter()
         .filter(|m| matches!(m.body, Body::ReadIndex { .. }));
     assert_eq!(
@@ -247,12 +247,12 @@ fn reads_on_a_follower_share_a_request() {
     // The same applies when the request is repeated.
     let reads: Vec<_> = (0..100).map(|_| cluster.read(3)).collect();
     cluster.wire.clear();
-    let before = cluster.said.len();
+    let before = cluster.sent.len();
     let end = cluster.now + HEARTBEAT * 2;
     cluster.run(HEARTBEAT / 10, end, &[]);
     assert_eq!(cluster.served(3).len(), reads.len());
-    let said = cluster.said[before..].iter();
-    let questions = said.filter(|m| matches!(m.body, Body::ReadIndex { .. }));
+    let messages = cluster.sent[before..].iter();
+    let questions = messages.filter(|m| matches!(m.body, Body::ReadIndex { .. }));
     assert_eq!(questions.count(), 1);
 }
 
@@ -265,15 +265,15 @@ fn a_read_index_is_not_valid_for_later_reads() {
     let (first, second) = (cluster.read(3), cluster.read(3));
     cluster.wire.clear();
     let (read, index) = (first.0, Some(1));
-    cluster.tell(3, 1, 1, Body::ReadIndexReply { read, index });
+    cluster.inject(3, 1, 1, Body::ReadIndexReply { read, index });
     assert_eq!(cluster.served(3), answered(1, first));
     // A reply to a read before a restart of this node is not valid either.
     for read in [first.0.wrapping_sub(1), second.0 + 1, u64::MAX] {
-        cluster.tell(3, 1, 1, Body::ReadIndexReply { read, index });
+        cluster.inject(3, 1, 1, Body::ReadIndexReply { read, index });
         assert_eq!(cluster.served(3), []);
     }
     let read = second.0;
-    cluster.tell(3, 1, 1, Body::ReadIndexReply { read, index });
+    cluster.inject(3, 1, 1, Body::ReadIndexReply { read, index });
     assert_eq!(cluster.served(3), answered(1, second));
 }
 
@@ -339,13 +339,13 @@ fn a_read_without_a_leader_is_given_up() {
 fn only_the_leader_returns_a_read_index() {
     let mut cluster = Cluster::of(3);
     cluster.elect(1);
-    let reply = cluster.tell(2, 3, 1, Body::ReadIndex { read: 7 });
+    let reply = cluster.inject(2, 3, 1, Body::ReadIndex { read: 7 });
     let (read, index) = (7, None);
     assert_eq!(reply[0].body, Body::ReadIndexReply { read, index });
     // An index from a node that does not lead is ignored.
     let id = cluster.read(3);
     let (read, index) = (id.0, Some(0));
-    cluster.tell(3, 2, 1, Body::ReadIndexReply { read, index });
+    cluster.inject(3, 2, 1, Body::ReadIndexReply { read, index });
     assert_eq!(cluster.served(3), []);
 }
 
@@ -395,32 +395,32 @@ fn a_node_that_answered_a_heartbeat_refuses_votes_during_the_lease() {
         cluster.elect(1);
         cluster.heartbeat(1);
         cluster.deliver_all();
-        let heard = cluster.now;
-        cluster.now = Time::from_nanos((heard + MIN).as_nanos() - 1);
+        let last_contact = cluster.now;
+        cluster.now = Time::from_nanos((last_contact + MIN).as_nanos() - 1);
         let last = cluster.raft(2).log().last();
         let leads = matches!(reminder, Body::AppendEntries { .. });
-        cluster.tell(2, 3, 7, reminder.clone());
+        cluster.inject(2, 3, 7, reminder.clone());
         if leads {
             // A leader of a later term was elected by other nodes, so the lease is already over.
             continue;
         }
         let asked = Body::PreVote { attempt: 9, last };
-        let willing = cluster.tell(2, 3, 7, asked);
+        let willing = cluster.inject(2, 3, 7, asked);
         assert!(
             !willing
                 .iter()
                 .any(|m| biglock_doubles::cluster::grants(&m.body)),
             "a message of a later term ends no promise: {reminder:?}"
         );
-        let vote = cluster.tell(2, 3, 8, request_vote_with(last));
+        let vote = cluster.inject(2, 3, 8, request_vote_with(last));
         assert!(
             !vote
                 .iter()
                 .any(|m| biglock_doubles::cluster::grants(&m.body)),
             "a message of a later term ends no promise: {reminder:?}"
         );
-        cluster.now = heard + MIN;
-        let vote = cluster.tell(2, 3, 8, request_vote_with(last));
+        cluster.now = last_contact + MIN;
+        let vote = cluster.inject(2, 3, 8, request_vote_with(last));
         assert!(
             biglock_doubles::cluster::grants(&vote[0].body),
             "and not for longer"
@@ -439,14 +439,14 @@ fn a_restarted_node_refuses_votes_during_the_lease() {
     let started = cluster.now;
     let last = cluster.raft(2).log().last();
     for body in [pre_vote(1), granted()] {
-        cluster.tell(2, 3, 7, body);
+        cluster.inject(2, 3, 7, body);
     }
-    assert_eq!(cluster.tell(2, 3, 8, request_vote_with(last)), []);
+    assert_eq!(cluster.inject(2, 3, 8, request_vote_with(last)), []);
     cluster.now = Time::from_nanos((started + Duration::from_secs(1)).as_nanos() - 1);
-    assert_eq!(cluster.tell(2, 3, 8, request_vote_with(last)), []);
+    assert_eq!(cluster.inject(2, 3, 8, request_vote_with(last)), []);
     cluster.now = started + Duration::from_secs(1);
     assert!(biglock_doubles::cluster::grants(
-        &cluster.tell(2, 3, 8, request_vote_with(last))[0].body
+        &cluster.inject(2, 3, 8, request_vote_with(last))[0].body
     ));
 }
 
@@ -466,13 +466,13 @@ fn a_node_with_shorter_timeouts_keeps_the_promise_that_the_leader_relies_on() {
     cluster.elect(1);
     cluster.heartbeat(1);
     cluster.deliver_all();
-    let heard = cluster.now;
-    assert!(cluster.raft(2).election_deadline() >= Some(heard + MIN));
+    let last_contact = cluster.now;
+    assert!(cluster.raft(2).election_deadline() >= Some(last_contact + MIN));
     let last = cluster.raft(2).log().last();
-    cluster.now = Time::from_nanos((heard + MIN).as_nanos() - 1);
-    assert_eq!(cluster.tell(2, 3, 8, request_vote_with(last)), []);
-    cluster.now = heard + MIN;
-    let vote = cluster.tell(2, 3, 8, request_vote_with(last));
+    cluster.now = Time::from_nanos((last_contact + MIN).as_nanos() - 1);
+    assert_eq!(cluster.inject(2, 3, 8, request_vote_with(last)), []);
+    cluster.now = last_contact + MIN;
+    let vote = cluster.inject(2, 3, 8, request_vote_with(last));
     assert!(biglock_doubles::cluster::grants(&vote[0].body));
 }
 
@@ -529,7 +529,7 @@ fn a_late_vote_request_of_a_transfer_does_not_shorten_the_promise() {
     cluster.heartbeat(1);
     cluster.deliver(1, 3);
     let (last, handed_over) = (cluster.raft(3).log().last(), true);
-    cluster.tell(3, 1, 1, Body::RequestVote { last, handed_over });
+    cluster.inject(3, 1, 1, Body::RequestVote { last, handed_over });
     assert_eq!((cluster.leader(3), cluster.vote(3)), (Some(1), Some(1)));
     assert!(cluster.deadline(3) >= cluster.now + MIN);
 }

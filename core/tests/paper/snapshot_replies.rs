@@ -25,9 +25,9 @@ fn sending() -> Sending {
     cluster.deliver_without(&[3]);
     let last = cluster.snapshot(1, 5000);
     cluster.heartbeat(1);
-    let sent: Vec<_> = cluster.between(1, 3).iter().filter_map(piece).collect();
+    let sent: Vec<_> = cluster.between(1, 3).iter().filter_map(as_chunk).collect();
     assert_eq!(sent, [(0, true), (HEAD, false), (HEAD + 400, false)]);
-    let beat = latest_beat(&cluster);
+    let beat = latest_round(&cluster);
     cluster.wire.clear();
     Sending {
         cluster,
@@ -37,16 +37,16 @@ fn sending() -> Sending {
 }
 
 /// The round of the latest chunk or loss probe.
-fn latest_beat(cluster: &Cluster) -> HeartbeatRound {
+fn latest_round(cluster: &Cluster) -> HeartbeatRound {
     let beat = |message: &Message| match message.body {
         Body::InstallSnapshot { beat, .. } => Some(beat),
         _ => None,
     };
-    cluster.said.iter().rev().find_map(beat).unwrap()
+    cluster.sent.iter().rev().find_map(beat).unwrap()
 }
 
 /// The offset of each chunk, and whether it includes the metadata.
-fn piece(message: &Message) -> Option<(u64, bool)> {
+fn as_chunk(message: &Message) -> Option<(u64, bool)> {
     match &message.body {
         Body::InstallSnapshot { chunk, .. } => Some((chunk.offset, chunk.head.is_some())),
         _ => None,
@@ -62,23 +62,23 @@ impl Sending {
             received,
             beat,
         };
-        let said = self.cluster.tell(1, 3, 1, body);
-        said.iter().filter_map(piece).collect()
+        let messages = self.cluster.inject(1, 3, 1, body);
+        messages.iter().filter_map(as_chunk).collect()
     }
 
     /// The offset and length of the chunk in the next heartbeat.
     fn heartbeat(&mut self) -> Vec<(u64, usize)> {
         self.cluster.heartbeat(1);
-        let piece = |m: &Message| match &m.body {
+        let as_chunk = |m: &Message| match &m.body {
             Body::InstallSnapshot { chunk, .. } => Some((chunk.offset, chunk.bytes.len())),
             _ => None,
         };
-        let pieces = self.cluster.between(1, 3);
+        let chunks = self.cluster.between(1, 3);
         let is_heartbeat = |m: &Message| matches!(m.body, Body::AppendEntries { .. });
-        assert!(pieces.iter().any(is_heartbeat));
-        let pieces = pieces.iter().filter_map(piece).collect();
+        assert!(chunks.iter().any(is_heartbeat));
+        let chunks = chunks.iter().filter_map(as_chunk).collect();
         self.cluster.wire.clear();
-        pieces
+        chunks
     }
 }
 
@@ -92,7 +92,7 @@ fn chunks_are_sent_again_only_if_a_loss_probe_shows_a_gap() {
     for _ in 0..20 {
         assert_eq!(sending.heartbeat(), [(HEAD + 800, 0)]);
     }
-    sending.beat = latest_beat(&sending.cluster);
+    sending.beat = latest_round(&sending.cluster);
     assert_eq!(sending.has(HEAD), [(HEAD, false)]);
     for _ in 0..19 {
         assert_eq!(sending.has(HEAD), [], "the reply to another probe");
@@ -109,7 +109,7 @@ fn a_slow_disk_of_the_follower_causes_no_repetition() {
             Body::InstallSnapshot { chunk, .. } => !chunk.bytes.is_empty(),
             _ => false,
         };
-        cluster.said.iter().filter(has_data).cloned().collect()
+        cluster.sent.iter().filter(has_data).cloned().collect()
     };
     let first: Vec<Message> = chunks(&cluster);
     cluster.wire.clone_from(&first);

@@ -57,7 +57,7 @@ fn a_member_of_an_earlier_release_keeps_the_version() {
         assert_eq!(cluster.wire.len(), before - 1, "it is asked again");
         cluster.deliver_all();
         let (read, index) = (QUESTION, None);
-        cluster.tell(1, 3, 1, Body::ReadIndexReply { read, index });
+        cluster.inject(1, 3, 1, Body::ReadIndexReply { read, index });
         cluster.with_raft(1, |raft, at| raft.raise_state_version(at));
         assert_eq!(raised(&cluster, 1), 0);
     }
@@ -90,8 +90,11 @@ fn a_leader_without_followers_asks_no_member() {
 
 /// The replies of node 2 to a request of its leader, without their addresses.
 fn replies(cluster: &mut Cluster, request: Body) -> Vec<Body> {
-    let replies = cluster.tell(2, 1, 1, request);
-    replies.iter().map(|it| it.body.inner().clone()).collect()
+    let replies = cluster.inject(2, 1, 1, request);
+    replies
+        .iter()
+        .map(|reply| reply.body.inner().clone())
+        .collect()
 }
 
 #[test]
@@ -118,7 +121,7 @@ fn a_version_is_raised_only_if_each_member_knows_it_or_a_later_one() {
         let mut cluster = wanting();
         for (member, known) in [(2, latest), (3, known)] {
             let (read, index) = (QUESTION, Some(known));
-            cluster.tell(1, member, 1, Body::ReadIndexReply { read, index });
+            cluster.inject(1, member, 1, Body::ReadIndexReply { read, index });
         }
         assert_eq!(raised(&cluster, 1), entries, "a member knows {known}");
     }

@@ -19,7 +19,9 @@ fn ordered(n: u64, leader: u64) -> Cluster {
 }
 
 fn asks_for_votes(cluster: &Cluster, id: u64) -> bool {
-    let asks = |it: &Message| it.from == NodeId(id) && matches!(it.body, Body::RequestVote { .. });
+    let asks = |message: &Message| {
+        message.from == NodeId(id) && matches!(message.body, Body::RequestVote { .. })
+    };
     cluster.wire.iter().any(asks)
 }
 
@@ -53,12 +55,12 @@ fn after_a_long_pause_of_the_leader_the_turns_begin_later_for_a_while() {
 fn an_offered_turn_does_not_count_against_a_leader_that_is_in_contact() {
     let mut cluster = ordered(3, 1);
     let deadline = cluster.deadline(3);
-    cluster.tell(3, 2, 1, Body::TimeoutNow);
+    cluster.inject(3, 2, 1, Body::TimeoutNow);
     assert_eq!(cluster.deadline(3), deadline);
     cluster.pass(MIN);
-    cluster.tell(3, 9, 1, Body::TimeoutNow);
+    cluster.inject(3, 9, 1, Body::TimeoutNow);
     assert_eq!(cluster.deadline(3), deadline, "the sender is no voter");
-    cluster.tell(3, 2, 1, Body::TimeoutNow);
+    cluster.inject(3, 2, 1, Body::TimeoutNow);
     assert_eq!(cluster.deadline(3), cluster.now);
 }
 

@@ -10,7 +10,7 @@ fn transfer(cluster: &mut Cluster, id: u64, to: u64) -> Result<(), TransferRefus
     cluster.with_raft(id, |raft, at| raft.transfer(at, NodeId(to)))
 }
 
-fn told(cluster: &Cluster, to: u64) -> usize {
+fn timeouts_sent(cluster: &Cluster, to: u64) -> usize {
     let fits = |m: &&biglock::Message| m.to.0 == to && m.body == Body::TimeoutNow;
     cluster.wire.iter().filter(fits).count()
 }
@@ -34,12 +34,19 @@ fn timeout_now_is_sent_when_the_target_has_the_complete_log() {
     cluster.elect(1);
     let index = cluster.propose(1, b"x").index;
     transfer(&mut cluster, 1, 2).expect("it leads");
-    assert_eq!(told(&cluster, 2), 0);
-    cluster.tell(1, 3, 1, matched(index));
-    cluster.tell(1, 2, 1, matched(index - 1));
-    assert_eq!(told(&cluster, 2), 0, "committed, but the target lacks it");
-    cluster.tell(1, 2, 1, matched(index));
-    assert_eq!((told(&cluster, 2), told(&cluster, 3)), (1, 0));
+    assert_eq!(timeouts_sent(&cluster, 2), 0);
+    cluster.inject(1, 3, 1, matched(index));
+    cluster.inject(1, 2, 1, matched(index - 1));
+    assert_eq!(
+        timeouts_sent(&cluster, 2),
+        0,
+        "committed, but the target lacks it"
+    );
+    cluster.inject(1, 2, 1, matched(index));
+    assert_eq!(
+        (timeouts_sent(&cluster, 2), timeouts_sent(&cluster, 3)),
+        (1, 0)
+    );
 }
 
 /// "3. The prior leader sends a TimeoutNow request to the target server. This request has the same
@@ -111,7 +118,7 @@ fn a_lost_timeout_now_is_sent_again() {
     cluster.elect(1);
     transfer(&mut cluster, 1, 2).expect("it leads");
     for _ in 0..3 {
-        assert_eq!(told(&cluster, 2), 1);
+        assert_eq!(timeouts_sent(&cluster, 2), 1);
         cluster.wire.clear();
         cluster.heartbeat(1);
     }
@@ -128,10 +135,10 @@ fn only_the_leader_can_start_an_election() {
     let mut cluster = Cluster::of(3);
     cluster.elect(1);
     let deadline = cluster.deadline(2);
-    cluster.tell(2, 3, 1, Body::TimeoutNow);
-    cluster.tell(2, 1, 0, Body::TimeoutNow);
+    cluster.inject(2, 3, 1, Body::TimeoutNow);
+    cluster.inject(2, 1, 0, Body::TimeoutNow);
     assert_eq!(cluster.deadline(2), deadline);
-    cluster.tell(1, 2, 1, Body::TimeoutNow);
+    cluster.inject(1, 2, 1, Body::TimeoutNow);
     assert_eq!(cluster.role(1), RoleKind::Leader);
 }
 
@@ -163,7 +170,7 @@ fn a_transfer_does_not_outlive_the_term() {
     cluster.elect(3);
     cluster.elect(1);
     assert_eq!(cluster.raft(1).transferring_to(), None);
-    assert_eq!(told(&cluster, 2), 0);
+    assert_eq!(timeouts_sent(&cluster, 2), 0);
     let proposed = cluster.with_raft(1, |raft, at| raft.propose(at, command(b"y")));
     assert!(
         proposed.is_ok(),
@@ -192,12 +199,12 @@ fn the_successor_is_the_voter_with_the_most_complete_log_of_those_that_reply() {
         while cluster.end(1) < 4 {
             cluster.propose(1, b"x");
         }
-        cluster.tell(1, id, 1, matched(index));
+        cluster.inject(1, id, 1, matched(index));
     }
     assert_eq!(successor(&cluster), Some(3));
     cluster.pass(MIN);
     assert_eq!(successor(&cluster), None, "all are silent");
-    cluster.tell(1, 4, 1, matched(2));
+    cluster.inject(1, 4, 1, matched(2));
     assert_eq!(successor(&cluster), Some(4), "the only one that replies");
 }
 
@@ -208,7 +215,7 @@ fn a_transfer_to_any_voter_skips_a_node_that_has_just_stopped() {
         let mut cluster = Cluster::of(5);
         cluster.elect(1);
         assert!(cluster.with_raft(1, Raft::transfer_to_any));
-        assert_eq!(told(&cluster, down), 0);
+        assert_eq!(timeouts_sent(&cluster, down), 0);
         cluster.run(Duration::ZERO, cluster.now + HEARTBEAT / 2, &[down]);
         let leader = cluster.leader(1).expect("the next leader");
         assert!(leader != 1 && leader != down, "node {leader}");
@@ -228,10 +235,13 @@ fn a_transfer_to_any_voter_chooses_one_voter_with_the_complete_log() {
     let last = added.expect("it leads").index;
     assert!(cluster.with_raft(1, Raft::transfer_to_any));
     for (id, index) in [(5, last), (2, last - 1), (3, last), (2, last), (4, last)] {
-        cluster.tell(1, id, 1, matched(index));
+        cluster.inject(1, id, 1, matched(index));
     }
     cluster.heartbeat(1);
-    assert_eq!([2, 3, 4, 5].map(|id| told(&cluster, id)), [0, 2, 0, 0]);
+    assert_eq!(
+        [2, 3, 4, 5].map(|id| timeouts_sent(&cluster, id)),
+        [0, 2, 0, 0]
+    );
     assert_eq!(cluster.raft(1).transferring_to(), Some(NodeId(3)));
 }
 
@@ -243,6 +253,6 @@ fn a_transfer_to_any_voter_keeps_an_earlier_target() {
     let index = cluster.propose(1, b"x").index;
     transfer(&mut cluster, 1, 2).expect("it leads");
     assert!(cluster.with_raft(1, Raft::transfer_to_any));
-    cluster.tell(1, 3, 1, matched(index));
+    cluster.inject(1, 3, 1, matched(index));
     assert_eq!(cluster.raft(1).transferring_to(), Some(NodeId(2)));
 }

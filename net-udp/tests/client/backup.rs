@@ -17,7 +17,7 @@ use crate::fake_node::fake_node;
 
 /// Clients with ever longer timeouts. A test waits for a timeout to pass, so it begins with a short
 /// one, which a busy machine may exceed.
-fn ever_more_patient(config: ClientConfig, millis: u64) -> impl Iterator<Item = Client> {
+fn with_growing_timeouts(config: ClientConfig, millis: u64) -> impl Iterator<Item = Client> {
     [1, 2, 4, 8, 16].into_iter().map(move |factor| {
         let mut config = config.clone();
         config.timeout = Duration::from_millis(millis * factor);
@@ -33,7 +33,7 @@ fn clients_get_their_backups_one_after_the_other() {
     let mut first = client.client().backup(TIMEOUT).unwrap();
     first.read_exact(&mut [0; 5000]).unwrap();
 
-    let mut errors = ever_more_patient(cluster.config(), 300)
+    let mut errors = with_growing_timeouts(cluster.config(), 300)
         .map(|mut second| second.backup(Duration::ZERO).unwrap_err());
     assert!(errors.any(|busy| matches!(busy, ClientError::TimedOut { .. })));
     drop(first);
@@ -49,7 +49,7 @@ fn clients_get_their_backups_one_after_the_other() {
 fn a_node_stops_during_a_backup_and_its_client_fails() {
     let mut cluster = Cluster::start(1);
     cluster.client().put("key", vec![1; 50_000]).unwrap();
-    let error = ever_more_patient(cluster.config(), 1000).find_map(|mut client| {
+    let error = with_growing_timeouts(cluster.config(), 1000).find_map(|mut client| {
         let remote = client.backup(TIMEOUT).ok()?;
         cluster.stop(1);
         Some(backup::verify(remote).unwrap_err().to_string())
@@ -127,7 +127,7 @@ fn a_follower_with_a_hung_disk_is_passed_over() {
     let _hung = disk.lock().unwrap();
     writer.put("key", "after").unwrap();
 
-    let sender = ever_more_patient(cluster.config(), 2000).find_map(|mut client| {
+    let sender = with_growing_timeouts(cluster.config(), 2000).find_map(|mut client| {
         let remote = client.backup(TIMEOUT).ok()?;
         let node = remote.node();
         backup::verify(remote).ok().map(|_| node)
@@ -146,7 +146,7 @@ fn a_node_without_backups_is_recognised() {
         (request.ask == AnyAsk::Members).then_some(Outcome::Members { members, leader })
     });
     let address = *own.get_or_init(|| old_node.address);
-    let mut errors = ever_more_patient(ClientConfig::new(CLUSTER, [(id, address)]), 3000)
+    let mut errors = with_growing_timeouts(ClientConfig::new(CLUSTER, [(id, address)]), 3000)
         .map(|mut client| client.backup(TIMEOUT).unwrap_err());
     assert!(errors.any(|error| matches!(error, ClientError::Unsupported(_))));
 }

@@ -68,7 +68,7 @@ fn long_values_keep_the_term(seconds: u64) -> bool {
     let nodes = start(&mut network, SAFE_DATAGRAM, seconds);
     let mut client = client(&mut network, &nodes);
     client.put("a", "1").unwrap();
-    let term = || nodes.values().map(|it| it.node.status().term).max();
+    let term = || nodes.values().map(|server| server.node.status().term).max();
     let first = term();
     for length in [2_000, 100_000, 1_000_000, (16 << 20) - 100] {
         let value = value(length as u64, length);

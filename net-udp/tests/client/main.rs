@@ -126,10 +126,13 @@ fn a_command_that_does_not_fit_is_refused_with_the_limit() {
         other => panic!("{other}"),
     };
     // The command contains the lengths of key and value, too.
-    const MOST: usize = (16 << 20) - 20;
-    client.put("a", vec![7; MOST - 1]).unwrap();
-    let error = client.put("a", vec![7; MOST]).unwrap_err();
-    assert_eq!(size_and_limit(&error), (MOST as u64 + 1, MOST as u64));
+    const MAX_BYTES: usize = (16 << 20) - 20;
+    client.put("a", vec![7; MAX_BYTES - 1]).unwrap();
+    let error = client.put("a", vec![7; MAX_BYTES]).unwrap_err();
+    assert_eq!(
+        size_and_limit(&error),
+        (MAX_BYTES as u64 + 1, MAX_BYTES as u64)
+    );
     assert!(!error.may_have_run());
     assert!(error.to_string().contains("divide it"), "{error}");
     let error = client.get("k".repeat(17 << 20)).unwrap_err();
@@ -138,7 +141,10 @@ fn a_command_that_does_not_fit_is_refused_with_the_limit() {
     // A value that has grown too long for one answer is read in parts.
     client.append("a", vec![7; 900]).unwrap();
     let value = client.get("a").unwrap();
-    assert_eq!(value.as_ref().map(|it| it.len()), Some(MOST + 899));
+    assert_eq!(
+        value.as_ref().map(|value| value.len()),
+        Some(MAX_BYTES + 899)
+    );
     let error = client.client().read("a").unwrap_err();
     let ClientError::AnswerTooLarge { size } = error else {
         panic!("{error}");

@@ -66,7 +66,7 @@ impl Raw {
 
 /// A leader whose followers are stopped, so that it cannot commit anything. Without `check_quorum`,
 /// it remains the leader.
-fn lonely_leader() -> (Cluster, u64) {
+fn isolated_leader() -> (Cluster, u64) {
     let mut cluster = Cluster::led_by_1();
     let leader = cluster.leader();
     for id in (1..=3).filter(|&id| id != leader) {
@@ -78,7 +78,7 @@ fn lonely_leader() -> (Cluster, u64) {
 /// Lecture 2: a request that arrives again while it is being processed.
 #[test]
 fn a_pending_duplicate_is_not_proposed_again() {
-    let (mut cluster, leader) = lonely_leader();
+    let (mut cluster, leader) = isolated_leader();
     let server = &cluster.nodes[&leader];
     let mut raw = Raw::to(server);
     let open = || {
@@ -91,10 +91,10 @@ fn a_pending_duplicate_is_not_proposed_again() {
         raw.send(open());
     }
     let addr = server.transport.local_addr();
-    let look = || biglock_udp::query_status(addr, CLUSTER, TIMEOUT).unwrap();
+    let query = || biglock_udp::query_status(addr, CLUSTER, TIMEOUT).unwrap();
     // Wait until all requests have been processed. The proposal may appear in the log a moment
     // later.
-    let proposed = (0..100_000).map(|_| look()).find(|report| {
+    let proposed = (0..100_000).map(|_| query()).find(|report| {
         report.counters.client_requests == 20 && report.status.last_log.index > before
     });
     let last = proposed
@@ -103,7 +103,7 @@ fn a_pending_duplicate_is_not_proposed_again() {
         .last_log
         .index;
     assert_eq!(last, before + 1);
-    assert_eq!(look().status.last_log.index, last);
+    assert_eq!(query().status.last_log.index, last);
 
     // There is one proposal, so there is one answer.
     cluster.stop(leader);

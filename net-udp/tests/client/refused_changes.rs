@@ -142,7 +142,9 @@ fn a_learner_reported_as_behind_is_a_voter_if_the_members_show_it() {
     promote(true, TIMEOUT).unwrap();
     // The client waits for half of the timeout. On a busy machine, the rest may be too short.
     let timeouts = [1, 4, 16, 64].map(|part| Duration::from_millis(200) * part);
-    let mut errors = timeouts.iter().map(|it| promote(false, *it).unwrap_err());
+    let mut errors = timeouts
+        .iter()
+        .map(|timeout| promote(false, *timeout).unwrap_err());
     let error = errors.find(|error| !matches!(error, ClientError::TimedOut { .. }));
     let Some(ClientError::Refused(Refused::CatchingUp { entries: 7 })) = error else {
         panic!("{error:?}");

@@ -26,7 +26,7 @@ fn processes(demo: &Program) -> Vec<u32> {
         let number = line
             .split("process ")
             .nth(1)
-            .and_then(|it| it.split(',').next());
+            .and_then(|rest| rest.split(',').next());
         number
             .expect("the line names the process")
             .parse()
@@ -231,7 +231,7 @@ fn takes_the_address_of_a_killed_node() -> bool {
     let node = killed
         .split("kill -9 node ")
         .nth(1)
-        .and_then(|it| it.split(',').next());
+        .and_then(|rest| rest.split(',').next());
     let node: usize = node
         .expect("the line names the node")
         .parse()

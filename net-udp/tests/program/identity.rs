@@ -12,13 +12,14 @@ use crate::process::{Program, run, run_until, until};
 pub fn registered(cluster: &Cluster, count: usize) {
     let folder = |id: usize| cluster.folder.path().join(id.to_string());
     // With the folders of all members, the file is longer.
-    let knows = |id| fs::read(folder(id).join("identity.biglock")).is_ok_and(|it| it.len() > 60);
+    let knows =
+        |id| fs::read(folder(id).join("identity.biglock")).is_ok_and(|bytes| bytes.len() > 60);
     until(|| (1..=count).all(knows));
 }
 
 /// Waits until the status of this node has all of `words`.
 #[track_caller]
-fn status_says(address: &str, words: &[&str]) {
+fn wait_for_status(address: &str, words: &[&str]) {
     until(|| {
         let status = run(&["status", address]).stdout;
         words.iter().all(|word| status.contains(word))
@@ -46,8 +47,8 @@ fn a_node_without_its_folder_is_refused_until_it_is_added_again() {
         panic!("three addresses and a spare one");
     };
     let remedy = "remove the node from the cluster and add it again";
-    status_says(third, &["knows this node by another data folder", remedy]);
-    status_says(first, &["refuses", "node 3 has another data folder"]);
+    wait_for_status(third, &["knows this node by another data folder", remedy]);
+    wait_for_status(first, &["refuses", "node 3 has another data folder"]);
     // Its clients learn the reason, too.
     let servers = format!("--servers=3={third}");
     let ended = run_until(&["get", "a", &servers, "--timeout-ms=1500"], remedy);

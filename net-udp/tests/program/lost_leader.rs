@@ -9,7 +9,7 @@ use crate::process::{Program, run, until};
 
 /// Election timeouts of 10 minutes. The interval of the heartbeats is also the time that one node
 /// leaves the other for its election. With a longer one, a busy machine causes no split vote.
-const PATIENT: [&str; 3] = [
+const LONG_TIMEOUTS: [&str; 3] = [
     "--election-timeout-min-ms=600000",
     "--election-timeout-max-ms=600000",
     "--heartbeat-ms=500",
@@ -26,8 +26,8 @@ fn led_by_1(more: &[&str]) -> Cluster {
     let mut cluster = Cluster::reserve(3);
     // Node 1 starts last. Without pre-vote, it would use up terms while the others start.
     for id in (1..=3).rev() {
-        let patient = if id == 1 { &FIRST[..] } else { &PATIENT };
-        let node = cluster.node(id, 3, &[patient, more].concat());
+        let timeouts = if id == 1 { &FIRST[..] } else { &LONG_TIMEOUTS };
+        let node = cluster.node(id, 3, &[timeouts, more].concat());
         cluster.nodes.insert(0, node);
     }
     for node in &cluster.nodes {
@@ -76,7 +76,7 @@ fn a_restarted_leader_is_replaced_without_an_election_timeout() {
     signal_followers(Signal::STOP);
     killed.signal(Signal::KILL);
     killed.ended();
-    let _restarted = cluster.node(1, 3, &PATIENT);
+    let _restarted = cluster.node(1, 3, &LONG_TIMEOUTS);
     signal_followers(Signal::CONT);
     one_succeeds(&cluster.nodes);
 }
@@ -93,10 +93,10 @@ fn a_leader_that_is_asked_to_stop_names_its_successor() {
         ended.succeeded();
         assert!(ended.stdout.contains("\"term\":2,\"leader\":"), "{ended:?}");
         one_succeeds(&cluster.nodes);
-        let told = |address: &String| {
+        let is_notified = |address: &String| {
             let status = run(&["status", address]).stdout;
             status.contains("it transferred the leadership to node")
         };
-        until(|| cluster.addresses[1..].iter().all(told));
+        until(|| cluster.addresses[1..].iter().all(is_notified));
     }
 }

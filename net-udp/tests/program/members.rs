@@ -67,7 +67,7 @@ fn a_founder_moves_to_another_address() {
 }
 
 #[test]
-fn a_node_that_was_removed_while_it_was_down_is_told() {
+fn a_node_that_was_removed_while_it_was_down_is_notified() {
     let mut cluster = Cluster::start(3);
     cluster.expect(&["put", "a", "1"], "");
     // Otherwise node 3 may not know its cluster yet, and then reports that it is no member.

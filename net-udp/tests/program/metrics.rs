@@ -14,7 +14,9 @@ fn the_documented_export_shows_a_dead_node_as_dead() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/monitoring.md");
     let page = fs::read_to_string(page).expect("the page");
     let page = page.replace("\r\n", "\n");
-    let mut blocks = page.split("```").filter_map(|it| it.strip_prefix("sh"));
+    let mut blocks = page
+        .split("```")
+        .filter_map(|block| block.strip_prefix("sh"));
     let script = blocks.find(|block| block.contains(".prom"));
     let script = script.expect("the page has the commands");
     let script = script.replace("127.0.0.1:7001", at);

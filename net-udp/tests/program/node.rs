@@ -23,7 +23,7 @@ const ALONE: [&str; 4] = [
 ];
 
 /// The same node, in memory and with `--events`; also returns its address.
-fn lonely(args: &[&str]) -> (Program, String) {
+fn single_node(args: &[&str]) -> (Program, String) {
     node_with(&[&["--peers=1=127.0.0.1:1"], args].concat())
 }
 
@@ -210,7 +210,7 @@ fn only_one_process_can_use_a_data_folder() {
 
 #[test]
 fn status_prints_the_state_of_a_node() {
-    let (node, addr) = lonely(&["--cluster=9"]);
+    let (node, addr) = single_node(&["--cluster=9"]);
     node.line(&["leadership", "\"leader\":1"]);
 
     let page = status(&[&addr, "--cluster=9"]);
@@ -264,7 +264,7 @@ fn status_prints_the_state_of_a_node() {
 
 #[test]
 fn sigquit_prints_what_every_thread_waits_for_and_changes_nothing() {
-    let (node, addr) = lonely(&[]);
+    let (node, addr) = single_node(&[]);
     node.line(&["leadership", "\"leader\":1"]);
     // After the election, one of the threads still writes and applies the first entry. So this
     // repeats until all threads are idle in two successive dumps.
@@ -296,7 +296,7 @@ fn sigquit_prints_what_every_thread_waits_for_and_changes_nothing() {
 
 #[test]
 fn a_node_can_stop_with_its_standard_input() {
-    let (mut node, _) = lonely(&["--exit-with-stdin"]);
+    let (mut node, _) = single_node(&["--exit-with-stdin"]);
     node.close_stdin();
     node.ended().succeeded();
 }
@@ -389,7 +389,7 @@ fn rust_log_enables_logging() {
 #[test]
 fn the_deadlock_detector_runs_or_explains_how_to_build_it() {
     if cfg!(feature = "deadlock-detection") {
-        let (node, _) = lonely(&["--deadlock-detection"]);
+        let (node, _) = single_node(&["--deadlock-detection"]);
         node.line(&["leadership", "\"leader\":1"]);
         node.signal(Signal::TERM);
         let ended = node.ended();

@@ -10,7 +10,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
 /// The limit for every wait. It is longer than any step takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running program.
 pub struct Program {
@@ -165,13 +165,13 @@ pub fn all_gone(pids: &[u32]) {
 #[track_caller]
 pub fn until(mut condition: impl FnMut() -> bool) {
     let tick = crossbeam_channel::tick(Duration::from_millis(10));
-    let late = crossbeam_channel::after(PATIENCE);
+    let late = crossbeam_channel::after(TIMEOUT);
     while !condition() {
         let timed_out = crossbeam_channel::select! {
             recv(tick) -> _ => false,
             recv(late) -> _ => true,
         };
-        assert!(!timed_out, "the condition did not hold within {PATIENCE:?}");
+        assert!(!timed_out, "the condition did not hold within {TIMEOUT:?}");
     }
 }
 
@@ -208,7 +208,7 @@ fn find(lines: &Receiver<String>, words: &[&str]) -> String {
 
 /// The next line that contains all of `words`, and the lines before it.
 fn find_after(lines: &Receiver<String>, words: &[&str]) -> (Vec<String>, String) {
-    let late = crossbeam_channel::after(PATIENCE);
+    let late = crossbeam_channel::after(TIMEOUT);
     let mut before = Vec::new();
     loop {
         crossbeam_channel::select! {
@@ -225,7 +225,7 @@ fn find_after(lines: &Receiver<String>, words: &[&str]) -> (Vec<String>, String)
 fn rest(lines: &Receiver<String>) -> String {
     let mut text = String::new();
     loop {
-        match lines.recv_timeout(PATIENCE) {
+        match lines.recv_timeout(TIMEOUT) {
             Ok(line) => text += &(line + "\n"),
             Err(RecvTimeoutError::Disconnected) => return text,
             Err(RecvTimeoutError::Timeout) => panic!("timeout: it did not exit; it wrote {text}"),

@@ -106,7 +106,7 @@ fn damage(folder: &Path, file: &str, text: &str) {
     let find = |(name, bytes): (OsString, Vec<u8>)| {
         let at = bytes
             .windows(text.len())
-            .position(|it| it == text.as_bytes())?;
+            .position(|window| window == text.as_bytes())?;
         name.to_str()?
             .starts_with(file)
             .then_some((name, bytes, at))

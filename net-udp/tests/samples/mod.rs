@@ -32,7 +32,7 @@ pub const LAST: Position = Position {
     index: 5,
 };
 
-pub const BEAT: HeartbeatRound = HeartbeatRound {
+pub const ROUND: HeartbeatRound = HeartbeatRound {
     round: 9,
     sent: Time::from_nanos(10),
 };
@@ -78,7 +78,7 @@ fn call() -> SessionRequest {
 
 /// One message of every kind, with every kind of answer.
 pub fn messages() -> Vec<Message> {
-    let (last, beat) = (LAST, BEAT);
+    let (last, beat) = (LAST, ROUND);
     let refused = VoteResult::Refused;
     let append = |entries| Body::AppendEntries {
         prev: last,

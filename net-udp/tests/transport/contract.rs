@@ -10,7 +10,7 @@ fn the_transport_passes_the_check_for_all_transports() {
     let transports = [1, 2, 3].map(|id| bind(id, CLUSTER));
     let peers = addresses(&transports);
     check_transport(
-        transports.map(|it| it.with_peers(peers.clone())),
+        transports.map(|transport| transport.with_peers(peers.clone())),
         LONG_TIMEOUT,
     )
     .unwrap();

@@ -180,20 +180,20 @@ fn a_vote_reply_is_sent_to_the_address_of_the_peer() {
 #[test]
 fn an_unknown_node_is_answered_at_its_source_address() {
     let lone = lone();
-    let stranger = socket();
+    let unknown_peer = socket();
     let mut request = vote_request();
     request.from = NodeId(9);
     let to = lone.transport.local_addr();
-    stranger.send_to(&encode(&request), to).unwrap();
+    unknown_peer.send_to(&encode(&request), to).unwrap();
     let mut buffer = [0; SAFE_DATAGRAM];
-    let length = stranger.recv(&mut buffer).unwrap();
+    let length = unknown_peer.recv(&mut buffer).unwrap();
     let messages = decode(&buffer[..length]).unwrap();
     assert_eq!((messages.len(), messages[0].to), (1, NodeId(9)));
 
     // But a sender with the id of a configured peer does not redirect the replies to that peer.
     let mut request = vote_request();
     request.term = Term(10);
-    stranger.send_to(&encode(&request), to).unwrap();
+    unknown_peer.send_to(&encode(&request), to).unwrap();
     let length = lone.one.recv(&mut buffer).unwrap();
     assert_eq!(decode(&buffer[..length]).unwrap()[0].to, NodeId(1));
 }

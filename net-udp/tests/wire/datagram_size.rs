@@ -15,19 +15,19 @@ use bytes::Bytes;
 
 use crate::samples::CLUSTER;
 
-const MOST: u64 = u64::MAX;
+const MAX: u64 = u64::MAX;
 const FAR: Position = Position {
-    term: Term(MOST),
-    index: MOST,
+    term: Term(MAX),
+    index: MAX,
 };
-const BEAT: HeartbeatRound = HeartbeatRound {
-    round: MOST,
+const ROUND: HeartbeatRound = HeartbeatRound {
+    round: MAX,
     sent: Time::NEVER,
 };
 
 fn entry(payload: Payload) -> Entry {
     Entry {
-        term: Term(MOST),
+        term: Term(MAX),
         time: Time::NEVER,
         payload,
     }
@@ -45,9 +45,9 @@ fn all_members() -> Members {
 
 fn call(length: usize) -> Payload {
     let request = SessionRequest::Call {
-        session: MOST,
-        sequence: MOST,
-        seen: MOST,
+        session: MAX,
+        sequence: MAX,
+        seen: MAX,
         command: vec![7; length].into(),
     };
     Payload::Session(request.into())
@@ -60,7 +60,7 @@ fn entries(size: usize) -> Vec<Vec<Entry>> {
     let open = session(SessionRequest::Open {
         patience: Duration::MAX,
     });
-    let close = session(SessionRequest::Close { session: MOST });
+    let close = session(SessionRequest::Close { session: MAX });
     let fill = |one: Payload| {
         let one = entry(one);
         let many = (size - Entry::OVERHEAD) / one.size();
@@ -94,18 +94,18 @@ fn chunk(head: Option<SnapshotHead>, length: usize) -> Body {
         chunk: Chunk {
             last: FAR,
             head,
-            offset: MOST,
+            offset: MAX,
             bytes: vec![7; length].into(),
         },
-        beat: BEAT,
+        beat: ROUND,
     }
 }
 
 fn message(body: Body) -> Message {
     Message {
-        from: NodeId(MOST),
-        to: NodeId(MOST - 1),
-        term: Term(MOST),
+        from: NodeId(MAX),
+        to: NodeId(MAX - 1),
+        term: Term(MAX),
         body,
     }
 }
@@ -124,8 +124,8 @@ fn a_message_with_the_maximum_payload_fits() {
         let append = |entries: Vec<Entry>| Body::AppendEntries {
             prev: FAR,
             entries: entries.into(),
-            commit: MOST,
-            beat: BEAT,
+            commit: MAX,
+            beat: ROUND,
         };
         let members = all_members();
         // The core reserves this space for the head of a snapshot.
@@ -134,7 +134,7 @@ fn a_message_with_the_maximum_payload_fits() {
             last: FAR,
             time: Time::NEVER,
             members,
-            length: MOST,
+            length: MAX,
         };
         let mut bodies: Vec<Body> = entries(size).into_iter().map(append).collect();
         bodies.extend([chunk(None, size), chunk(Some(head), with_head)]);
@@ -168,7 +168,7 @@ fn an_invalid_max_datagram_is_refused() {
 #[test]
 fn a_frame_takes_messages_until_it_is_full() {
     let mut buffer = [0; SAFE_DATAGRAM];
-    let mut frame = Frame::new(&mut buffer, CLUSTER, NodeId(MOST), NodeId(MOST - 1)).unwrap();
+    let mut frame = Frame::new(&mut buffer, CLUSTER, NodeId(MAX), NodeId(MAX - 1)).unwrap();
     for _ in 0..2 {
         let read = |read| message(Body::ReadIndex { read });
         let count = (0..)

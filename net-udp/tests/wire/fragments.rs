@@ -70,7 +70,7 @@ fn the_encoding_of_parts_is_constant() {
 
 /// Release 0.1.0 decodes datagrams like `decode_request`, and answers a status request.
 #[test]
-fn earlier_releases_take_the_first_greeting_for_a_status_request() {
+fn earlier_releases_take_the_first_handshake_for_a_status_request() {
     for (length, known) in [(STATUS_DATAGRAM, true), (9000, false)] {
         let length = length as u32;
         let bytes = encode(&Part::Greeting { number: 1, length });
@@ -95,7 +95,7 @@ fn malformed_fragments_are_refused() {
         bytes: &bytes[..length],
         ..last_fragment()
     };
-    let most = MAX_CONTENT as u32;
+    let longest = MAX_CONTENT as u32;
     for (name, fragment, expected) in [
         ("the last fragment", fragment(601, 300, 2, 1), Ok(())),
         ("a single fragment", fragment(5, 5, 0, 5), Ok(())),
@@ -127,10 +127,10 @@ fn malformed_fragments_are_refused() {
         ),
         ("no size", fragment(601, 0, 0, 0), Err(Invalid::Malformed)),
         ("no content", fragment(0, 0, 0, 0), Err(Invalid::Malformed)),
-        ("the longest total", fragment(most, 300, 0, 300), Ok(())),
+        ("the longest total", fragment(longest, 300, 0, 300), Ok(())),
         (
             "a longer total",
-            fragment(most + 1, 300, 0, 300),
+            fragment(longest + 1, 300, 0, 300),
             Err(Invalid::Oversized),
         ),
     ] {

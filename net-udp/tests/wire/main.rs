@@ -75,7 +75,7 @@ fn status_details() -> Vec<u8> {
     let mut metrics = serde_json::to_value(biglock::Metrics::default()).unwrap();
     // The metrics of the disk follow from its status, which is sent apart.
     let names = biglock::Metrics::default().all();
-    let names = Vec::from_iter(names.filter(|it| !it.name.starts_with("biglock_disk_")));
+    let names = Vec::from_iter(names.filter(|metric| !metric.name.starts_with("biglock_disk_")));
     let by_name = metrics.as_object_mut().unwrap();
     assert_eq!(by_name.len(), names.len());
     for (number, (_, value)) in (20..).zip(by_name) {
@@ -156,9 +156,9 @@ enum Decoded {
 fn measured<R>(bytes: &[u8], decode: impl FnOnce() -> R) -> R {
     let mut result = None;
     let heap = allocation_counter::measure(|| result = Some(decode())).bytes_total;
-    let most = 1024 + 32 * bytes.len().min(MAX_DATAGRAM) as u64;
+    let limit = 1024 + 32 * bytes.len().min(MAX_DATAGRAM) as u64;
     assert!(
-        heap <= most,
+        heap <= limit,
         "{heap} bytes for {} that arrived",
         bytes.len()
     );

@@ -39,7 +39,8 @@ fn catch_up(cluster: &mut Cluster, followers: &[usize], size: usize) {
     let end = |cluster: &Cluster, node| cluster.raft(node).log().last().index;
     let (link, goal) = (cluster.link, end(cluster, 0));
     (cluster.carried, cluster.longest_wait) = ([0; 5], Duration::ZERO);
-    let time = cluster.run_until(|it| followers.iter().all(|node| end(it, *node) >= goal));
+    let time =
+        cluster.run_until(|cluster| followers.iter().all(|node| end(cluster, *node) >= goal));
     // A copy could follow.
     let afterwards = cluster.run_for(link.round_trip + 30 * MILLISECOND);
     let carried = followers.iter().map(|node| cluster.carried[*node]).max();

@@ -128,7 +128,7 @@ pub struct Cluster {
     /// The messages in transit, in the order in which they were sent.
     pub wire: Vec<Message>,
     /// All messages ever sent.
-    pub said: Vec<Message>,
+    pub sent: Vec<Message>,
     /// The server whose disk writes nothing until it is released.
     pub stuck: Option<u64>,
     /// The server whose state machine applies nothing.
@@ -175,7 +175,7 @@ impl Cluster {
         Cluster {
             now,
             wire,
-            said: Vec::new(),
+            sent: Vec::new(),
             stuck: None,
             lagging: None,
             cut: Vec::new(),
@@ -263,7 +263,7 @@ impl Cluster {
     }
 
     /// Counts the votes of this candidate again.
-    pub fn look_again(&mut self, id: u64) {
+    pub fn recount_votes(&mut self, id: u64) {
         self.step(id, Server::count_votes);
     }
 
@@ -299,11 +299,11 @@ impl Cluster {
     }
 
     /// Delivers a message to server `to`, and returns the messages that it sends in response.
-    pub fn tell(&mut self, to: u64, from: u64, term: u64, body: Body) -> Vec<Message> {
+    pub fn inject(&mut self, to: u64, from: u64, term: u64, body: Body) -> Vec<Message> {
         let message = message(from, to, term, body);
-        let before = self.said.len();
+        let before = self.sent.len();
         self.step(to, |server, now| server.receive(now, message));
-        self.said[before..].to_vec()
+        self.sent[before..].to_vec()
     }
 
     /// Delivers the oldest message from `from` to `to`.
@@ -467,7 +467,7 @@ impl Cluster {
         }
     }
 
-    /// Tells this server that a process has ended. Returns whether it takes its leader for ended.
+    /// Reports the end of a process. Returns whether this server takes its leader for ended.
     pub fn process_ended(&mut self, id: u64, check: ProcessCheck) -> bool {
         self.with_raft(id, |raft, at| raft.process_ended(at, check))
     }
@@ -480,8 +480,9 @@ impl Cluster {
         section(server, self.now);
         // One step can decide at most a pre-vote and then the election.
         for _ in 0..3 {
-            let told = server.raft.check_transition(&before);
-            told.and(server.raft.check_invariants())
+            let checked = server.raft.check_transition(&before);
+            checked
+                .and(server.raft.check_invariants())
                 .expect("the invariants hold");
             if self.stuck == Some(id) {
                 server.begin_write();
@@ -493,7 +494,7 @@ impl Cluster {
                 server.apply();
             }
             let messages = server.raft.take_messages();
-            self.said.extend(messages.iter().cloned());
+            self.sent.extend(messages.iter().cloned());
             self.wire.extend(messages);
             if server.ballot.is_none() || server.raft.standing().is_none() {
                 return;

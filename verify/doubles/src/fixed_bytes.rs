@@ -68,16 +68,21 @@ impl Checks {
     pub fn check<T: Serialize + DeserializeOwned>(&mut self) {
         let path = type_name::<T>().split('<').next().unwrap();
         let name = path.rsplit("::").next().unwrap();
-        let samples: Vec<&Sample> = self.samples.iter().filter(|it| it.name == name).collect();
+        let samples: Vec<&Sample> = self
+            .samples
+            .iter()
+            .filter(|sample| sample.name == name)
+            .collect();
         assert!(!samples.is_empty(), "add a line for {name} to samples.txt");
         for sample in &samples {
             check_sample::<T>(sample);
         }
         for variant in variants::<T>() {
             let quoted = format!("\"{variant}\"");
-            let has_it = |it: &&Sample| it.json.trim_start_matches('{').starts_with(&quoted);
+            let has_variant =
+                |sample: &&Sample| sample.json.trim_start_matches('{').starts_with(&quoted);
             assert!(
-                samples.iter().any(has_it),
+                samples.iter().any(has_variant),
                 "add a line for {name}::{variant} to samples.txt"
             );
         }
@@ -133,7 +138,7 @@ fn check_sample<T: Serialize + DeserializeOwned>(sample: &Sample) {
 /// The variants of an enum, which serde lists when it meets an unknown one. Empty for other types.
 fn variants<T: DeserializeOwned>() -> Vec<String> {
     let error = serde_json::from_str::<T>("\"?\"").err();
-    let error = error.map(|it| it.to_string()).unwrap_or_default();
+    let error = error.map(|error| error.to_string()).unwrap_or_default();
     let list = error.strip_prefix("unknown variant `?`").unwrap_or("");
     list.split('`')
         .skip(1)
@@ -155,8 +160,10 @@ fn source_of(path: &Path) -> String {
     {
         return String::new();
     }
-    let children = fs::read_dir(path).unwrap().map(|it| it.unwrap().path());
-    children.map(|it| source_of(&it)).collect()
+    let children = fs::read_dir(path)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    children.map(|child| source_of(&child)).collect()
 }
 
 /// The public types that derive or implement a trait of serde.

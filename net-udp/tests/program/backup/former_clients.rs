@@ -15,7 +15,7 @@ use crate::process::run;
 fn clients(cluster: &Cluster, writes: usize) -> Vec<KvClient> {
     let connect = |_| {
         let addresses = cluster.addresses.iter().take(3);
-        let addresses = addresses.map(|it| it.parse::<SocketAddr>().expect("an address"));
+        let addresses = addresses.map(|address| address.parse::<SocketAddr>().expect("an address"));
         let mut config = ClientConfig::new(1, (1..).map(NodeId).zip(addresses));
         (config.timeout, config.patience) = (Duration::from_secs(60), Duration::from_secs(3600));
         let mut client = KvClient::connect(config).expect("a client");

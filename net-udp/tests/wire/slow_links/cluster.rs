@@ -107,7 +107,9 @@ impl Node {
 
     fn sender_due(&self, outside: &mut Outside) -> Time {
         let monitor = self.udp.monitor();
-        let alarm = monitor.enter(outside, "read the timer", |it| it.alarm(WaiterKind::Sender));
+        let alarm = monitor.enter(outside, "read the timer", |state| {
+            state.alarm(WaiterKind::Sender)
+        });
         alarm.unwrap_or(Time::NEVER)
     }
 
@@ -127,7 +129,10 @@ impl Node {
         if raft.heartbeat_due().is_some_and(|due| due <= at.now) {
             raft.heartbeat(at);
         }
-        self.ballot = self.ballot.take().and_then(|it| raft.count_votes(at, it));
+        self.ballot = self
+            .ballot
+            .take()
+            .and_then(|ballot| raft.count_votes(at, ballot));
         while let Some(write) = raft.take_write() {
             raft.written(write.id);
         }
@@ -199,7 +204,7 @@ impl Cluster {
     /// lead, and no follower that it can reach may miss it.
     pub fn run_until(&mut self, is_done: impl Fn(&Cluster) -> bool) -> Duration {
         let (begin, link) = (self.now, self.link);
-        let is_connected = |it: &Cluster, node| it.raft(node).leader() == Some(NodeId(1));
+        let is_connected = |cluster: &Cluster, node| cluster.raft(node).leader() == Some(NodeId(1));
         let mut follows = [true, false, false, false, false];
         while !is_done(self) {
             self.step();
