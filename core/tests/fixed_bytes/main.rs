@@ -78,5 +78,7 @@ fn every_public_type_keeps_its_bytes() {
     checks.check::<TracedState>();
     checks.check::<VoteResult>();
     checks.check::<Votes>();
+    // Users cannot name it. Its bytes are those of the maps in `Sessions`.
+    checks.exempt("CowMap");
     checks.assert_complete(env!("CARGO_MANIFEST_DIR"));
 }

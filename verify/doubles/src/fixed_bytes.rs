@@ -89,6 +89,11 @@ impl Checks {
         self.checked.insert(name.into());
     }
 
+    /// Counts a type as checked that is public only for other packages of the library.
+    pub fn exempt(&mut self, name: &str) {
+        self.checked.insert(name.into());
+    }
+
     /// Fails if a type of the library or of the samples was not checked. The library has all
     /// packages in `folder`.
     pub fn assert_complete(self, folder: &str) {
