@@ -6,6 +6,7 @@
 
 use biglock::Message;
 use biglock::raft::{Body, NodeId, Raft, Role, RoleKind, Term};
+use biglock_spec::invariants::check_read;
 
 use super::Bounds;
 use super::canonical_name::FIRST_NODE;
@@ -315,12 +316,7 @@ impl Look<'_> {
             };
             let read = reads.remove(at);
             if let Some(index) = index {
-                if index < read.since {
-                    return Err(format!(
-                        "{node} reads the state after entry {index}, and {} was committed before the read began",
-                        read.since
-                    ));
-                }
+                check_read(node, index, read.since)?;
                 *reached |= bit("a read is answered");
                 if !self.new.leads {
                     *reached |= bit("a read is answered by another node");

@@ -1,10 +1,11 @@
 //! Properties of a step that need its input or its messages. Those that need only the state are in
 //! [`Checkpoint`](biglock::raft::Checkpoint).
 
-use biglock::raft::{
-    AppendResult, Body, Entry, HeartbeatRound, Payload, Raft, StepContext, VoteResult,
-};
+use biglock::raft::{AppendResult, Body, Entry, HeartbeatRound, Raft, StepContext, VoteResult};
 use biglock::{Message, Time};
+use biglock_spec::invariants::{
+    check_election_timer, check_foreign_message, check_registry, check_voters,
+};
 
 use super::canonical_name::{FIRST_NODE, NOW};
 use super::machine::Machine;
@@ -26,6 +27,11 @@ fn has_leader(raft: &Raft, now: Time) -> bool {
 
 /// Checks the critical section in which a message arrived.
 pub(super) fn received(old: &Raft, new: &Raft, now: Time, message: &Message) -> Result<(), String> {
+    check_effect(old, new, now, message)?;
+    check_election_timer((old.election_deadline(), old.hard_state()), new, message)
+}
+
+fn check_effect(old: &Raft, new: &Raft, now: Time, message: &Message) -> Result<(), String> {
     let votes = new.hard_state().voted_for.is_some() && new.hard_state() != old.hard_state();
     match message.body.request() {
         // These have a meaning in every term.
@@ -63,15 +69,7 @@ pub(super) fn received(old: &Raft, new: &Raft, now: Time, message: &Message) -> 
             )?;
             resets_timeout(new, now)
         }
-        Body::TimeoutNow => Ok(()),
-        _ => {
-            let deadlines = old.election_deadline().zip(new.election_deadline());
-            require(
-                deadlines.is_none_or(|(old, new)| old == new),
-                "only the leader and a granted vote reset the election timeout (figure 2)",
-            )?;
-            counts_reply(old, new, message)
-        }
+        _ => counts_reply(old, new, message),
     }
 }
 
@@ -181,8 +179,9 @@ pub(super) fn ignores_stray(raft: &Raft, at: StepContext, stray: &Message) -> Re
     new.receive(at, stray.clone());
     let introduces = |reply: &Message| matches!(reply.body, Body::Introduction(_));
     let silent = new.take_reads().is_empty() && new.take_messages().iter().all(introduces);
+    check_foreign_message(raft, &new, stray)?;
     require(
-        is_unchanged(raft, &new) && silent,
+        silent && raft.role() == new.role(),
         "a message of another cluster changes nothing",
     )
     .map_err(|property| format!("{property}: {stray}"))
@@ -197,20 +196,8 @@ pub(super) fn uses_latest_registry(machine: &Machine, setup: &Setup) -> Result<(
         // It is in a snapshot that is not restored yet.
         return Ok(());
     }
-    let mut latest = state.registry().map(|(_, registry)| registry.clone());
-    for (_, entry) in raft.log().iter_from(raft.applied() + 1) {
-        match (&entry.payload, &mut latest) {
-            (Payload::Registry(registry), _) => latest = Some((**registry).clone()),
-            (Payload::Members(members), Some(latest)) => {
-                latest.folders.retain(|id, _| members.contains(*id));
-            }
-            _ => {}
-        }
-    }
-    require(
-        raft.registry() == latest.as_ref(),
-        "a node uses the latest registry in its log and snapshot",
-    )?;
+    let applied = state.registry().map(|(_, registry)| registry);
+    check_registry(raft, raft.applied(), applied)?;
     let stored = disk
         .identity
         .as_ref()
@@ -219,15 +206,10 @@ pub(super) fn uses_latest_registry(machine: &Machine, setup: &Setup) -> Result<(
         !raft.is_durable() || stored.map(|it| it.0) >= state.registry().map(|it| it.0),
         "the data folder has a copy of the applied registry",
     )?;
-    let Some(registry) = latest else {
+    let Some(registry) = raft.registry() else {
         return Ok(());
     };
-    require(
-        raft.members()
-            .voters()
-            .all(|id| registry.folders.contains_key(&id)),
-        "a member is registered before it votes",
-    )?;
+    check_voters(raft.members(), registry)?;
     let mut folders = registry.folders.iter();
     require(
         folders.all(|(id, folder)| *folder == Some(setup.folder((id.0 - FIRST_NODE) as usize))),

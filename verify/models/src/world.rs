@@ -8,8 +8,8 @@
 mod cluster;
 mod committed;
 mod copies;
+mod facts;
 mod fakes;
-mod ledger;
 mod samples;
 mod setup;
 mod started;
@@ -30,13 +30,14 @@ use biglock::{
     ReadError, StateMachine, Stored, Term, Time, codec,
 };
 use biglock_spec::Log;
+use biglock_spec::invariants::{check_read, enforce};
 use biglock_spec::snapshot_files::SnapshotFiles;
 use bytes::Bytes;
 
 pub(crate) use self::cluster::{Cluster, Loops, Member};
+use self::facts::Facts;
 pub use self::fakes::Machine;
 use self::fakes::{Commands, ModelDisk, ModelMachine, ModelWire, Watch};
-use self::ledger::Ledger;
 pub use self::samples::{at, command, heartbeat, message, noop, request};
 pub(crate) use self::samples::{refusal, request_with_log};
 pub(crate) use self::setup::{
@@ -66,7 +67,7 @@ const MAX_PAYLOAD: usize = 4096;
 #[derive(Clone)]
 pub struct World {
     pub(crate) run: Arc<Run>,
-    ledger: Arc<Mutex<Ledger>>,
+    facts: Arc<Mutex<Facts>>,
 }
 
 /// How the messages of a node are delivered.
@@ -231,7 +232,7 @@ impl World {
     pub(crate) fn new(run: Arc<Run>) -> World {
         World {
             run,
-            ledger: Arc::default(),
+            facts: Arc::default(),
         }
     }
 
@@ -267,12 +268,12 @@ impl World {
             random: 0,
         };
         let boot = {
-            let mut ledger = self.ledger();
-            ledger.disks.insert(id, spec.disk.clone());
-            ledger.boots.get(&id).copied().unwrap_or(0)
+            let mut facts = self.facts();
+            facts.disks.insert(id, spec.disk.clone());
+            facts.boots.get(&id).copied().unwrap_or(0)
         };
         let snapshot_length = spec.disk.snapshot_length.unwrap_or_default();
-        let mut raft = Raft::new(at, settings, spec.disk);
+        let mut raft = Raft::new(at, settings, spec.disk.clone());
         if spec.ordered {
             raft.order_succession();
         }
@@ -282,7 +283,9 @@ impl World {
         if spec.files.is_some() {
             raft.store_snapshots(snapshot_length, None);
         }
-        self.ledger().refine(id, &raft, false);
+        self.facts()
+            .invariants
+            .check_section(&raft, false, &spec.disk);
         let disk = ModelDisk {
             node: id,
             boot,
@@ -319,7 +322,7 @@ impl World {
         };
         let mut engine = NodeThreads::new(monitor, id, Arc::new(wire));
         if let Some(files) = spec.files {
-            self.ledger().files.insert(id, (files.clone(), 0));
+            self.facts().files.insert(id, (files.clone(), 0));
             engine = engine.with_snapshot_store(Arc::new(files));
         }
         let engine = Arc::new(engine);
@@ -332,9 +335,9 @@ impl World {
     pub fn vote(&self, voter: u64, term: u64, candidate: u64) -> Message {
         let (of, by, to) = (Term(term), NodeId(voter), NodeId(candidate));
         {
-            let mut ledger = self.ledger();
-            ledger.votes.insert((of, by), to);
-            ledger.spec.assume_vote(of, by, to);
+            let mut facts = self.facts();
+            facts.votes.insert((of, by), to);
+            facts.invariants.cluster.assume_vote(of, by, to);
         }
         let answer = VoteResult::Granted;
         message(voter, candidate, term, Body::VoteReply { answer })
@@ -343,7 +346,7 @@ impl World {
     /// A message of a node that is not in the model. The specification accepts its content as true.
     pub fn assume_sent(&self, message: Message) -> Message {
         if self.run.engine(message.from).is_none() {
-            self.ledger().spec.assume(&message);
+            self.facts().invariants.cluster.assume(&message);
         }
         message
     }
@@ -367,55 +370,53 @@ impl World {
         self.run.arrived();
         let machine = self.run.machine(id);
         let _machine = machine.lock();
-        let mut ledger = self.ledger();
-        ledger.crashed.insert(id);
-        ledger.disks[&id].clone()
+        let mut facts = self.facts();
+        facts.crashed.insert(id);
+        facts.disks[&id].clone()
     }
 
     /// Restarts the machine of this node with a new node, which reads the disk.
     pub fn restart(&self, spec: NodeSpec) -> Arc<NodeThreads> {
         let id = NodeId(spec.id);
-        let mut ledger = self.ledger();
-        let disk = ledger.disks[&id].clone();
+        let mut facts = self.facts();
+        let disk = facts.disks[&id].clone();
         // The node must keep what its messages contained. All of that was on the disk, so it may
         // restart with less than it had in memory.
-        ledger.roles.remove(&id);
-        ledger.restarted(id);
+        facts.roles.remove(&id);
+        facts.invariants.restart(id);
         // The crashed instance stays dead, because its disk and network belong to an earlier boot.
-        *ledger.boots.entry(id).or_default() += 1;
-        ledger.crashed.remove(&id);
-        drop(ledger);
+        *facts.boots.entry(id).or_default() += 1;
+        facts.crashed.remove(&id);
+        drop(facts);
         self.node(spec.disk(disk))
     }
 
     /// The leader of `term`.
     pub fn leader_of(&self, term: u64) -> Option<NodeId> {
-        self.ledger().spec.leader_of(Term(term))
+        self.facts().invariants.cluster.leader_of(Term(term))
     }
 
     /// Records that node `leader`, which is not in the model, was elected in `term` with its own
     /// vote and that of `voter`.
     pub fn elected(&self, leader: u64, term: u64, voter: u64) {
-        let mut ledger = self.ledger();
+        let mut facts = self.facts();
         for id in [leader, voter] {
-            ledger
-                .votes
-                .insert((Term(term), NodeId(id)), NodeId(leader));
+            facts.votes.insert((Term(term), NodeId(id)), NodeId(leader));
             if self.run.engine(NodeId(id)).is_none() {
-                ledger
+                facts
                     .spec
                     .assume_vote(Term(term), NodeId(id), NodeId(leader));
             }
         }
         let none_known = Log::default();
-        ledger
+        facts
             .spec
             .assume_leader(Term(term), NodeId(leader), &none_known, 0);
     }
 
     /// The candidate to which a node sent its vote of `term`.
     pub fn vote_of(&self, voter: u64, term: u64) -> Option<NodeId> {
-        self.ledger()
+        self.facts()
             .votes
             .get(&(Term(term), NodeId(voter)))
             .copied()
@@ -423,22 +424,18 @@ impl World {
 
     /// The last entry that a node acknowledged to the leader of `term`.
     pub fn acked_index(&self, node: u64, term: u64) -> u64 {
-        let acked = &self.ledger().acked;
+        let acked = &self.facts().acked;
         acked.get(&(Term(term), NodeId(node))).copied().unwrap_or(0)
     }
 
     /// The number of writes of a node.
     pub fn writes(&self, node: u64) -> u64 {
-        self.ledger()
-            .writes
-            .get(&NodeId(node))
-            .copied()
-            .unwrap_or(0)
+        self.facts().writes.get(&NodeId(node)).copied().unwrap_or(0)
     }
 
     /// The number of heartbeats that a node sent.
     pub fn heartbeats(&self, node: u64) -> u64 {
-        self.ledger()
+        self.facts()
             .heartbeats
             .get(&NodeId(node))
             .copied()
@@ -447,7 +444,7 @@ impl World {
 
     /// The number of replies to heartbeats that were sent to a node.
     pub fn answers(&self, node: u64) -> u64 {
-        self.ledger()
+        self.facts()
             .answers
             .get(&NodeId(node))
             .copied()
@@ -456,35 +453,35 @@ impl World {
 
     /// The number of chunks of snapshot files that a node sent.
     pub fn chunks(&self, node: u64) -> u64 {
-        let files = &self.ledger().files;
+        let files = &self.facts().files;
         files.get(&NodeId(node)).map_or(0, |(_, sent)| *sent)
     }
 
     /// The number of the latest attempt in which a node requested pre-votes.
     pub fn attempt_of(&self, node: u64) -> u64 {
-        self.ledger().attempts[&NodeId(node)]
+        self.facts().attempts[&NodeId(node)]
     }
 
     /// Records that the shutdown of this node has returned. From now on, none of its threads may
     /// run a critical section.
     pub fn closed(&self, node: u64) {
-        self.ledger().closed.insert(NodeId(node));
+        self.facts().closed.insert(NodeId(node));
     }
 
     /// Drops all messages between two nodes.
     pub fn cut(&self, a: u64, b: u64) {
         let (a, b) = (NodeId(a), NodeId(b));
-        self.ledger().cut.extend([(a, b), (b, a)]);
+        self.facts().cut.extend([(a, b), (b, a)]);
     }
 
     /// Delivers the messages between all nodes again.
     pub fn mend(&self) {
-        self.ledger().cut.clear();
+        self.facts().cut.clear();
     }
 
     /// The messages that this node sent before the threads started, which are in transit now.
     pub fn held(&self, from: u64) -> Vec<Message> {
-        let held = &mut self.ledger().held;
+        let held = &mut self.facts().held;
         held.extract_if(.., |message| message.from == NodeId(from))
             .collect()
     }
@@ -498,7 +495,7 @@ impl World {
 
     /// The content of a node's disk.
     pub fn disk(&self, node: u64) -> Stored {
-        self.ledger().disks[&NodeId(node)].clone()
+        self.facts().disks[&NodeId(node)].clone()
     }
 
     /// A leader that is not in the model, and was [elected](World::elected), sends entries. The
@@ -543,7 +540,7 @@ impl World {
             length: data.len() as u64,
         };
         let data = Bytes::from(data);
-        self.ledger().committed.assume(Snapshot {
+        self.facts().invariants.committed.assume(Snapshot {
             last,
             time: head.time,
             members: head.members.clone(),
@@ -567,7 +564,7 @@ impl World {
     /// A node that is not in the model acknowledges the log of the leader of `term` up to `index`.
     /// This is recorded, so the leader may count it.
     pub fn acknowledged(&self, from: u64, to: u64, term: u64, index: u64) -> Message {
-        self.ledger().acknowledge(Term(term), NodeId(from), index);
+        self.facts().acknowledge(Term(term), NodeId(from), index);
         let (beat, answer) = (HeartbeatRound::default(), AppendResult::Matched(index));
         self.assume_sent(message(from, to, term, Body::AppendReply { beat, answer }))
     }
@@ -604,11 +601,11 @@ impl World {
         who: Responder<Decided>,
     ) -> Result<(), ProposeError> {
         let bytes = Bytes::from_static(command.as_bytes());
-        self.ledger().proposed(bytes.clone());
+        self.facts().proposed(bytes.clone());
         let payload = Payload::Command(bytes.clone());
         let result = node.propose(outside, [(payload, who)]).1;
         if result.is_err() {
-            self.ledger().refused(&bytes);
+            self.facts().refused(&bytes);
         }
         result
     }
@@ -616,12 +613,12 @@ impl World {
     /// Checks the result that the proposer of a command got.
     pub fn decided(&self, command: &'static str, what: &Decided) {
         let command = Bytes::from_static(command.as_bytes());
-        self.ledger().decided(&self.run, &command, what);
+        self.facts().decided(&self.run, &command, what);
     }
 
     /// Checks that every proposer got a result.
     pub fn assert_all_decided(&self) {
-        let undecided = &self.ledger().undecided;
+        let undecided = &self.facts().undecided;
         assert!(
             undecided.is_empty(),
             "no caller got the result of {undecided:?}"
@@ -631,7 +628,7 @@ impl World {
     /// Records that a leader that is not in the model has committed everything up to `index`. Every
     /// read that begins from now on must include it.
     pub fn committed_elsewhere(&self, index: u64) {
-        self.ledger().fresh = index;
+        self.facts().fresh = index;
     }
 
     /// Begins a read and waits for it. If it is served, it must include everything that was
@@ -641,21 +638,18 @@ impl World {
     /// If it is not served.
     pub fn read(&self, node: &NodeThreads, outside: &mut Outside) -> Result<(), ReadError> {
         let (who, awaited) = Responder::promise();
-        let needed = self.ledger().known_committed();
+        let needed = self.facts().known_committed();
         node.read(outside, who)?;
         awaited.wait(outside).expect("every read is answered")?;
-        let applied = node.status(outside).applied_index;
-        assert!(
-            applied >= needed,
-            "a read was served after entry {applied}, and {needed} was committed when it began"
-        );
+        let status = node.status(outside);
+        enforce(check_read(status.id, status.applied_index, needed));
         Ok(())
     }
 
     /// The number of times that a node ran this command.
     pub fn ran(&self, node: u64, command: &'static str) -> u64 {
         let command = Bytes::from_static(command.as_bytes());
-        let ran = &self.ledger().ran;
+        let ran = &self.facts().ran;
         ran.get(&(NodeId(node), command)).copied().unwrap_or(0)
     }
 
@@ -682,7 +676,7 @@ impl World {
         self.run.finally(Box::new(check));
     }
 
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    fn facts(&self) -> MutexGuard<'_, Facts> {
+        self.facts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -80,10 +80,10 @@ impl Machine {
             committed <= last,
             "a backup of {id} ends at entry {last}, and {committed} was committed before the call"
         );
-        if let Err(refused) = context.laws.check_snapshot(id, content) {
+        if let Err(refused) = context.checks.check_snapshot(id, content) {
             panic!("a backup is wrong: {refused}");
         }
-        context.laws.backups.push(content.clone());
+        context.checks.backups.push(content.clone());
         context.reaches(Reached::Backup, true);
     }
 }

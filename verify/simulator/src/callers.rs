@@ -9,6 +9,7 @@ use biglock::raft::{Change, Payload, Raft};
 use biglock::{
     ConfirmError, NodeId, Position, ProposeError, ReadError, Stopped, Term, Time, Undecided,
 };
+use biglock_spec::invariants::{Proposal, check_read, enforce};
 
 use super::backup::BackupStep;
 use super::goals::Reached;
@@ -124,8 +125,8 @@ impl Machine {
             unconfirmed: life.callers.unconfirmed.len(),
             number,
             sender,
-            committed: context.laws.last_committed(),
-            latest_led: context.laws.latest_led,
+            committed: context.checks.last_committed(),
+            latest_led: context.checks.invariants.latest_led,
             reached: None,
         };
         let changes = matches!(call, Call::Change(_));
@@ -315,33 +316,36 @@ impl Callers {
             let Some((awaits, since)) = self.waiting.remove(&number) else {
                 panic!("{id} refused a call, and gives it the result {result:?}");
             };
-            let may_fail = !context.laws.is_calm;
+            let may_fail = !context.checks.is_calm;
             let is_late = now >= since + raft.settings().election_timeout_max;
             let (is_true, reached) = match (awaits, &result) {
                 (Awaits::Entry(at), Returned::Decided(Ok(reply))) => (
-                    context.laws.reply(at) == Some(reply) && at.index <= raft.applied(),
+                    context.checks.reply(at) == Some(reply) && at.index <= raft.applied(),
                     None,
                 ),
                 (Awaits::Entry(at), Returned::Decided(Err(Undecided::Lost))) => {
-                    (context.laws.loses(at), Some(Reached::ProposalLost))
+                    context.checks.invariants.report_lost(Proposal::At(at));
+                    (true, Some(Reached::ProposalLost))
                 }
                 (_, Returned::Decided(Err(Undecided::Unknown))) => {
                     (may_fail, Some(Reached::ProposalUnknown))
                 }
                 (Awaits::Read(index), Returned::Served(Ok(()))) => {
-                    (index <= raft.applied(), Some(Reached::Read))
+                    enforce(check_read(id, raft.applied(), index));
+                    (true, Some(Reached::Read))
                 }
-                (Awaits::Confirmation(index, is_deposed), Returned::Served(Ok(()))) => (
-                    index <= raft.applied() && !is_deposed,
-                    Some(Reached::Confirmation),
-                ),
+                (Awaits::Confirmation(index, is_deposed), Returned::Served(Ok(()))) => {
+                    enforce(check_read(id, raft.applied(), index));
+                    (!is_deposed, Some(Reached::Confirmation))
+                }
                 (Awaits::Confirmation(..), Returned::Served(Err(ReadError::NoLeader))) => {
                     self.unconfirmed.push(now);
                     (may_fail, None)
                 }
                 (Awaits::ReadForBackup(index), Returned::Served(Ok(()))) => {
+                    enforce(check_read(id, raft.applied(), index));
                     steps.push(BackupStep::TakeSnapshot(index));
-                    (index <= raft.applied(), None)
+                    (true, None)
                 }
                 (Awaits::SnapshotForBackup(index), Returned::Snapshot(Ok(_))) => {
                     steps.push(BackupStep::FindSnapshot(index));
@@ -370,8 +374,8 @@ impl Callers {
                         WaitCondition::Learner(_) | WaitCondition::MemberChange { .. } => true,
                         WaitCondition::Stop => false,
                     };
-                    let leads =
-                        seen.leader.is_none() || seen.leader == context.spec.leader_of(seen.term);
+                    let leads = seen.leader.is_none()
+                        || seen.leader == context.checks.invariants.cluster.leader_of(seen.term);
                     (is_reached && leads, Some(Reached::WatchEnds))
                 }
                 _ => (node.stopped().is_some(), Some(Reached::StopWithCallers)),

@@ -454,7 +454,7 @@ impl Clients {
         let now = context.now;
         if let (Doing::Call(_, task), Answer::Session(reply)) = (&doing, &answer) {
             let call = (client.session.unwrap_or_default(), client.sequence);
-            context.laws.check_own_reply(call, &task.encode(), reply);
+            context.checks.check_own_reply(call, &task.encode(), reply);
             let is_former = std::mem::take(&mut client.has_former_session);
             context.reaches(Reached::FormerSession, is_former);
         }

@@ -68,7 +68,7 @@ impl Sim {
                 let runs = self.machines[&check.node].life.is_some();
                 // A machine that cannot be reached reports nothing.
                 let ended = !runs && context.network.reaches(check.node, id);
-                let may_err = context.wrong_checks.are_sporadic && !context.laws.is_calm;
+                let may_err = context.wrong_checks.are_sporadic && !context.checks.is_calm;
                 let ended = ended
                     || context.wrong_checks.always_at.contains(&id)
                     || (may_err && context.random.u8(..8) == 0);

@@ -36,6 +36,7 @@ mod actions;
 mod altered;
 mod backup;
 mod callers;
+mod checks;
 mod client;
 mod clock;
 mod compat;
@@ -46,7 +47,6 @@ mod features;
 mod goals;
 #[cfg(feature = "lab")]
 pub mod lab;
-mod laws;
 pub mod linearizable;
 mod machine;
 mod network;
@@ -84,9 +84,9 @@ pub use workload::ServiceClient;
 #[doc(hidden)]
 pub use crate::compat::*;
 
+use checks::Checks;
 use client::Clients;
 use event::{Event, Planned};
-use laws::Laws;
 use machine::Machine;
 use pairs::Ingredient;
 use recording::Recording;
@@ -118,9 +118,7 @@ struct Context {
     /// The number of planned events.
     number: u64,
     network: Network,
-    laws: Laws,
-    /// The state of the specification, which checks every step.
-    spec: biglock_spec::Cluster,
+    checks: Checks,
     /// The last events, for the picture of a failure.
     recording: Recording,
     outside: Outside,
@@ -183,8 +181,7 @@ impl Sim {
                 planned: BinaryHeap::new(),
                 number: 0,
                 network: Network::new(LinkFaults::fair()),
-                laws: Laws::default(),
-                spec: biglock_spec::Cluster::new(),
+                checks: Checks::default(),
                 recording: Recording::default(),
                 outside: Outside::claim("simulator"),
                 told: Mailbox::default(),
@@ -456,17 +453,17 @@ impl Sim {
 
     /// The committed entry at `index`.
     pub fn committed(&self, index: u64) -> Option<&Entry> {
-        self.context.laws.committed(index)
+        self.context.checks.committed(index)
     }
 
     /// The highest commit index of all nodes.
     pub fn last_committed(&self) -> u64 {
-        self.context.laws.last_committed()
+        self.context.checks.last_committed()
     }
 
     /// How many terms had a leader.
     pub fn terms_led(&self) -> usize {
-        self.context.spec.terms_led()
+        self.context.checks.invariants.cluster.terms_led()
     }
 
     /// The value of a key in the store of a node.
@@ -524,9 +521,7 @@ impl Context {
 
     /// Sends a message.
     fn send(&mut self, message: Message, stored: Term) {
-        if let Err(refused) = self.spec.send(&message, stored) {
-            panic!("{refused}");
-        }
+        self.checks.invariants.check_send(&message, stored);
         self.mix(message.to.0 ^ message.term.0 << 8);
         if let Some(sent) = &mut self.sent {
             sent.push((self.now, message.clone()));

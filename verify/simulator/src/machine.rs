@@ -25,17 +25,16 @@ use biglock::{
     Applied, FrozenState, Message, NodeId, RestoreError, StateMachine, Stopped, Storage, Time,
 };
 use biglock_spec::state_disk::UNSYNCED;
-use biglock_spec::{Cluster, Watched, is_on_disk};
 use bytes::Bytes;
 use fastrand::Rng;
 
 use self::preemption::Preempted;
 use super::callers::Callers;
+use super::checks::{Awaited, Seen};
 use super::clock::Drifting;
 use super::disk::Disk;
 use super::features::Features;
 use super::goals::Reached;
-use super::laws::{Awaited, Seen};
 use super::pairs::Ingredient;
 use super::snapshot_threads::FileWork;
 use super::stranger::Stranger;
@@ -70,7 +69,7 @@ pub(super) struct Life {
     /// The members that the transport knows, and the number of that change.
     members: (u64, Members),
     preempted: Preempted,
-    watched: Watched,
+
     events: EventFinder,
     /// The ballot of the election thread's campaign.
     ballot: Option<Ballot>,
@@ -193,11 +192,8 @@ impl Machine {
         );
         let mut seen = Seen::default();
         seen.applied = shared.raft.applied();
-        context
-            .laws
-            .after_section(&mut seen, &shared.raft, &self.disk);
-        let mut watched = Watched::default();
-        refine(&mut context.spec, &mut watched, &shared, &self.disk);
+        context.checks.invariants.restart(self.id);
+        context.checks.after_section(&mut seen, &shared, &self.disk);
         context.recording.is_now(&shared);
         self.life = Some(Life {
             events: EventFinder::new(&shared.raft),
@@ -207,7 +203,6 @@ impl Machine {
             callers: Callers::default(),
             members: Default::default(),
             preempted: Preempted::default(),
-            watched,
             ballot: None,
             inbox: VecDeque::new(),
             writing: None,
@@ -308,7 +303,7 @@ impl Machine {
             }
             let work = self.section(context, |shared, now| {
                 for message in together {
-                    super::laws::receive(shared, now, message);
+                    super::checks::receive(shared, now, message);
                 }
                 shared.take_work()
             });
@@ -397,7 +392,7 @@ impl Machine {
     ) {
         let done = self.run_job(context, &mut applier, job);
         if let ApplyResult::Applied { first, replies } = &done {
-            context.laws.applied(self.id, *first, replies);
+            context.checks.applied(self.id, *first, replies);
             // Each check costs a copy of the state.
             if context.number.is_multiple_of(32) {
                 self.check_bookmarks(context);
@@ -447,14 +442,8 @@ impl Machine {
         life.woken.snapshot |= woken(WaiterKind::Snapshot);
         life.woken.transfer |= woken(WaiterKind::Transfer);
         context
-            .laws
-            .after_section(&mut life.seen, &life.shared.raft, &self.disk);
-        refine(
-            &mut context.spec,
-            &mut life.watched,
-            &life.shared,
-            &self.disk,
-        );
+            .checks
+            .after_section(&mut life.seen, &life.shared, &self.disk);
         result
     }
 
@@ -474,7 +463,7 @@ impl Machine {
             let answered = context.now + between(&mut context.random, &LAG);
             context.at(answered, Event::ProcessChecked(self.id, self.boot, check));
         }
-        context.laws.warns(&self.settings, &work.mismatches);
+        context.checks.warns(&self.settings, &work.mismatches);
         let life = self.life.as_mut().expect("a node that runs");
         if let Some(members) = work.members.filter(|new| new.0 > life.members.0) {
             life.members = members;
@@ -577,16 +566,6 @@ impl Life {
 
 fn has_entries(message: &Message) -> bool {
     matches!(message.body.request(), Body::AppendEntries { entries, .. } if !entries.is_empty())
-}
-
-/// Checks that the specification allows this step.
-fn refine(spec: &mut Cluster, watched: &mut Watched, shared: &NodeState, disk: &Disk) {
-    let stopped = shared.stopped().is_some();
-    let step = watched.step(spec, &shared.raft, stopped);
-    let result = step.and_then(|_| disk.look(|stored| is_on_disk(&shared.raft, stored)));
-    if let Err(refused) = result {
-        panic!("{refused}");
-    }
 }
 
 /// The store as a state machine, with or without delays.

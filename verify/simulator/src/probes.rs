@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use biglock::raft::{AppendResult, Body, ExpectedIdentity, Identity, Raft, StepContext, StorageId};
 use biglock::{Message, NodeId, Position, Stored, Term, Time};
+use biglock_spec::invariants::{check_foreign_message, enforce};
 
 use super::goals::Reached;
 use super::machine::Machine;
@@ -22,7 +23,7 @@ pub(super) fn is_due(context: &Context, message: &Message) -> bool {
             }
     );
     let period = if is_frequent { 32 } else { 3 };
-    context.laws.probes && context.number.is_multiple_of(period)
+    context.checks.probes && context.number.is_multiple_of(period)
 }
 
 impl Sim {
@@ -86,7 +87,7 @@ impl Sim {
         };
         let registered = self.raft(message.from).and_then(Raft::registry).is_some()
             && machine.disk.look(|stored| stored.identity.is_some());
-        if !(names_folder || (self.context.laws.is_calm && registered)) {
+        if !(names_folder || (self.context.checks.is_calm && registered)) {
             return;
         }
         let identity = Identity {
@@ -117,8 +118,8 @@ impl Sim {
         let Some(machine) = machine.filter(|machine| machine.disk.look(knows)) else {
             return;
         };
-        self.context.laws.has_strangers = true;
-        // A leader may note the folder in it, until the member corrects that.
+        self.context.checks.has_strangers = true;
+
         let introduces = matches!(message.body, Body::Introduction(_));
         let replies = is_reply(message.body.request());
         let runs = machine.life.is_some();
@@ -126,22 +127,10 @@ impl Sim {
             .reaches(Reached::ForeignReply, runs && replies && !introduces);
         self.context
             .reaches(Reached::ForeignRequest, runs && !replies);
-        let state = |raft: &Raft| {
-            let role = (!introduces).then(|| raft.role().clone());
-            (
-                raft.latest_write(),
-                raft.commit(),
-                raft.election_deadline(),
-                role,
-            )
-        };
         machine.call(&mut self.context, |node, now| {
-            let before = state(&node.raft);
+            let before = node.raft.clone();
             node.receive(now, message.clone());
-            assert!(
-                before == state(&node.raft),
-                "a message of another cluster has an effect: {message}"
-            );
+            enforce(check_foreign_message(&before, &node.raft, &message));
         });
     }
 }

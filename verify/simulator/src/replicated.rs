@@ -6,6 +6,7 @@ use std::time::Duration;
 use biglock::node::Reply;
 use biglock::raft::{Members, Payload, Raft, Registry};
 use biglock::{Entry, NodeId, SessionReply, SessionRequest, Time};
+use biglock_spec::invariants::{check_registry, check_voters, enforce, registry_after};
 
 use super::Disk;
 
@@ -20,19 +21,6 @@ pub(super) struct Configurations {
 
 fn as_of<T>(all: &BTreeMap<u64, T>, index: u64) -> Option<&T> {
     all.range(..=index).next_back().map(|(_, value)| value)
-}
-
-/// The registry after an entry, if the entry may change it.
-fn registry_after(before: Option<&Registry>, entry: &Entry) -> Option<Registry> {
-    match &entry.payload {
-        Payload::Registry(registry) => Some((**registry).clone()),
-        Payload::Members(members) => {
-            let mut registry = before?.clone();
-            registry.folders.retain(|id, _| members.contains(*id));
-            Some(registry)
-        }
-        _ => None,
-    }
 }
 
 impl Configurations {
@@ -54,13 +42,9 @@ impl Configurations {
             before.is_none_or(|before| before.cluster == new.cluster),
             "entry {index} changes the number of the cluster"
         );
-        let mut voters = as_of(&self.members, index)
-            .into_iter()
-            .flat_map(Members::voters);
-        assert!(
-            voters.all(|id| new.folders.contains_key(&id)),
-            "after entry {index}, a node votes whose folder is not registered"
-        );
+        if let Some(members) = as_of(&self.members, index) {
+            enforce(check_voters(members, &new));
+        }
         self.registries.insert(index, new);
     }
 
@@ -83,20 +67,16 @@ impl Configurations {
 
     /// Checks the registry of a node that has restored its snapshot, and the copy in its folder.
     pub(super) fn check_registry(&self, raft: &Raft, disk: &Disk) {
-        let (id, committed) = (raft.id(), as_of(&self.registries, raft.commit()));
-        let mut logged = None;
-        for (_, entry) in raft.log().iter_from(raft.commit() + 1) {
-            logged = registry_after(logged.as_ref().or(committed), entry).or(logged);
-        }
-        let (used, right) = (raft.registry(), logged.as_ref().or(committed));
-        assert!(
-            used == right,
-            "{id} uses another registry than its log has: {used:?}, not {right:?}"
-        );
+        let (id, commit) = (raft.id(), raft.commit());
+        enforce(check_registry(
+            raft,
+            commit,
+            as_of(&self.registries, commit),
+        ));
         disk.look(|stored| {
             if let Some(identity) = stored.identity.as_ref().filter(|_| raft.is_durable()) {
                 let (since, copy) = identity.registry.as_ref().map(|(at, it)| (*at, it)).unzip();
-                let right = as_of(&self.registries, raft.commit().max(since.unwrap_or(0)));
+                let right = as_of(&self.registries, commit.max(since.unwrap_or(0)));
                 // A node binds its folder when a registry has it, or a leader names a cluster. The
                 // leader may be gone when the snapshot of an unregistered node becomes durable.
                 let is_own = |it: &Registry| it.folders.get(&id) == Some(&Some(identity.folder));

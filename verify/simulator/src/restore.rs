@@ -53,8 +53,7 @@ impl Sim {
         }
         let context = &mut self.context;
         let registry = stored.identity.and_then(|it| it.registry);
-        context.laws = context.laws.after_restore(start, registry);
-        context.spec = biglock_spec::Cluster::new();
+        context.checks = context.checks.after_restore(start, registry);
         // Requests may still arrive. A reply would belong to the history that has ended.
         (context.planned).retain(|Reverse(it)| !matches!(it.event, Event::Answer(..)));
         self.clients.outlive_cluster(context, &state);

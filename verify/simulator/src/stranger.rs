@@ -4,6 +4,7 @@
 
 use biglock::raft::{Body, Raft, Settings, StepContext};
 use biglock::{Message, Stored, Time};
+use biglock_spec::invariants::{check_foreign_message, enforce};
 
 use super::network::is_reply;
 use super::pairs::Ingredient;
@@ -31,15 +32,10 @@ impl Stranger {
         }
         let raft = &mut self.0;
         context.note(Ingredient::ForeignFolder, true);
-        context.laws.has_strangers = true;
-        let state = |raft: &Raft| (raft.latest_write(), raft.commit(), raft.leader());
-        let (before, name) = (state(raft), message.body.name());
-        raft.receive(input(context.now), message);
-        assert!(
-            before == state(raft),
-            "{} has the folder of another cluster, and accepts {name} of this one",
-            raft.id()
-        );
+        context.checks.has_strangers = true;
+        let before = raft.clone();
+        raft.receive(input(context.now), message.clone());
+        enforce(check_foreign_message(&before, raft, &message));
         for answer in raft.take_messages() {
             let arrivals = (context.network).carry(&mut context.random, context.now, &answer);
             for at in arrivals {

@@ -16,6 +16,8 @@
 
 mod actions;
 mod election;
+#[doc(hidden)]
+pub mod invariants;
 mod log;
 mod messages;
 mod recipients;

@@ -245,7 +245,7 @@ impl Cluster {
         self.due[at] = host.due();
         self.in_transit.extend(self.world.held(*id));
         let is_own = |(asker, _): &mut (NodeId, _)| asker.0 == *id;
-        for (_, check) in self.world.ledger().questions.extract_if(.., is_own) {
+        for (_, check) in self.world.facts().questions.extract_if(.., is_own) {
             if self.members[check.node.0 as usize - 1].host.view().stopped {
                 self.reports.push((*id, check));
             }

@@ -9,8 +9,8 @@ use super::fakes::Commands;
 impl World {
     /// The committed entries from `first` on, with their indexes.
     pub(crate) fn committed_from(&self, first: u64) -> Vec<(u64, Entry)> {
-        let ledger = self.ledger();
-        let entries = ledger.committed.entries(first..=u64::MAX);
+        let facts = self.facts();
+        let entries = facts.invariants.committed.entries(first..=u64::MAX);
         entries.map(|(index, it)| (index, it.clone())).collect()
     }
 
@@ -31,18 +31,18 @@ impl World {
 
     /// The highest commit index that any node has had.
     pub(crate) fn commit_index(&self) -> u64 {
-        self.ledger().known_committed()
+        self.facts().known_committed()
     }
 
     /// The members of the last committed entry that changes them, or else the founders.
     pub(crate) fn committed_members(&self) -> Members {
-        let ledger = self.ledger();
-        let entries = ledger.committed.entries(1..=u64::MAX);
+        let facts = self.facts();
+        let entries = facts.invariants.committed.entries(1..=u64::MAX);
         let changes = entries.filter_map(|(_, entry)| match &entry.payload {
             Payload::Members(members) => Some(members),
             _ => None,
         });
-        let founders = ledger.disks[&NodeId(1)].founders.as_ref();
+        let founders = facts.disks[&NodeId(1)].founders.as_ref();
         changes
             .last()
             .or(founders)

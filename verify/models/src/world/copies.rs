@@ -14,7 +14,7 @@ use biglock_spec::snapshot_files::SnapshotFiles;
 use biglock_spec::state_disk::StateDisk;
 
 use super::cluster::{Cluster, Member};
-use super::ledger::Ledger;
+use super::facts::Facts;
 use super::started::Host;
 use super::{World, at};
 
@@ -30,7 +30,7 @@ thread_local! {
 struct Image {
     /// The combination of choices that has reached it.
     combination: u64,
-    ledger: Ledger,
+    facts: Facts,
     nodes: Vec<Raft>,
     /// For [`Host::continue_with`].
     with_job: Raft,
@@ -74,13 +74,13 @@ impl Image {
             })
         };
         let nodes: Vec<Raft> = cluster.members.iter().map(protocol).collect();
-        let mut ledger = cluster.world.ledger().clone();
-        for (id, (files, _)) in &mut ledger.files {
-            *files = copy_of_files(files, &ledger.disks[id]);
+        let mut facts = cluster.world.facts().clone();
+        for (id, (files, _)) in &mut facts.files {
+            *files = copy_of_files(files, &facts.disks[id]);
         }
         Image {
             combination,
-            ledger,
+            facts,
             with_job: with_job(&nodes[0]),
             nodes,
             founders: cluster.founders,
@@ -89,17 +89,21 @@ impl Image {
     }
 
     fn copy(&self, world: &World) -> Cluster {
-        let mut ledger = self.ledger.clone();
+        let mut facts = self.facts.clone();
         // The state machines get their entries again.
-        ledger.ran.clear();
-        let states = ledger.states.values_mut();
+        facts.ran.clear();
+        let states = facts.states.values_mut();
         states.for_each(|state| *state = StateDisk::default());
-        *world.ledger() = ledger;
+        *world.facts() = facts;
         let member = |raft: &Raft| {
             let id @ NodeId(number) = raft.id();
-            let files = copy_of_files(&self.ledger.files[&id].0, &self.ledger.disks[&id]);
+            let files = copy_of_files(&self.facts.files[&id].0, &self.facts.disks[&id]);
             let host = Host::with_files(world, number, files);
-            let applied = self.ledger.committed.entries(1..=raft.applied().max(1));
+            let applied = self
+                .facts
+                .invariants
+                .committed
+                .entries(1..=raft.applied().max(1));
             let applied = applied.take(raft.applied() as usize);
             let applied = Vec::from_iter(applied.map(|(_, entry)| entry.clone()));
             let threads = host.continue_with(raft, applied.into(), self.with_job.clone());

@@ -57,12 +57,12 @@ impl Observer<NodeState> for Watch {
             step,
             view,
         });
-        let mut ledger = self.world.ledger();
-        ledger.check_closed(self.node, thread);
+        let mut facts = self.world.facts();
+        facts.check_closed(self.node, thread);
         if let Some(state) = state
-            && ledger.alive(self.node, self.boot)
+            && facts.alive(self.node, self.boot)
         {
-            ledger.observe(run, self.node, state);
+            facts.observe(run, self.node, state);
         }
     }
 
@@ -92,25 +92,25 @@ pub(super) struct ModelDisk {
 
 impl Storage for ModelDisk {
     fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
-        Ok(self.world.ledger().disks[&self.node].clone())
+        Ok(self.world.facts().disks[&self.node].clone())
     }
 
     fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
         probe::assert_unlocked("writes to the disk");
         let _machine = self.machine.lock();
-        let mut ledger = self.world.ledger();
-        if !ledger.alive(self.node, self.boot) {
+        let mut facts = self.world.facts();
+        if !facts.alive(self.node, self.boot) {
             return Err(StorageError::new("the machine has crashed"));
         }
         let node = self.node;
         if self.failing {
             assert!(
-                ledger.failed.insert(node),
+                facts.failed.insert(node),
                 "{node} tries its failed disk again"
             );
             return Err(StorageError::new("the disk is broken"));
         }
-        *ledger.writes.entry(node).or_default() += 1;
+        *facts.writes.entry(node).or_default() += 1;
         self.world.run.record(Event::Wrote {
             node,
             thread: outside.thread(),
@@ -124,13 +124,16 @@ impl Storage for ModelDisk {
                 data: data.unwrap_or_else(|| snapshot.data.clone()),
                 ..snapshot.clone()
             };
-            let checked = ledger.committed.check(node, &whole, Commands::default());
+            let checked = facts
+                .invariants
+                .committed
+                .check(node, &whole, Commands::default());
             checked.unwrap_or_else(|refused| panic!("{refused}"));
         }
         if batch.snapshot.is_some() {
-            ledger.kept.insert(node, batch.keep_from);
+            facts.kept.insert(node, batch.keep_from);
         }
-        let disk = ledger.disks.entry(node).or_default();
+        let disk = facts.disks.entry(node).or_default();
         let (old, new) = (disk.hard_state, batch.hard_state);
         assert!(
             new.term > old.term || new == old || new.term == old.term && old.voted_for.is_none(),
@@ -147,14 +150,14 @@ impl Storage for ModelDisk {
 
 impl Drop for ModelDisk {
     fn drop(&mut self) {
-        self.world.ledger().released.push("storage");
+        self.world.facts().released.push("storage");
     }
 }
 
 impl World {
     /// The transports that were stopped and the storages that were dropped, in this order.
     pub(crate) fn released(&self) -> Vec<&'static str> {
-        self.ledger().released.clone()
+        self.facts().released.clone()
     }
 }
 
@@ -195,26 +198,22 @@ impl Transport for ModelWire {
         for message in messages {
             {
                 let _machine = self.machine.lock();
-                let mut ledger = self.world.ledger();
-                if !ledger.alive(self.node, self.boot) {
+                let mut facts = self.world.facts();
+                if !facts.alive(self.node, self.boot) {
                     return;
                 }
                 self.world.run.record(Event::Sent {
                     thread: outside.thread(),
                     message: message.clone(),
                 });
-                ledger.send(&self.world.run, message);
+                facts.send(&self.world.run, message);
             }
-            let cut = self
-                .world
-                .ledger()
-                .cut
-                .contains(&(message.from, message.to));
+            let cut = self.world.facts().cut.contains(&(message.from, message.to));
             if self.kind == Wire::Nowhere || cut {
                 continue;
             }
             if self.kind == Wire::Answered {
-                let answer = self.world.ledger().answer(message);
+                let answer = self.world.facts().answer(message);
                 let node = self.world.run.engine(self.node);
                 if let (Some(answer), Some(node)) = (answer, node) {
                     let answer = self.world.assume_sent(answer);
@@ -224,7 +223,7 @@ impl Transport for ModelWire {
                 continue;
             }
             if !self.world.run.gate_is_open() {
-                self.world.ledger().held.push(message.clone());
+                self.world.facts().held.push(message.clone());
             } else if let Some(receiver) = self.world.run.engine(message.to) {
                 // The type of `outside` proves that the thread holds no lock here, so it may run
                 // the receiver's handler itself.
@@ -236,7 +235,7 @@ impl Transport for ModelWire {
 
     fn stop(&self, _: &Outside) {
         probe::assert_unlocked("stops the transport");
-        self.world.ledger().released.push("transport");
+        self.world.facts().released.push("transport");
     }
 }
 
@@ -279,12 +278,10 @@ impl StateMachine for Commands {
 
 impl StateMachine for ModelMachine {
     fn apply(&mut self, at: Applied, command: &[u8]) -> Bytes {
-        let mut ledger = self.world.ledger();
+        let mut facts = self.world.facts();
         // Ignore what a crashed machine does.
-        if ledger.alive(self.node, self.boot) {
-            ledger.applies(self.node, self.done.last(), at.index, command);
-            let ran = (self.node, Bytes::copy_from_slice(command));
-            *ledger.ran.entry(ran).or_default() += 1;
+        if facts.alive(self.node, self.boot) {
+            facts.applies(self.node, self.done.last(), at.index, command);
         }
         self.done.apply(at, command)
     }

@@ -133,13 +133,13 @@ impl Host {
             folder: StorageId(id),
             registry: None,
         });
-        world.ledger().disks.insert(NodeId(id), disk);
+        world.facts().disks.insert(NodeId(id), disk);
         Host::with_files(world, id, SnapshotFiles::default())
     }
 
     /// The host of a node whose disk the world has already.
     pub(super) fn with_files(world: &World, id: u64, files: SnapshotFiles) -> Host {
-        world.ledger().files.insert(NodeId(id), (files.clone(), 0));
+        world.facts().files.insert(NodeId(id), (files.clone(), 0));
         Host {
             id: NodeId(id),
             world: world.clone(),
@@ -154,10 +154,10 @@ impl Host {
     /// The host after a restart of its machine, with the same disk and clock. Its node must have
     /// stopped.
     pub(crate) fn restarted(&self) -> Host {
-        let mut ledger = self.world.ledger();
-        ledger.roles.remove(&self.id);
-        ledger.restarted(self.id);
-        *ledger.boots.entry(self.id).or_default() += 1;
+        let mut facts = self.world.facts();
+        facts.roles.remove(&self.id);
+        facts.invariants.restart(self.id);
+        *facts.boots.entry(self.id).or_default() += 1;
         Host {
             record: Arc::default(),
             ..self.clone()
@@ -171,7 +171,7 @@ impl Host {
     }
 
     fn boot(&self) -> u64 {
-        let boots = &self.world.ledger().boots;
+        let boots = &self.world.facts().boots;
         boots.get(&self.id).copied().unwrap_or(0)
     }
 
@@ -209,7 +209,7 @@ impl Host {
         };
         (config.election_timeout_min, config.election_timeout_max) = (timeout, timeout);
         config.heartbeat_interval = HEARTBEAT;
-        config.lease = self.world.ledger().leases.then_some(2 * HEARTBEAT);
+        config.lease = self.world.facts().leases.then_some(2 * HEARTBEAT);
         config.trailing_entries = 0;
         (config.clock, config.seed) = (self.clock.clone(), Some(node.0));
         let threads = Node::assemble(config, disk, self.wire(), state, Some(self.watch()));
@@ -261,7 +261,7 @@ impl Host {
         };
         let (host, state) = (
             self.clone(),
-            self.world.ledger().states.get(&self.id).cloned(),
+            self.world.facts().states.get(&self.id).cloned(),
         );
         match state {
             Some(state) => state.open(machine, move |index| Ok(host.end_batch(index)?)),
@@ -434,22 +434,22 @@ impl World {
     /// Lets node `id` keep its state on disk, from its next start on. Returns that disk, which
     /// a [copy](super::Cluster::prepared) of the cluster replaces.
     pub(crate) fn state_on_disk(&self, id: u64) -> StateDisk {
-        self.ledger().states.entry(NodeId(id)).or_default().clone()
+        self.facts().states.entry(NodeId(id)).or_default().clone()
     }
 
     /// Lets the nodes serve reads with a lease, from their next start on.
     pub(crate) fn use_leases(&self) {
-        self.ledger().leases = true;
+        self.facts().leases = true;
     }
 
     /// Lets the nodes check the process of their leader, from their next start on.
     pub(crate) fn use_process_checks(&self) {
-        self.ledger().checks_processes = true;
+        self.facts().checks_processes = true;
     }
 
     /// Drops the messages in one direction, or delivers them again. Returns the former setting.
     pub(crate) fn set_cut(&self, from: u64, to: u64, is_cut: bool) -> bool {
-        let (link, cut) = ((NodeId(from), NodeId(to)), &mut self.ledger().cut);
+        let (link, cut) = ((NodeId(from), NodeId(to)), &mut self.facts().cut);
         if is_cut {
             !cut.insert(link)
         } else {
@@ -477,10 +477,10 @@ impl Observer<NodeState> for Hosted<Watch> {
             (record.view, record.due) = (Some(view), Due::of(state));
             let is_own = |(id, _): &mut (ThreadId, _)| *id == thread::current().id();
             for (_, mark) in record.marks.extract_if(.., is_own) {
-                let ledger = self.0.world.ledger();
+                let facts = self.0.world.facts();
                 mark.get_or_init(|| Moment {
-                    committed: ledger.known_committed(),
-                    led: ledger.led.0,
+                    committed: facts.known_committed(),
+                    led: facts.invariants.latest_led.0,
                     view,
                     now: self.0.clock.now(),
                 });
@@ -508,7 +508,7 @@ impl Storage for Hosted<ModelDisk> {
     fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
         let (name, stored) = (
             outside.thread(),
-            self.0.world.ledger().disks[&self.0.id].hard_state,
+            self.0.world.facts().disks[&self.0.id].hard_state,
         );
         let is_urgent = batch.hard_state != stored || batch.founders.is_some();
         assert!(
@@ -541,12 +541,12 @@ impl LogReader for Host {
             first <= last && last <= commit,
             "entries {first} to {last} are read, of {commit} committed"
         );
-        let ledger = self.world.ledger();
-        let (log, kept) = (&ledger.disks[&self.id].log, ledger.kept.get(&self.id));
+        let facts = self.world.facts();
+        let (log, kept) = (&facts.disks[&self.id].log, facts.kept.get(&self.id));
         let kept = kept.copied().flatten().unwrap_or(u64::MAX)..log.first();
         let entry = |index| {
             if kept.contains(&index) {
-                ledger.committed.entry(index)
+                facts.invariants.committed.entry(index)
             } else {
                 log.get(index)
             }
@@ -572,7 +572,7 @@ impl SnapshotStore for Host {
         self.read("opens a snapshot")?;
         let _ordered = self.snapshots.lock();
         // A storage may delete a snapshot as soon as its log names a later one.
-        if last.index < self.world.ledger().disks[&self.id].log.before().index {
+        if last.index < self.world.facts().disks[&self.id].log.before().index {
             self.world.reached("a snapshot is gone");
             return Err(StorageError::new("a later snapshot has replaced it"));
         }
@@ -607,23 +607,23 @@ impl Transport for Hosted<ModelWire> {
     fn send(&self, outside: &Outside, messages: &[Message]) {
         self.0.call("sends");
         self.1.send(outside, messages);
-        let mut ledger = self.0.world.ledger();
+        let mut facts = self.0.world.facts();
         for message in messages {
-            if !ledger.cut.contains(&(message.from, message.to)) {
-                ledger.held.push(message.clone());
+            if !facts.cut.contains(&(message.from, message.to)) {
+                facts.held.push(message.clone());
             }
         }
     }
 
     fn checks_processes(&self) -> bool {
-        self.0.world.ledger().checks_processes
+        self.0.world.facts().checks_processes
     }
 
     fn check_process(&self, _: &Outside, check: ProcessCheck) {
         probe::assert_unlocked("checks a process");
-        let mut ledger = self.0.world.ledger();
-        if !ledger.cut.contains(&(self.0.id, check.node)) {
-            ledger.questions.push((self.0.id, check));
+        let mut facts = self.0.world.facts();
+        if !facts.cut.contains(&(self.0.id, check.node)) {
+            facts.questions.push((self.0.id, check));
         }
     }
 

@@ -118,11 +118,9 @@ impl JudgedMachine {
     }
 
     fn judge(&mut self, at: Applied, command: &[u8]) {
-        let mut ledger = self.world.ledger();
-        ledger.applies(self.node, self.last, at.index, command);
-        let ran = (self.node, Bytes::copy_from_slice(command));
-        *ledger.ran.entry(ran).or_default() += 1;
-        drop(ledger);
+        let mut facts = self.world.facts();
+        facts.applies(self.node, self.last, at.index, command);
+        drop(facts);
         self.last = at.index;
     }
 

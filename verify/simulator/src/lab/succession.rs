@@ -33,7 +33,7 @@ impl Led {
             *settings = Settings::new(settings.id, settings.members.clone());
             settings.lease = lease;
         });
-        sim.context.laws.is_calm = true;
+        sim.context.checks.is_calm = true;
         for machine in sim.machines.values_mut() {
             machine.features.ordered_succession = true;
             machine.features.process_checks = process_checks;

@@ -43,7 +43,7 @@ impl Machine {
         let ApplyResult::Taken(snapshot) = applier.run(&context.outside, job) else {
             panic!("{id} could not take a snapshot after a restart");
         };
-        if let Err(refused) = context.laws.check_snapshot(id, &snapshot) {
+        if let Err(refused) = context.checks.check_snapshot(id, &snapshot) {
             panic!("the bookmarks of {id} differ from its log: after a restart, {refused}");
         }
         context.reaches(Reached::Bookmarks, true);

@@ -150,7 +150,7 @@ impl<'a, M: StateMachine> Audit<'a, M> {
         for _ in 0..DIAGNOSIS {
             self.check_determinism().map_err(text)?;
         }
-        let restores = sim.context.laws.restores.iter().rev().take(DIAGNOSIS);
+        let restores = sim.context.checks.restores.iter().rev().take(DIAGNOSIS);
         cuts.extend(restores.map(|&(old, last)| (old as usize, last as usize)));
         cuts.sort_by_key(|&(_, last)| last);
         let found = cuts.into_iter();
@@ -184,7 +184,7 @@ impl<'a, M: StateMachine> Audit<'a, M> {
     fn check_nodes(&self, sim: &Sim) -> Result<(), String> {
         for (index, entry) in (1..).zip(&self.log) {
             let term = entry.term;
-            if let Some(reply) = sim.context.laws.reply(Position { term, index }) {
+            if let Some(reply) = sim.context.checks.reply(Position { term, index }) {
                 let same = self.check_reply(index as usize, reply);
                 same.map_err(|why| format!("the nodes differ from a single instance: {why}"))?;
             }

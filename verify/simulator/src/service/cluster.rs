@@ -66,7 +66,7 @@ impl Cluster {
     ) -> Cluster {
         let mut sim = Sim::of_machines(seed, 0, DiskFaults::default(), |_| {});
         sim.let_clocks_drift(10_000);
-        sim.context.laws.has_service = true;
+        sim.context.checks.has_service = true;
         let founders = Members::voting((1..=size.nodes).map(NodeId));
         for id in (1..=size.nodes + 1).map(NodeId) {
             let members = Some(founders.clone()).filter(|it| it.contains(id));
@@ -238,7 +238,7 @@ impl Cluster {
             fingerprint: sim.fingerprint(),
             duration: sim.now().since(Time::ZERO),
             commands: sim.clients().map(|id| sim.operations(id)).sum(),
-            restores: sim.context.laws.restores.len() as u64,
+            restores: sim.context.checks.restores.len() as u64,
             ..self.summary.clone()
         };
         for entry in (1..=sim.last_committed()).filter_map(|index| sim.committed(index)) {

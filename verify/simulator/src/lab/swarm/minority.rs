@@ -16,7 +16,7 @@ impl Swarm {
     /// Degrades as many voters of a recovered cluster as it can spare, mostly the leader among
     /// them, while a healthy member lags. All healthy members must apply new commands.
     pub(super) fn serve_with_faulty_minority(&mut self) {
-        self.sim.context.laws.is_calm = false;
+        self.sim.context.checks.is_calm = false;
         let (members, leader) = (self.members(), self.any_leader());
         let mut voters: Vec<NodeId> = members.voters().collect();
         self.sim.random().shuffle(&mut voters);

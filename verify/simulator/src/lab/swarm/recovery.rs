@@ -77,7 +77,7 @@ impl Swarm {
             );
             self.sim.run_for(pause);
         }
-        self.sim.context.laws.is_calm = true;
+        self.sim.context.checks.is_calm = true;
         self.any_leader()
     }
 

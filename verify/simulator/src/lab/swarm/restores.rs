@@ -17,7 +17,7 @@ impl Swarm {
             self.take_backup();
             self.add_brief_clients();
             self.cause_faults(3);
-            backups.append(&mut self.sim.context.laws.backups);
+            backups.append(&mut self.sim.context.checks.backups);
             let Some(latest) = backups.last().cloned() else {
                 return;
             };
@@ -29,8 +29,8 @@ impl Swarm {
 
     /// Requests a backup, and waits for it. Faults may prevent it.
     fn take_backup(&mut self) {
-        let before = self.sim.context.laws.backups.len();
-        let is_taken = |sim: &Sim| sim.context.laws.backups.len() > before;
+        let before = self.sim.context.checks.backups.len();
+        let is_taken = |sim: &Sim| sim.context.checks.backups.len() > before;
         for _ in 0..3 {
             let (leader, any) = (self.any_leader(), self.any_node());
             let id = self.choose(&[leader, any]);
@@ -62,7 +62,11 @@ impl Swarm {
             let disk = self.new_disk();
             self.replace_disk(id, disk);
         }
-        let above = self.choose(&[Term(0), self.sim.context.laws.latest_led, Term(1 << 40)]);
+        let above = self.choose(&[
+            Term(0),
+            self.sim.context.checks.invariants.latest_led,
+            Term(1 << 40),
+        ]);
         self.sim.restore(backup, first, above);
         self.repair();
         self.add_brief_clients();

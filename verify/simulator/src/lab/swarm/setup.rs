@@ -43,9 +43,9 @@ impl Swarm {
         let mut sim = Sim::of_machines(seed, 0, DiskFaults::default(), |_| {});
         sim.let_clocks_drift(30_000);
         sim.context.sent = Some(Vec::new());
-        let laws = &mut sim.context.laws;
-        laws.probes = true;
-        laws.sessions = Some(Default::default());
+        let checks = &mut sim.context.checks;
+        checks.probes = true;
+        checks.sessions = Some(Default::default());
         sim.context.occurrences = Some(Default::default());
         let mut swarm = Swarm {
             sim,
@@ -116,7 +116,12 @@ impl Swarm {
     pub(super) fn replace_disk(&mut self, id: NodeId, disk: Disk) {
         self.sim.act(format!("server {} gets another folder", id.0));
         self.machine(id).disk = disk;
-        self.sim.context.spec.replace_folder(id);
+        self.sim
+            .context
+            .checks
+            .invariants
+            .cluster
+            .replace_folder(id);
         for life in self.sim.machines.values_mut().flat_map(|it| &mut it.life) {
             life.inbox.retain(|message| message.from != id);
         }

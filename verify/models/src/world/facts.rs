@@ -1,29 +1,26 @@
-//! What happened in one execution, and what must hold in every execution of every model.
-//! [`Cluster`] checks the rules of Raft. This module checks the state machines, the callers and the
-//! disks.
+//! What happened in one execution. The shared [`Invariants`] check the nodes, their messages and
+//! their state machines. This module adds the results of callers, and the goals.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use biglock::node::{Decided, NodeState, Reply, Undecided};
 use biglock::raft::{
-    AppendResult, Body, Chunk, HeartbeatRound, ProcessCheck, Raft, RoleKind, VoteResult,
+    AppendResult, Body, Chunk, HeartbeatRound, ProcessCheck, RoleKind, VoteResult,
 };
-use biglock::{Message, NodeId, Payload, Stored, Term};
+use biglock::{Message, NodeId, Stored, Term};
+use biglock_spec::invariants::{Input, Invariants, Proposal};
 use biglock_spec::snapshot_files::SnapshotFiles;
 use biglock_spec::state_disk::StateDisk;
-use biglock_spec::{Cluster, Reference, Watched, is_on_disk};
 use bytes::Bytes;
 
 use crate::harness::Run;
 
 /// What happened, across all nodes.
 #[derive(Clone, Default)]
-pub(super) struct Ledger {
+pub(super) struct Facts {
     /// The votes that were sent.
     pub(super) votes: BTreeMap<(Term, NodeId), NodeId>,
     pub(super) roles: BTreeMap<NodeId, RoleKind>,
-    /// The latest term that has had a leader.
-    pub(super) led: Term,
     /// The content of each disk.
     pub(super) disks: BTreeMap<NodeId, Stored>,
     /// The first entry that each disk keeps although its snapshot covers it.
@@ -62,24 +59,16 @@ pub(super) struct Ledger {
     pub(super) boots: BTreeMap<NodeId, u64>,
     /// The last index that each node acknowledged in each term.
     pub(super) acked: BTreeMap<(Term, NodeId), u64>,
-    /// The committed entries, and the snapshots that follow from them.
-    pub(super) committed: Reference,
-    /// The commit index of each node after its last section.
-    commits: BTreeMap<NodeId, u64>,
-    /// Commands whose proposers got the result `Lost`. They must never be committed.
-    lost: BTreeSet<Bytes>,
     /// Commands whose proposers have no result yet.
     pub(super) undecided: BTreeMap<Bytes, usize>,
     /// The commit index of a leader that is not in the model.
     pub(super) fresh: u64,
     /// The number of times that each node ran each command.
     pub(super) ran: BTreeMap<(NodeId, Bytes), u64>,
-    /// The state of the specification.
-    pub(super) spec: Cluster,
-    watched: BTreeMap<NodeId, Watched>,
+    pub(super) invariants: Invariants,
 }
 
-impl Ledger {
+impl Facts {
     /// Checks that a node that was shut down has no running threads.
     pub(super) fn check_closed(&self, node: NodeId, thread: &str) {
         let own = [
@@ -97,23 +86,6 @@ impl Ledger {
         !self.crashed.contains(&node) && self.boots.get(&node).copied().unwrap_or(0) == boot
     }
 
-    /// A node restarts and has lost its commit index.
-    pub(super) fn restarted(&mut self, node: NodeId) {
-        self.commits.remove(&node);
-        self.watched.remove(&node);
-    }
-
-    /// Checks that the specification allows this step of a node. The first step defines the content
-    /// of its disk.
-    pub(super) fn refine(&mut self, node: NodeId, raft: &Raft, stopped: bool) {
-        let watched = self.watched.entry(node).or_default();
-        let step = watched.step(&mut self.spec, raft, stopped);
-        let result = step.and_then(|_| is_on_disk(raft, &self.disks[&node]));
-        if let Err(refused) = result {
-            panic!("{refused}");
-        }
-    }
-
     /// Records that a node acknowledged the log of the leader up to `index`.
     pub(super) fn acknowledge(&mut self, term: Term, node: NodeId, index: u64) {
         let acked = self.acked.entry((term, node)).or_default();
@@ -123,36 +95,16 @@ impl Ledger {
     /// Checks a critical section of a node.
     pub(super) fn observe(&mut self, run: &Run, node: NodeId, shared: &NodeState) {
         let raft = &shared.raft;
-        self.refine(node, raft, shared.stopped().is_some());
-        self.commit(node, raft);
+        let stopped = shared.stopped().is_some();
+        self.invariants
+            .check_section(raft, stopped, &self.disks[&node]);
         let kind = raft.role().kind();
-        if kind == RoleKind::Leader {
-            self.led = self.led.max(raft.term());
-        }
+
         let role = self.roles.insert(node, kind);
         match (role == Some(RoleKind::Leader), kind == RoleKind::Leader) {
             (false, true) => run.reached_by_threads("a leader"),
             (true, false) => run.reached_by_threads("a leader steps down"),
             _ => {}
-        }
-    }
-
-    /// Records the newly committed entries of this node.
-    fn commit(&mut self, node: NodeId, raft: &Raft) {
-        let known = self.commits.get(&node).copied().unwrap_or(0);
-        let commit = raft.commit();
-        if commit <= known {
-            return;
-        }
-        self.commits.insert(node, commit);
-        self.committed.learn(raft, known);
-        for (_, entry) in self.committed.entries(known + 1..=commit) {
-            if let Payload::Command(command) = &entry.payload {
-                assert!(
-                    !self.lost.contains(command),
-                    "{command:?} is committed, and its proposer was told that it is lost"
-                );
-            }
         }
     }
 
@@ -168,9 +120,8 @@ impl Ledger {
             !self.failed.contains(&from),
             "{from} says something after its disk has failed"
         );
-        if let Err(refused) = self.spec.send(message, self.disks[&from].hard_state.term) {
-            panic!("{refused}");
-        }
+        let stored = self.disks[&from].hard_state.term;
+        self.invariants.check_send(message, stored);
         match body.request() {
             Body::PreVote { attempt, .. } => {
                 self.attempts.insert(from, *attempt);
@@ -219,8 +170,7 @@ impl Ledger {
 
     /// The last index that is known to be committed.
     pub(super) fn known_committed(&self) -> u64 {
-        let seen = self.commits.values().copied().max();
-        self.fresh.max(seen.unwrap_or(0))
+        self.fresh.max(self.invariants.highest_commit())
     }
 
     /// The latest term in which a node sent its vote. The node has left all earlier terms.
@@ -284,46 +234,30 @@ impl Ledger {
     /// Checks the result that the proposer of a command got.
     pub(super) fn decided(&mut self, run: &Run, command: &Bytes, what: &Decided) {
         self.refused(command);
-        let mut entries = self.committed.entries(1..=u64::MAX);
-        let stands = entries.any(|(_, entry)| entry.payload == Payload::Command(command.clone()));
+        let proposal = Proposal::Command(command.clone());
         match what {
             Ok(reply) => {
                 run.reached_by_threads("committed");
                 assert!(
-                    stands && *reply == Reply::Command(command.clone()),
+                    self.invariants.is_committed(&proposal)
+                        && *reply == Reply::Command(command.clone()),
                     "the proposer of {command:?} was told {reply:?}, and it is not what is committed"
                 );
             }
             Err(Undecided::Lost) => {
                 run.reached_by_threads("lost");
-                assert!(
-                    !stands,
-                    "{command:?} is committed, and its proposer is told that it is lost"
-                );
-                self.lost.insert(command.clone());
+                self.invariants.report_lost(proposal);
             }
             Err(Undecided::Unknown) => run.reached_by_threads("unknown"),
             Err(_) => run.reached_by_threads("stopped while it waited"),
         }
     }
 
-    /// Checks that the command that a state machine applies is the next committed one.
-    pub(super) fn applies(&self, node: NodeId, last: u64, index: u64, command: &[u8]) {
-        for (at, entry) in self.committed.entries(last + 1..=index) {
-            let skipped = at < index && matches!(entry.payload, Payload::Command(_));
-            assert!(!skipped, "{node} applies entry {index}, and never {at}");
-        }
-        let stands = match self.committed.entry(index).map(|entry| &entry.payload) {
-            Some(Payload::Command(committed)) => committed == command,
-            Some(Payload::Session(request)) => match &**request {
-                biglock::SessionRequest::Call { command: of, .. } => of == command,
-                _ => false,
-            },
-            _ => false,
-        };
-        assert!(
-            index > last && stands,
-            "{node} applies {command:?} as entry {index} after {last}, and that is not what is committed"
-        );
+    /// Checks and counts a command that a state machine applies after entry `last`.
+    pub(super) fn applies(&mut self, node: NodeId, last: u64, index: u64, command: &[u8]) {
+        self.invariants
+            .check_apply(node, last, index, Input::Command(command));
+        let ran = (node, Bytes::copy_from_slice(command));
+        *self.ran.entry(ran).or_default() += 1;
     }
 }

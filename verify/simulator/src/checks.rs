@@ -1,16 +1,18 @@
-//! Properties of every run: state machines apply the committed entries in order and with the same
-//! results, and what a node derives from its log is right.
-//! [`Cluster`](biglock_spec::Cluster) checks the rules of Raft.
+//! What the simulator checks in addition to the shared [`Invariants`]: an entry has the same result
+//! on all nodes, what a node derives from its log is right, and no thread misses a wake-up.
 //!
 //! Each check covers only what has changed, so that a run stays fast. A broken rule causes a panic
 //! that names it.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use biglock::kv::KvStore;
 use biglock::node::{Job, Leadership, NodeState, Reply, WaiterKind};
-use biglock::raft::{Body, Mismatch, Payload, Raft, RegistryAt, Settings, Snapshot, WriteId};
+use biglock::raft::{
+    Body, Mismatch, Payload, RegistryAt, Settings, Snapshot, SnapshotHead, WriteId,
+};
 use biglock::{Entry, Message, NodeId, Position, SessionReply, SessionRequest, Stored, Term, Time};
+use biglock_spec::invariants::{Input, Invariants, check_election_timer, enforce};
 use biglock_spec::{Reference, Refused};
 use bytes::Bytes;
 
@@ -19,19 +21,10 @@ use super::disk::Disk;
 use super::pairs::Ingredient;
 use super::replicated::{Configurations, SessionModel};
 
-macro_rules! law {
-    ($holds:expr, $($sentence:tt)+) => {
-        if !$holds {
-            panic!($($sentence)+);
-        }
-    };
-}
-
 /// The committed entries and the results, across all nodes.
 #[derive(Default)]
-pub(super) struct Laws {
-    /// The committed entries, and the snapshots that follow from them.
-    committed: Reference,
+pub(super) struct Checks {
+    pub(super) invariants: Invariants,
     /// The reply of the state machine at an index, with the term.
     replies: BTreeMap<u64, (Term, Reply)>,
     /// The command that has run for each session and sequence number.
@@ -39,10 +32,6 @@ pub(super) struct Laws {
     configurations: Configurations,
     /// The sessions, if the test stays below their limits.
     pub(super) sessions: Option<SessionModel>,
-    /// The proposals that were reported as lost.
-    lost: BTreeSet<Position>,
-    /// The latest term that had a leader.
-    pub(super) latest_led: Term,
     /// Whether a node has a wrong folder or a wrong address.
     pub(super) has_strangers: bool,
     /// Whether all faults have ended, so that every call must succeed.
@@ -71,9 +60,9 @@ pub(super) struct Seen {
     stored: Option<(WriteId, WriteId, bool)>,
 }
 
-impl Laws {
+impl Checks {
     /// The same properties for a new cluster that begins with this snapshot, and without sessions.
-    pub(super) fn after_restore(&self, start: Snapshot, registry: Option<RegistryAt>) -> Laws {
+    pub(super) fn after_restore(&self, start: Snapshot, registry: Option<RegistryAt>) -> Checks {
         let mut configurations = Configurations::default();
         let (Position { term, index }, time) = (start.last, start.time);
         let members = Payload::Members(start.members.clone());
@@ -88,40 +77,37 @@ impl Laws {
                 },
             );
         }
-        Laws {
-            committed: Reference::after(start),
+        let mut invariants = Invariants::default();
+        invariants.committed = Reference::after(start);
+        Checks {
+            invariants,
             configurations,
             sessions: self.sessions.as_ref().map(|_| SessionModel::default()),
             probes: self.probes,
-            ..Laws::default()
+            ..Checks::default()
         }
     }
 
-    /// Records the entries that a section committed, and checks a new snapshot.
-    pub(super) fn after_section(&mut self, seen: &mut Seen, raft: &Raft, disk: &Disk) {
-        if raft.role().leading().is_some() {
-            self.latest_led = self.latest_led.max(raft.term());
-        }
+    /// Checks the start of a node, or its next critical section.
+    pub(super) fn after_section(&mut self, seen: &mut Seen, node: &NodeState, disk: &Disk) {
+        let (raft, known) = (&node.raft, self.last_committed());
+        let stopped = node.stopped().is_some();
+        disk.look(|stored| self.invariants.check_section(raft, stopped, stored));
         if raft.commit() != seen.commit {
-            if disk.state.is_some() && seen.learned.back().is_none_or(|it| it.1 < raft.term()) {
+            let is_new_term = seen
+                .learned
+                .back()
+                .is_none_or(|&(_, term)| term < raft.term());
+            if disk.state.is_some() && is_new_term {
                 seen.learned.push_back((seen.commit + 1, raft.term()));
             }
-            let known = self.committed.last();
-            self.committed.learn(raft, seen.commit);
             seen.commit = raft.commit();
-            for index in known + 1..=self.committed.last() {
-                if let Some(entry) = self.committed.entry(index) {
-                    let term = entry.term;
-                    law!(
-                        !self.lost.contains(&Position { term, index }),
-                        "entry {index} of {term} is committed, and was reported as lost"
-                    );
-                    self.configurations.commit(index, entry);
-                }
+            for (index, entry) in self.invariants.committed.entries(known + 1..=u64::MAX) {
+                self.configurations.commit(index, entry);
             }
         }
         let last = raft.snapshot().map(|snapshot| snapshot.last);
-        law!(
+        assert!(
             last >= seen.snapshot,
             "the snapshot of {} goes back from {:?} to {last:?}",
             raft.id(),
@@ -135,10 +121,9 @@ impl Laws {
                 ..snapshot.clone()
             };
             if !self.has_service {
-                let checked = self.check_snapshot(raft.id(), &whole);
-                checked.unwrap_or_else(|refused| panic!("{refused}"));
+                enforce(self.check_snapshot(raft.id(), &whole));
             }
-            law!(
+            assert!(
                 raft.snapshot_bytes() == whole.data.len() as u64,
                 "{} has a wrong length for its snapshot",
                 raft.id()
@@ -155,7 +140,7 @@ impl Laws {
             let (snapshot, end) = disk.look(on_disk);
             // The disk has the entries in place of a snapshot that has found no room.
             let has_snapshot = snapshot == last || raft.has_unstored_snapshot();
-            law!(
+            assert!(
                 !raft.is_durable() || (has_snapshot && end == raft.log().last()),
                 "{} has nothing to write, and its disk has another snapshot or log",
                 raft.id()
@@ -165,57 +150,31 @@ impl Laws {
 
     /// Compares a snapshot of the key-value store with the committed entries.
     pub(super) fn check_snapshot(&mut self, id: NodeId, of: &Snapshot) -> Result<(), Refused> {
-        self.committed.check(id, of, KvStore::new())
+        self.invariants.committed.check(id, of, KvStore::new())
     }
 
-    /// Checks a job of the apply thread: it must follow in index order, without a gap, and have
-    /// only committed entries.
+    /// Checks a job of the apply thread: it must follow in index order.
     fn applies(&mut self, id: NodeId, seen: &mut Seen, job: &Job) {
+        let applied = seen.applied;
         match job {
-            Job::Restore(snapshot) => {
-                law!(
-                    snapshot.last.index > seen.applied,
-                    "{id} goes back from {} to the snapshot of {:?}",
-                    seen.applied,
-                    snapshot.last
+            Job::Restore(Snapshot { last, .. }) | Job::RestoreStored(last) => {
+                assert!(
+                    last.index > applied,
+                    "{id} goes back from {applied} to the snapshot of {last:?}"
                 );
-                self.restores.push((seen.applied, snapshot.last.index));
-                seen.applied = snapshot.last.index;
-            }
-            Job::Apply { first, entries } => {
-                law!(
-                    *first == seen.applied + 1,
-                    "{id} applies {first} after {}",
-                    seen.applied
-                );
-                for (index, entry) in (*first..).zip(entries) {
-                    let committed = self.committed.entry(index);
-                    law!(
-                        committed == Some(entry),
-                        "{id} applies {entry:?} as entry {index}, and {committed:?} is committed there"
-                    );
-                }
-                seen.applied += entries.len() as u64;
-            }
-            Job::Snapshot { last, .. } => law!(
-                last.index == seen.applied,
-                "{id} takes a snapshot of {last:?} and has applied {}",
-                seen.applied
-            ),
-            Job::RestoreStored(last) => {
-                law!(
-                    last.index > seen.applied,
-                    "{id} goes back from {} to the stored snapshot of {last:?}",
-                    seen.applied
-                );
-                self.restores.push((seen.applied, last.index));
+                self.restores.push((applied, last.index));
                 seen.applied = last.index;
             }
-            Job::Freeze(head) => law!(
-                head.last.index == seen.applied,
-                "{id} freezes its state as {:?} and has applied {}",
-                head.last,
-                seen.applied
+            Job::Apply { first, entries } => {
+                for (index, entry) in (*first..).zip(entries) {
+                    let last = std::mem::replace(&mut seen.applied, index);
+                    self.invariants
+                        .check_apply(id, last, index, Input::Entry(entry));
+                }
+            }
+            Job::Snapshot { last, .. } | Job::Freeze(SnapshotHead { last, .. }) => assert!(
+                last.index == applied,
+                "{id} takes a snapshot of {last:?} and has applied {applied}"
             ),
         }
     }
@@ -223,7 +182,8 @@ impl Laws {
     /// Checks that an entry has the same result on every node.
     pub(super) fn applied(&mut self, id: NodeId, first: u64, replies: &[(Term, Reply)]) {
         for (index, reply) in (first..).zip(replies) {
-            if let Some((sessions, entry)) = self.sessions.as_mut().zip(self.committed.entry(index))
+            if let Some(sessions) = &mut self.sessions
+                && let Some(entry) = self.invariants.committed.entry(index)
                 && !self.replies.contains_key(&index)
             {
                 sessions.check(index, entry, &reply.1);
@@ -240,7 +200,7 @@ impl Laws {
                 self.commands.entry((session, sequence)).or_insert(command);
             }
             let known = self.replies.entry(index).or_insert_with(|| reply.clone());
-            law!(
+            assert!(
                 known == reply,
                 "{id} got {reply:?} for {index}, and another {known:?}"
             );
@@ -254,7 +214,7 @@ impl Laws {
             SessionReply::Done(_) => ran == Some(command),
             other => *other == SessionReply::Expired,
         };
-        law!(
+        assert!(
             is_own,
             "a client gets a reply that is not its own: {reply:?} for {command:?} as call \
              {sequence} of session {session}, and {ran:?} has run as that"
@@ -265,13 +225,6 @@ impl Laws {
     pub(super) fn reply(&self, at: Position) -> Option<&Reply> {
         let (term, reply) = self.replies.get(&at.index)?;
         (*term == at.term).then_some(reply)
-    }
-
-    /// Records that a proposal was reported as lost. Returns whether that is true so far.
-    pub(super) fn loses(&mut self, at: Position) -> bool {
-        self.lost.insert(at);
-        self.committed(at.index)
-            .is_none_or(|entry| entry.term != at.term)
     }
 
     /// Checks the warnings of a node about other nodes.
@@ -287,7 +240,7 @@ impl Laws {
             let returns = *why == Mismatch::OtherCluster
                 && !settings.members.is_empty()
                 && self.configurations.ever_lacked(id);
-            law!(
+            assert!(
                 self.has_strangers || ((lags || returns) && !self.is_calm),
                 "{id} warns without a reason that {other} {why}"
             );
@@ -296,19 +249,19 @@ impl Laws {
 
     /// The entry that is committed at `index`.
     pub(super) fn committed(&self, index: u64) -> Option<&Entry> {
-        self.committed.entry(index)
+        self.invariants.committed.entry(index)
     }
 
     /// The last index that is committed.
     pub(super) fn last_committed(&self) -> u64 {
-        self.committed.last()
+        self.invariants.committed.last()
     }
 }
 
 impl Context {
     /// Checks a job that the state machine of a node begins.
     pub(super) fn begins_job(&mut self, id: NodeId, seen: &mut Seen, disk: &Disk, job: &Job) {
-        self.laws.applies(id, seen, job);
+        self.checks.applies(id, seen, job);
         let is_session = |entry: &Entry| matches!(entry.payload, Payload::Session(_));
         match job {
             Job::Apply { entries, .. } => {
@@ -325,7 +278,7 @@ impl Context {
         // a leader that may lack these entries (figure 8).
         if let Some(&(_, term)) = seen.learned.front() {
             let stored = disk.look(|stored| stored.hard_state.term);
-            law!(
+            assert!(
                 term <= stored,
                 "the state on the disk of {id} gets entry {}, which it knows as committed since \
                  {term}, and that disk has only {stored}",
@@ -345,13 +298,7 @@ pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
     {
         panic!("{id} would drop {message} of the correct {from}: {why}");
     }
-    let (name, before) = (message.body.name(), node.raft.election_deadline());
-    let (leads, asks) = match message.body.request() {
-        Body::AppendEntries { .. } | Body::InstallSnapshot { .. } | Body::TimeoutNow => {
-            (true, false)
-        }
-        body => (false, matches!(body, Body::RequestVote { .. })),
-    };
+    let before = (node.raft.election_deadline(), node.raft.hard_state());
     // A reply of another attempt may show the release of its sender, and free a reply that waited.
     let may_win = match (node.raft.campaign_running(), message.body.request()) {
         (Some((own, Some(running))), Body::PreVoteReply { attempt, .. }) => {
@@ -360,18 +307,12 @@ pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
         _ => false,
     };
     let next_term = Term(node.raft.term().0 + 1);
-    node.receive(now, message);
-    let (raft, after) = (&node.raft, node.raft.election_deadline());
-    let voted = asks && raft.hard_state().voted_for == Some(from);
-    law!(
-        before
-            .zip(after)
-            .is_none_or(|(before, after)| before == after)
-            || (term == raft.term() && (leads || voted))
-            // A won pre-vote starts the election.
-            || (may_win && raft.hard_state().voted_for == Some(id) && raft.term() == next_term),
-        "{name} of {from} moves the election deadline of {id}: only a leader or a vote may (5.2)"
-    );
+    node.receive(now, message.clone());
+    let raft = &node.raft;
+    // A won pre-vote starts the election.
+    if !(may_win && raft.hard_state().voted_for == Some(id) && raft.term() == next_term) {
+        enforce(check_election_timer(before, raft, &message));
+    }
 }
 
 /// What threads wait for whose waits the simulator does not run.
@@ -391,11 +332,11 @@ impl Awaited {
     /// Checks that the section which has ended wakes the threads that see a difference.
     pub(super) fn check_wake_ups(self, node: &NodeState, woken: impl Fn(WaiterKind) -> bool) {
         let (id, now) = (node.raft.id(), Awaited::of(node));
-        law!(
+        assert!(
             self.callers == now.callers || woken(WaiterKind::Callers),
             "lost wake-up: the leader of {id} changes, and callers sleep"
         );
-        law!(
+        assert!(
             !self.sends_snapshots || now.sends_snapshots || woken(WaiterKind::Transfer),
             "lost wake-up: {id} has sent its snapshots, and the transfer thread keeps them open"
         );

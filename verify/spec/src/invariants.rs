@@ -1,0 +1,300 @@
+//! The invariants that the models, the explorer and the simulator share.
+//!
+//! | invariant | checked in |
+//! |---|---|
+//! | one leader per term, and one vote of each node | [`Cluster::step`] |
+//! | log matching; a leader only appends; leader completeness | [`Cluster::step`] |
+//! | committed entries never change, and are the same on all nodes | [`Cluster::step`] |
+//! | a message contains only what is durable | [`Cluster::send`] |
+//! | the disk has what a node treats as durable | [`is_on_disk`] |
+//! | a node uses its latest members and registry | [`uses_latest_members`], [`check_registry`] |
+//! | state machines get exactly the committed entries, in order | [`Invariants::check_apply`] |
+//! | a snapshot is the state after its entries | [`Reference::check`] |
+//! | a proposal that was reported as lost is never committed | [`Invariants::report_lost`] |
+//! | a read includes what was committed when it began | [`check_read`] |
+//! | only a leader or a vote delays an election | [`check_election_timer`] |
+//! | a message of another cluster has no effect | [`check_foreign_message`] |
+//!
+//! The models and the simulator run one history at a time, and pass it to an [`Invariants`]. The
+//! explorer caches each step for many histories, so it calls the other functions itself, and keeps
+//! the state after each committed entry in its search states.
+//!
+//! [`uses_latest_members`]: super::uses_latest_members
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use biglock::raft::{Body, Members, Raft, Registry};
+use biglock::{
+    Bytes, Entry, HardState, Message, NodeId, Payload, Position, SessionRequest, Stored, Term, Time,
+};
+
+use super::{Cluster, Reference, Watched, is_on_disk};
+
+/// Checks one history of a cluster. Its methods panic with the invariant that is broken.
+#[derive(Clone, Debug, Default)]
+pub struct Invariants {
+    /// The state of the specification.
+    pub cluster: Cluster,
+    /// The committed entries, and the snapshots that follow from them.
+    pub committed: Reference,
+    /// The latest term that has had a leader.
+    pub latest_led: Term,
+    /// The records of each node since its start, and its commit index.
+    nodes: BTreeMap<NodeId, (Watched, u64)>,
+    lost: BTreeSet<Proposal>,
+    /// The last committed index when a follower first asked for each of its reads.
+    reads: BTreeMap<(NodeId, u64), u64>,
+}
+
+/// What identifies a proposal.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Proposal {
+    /// The position of its entry.
+    At(Position),
+    /// Its command, which no other proposal has.
+    Command(Bytes),
+}
+
+/// What a state machine gets.
+#[derive(Clone, Copy, Debug)]
+pub enum Input<'a> {
+    /// An entry, if it gets all entries.
+    Entry(&'a Entry),
+    /// A command, if it gets only commands.
+    Command(&'a [u8]),
+}
+
+impl Proposal {
+    /// The ways to identify the proposal of an entry.
+    fn of(index: u64, entry: &Entry) -> impl Iterator<Item = Proposal> {
+        let term = entry.term;
+        let command = match &entry.payload {
+            Payload::Command(command) => Some(Proposal::Command(command.clone())),
+            _ => None,
+        };
+        command
+            .into_iter()
+            .chain([Proposal::At(Position { term, index })])
+    }
+}
+
+impl Invariants {
+    /// A node has lost its memory. Its next [section](Invariants::check_section) is its start.
+    pub fn restart(&mut self, id: NodeId) {
+        self.nodes.remove(&id);
+    }
+
+    /// Checks the start of a node or its next critical section, and records what it has committed.
+    pub fn check_section(&mut self, raft: &Raft, stopped: bool, disk: &Stored) {
+        let (watched, commit) = self.nodes.entry(raft.id()).or_default();
+        let step = watched.step(&mut self.cluster, raft, stopped);
+        enforce(step.and_then(|_| is_on_disk(raft, disk)));
+        if raft.role().leading().is_some() {
+            self.latest_led = self.latest_led.max(raft.term());
+        }
+        if raft.commit() > *commit {
+            let known = std::mem::replace(commit, raft.commit());
+            self.committed.learn(raft, known);
+            for (index, entry) in self.committed.entries(known + 1..=raft.commit()) {
+                for proposal in Proposal::of(index, entry) {
+                    check_lost(&proposal, self.lost.contains(&proposal));
+                }
+            }
+        }
+    }
+
+    /// Checks a message that leaves a node. `stored` is the term on the disk of that node.
+    pub fn check_send(&mut self, message: &Message, stored: Term) {
+        enforce(self.cluster.send(message, stored));
+        match *message.body.request() {
+            Body::ReadIndex { read } => {
+                let committed = self.committed.last();
+                self.reads.entry((message.from, read)).or_insert(committed);
+            }
+            Body::ReadIndexReply { read, index } => {
+                if let Some((index, &committed)) = index.zip(self.reads.get(&(message.to, read))) {
+                    enforce(check_read(message.to, index, committed));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// State machine safety: checks that a state machine which has applied the log up to `last`
+    /// may get `input` as entry `index`.
+    pub fn check_apply(&self, id: NodeId, last: u64, index: u64, input: Input<'_>) {
+        assert!(index > last, "{id} applies entry {index} after {last}");
+        for (other, entry) in self.committed.entries(last + 1..=index) {
+            let is_due =
+                matches!(input, Input::Entry(_)) || matches!(entry.payload, Payload::Command(_));
+            assert!(
+                other == index || !is_due,
+                "{id} applies entry {index}, and never {other}"
+            );
+        }
+        let committed = self.committed.entry(index);
+        let is_committed = match input {
+            Input::Entry(entry) => committed == Some(entry),
+            Input::Command(command) => committed.and_then(command_of) == Some(command),
+        };
+        assert!(
+            is_committed,
+            "{id} applies {input:?} as entry {index}, and {committed:?} is committed there"
+        );
+    }
+
+    /// Records that a caller got the result `Lost`. Its proposal must never be committed.
+    pub fn report_lost(&mut self, proposal: Proposal) {
+        check_lost(&proposal, self.is_committed(&proposal));
+        self.lost.insert(proposal);
+    }
+
+    /// Whether the entry of a proposal is committed.
+    pub fn is_committed(&self, proposal: &Proposal) -> bool {
+        let indexes = match proposal {
+            Proposal::At(at) => at.index..=at.index,
+            Proposal::Command(_) => 1..=u64::MAX,
+        };
+        let entries = self.committed.entries(indexes);
+        let mut committed = entries.flat_map(|(index, entry)| Proposal::of(index, entry));
+        committed.any(|other| other == *proposal)
+    }
+
+    /// The highest commit index of all nodes, since the latest start of each.
+    pub fn highest_commit(&self) -> u64 {
+        let commits = self.nodes.values().map(|(_, commit)| *commit);
+        commits.max().unwrap_or(0)
+    }
+}
+
+fn check_lost(proposal: &Proposal, is_both: bool) {
+    assert!(
+        !is_both,
+        "{proposal:?} is committed, and was reported as lost"
+    );
+}
+
+/// The command in an entry, with or without a session.
+fn command_of(entry: &Entry) -> Option<&[u8]> {
+    match &entry.payload {
+        Payload::Command(command) => Some(command),
+        Payload::Session(request) => match &**request {
+            SessionRequest::Call { command, .. } => Some(command),
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// Panics with the invariant that a check has found broken.
+#[track_caller]
+pub fn enforce(checked: Result<(), impl std::fmt::Display>) {
+    if let Err(broken) = checked {
+        panic!("{broken}");
+    }
+}
+
+/// Section 8: a read of the state after entry `index` includes what was `committed` when it began.
+///
+/// # Errors
+/// If the read is stale.
+pub fn check_read(id: NodeId, index: u64, committed: u64) -> Result<(), String> {
+    if index >= committed {
+        return Ok(());
+    }
+    Err(format!(
+        "{id} reads the state after entry {index}, and {committed} was committed before the read \
+         began"
+    ))
+}
+
+/// Figure 2: only the leader of the term and a new vote reset the election timeout. `before` has
+/// the deadline and the hard state of the node before it received `message`.
+///
+/// # Errors
+/// If another message has moved the deadline.
+pub fn check_election_timer(
+    (deadline, hard_state): (Option<Time>, HardState),
+    raft: &Raft,
+    message: &Message,
+) -> Result<(), String> {
+    let may_reset = match message.body.request() {
+        Body::AppendEntries { .. } | Body::InstallSnapshot { .. } | Body::TimeoutNow => true,
+        Body::RequestVote { .. } => {
+            raft.hard_state() != hard_state && raft.hard_state().voted_for == Some(message.from)
+        }
+        _ => false,
+    };
+    let deadlines = deadline.zip(raft.election_deadline());
+    if deadlines.is_none_or(|(old, new)| old == new) || (may_reset && message.term == raft.term()) {
+        return Ok(());
+    }
+    let (name, from, id) = (message.body.name(), message.from, raft.id());
+    Err(format!(
+        "{name} of {from} moves the election deadline of {id}: only a leader or a vote may (5.2)"
+    ))
+}
+
+/// Compares a node before and after it has received a message of another cluster.
+///
+/// # Errors
+/// If the message has had an effect.
+pub fn check_foreign_message(old: &Raft, new: &Raft, message: &Message) -> Result<(), String> {
+    let state = |raft: &Raft| {
+        let log = (raft.before(), raft.log().last(), raft.latest_write());
+        (log, raft.leader(), raft.election_deadline())
+    };
+    // A leader may note the folder in an introduction, until the member corrects that.
+    let introduces = matches!(message.body, Body::Introduction(_));
+    if state(old) == state(new) && (introduces || old.role() == new.role()) {
+        return Ok(());
+    }
+    Err(format!(
+        "a message of another cluster has an effect: {message}"
+    ))
+}
+
+/// The registry after an entry, if the entry may change it.
+pub fn registry_after(before: Option<&Registry>, entry: &Entry) -> Option<Registry> {
+    match &entry.payload {
+        Payload::Registry(registry) => Some((**registry).clone()),
+        Payload::Members(members) => {
+            let mut registry = before?.clone();
+            registry.folders.retain(|id, _| members.contains(*id));
+            Some(registry)
+        }
+        _ => None,
+    }
+}
+
+/// Computes the registry of a node again, from the one that is `known` as of entry `index`.
+///
+/// # Errors
+/// If the node uses another.
+pub fn check_registry(raft: &Raft, index: u64, known: Option<&Registry>) -> Result<(), String> {
+    let mut logged = None;
+    for (_, entry) in raft.log().iter_from(index + 1) {
+        logged = registry_after(logged.as_ref().or(known), entry).or(logged);
+    }
+    let (id, used, latest) = (raft.id(), raft.registry(), logged.as_ref().or(known));
+    if used == latest {
+        return Ok(());
+    }
+    Err(format!(
+        "{id} uses another registry than its log has: {used:?}, not {latest:?}"
+    ))
+}
+
+/// A member is registered before it votes.
+///
+/// # Errors
+/// If the registry lacks a voter.
+pub fn check_voters(members: &Members, registry: &Registry) -> Result<(), String> {
+    match members
+        .voters()
+        .find(|id| !registry.folders.contains_key(id))
+    {
+        Some(id) => Err(format!("{id} votes, and its folder is not registered")),
+        None => Ok(()),
+    }
+}
