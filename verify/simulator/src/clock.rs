@@ -28,6 +28,11 @@ impl Drifting {
         }
     }
 
+    /// It jumps ahead.
+    pub fn jump(&mut self, time: Duration) {
+        self.offset += u64::try_from(time.as_nanos()).unwrap_or(0);
+    }
+
     /// The time that it shows at the virtual time `now`.
     pub fn at(&self, now: Time) -> Time {
         let passed = i128::from(now.as_nanos() - self.since.as_nanos());

@@ -1,5 +1,6 @@
 //! Situations that the random runs must reach. Without them, the properties would show little.
 
+use biglock::Position;
 use biglock::node::NodeState;
 use biglock::raft::{GaveUp, Role};
 
@@ -48,11 +49,15 @@ goals! {
     ProposalUnknown,
     Read,
     ReadGivenUp,
+    RefusedVote,
     Replacement,
     SnapshotInPieces,
+    SnapshotInstalled,
     SnapshotOnRequest,
     StopWithCallers,
     TooManyReads,
+    Truncation,
+    UnreportedWrite,
     WatchEnds,
     WrongFolder,
 }
@@ -99,9 +104,16 @@ impl Context {
         self.note(ingredient, true);
     }
 
-    /// Records the situations that the state of a node shows.
-    pub(super) fn note_state(&mut self, node: &NodeState) {
+    /// Records the situations that the state of a node shows after a section. Before it, its log
+    /// had this `end` and this `commit` index.
+    pub(super) fn note_state(&mut self, node: &NodeState, end: Position, commit: u64) {
         let raft = &node.raft;
+        let truncates = end.index > raft.log().before().index && !raft.log().contains(end);
+        self.reaches(Reached::Truncation, truncates);
+        let installs = raft
+            .snapshot()
+            .is_some_and(|snapshot| snapshot.last.index > commit);
+        self.reaches(Reached::SnapshotInstalled, installs);
         self.reaches(Reached::ApplyPause, node.apply_pause_end().is_some());
         self.reaches(Reached::NoRoomInWrite, raft.has_unstored_snapshot());
         let before = raft.log().before().index;

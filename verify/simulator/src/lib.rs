@@ -303,9 +303,8 @@ impl Sim {
     pub fn crash(&mut self, id: NodeId) {
         self.context.note(Ingredient::Crash, self.is_up(id));
         self.act_down(id, "crashes");
-        let context = &mut self.context;
         if let Some(machine) = self.machines.get_mut(&id) {
-            machine.crash(&mut context.random);
+            machine.crash(&mut self.context);
         }
         // A machine that is down cannot report results.
         for (ticket, _) in self.context.take_told() {

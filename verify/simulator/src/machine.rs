@@ -26,7 +26,6 @@ use biglock::{
 };
 use biglock_spec::state_disk::UNSYNCED;
 use bytes::Bytes;
-use fastrand::Rng;
 
 use self::preemption::Preempted;
 use super::callers::Callers;
@@ -224,13 +223,14 @@ impl Machine {
 
     /// The machine loses power. A write in progress is on the disk as a whole or not at all, and
     /// was not reported.
-    pub(super) fn crash(&mut self, random: &mut Rng) {
+    pub(super) fn crash(&mut self, context: &mut Context) {
         if let Some(life) = self.life.take()
             && let Some(writing) = life.writing
-            && random.bool()
+            && context.random.bool()
             && self.disk.check_room(&writing.write.batch).is_ok()
         {
             self.disk.land(writing.write.batch);
+            context.reaches(Reached::UnreportedWrite, true);
         }
     }
 
@@ -413,6 +413,7 @@ impl Machine {
         let life = self.life.as_mut().expect("a node that runs");
         let before = life.shared.digest();
         let awaited = Awaited::of(&life.shared);
+        let (end, commit) = (life.shared.raft.log().last(), life.shared.raft.commit());
         let was_paused = life.shared.raft.pauses_snapshots();
         let result = body(&mut life.shared, self.clock.at(context.now));
         context
@@ -426,7 +427,7 @@ impl Machine {
         let after = life.shared.digest();
         let woken = |who| NodeState::concerns(who, &before, &after);
         awaited.check_wake_ups(&life.shared, woken);
-        context.note_state(&life.shared);
+        context.note_state(&life.shared, end, commit);
         let abandons = !was_paused && life.shared.raft.pauses_snapshots();
         context.note(Ingredient::FullDisk, abandons);
         if context.occurrences.is_some() && (life.is_writing() || life.files.is_busy()) {
@@ -504,6 +505,8 @@ impl Machine {
     pub(super) fn send(&mut self, context: &mut Context, message: Message) {
         let life = self.life.as_mut().expect("a node that runs");
         let event = life.events.answer(&message);
+        let refuses = matches!(event, Some(biglock::node::Event::Refuses(..)));
+        context.reaches(Reached::RefusedVote, refuses);
         context.recording.sends(context.now, &message, event);
         let stored = self.disk.look(|stored| stored.hard_state.term);
         context.send(self.features.transmit(&self.settings, message), stored);

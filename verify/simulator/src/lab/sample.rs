@@ -13,6 +13,7 @@ const SEEDS: &[(&str, u64)] = &[
     ("swarm::states_on_disk", swarm::SEEDS),
     ("swarm::two_clusters", 20),
     ("swarm::a_faulty_minority", 50),
+    ("swarm::safety_holds_under_random_schedules", 10),
     ("liveness::", 2),
     ("holes::the_leaders_disk_stalls", 3),
     ("holes::snapshots_in_many_pieces", 3),

@@ -13,6 +13,7 @@ mod minority;
 mod operator;
 mod recovery;
 mod restores;
+mod schedules;
 mod setup;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,11 +25,14 @@ use biglock::raft::{Raft, StorageId};
 use biglock::{Message, NodeId, Time};
 
 use self::faults::Fault;
+pub use self::schedules::{
+    once_the_network_heals_a_leader_is_elected_and_stays, safety_holds_under_random_schedules,
+};
 use self::setup::Shared;
 use super::coverage::Coverage;
-use crate::Sim;
 use crate::goals::Goals;
 use crate::machine::Machine;
+use crate::{Sim, between};
 
 /// The number of seeds of most swarm tests in the [default sample](super::default_sample).
 pub(super) const SEEDS: u64 = 70;
@@ -38,7 +42,7 @@ const HEARTBEAT: Duration = Duration::from_millis(20);
 /// The longest election timeout of all nodes.
 const TIMEOUT: Duration = Duration::from_millis(240);
 
-/// What a run has more of. Each feature and fault can occur with each focus.
+/// What a run has more of.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Focus {
     Nothing,
@@ -48,6 +52,8 @@ enum Focus {
     TwoClusters,
     StatesOnDisk,
     Disks,
+    /// Has faults of its own, and no leases: see [`schedules`].
+    Schedules,
 }
 
 /// Any settings and faults.
@@ -98,7 +104,14 @@ pub fn goals_are_reached(seed: u64) {
     use Focus::*;
     let mut reached = Goals::default();
     for seed in (0..SEEDS).map(|less| seed.wrapping_sub(less)) {
-        for focus in [Snapshots, Replacements, Leases, StatesOnDisk, TwoClusters] {
+        for focus in [
+            Snapshots,
+            Replacements,
+            Leases,
+            StatesOnDisk,
+            TwoClusters,
+            Schedules,
+        ] {
             let known = recent_goals().get(&(seed, focus)).copied();
             reached.add(known.unwrap_or_else(|| run(seed, focus)));
             if reached.missing().is_empty() {
@@ -147,7 +160,10 @@ fn run(seed: u64, focus: Focus) -> Goals {
         swarm.misdirect(usize::MAX);
     }
     swarm.add_clients();
-    swarm.cause_faults(15);
+    swarm.cause_faults(match focus {
+        Focus::Schedules => schedules::LENGTH,
+        _ => 15,
+    });
     if swarm.shared.restores {
         swarm.restore_backups();
     }
@@ -199,6 +215,17 @@ impl Swarm {
     /// The times up to one of these numbers of milliseconds.
     fn up_to(&mut self, millis: &[u64]) -> Range<Duration> {
         Duration::ZERO..Duration::from_millis(self.choose(millis))
+    }
+
+    /// The time until the next call or fault: up to one of these numbers of milliseconds.
+    fn pause(&mut self, millis: &[u64]) -> Duration {
+        let times = self.up_to(millis);
+        let speed = if self.focus == Focus::Schedules {
+            16
+        } else {
+            1
+        };
+        between(self.sim.random(), &times) / speed
     }
 
     fn ids(&self) -> Vec<NodeId> {

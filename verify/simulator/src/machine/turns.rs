@@ -1,7 +1,10 @@
 //! The turns of a node's threads, and the timers that wake them.
 
+use std::time::Duration;
+
 use biglock::lock::Guarded;
-use biglock::node::WaiterKind;
+use biglock::node::{NodeState, WaiterKind};
+use biglock::raft::Ballot;
 use biglock::{Stopped, Time};
 
 use super::{LAG, Machine, Thread, Woken};
@@ -59,6 +62,33 @@ impl Machine {
             return false;
         }
         let ballot = life.ballot.take();
+        self.run_election(context, ballot);
+        true
+    }
+
+    /// The election thread begins a campaign, whatever its deadline is.
+    pub(crate) fn campaign_early(&mut self, context: &mut Context) {
+        let may_campaign =
+            |node: &NodeState| node.stopped().is_none() && node.raft.election_deadline().is_some();
+        if !self.is_blocked(Thread::Election)
+            && self
+                .life
+                .as_ref()
+                .is_some_and(|life| may_campaign(&life.shared))
+        {
+            self.run_election(context, None);
+            self.settle(context);
+        }
+    }
+
+    /// The clock jumps ahead, and the threads whose time has come run.
+    pub(crate) fn jump_clock(&mut self, context: &mut Context, time: Duration) {
+        self.clock.jump(time);
+        self.settle(context);
+    }
+
+    /// Counts the votes of this ballot, or else begins a campaign.
+    fn run_election(&mut self, context: &mut Context, ballot: Option<Ballot>) {
         let (ballot, work) = self.section(context, |shared, now| {
             let ballot = match ballot {
                 None => Some(shared.campaign(now)),
@@ -70,7 +100,6 @@ impl Machine {
         life.ballot = ballot;
         life.woken.election = true;
         self.carry_out(context, Thread::Election, work);
-        true
     }
 
     /// A turn of the leader thread: see `NodeThreads::leader_turn`.

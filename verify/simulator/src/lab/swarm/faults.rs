@@ -37,6 +37,9 @@ pub(super) enum Fault {
     Backup,
     Misdirect,
     ForeignFolder,
+    ClockJump,
+    EarlyCampaign,
+    AnyChange,
     Repair,
 }
 
@@ -76,7 +79,7 @@ impl Swarm {
             Misdirect,
             ForeignFolder,
         ];
-        kinds.retain(|_| self.one_in(3));
+        kinds.retain(|_| self.focus != Focus::Schedules && self.one_in(3));
         kinds.extend(match self.focus {
             Focus::Nothing | Focus::TwoClusters => &[Isolate][..],
             Focus::Leases => &[Weather, CutLink, Transfer],
@@ -90,6 +93,18 @@ impl Swarm {
             Focus::StatesOnDisk => &[Crash, Restart, Isolate, Snapshot, StallDisk],
             Focus::Disks => &[Degrade, Degrade, Isolate, Snapshot],
             Focus::Replacements => &[Replace, Replace, ChangeMembers, ChangeMembers, Snapshot],
+            Focus::Schedules => &[
+                Restart,
+                Isolate,
+                Weather,
+                Replay,
+                Snapshot,
+                Transfer,
+                ClockJump,
+                EarlyCampaign,
+                AnyChange,
+                AnyChange,
+            ],
         });
         kinds.extend(vec![Repair; 1 + kinds.len() / 3]);
         self.kinds = kinds;
@@ -104,8 +119,7 @@ impl Swarm {
             self.cause(fault, id);
             self.sim.check_lease(leader);
             self.sim.check_leader(any);
-            let times = self.up_to(&[5, 100, 300]);
-            let time = between(self.sim.random(), &times);
+            let time = self.pause(&[5, 100, 300]);
             self.work_for(time);
             self.check_reports();
         }
@@ -184,6 +198,9 @@ impl Swarm {
             Fault::Backup => drop(self.call(id, Call::Backup)),
             Fault::Misdirect => self.misdirect(200),
             Fault::ForeignFolder => self.bring_foreign_folder(id),
+            Fault::ClockJump => self.jump_clock(id),
+            Fault::EarlyCampaign => self.campaign_early(id),
+            Fault::AnyChange => self.request_any_change(id),
             Fault::Repair => self.repair(),
         }
     }

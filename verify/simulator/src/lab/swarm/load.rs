@@ -8,10 +8,10 @@ use biglock::raft::{Change, Payload, Raft, StepContext};
 use biglock::{NodeId, SessionRequest};
 
 use super::{HEARTBEAT, Swarm, TIMEOUT};
+use crate::Context;
 use crate::callers::Call;
 use crate::lab::kv::anything;
 use crate::machine::Machine;
-use crate::{Context, between};
 
 impl Swarm {
     /// Without clients, the cluster is idle between the calls of the test.
@@ -71,8 +71,7 @@ impl Swarm {
                 8 => drop(self.call(id, Call::Confirm)),
                 _ => self.watch(id),
             }
-            let pauses = self.up_to(&[2, 30, 60]);
-            let pause = between(self.sim.random(), &pauses);
+            let pause = self.pause(&[2, 30, 60]);
             self.sim.run_for(pause);
             self.check_deadlines();
         }

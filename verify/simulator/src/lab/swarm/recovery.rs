@@ -12,7 +12,7 @@ use crate::callers::Call;
 use crate::{Event, LinkFaults, Sim, linearizable};
 
 /// The leader, if all its members follow it and have applied its whole log.
-fn settled(sim: &Sim) -> Option<&Raft> {
+pub(super) fn settled(sim: &Sim) -> Option<&Raft> {
     let leader = sim.raft(sim.leader()?)?;
     let follows = |raft: &Raft| {
         (raft.term(), raft.leader()) == (leader.term(), Some(leader.id()))
@@ -81,7 +81,7 @@ impl Swarm {
         self.any_leader()
     }
 
-    fn end_faults(&mut self) {
+    pub(super) fn end_faults(&mut self) {
         self.sim.act("the faults end".into());
         self.sim.heal();
         self.sim.network().weather = LinkFaults::fair();

@@ -37,7 +37,7 @@ pub(super) struct Shared {
 }
 
 impl Swarm {
-    /// Starts a cluster, and a node that waits to be added.
+    /// Starts a cluster, and one or two nodes that wait to be added.
     pub(super) fn new(seed: u64, focus: Focus) -> Swarm {
         let seed = seed ^ ((focus as u64) << 56);
         let mut sim = Sim::of_machines(seed, 0, DiskFaults::default(), |_| {});
@@ -57,7 +57,7 @@ impl Swarm {
             slowed: BTreeSet::new(),
             foreign: Vec::new(),
         };
-        let leases = focus == Focus::Leases || swarm.one_in(4);
+        let leases = focus == Focus::Leases || (focus != Focus::Schedules && swarm.one_in(4));
         swarm.shared = Shared {
             identities: matches!(focus, Focus::Replacements | Focus::TwoClusters)
                 || !swarm.one_in(4),
@@ -78,12 +78,14 @@ impl Swarm {
         swarm.draw_faults();
         let size = match focus {
             Focus::Nothing => swarm.choose(&[1, 2, 3, 3, 4, 5]),
+            Focus::Schedules => swarm.choose(&[1, 2, 3, 4, 5]),
             Focus::Replacements => swarm.choose(&[3, 4]),
             Focus::Disks => swarm.choose(&[3, 4, 5, 5]),
             _ => swarm.choose(&[3, 3, 3, 4, 5]),
         };
         let founders = Members::voting((1..=size).map(NodeId));
-        for id in (1..=size + 1).map(NodeId) {
+        let spare = if focus == Focus::Schedules { 2 } else { 1 };
+        for id in (1..=size + spare).map(NodeId) {
             let members = Some(founders.clone()).filter(|it| it.contains(id));
             let settings = Settings::new(id, members.unwrap_or_default());
             let machine = Machine::new(id, settings, swarm.new_disk());
