@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use biglock::raft::{Change, NodeId};
 use biglock::{Entry, Message};
 use biglock_spec::Cluster;
+use biglock_spec::panics;
 
 use super::Order;
 use super::canonical_name::{self, FIRST_NODE, Recording, Renaming};
@@ -14,7 +15,6 @@ use super::event::{Event, Outcome, bit};
 use super::hash_tables::NumberMap;
 use super::laws::History;
 use super::machine::{self, Input, Machine, Section};
-use super::rule_panics;
 use super::setup::Setup;
 use super::summary::{MessageSummary, NodeSummary};
 
@@ -173,7 +173,7 @@ impl<T> Default for Table<T> {
     }
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -401,11 +401,13 @@ impl<'a> Cache<'a> {
         };
         let machine = &self.node(node).value.machine;
         let order = self.interner.order;
-        let stepped = rule_panics::catch(|| match event.background(machine) {
+        panics::set_quiet(true);
+        let stepped = panics::catch(|| match event.background(machine) {
             Some(event) => machine.background(order, event, self.interner.strays.as_ref()?),
             None => machine.step(order, self.input(event)),
         });
-        let stepped = match stepped {
+        panics::set_quiet(false);
+        let stepped = match stepped.flatten() {
             Ok(stepped) => stepped,
             Err(broken) => {
                 outcome.broken = Some(broken);

@@ -59,7 +59,6 @@ pub mod machine;
 pub mod orders;
 pub mod recovery;
 pub mod replica;
-mod rule_panics;
 pub mod search;
 mod setup;
 pub mod snapshot_disk;

@@ -15,8 +15,8 @@ use std::sync::Mutex;
 use super::canonical_name::{MAX_NODES, NOW};
 use super::event::{Action, Event};
 use super::hash_tables::NameSet;
-use super::interner::Cache;
-use super::search::{locked, part};
+use super::interner::{Cache, locked};
+use super::search::part;
 
 /// More steps than any recovery needs. It ends nodes that reply to each other for ever.
 const MOST: usize = 5_000;

@@ -19,13 +19,13 @@ use biglock_verify_report::diagram::Diagram;
 use super::canonical_name::MAX_NODES;
 use super::event::{Action, Event};
 use super::hash_tables::NameSet;
-use super::interner::{Cache, Interner};
+use super::interner::{Cache, Interner, locked};
 use super::laws::{Committed, GOALS, History, Look};
 use super::machine::{self, Machine};
 use super::recovery;
 use super::replica::Replica;
 use super::setup::Setup;
-use super::{Bounds, Order, counterexample, rule_panics};
+use super::{Bounds, Order, counterexample};
 
 /// The number of parts of the set of visited states.
 const PARTS: usize = 64;
@@ -166,7 +166,6 @@ fn run(
     threads: usize,
     progress: impl Fn(u64),
 ) -> Found {
-    rule_panics::install_hook();
     let order = interner.order;
     if let Some(neighbour) = interner.setup.and_then(|setup| setup.neighbour) {
         interner.strays = opening::messages_of(neighbour);
@@ -259,10 +258,6 @@ fn run(
 
 pub(super) fn part(name: u128) -> usize {
     (name >> 64) as usize % PARTS
-}
-
-pub(super) fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// First phase: computes the successors of these states.

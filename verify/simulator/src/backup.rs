@@ -12,7 +12,7 @@ use super::callers::Call;
 use super::goals::Reached;
 use super::machine::{LAG, Machine};
 use super::pairs::Ingredient;
-use super::{Context, Event, between};
+use super::{Context, Event, NodeEvent, between};
 
 /// The next step of a backup. Each has the last index that was committed before the call.
 pub(super) enum BackupStep {
@@ -59,7 +59,10 @@ impl Machine {
         if let Some(latest) = latest {
             let at = context.now + between(&mut context.random, &LAG);
             let step = BackupStep::Open(committed, Box::new(latest));
-            context.at(at, Event::BackupContinues(self.id, self.boot, step));
+            context.at(
+                at,
+                Event::Node(self.id, self.boot, NodeEvent::BackupContinues(step)),
+            );
         }
     }
 

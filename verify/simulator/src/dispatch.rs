@@ -8,7 +8,7 @@ use biglock::raft::Body;
 use super::machine::Machine;
 use super::pairs::Ingredient;
 use super::recording::Cause;
-use super::{Context, Event, Outcome, Sim, probes};
+use super::{Context, Event, NodeEvent, Outcome, Sim, probes};
 
 /// The process checks that report the end of a process which runs.
 pub(super) struct WrongChecks {
@@ -59,9 +59,18 @@ impl Sim {
                 }
             }
             Event::Foreign(message) => self.receive_foreign(message),
-            Event::Resumed(id, boot, number) => {
-                if let Some(machine) = alive(&mut self.machines, id, boot) {
-                    machine.resumed(context, number);
+            Event::Node(id, boot, work) => {
+                let Some(machine) = alive(&mut self.machines, id, boot) else {
+                    return;
+                };
+                match work {
+                    NodeEvent::Resumed(number) => machine.resumed(context, number),
+                    NodeEvent::Wake => machine.wake(context),
+                    NodeEvent::Written => machine.written(context),
+                    NodeEvent::Applied => machine.applied(context),
+                    NodeEvent::Saved => machine.saved(context),
+                    NodeEvent::Transferred => machine.transferred(context),
+                    NodeEvent::BackupContinues(step) => machine.continue_backup(context, step),
                 }
             }
             Event::ProcessChecked(id, boot, check) => {
@@ -75,36 +84,6 @@ impl Sim {
                 if let Some(machine) = alive(&mut self.machines, id, boot).filter(|_| ended) {
                     context.note(Ingredient::WrongProcessCheck, runs);
                     machine.process_ended(context, check);
-                }
-            }
-            Event::Wake(id, boot) => {
-                if let Some(machine) = alive(&mut self.machines, id, boot) {
-                    machine.wake(context);
-                }
-            }
-            Event::Written(id, boot) => {
-                if let Some(machine) = alive(&mut self.machines, id, boot) {
-                    machine.written(context);
-                }
-            }
-            Event::Applied(id, boot) => {
-                if let Some(machine) = alive(&mut self.machines, id, boot) {
-                    machine.applied(context);
-                }
-            }
-            Event::Saved(id, boot) => {
-                if let Some(machine) = alive(&mut self.machines, id, boot) {
-                    machine.saved(context);
-                }
-            }
-            Event::Transferred(id, boot) => {
-                if let Some(machine) = alive(&mut self.machines, id, boot) {
-                    machine.transferred(context);
-                }
-            }
-            Event::BackupContinues(id, boot, step) => {
-                if let Some(machine) = alive(&mut self.machines, id, boot) {
-                    machine.continue_backup(context, step);
                 }
             }
             Event::Request(id, request) => {

@@ -1,7 +1,7 @@
-//! The events of a simulation, and their order.
+//! The events of a simulation.
 
 use biglock::raft::ProcessCheck;
-use biglock::{Message, NodeId, Time};
+use biglock::{Message, NodeId};
 
 use super::backup::BackupStep;
 use super::client::{Answer, ClientId, Request};
@@ -13,22 +13,10 @@ pub(super) enum Event {
     Deliver(Message),
     /// A message of another cluster arrives.
     Foreign(Message),
-    /// A preempted thread runs again. The second number identifies it.
-    Resumed(NodeId, u64, u64),
+    /// An event within a node. The number is that of its start; a later start ignores the event.
+    Node(NodeId, u64, NodeEvent),
     /// The transport of a node has checked the process of the leader.
     ProcessChecked(NodeId, u64, ProcessCheck),
-    /// A node's timer fires. It may be outdated.
-    Wake(NodeId, u64),
-    /// A write of a node ends.
-    Written(NodeId, u64),
-    /// The state machine of a node finishes a job.
-    Applied(NodeId, u64),
-    /// A node has written a snapshot of its own to a file.
-    Saved(NodeId, u64),
-    /// A node has read or written the next piece of a snapshot, or entries for a follower.
-    Transferred(NodeId, u64),
-    /// The caller of a backup takes its next step.
-    BackupContinues(NodeId, u64, BackupStep),
     /// A client's request arrives at a node.
     Request(NodeId, Request),
     /// A reply arrives at the client.
@@ -37,50 +25,43 @@ pub(super) enum Event {
     Client(ClientId, u64),
 }
 
+/// An event within a node.
+pub(super) enum NodeEvent {
+    /// The preempted thread with this number runs again.
+    Resumed(u64),
+    /// Its timer fires. It may be outdated.
+    Wake,
+    /// A write ends.
+    Written,
+    /// Its state machine finishes a job.
+    Applied,
+    /// It has written a snapshot of its own to a file.
+    Saved,
+    /// It has read or written the next chunk of a snapshot, or entries for a follower.
+    Transferred,
+    /// The caller of a backup takes its next step.
+    BackupContinues(BackupStep),
+}
+
 impl Event {
     /// The node that handles the event, and the event for the picture of a failure.
     pub(super) fn cause(&self) -> Option<(NodeId, Cause)> {
         let (id, what) = match self {
             Event::Deliver(it) => return Some((it.to, Cause::Message(it.clone()))),
             Event::Foreign(it) => return Some((it.to, Cause::ForeignMessage(it.clone()))),
-            Event::Resumed(id, ..) => (id, "continues a preempted thread"),
+            Event::Node(id, _, NodeEvent::Resumed(_)) => (id, "continues a preempted thread"),
             Event::ProcessChecked(id, ..) => (id, "gets a report that its leader has ended"),
-            Event::Wake(id, _) => (id, "wakes a thread"),
-            Event::Written(id, _) => (id, "ends a write"),
-            Event::Applied(id, _) => (id, "ends a job of its state machine"),
-            Event::Saved(id, _) => (id, "has saved a snapshot"),
-            Event::Transferred(id, _) => (id, "ends an access for a follower or a snapshot"),
-            Event::BackupContinues(id, ..) => (id, "continues a backup"),
+            Event::Node(id, _, NodeEvent::Wake) => (id, "wakes a thread"),
+            Event::Node(id, _, NodeEvent::Written) => (id, "ends a write"),
+            Event::Node(id, _, NodeEvent::Applied) => (id, "ends a job of its state machine"),
+            Event::Node(id, _, NodeEvent::Saved) => (id, "has saved a snapshot"),
+            Event::Node(id, _, NodeEvent::Transferred) => {
+                (id, "ends an access for a follower or a snapshot")
+            }
+            Event::Node(id, _, NodeEvent::BackupContinues(_)) => (id, "continues a backup"),
             Event::Request(id, _) => (id, "gets the request of a client"),
             Event::Answer(..) | Event::Client(..) => return None,
         };
         Some((*id, Cause::Other(what)))
-    }
-}
-
-/// An event and its time. Events at the same time happen in the order in which they were planned.
-pub(super) struct Planned {
-    pub(super) at: Time,
-    pub(super) number: u64,
-    pub(super) event: Event,
-}
-
-impl PartialEq for Planned {
-    fn eq(&self, other: &Planned) -> bool {
-        self.number == other.number
-    }
-}
-
-impl Eq for Planned {}
-
-impl PartialOrd for Planned {
-    fn partial_cmp(&self, other: &Planned) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Planned {
-    fn cmp(&self, other: &Planned) -> std::cmp::Ordering {
-        (self.at, self.number).cmp(&(other.at, other.number))
     }
 }

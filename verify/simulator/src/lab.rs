@@ -278,19 +278,8 @@ pub fn find(name: &str) -> Option<&'static Test> {
 /// # Panics
 /// If the test fails. It prints the last events of each server, the seed and how to run it again.
 pub fn run(test: &Test) {
-    let number = |name| {
-        let text = std::env::var(name).ok()?;
-        Some(
-            text.parse()
-                .unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")),
-        )
-    };
-    let seeds = match number("BIGLOCK_SEED") {
-        Some(seed) => seed..=seed,
-        None => 1..=number("BIGLOCK_SEEDS").unwrap_or(test.seeds),
-    };
     log::print_log();
-    for seed in seeds {
+    for seed in super::chosen_seeds(1..=test.seeds) {
         if let Err(failure) = attempt(test, seed) {
             failure.tell(&how_to_repeat(test.name, seed));
             resume_unwind(failure.panic);

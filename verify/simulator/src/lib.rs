@@ -63,9 +63,8 @@ mod snapshot_threads;
 mod stranger;
 mod workload;
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
-use std::ops::Range;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::{Range, RangeInclusive};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -86,7 +85,7 @@ pub use crate::compat::*;
 
 use checks::Checks;
 use client::Clients;
-use event::{Event, Planned};
+use event::{Event, NodeEvent};
 use machine::Machine;
 use pairs::Ingredient;
 use recording::Recording;
@@ -114,7 +113,8 @@ type Mailbox = Arc<Mutex<Vec<(Ticket, Outcome)>>>;
 struct Context {
     now: Time,
     random: Rng,
-    planned: BinaryHeap<Reverse<Planned>>,
+    /// The future events by their time, and then by the order in which they were planned.
+    planned: BTreeMap<(Time, u64), Event>,
     /// The number of planned events.
     number: u64,
     network: Network,
@@ -178,7 +178,7 @@ impl Sim {
             context: Context {
                 now: Time::ZERO,
                 random: Rng::with_seed(seed),
-                planned: BinaryHeap::new(),
+                planned: BTreeMap::new(),
                 number: 0,
                 network: Network::new(LinkFaults::fair()),
                 checks: Checks::default(),
@@ -255,15 +255,13 @@ impl Sim {
 
     /// Handles the next event up to `end`. If there is none, sets the time to `end`.
     fn step(&mut self, end: Time) -> bool {
-        let next = self.context.planned.peek().map(|Reverse(next)| next.at);
-        if next.is_none_or(|next| next > end) {
+        let next = self.context.planned.first_entry();
+        let Some(next) = next.filter(|next| next.key().0 <= end) else {
             self.context.now = self.context.now.max(end);
             self.context.at_once = 0;
             return false;
-        }
-        let Some(Reverse(Planned { at, event, .. })) = self.context.planned.pop() else {
-            return false;
         };
+        let ((at, _), event) = next.remove_entry();
         if at > self.context.now {
             self.context.at_once = 0;
         }
@@ -356,16 +354,19 @@ impl Sim {
         self.disk(id).change(|disk| disk.stalled_until = until);
         if self.context.now < former_end {
             // The accesses that wait for the former end of the stall wait for the new one.
-            let mut all = std::mem::take(&mut self.context.planned).into_vec();
-            for Reverse(planned) in all.iter_mut().filter(|it| it.0.at >= former_end) {
-                if let Event::Written(of, _) | Event::Saved(of, _) | Event::Transferred(of, _) =
-                    planned.event
+            let planned = &mut self.context.planned;
+            for ((mut at, number), event) in planned.split_off(&(former_end, 0)) {
+                if let Event::Node(
+                    of,
+                    _,
+                    NodeEvent::Written | NodeEvent::Saved | NodeEvent::Transferred,
+                ) = event
                     && of == id
                 {
-                    planned.at = until + planned.at.since(former_end);
+                    at = until + at.since(former_end);
                 }
+                planned.insert((at, number), event);
             }
-            self.context.planned = all.into();
         }
     }
 
@@ -513,9 +514,7 @@ impl Sim {
 impl Context {
     fn at(&mut self, at: Time, event: Event) {
         self.number += 1;
-        let number = self.number;
-        let planned = Planned { at, number, event };
-        self.planned.push(Reverse(planned));
+        self.planned.insert((at, self.number), event);
     }
 
     /// Sends a message.
@@ -602,6 +601,19 @@ pub fn lab_settings(id: NodeId, members: Members) -> Settings {
         election_timeout_max: Duration::from_millis(500),
         heartbeat: Duration::from_millis(50),
         ..Settings::new(id, members)
+    }
+}
+
+/// The seeds that `BIGLOCK_SEED` or `BIGLOCK_SEEDS` asks for, or else the `default` ones.
+fn chosen_seeds(default: RangeInclusive<u64>) -> RangeInclusive<u64> {
+    let number = |name| {
+        let text = std::env::var(name).ok()?;
+        let number = text.parse();
+        Some(number.unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")))
+    };
+    match number("BIGLOCK_SEED") {
+        Some(seed) => seed..=seed,
+        None => number("BIGLOCK_SEEDS").map_or(default, |last| 1..=last),
     }
 }
 

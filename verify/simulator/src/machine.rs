@@ -37,7 +37,7 @@ use super::goals::Reached;
 use super::pairs::Ingredient;
 use super::snapshot_threads::FileWork;
 use super::stranger::Stranger;
-use super::{Context, Event, between};
+use super::{Context, Event, NodeEvent, between};
 
 /// A machine of the cluster.
 pub(super) struct Machine {
@@ -80,7 +80,7 @@ pub(super) struct Life {
     pub(super) files: FileWork,
     /// The threads that were woken and have not run yet.
     pub(super) woken: Woken,
-    /// The earliest time for which an [`Event::Wake`] is planned.
+    /// The earliest time for which an [`NodeEvent::Wake`] is planned.
     armed: Time,
 }
 
@@ -325,7 +325,7 @@ impl Machine {
     pub(super) fn written(&mut self, context: &mut Context) {
         let stalled = self.disk.habits().stalled_until;
         if context.now < stalled {
-            return context.at(stalled, Event::Written(self.id, self.boot));
+            return context.at(stalled, Event::Node(self.id, self.boot, NodeEvent::Written));
         }
         let Some(life) = &mut self.life else {
             return;
@@ -475,7 +475,10 @@ impl Machine {
             let callers = &mut life.callers;
             for step in callers.check_results(context, &life.shared, &self.disk, now) {
                 let at = context.now + between(&mut context.random, &LAG);
-                context.at(at, Event::BackupContinues(self.id, self.boot, step));
+                context.at(
+                    at,
+                    Event::Node(self.id, self.boot, NodeEvent::BackupContinues(step)),
+                );
             }
         }
         match (work.write, work.job) {
@@ -492,7 +495,7 @@ impl Machine {
                     return self.finish_write(context, writing);
                 }
                 let ends = context.now + between(&mut context.random, &habits.latency);
-                context.at(ends, Event::Written(self.id, self.boot));
+                context.at(ends, Event::Node(self.id, self.boot, NodeEvent::Written));
                 life.writing = Some(writing);
             }
             (None, Some((applier, job))) => {

@@ -1,7 +1,6 @@
 //! The loss of a whole cluster, and its successor from [`backup::restore_with`]. The clients are
 //! not stopped.
 
-use std::cmp::Reverse;
 use std::io::Cursor;
 use std::sync::Arc;
 
@@ -55,7 +54,7 @@ impl Sim {
         let registry = stored.identity.and_then(|it| it.registry);
         context.checks = context.checks.after_restore(start, registry);
         // Requests may still arrive. A reply would belong to the history that has ended.
-        (context.planned).retain(|Reverse(it)| !matches!(it.event, Event::Answer(..)));
+        (context.planned).retain(|_, event| !matches!(event, Event::Answer(..)));
         self.clients.outlive_cluster(context, &state);
         context.note(Ingredient::Restore, true);
     }

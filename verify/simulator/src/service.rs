@@ -14,12 +14,14 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use biglock::StateMachine;
+use biglock_spec::panics::catch;
 use bytes::Bytes;
 
 use self::audit::Audit;
 use self::cluster::{Cluster, Size};
-use self::instance::{Service, caught};
+use self::instance::Service;
 pub use self::outcome::{Failure, Summary};
+use super::chosen_seeds;
 use super::linearizable::model;
 use super::workload::{NextCommand, ServiceCall, ServiceClient, ServiceHistory};
 
@@ -199,11 +201,7 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
     /// # Panics
     /// If there is no seed, or if `BIGLOCK_SEED` or `BIGLOCK_SEEDS` is not a number.
     pub fn try_run(&self) -> Result<Vec<Summary>, Failure> {
-        let seeds = match (number("BIGLOCK_SEED"), number("BIGLOCK_SEEDS")) {
-            (Some(seed), _) => seed..=seed,
-            (None, Some(last)) => 1..=last,
-            (None, None) => self.seeds.clone(),
-        };
+        let seeds = chosen_seeds(self.seeds.clone());
         self.run_seeds(seeds, wait_for_the_second_after)
     }
 
@@ -228,12 +226,12 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
     fn run_seed(&self, seed: u64) -> Result<(Cluster, Audit<'_, M>), Failure> {
         let new = self.service.new.clone();
         let mut cluster = Cluster::new(seed, self.size, Rc::new(move || Box::new(new())));
-        let audit = caught(|| Audit::new(&self.service, seed));
+        let audit = catch(|| Audit::new(&self.service, seed));
         let mut audit = audit.map_err(|why| cluster.failure(&why))?;
-        let ran = caught(|| cluster.run(&self.workload, &mut |sim| audit.follow(sim)));
+        let ran = catch(|| cluster.run(&self.workload, &mut |sim| audit.follow(sim)));
         let checked = audit.conclude(&cluster.sim, ran).and_then(|()| {
             let history = &cluster.sim.clients.service_history;
-            let check = |model: &Model<M>| caught(|| model(history, &audit))?;
+            let check = |model: &Model<M>| catch(|| model(history, &audit))?;
             self.model.as_ref().map_or(Ok(()), check)
         });
         checked.map_err(|why| cluster.failure(&why))?;
@@ -248,13 +246,6 @@ impl<M> fmt::Debug for ServiceTest<M> {
             .field("seeds", &self.seeds)
             .finish_non_exhaustive()
     }
-}
-
-/// The number in a variable of the environment.
-fn number(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok()?;
-    let number = text.parse();
-    Some(number.unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")))
 }
 
 #[allow(clippy::disallowed_methods, reason = "to find code that reads it")]

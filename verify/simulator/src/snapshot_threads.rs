@@ -13,7 +13,7 @@ use biglock_spec::snapshot_files::SnapshotFiles;
 use super::goals::Reached;
 use super::machine::{Machine, Thread};
 use super::pairs::Ingredient;
-use super::{Context, Event, between};
+use super::{Context, Event, NodeEvent, between};
 
 /// What the threads for snapshots are doing.
 #[derive(Default)]
@@ -90,7 +90,7 @@ impl Machine {
         let frozen = self.section(context, |shared, _| shared.take_frozen());
         let life = self.life.as_mut().expect("a node that runs");
         life.files.saving = frozen;
-        self.later(context, Event::Saved(self.id, self.boot));
+        self.later(context, NodeEvent::Saved);
         true
     }
 
@@ -144,11 +144,7 @@ impl Machine {
         let life = self.life.as_mut().expect("a node that runs");
         life.files.open.retain(|last, _| sending.contains(last));
         life.files.transfers = all.collect();
-        if life.files.transfers.is_empty() {
-            life.woken.transfer = true
-        } else {
-            self.later(context, Event::Transferred(self.id, self.boot))
-        }
+        self.go_on_with_files(context);
         true
     }
 
@@ -227,7 +223,7 @@ impl Machine {
         if life.files.transfers.is_empty() {
             life.woken.transfer = true
         } else {
-            self.later(context, Event::Transferred(self.id, self.boot))
+            self.later(context, NodeEvent::Transferred)
         }
     }
 
@@ -242,7 +238,7 @@ impl Machine {
         (idle(Thread::Transfer) && done && life.shared.has_pieces()).then_some("transfer")
     }
 
-    fn later(&self, context: &mut Context, event: Event) {
+    fn later(&self, context: &mut Context, event: NodeEvent) {
         let time = self
             .features
             .file_time
@@ -250,7 +246,7 @@ impl Machine {
             .unwrap_or_else(|| self.apply_time());
         let begins = context.now.max(self.disk.habits().stalled_until);
         let ends = begins + between(&mut context.random, &time);
-        context.at(ends, event);
+        context.at(ends, Event::Node(self.id, self.boot, event));
     }
 
     /// The files, unless the disk fails.

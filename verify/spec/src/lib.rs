@@ -20,6 +20,8 @@ mod election;
 pub mod invariants;
 mod log;
 mod messages;
+#[doc(hidden)]
+pub mod panics;
 mod recipients;
 mod reference;
 mod replication;

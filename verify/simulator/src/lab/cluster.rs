@@ -65,6 +65,12 @@ impl Cluster {
         self.sim.ids().collect()
     }
 
+    /// A random machine.
+    pub(crate) fn any(&mut self) -> NodeId {
+        let ids = self.ids();
+        ids[self.sim.random().usize(..ids.len())]
+    }
+
     /// The machine `many` places after this one, in a circle.
     pub fn after(&self, id: NodeId, many: usize) -> NodeId {
         let ids = self.ids();

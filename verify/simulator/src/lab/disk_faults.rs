@@ -83,8 +83,7 @@ pub fn a_followers_disk_stalls(seed: u64) {
 pub fn disks_stall(seed: u64) {
     let mut cluster = busy(seed, 5, 4);
     for _ in 0..30 {
-        let ids = cluster.ids();
-        let id = ids[cluster.sim.random().usize(..ids.len())];
+        let id = cluster.any();
         let millis = cluster.sim.random().u64(..4000);
         cluster.sim.stall_disk(id, Duration::from_millis(millis));
         cluster.sleep_up_to(1500);
@@ -153,8 +152,7 @@ pub fn instant_disks(seed: u64) {
     }
     for _ in 0..20 {
         cluster.sleep_up_to(1000);
-        let ids = cluster.ids();
-        let id = ids[cluster.sim.random().usize(..ids.len())];
+        let id = cluster.any();
         cluster.restart(id);
     }
     conclude(cluster);

@@ -1,9 +1,10 @@
 //! A failed test: its message, and the last events of its servers.
 
 use std::any::Any;
-use std::cell::{Cell, RefCell};
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Once;
+
+use biglock_spec::panics;
 
 use super::Test;
 use crate::picture::draw;
@@ -22,24 +23,10 @@ pub(super) struct Failure {
     recording: Option<Recording>,
 }
 
-thread_local! {
-    /// Whether a panic of this thread prints nothing, and the place of the last such one.
-    static IS_QUIET: Cell<bool> = const { Cell::new(false) };
-    static PLACE: RefCell<String> = const { RefCell::new(String::new()) };
-}
-
 /// From now on a panic of this thread prints nothing, because [`Failure::tell`] prints its message.
 /// With `RUST_BACKTRACE=full`, it prints as usual.
 pub(super) fn silence_panics() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        let before = std::panic::take_hook();
-        std::panic::set_hook(Box::new(move |info| match info.location() {
-            Some(at) if IS_QUIET.get() => PLACE.set(format!(" ({}:{})", at.file(), at.line())),
-            _ => before(info),
-        }));
-    });
-    IS_QUIET.set(std::env::var_os("RUST_BACKTRACE").is_none_or(|value| value != "full"));
+    panics::set_quiet(std::env::var_os("RUST_BACKTRACE").is_none_or(|value| value != "full"));
 }
 
 /// Runs a test once.
@@ -47,13 +34,11 @@ pub(super) fn attempt(test: &Test, seed: u64) -> Result<(), Box<Failure>> {
     // What an earlier test left, if it caught a panic itself.
     drop(take_left());
     catch_unwind(AssertUnwindSafe(|| (test.run)(seed))).map_err(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
         Box::new(Failure {
             name: test.name,
             seed,
-            message: text.unwrap_or("it panicked").into(),
-            place: PLACE.take(),
+            message: panics::message(&*panic).into(),
+            place: panics::take_place(),
             panic,
             recording: take_left(),
         })

@@ -6,125 +6,117 @@ use std::time::Duration;
 use biglock::NodeId;
 use biglock::kv::Command;
 
+use self::Condition::{Partitions, Restarts, SharedKeys, Snapshots, Unreliable};
 use super::cluster::{BUDGET, Cluster};
 use crate::linearizable;
 use crate::{ClientId, LinkFaults, Plan, Sim};
 
-/// The faults and the load of a test.
-#[derive(Clone, Copy)]
-struct Test {
-    servers: u64,
-    clients: u64,
-    unreliable: bool,
-    partitions: bool,
-    /// Whether all servers are restarted between the rounds.
-    crash: bool,
-    /// The size of the entries, in bytes, after which a snapshot is taken.
-    snapshot_every: Option<usize>,
-    /// Whether all clients use the same keys. Otherwise each has a key of its own.
-    shared_keys: bool,
-    /// The length of each of the three rounds.
-    round: Duration,
+/// A condition of a test.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Condition {
+    Unreliable,
+    Partitions,
+    /// All servers are restarted between the rounds.
+    Restarts,
+    Snapshots,
+    /// All clients use the same keys, on seven servers. Otherwise each has its own, on five.
+    SharedKeys,
 }
 
-const TEST: Test = Test {
-    servers: 5,
-    clients: 1,
-    unreliable: false,
-    partitions: false,
-    crash: false,
-    snapshot_every: None,
-    shared_keys: false,
-    round: Duration::from_secs(3),
-};
+/// The length of a round.
+const ROUND: Duration = Duration::from_secs(3);
 
-impl Test {
-    fn run(self, seed: u64) {
-        let mut cluster = Cluster::with(seed, self.servers, |settings| {
-            if let Some(bytes) = self.snapshot_every {
-                settings.snapshot_every = bytes;
-                settings.keep_entries = 3;
-            }
-        });
-        if self.unreliable {
-            cluster.sim.network().weather = LinkFaults::unreliable();
-            cluster.sim.network().to_clients = LinkFaults::unreliable();
+/// The size of the entries, in bytes, after which a snapshot is taken.
+const EVERY: usize = 1000;
+
+/// Runs three rounds with this number of clients.
+fn run(seed: u64, clients: u64, conditions: &[Condition]) {
+    let has = |condition| conditions.contains(&condition);
+    let servers = if has(SharedKeys) { 7 } else { 5 };
+    let mut cluster = Cluster::with(seed, servers, |settings| {
+        if has(Snapshots) {
+            settings.snapshot_every = EVERY;
+            settings.keep_entries = 3;
         }
-        let mut next = 0;
-        for _ in 0..3 {
-            let clients: Vec<ClientId> = (0..self.clients)
-                .map(|number| {
-                    let plan = if self.shared_keys {
-                        anything()
-                    } else {
-                        appends(next + number)
-                    };
-                    cluster.sim.add_client(plan)
-                })
-                .collect();
-            next += self.clients;
-            if self.partitions {
-                self.partition_again_and_again(&mut cluster)
-            } else {
-                cluster.sleep(self.round)
-            }
-            cluster.connect_all();
-            stop_clients(&mut cluster);
-            for client in clients {
-                let many = cluster.sim.operations(client);
-                assert!(many > 0, "client {client:?} did nothing");
-            }
-            if self.crash {
-                for id in cluster.ids() {
-                    cluster.sim.crash(id);
-                }
-                cluster.sleep(BUDGET);
-                cluster.sim.start_all();
-            }
-            if let Some(bytes) = self.snapshot_every {
-                self.check_sizes(&mut cluster, bytes);
-            }
-        }
-        check(&mut cluster.sim);
-        cluster.sim.network().weather = LinkFaults::fair();
-        cluster.finish();
+    });
+    if has(Unreliable) {
+        cluster.sim.network().weather = LinkFaults::unreliable();
+        cluster.sim.network().to_clients = LinkFaults::unreliable();
     }
-
-    /// About every half second, distributes the servers randomly over two sides.
-    fn partition_again_and_again(self, cluster: &mut Cluster) {
-        let end = cluster.sim.now() + self.round;
-        while cluster.sim.now() < end {
-            let (mut left, mut right) = (Vec::new(), Vec::new());
-            for id in cluster.ids() {
-                if cluster.sim.random().bool() {
-                    left.push(id)
+    let mut next = 0;
+    for _ in 0..3 {
+        let added: Vec<ClientId> = (0..clients)
+            .map(|number| {
+                let plan = if has(SharedKeys) {
+                    anything()
                 } else {
-                    right.push(id)
-                }
+                    appends(next + number)
+                };
+                cluster.sim.add_client(plan)
+            })
+            .collect();
+        next += clients;
+        if has(Partitions) {
+            partition_again_and_again(&mut cluster)
+        } else {
+            cluster.sleep(ROUND)
+        }
+        cluster.connect_all();
+        stop_clients(&mut cluster);
+        for client in added {
+            let many = cluster.sim.operations(client);
+            assert!(many > 0, "client {client:?} did nothing");
+        }
+        if has(Restarts) {
+            for id in cluster.ids() {
+                cluster.sim.crash(id);
             }
-            cluster.sim.partition(&[&left, &right]);
-            let pause = 500 + cluster.sim.random().u64(..400);
-            cluster.sleep(Duration::from_millis(pause));
+            cluster.sleep(BUDGET);
+            cluster.sim.start_all();
+        }
+        if has(Snapshots) {
+            check_sizes(&mut cluster);
         }
     }
+    check(&mut cluster.sim);
+    cluster.sim.network().weather = LinkFaults::fair();
+    cluster.finish();
+}
 
-    /// The disks must not hold much more than the state.
-    fn check_sizes(self, cluster: &mut Cluster, every: usize) {
-        cluster.agree(self.servers as usize, true);
-        cluster.sleep(BUDGET);
+/// About every half second, distributes the servers randomly over two sides.
+fn partition_again_and_again(cluster: &mut Cluster) {
+    let end = cluster.sim.now() + ROUND;
+    while cluster.sim.now() < end {
+        let (mut left, mut right) = (Vec::new(), Vec::new());
         for id in cluster.ids() {
-            let (state, all) = cluster.sim.disk(id).look(|disk| {
-                let state = disk.snapshot.as_ref().map_or(0, |s| s.data.len());
-                let state = disk.snapshot_length.map_or(state, |length| length as usize);
-                (state, state + disk.log.bytes())
-            });
-            // With snapshots in files, the log may grow a little longer than the state.
-            let most = 3 * state + 8 * every;
-            assert!(
-                all <= most,
-                "{id} has {all} bytes on its disk, of which {state} are the state"
-            );
+            if cluster.sim.random().bool() {
+                left.push(id)
+            } else {
+                right.push(id)
+            }
         }
+        cluster.sim.partition(&[&left, &right]);
+        let pause = 500 + cluster.sim.random().u64(..400);
+        cluster.sleep(Duration::from_millis(pause));
+    }
+}
+
+/// The disks must not hold much more than the state.
+fn check_sizes(cluster: &mut Cluster) {
+    cluster.agree(cluster.ids().len(), true);
+    cluster.sleep(BUDGET);
+    for id in cluster.ids() {
+        let (state, all) = cluster.sim.disk(id).look(|disk| {
+            let state = disk.snapshot.as_ref().map_or(0, |s| s.data.len());
+            let state = disk.snapshot_length.map_or(state, |length| length as usize);
+            (state, state + disk.log.bytes())
+        });
+        // With snapshots in files, the log may grow a little longer than the state.
+        let limit = 3 * state + 8 * EVERY;
+        assert!(
+            all <= limit,
+            "{id} has {all} bytes on its disk, of which {state} are the state"
+        );
     }
 }
 
@@ -184,7 +176,7 @@ pub fn check(sim: &mut Sim) {
 
 /// One client.
 pub fn basic(seed: u64) {
-    TEST.run(seed);
+    run(seed, 1, &[]);
 }
 
 /// A thousand consecutive operations take less than a third of a heartbeat each.
@@ -207,17 +199,12 @@ pub fn speed(seed: u64) {
 
 /// Five clients.
 pub fn concurrent(seed: u64) {
-    Test { clients: 5, ..TEST }.run(seed);
+    run(seed, 5, &[]);
 }
 
 /// Five clients, unreliable network.
 pub fn unreliable(seed: u64) {
-    Test {
-        clients: 5,
-        unreliable: true,
-        ..TEST
-    }
-    .run(seed);
+    run(seed, 5, &[Unreliable]);
 }
 
 /// Clients that reach the majority continue. A client that reaches only the minority waits until
@@ -256,92 +243,43 @@ pub fn one_partition(seed: u64) {
 
 /// Changing partitions, with one client.
 pub fn many_partitions_one_client(seed: u64) {
-    Test {
-        partitions: true,
-        ..TEST
-    }
-    .run(seed);
+    run(seed, 1, &[Partitions]);
 }
 
 /// The same with five clients.
 pub fn many_partitions_many_clients(seed: u64) {
-    Test {
-        clients: 5,
-        partitions: true,
-        ..TEST
-    }
-    .run(seed);
+    run(seed, 5, &[Partitions]);
 }
 
 /// Restarts of all, one client.
 pub fn persist_one_client(seed: u64) {
-    Test {
-        crash: true,
-        ..TEST
-    }
-    .run(seed);
+    run(seed, 1, &[Restarts]);
 }
 
 /// The same with five clients.
 pub fn persist_concurrent(seed: u64) {
-    Test {
-        clients: 5,
-        crash: true,
-        ..TEST
-    }
-    .run(seed);
+    run(seed, 5, &[Restarts]);
 }
 
 /// The same in the unreliable network.
 pub fn persist_concurrent_unreliable(seed: u64) {
-    Test {
-        clients: 5,
-        crash: true,
-        unreliable: true,
-        ..TEST
-    }
-    .run(seed);
+    run(seed, 5, &[Unreliable, Restarts]);
 }
 
 /// Restarts and partitions.
 pub fn persist_partition(seed: u64) {
-    Test {
-        clients: 5,
-        crash: true,
-        partitions: true,
-        ..TEST
-    }
-    .run(seed);
+    run(seed, 5, &[Restarts, Partitions]);
 }
 
 /// The same in the unreliable network.
 pub fn persist_partition_unreliable(seed: u64) {
-    Test {
-        clients: 5,
-        crash: true,
-        partitions: true,
-        unreliable: true,
-        ..TEST
-    }
-    .run(seed);
+    run(seed, 5, &[Unreliable, Restarts, Partitions]);
 }
 
 /// The same with 15 clients on shared keys, and 7 servers.
 pub fn persist_partition_unreliable_linearizable(seed: u64) {
-    Test {
-        servers: 7,
-        clients: 15,
-        crash: true,
-        partitions: true,
-        unreliable: true,
-        shared_keys: true,
-        ..TEST
-    }
-    .run(seed);
+    run(seed, 15, &[Unreliable, Restarts, Partitions, SharedKeys]);
 }
-
-/// The size of the entries, in bytes, after which a snapshot is taken.
-const EVERY: usize = 1000;
 
 /// A server that was disconnected gets a snapshot and serves it.
 pub fn snapshot_rpc(seed: u64) {
@@ -396,72 +334,31 @@ pub fn snapshot_size(seed: u64) {
 
 /// Restarts from snapshots, one client.
 pub fn snapshot_recover(seed: u64) {
-    Test {
-        crash: true,
-        snapshot_every: Some(EVERY),
-        ..TEST
-    }
-    .run(seed);
+    run(seed, 1, &[Restarts, Snapshots]);
 }
 
 /// The same with twenty clients.
 pub fn snapshot_recover_many_clients(seed: u64) {
-    Test {
-        clients: 20,
-        crash: true,
-        snapshot_every: Some(EVERY),
-        ..TEST
-    }
-    .run(seed);
+    run(seed, 20, &[Restarts, Snapshots]);
 }
 
 /// Snapshots in the unreliable network.
 pub fn snapshot_unreliable(seed: u64) {
-    Test {
-        clients: 5,
-        unreliable: true,
-        snapshot_every: Some(EVERY),
-        ..TEST
-    }
-    .run(seed);
+    run(seed, 5, &[Unreliable, Snapshots]);
 }
 
 /// And with restarts.
 pub fn snapshot_unreliable_recover(seed: u64) {
-    Test {
-        clients: 5,
-        unreliable: true,
-        crash: true,
-        snapshot_every: Some(EVERY),
-        ..TEST
-    }
-    .run(seed);
+    run(seed, 5, &[Unreliable, Restarts, Snapshots]);
 }
 
 /// And with partitions.
 pub fn snapshot_unreliable_recover_concurrent_partition(seed: u64) {
-    Test {
-        clients: 5,
-        unreliable: true,
-        crash: true,
-        partitions: true,
-        snapshot_every: Some(EVERY),
-        ..TEST
-    }
-    .run(seed);
+    run(seed, 5, &[Unreliable, Restarts, Partitions, Snapshots]);
 }
 
 /// And with 15 clients on shared keys, and 7 servers.
 pub fn snapshot_unreliable_recover_concurrent_partition_linearizable(seed: u64) {
-    Test {
-        servers: 7,
-        clients: 15,
-        unreliable: true,
-        crash: true,
-        partitions: true,
-        snapshot_every: Some(EVERY),
-        shared_keys: true,
-        ..TEST
-    }
-    .run(seed);
+    let all = [Unreliable, Restarts, Partitions, Snapshots, SharedKeys];
+    run(seed, 15, &all);
 }

@@ -131,8 +131,7 @@ pub fn changes_among_faults(seed: u64) {
     }
     cluster.sim.network().weather = LinkFaults::unreliable();
     for _ in 0..30 {
-        let ids = cluster.ids();
-        let id = ids[cluster.sim.random().usize(..ids.len())];
+        let id = cluster.any();
         let what = match cluster.sim.random().u8(..4) {
             0 => add_learner(id),
             1 => Change::Promote(id),
@@ -251,8 +250,7 @@ pub fn transfer_among_faults(seed: u64) {
     let mut cluster = busy(seed, 5);
     cluster.sim.network().weather = LinkFaults::unreliable();
     for _ in 0..20 {
-        let ids = cluster.ids();
-        let to = ids[cluster.sim.random().usize(..ids.len())];
+        let to = cluster.any();
         let fault = cluster.sim.random().u8(..4);
         match fault {
             0 => cluster.sim.crash(to),

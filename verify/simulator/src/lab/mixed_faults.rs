@@ -39,8 +39,7 @@ pub fn one_and_two(seed: u64) {
         let mut cluster = busy(seed, nodes, 3);
         for _ in 0..15 {
             cluster.sleep_up_to(2000);
-            let ids = cluster.ids();
-            let id = ids[cluster.sim.random().usize(..ids.len())];
+            let id = cluster.any();
             cluster.restart(id);
         }
         conclude(cluster);
@@ -201,8 +200,7 @@ pub fn clocks_drift(seed: u64) {
     let mut cluster = busy(seed, 5, 4);
     cluster.sim.let_clocks_drift(100_000);
     for _ in 0..15 {
-        let ids = cluster.ids();
-        let id = ids[cluster.sim.random().usize(..ids.len())];
+        let id = cluster.any();
         cluster.restart(id);
         cluster.sleep_up_to(1500);
     }
@@ -251,9 +249,8 @@ pub fn everything_at_once(seed: u64) {
     let mut cluster = busy(seed, 5, 5);
     cluster.sim.let_clocks_drift(50_000);
     for _ in 0..60 {
-        let ids = cluster.ids();
-        let id = ids[cluster.sim.random().usize(..ids.len())];
-        let other = ids[cluster.sim.random().usize(..ids.len())];
+        let id = cluster.any();
+        let other = cluster.any();
         match cluster.sim.random().u8(..14) {
             0 | 1 => cluster.sim.crash(id),
             2 => cluster.sim.shut_down(id),

@@ -8,7 +8,7 @@ use biglock::node::{NodeState, Work};
 
 use super::{Machine, Thread};
 use crate::goals::Reached;
-use crate::{Context, Event, between};
+use crate::{Context, Event, NodeEvent, between};
 
 type Step = Box<dyn FnOnce(&mut Machine, &mut Context)>;
 
@@ -42,7 +42,10 @@ impl Machine {
             context.number,
             context.now + between(&mut context.random, time),
         );
-        context.at(at, Event::Resumed(self.id, self.boot, number));
+        context.at(
+            at,
+            Event::Node(self.id, self.boot, NodeEvent::Resumed(number)),
+        );
         context.reaches(Reached::Preemption, true);
         let life = self.life.as_mut().expect("a node that runs");
         life.preempted.0.insert(number, (thread, Box::new(step)));

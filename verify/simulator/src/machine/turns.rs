@@ -8,7 +8,7 @@ use biglock::raft::Ballot;
 use biglock::{Stopped, Time};
 
 use super::{LAG, Machine, Thread, Woken};
-use crate::{Context, Event, between};
+use crate::{Context, Event, NodeEvent, between};
 
 impl Machine {
     /// Runs every thread that was woken or whose time has come, until all of them wait. Then sets
@@ -163,7 +163,7 @@ impl Machine {
         if let Some((_, job)) = &job {
             context.begins_job(self.id, &mut life.seen, &self.disk, job);
             let ends = context.now + between(&mut context.random, &time);
-            context.at(ends, Event::Applied(self.id, self.boot));
+            context.at(ends, Event::Node(self.id, self.boot, NodeEvent::Applied));
         } else {
             // The loop continues immediately.
             life.woken.apply = true;
@@ -266,7 +266,7 @@ impl Machine {
             && next < life.armed
         {
             life.armed = next;
-            context.at(next, Event::Wake(self.id, self.boot));
+            context.at(next, Event::Node(self.id, self.boot, NodeEvent::Wake));
         }
     }
 }

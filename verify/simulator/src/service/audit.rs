@@ -9,10 +9,11 @@ use std::fmt::Write;
 
 use biglock::node::Reply;
 use biglock::{Entry, Payload, Position, SessionReply, SessionRequest, StateMachine};
+use biglock_spec::panics::catch;
 use bytes::Bytes;
 use fastrand::Rng;
 
-use super::instance::{Instance, Order, Service, caught};
+use super::instance::{Instance, Order, Service};
 use crate::Sim;
 
 /// The mistakes. An earlier one may also cause the symptoms of a later one.
@@ -66,7 +67,7 @@ type Finding = (Mistake, String);
 
 /// Runs a step of an experiment. Its error or panic is evidence of this mistake.
 fn blame<T>(mistake: Mistake, step: impl FnOnce() -> Result<T, String>) -> Result<T, Finding> {
-    caught(step).and_then(|it| it).map_err(|why| (mistake, why))
+    catch(step).flatten().map_err(|why| (mistake, why))
 }
 
 /// How often two instances are compared while they apply the log.
@@ -115,7 +116,7 @@ impl<'a, M: StateMachine> Audit<'a, M> {
         while let Some(entry) = sim.committed(self.log.len() as u64 + 1) {
             self.log.push(entry.clone());
             let index = self.log.len();
-            let replies = caught(|| self.reference.apply(&self.log[index - 1..]));
+            let replies = catch(|| self.reference.apply(&self.log[index - 1..]));
             let checked = match replies {
                 Ok(replies) => {
                     self.replies.extend(replies);
@@ -137,7 +138,7 @@ impl<'a, M: StateMachine> Audit<'a, M> {
             return ran;
         }
         // A run that failed may have committed entries in its last event.
-        caught(|| self.follow(sim))?;
+        catch(|| self.follow(sim))?;
         let mut cuts: Vec<_> = (0..SNAPSHOTS).map(|_| self.random_cut()).collect();
         let checked = ran.and_then(|()| self.check_nodes(sim)).and_then(|()| {
             self.check_determinism().map_err(text)?;
@@ -197,7 +198,7 @@ impl<'a, M: StateMachine> Audit<'a, M> {
     fn check_determinism(&mut self) -> Result<(), Finding> {
         self.check_replay(Mistake::NotDeterministic)?;
         let stride = self.log.len() / COMPARISONS + 1;
-        let compared = caught(|| {
+        let compared = catch(|| {
             let (mut a, mut b) = (self.service.instance(), self.service.instance());
             self.log.chunks(stride).try_for_each(|entries| {
                 a.apply(entries);
@@ -313,7 +314,7 @@ impl<'a, M: StateMachine> Audit<'a, M> {
         let plain = || format!("\"{}\"", command.escape_ascii());
         match reply {
             Some(Reply::Session(SessionReply::Done(reply))) => {
-                let text = caught(|| (self.service.describe)(command, reply));
+                let text = catch(|| (self.service.describe)(command, reply));
                 Some(text.unwrap_or_else(|_| plain()))
             }
             Some(_) => None,

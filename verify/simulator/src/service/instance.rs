@@ -1,10 +1,10 @@
 //! An instance of a user's state machine outside the cluster, and the comparison of two states.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
 use biglock::node::{Applier, ApplyResult, FrozenSnapshot, Job, Reply};
 use biglock::{Entry, Outside, Position, Snapshot, SnapshotHead, StateMachine, Time};
+use biglock_spec::panics::catch;
 use bytes::Bytes;
 
 type Invariant<M> = Box<dyn Fn(&M)>;
@@ -64,7 +64,7 @@ impl<M: StateMachine> Service<M> {
 
     pub(super) fn check_invariants(&self, instance: &Instance<M>) -> Result<(), String> {
         let machine = instance.applier.machine();
-        caught(|| self.invariants.iter().for_each(|check| check(machine))).map_err(|why| {
+        catch(|| self.invariants.iter().for_each(|check| check(machine))).map_err(|why| {
             format!(
                 "the invariant fails after entry {}: {why}",
                 instance.applied
@@ -93,7 +93,7 @@ impl<M: StateMachine> Service<M> {
         let differ = |same: fn(&[u8], &[u8]) -> bool| {
             let reproduces = |data: &Bytes| {
                 let mut restored = self.instance();
-                let again = caught(|| restored.restore(at, data).map(|()| restored.snapshot()));
+                let again = catch(|| restored.restore(at, data).map(|()| restored.snapshot()));
                 matches!(again, Ok(Ok(again)) if same(&again, data))
             };
             !same(&a, &b) && (0..ROUND_TRIPS).all(|_| reproduces(&a) && reproduces(&b))
@@ -209,13 +209,4 @@ fn cause(failed: ApplyResult) -> String {
         ApplyResult::Failed(error) => error.to_string(),
         other => format!("{other:?}"),
     }
-}
-
-/// The result of `body`, or the message of its panic.
-pub(super) fn caught<T>(body: impl FnOnce() -> T) -> Result<T, String> {
-    catch_unwind(AssertUnwindSafe(body)).map_err(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-        text.unwrap_or("it panicked").into()
-    })
 }

@@ -1,6 +1,5 @@
 //! Faults that last. Meanwhile each call must end, and a working majority must commit.
 
-use std::cmp::Reverse;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -82,7 +81,7 @@ impl Swarm {
         context.wrong_checks.are_sporadic = false;
         let soon = context.now + HEARTBEAT / 10;
         let planned = &mut context.planned;
-        planned.retain(|Reverse(it)| it.at < soon || !matches!(it.event, Event::Deliver(_)));
+        planned.retain(|&(at, _), event| at < soon || !matches!(event, Event::Deliver(_)));
         let machines = self.sim.machines.values_mut();
         machines.map(|it| it.features.preemption.take()).collect()
     }

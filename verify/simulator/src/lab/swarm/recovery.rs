@@ -1,6 +1,5 @@
 //! Progress: when the faults end, the cluster recovers without a restart, and serves every call.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
 use biglock::NodeId;
@@ -88,7 +87,7 @@ impl Swarm {
         self.sim.network().local_weather.clear();
         self.sim.stop_clients();
         let planned = &mut self.sim.context.planned;
-        planned.retain(|Reverse(it)| !matches!(it.event, Event::Deliver(_) | Event::Foreign(_)));
+        planned.retain(|_, event| !matches!(event, Event::Deliver(_) | Event::Foreign(_)));
         self.speed_up_disks(Duration::ZERO);
         self.free_disks();
         self.sim.context.wrong_checks.always_at.clear();

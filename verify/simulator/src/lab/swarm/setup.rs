@@ -1,11 +1,10 @@
 //! The random settings, features and disks of a swarm test.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use biglock::NodeId;
 use biglock::raft::{LongMessages, Members, Settings, StorageId};
+use biglock::{Message, NodeId};
 
 use super::{Focus, HEARTBEAT, Swarm, TIMEOUT};
 use crate::features::Features;
@@ -124,15 +123,17 @@ impl Swarm {
             .invariants
             .cluster
             .replace_folder(id);
-        for life in self.sim.machines.values_mut().flat_map(|it| &mut it.life) {
-            life.inbox.retain(|message| message.from != id);
+        for machine in self.sim.machines.values_mut() {
+            if let Some(life) = &mut machine.life {
+                life.inbox.retain(|message| message.from != id);
+            }
         }
+        let is_lost = |message: &Message| message.from == id || message.to == id;
         if let Some(sent) = &mut self.sim.context.sent {
-            sent.retain(|(_, it)| it.from != id && it.to != id);
+            sent.retain(|(_, message)| !is_lost(message));
         }
-        self.sim.context.planned.retain(|Reverse(planned)| {
-            !matches!(&planned.event, Event::Deliver(it) if it.from == id || it.to == id)
-        });
+        let planned = &mut self.sim.context.planned;
+        planned.retain(|_, event| !matches!(event, Event::Deliver(message) if is_lost(message)));
     }
 
     /// Starts a node with new settings, unless it runs.
