@@ -15,6 +15,7 @@
 #![forbid(unsafe_code)]
 
 mod actions;
+mod assumptions;
 mod election;
 #[doc(hidden)]
 pub mod invariants;
@@ -23,6 +24,7 @@ mod messages;
 #[doc(hidden)]
 pub mod panics;
 mod recipients;
+mod records;
 mod reference;
 mod replication;
 #[doc(hidden)]
@@ -36,9 +38,9 @@ mod watched;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use biglock::node::{Mark, Record, START, TracedState};
-use biglock::raft::{AppendResult, Body, VoteResult};
-use biglock::{Message, NodeId, Position, RoleKind, Term};
+use biglock::node::{Mark, TracedState};
+
+use biglock::{NodeId, Position, RoleKind, Term};
 
 pub use log::Log;
 pub use reference::Reference;
@@ -194,28 +196,6 @@ impl Cluster {
         Cluster::default()
     }
 
-    /// Explains one record: [`start`](Cluster::start) or [`step`](Cluster::step). If the record is
-    /// refused, the cluster stays unchanged, so the caller can try the record again when more is
-    /// known.
-    ///
-    /// # Errors
-    /// If no action explains it.
-    pub fn record(&mut self, record: &Record) -> Result<Vec<Action>, Refused> {
-        let Record {
-            node, now, entries, ..
-        } = record;
-        let before = Before::of(self, record);
-        let result = if record.section == START {
-            self.start(*node, now, entries)
-        } else {
-            self.step(*node, now, entries)
-        };
-        if result.is_err() {
-            before.restore(self);
-        }
-        result
-    }
-
     /// A node has started. The first time, any content of its disk is accepted. Later, the disk
     /// must hold what was durable before.
     ///
@@ -301,89 +281,6 @@ impl Cluster {
         actions::explain(self, id, node, now, entries)
     }
 
-    /// Accepts a message of a node without records: adds the facts in the message to the ghosts.
-    pub fn assume(&mut self, message: &Message) {
-        let Message { from, term, .. } = *message;
-        self.terms.insert(term);
-        match message.body.request() {
-            Body::RequestVote { last, .. } => {
-                self.requests.insert((term, from), *last);
-            }
-            Body::VoteReply {
-                answer: VoteResult::Granted,
-            } => self.assume_vote(term, from, message.to),
-            Body::AppendEntries {
-                prev,
-                entries,
-                commit,
-                ..
-            } => {
-                let mut log = Log::after(*prev);
-                let mut before = prev.term;
-                for (entry, index) in entries.iter().zip(prev.index + 1..) {
-                    let term = entry.term;
-                    let at = Position { term, index };
-                    log.push(at);
-                    let mark = Mark::of(at, &entry.payload);
-                    self.entries.entry(at).or_insert((mark.digest, before));
-                    if let Some(voters) = mark.voters {
-                        self.named.insert(at, voters);
-                    }
-                    before = term;
-                }
-                self.assume_leader(term, from, &log, *commit);
-            }
-            Body::InstallSnapshot { chunk, .. } => {
-                let log = Log::after(chunk.last);
-                self.assume_leader(term, from, &log, chunk.last.index);
-            }
-            Body::AppendReply {
-                answer: AppendResult::Matched(index),
-                ..
-            } => self.acknowledge(from, term, *index),
-            _ => {}
-        }
-    }
-
-    /// Accepts a vote of a node without records.
-    pub fn assume_vote(&mut self, term: Term, voter: NodeId, candidate: NodeId) {
-        self.terms.insert(term);
-        self.votes.insert((term, voter), candidate);
-    }
-
-    /// Accepts the election of a leader without records, whose log contains these entries.
-    pub fn assume_leader(&mut self, term: Term, leader: NodeId, log: &Log, commit: u64) {
-        self.terms.insert(term);
-        let new = || Election {
-            leader: Some(leader),
-            voters: BTreeSet::new(),
-            log: log.clone(),
-            commit,
-        };
-        let election = self.elections.entry(term).or_insert_with(new);
-        election.commit = election.commit.max(commit);
-        let known = election.log.last();
-        let unknown = known == Position::default();
-        let earlier = log.before.index < election.log.before.index
-            && log.last().index >= election.log.before.index;
-        if unknown || earlier {
-            // `log` starts earlier than the known part.
-            let rest = std::mem::replace(&mut election.log, log.clone());
-            for end in rest.ends {
-                if end > election.log.last() {
-                    election.log.push(end);
-                }
-            }
-        } else {
-            let all = [log.before].into_iter().chain(log.ends.iter().copied());
-            for end in all {
-                if end > election.log.last() {
-                    election.log.push(end);
-                }
-            }
-        }
-    }
-
     /// The leader of this term, if a node with records leads it or its election was
     /// [assumed](Cluster::assume_leader).
     pub fn leader_of(&self, term: Term) -> Option<NodeId> {
@@ -393,26 +290,6 @@ impl Cluster {
     /// The number of terms that had a leader.
     pub fn terms_led(&self) -> usize {
         self.elections.len()
-    }
-
-    /// The records of a node end here, although the node may still run. From now on, the check may
-    /// assume any step of it.
-    pub fn falls_silent(&mut self, id: NodeId) {
-        let term = self.nodes.get(&id).map_or(Term(0), |node| node.term);
-        self.silent.entry(id).or_default().push((term, None));
-    }
-
-    /// A node that has just started ran before without records. The check may assume any step of it
-    /// before this start.
-    fn had_run_before(&mut self, id: NodeId) {
-        let term = self.nodes.get(&id).map(|node| node.term);
-        self.silent.entry(id).or_default().push((Term(0), term));
-    }
-
-    /// Whether a node's records have a gap at the moment.
-    fn is_silent(&self, id: NodeId) -> bool {
-        let last = self.silent.get(&id).and_then(|gaps| gaps.last());
-        matches!(last, Some((_, None)))
     }
 
     /// Another data folder takes the number of this node. Its next start is a first one, and it
@@ -428,23 +305,6 @@ impl Cluster {
     /// Whether this node has started.
     fn knows(&self, id: NodeId) -> bool {
         self.nodes.contains_key(&id)
-    }
-
-    /// There are nodes without any record.
-    pub fn has_strangers(&mut self) {
-        self.strangers = true;
-    }
-
-    /// Whether the check may assume steps of this node in this term.
-    fn may_assume(&self, id: NodeId, term: Term) -> bool {
-        let silent = self.silent.get(&id).is_some_and(|gaps| within(gaps, term));
-        self.assuming && (silent || self.strangers && !self.nodes.contains_key(&id))
-    }
-
-    /// Whether the check may assume steps of any node in this term.
-    fn may_assume_some(&self, term: Term) -> bool {
-        let silent = self.silent.values().any(|gaps| within(gaps, term));
-        self.assuming && (silent || self.strangers)
     }
 
     /// Log matching (figure 3), by induction: an entry at an index with a term, and the entry
@@ -553,83 +413,6 @@ impl Cluster {
         };
         Err(refused(id, why))
     }
-}
-
-/// The ghosts that a record of one node can change, as they were before it.
-struct Before {
-    term: Term,
-    node: NodeId,
-    told: bool,
-    request: Option<Position>,
-    vote: Option<NodeId>,
-    election: Option<Election>,
-    acked: Option<u64>,
-    /// The term that the node leaves, and the last index that it acknowledged in that term.
-    left: Option<(Term, Option<u64>)>,
-    committed: Log,
-    committed_in: Option<Position>,
-    /// Entries that no node had before.
-    new: Vec<Position>,
-    founders: Option<Vec<NodeId>>,
-}
-
-impl Before {
-    fn of(cluster: &Cluster, record: &Record) -> Before {
-        let (term, node) = (record.now.hard_state.term, record.node);
-        let marks = record.entries.iter().map(|mark| mark.at);
-        Before {
-            term,
-            node,
-            told: cluster.terms.contains(&term),
-            request: cluster.requests.get(&(term, node)).copied(),
-            vote: cluster.votes.get(&(term, node)).copied(),
-            election: cluster.elections.get(&term).cloned(),
-            acked: cluster.acked.get(&(term, node)).copied(),
-            left: cluster.nodes.get(&node).map(|old| {
-                let acked = cluster.acked.get(&(old.term, node));
-                (old.term, acked.copied())
-            }),
-            committed: cluster.committed.clone(),
-            committed_in: cluster.committed_in.get(&term).copied(),
-            new: marks
-                .filter(|at| !cluster.entries.contains_key(at))
-                .collect(),
-            founders: cluster.founders.clone(),
-        }
-    }
-
-    fn restore(self, cluster: &mut Cluster) {
-        let (term, place) = (self.term, (self.term, self.node));
-        if !self.told {
-            cluster.terms.remove(&term);
-        }
-        put_back(&mut cluster.requests, place, self.request);
-        put_back(&mut cluster.votes, place, self.vote);
-        put_back(&mut cluster.elections, term, self.election);
-        put_back(&mut cluster.acked, place, self.acked);
-        if let Some((left, acked)) = self.left {
-            put_back(&mut cluster.acked, (left, self.node), acked);
-        }
-        cluster.committed = self.committed;
-        put_back(&mut cluster.committed_in, term, self.committed_in);
-        for at in self.new {
-            cluster.entries.remove(&at);
-            cluster.named.remove(&at);
-        }
-        cluster.founders = self.founders;
-    }
-}
-
-fn put_back<K: Ord, V>(ghost: &mut BTreeMap<K, V>, at: K, was: Option<V>) {
-    match was {
-        Some(value) => ghost.insert(at, value),
-        None => ghost.remove(&at),
-    };
-}
-
-fn within(gaps: &[(Term, Option<Term>)], term: Term) -> bool {
-    gaps.iter()
-        .any(|(since, until)| *since <= term && until.is_none_or(|until| term <= until))
 }
 
 fn refused(node: NodeId, why: String) -> Refused {

@@ -1,0 +1,137 @@
+//! Nodes without records: the facts that their messages show, and the steps that the check may
+//! assume of them.
+
+use std::collections::BTreeSet;
+
+use biglock::node::Mark;
+use biglock::raft::{AppendResult, Body, VoteResult};
+use biglock::{Message, NodeId, Position, Term};
+
+use super::{Cluster, Election, Log};
+
+impl Cluster {
+    /// Accepts a message of a node without records: adds the facts in the message to the ghosts.
+    pub fn assume(&mut self, message: &Message) {
+        let Message { from, term, .. } = *message;
+        self.terms.insert(term);
+        match message.body.request() {
+            Body::RequestVote { last, .. } => {
+                self.requests.insert((term, from), *last);
+            }
+            Body::VoteReply {
+                answer: VoteResult::Granted,
+            } => self.assume_vote(term, from, message.to),
+            Body::AppendEntries {
+                prev,
+                entries,
+                commit,
+                ..
+            } => {
+                let mut log = Log::after(*prev);
+                let mut before = prev.term;
+                for (entry, index) in entries.iter().zip(prev.index + 1..) {
+                    let term = entry.term;
+                    let at = Position { term, index };
+                    log.push(at);
+                    let mark = Mark::of(at, &entry.payload);
+                    self.entries.entry(at).or_insert((mark.digest, before));
+                    if let Some(voters) = mark.voters {
+                        self.named.insert(at, voters);
+                    }
+                    before = term;
+                }
+                self.assume_leader(term, from, &log, *commit);
+            }
+            Body::InstallSnapshot { chunk, .. } => {
+                let log = Log::after(chunk.last);
+                self.assume_leader(term, from, &log, chunk.last.index);
+            }
+            Body::AppendReply {
+                answer: AppendResult::Matched(index),
+                ..
+            } => self.acknowledge(from, term, *index),
+            _ => {}
+        }
+    }
+
+    /// Accepts a vote of a node without records.
+    pub fn assume_vote(&mut self, term: Term, voter: NodeId, candidate: NodeId) {
+        self.terms.insert(term);
+        self.votes.insert((term, voter), candidate);
+    }
+
+    /// Accepts the election of a leader without records, whose log contains these entries.
+    pub fn assume_leader(&mut self, term: Term, leader: NodeId, log: &Log, commit: u64) {
+        self.terms.insert(term);
+        let new = || Election {
+            leader: Some(leader),
+            voters: BTreeSet::new(),
+            log: log.clone(),
+            commit,
+        };
+        let election = self.elections.entry(term).or_insert_with(new);
+        election.commit = election.commit.max(commit);
+        let known = election.log.last();
+        let unknown = known == Position::default();
+        let earlier = log.before.index < election.log.before.index
+            && log.last().index >= election.log.before.index;
+        if unknown || earlier {
+            // `log` starts earlier than the known part.
+            let rest = std::mem::replace(&mut election.log, log.clone());
+            for end in rest.ends {
+                if end > election.log.last() {
+                    election.log.push(end);
+                }
+            }
+        } else {
+            let all = [log.before].into_iter().chain(log.ends.iter().copied());
+            for end in all {
+                if end > election.log.last() {
+                    election.log.push(end);
+                }
+            }
+        }
+    }
+
+    /// The records of a node end here, although the node may still run. From now on, the check may
+    /// assume any step of it.
+    pub fn falls_silent(&mut self, id: NodeId) {
+        let term = self.nodes.get(&id).map_or(Term(0), |node| node.term);
+        self.silent.entry(id).or_default().push((term, None));
+    }
+
+    /// A node that has just started ran before without records. The check may assume any step of it
+    /// before this start.
+    pub(super) fn had_run_before(&mut self, id: NodeId) {
+        let term = self.nodes.get(&id).map(|node| node.term);
+        self.silent.entry(id).or_default().push((Term(0), term));
+    }
+
+    /// Whether a node's records have a gap at the moment.
+    pub(super) fn is_silent(&self, id: NodeId) -> bool {
+        let last = self.silent.get(&id).and_then(|gaps| gaps.last());
+        matches!(last, Some((_, None)))
+    }
+
+    /// There are nodes without any record.
+    pub fn has_strangers(&mut self) {
+        self.strangers = true;
+    }
+
+    /// Whether the check may assume steps of this node in this term.
+    pub(super) fn may_assume(&self, id: NodeId, term: Term) -> bool {
+        let silent = self.silent.get(&id).is_some_and(|gaps| within(gaps, term));
+        self.assuming && (silent || self.strangers && !self.nodes.contains_key(&id))
+    }
+
+    /// Whether the check may assume steps of any node in this term.
+    pub(super) fn may_assume_some(&self, term: Term) -> bool {
+        let silent = self.silent.values().any(|gaps| within(gaps, term));
+        self.assuming && (silent || self.strangers)
+    }
+}
+
+fn within(gaps: &[(Term, Option<Term>)], term: Term) -> bool {
+    gaps.iter()
+        .any(|(since, until)| *since <= term && until.is_none_or(|until| term <= until))
+}
