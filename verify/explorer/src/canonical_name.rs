@@ -98,9 +98,9 @@ pub const IDENTITY: Renaming = [0, 1, 2, 3, 4];
 
 /// The names of a value under all these renamings.
 pub fn names(value: &impl Hash, renamings: &[Renaming]) -> Vec<u128> {
-    let mut tape = Recording::default();
-    value.hash(&mut tape);
-    tape.names(renamings)
+    let mut recording = Recording::default();
+    value.hash(&mut recording);
+    recording.names(renamings)
 }
 
 impl Recording {
@@ -140,9 +140,9 @@ impl Recording {
 
     /// Folds a part of the recording. Maps and sets of nodes become sums, also within elements of
     /// others.
-    fn fold(&self, said: Range<usize>, to: &Renaming) -> u128 {
-        let (mut name, mut at) = (SEED, said.start);
-        while at < said.end {
+    fn fold(&self, range: Range<usize>, to: &Renaming) -> u128 {
+        let (mut name, mut at) = (SEED, range.start);
+        while at < range.end {
             let token = self.0[at];
             name = stir(name, token, to);
             at += 1;
@@ -155,7 +155,7 @@ impl Recording {
                 for nth in 1..=many {
                     let end = match self.end_of(at) {
                         _ if set => at + 1,
-                        end if nth == many || self.is_node(end) => end.min(said.end),
+                        end if nth == many || self.is_node(end) => end.min(range.end),
                         _ => self.next_node(at),
                     };
                     sum = sum.wrapping_add(finish(self.fold(at..end, to)));
@@ -187,8 +187,8 @@ impl Recording {
             // A follower: its progress, the time of its last message, a round and its time, the
             // commit index that it knows, how entries are sent to it, and two numbers about long
             // messages.
-            [next, matched, heard, _, _, _, sending @ ..]
-                if is_small(*next) && is_small(*matched) && is_moment(*heard) =>
+            [next, matched, last_contact, _, _, _, sending @ ..]
+                if is_small(*next) && is_small(*matched) && is_moment(*last_contact) =>
             {
                 8 + match sending {
                     [Token::Variant(0), ..] => 2,

@@ -17,7 +17,7 @@ pub mod known {
 }
 
 #[deprecated(note = "renamed to `explore::canonical_name`")]
-pub mod tape {
+pub mod recording {
     pub use crate::canonical_name::*;
     pub type Tape = Recording;
 }
@@ -25,4 +25,9 @@ pub mod tape {
 #[deprecated(note = "renamed to `explore::counterexample`")]
 pub mod trace {
     pub use crate::counterexample::*;
+}
+
+pub mod laws {
+    pub use crate::invariants::Transition as Look;
+    pub use crate::invariants::*;
 }

@@ -14,7 +14,7 @@ use super::machine::Machine;
 /// transit are lost.
 pub fn diagram(
     cache: &mut Cache<'_>,
-    way: &[Action],
+    path: &[Action],
     quiet: Option<usize>,
     broken: &str,
 ) -> Diagram {
@@ -34,7 +34,7 @@ pub fn diagram(
     // For each message: its number, the step that sent it last, and its position among the messages
     // of that step.
     let mut wire: Vec<(u32, usize, usize)> = Vec::new();
-    for (step, action) in way.iter().enumerate() {
+    for (step, action) in path.iter().enumerate() {
         let lane = usize::from(action.node);
         let cause = match action.event {
             Event::Receive(number, late) => {

@@ -1,6 +1,6 @@
 //! The events that can happen in a state, and their outcome for one node.
 
-use super::laws::GOALS;
+use super::invariants::GOALS;
 use super::machine::Machine;
 
 /// The result of an event on one node.
@@ -105,7 +105,7 @@ impl Event {
         machine.host()?;
         [Apply, Save, Transfer, Tick, Strays]
             .into_iter()
-            .find(|it| it.event() == self)
+            .find(|background| background.event() == self)
     }
 
     pub(super) fn number(self) -> u32 {

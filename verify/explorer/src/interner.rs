@@ -13,7 +13,7 @@ use super::Order;
 use super::canonical_name::{self, FIRST_NODE, Recording, Renaming};
 use super::event::{Event, Outcome, bit};
 use super::hash_tables::NumberMap;
-use super::laws::History;
+use super::invariants::History;
 use super::machine::{self, Input, Machine, Section};
 use super::setup::Setup;
 use super::summary::{MessageSummary, NodeSummary};
@@ -68,15 +68,15 @@ pub(super) fn names_of(machine: &Machine, renamings: &[Renaming], forget: bool) 
         lives,
         past,
     } = machine;
-    let mut tape = Recording::default();
-    raft.hash(&mut tape);
+    let mut recording = Recording::default();
+    raft.hash(&mut recording);
     if forget {
-        tape.forget_writes(raft.latest_write().0);
+        recording.forget_writes(raft.latest_write().0);
     }
     let entries: Vec<&Entry> = disk.log.iter().map(|(_, entry)| entry).collect();
-    (disk.hard_state, &disk.snapshot, &disk.identity, entries).hash(&mut tape);
-    (write, state, files, beats, lives, past).hash(&mut tape);
-    tape.names(renamings)
+    (disk.hard_state, &disk.snapshot, &disk.identity, entries).hash(&mut recording);
+    (write, state, files, beats, lives, past).hash(&mut recording);
+    recording.names(renamings)
 }
 
 impl Interner {

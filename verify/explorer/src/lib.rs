@@ -13,7 +13,7 @@
 //! | [`replica`] | the state machine of a node |
 //! | [`snapshot_disk`] | its snapshots, if they are in files |
 //! | [`event`] | what can happen next |
-//! | [`laws`] | the properties across nodes, and the history that they need |
+//! | [`invariants`] | the properties across nodes, and the history that they need |
 //! | `step_rules` | the properties of one input and its messages |
 //! | [`recovery`] | finds dead ends: states from which the cluster cannot continue |
 //! | [`counterexample`] | the path to a broken property, as a diagram |
@@ -54,7 +54,7 @@ pub mod event;
 mod hash_tables;
 mod input_text;
 pub mod interner;
-pub mod laws;
+pub mod invariants;
 pub mod machine;
 pub mod orders;
 pub mod recovery;
@@ -256,7 +256,7 @@ impl Order {
 
     /// What `--draw` can draw: the shortest history that reaches a declared goal, or an election.
     pub fn drawn(&self) -> Drawn {
-        let elected = laws::GOALS[0];
+        let elected = invariants::GOALS[0];
         let others = self.goals.iter().filter(|goal| **goal != elected);
         Drawn {
             name: self.name,

@@ -23,7 +23,7 @@ use super::event::Background;
 use super::replica::{self, Replica};
 use super::setup::Setup;
 use super::snapshot_disk::SnapshotDisk;
-use super::{Order, laws, step_rules};
+use super::{Order, invariants, step_rules};
 
 /// A node with its disk and state machine.
 #[derive(Clone, Debug)]
@@ -215,8 +215,8 @@ impl Machine {
             checkpoint: Checkpoint::of(&self.raft),
             machine: self.clone(),
             reached: Vec::new(),
-            watched: Watched::of(&self.raft),
-            pieces: Vec::new(),
+            recorded: Sections::of(&self.raft),
+            chunks: Vec::new(),
         };
         let read = input(&mut step)?;
         step.settle()?;
@@ -228,8 +228,8 @@ impl Machine {
         let Step {
             mut machine,
             reached,
-            watched,
-            pieces,
+            recorded,
+            chunks,
             arrival,
             ..
         } = step;
@@ -237,7 +237,7 @@ impl Machine {
             machine.beats = 0;
         }
         let mut sent = machine.raft.take_messages();
-        sent.extend(pieces);
+        sent.extend(chunks);
         match setup {
             Some(setup) => step_rules::uses_latest_registry(&machine, setup)?,
             None => machine.files.tidy(&machine.raft),
@@ -260,7 +260,7 @@ impl Machine {
             answers,
             read,
             reached,
-            sections: watched.sections,
+            sections: recorded.sections,
         })
     }
 
@@ -361,30 +361,30 @@ struct Step<'a> {
     checkpoint: Checkpoint,
     machine: Machine,
     reached: Vec<&'static str>,
-    watched: Watched,
-    /// The pieces of snapshot files that it sends.
-    pieces: Vec<Message>,
+    recorded: Sections,
+    /// The chunks of snapshot files that it sends.
+    chunks: Vec<Message>,
 }
 
 /// Collects the results of critical sections.
-struct Watched {
+struct Sections {
     recorder: Recorder,
     last: TracedState,
     sections: Vec<Section>,
 }
 
-impl Watched {
-    fn of(raft: &Raft) -> Watched {
+impl Sections {
+    fn of(raft: &Raft) -> Sections {
         let mut recorder = Recorder::default();
         let last = recorder.note("", "", raft, false).now;
-        Watched {
+        Sections {
             recorder,
             last,
             sections: Vec::new(),
         }
     }
 
-    fn look(&mut self, raft: &Raft) {
+    fn record(&mut self, raft: &Raft) {
         let note = self.recorder.note("", "", raft, false);
         if note.now != self.last {
             self.last = note.now.clone();
@@ -406,7 +406,7 @@ impl Step<'_> {
         raft.check_transition(&before)?;
         raft.check_invariants()?;
         self.checkpoint.advance(raft)?;
-        self.watched.look(raft);
+        self.recorded.record(raft);
         Ok(result)
     }
 
@@ -423,7 +423,7 @@ impl Step<'_> {
                     return Err(format!("a correct message counts as impossible: {why}"));
                 }
                 self.reached
-                    .extend(laws::late_answer(message, &self.machine.raft));
+                    .extend(invariants::late_answer(message, &self.machine.raft));
                 self.section(|raft| raft.receive(at(now), message.clone()))?;
                 step_rules::received(self.old, &self.machine.raft, now, message)?;
             }
@@ -527,17 +527,17 @@ impl Step<'_> {
         self.section(|raft| raft.compact_stored(SnapshotHead { length, ..head }))
     }
 
-    /// Reads and writes the pieces of snapshots that are due. Returns whether there were any.
-    fn move_pieces(&mut self) -> Result<bool, String> {
+    /// Reads and writes the chunks of snapshots that are due. Returns whether there were any.
+    fn move_chunks(&mut self) -> Result<bool, String> {
         let to_send = self.machine.raft.take_pieces_to_send();
         let to_store = self.machine.raft.take_pieces_to_store();
         let none = to_send.is_empty() && to_store.is_empty();
-        for piece in to_send {
-            self.pieces.push(self.machine.files.read(piece)?);
+        for chunk in to_send {
+            self.chunks.push(self.machine.files.read(chunk)?);
         }
-        for piece in to_store {
-            self.machine.files.write(&piece)?;
-            self.section(|raft| raft.piece_stored(&piece.so_far, piece.bytes.len()))?;
+        for chunk in to_store {
+            self.machine.files.write(&chunk)?;
+            self.section(|raft| raft.piece_stored(&chunk.so_far, chunk.bytes.len()))?;
         }
         Ok(!none)
     }
@@ -549,7 +549,7 @@ impl Step<'_> {
                 self.count()?;
                 continue;
             }
-            if self.machine.host().is_none() && self.move_pieces()? {
+            if self.machine.host().is_none() && self.move_chunks()? {
                 continue;
             }
             if self.machine.write.is_none() && !self.machine.raft.is_durable() {

@@ -19,10 +19,10 @@ use super::interner::{Cache, locked};
 use super::search::part;
 
 /// More steps than any recovery needs. It ends nodes that reply to each other for ever.
-const MOST: usize = 5_000;
+const MAX_STEPS: usize = 5_000;
 
 /// More heartbeats than a leader needs to notice any lost message.
-const BEATS_TO_CATCH_UP: usize = 15;
+const ROUNDS_TO_CATCH_UP: usize = 15;
 
 /// The nodes of one state, and their messages from now on.
 struct Cluster<'a, 'l> {
@@ -101,7 +101,7 @@ impl Cluster<'_, '_> {
     fn act(&mut self, nth: usize, event: Event) -> Result<(), String> {
         let node = nth as u8;
         self.steps.push(Action { node, event });
-        if self.steps.len() > MOST {
+        if self.steps.len() > MAX_STEPS {
             return Err(
                 "a dead end: without further faults, the nodes never stop exchanging messages"
                     .into(),
@@ -145,12 +145,12 @@ impl Cluster<'_, '_> {
         };
         // Give up a transfer that failed.
         let transfers = node(nth).transfers;
-        let beat = if transfers && !self.cache.interner.order.check_quorum {
+        let first = if transfers && !self.cache.interner.order.check_quorum {
             Event::GiveUp
         } else {
             Event::Beat
         };
-        for event in [beat, Event::Propose, Event::Beat] {
+        for event in [first, Event::Propose, Event::Beat] {
             self.act(nth, event)?;
             self.deliver()?;
         }
@@ -165,7 +165,7 @@ impl Cluster<'_, '_> {
 
     /// Checks that all followers of this leader receive its whole log.
     fn catch_up(&mut self, leader: usize) -> Result<(), String> {
-        for _ in 0..BEATS_TO_CATCH_UP {
+        for _ in 0..ROUNDS_TO_CATCH_UP {
             let raft = &self.cache.node(self.nodes[leader]).value.machine.raft;
             if raft
                 .followers(NOW)

@@ -20,7 +20,7 @@ use super::canonical_name::MAX_NODES;
 use super::event::{Action, Event};
 use super::hash_tables::NameSet;
 use super::interner::{Cache, Interner, locked};
-use super::laws::{Committed, GOALS, History, Look};
+use super::invariants::{Committed, GOALS, History, Transition};
 use super::machine::{self, Machine};
 use super::recovery;
 use super::replica::Replica;
@@ -34,7 +34,7 @@ const BLOCK: usize = 1 << 15;
 /// The number of states that a worker takes at a time.
 const SHARE: usize = 64;
 /// More states than fit into the memory of most machines. The search then stops with a message.
-const MOST: usize = 150_000_000;
+const MAX_STATES: usize = 150_000_000;
 
 /// One state, as numbers of the [`Interner`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -183,11 +183,11 @@ fn run(
     let name = workers[0].cache.name_of(&first);
     seen[part(name)].insert(name);
     // How each state was reached: the state before, and the number of the action in it.
-    let mut ways: Vec<(u32, u32)> = vec![(0, 0)];
+    let mut parents: Vec<(u32, u32)> = vec![(0, 0)];
     let mut level = vec![first];
     let (mut depth, mut exhausted, mut broken, mut reached) = (0, true, None, None);
     'search: loop {
-        let base = ways.len() - level.len();
+        let base = parents.len() - level.len();
         let mut next = Vec::new();
         for (nth, block) in level.chunks(BLOCK).enumerate() {
             let from = base + nth * BLOCK;
@@ -195,32 +195,32 @@ fn run(
             let mut all: Vec<_> = workers.iter_mut().filter_map(|w| w.end.take()).collect();
             all.sort_by_key(|&(state, nth, _, _)| (state, nth));
             if let Some((state, nth, rest, end)) = all.into_iter().next() {
-                let mut way = workers[0].way(&ways, state);
-                let quiet = (nth == 0).then_some(way.len());
-                way.extend(rest);
+                let mut path = workers[0].path(&parents, state);
+                let quiet = (nth == 0).then_some(path.len());
+                path.extend(rest);
                 workers[0].cache.refresh();
                 let cache = &mut workers[0].cache;
                 match end {
                     End::Broken(message) => {
                         broken = Some(Broken {
                             message: counterexample::rename(&message),
-                            steps: way.len() as u64,
-                            diagram: counterexample::diagram(cache, &way, quiet, &message),
+                            steps: path.len() as u64,
+                            diagram: counterexample::diagram(cache, &path, quiet, &message),
                         });
                     }
                     End::Reached(goal) => {
-                        let diagram = counterexample::diagram(cache, &way, quiet, "");
+                        let diagram = counterexample::diagram(cache, &path, quiet, "");
                         reached = Some(diagram.reaching(goal));
                     }
                 }
                 break 'search;
             }
-            for (state, way) in collect(&mut workers, block, from, &mut seen) {
+            for (state, path) in collect(&mut workers, block, from, &mut seen) {
                 next.push(state);
-                ways.push(way);
+                parents.push(path);
             }
-            progress(ways.len() as u64);
-            if ways.len() > MOST {
+            progress(parents.len() as u64);
+            if parents.len() > MAX_STATES {
                 exhausted = false;
                 break 'search;
             }
@@ -243,7 +243,7 @@ fn run(
     let (nodes, messages, histories) = interner.sizes();
     let settled = settled.iter().map(|part| locked(part).len()).sum();
     Found {
-        states: ways.len() as u64,
+        states: parents.len() as u64,
         steps: workers.iter().map(|worker| worker.steps).sum(),
         depth,
         exhausted: exhausted && broken.is_none() && reached.is_none(),
@@ -416,25 +416,27 @@ impl<'a> Worker<'a> {
     }
 
     /// The actions that lead to a state.
-    fn way(&mut self, ways: &[(u32, u32)], state: u32) -> Vec<Action> {
+    fn path(&mut self, parents: &[(u32, u32)], state: u32) -> Vec<Action> {
         let mut chosen = Vec::new();
         let mut at = state;
         while at != 0 {
-            let (parent, nth) = ways[at as usize];
+            let (parent, nth) = parents[at as usize];
             chosen.push(nth);
             at = parent;
         }
         let opening::Opening {
-            mut state, mut way, ..
+            mut state,
+            mut path,
+            ..
         } = self.open();
         let mut actions = Vec::new();
         for nth in chosen.into_iter().rev() {
             self.cache.actions(&state, &mut actions);
             let action = actions[nth as usize - 1];
             state = self.follow(&state, action);
-            way.push(action);
+            path.push(action);
         }
-        way
+        path
     }
 }
 
@@ -538,14 +540,14 @@ impl Cache<'_> {
         }
         let late = order.pre_vote || order.check_quorum;
         for &number in state.messages.iter() {
-            let told = &self.message(number).value;
-            if !order.noise && told.is_noise(&self.node(state.nodes[told.to]).value, order) {
+            let summary = &self.message(number).value;
+            if !order.noise && summary.is_noise(&self.node(state.nodes[summary.to]).value, order) {
                 continue;
             }
-            let node = told.to as u8;
+            let node = summary.to as u8;
             let event = Event::Receive(number, false);
             actions.push(Action { node, event });
-            if late && told.asks_for_vote {
+            if late && summary.asks_for_vote {
                 let event = Event::Receive(number, true);
                 actions.push(Action { node, event });
             }
@@ -575,18 +577,18 @@ impl Cache<'_> {
         dead.clear();
         let sent = outcome.sent.iter().copied();
         fresh.extend(sent.filter(|&message| {
-            let told = &self.message(message).value;
-            let receiver = &self.node(state.nodes[told.to]).value;
-            let absent = |setup: &Setup| setup.absent.contains(&(told.to as u8));
+            let summary = &self.message(message).value;
+            let receiver = &self.node(state.nodes[summary.to]).value;
+            let absent = |setup: &Setup| setup.absent.contains(&(summary.to as u8));
             !(self.interner.setup.is_some_and(absent)
                 || state.messages.contains(&message)
-                || told.is_dead(receiver, order))
+                || summary.is_dead(receiver, order))
         }));
         if outcome.next != node {
             let new = &self.node(outcome.next).value;
             dead.extend(state.messages.iter().filter(|&&message| {
-                let told = &self.message(message).value;
-                told.to == usize::from(action.node) && told.is_dead(new, order)
+                let summary = &self.message(message).value;
+                summary.to == usize::from(action.node) && summary.is_dead(new, order)
             }));
         }
         if let Event::Receive(message, _) = action.event
@@ -608,7 +610,7 @@ impl Cache<'_> {
                     many += 1;
                 }
             }
-            let look = Look {
+            let transition = Transition {
                 action,
                 old: &self.node(node).value,
                 new: &self.node(outcome.next).value,
@@ -618,11 +620,11 @@ impl Cache<'_> {
                 fresh,
                 history: &self.history(state.history).value,
             };
-            let (history, reached) = look.judge()?;
+            let (history, reached) = transition.judge()?;
             let leases = self
                 .interner
                 .setup
-                .map_or(Ok(0), |setup| look.leases(setup))?;
+                .map_or(Ok(0), |setup| transition.leases(setup))?;
             (history, reached | leases)
         };
         let reached = reached | outcome.reached;

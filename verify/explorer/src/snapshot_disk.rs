@@ -37,34 +37,34 @@ impl SnapshotDisk {
         self.partial.as_ref().map(|(so_far, _)| so_far.clone())
     }
 
-    /// Completes a message with the data of its piece.
+    /// Completes a message with the data of its chunk.
     ///
     /// # Errors
     /// If the snapshot is no longer there.
-    pub fn read(&self, piece: OutgoingChunk) -> Result<Message, String> {
-        let mut message = piece.message;
-        let data = self.complete.get(&piece.last);
+    pub fn read(&self, outgoing: OutgoingChunk) -> Result<Message, String> {
+        let mut message = outgoing.message;
+        let data = self.complete.get(&outgoing.last);
         let data = data.ok_or("a snapshot that is sent was deleted")?;
-        let begin = piece.offset as usize;
+        let begin = outgoing.offset as usize;
         if let Body::InstallSnapshot { chunk, .. } = message.body.request_mut() {
-            chunk.bytes = data.slice(begin..begin + piece.length);
+            chunk.bytes = data.slice(begin..begin + outgoing.length);
         }
         Ok(message)
     }
 
-    /// Writes a piece that arrived.
+    /// Writes a chunk that arrived.
     ///
     /// # Errors
     /// If it does not follow those before it.
-    pub fn write(&mut self, piece: &IncomingChunk) -> Result<(), String> {
-        let IncomingChunk { so_far, bytes } = piece;
+    pub fn write(&mut self, chunk: &IncomingChunk) -> Result<(), String> {
+        let IncomingChunk { so_far, bytes } = chunk;
         let before = self.partial.take().filter(|_| so_far.received > 0);
         let mut data = before.map_or(Vec::new(), |(_, data)| data);
         if data.len() as u64 != so_far.received {
             return Err("a piece of a snapshot does not follow those before it".into());
         }
         data.extend_from_slice(bytes);
-        if piece.is_last() {
+        if chunk.is_last() {
             self.add(so_far.head.last, data.into());
             return Ok(());
         }

@@ -57,7 +57,7 @@ fn check_effect(old: &Raft, new: &Raft, now: Time, message: &Message) -> Result<
         }
         Body::InstallSnapshot { chunk, .. } if new.term() > old.term() => require(
             new.snapshot_received()
-                .is_none_or(|it| it.received <= chunk.bytes.len() as u64),
+                .is_none_or(|partial| partial.received <= chunk.bytes.len() as u64),
             "a partial snapshot ends with its term",
         ),
         // Its address was refused, or it was a repetition.
@@ -84,7 +84,7 @@ fn resets_timeout(raft: &Raft, now: Time) -> Result<(), String> {
 
 /// A leader learns no more from a reply than it contains.
 fn counts_reply(old: &Raft, new: &Raft, reply: &Message) -> Result<(), String> {
-    let (beat, matched) = match *reply.body.request() {
+    let (round, matched) = match *reply.body.request() {
         Body::AppendReply {
             beat,
             answer: AppendResult::Matched(index),
@@ -93,12 +93,12 @@ fn counts_reply(old: &Raft, new: &Raft, reply: &Message) -> Result<(), String> {
         _ => return Ok(()),
     };
     let known = |raft: &Raft| {
-        let beat = *raft.answered_beats().get(&reply.from)?;
-        Some((beat, raft.followers(NOW).get(&reply.from)?.matched))
+        let round = *raft.answered_beats().get(&reply.from)?;
+        Some((round, raft.followers(NOW).get(&reply.from)?.matched))
     };
     let both = known(old).zip(known(new));
     require(
-        both.is_none_or(|(old, new)| new.0 <= old.0.max(beat) && new.1 <= old.1.max(matched)),
+        both.is_none_or(|(old, new)| new.0 <= old.0.max(round) && new.1 <= old.1.max(matched)),
         "a leader counts only the beat and the entries that a follower has confirmed",
     )
 }
@@ -203,7 +203,8 @@ pub(super) fn uses_latest_registry(machine: &Machine, setup: &Setup) -> Result<(
         .as_ref()
         .and_then(|identity| identity.registry.as_ref());
     require(
-        !raft.is_durable() || stored.map(|it| it.0) >= state.registry().map(|it| it.0),
+        !raft.is_durable()
+            || stored.map(|copy| copy.0) >= state.registry().map(|applied| applied.0),
         "the data folder has a copy of the applied registry",
     )?;
     let Some(registry) = raft.registry() else {

@@ -6,7 +6,7 @@ use biglock::raft::{AppendResult, Body, Entry, NodeId, RoleKind, Term, Verdict, 
 use super::Order;
 use super::canonical_name::{self, FIRST_NODE};
 use super::event::Event;
-use super::laws;
+use super::invariants;
 use super::machine::{self, Machine};
 
 /// A node with frequently used facts.
@@ -136,7 +136,7 @@ impl MessageSummary {
             ),
             asks_to_read: matches!(message.body.request(), Body::ReadIndex { .. }),
             vote: machine::vote(&message),
-            answers: laws::asked_as(&message),
+            answers: invariants::asked_as(&message),
             refuses: match *message.body.request() {
                 Body::PreVoteReply { answer, .. } | Body::VoteReply { answer } => {
                     answer != VoteResult::Granted

@@ -100,9 +100,12 @@ fn the_way_to_a_broken_law_is_drawn_with_every_message_on_it() {
         let before = journey.hops[..step].iter();
         let sent = before.filter(|sender| sender.lane == *from);
         let mut sent = sent.flat_map(|sender| &sender.sends);
-        let it = sent.find(|sent| sent.arrives.contains(&step));
-        let it = it.expect("it was sent");
-        assert!(it.to == hop.lane && it.text == *text, "{it:?} is {hop:?}");
+        let arrival = sent.find(|sent| sent.arrives.contains(&step));
+        let arrival = arrival.expect("it was sent");
+        assert!(
+            arrival.to == hop.lane && arrival.text == *text,
+            "{arrival:?} is {hop:?}"
+        );
         arrived += 1;
     }
     // At least a request and a vote arrive. The request to the third node, or the one to the first,
@@ -271,11 +274,11 @@ fn the_number_of_writes_is_forgotten() {
     let campaigned = machine.step(&SMALL, Input::Campaign).expect("it holds");
     let raft: &Raft = &campaigned.machine.raft;
     assert!(raft.latest_write().0 > 0 && raft.is_durable());
-    let mut tape = canonical_name::Recording::default();
-    raft.hash(&mut tape);
-    let with = tape.names(&[IDENTITY]);
-    tape.forget_writes(raft.latest_write().0);
-    assert_ne!(tape.names(&[IDENTITY]), with);
+    let mut recording = canonical_name::Recording::default();
+    raft.hash(&mut recording);
+    let with = recording.names(&[IDENTITY]);
+    recording.forget_writes(raft.latest_write().0);
+    assert_ne!(recording.names(&[IDENTITY]), with);
 }
 
 /// The recorded critical sections are sufficient for the specification to find a wrong step.

@@ -404,13 +404,15 @@ impl World {
             facts.votes.insert((Term(term), NodeId(id)), NodeId(leader));
             if self.run.engine(NodeId(id)).is_none() {
                 facts
-                    .spec
+                    .invariants
+                    .cluster
                     .assume_vote(Term(term), NodeId(id), NodeId(leader));
             }
         }
         let none_known = Log::default();
         facts
-            .spec
+            .invariants
+            .cluster
             .assume_leader(Term(term), NodeId(leader), &none_known, 0);
     }
 

@@ -1,4 +1,4 @@
-//! Names the actions of a test, for the [picture](super::picture) of its failure.
+//! Names the actions of a test, for the [diagram](super::diagram) of its failure.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ impl Known {
 }
 
 impl Sim {
-    /// Records an action of the test. The picture of a failure has the last ones, beside the events
+    /// Records an action of the test. The diagram of a failure has the last ones, beside the events
     /// of the servers.
     pub fn act(&mut self, what: String) {
         // What the test did to the network came first.
@@ -56,24 +56,24 @@ impl Sim {
     /// Records how the test has changed the network, if it did.
     pub(super) fn record_network(&mut self) {
         let (network, now) = (&self.context.network, self.context.now);
-        let mut news = Vec::new();
+        let mut changes = Vec::new();
         if network.cut != self.known.cut {
             let ids: Vec<NodeId> = self.machines.keys().copied().collect();
-            news.push(links(&ids, &network.cut));
+            changes.push(links(&ids, &network.cut));
         }
         if network.weather != self.known.weather {
-            news.push(weather(&network.weather).into());
+            changes.push(weather(&network.weather).into());
         }
         if network.loses_acks != self.known.loses_acks {
-            news.push(if network.loses_acks {
+            changes.push(if network.loses_acks {
                 "the network loses replies to AppendEntries".into()
             } else {
                 "replies to AppendEntries arrive again".into()
             });
         }
-        if !news.is_empty() {
+        if !changes.is_empty() {
             self.known = Known::of(network);
-            for what in news {
+            for what in changes {
                 self.context.recording.act(now, what);
             }
         }

@@ -6,10 +6,10 @@ use biglock::{Entry, Members, Message, NodeId, Payload, Time};
 /// An altered message that passes the checks of unproven senders must not stop its receiver.
 pub(super) fn check(receiver: &Raft, at: StepContext, message: &Message, choice: u64) {
     let edits: [fn(u64) -> u64; 5] = [
-        |it| it.saturating_add(1),
-        |it| it.saturating_sub(1),
-        |it| it ^ (1 << 40),
-        |it| it ^ (1 << 63),
+        |value| value.saturating_add(1),
+        |value| value.saturating_sub(1),
+        |value| value ^ (1 << 40),
+        |value| value ^ (1 << 63),
         |_| 0,
     ];
     let edit = edits[choice as usize % edits.len()];
@@ -51,15 +51,19 @@ fn visit_numbers(message: &mut Message, visit: &mut dyn FnMut(&mut u64)) {
             ..
         } => {
             let mut all: Vec<Entry> = entries.iter().cloned().collect();
-            all.iter_mut().take(1).for_each(|it| visit(&mut it.term.0));
+            all.iter_mut()
+                .take(1)
+                .for_each(|entry| visit(&mut entry.term.0));
             let last = all.iter_mut().skip(1).last();
-            last.into_iter().for_each(|it| visit(&mut it.term.0));
+            last.into_iter().for_each(|entry| visit(&mut entry.term.0));
             *entries = all.into();
             vec![&mut prev.term.0, &mut prev.index, commit]
         }
         Body::AppendReply { beat, answer } => match answer {
             AppendResult::Matched(index) => vec![&mut beat.round, index],
-            AppendResult::Conflict(it) => vec![&mut beat.round, &mut it.prev, &mut it.first],
+            AppendResult::Conflict(conflict) => {
+                vec![&mut beat.round, &mut conflict.prev, &mut conflict.first]
+            }
             AppendResult::Stale => vec![&mut beat.round],
         },
         Body::InstallSnapshot { chunk, .. } => {
@@ -138,7 +142,10 @@ pub(super) fn check_earlier_reads(follower: &Raft, at: StepContext) {
         copy.receive(at, reply);
         let answers = copy.take_reads();
         assert!(
-            read == id.0 || !answers.iter().any(|it| it.id == id && it.index.is_some()),
+            read == id.0
+                || !answers
+                    .iter()
+                    .any(|answer| answer.id == id && answer.index.is_some()),
             "a read could be stale: the reply to read {read} answers read {}",
             id.0
         );

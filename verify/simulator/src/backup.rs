@@ -26,11 +26,11 @@ pub(super) enum BackupStep {
 
 impl Machine {
     pub(super) fn continue_backup(&mut self, context: &mut Context, step: BackupStep) {
-        let life = self.life.as_ref();
-        let Some(life) = life.filter(|life| life.shared.stopped().is_none()) else {
+        let node = self.node.as_ref();
+        let Some(node) = node.filter(|node| node.shared.stopped().is_none()) else {
             return;
         };
-        let latest = life.shared.raft.snapshot().cloned();
+        let latest = node.shared.raft.snapshot().cloned();
         let committed = match step {
             BackupStep::TakeSnapshot(committed) => {
                 self.begin(context, Call::SnapshotForBackup(committed));
@@ -40,7 +40,9 @@ impl Machine {
             BackupStep::Open(committed, mut snapshot) => match self.read_data(&mut snapshot) {
                 Ok(()) => return self.check_backup(context, committed, &snapshot),
                 // A later snapshot has replaced the file.
-                Err(_) if latest.as_ref().map(|it| it.last) != Some(snapshot.last) => committed,
+                Err(_) if latest.as_ref().map(|latest| latest.last) != Some(snapshot.last) => {
+                    committed
+                }
                 Err(error) => {
                     assert!(
                         self.disk.has_failed(),

@@ -86,7 +86,7 @@ pub(super) struct Callers {
     /// When the recent confirmations failed. The protocol keeps their reads until they time out.
     unconfirmed: Vec<Time>,
     /// When the latest message of each node arrived.
-    pub(super) heard: BTreeMap<NodeId, Time>,
+    pub(super) last_contact: BTreeMap<NodeId, Time>,
 }
 
 impl Default for Callers {
@@ -100,7 +100,7 @@ impl Default for Callers {
             commit: (0, Time::ZERO),
             applied: (0, Time::ZERO),
             unconfirmed: Vec::new(),
-            heard: BTreeMap::new(),
+            last_contact: BTreeMap::new(),
         }
     }
 }
@@ -114,15 +114,15 @@ impl Machine {
     /// Makes a call. Returns whether the node accepted it.
     pub(super) fn begin(&mut self, context: &mut Context, call: Call) -> bool {
         let now = self.clock(context.now);
-        let Some(life) = &mut self.life else {
+        let Some(node) = &mut self.node else {
             return false;
         };
-        life.callers.calls += 1;
-        let (number, sender) = (life.callers.calls, life.callers.sender.clone());
-        let longest = longest_wait(&life.shared.raft);
-        life.callers.unconfirmed.retain(|&at| now < at + longest);
+        node.callers.calls += 1;
+        let (number, sender) = (node.callers.calls, node.callers.sender.clone());
+        let longest = longest_wait(&node.shared.raft);
+        node.callers.unconfirmed.retain(|&at| now < at + longest);
         let mut caller = Caller {
-            unconfirmed: life.callers.unconfirmed.len(),
+            unconfirmed: node.callers.unconfirmed.len(),
             number,
             sender,
             committed: context.checks.last_committed(),
@@ -137,8 +137,8 @@ impl Machine {
         if let Some(goal) = caller.reached {
             context.reaches(goal, true);
         }
-        if let Some((life, awaits)) = self.life.as_mut().zip(awaits) {
-            life.callers.waiting.insert(number, (awaits, now));
+        if let Some((node, awaits)) = self.node.as_mut().zip(awaits) {
+            node.callers.waiting.insert(number, (awaits, now));
         }
         self.carry_out(context, Thread::Caller, work);
         self.settle(context);
@@ -159,7 +159,7 @@ struct Caller {
 }
 
 impl Caller {
-    fn tell<T: 'static>(&self, kind: fn(T) -> Returned) -> Responder<T> {
+    fn responder<T: 'static>(&self, kind: fn(T) -> Returned) -> Responder<T> {
         let (number, sender) = (self.number, self.sender.clone());
         Responder::call(move |_, result| drop(sender.send((number, kind(result)))))
     }
@@ -174,7 +174,7 @@ impl Caller {
             Call::Propose(payload) => self.propose(node, now, payload),
             Call::Change(change) => {
                 let accepted = node
-                    .change_members(now, &change, self.tell(Returned::Decided))
+                    .change_members(now, &change, self.responder(Returned::Decided))
                     .is_ok();
                 let promotes = accepted && matches!(change, Change::Promote(_));
                 self.reached = promotes.then_some(Reached::Promotion);
@@ -184,16 +184,18 @@ impl Caller {
             Call::Confirm => return self.confirm(node, now),
             Call::Backup => return self.read(node, now).map(Awaits::ReadForBackup),
             Call::SnapshotForBackup(committed) => {
-                node.want_snapshot(self.tell(Returned::Snapshot)).ok()?;
+                node.want_snapshot(self.responder(Returned::Snapshot))
+                    .ok()?;
                 return Some(Awaits::SnapshotForBackup(committed));
             }
             Call::Snapshot => {
                 let applied = Some(node.raft.applied()).filter(|_| node.raft.knows_members());
-                node.want_snapshot(self.tell(Returned::Snapshot)).ok()?;
+                node.want_snapshot(self.responder(Returned::Snapshot))
+                    .ok()?;
                 return Some(Awaits::Snapshot(applied.unwrap_or(0)));
             }
             Call::Watch(goal) => {
-                node.watch(now, goal, self.tell(Returned::Seen));
+                node.watch(now, goal, self.responder(Returned::Seen));
                 return Some(Awaits::Goal(goal));
             }
         };
@@ -217,7 +219,7 @@ impl Caller {
         let backlog: usize = unapplied.map(|(_, entry)| entry.size()).sum();
         let needed = backlog + biglock::Entry::OVERHEAD + payload.size();
         let is_full = backlog > 0 && needed > raft.settings().max_unapplied;
-        let (_, result) = node.propose(now, [(payload, self.tell(Returned::Decided))]);
+        let (_, result) = node.propose(now, [(payload, self.responder(Returned::Decided))]);
         let is_true = match &result {
             Ok(()) => {
                 self.reached = is_long.then_some(Reached::LongCommand);
@@ -245,7 +247,7 @@ impl Caller {
     }
 
     fn confirm(&self, node: &mut NodeState, now: Time) -> Option<Awaits> {
-        let result = node.confirm_leadership(now, self.tell(Returned::Served));
+        let result = node.confirm_leadership(now, self.responder(Returned::Served));
         let leads = node.raft.role().leading().is_some();
         let is_true = match &result {
             Ok(term) => leads && *term == node.raft.term(),
@@ -264,7 +266,7 @@ impl Caller {
 
     /// Begins a read. Returns the entry that its state must have.
     fn read(&mut self, node: &mut NodeState, now: Time) -> Option<u64> {
-        let result = node.read(now, self.tell(Returned::Served));
+        let result = node.read(now, self.responder(Returned::Served));
         let is_true = match &result {
             Ok(()) => return Some(self.committed),
             Err(ReadError::Busy) => {
@@ -355,7 +357,7 @@ impl Callers {
                     (may_fail && is_late, Some(Reached::ReadGivenUp))
                 }
                 (Awaits::Snapshot(index), Returned::Snapshot(Ok(last))) => {
-                    let durable = disk.look(|stored| stored.log.before());
+                    let durable = disk.inspect(|stored| stored.log.before());
                     (
                         index <= last.index && *last <= durable,
                         Some(Reached::SnapshotOnRequest),
@@ -397,7 +399,7 @@ impl Callers {
         if self.applied.0 != raft.applied() {
             self.applied = (raft.applied(), now);
         }
-        for &(awaits, since) in self.waiting.values().filter(|it| it.0.has_deadline()) {
+        for &(awaits, since) in self.waiting.values().filter(|call| call.0.has_deadline()) {
             assert!(
                 now < since.max(self.applied.1) + longest_wait(raft),
                 "a call to {} does not end: it has waited {:?} for {awaits:?}",

@@ -11,7 +11,7 @@ use biglock::node::{Job, Leadership, NodeState, Reply, WaiterKind};
 use biglock::raft::{
     Body, Mismatch, Payload, RegistryAt, Settings, Snapshot, SnapshotHead, WriteId,
 };
-use biglock::{Entry, Message, NodeId, Position, SessionReply, SessionRequest, Stored, Term, Time};
+use biglock::{Entry, Message, NodeId, Position, SessionReply, SessionRequest, Term, Time};
 use biglock_spec::invariants::{Input, Invariants, check_election_timer, enforce};
 use biglock_spec::{Reference, Refused};
 use bytes::Bytes;
@@ -33,11 +33,11 @@ pub(super) struct Checks {
     /// The sessions, if the test stays below their limits.
     pub(super) sessions: Option<SessionModel>,
     /// Whether a node has a wrong folder or a wrong address.
-    pub(super) has_strangers: bool,
+    pub(super) has_foreign_nodes: bool,
     /// Whether all faults have ended, so that every call must succeed.
     pub(super) is_calm: bool,
-    /// Whether copies of the nodes are [probed](super::probes).
-    pub(super) probes: bool,
+    /// Whether copies of the nodes [look ahead](super::lookahead).
+    pub(super) looks_ahead: bool,
     /// Whether the nodes run another state machine than the key-value store. Then equal states may
     /// have different snapshots.
     pub(super) has_service: bool,
@@ -66,16 +66,14 @@ impl Checks {
         let mut configurations = Configurations::default();
         let (Position { term, index }, time) = (start.last, start.time);
         let members = Payload::Members(start.members.clone());
-        let registry = registry.map(|(_, it)| Payload::Registry(it.into()));
+        let registry = registry.map(|(_, registry)| Payload::Registry(registry.into()));
         for payload in [members].into_iter().chain(registry) {
-            configurations.commit(
-                index,
-                &Entry {
-                    term,
-                    time,
-                    payload,
-                },
-            );
+            let entry = Entry {
+                term,
+                time,
+                payload,
+            };
+            configurations.commit(index, &entry);
         }
         let mut invariants = Invariants::default();
         invariants.committed = Reference::after(start);
@@ -83,7 +81,7 @@ impl Checks {
             invariants,
             configurations,
             sessions: self.sessions.as_ref().map(|_| SessionModel::default()),
-            probes: self.probes,
+            looks_ahead: self.looks_ahead,
             ..Checks::default()
         }
     }
@@ -92,7 +90,7 @@ impl Checks {
     pub(super) fn after_section(&mut self, seen: &mut Seen, node: &NodeState, disk: &Disk) {
         let (raft, known) = (&node.raft, self.last_committed());
         let stopped = node.stopped().is_some();
-        disk.look(|stored| self.invariants.check_section(raft, stopped, stored));
+        disk.inspect(|stored| self.invariants.check_section(raft, stopped, stored));
         if raft.commit() != seen.commit {
             let is_new_term = seen
                 .learned
@@ -136,8 +134,8 @@ impl Checks {
             if restored {
                 self.configurations.check_registry(raft, disk);
             }
-            let on_disk = |it: &Stored| (it.snapshot.as_ref().map(|it| it.last), it.log.last());
-            let (snapshot, end) = disk.look(on_disk);
+            let snapshot = disk.inspect(|stored| Some(stored.snapshot.as_ref()?.last));
+            let end = disk.inspect(|stored| stored.log.last());
             // The disk has the entries in place of a snapshot that has found no room.
             let has_snapshot = snapshot == last || raft.has_unstored_snapshot();
             assert!(
@@ -189,7 +187,8 @@ impl Checks {
                 sessions.check(index, entry, &reply.1);
             }
             if let Reply::Session(SessionReply::Done(_)) = reply.1
-                && let Some(Payload::Session(request)) = self.committed(index).map(|it| &it.payload)
+                && let Some(Payload::Session(request)) =
+                    self.committed(index).map(|entry| &entry.payload)
                 && let SessionRequest::Call {
                     session,
                     sequence,
@@ -241,7 +240,7 @@ impl Checks {
                 && !settings.members.is_empty()
                 && self.configurations.ever_lacked(id);
             assert!(
-                self.has_strangers || ((lags || returns) && !self.is_calm),
+                self.has_foreign_nodes || ((lags || returns) && !self.is_calm),
                 "{id} warns without a reason that {other} {why}"
             );
         }
@@ -271,13 +270,17 @@ impl Context {
             Job::Restore(_) | Job::RestoreStored(_) => {}
         }
         self.note(Ingredient::StateOnDisk, disk.state.is_some());
-        while seen.learned.get(1).is_some_and(|it| it.0 <= seen.applied) {
+        while seen
+            .learned
+            .get(1)
+            .is_some_and(|next| next.0 <= seen.applied)
+        {
             seen.learned.pop_front();
         }
         // A restart takes the state for committed. With an earlier term, the node would then accept
         // a leader that may lack these entries (figure 8).
         if let Some(&(_, term)) = seen.learned.front() {
-            let stored = disk.look(|stored| stored.hard_state.term);
+            let stored = disk.inspect(|stored| stored.hard_state.term);
             assert!(
                 term <= stored,
                 "the state on the disk of {id} gets entry {}, which it knows as committed since \

@@ -233,7 +233,9 @@ impl Clients {
             let client = &mut self.all[id];
             client.has_former_session = client.session.is_some();
             let running = match &mut client.doing {
-                Some(Doing::Call(operation, Task::Store(it))) => Some((operation, it.clone())),
+                Some(Doing::Call(operation, Task::Store(command))) => {
+                    Some((operation, command.clone()))
+                }
                 Some(Doing::Read(operation, key)) => Some((operation, Command::get(&*key))),
                 _ => None,
             };
@@ -339,18 +341,18 @@ impl Clients {
             question: client.question,
             ask,
         };
-        let (server, patience) = (client.servers[client.server], client.plan.patience);
+        let (server, timeout) = (client.servers[client.server], client.plan.patience);
         let network = &context.network;
         let arrivals = network.carry_to_client(&mut context.random, context.now, false);
         for at in arrivals {
             context.at(at, Event::Request(server, request.clone()));
         }
-        self.set_alarm(context, id, patience);
+        self.set_alarm(context, id, timeout);
     }
 
     /// A request arrives at a node.
     pub(super) fn serve(&mut self, context: &mut Context, machine: &mut Machine, request: Request) {
-        let Some(life) = &machine.life else {
+        let Some(node) = &machine.node else {
             return;
         };
         let Request {
@@ -358,12 +360,13 @@ impl Clients {
             question,
             ask,
         } = request;
-        let node = machine.id;
+        let id = machine.id;
         let (ticket, refused) = match ask {
             Ask::Session(request) => {
-                let (ticket, tell) = context.ticket(Outcome::Decided);
+                let (ticket, responder) = context.ticket(Outcome::Decided);
                 let payload = Payload::Session(request.into());
-                let result = machine.call(context, |s, now| s.propose(now, [(payload, tell)]).1);
+                let result =
+                    machine.call(context, |s, now| s.propose(now, [(payload, responder)]).1);
                 let leader = match result {
                     Some(Err(ProposeError::NotLeader { leader })) => leader,
                     _ => None,
@@ -371,28 +374,28 @@ impl Clients {
                 (ticket, (!matches!(result, Some(Ok(())))).then_some(leader))
             }
             Ask::Read(key) => {
-                let store = life.store.clone();
-                let (ticket, tell) = context.ticket(move |served| {
+                let store = node.store.clone();
+                let (ticket, responder) = context.ticket(move |served| {
                     let value = store.get(&key);
                     Outcome::Served(served, value)
                 });
-                let result = machine.call(context, |s, now| s.read(now, tell));
+                let result = machine.call(context, |s, now| s.read(now, responder));
                 (ticket, (!matches!(result, Some(Ok(())))).then_some(None))
             }
         };
         match refused {
             None => {
-                self.pending.insert(ticket, (client, question, node));
+                self.pending.insert(ticket, (client, question, id));
             }
             Some(leader) => {
-                self.answer(context, client, question, node, Answer::Elsewhere(leader));
+                self.answer(context, client, question, id, Answer::Elsewhere(leader));
             }
         }
     }
 
     /// A call has a result. If a client waits for it, sends the reply. Otherwise returns the
     /// result.
-    pub(super) fn told(
+    pub(super) fn finish_call(
         &mut self,
         context: &mut Context,
         ticket: Ticket,
@@ -436,7 +439,7 @@ impl Clients {
     }
 
     /// A reply arrives at a client.
-    pub(super) fn hear(
+    pub(super) fn receive(
         &mut self,
         context: &mut Context,
         id: ClientId,

@@ -41,7 +41,7 @@ impl Default for DiskFaults {
 /// The data that survives a crash. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
-    platters: Arc<Mutex<Platters>>,
+    contents: Arc<Mutex<Contents>>,
     /// The files with the data of snapshots, if it is not in the batches. Then the log is read from
     /// the disk, too.
     files: Option<SnapshotFiles>,
@@ -50,11 +50,11 @@ pub struct Disk {
 }
 
 #[derive(Clone, Debug, Default)]
-struct Platters {
+struct Contents {
     stored: Stored,
     /// All entries that a [`LogReader`] may read.
     entries: BTreeMap<u64, Entry>,
-    habits: DiskFaults,
+    faults: DiskFaults,
     writes: u64,
     /// Whether a write has failed or data was damaged since the last repair.
     has_failed: bool,
@@ -71,13 +71,13 @@ struct Platters {
 
 impl Disk {
     /// An empty disk.
-    pub fn new(habits: DiskFaults) -> Disk {
-        let platters = Platters {
-            habits,
-            ..Platters::default()
+    pub fn new(faults: DiskFaults) -> Disk {
+        let contents = Contents {
+            faults,
+            ..Contents::default()
         };
         Disk {
-            platters: Arc::new(Mutex::new(platters)),
+            contents: Arc::new(Mutex::new(contents)),
             files: None,
             state: None,
         }
@@ -92,15 +92,15 @@ impl Disk {
     /// With the number of a data folder.
     pub(super) fn with_identity(self, folder: StorageId) -> Disk {
         let registry = None;
-        self.platters().stored.identity = Some(Identity { folder, registry });
+        self.contents().stored.identity = Some(Identity { folder, registry });
         self
     }
 
     /// A copy that later writes do not change.
     pub(super) fn backup(&self) -> Disk {
-        let platters = Arc::new(Mutex::new(self.platters().clone()));
+        let contents = Arc::new(Mutex::new(self.contents().clone()));
         Disk {
-            platters,
+            contents,
             files: self.files.as_ref().map(SnapshotFiles::copy),
             state: None,
         }
@@ -108,9 +108,9 @@ impl Disk {
 
     /// The result of a write now.
     pub(super) fn works(&self) -> Result<(), StorageError> {
-        let mut platters = self.platters();
-        platters.has_failed |= platters.habits.fails;
-        if platters.habits.fails {
+        let mut contents = self.contents();
+        contents.has_failed |= contents.faults.fails;
+        if contents.faults.fails {
             Err(StorageError::new("the simulated disk fails"))
         } else {
             Ok(())
@@ -120,56 +120,61 @@ impl Disk {
     /// From now on exactly the entries and the snapshots up to these indexes cannot be read while
     /// the node runs.
     pub(super) fn damage_up_to(&self, entries: u64, snapshots: u64) {
-        self.platters().damaged = entries;
-        self.platters().has_failed |= entries > 0 || snapshots > 0;
-        self.files.iter().for_each(|it| it.damage_up_to(snapshots));
+        self.contents().damaged = entries;
+        self.contents().has_failed |= entries > 0 || snapshots > 0;
+        self.files
+            .iter()
+            .for_each(|files| files.damage_up_to(snapshots));
     }
 
     /// From now on a longer snapshot finds no room, also after a restart. `None` removes the limit.
     pub(super) fn limit(&self, room: Option<usize>) {
-        self.files.iter().for_each(|it| it.limit(room));
-        let mut platters = self.platters();
-        platters.room = room;
-        platters.was_full |= room.is_some();
+        self.files.iter().for_each(|files| files.limit(room));
+        let mut contents = self.contents();
+        contents.room = room;
+        contents.was_full |= room.is_some();
     }
 
     /// Whether the room for snapshots is limited.
     pub(super) fn is_full(&self) -> bool {
-        self.platters().room.is_some()
+        self.contents().room.is_some()
     }
 
     /// Whether it was limited at any time since the last start.
     pub(super) fn was_full(&self) -> bool {
-        self.platters().was_full
+        self.contents().was_full
     }
 
     /// Fails if this batch has the data of a snapshot, and that does not fit.
     pub(super) fn check_room(&self, batch: &Batch) -> Result<(), StorageError> {
-        let length = batch.snapshot.as_ref().map_or(0, |it| it.data.len());
-        check_room(self.platters().room, length)
+        let length = batch
+            .snapshot
+            .as_ref()
+            .map_or(0, |snapshot| snapshot.data.len());
+        check_room(self.contents().room, length)
     }
 
     /// Ends failures and damage, while the node is down.
     pub(super) fn repair(&self) {
         self.damage_up_to(0, 0);
-        let mut platters = self.platters();
-        (platters.habits.fails, platters.has_failed) = (false, false);
+        let mut contents = self.contents();
+        (contents.faults.fails, contents.has_failed) = (false, false);
     }
 
     /// Deletes the files that a storage deletes when it is opened. A partial snapshot may have lost
     /// its end, which was not synced.
     pub(super) fn reopen(&self, random: &mut Rng) {
-        self.platters().is_closed = false;
-        self.platters().was_full = self.is_full();
+        self.contents().is_closed = false;
+        self.contents().was_full = self.is_full();
         if let Some(files) = &self.files {
-            let last = self.look(|stored| stored.log.before());
+            let last = self.inspect(|stored| stored.log.before());
             files.reopen(last, |length| length.min(random.usize(..=4 * length)));
         }
     }
 
     /// Whether a write has failed or data was damaged since the last repair.
     pub(super) fn has_failed(&self) -> bool {
-        self.platters().has_failed
+        self.contents().has_failed
     }
 
     /// The files with the data of snapshots, if it is not in the batches.
@@ -177,28 +182,38 @@ impl Disk {
         self.files.as_ref()
     }
 
-    fn platters(&self) -> MutexGuard<'_, Platters> {
-        self.platters.lock().unwrap_or_else(PoisonError::into_inner)
+    fn contents(&self) -> MutexGuard<'_, Contents> {
+        self.contents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The current behaviour.
+    pub fn faults(&self) -> DiskFaults {
+        self.contents().faults.clone()
+    }
+
+    #[doc(hidden)]
     pub fn habits(&self) -> DiskFaults {
-        self.platters().habits.clone()
+        self.faults()
     }
 
     /// Changes the behaviour.
     pub fn change(&self, change: impl FnOnce(&mut DiskFaults)) {
-        change(&mut self.platters().habits);
+        change(&mut self.contents().faults);
     }
 
     /// Reads the durable data.
-    pub fn look<T>(&self, look: impl FnOnce(&Stored) -> T) -> T {
-        look(&self.platters().stored)
+    pub fn inspect<T>(&self, read: impl FnOnce(&Stored) -> T) -> T {
+        read(&self.contents().stored)
+    }
+
+    #[doc(hidden)]
+    pub fn look<T>(&self, read: impl FnOnce(&Stored) -> T) -> T {
+        self.inspect(read)
     }
 
     /// The size of the durable entries and snapshot, in bytes.
     pub fn bytes(&self) -> usize {
-        self.look(|stored| {
+        self.inspect(|stored| {
             let stored_apart = stored.snapshot_length.unwrap_or_default() as usize;
             let here = stored.snapshot.as_ref().map_or(0, |s| s.data.len());
             stored.log.bytes() + here + stored_apart
@@ -207,16 +222,16 @@ impl Disk {
 
     /// How many writes became durable.
     pub fn writes(&self) -> u64 {
-        self.platters().writes
+        self.contents().writes
     }
 
     /// A batch becomes durable, always as a whole.
     pub(super) fn land(&self, batch: Batch) {
-        let mut platters = self.platters();
-        platters.check_fit(&batch);
+        let mut contents = self.contents();
+        contents.check_fit(&batch);
         if let Some(files) = &self.files {
-            platters.keep_entries(&batch);
-            if let Some(last) = batch.snapshot.as_ref().map(|it| it.last) {
+            contents.keep_entries(&batch);
+            if let Some(last) = batch.snapshot.as_ref().map(|snapshot| snapshot.last) {
                 assert!(
                     batch.snapshot_length.is_none() || files.data(last).is_some(),
                     "a write names the snapshot of {last:?}, which has no file"
@@ -224,23 +239,23 @@ impl Disk {
                 files.delete_before(last);
             }
         }
-        platters.stored.apply(batch);
-        platters.writes += 1;
+        contents.stored.apply(batch);
+        contents.writes += 1;
     }
 }
 
-impl Platters {
+impl Contents {
     /// Checks a batch as [`DiskStorage`](biglock::DiskStorage) does.
     fn check_fit(&self, batch: &Batch) {
         let (before, mut last) = (self.stored.log.before().index, self.stored.log.last().index);
-        if let Some(index) = batch.snapshot.as_ref().map(|it| it.last.index) {
+        if let Some(index) = batch.snapshot.as_ref().map(|snapshot| snapshot.last.index) {
             assert!(
                 index >= before.max(1),
                 "a write replaces the snapshot up to entry {before} by one up to entry {index}"
             );
             last = last.max(index);
         }
-        if let Some(first) = batch.log.as_ref().map(|it| it.first) {
+        if let Some(first) = batch.log.as_ref().map(|log| log.first) {
             assert!(
                 (1..=last + 1).contains(&first),
                 "a write has entry {first}, which cannot follow entry {last}"
@@ -269,15 +284,15 @@ impl Platters {
 
 impl LogReader for Disk {
     fn entries(&self, first: u64, last: u64, bytes: usize) -> Result<Entries, StorageError> {
-        let platters = self.platters();
-        if first <= platters.damaged {
+        let contents = self.contents();
+        if first <= contents.damaged {
             return Err(StorageError::new("these entries are damaged"));
         }
-        if !platters.entries.contains_key(&first) {
+        if !contents.entries.contains_key(&first) {
             return Err(StorageError::new("these entries are no longer there"));
         }
         let mut left = bytes;
-        let found = platters.entries.range(first..=last).enumerate();
+        let found = contents.entries.range(first..=last).enumerate();
         let found = found.take_while(|(nth, (_, entry))| {
             let fits = entry.size() <= left;
             left = left.saturating_sub(entry.size());
@@ -289,22 +304,22 @@ impl LogReader for Disk {
 
 impl Storage for Disk {
     fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
-        Ok(self.platters().stored.clone())
+        Ok(self.contents().stored.clone())
     }
 
     fn write(&mut self, _: &Outside, batch: Batch) -> Result<(), StorageError> {
-        if self.platters().is_closed {
+        if self.contents().is_closed {
             return Err(StorageError::new("an earlier write has failed"));
         }
         self.works()
-            .inspect_err(|_| self.platters().is_closed = true)?;
+            .inspect_err(|_| self.contents().is_closed = true)?;
         self.check_room(&batch)?;
         self.land(batch);
         Ok(())
     }
 
     fn is_instant(&self) -> bool {
-        self.platters().habits.instant
+        self.contents().faults.instant
     }
 }
 

@@ -8,7 +8,7 @@ use biglock::raft::Body;
 use super::machine::Machine;
 use super::pairs::Ingredient;
 use super::recording::Cause;
-use super::{Context, Event, NodeEvent, Outcome, Sim, probes};
+use super::{Context, Event, NodeEvent, Outcome, Sim, lookahead};
 
 /// The process checks that report the end of a process which runs.
 pub(super) struct WrongChecks {
@@ -41,12 +41,12 @@ impl Sim {
                         context.now, message.to, message.from
                     );
                 }
-                let probed = probes::is_due(context, &message).then(|| message.clone());
+                let copy = lookahead::is_due(context, &message).then(|| message.clone());
                 if let Some(machine) = self.machines.get_mut(&message.to) {
-                    if let Some(stranger) = &mut machine.stranger {
-                        return stranger.receive(context, message);
+                    if let Some(foreign_node) = &mut machine.foreign_node {
+                        return foreign_node.receive(context, message);
                     }
-                    if machine.life.is_some() {
+                    if machine.node.is_some() {
                         context.recording.received(context.now, &message);
                         let is_chunk =
                             matches!(message.body.request(), Body::InstallSnapshot { .. });
@@ -54,8 +54,8 @@ impl Sim {
                     }
                     machine.receive(context, message);
                 }
-                if let Some(message) = probed {
-                    self.probe(message);
+                if let Some(message) = copy {
+                    self.look_ahead(message);
                 }
             }
             Event::Foreign(message) => self.receive_foreign(message),
@@ -74,7 +74,7 @@ impl Sim {
                 }
             }
             Event::ProcessChecked(id, boot, check) => {
-                let runs = self.machines[&check.node].life.is_some();
+                let runs = self.machines[&check.node].node.is_some();
                 // A machine that cannot be reached reports nothing.
                 let ended = !runs && context.network.reaches(check.node, id);
                 let may_err = context.wrong_checks.are_sporadic && !context.checks.is_calm;
@@ -92,20 +92,21 @@ impl Sim {
                 }
             }
             Event::Answer(client, question, from, answer) => {
-                self.clients.hear(context, client, question, from, answer);
+                self.clients
+                    .receive(context, client, question, from, answer);
             }
             Event::Client(client, alarm) => self.clients.wake(context, client, alarm),
         }
     }
 
     /// Delivers results: to clients over the network, to other callers here.
-    pub(super) fn hear(&mut self) {
+    pub(super) fn deliver_outcomes(&mut self) {
         loop {
-            let told = self.context.take_told();
-            if told.is_empty() {
+            let outcomes = self.context.take_outcomes();
+            if outcomes.is_empty() {
                 return;
             }
-            for (ticket, outcome) in told {
+            for (ticket, outcome) in outcomes {
                 if let Outcome::Forgotten = outcome {
                     // A refused call has no ticket.
                     let waits = self.asked.contains(&ticket) || self.clients.awaits(ticket);
@@ -113,14 +114,15 @@ impl Sim {
                     continue;
                 }
                 self.asked.remove(&ticket);
-                if let Some(outcome) = self.clients.told(&mut self.context, ticket, outcome) {
+                if let Some(outcome) = self.clients.finish_call(&mut self.context, ticket, outcome)
+                {
                     self.outcomes.insert(ticket, outcome);
                 }
             }
         }
     }
 
-    /// Runs a step that the test begins at a machine, and delivers its results. The picture of a
+    /// Runs a step that the test begins at a machine, and delivers its results. The diagram of a
     /// failure in it names `what` as the cause.
     pub(super) fn enter<T>(
         &mut self,
@@ -131,7 +133,7 @@ impl Sim {
         let machine = self.machines.get_mut(&id)?;
         self.context.recording.cause = Some((self.context.now, id, Cause::Other(what)));
         let result = step(machine, &mut self.context);
-        self.hear();
+        self.deliver_outcomes();
         self.context.recording.cause = None;
         Some(result)
     }

@@ -44,11 +44,13 @@ pub(super) enum NodeEvent {
 }
 
 impl Event {
-    /// The node that handles the event, and the event for the picture of a failure.
+    /// The node that handles the event, and the event for the diagram of a failure.
     pub(super) fn cause(&self) -> Option<(NodeId, Cause)> {
         let (id, what) = match self {
-            Event::Deliver(it) => return Some((it.to, Cause::Message(it.clone()))),
-            Event::Foreign(it) => return Some((it.to, Cause::ForeignMessage(it.clone()))),
+            Event::Deliver(message) => return Some((message.to, Cause::Message(message.clone()))),
+            Event::Foreign(message) => {
+                return Some((message.to, Cause::ForeignMessage(message.clone())));
+            }
             Event::Node(id, _, NodeEvent::Resumed(_)) => (id, "continues a preempted thread"),
             Event::ProcessChecked(id, ..) => (id, "gets a report that its leader has ended"),
             Event::Node(id, _, NodeEvent::Wake) => (id, "wakes a thread"),

@@ -121,11 +121,14 @@ impl Context {
         self.reaches(Reached::MembersChangeDuringRestore, changes);
         match raft.role() {
             Role::Candidate { handed_over, .. } => self.reaches(Reached::HandOver, *handed_over),
-            Role::Follower(it) => {
-                self.reaches(Reached::LeaderRemoved, it.gave_up == Some(GaveUp::Removed));
+            Role::Follower(follower) => {
+                self.reaches(
+                    Reached::LeaderRemoved,
+                    follower.gave_up == Some(GaveUp::Removed),
+                );
                 self.reaches(
                     Reached::LeaderWithoutQuorum,
-                    it.gave_up == Some(GaveUp::NoQuorum),
+                    follower.gave_up == Some(GaveUp::NoQuorum),
                 );
             }
             _ => {}

@@ -40,19 +40,20 @@ mod checks;
 mod client;
 mod clock;
 mod compat;
+mod diagram;
 mod disk;
 mod dispatch;
 mod event;
 mod features;
+mod foreign_node;
 mod goals;
 #[cfg(feature = "lab")]
 pub mod lab;
 pub mod linearizable;
+mod lookahead;
 mod machine;
 mod network;
 mod pairs;
-mod picture;
-mod probes;
 mod recording;
 mod replicated;
 mod requests;
@@ -60,7 +61,6 @@ mod requests;
 mod restore;
 mod service;
 mod snapshot_threads;
-mod stranger;
 mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -119,10 +119,10 @@ struct Context {
     number: u64,
     network: Network,
     checks: Checks,
-    /// The last events, for the picture of a failure.
+    /// The last events, for the diagram of a failure.
     recording: Recording,
     outside: Outside,
-    told: Mailbox,
+    mailbox: Mailbox,
     tickets: u64,
     /// Whether to print every message and every change of leadership.
     trace: bool,
@@ -184,7 +184,7 @@ impl Sim {
                 checks: Checks::default(),
                 recording: Recording::default(),
                 outside: Outside::claim("simulator"),
-                told: Mailbox::default(),
+                mailbox: Mailbox::default(),
                 tickets: 0,
                 trace: std::env::var_os("BIGLOCK_TRACE").is_some(),
                 at_once: 0,
@@ -215,8 +215,8 @@ impl Sim {
 
     /// Adds a machine without starting it. Without members in its settings, it waits to be added to
     /// the cluster.
-    pub fn add_machine(&mut self, settings: Settings, habits: DiskFaults) {
-        let (id, mut disk) = (settings.id, Disk::new(habits));
+    pub fn add_machine(&mut self, settings: Settings, faults: DiskFaults) {
+        let (id, mut disk) = (settings.id, Disk::new(faults));
         // Two kinds of storages, so that each must understand the other one.
         if id.0 % 2 == 0 {
             disk = disk.with_files();
@@ -271,7 +271,7 @@ impl Sim {
         self.context.mix(at.as_nanos());
         self.context.recording.cause = event.cause().map(|(id, cause)| (at, id, cause));
         self.happen(event);
-        self.hear();
+        self.deliver_outcomes();
         self.context.recording.cause = None;
         true
     }
@@ -286,7 +286,7 @@ impl Sim {
 
     /// Starts a machine with the content of its disk.
     pub fn start(&mut self, id: NodeId) {
-        // The first starts are the set-up of a test, which its picture omits.
+        // The first starts are the set-up of a test, which its diagram omits.
         if self.now() > Time::ZERO {
             self.act(format!("server {} starts", id.0));
         }
@@ -305,7 +305,7 @@ impl Sim {
             machine.crash(&mut self.context);
         }
         // A machine that is down cannot report results.
-        for (ticket, _) in self.context.take_told() {
+        for (ticket, _) in self.context.take_outcomes() {
             self.asked.remove(&ticket);
             self.clients.forget(ticket);
         }
@@ -320,8 +320,8 @@ impl Sim {
 
     /// Whether the node runs.
     pub fn is_up(&self, id: NodeId) -> bool {
-        let life = self.machines.get(&id).and_then(|m| m.life.as_ref());
-        life.is_some_and(|life| life.shared.stopped().is_none())
+        let node = self.machines.get(&id).and_then(|m| m.node.as_ref());
+        node.is_some_and(|node| node.shared.stopped().is_none())
     }
 
     /// Sets the maximum drift, in millionths, for clocks of machines that start from now on.
@@ -347,10 +347,10 @@ impl Sim {
         let until = self.context.now + time;
         if !time.is_zero() {
             self.act(format!("the disk of server {} stalls for {time:?}", id.0));
-        } else if self.disk(id).habits().stalled_until > until {
+        } else if self.disk(id).faults().stalled_until > until {
             self.act(format!("the disk of server {} works again", id.0));
         }
-        let former_end = self.disk(id).habits().stalled_until;
+        let former_end = self.disk(id).faults().stalled_until;
         self.disk(id).change(|disk| disk.stalled_until = until);
         if self.context.now < former_end {
             // The accesses that wait for the former end of the stall wait for the new one.
@@ -406,7 +406,7 @@ impl Sim {
         self.context.network.mend_all();
     }
 
-    // ---- looking
+    // ---- queries
 
     /// All machines.
     pub fn ids(&self) -> impl Iterator<Item = NodeId> + use<'_> {
@@ -415,8 +415,8 @@ impl Sim {
 
     /// The rules of a running node.
     pub fn raft(&self, id: NodeId) -> Option<&Raft> {
-        let life = self.machines.get(&id)?.life.as_ref()?;
-        life.shared.stopped().is_none().then_some(&life.shared.raft)
+        let node = self.machines.get(&id)?.node.as_ref()?;
+        node.shared.stopped().is_none().then_some(&node.shared.raft)
     }
 
     /// Whether the node runs and is leader.
@@ -468,31 +468,31 @@ impl Sim {
 
     /// The value of a key in the store of a node.
     pub fn value(&self, id: NodeId, key: &str) -> Option<Bytes> {
-        self.machines[&id].life.as_ref()?.store.get(key)
+        self.machines[&id].node.as_ref()?.store.get(key)
     }
 
     /// How many callers wait at a node.
     pub fn waiting_callers(&self, id: NodeId) -> usize {
-        let life = self.machines.get(&id).and_then(|m| m.life.as_ref());
-        life.map_or(0, |life| life.shared.waiting_callers())
+        let node = self.machines.get(&id).and_then(|m| m.node.as_ref());
+        node.map_or(0, |node| node.shared.waiting_callers())
     }
 
     /// Whether the node is writing.
     pub fn is_writing(&self, id: NodeId) -> bool {
-        let life = self.machines.get(&id).and_then(|m| m.life.as_ref());
-        life.is_some_and(machine::Life::is_writing)
+        let node = self.machines.get(&id).and_then(|m| m.node.as_ref());
+        node.is_some_and(machine::RunningNode::is_writing)
     }
 
     /// Whether the election thread of the node waits for votes.
     pub fn is_campaigning(&self, id: NodeId) -> bool {
-        let life = self.machines.get(&id).and_then(|m| m.life.as_ref());
-        life.is_some_and(machine::Life::is_campaigning)
+        let node = self.machines.get(&id).and_then(|m| m.node.as_ref());
+        node.is_some_and(machine::RunningNode::is_campaigning)
     }
 
     /// Whether the state machine of the node is busy.
     pub fn is_applying(&self, id: NodeId) -> bool {
-        let life = self.machines.get(&id).and_then(|m| m.life.as_ref());
-        life.is_some_and(machine::Life::is_applying)
+        let node = self.machines.get(&id).and_then(|m| m.node.as_ref());
+        node.is_some_and(machine::RunningNode::is_applying)
     }
 
     /// The time on the clock of a node.
@@ -553,17 +553,17 @@ impl Context {
     ) -> (Ticket, Responder<T>) {
         self.tickets += 1;
         let ticket = Ticket(self.tickets);
-        let mut waits = Waits {
-            told: self.told.clone(),
+        let mut waiter = Waiter {
+            mailbox: self.mailbox.clone(),
             ticket: Some(ticket),
         };
-        let tell = Responder::call(move |_, value| waits.hear(outcome(value)));
-        (ticket, tell)
+        let responder = Responder::call(move |_, value| waiter.complete(outcome(value)));
+        (ticket, responder)
     }
 
-    fn take_told(&self) -> Vec<(Ticket, Outcome)> {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::take(&mut *told)
+    fn take_outcomes(&self) -> Vec<(Ticket, Outcome)> {
+        let mut mailbox = self.mailbox.lock().unwrap_or_else(PoisonError::into_inner);
+        std::mem::take(&mut *mailbox)
     }
 
     fn mix(&mut self, value: u64) {
@@ -574,23 +574,23 @@ impl Context {
 }
 
 /// A waiting caller. It notices if the node drops its call.
-struct Waits {
-    told: Mailbox,
+struct Waiter {
+    mailbox: Mailbox,
     ticket: Option<Ticket>,
 }
 
-impl Waits {
-    fn hear(&mut self, outcome: Outcome) {
+impl Waiter {
+    fn complete(&mut self, outcome: Outcome) {
         if let Some(ticket) = self.ticket.take() {
-            let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
-            told.push((ticket, outcome));
+            let mut mailbox = self.mailbox.lock().unwrap_or_else(PoisonError::into_inner);
+            mailbox.push((ticket, outcome));
         }
     }
 }
 
-impl Drop for Waits {
+impl Drop for Waiter {
     fn drop(&mut self) {
-        self.hear(Outcome::Forgotten);
+        self.complete(Outcome::Forgotten);
     }
 }
 

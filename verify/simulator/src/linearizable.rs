@@ -18,7 +18,7 @@
 //!
 //! let violation = check(&history).unwrap_err();
 //! assert_eq!(violation.key, "fruit");
-//! println!("{violation}"); // a picture of the operations, with the reply that no order explains
+//! println!("{violation}"); // a diagram of the operations, with the reply that no order explains
 //! ```
 //!
 //! # How it searches
@@ -56,8 +56,8 @@
 //! its own scenarios under loom and does not check a recorded history. `porcupine` is written in
 //! Go.
 
+mod diagram;
 pub(super) mod model;
-mod picture;
 mod search;
 #[cfg(test)]
 mod tests;
@@ -87,7 +87,7 @@ pub type History = HistoryOf<Command, Reply>;
 /// The order of the calls defines the order of events: an operation that completes before another
 /// one is invoked was over before that one began. So record an invocation before the request is
 /// sent, and a reply after it has arrived. Share the history between threads with a mutex. The
-/// times are only for the picture.
+/// times are only for the diagram.
 #[derive(Clone, Debug)]
 pub struct HistoryOf<C, R> {
     records: Vec<Record<C, R>>,
@@ -279,7 +279,7 @@ pub fn check_within(history: &History, states: u64) -> Result<(), Violation> {
         return Err(Violation {
             key: key.into(),
             why,
-            picture: picture::draw(&shown, culprit),
+            picture: diagram::draw(&shown, culprit),
         });
     }
     Ok(())

@@ -33,10 +33,10 @@ use super::checks::{Awaited, Seen};
 use super::clock::Drifting;
 use super::disk::Disk;
 use super::features::Features;
+use super::foreign_node::ForeignNode;
 use super::goals::Reached;
 use super::pairs::Ingredient;
 use super::snapshot_threads::FileWork;
-use super::stranger::Stranger;
 use super::{Context, Event, NodeEvent, between};
 
 /// A machine of the cluster.
@@ -48,9 +48,9 @@ pub(super) struct Machine {
     clock: Drifting,
     /// How often it was started. Events of an earlier start are ignored.
     pub(super) boot: u64,
-    pub(super) life: Option<Life>,
+    pub(super) node: Option<RunningNode>,
     /// The node that runs here with the folder of another cluster, while the own one is down.
-    pub(super) stranger: Option<Stranger>,
+    pub(super) foreign_node: Option<ForeignNode>,
     /// How long the state machine takes for a job. `None` means no time.
     pub(super) apply_time: Option<Range<Duration>>,
     /// Creates the state machine at each start, if that is not the key-value store.
@@ -58,7 +58,7 @@ pub(super) struct Machine {
 }
 
 /// A running node.
-pub(super) struct Life {
+pub(super) struct RunningNode {
     pub(super) shared: NodeState,
     /// The state machine of the apply thread.
     pub(super) store: KvStore,
@@ -136,8 +136,8 @@ impl Machine {
             features: Features::default(),
             clock: Drifting::new(Time::ZERO, Duration::ZERO, 0),
             boot: 0,
-            life: None,
-            stranger: None,
+            node: None,
+            foreign_node: None,
             apply_time: None,
             service: None,
         }
@@ -145,9 +145,9 @@ impl Machine {
 
     /// Starts the machine and its node.
     pub(super) fn start(&mut self, context: &mut Context, drift: i64) {
-        assert!(self.life.is_none(), "{} runs already", self.id);
+        assert!(self.node.is_none(), "{} runs already", self.id);
         self.boot += 1;
-        self.stranger = None;
+        self.foreign_node = None;
         self.disk.reopen(&mut context.random);
         let offset = Duration::from_millis(context.random.u64(..1_000_000));
         self.clock = Drifting::new(context.now, offset, drift);
@@ -170,7 +170,7 @@ impl Machine {
             self.check_bookmarks(context);
             let log = self.disk.clone();
             machine = state.open(machine, move |index| {
-                let end = log.look(|stored| stored.log.last().index);
+                let end = log.inspect(|stored| stored.log.last().index);
                 assert!(index <= end, "a state on disk gets ahead of its log");
                 Ok(())
             });
@@ -194,7 +194,7 @@ impl Machine {
         context.checks.invariants.restart(self.id);
         context.checks.after_section(&mut seen, &shared, &self.disk);
         context.recording.is_now(&shared);
-        self.life = Some(Life {
+        self.node = Some(RunningNode {
             events: EventFinder::new(&shared.raft),
             shared,
             store,
@@ -224,8 +224,8 @@ impl Machine {
     /// The machine loses power. A write in progress is on the disk as a whole or not at all, and
     /// was not reported.
     pub(super) fn crash(&mut self, context: &mut Context) {
-        if let Some(life) = self.life.take()
-            && let Some(writing) = life.writing
+        if let Some(node) = self.node.take()
+            && let Some(writing) = node.writing
             && context.random.bool()
             && self.disk.check_room(&writing.write.batch).is_ok()
         {
@@ -236,7 +236,7 @@ impl Machine {
 
     /// Shuts the node down. Its callers get a result.
     pub(super) fn shut_down(&mut self, context: &mut Context) {
-        if self.life.is_none() {
+        if self.node.is_none() {
             return;
         }
         let work = self.section(context, |shared, _| {
@@ -245,12 +245,12 @@ impl Machine {
         });
         self.carry_out(context, Thread::Caller, work);
         self.resume_all(context);
-        let waiting = |life: &Life| life.shared.waiting_callers() + life.callers.len();
-        let waiting = self.life.as_ref().map_or(0, waiting);
+        let waiting = |node: &RunningNode| node.shared.waiting_callers() + node.callers.len();
+        let waiting = self.node.as_ref().map_or(0, waiting);
         assert_eq!(waiting, 0, "{} is shut down, and callers wait", self.id);
         // A write in progress ends before the storage is closed.
-        if let Some(life) = self.life.take()
-            && let Some(mut writing) = life.writing
+        if let Some(node) = self.node.take()
+            && let Some(mut writing) = node.writing
         {
             let batch = writing.write.batch;
             let _ = writing.storage.write(&context.outside, batch);
@@ -263,7 +263,7 @@ impl Machine {
         context: &mut Context,
         body: impl FnOnce(&mut NodeState, Time) -> T,
     ) -> Option<T> {
-        self.life.as_ref()?;
+        self.node.as_ref()?;
         let (result, work) = self.section(context, |shared, now| {
             let result = body(shared, now);
             (result, shared.take_work())
@@ -275,14 +275,14 @@ impl Machine {
 
     /// A message arrives.
     pub(super) fn receive(&mut self, context: &mut Context, message: Message) {
-        let Some(life) = &mut self.life else {
+        let Some(node) = &mut self.node else {
             return;
         };
-        life.callers
-            .heard
+        node.callers
+            .last_contact
             .insert(message.from, self.clock.at(context.now));
-        if life.inbox.len() < INBOX {
-            life.inbox.push_back(message);
+        if node.inbox.len() < INBOX {
+            node.inbox.push_back(message);
         }
         self.read_inbox(context);
         self.settle(context);
@@ -291,15 +291,15 @@ impl Machine {
     /// The receiver thread handles the messages until it must wait for the disk.
     fn read_inbox(&mut self, context: &mut Context) {
         while !self.is_blocked(Thread::Receiver)
-            && let Some(message) = self.life.as_mut().and_then(|l| l.inbox.pop_front())
+            && let Some(message) = self.node.as_mut().and_then(|l| l.inbox.pop_front())
         {
             let mut together = vec![message];
             while self.features.receives_together
                 && has_entries(&together[0])
-                && let Some(life) = &mut self.life
-                && life.inbox.front().is_some_and(has_entries)
+                && let Some(node) = &mut self.node
+                && node.inbox.front().is_some_and(has_entries)
             {
-                together.extend(life.inbox.pop_front());
+                together.extend(node.inbox.pop_front());
             }
             let work = self.section(context, |shared, now| {
                 for message in together {
@@ -313,24 +313,24 @@ impl Machine {
 
     /// A timer has fired. It may be outdated.
     pub(super) fn wake(&mut self, context: &mut Context) {
-        if let Some(life) = &mut self.life
-            && life.armed <= context.now
+        if let Some(node) = &mut self.node
+            && node.armed <= context.now
         {
-            life.armed = Time::NEVER;
+            node.armed = Time::NEVER;
             self.settle(context);
         }
     }
 
     /// The write ends, unless the disk is stalled.
     pub(super) fn written(&mut self, context: &mut Context) {
-        let stalled = self.disk.habits().stalled_until;
+        let stalled = self.disk.faults().stalled_until;
         if context.now < stalled {
             return context.at(stalled, Event::Node(self.id, self.boot, NodeEvent::Written));
         }
-        let Some(life) = &mut self.life else {
+        let Some(node) = &mut self.node else {
             return;
         };
-        let Some(writing) = life.writing.take() else {
+        let Some(writing) = node.writing.take() else {
             return;
         };
         let thread = writing.thread;
@@ -344,12 +344,12 @@ impl Machine {
         if thread == Thread::Transfer {
             self.go_on_with_files(context);
         }
-        if let Some(life) = &mut self.life {
-            life.woken.election |= thread == Thread::Election;
-            life.woken.leader |= thread == Thread::Leader;
-            life.woken.disk |= thread == Thread::Disk;
-            life.woken.apply |= thread == Thread::Apply;
-            life.woken.snapshot |= thread == Thread::Snapshot;
+        if let Some(node) = &mut self.node {
+            node.woken.election |= thread == Thread::Election;
+            node.woken.leader |= thread == Thread::Leader;
+            node.woken.disk |= thread == Thread::Disk;
+            node.woken.apply |= thread == Thread::Apply;
+            node.woken.snapshot |= thread == Thread::Snapshot;
         }
         self.settle(context);
     }
@@ -377,7 +377,7 @@ impl Machine {
 
     /// The state machine has finished its job.
     pub(super) fn applied(&mut self, context: &mut Context) {
-        if let Some((applier, job)) = self.life.as_mut().and_then(|life| life.job.take()) {
+        if let Some((applier, job)) = self.node.as_mut().and_then(|node| node.job.take()) {
             self.finish_job(context, Thread::Apply, applier, job);
             self.continues(context, Thread::Apply);
         }
@@ -410,41 +410,41 @@ impl Machine {
         context: &mut Context,
         body: impl FnOnce(&mut NodeState, Time) -> T,
     ) -> T {
-        let life = self.life.as_mut().expect("a node that runs");
-        let before = life.shared.digest();
-        let awaited = Awaited::of(&life.shared);
-        let (end, commit) = (life.shared.raft.log().last(), life.shared.raft.commit());
-        let was_paused = life.shared.raft.pauses_snapshots();
-        let result = body(&mut life.shared, self.clock.at(context.now));
+        let node = self.node.as_mut().expect("a node that runs");
+        let before = node.shared.digest();
+        let awaited = Awaited::of(&node.shared);
+        let (end, commit) = (node.shared.raft.log().last(), node.shared.raft.commit());
+        let was_paused = node.shared.raft.pauses_snapshots();
+        let result = body(&mut node.shared, self.clock.at(context.now));
         context
             .recording
-            .section(context.now, &mut life.events, &life.shared);
+            .section(context.now, &mut node.events, &node.shared);
         // Includes the checks that a release build omits.
-        let checked = life.shared.check(&before);
-        if let Err(why) = checked.and_then(|()| life.shared.raft.check_invariants()) {
+        let checked = node.shared.check(&before);
+        if let Err(why) = checked.and_then(|()| node.shared.raft.check_invariants()) {
             panic!("{}: {why}", self.id);
         }
-        let after = life.shared.digest();
+        let after = node.shared.digest();
         let woken = |who| NodeState::concerns(who, &before, &after);
-        awaited.check_wake_ups(&life.shared, woken);
-        context.note_state(&life.shared, end, commit);
-        let abandons = !was_paused && life.shared.raft.pauses_snapshots();
+        awaited.check_wake_ups(&node.shared, woken);
+        context.note_state(&node.shared, end, commit);
+        let abandons = !was_paused && node.shared.raft.pauses_snapshots();
         context.note(Ingredient::FullDisk, abandons);
-        if context.occurrences.is_some() && (life.is_writing() || life.files.is_busy()) {
-            let habits = self.disk.habits();
-            context.note(Ingredient::HungDisk, context.now < habits.stalled_until);
-            let is_slow = life.is_writing() && habits.latency.start >= SLOW;
+        if context.occurrences.is_some() && (node.is_writing() || node.files.is_busy()) {
+            let faults = self.disk.faults();
+            context.note(Ingredient::HungDisk, context.now < faults.stalled_until);
+            let is_slow = node.is_writing() && faults.latency.start >= SLOW;
             context.note(Ingredient::SlowDisks, is_slow);
         }
-        life.woken.election |= woken(WaiterKind::Election);
-        life.woken.leader |= woken(WaiterKind::Leader);
-        life.woken.disk |= woken(WaiterKind::Disk);
-        life.woken.apply |= woken(WaiterKind::Apply);
-        life.woken.snapshot |= woken(WaiterKind::Snapshot);
-        life.woken.transfer |= woken(WaiterKind::Transfer);
+        node.woken.election |= woken(WaiterKind::Election);
+        node.woken.leader |= woken(WaiterKind::Leader);
+        node.woken.disk |= woken(WaiterKind::Disk);
+        node.woken.apply |= woken(WaiterKind::Apply);
+        node.woken.snapshot |= woken(WaiterKind::Snapshot);
+        node.woken.transfer |= woken(WaiterKind::Transfer);
         context
             .checks
-            .after_section(&mut life.seen, &life.shared, &self.disk);
+            .after_section(&mut node.seen, &node.shared, &self.disk);
         result
     }
 
@@ -465,15 +465,15 @@ impl Machine {
             context.at(answered, Event::ProcessChecked(self.id, self.boot, check));
         }
         context.checks.warns(&self.settings, &work.mismatches);
-        let life = self.life.as_mut().expect("a node that runs");
-        if let Some(members) = work.members.filter(|new| new.0 > life.members.0) {
-            life.members = members;
+        let node = self.node.as_mut().expect("a node that runs");
+        if let Some(members) = work.members.filter(|new| new.0 > node.members.0) {
+            node.members = members;
         }
         if !work.told.is_empty() {
             Completion::tell_all(work.told, &context.outside);
             let now = self.clock.at(context.now);
-            let callers = &mut life.callers;
-            for step in callers.check_results(context, &life.shared, &self.disk, now) {
+            let callers = &mut node.callers;
+            for step in callers.check_results(context, &node.shared, &self.disk, now) {
                 let at = context.now + between(&mut context.random, &LAG);
                 context.at(
                     at,
@@ -490,28 +490,28 @@ impl Machine {
                     write,
                     job,
                 };
-                let habits = self.disk.habits();
-                if habits.instant {
+                let faults = self.disk.faults();
+                if faults.instant {
                     return self.finish_write(context, writing);
                 }
-                let ends = context.now + between(&mut context.random, &habits.latency);
+                let ends = context.now + between(&mut context.random, &faults.latency);
                 context.at(ends, Event::Node(self.id, self.boot, NodeEvent::Written));
-                life.writing = Some(writing);
+                node.writing = Some(writing);
             }
             (None, Some((applier, job))) => {
-                context.begins_job(self.id, &mut life.seen, &self.disk, &job);
+                context.begins_job(self.id, &mut node.seen, &self.disk, &job);
                 self.finish_job(context, thread, applier, job);
             }
         }
     }
 
     pub(super) fn send(&mut self, context: &mut Context, message: Message) {
-        let life = self.life.as_mut().expect("a node that runs");
-        let event = life.events.answer(&message);
+        let node = self.node.as_mut().expect("a node that runs");
+        let event = node.events.answer(&message);
         let refuses = matches!(event, Some(biglock::node::Event::Refuses(..)));
         context.reaches(Reached::RefusedVote, refuses);
         context.recording.sends(context.now, &message, event);
-        let stored = self.disk.look(|stored| stored.hard_state.term);
+        let stored = self.disk.inspect(|stored| stored.hard_state.term);
         context.send(self.features.transmit(&self.settings, message), stored);
     }
 
@@ -530,9 +530,12 @@ impl Machine {
 
     /// Whether the thread waits for the disk or for a processor.
     pub(super) fn is_blocked(&self, thread: Thread) -> bool {
-        self.life.as_ref().is_some_and(|life| {
-            let writes = life.writing.as_ref().is_some_and(|it| it.thread == thread);
-            writes || life.preempted.contains(thread)
+        self.node.as_ref().is_some_and(|node| {
+            let writes = node
+                .writing
+                .as_ref()
+                .is_some_and(|write| write.thread == thread);
+            writes || node.preempted.contains(thread)
         })
     }
 
@@ -542,7 +545,7 @@ impl Machine {
     }
 }
 
-impl Life {
+impl RunningNode {
     /// Whether the election thread has something to do: the conditions of
     /// `NodeThreads::election_turn`.
     fn has_an_election_turn(&self, now: Time) -> bool {

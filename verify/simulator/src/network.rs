@@ -186,7 +186,8 @@ impl Network {
             return Vec::new();
         }
         let narrow = self.narrow.get_mut(&link);
-        let Some(now) = narrow.map_or(Some(now), |it| it.enqueue(now, size(body) as u64)) else {
+        let Some(now) = narrow.map_or(Some(now), |link| link.enqueue(now, size(body) as u64))
+        else {
             return Vec::new();
         };
         let weather = self.local_weather.get(&link).unwrap_or(&self.weather);

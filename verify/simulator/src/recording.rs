@@ -1,9 +1,9 @@
-//! The last events of each server and the last actions of the test, for the [picture] of a failure.
+//! The last events of each server and the last actions of the test, for the [diagram] of a failure.
 //!
 //! The suite records all the time and draws only after a failure, so recording must be cheap.
 //! Routine events, such as heartbeats, replace their predecessors.
 //!
-//! [picture]: super::picture
+//! [diagram]: super::diagram
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -40,9 +40,13 @@ pub(super) enum Cause {
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Cause::Message(it) => write!(f, "receives from {}: {it}", it.from.0),
-            Cause::ForeignMessage(it) => {
-                write!(f, "receives from {} of another cluster: {it}", it.from.0)
+            Cause::Message(message) => write!(f, "receives from {}: {message}", message.from.0),
+            Cause::ForeignMessage(message) => {
+                write!(
+                    f,
+                    "receives from {} of another cluster: {message}",
+                    message.from.0
+                )
             }
             Cause::Other(what) => f.write_str(what),
         }

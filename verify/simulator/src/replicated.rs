@@ -52,14 +52,15 @@ impl Configurations {
     pub(super) fn ever_lacked(&self, id: NodeId) -> bool {
         self.registries
             .values()
-            .any(|it| !it.folders.contains_key(&id))
+            .any(|registry| !registry.folders.contains_key(&id))
     }
 
     /// Checks the members of a node, also if their entry is only on its disk.
     pub(super) fn check_members(&self, raft: &Raft) {
         let committed = as_of(&self.members, raft.commit());
         assert!(
-            raft.members_since() > raft.commit() || committed.is_none_or(|it| it == raft.members()),
+            raft.members_since() > raft.commit()
+                || committed.is_none_or(|members| members == raft.members()),
             "{} uses other members than its committed entries name",
             raft.id()
         );
@@ -73,13 +74,18 @@ impl Configurations {
             commit,
             as_of(&self.registries, commit),
         ));
-        disk.look(|stored| {
+        disk.inspect(|stored| {
             if let Some(identity) = stored.identity.as_ref().filter(|_| raft.is_durable()) {
-                let (since, copy) = identity.registry.as_ref().map(|(at, it)| (*at, it)).unzip();
+                let (since, copy) = identity
+                    .registry
+                    .as_ref()
+                    .map(|(at, copy)| (*at, copy))
+                    .unzip();
                 let right = as_of(&self.registries, commit.max(since.unwrap_or(0)));
                 // A node binds its folder when a registry has it, or a leader names a cluster. The
                 // leader may be gone when the snapshot of an unregistered node becomes durable.
-                let is_own = |it: &Registry| it.folders.get(&id) == Some(&Some(identity.folder));
+                let is_own =
+                    |registry: &Registry| registry.folders.get(&id) == Some(&Some(identity.folder));
                 let is_unbound = copy.is_none() && !right.is_some_and(is_own);
                 assert!(
                     copy == right || is_unbound,
@@ -108,7 +114,8 @@ impl SessionModel {
         let (Payload::Session(request), Reply::Session(reply)) = (&entry.payload, reply) else {
             return;
         };
-        self.0.retain(|_, it| entry.time <= it.used + it.timeout);
+        self.0
+            .retain(|_, open| entry.time <= open.used + open.timeout);
         let is_right = match **request {
             SessionRequest::Open { patience } => {
                 let new = self.0.entry(index).or_default();

@@ -20,8 +20,10 @@ impl Sim {
         command: impl Into<Bytes>,
     ) -> Result<Ticket, Option<ProposeError>> {
         let payload = Payload::Command(command.into());
-        let (ticket, tell) = self.context.ticket(Outcome::Decided);
-        let result = self.call(id, |shared, now| shared.propose(now, [(payload, tell)]).1);
+        let (ticket, responder) = self.context.ticket(Outcome::Decided);
+        let result = self.call(id, |shared, now| {
+            shared.propose(now, [(payload, responder)]).1
+        });
         self.settled(ticket, result)
     }
 
@@ -37,14 +39,14 @@ impl Sim {
     /// # Errors
     /// If the node refuses it or does not run.
     pub fn read(&mut self, id: NodeId, key: &str) -> Result<Ticket, Option<ReadError>> {
-        let store = self.machines[&id].life.as_ref().map(|l| l.store.clone());
+        let store = self.machines[&id].node.as_ref().map(|l| l.store.clone());
         let store = store.ok_or(None)?;
         let key = key.to_owned();
-        let (ticket, tell) = self.context.ticket(move |served: Served| {
+        let (ticket, responder) = self.context.ticket(move |served: Served| {
             let value = store.get(&key);
             Outcome::Served(served, value)
         });
-        let result = self.call(id, |shared, now| shared.read(now, tell));
+        let result = self.call(id, |shared, now| shared.read(now, responder));
         self.settled(ticket, result)
     }
 
@@ -56,8 +58,8 @@ impl Sim {
         &mut self,
         id: NodeId,
     ) -> Result<(Ticket, Term), Option<ConfirmError>> {
-        let (ticket, tell) = self.context.ticket(|served| Outcome::Served(served, None));
-        let result = self.call(id, |shared, now| shared.confirm_leadership(now, tell));
+        let (ticket, responder) = self.context.ticket(|served| Outcome::Served(served, None));
+        let result = self.call(id, |shared, now| shared.confirm_leadership(now, responder));
         let term = result.ok_or(None)?.map_err(Some)?;
         Ok((self.settled(ticket, Some(Ok(())))?, term))
     }
@@ -71,8 +73,10 @@ impl Sim {
         id: NodeId,
         change: &Change,
     ) -> Result<Ticket, Option<ChangeRefused>> {
-        let (ticket, tell) = self.context.ticket(Outcome::Decided);
-        let result = self.call(id, |shared, now| shared.change_members(now, change, tell));
+        let (ticket, responder) = self.context.ticket(Outcome::Decided);
+        let result = self.call(id, |shared, now| {
+            shared.change_members(now, change, responder)
+        });
         self.settled(ticket, result)
     }
 
@@ -100,8 +104,8 @@ impl Sim {
 
     /// Requests a snapshot at a node. `None` if the node does not run.
     pub fn snapshot(&mut self, id: NodeId) -> Option<Ticket> {
-        let (ticket, tell) = self.context.ticket(Outcome::Snapshot);
-        let result = self.call(id, |shared, _| shared.want_snapshot(tell))?;
+        let (ticket, responder) = self.context.ticket(Outcome::Snapshot);
+        let result = self.call(id, |shared, _| shared.want_snapshot(responder))?;
         result.is_ok().then_some(ticket)
     }
 

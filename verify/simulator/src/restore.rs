@@ -32,7 +32,7 @@ impl Sim {
         let restored = backup::restore_with(bytes, &mut Folder(disk.clone()), first, &options);
         restored.expect("without faults, a backup is restored");
 
-        let stored = disk.look(Stored::clone);
+        let stored = disk.inspect(Stored::clone);
         let mut start = stored.snapshot.expect("a restore writes a snapshot");
         if let Some(files) = disk.files() {
             start.data = files.data(start.last).expect("the snapshot has a file");
@@ -51,7 +51,7 @@ impl Sim {
             machine.settings.members = Members::voting((id == first).then_some(id));
         }
         let context = &mut self.context;
-        let registry = stored.identity.and_then(|it| it.registry);
+        let registry = stored.identity.and_then(|identity| identity.registry);
         context.checks = context.checks.after_restore(start, registry);
         // Requests may still arrive. A reply would belong to the history that has ended.
         (context.planned).retain(|_, event| !matches!(event, Event::Answer(..)));
@@ -80,7 +80,7 @@ impl Storage for Folder {
     }
 
     fn identity(&mut self, _: &Outside) -> Result<Option<Identity>, StorageError> {
-        Ok(self.0.look(|stored| stored.identity.clone()))
+        Ok(self.0.inspect(|stored| stored.identity.clone()))
     }
 
     fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {

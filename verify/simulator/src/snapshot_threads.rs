@@ -79,27 +79,27 @@ impl Machine {
     /// A turn of the snapshot thread: see `NodeThreads::snapshot_turn`.
     pub(super) fn snapshot_turn(&mut self, context: &mut Context) -> bool {
         let busy = self.is_blocked(Thread::Snapshot);
-        let life = self.life.as_mut().expect("a node that runs");
-        if busy || life.files.saving.is_some() {
+        let node = self.node.as_mut().expect("a node that runs");
+        if busy || node.files.saving.is_some() {
             return false;
         }
-        life.woken.snapshot = false;
-        if !life.shared.has_frozen() {
+        node.woken.snapshot = false;
+        if !node.shared.has_frozen() {
             return false;
         }
         let frozen = self.section(context, |shared, _| shared.take_frozen());
-        let life = self.life.as_mut().expect("a node that runs");
-        life.files.saving = frozen;
+        let node = self.node.as_mut().expect("a node that runs");
+        node.files.saving = frozen;
         self.later(context, NodeEvent::Saved);
         true
     }
 
     /// The snapshot thread has written the state.
     pub(super) fn saved(&mut self, context: &mut Context) {
-        let Some(life) = &mut self.life else {
+        let Some(node) = &mut self.node else {
             return;
         };
-        let (Some(mut frozen), Some(files)) = (life.files.saving.take(), self.disk.files()) else {
+        let (Some(mut frozen), Some(files)) = (node.files.saving.take(), self.disk.files()) else {
             return;
         };
         let head = frozen.head.clone();
@@ -123,53 +123,53 @@ impl Machine {
     /// A turn of the transfer thread: see `NodeThreads::transfer_turn`.
     pub(super) fn transfer_turn(&mut self, context: &mut Context) -> bool {
         let busy = self.is_blocked(Thread::Transfer);
-        let life = self.life.as_mut().expect("a node that runs");
-        if busy || !life.files.transfers.is_empty() {
+        let node = self.node.as_mut().expect("a node that runs");
+        if busy || !node.files.transfers.is_empty() {
             return false;
         }
-        life.woken.transfer = false;
-        if !life.shared.has_pieces() {
+        node.woken.transfer = false;
+        if !node.shared.has_pieces() {
             return false;
         }
-        let pieces = self.section(context, |shared, _| shared.take_pieces());
+        let chunks = self.section(context, |shared, _| shared.take_pieces());
         let Pieces {
             to_send,
             to_store,
             to_read,
             sending,
-        } = pieces;
+        } = chunks;
         let all = to_send.into_iter().map(Transfer::Send);
         let all = all.chain(to_read.into_iter().map(Transfer::Read));
         let all = all.chain(to_store.into_iter().map(Transfer::Store));
-        let life = self.life.as_mut().expect("a node that runs");
-        life.files.open.retain(|last, _| sending.contains(last));
-        life.files.transfers = all.collect();
+        let node = self.node.as_mut().expect("a node that runs");
+        node.files.open.retain(|last, _| sending.contains(last));
+        node.files.transfers = all.collect();
         self.go_on_with_files(context);
         true
     }
 
-    /// The transfer thread has read or written the next piece.
+    /// The transfer thread has read or written the next chunk.
     pub(super) fn transferred(&mut self, context: &mut Context) {
         let now = self.clock(context.now);
-        let Some(life) = &mut self.life else {
+        let Some(node) = &mut self.node else {
             return;
         };
-        let (Some(next), Some(files)) = (life.files.transfers.pop_front(), self.disk.files())
+        let (Some(next), Some(files)) = (node.files.transfers.pop_front(), self.disk.files())
         else {
             return;
         };
         match next {
-            Transfer::Send(piece) => {
-                let last = piece.last;
-                life.shared.finish_chunks(now, 1);
+            Transfer::Send(chunk) => {
+                let last = chunk.last;
+                node.shared.finish_chunks(now, 1);
                 let is_damaged = files.is_damaged(last);
                 context.note(Ingredient::DamagedData, is_damaged);
                 if is_damaged {
                     // Damage hits open files, too.
-                    life.files.open.remove(&last);
+                    node.files.open.remove(&last);
                 }
-                let open = life.files.open.entry(last).or_default();
-                match open.fill_message(files, piece) {
+                let open = node.files.open.entry(last).or_default();
+                match open.fill_message(files, chunk) {
                     Ok(message) => self.send(context, message),
                     Err(error) => self.report(context, Thread::Transfer, move |shared, now| {
                         shared.chunk_unreadable(now, last, error);
@@ -200,8 +200,8 @@ impl Machine {
                 if written.is_err() {
                     context.reaches(Reached::NoRoomToReceive, !self.disk.has_failed());
                     // The next chunks would follow a gap.
-                    let life = self.life.as_mut().expect("a node that runs");
-                    life.files.transfers.clear();
+                    let node = self.node.as_mut().expect("a node that runs");
+                    node.files.transfers.clear();
                 }
                 self.report(context, Thread::Transfer, move |shared, now| {
                     shared.finish_piece(now, &so_far, bytes.len(), written);
@@ -217,11 +217,11 @@ impl Machine {
         if self.is_blocked(Thread::Transfer) {
             return;
         }
-        let Some(life) = &mut self.life else {
+        let Some(node) = &mut self.node else {
             return;
         };
-        if life.files.transfers.is_empty() {
-            life.woken.transfer = true
+        if node.files.transfers.is_empty() {
+            node.woken.transfer = true
         } else {
             self.later(context, NodeEvent::Transferred)
         }
@@ -229,13 +229,13 @@ impl Machine {
 
     /// The name of a thread for snapshots that sleeps although it has something to do.
     pub(super) fn sleeping_file_thread(&self) -> Option<&'static str> {
-        let life = self.life.as_ref()?;
+        let node = self.node.as_ref()?;
         let idle = |thread| !self.is_blocked(thread);
-        if idle(Thread::Snapshot) && life.files.saving.is_none() && life.shared.has_frozen() {
+        if idle(Thread::Snapshot) && node.files.saving.is_none() && node.shared.has_frozen() {
             return Some("snapshot");
         }
-        let done = life.files.transfers.is_empty();
-        (idle(Thread::Transfer) && done && life.shared.has_pieces()).then_some("transfer")
+        let done = node.files.transfers.is_empty();
+        (idle(Thread::Transfer) && done && node.shared.has_pieces()).then_some("transfer")
     }
 
     fn later(&self, context: &mut Context, event: NodeEvent) {
@@ -244,7 +244,7 @@ impl Machine {
             .file_time
             .clone()
             .unwrap_or_else(|| self.apply_time());
-        let begins = context.now.max(self.disk.habits().stalled_until);
+        let begins = context.now.max(self.disk.faults().stalled_until);
         let ends = begins + between(&mut context.random, &time);
         context.at(ends, Event::Node(self.id, self.boot, event));
     }

@@ -57,7 +57,11 @@ pub(super) fn explain(
     }
     if (step.node.role, role) == (RoleKind::Candidate, RoleKind::Follower)
         && !step.cluster.elections.contains_key(&term)
-        && step.cluster.named.values().any(|it| !it.contains(&id))
+        && step
+            .cluster
+            .named
+            .values()
+            .any(|voters| !voters.contains(&id))
     {
         // The voters may have answered that the candidate was removed.
         step.step_down();

@@ -114,20 +114,25 @@ impl Cluster {
     }
 
     /// There are nodes without any record.
+    pub fn assume_untraced_nodes(&mut self) {
+        self.untraced_nodes = true;
+    }
+
+    #[doc(hidden)]
     pub fn has_strangers(&mut self) {
-        self.strangers = true;
+        self.assume_untraced_nodes();
     }
 
     /// Whether the check may assume steps of this node in this term.
     pub(super) fn may_assume(&self, id: NodeId, term: Term) -> bool {
         let silent = self.silent.get(&id).is_some_and(|gaps| within(gaps, term));
-        self.assuming && (silent || self.strangers && !self.nodes.contains_key(&id))
+        self.assuming && (silent || self.untraced_nodes && !self.nodes.contains_key(&id))
     }
 
     /// Whether the check may assume steps of any node in this term.
     pub(super) fn may_assume_some(&self, term: Term) -> bool {
         let silent = self.silent.values().any(|gaps| within(gaps, term));
-        self.assuming && (silent || self.strangers)
+        self.assuming && (silent || self.untraced_nodes)
     }
 }
 

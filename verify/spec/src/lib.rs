@@ -185,7 +185,7 @@ pub struct Cluster {
     /// The members that a node has had in a term, and whether each has been a voter.
     known_members: BTreeMap<(Term, NodeId), BTreeMap<NodeId, bool>>,
     /// Whether there are nodes without any record. The check may assume any step of them.
-    strangers: bool,
+    untraced_nodes: bool,
     /// Whether the check may assume steps at the moment.
     assuming: bool,
 }
@@ -253,7 +253,7 @@ impl Cluster {
         };
         node.record_first_voters();
         node.check_voters(id, now)?;
-        self.tell(id, &node)?;
+        self.publish(id, &node)?;
         if let Some((_, until @ None)) = self.silent.get_mut(&id).and_then(|gaps| gaps.last_mut()) {
             *until = Some(node.term);
         }
@@ -347,7 +347,7 @@ impl Cluster {
 
     /// Adds the durable state of a node to the ghosts (`Persist`), because messages may now contain
     /// it.
-    fn tell(&mut self, id: NodeId, node: &Node) -> Result<(), Refused> {
+    fn publish(&mut self, id: NodeId, node: &Node) -> Result<(), Refused> {
         let (term, vote) = node.durable;
         self.terms.insert(term);
         if (term, vote) != (node.term, node.vote) {

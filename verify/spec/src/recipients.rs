@@ -24,7 +24,10 @@ impl Cluster {
         let Some(members) = known.filter(|_| term > Term(0)) else {
             return Ok(());
         };
-        let leader = self.elections.get(&term).and_then(|it| it.leader);
+        let leader = self
+            .elections
+            .get(&term)
+            .and_then(|election| election.leader);
         let (may_receive, rule) = match message.body.request() {
             _ if to == from => (false, "no node sends to itself"),
             Body::PreVote { .. } | Body::RequestVote { .. } => (

@@ -35,7 +35,7 @@ impl Cluster {
 struct Before {
     term: Term,
     node: NodeId,
-    told: bool,
+    had_term: bool,
     request: Option<Position>,
     vote: Option<NodeId>,
     election: Option<Election>,
@@ -56,7 +56,7 @@ impl Before {
         Before {
             term,
             node,
-            told: cluster.terms.contains(&term),
+            had_term: cluster.terms.contains(&term),
             request: cluster.requests.get(&(term, node)).copied(),
             vote: cluster.votes.get(&(term, node)).copied(),
             election: cluster.elections.get(&term).cloned(),
@@ -76,7 +76,7 @@ impl Before {
 
     fn restore(self, cluster: &mut Cluster) {
         let (term, place) = (self.term, (self.term, self.node));
-        if !self.told {
+        if !self.had_term {
             cluster.terms.remove(&term);
         }
         put_back(&mut cluster.requests, place, self.request);

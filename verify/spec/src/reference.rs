@@ -113,7 +113,9 @@ impl Reference {
     /// applied. `None` if some of them are not known.
     fn snapshot_at<M: StateMachine>(&self, index: u64, new: M) -> Option<Snapshot> {
         let earlier = self.snapshots.range(..=index).next_back();
-        let earlier = earlier.map(|(_, it)| it).or(self.start.as_ref());
+        let earlier = earlier
+            .map(|(_, snapshot)| snapshot)
+            .or(self.start.as_ref());
         let first = earlier.map_or(1, |earlier| earlier.last.index + 1);
         if first > index {
             return earlier.cloned();

@@ -79,7 +79,7 @@ impl Step<'_> {
         let (id, term, last) = (self.id, self.node.term, log.last());
         let differs = log.differs_at(&self.node.log);
         let same = last == self.node.log.last() && differs > last.index;
-        let leader = self.leader_heard().map_or_else(
+        let leader = self.current_leader().map_or_else(
             || {
                 if same {
                     self.lacks(format!(
@@ -138,7 +138,7 @@ impl Step<'_> {
 
     /// The leader of this term. `None` if there is none, `Some(None)` if it has no records and is
     /// not known.
-    fn leader_heard(&mut self) -> Option<Option<NodeId>> {
+    fn current_leader(&mut self) -> Option<Option<NodeId>> {
         let term = self.node.term;
         if let Some(election) = self.cluster.elections.get(&term) {
             return Some(election.leader);
@@ -225,7 +225,7 @@ impl Step<'_> {
         if node.durable != old || node.log_durable > old_log {
             self.done.push(Action::Persist);
         }
-        self.cluster.tell(self.id, &self.node)
+        self.cluster.publish(self.id, &self.node)
     }
 
     /// Figure 2, leaders: "If there exists an N such that N > commitIndex, a majority of
@@ -277,14 +277,14 @@ impl Step<'_> {
     /// index of last new entry)": only as far as the log is known to equal the leader's.
     pub(super) fn learn_commit(&mut self, index: u64) -> Result<(), Refused> {
         let term = self.node.term;
-        let Some(leader) = self.leader_heard() else {
+        let Some(leader) = self.current_leader() else {
             return self.lacks(format!(
                 "commits entry {index} in {term}, which has no leader (5.3)"
             ));
         };
         let may_assume = self.may_assume_leader(leader);
-        let told = |election: &Election| election.commit >= index;
-        if self.earlier(&self.node.log, index).any(told) {
+        let has_committed = |election: &Election| election.commit >= index;
+        if self.earlier(&self.node.log, index).any(has_committed) {
             return self.learned(index);
         }
         let election = &self.cluster.elections[&term];

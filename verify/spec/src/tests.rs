@@ -1,7 +1,8 @@
 use std::path::Path;
 
-use biglock::raft::{Chunk, SnapshotHead};
-use biglock::{HardState, Members};
+use biglock::node::Record;
+use biglock::raft::{AppendResult, Body, Chunk, SnapshotHead, VoteResult};
+use biglock::{HardState, Members, Message};
 
 use super::*;
 
@@ -73,9 +74,12 @@ impl Three {
             .unwrap_or_else(|why| panic!("{why}"))
     }
 
-    fn refused(&mut self, id: u64, says: &str, change: impl FnOnce(&mut TracedState)) {
-        let why = self.try_step(id, &[], change).expect_err(says).to_string();
-        assert!(why.contains(says), "{says:?} is not in {why}");
+    fn refused(&mut self, id: u64, expected: &str, change: impl FnOnce(&mut TracedState)) {
+        let why = self
+            .try_step(id, &[], change)
+            .expect_err(expected)
+            .to_string();
+        assert!(why.contains(expected), "{expected:?} is not in {why}");
     }
 
     /// Node 1 is a candidate in term 1, and node 2 votes for it. Both votes are durable.
@@ -317,9 +321,9 @@ fn send(cluster: &Cluster, message: &Message) -> Result<(), Refused> {
 }
 
 /// Expects that node `from` must not send this to node 1 in `term`.
-fn unsendable(cluster: &Cluster, (from, term): (u64, u64), body: Body, says: &str) {
-    let why = send(cluster, &message(from, 1, term, body)).expect_err(says);
-    assert!(why.why.contains(says), "{says:?} is not in {why}");
+fn unsendable(cluster: &Cluster, (from, term): (u64, u64), body: Body, expected: &str) {
+    let why = send(cluster, &message(from, 1, term, body)).expect_err(expected);
+    assert!(why.why.contains(expected), "{expected:?} is not in {why}");
 }
 
 #[test]
@@ -339,14 +343,14 @@ fn a_message_contains_only_what_is_durable() {
     let early = three.cluster.send(&message(2, 1, 1, asks()), Term(0));
     let why = early.expect_err("the term is not durable").why;
     assert!(why.contains("durable before it is sent"), "{why}");
-    let says = "without a durable vote for itself";
-    unsendable(&three.cluster, (2, 1), asks(), says);
+    let expected = "without a durable vote for itself";
+    unsendable(&three.cluster, (2, 1), asks(), expected);
     three.step(2, &[], |now| now.hard_state_durable = true);
     let request = message(2, 1, 1, asks());
     send(&three.cluster, &request).expect("it is a candidate");
     three.step(3, &[], vote(1, None));
     unsendable(&three.cluster, (3, 1), grants(), "that is not durable");
-    unsendable(&three.cluster, (3, 1), asks(), says);
+    unsendable(&three.cluster, (3, 1), asks(), expected);
     three.step(1, &[], vote(1, Some(2)));
     let vote = message(1, 2, 1, grants());
     send(&three.cluster, &vote).expect("the vote is durable");
@@ -364,7 +368,7 @@ fn only_the_leader_sends_entries_and_only_its_own() {
     };
     let heartbeat = message(1, 2, 1, append(at(1, 1)));
     send(&three.cluster, &heartbeat).expect("it leads");
-    let unsendable = |from, body, says| unsendable(&three.cluster, (from, 1), body, says);
+    let unsendable = |from, body, expected| unsendable(&three.cluster, (from, 1), body, expected);
     unsendable(2, append(Position::default()), "which it never led (5.2)");
     unsendable(1, append(at(1, 2)), "which is not in its log (5.3)");
 }

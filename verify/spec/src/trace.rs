@@ -59,7 +59,7 @@ impl fmt::Display for Summary {
              or from nodes without a file.",
             match self.cut_short {
                 1 => "1 life".into(),
-                lives => format!("{lives} lives"),
+                runs => format!("{runs} lives"),
             },
             many(self.assumed, "record")
         )?;
@@ -153,7 +153,7 @@ pub fn check(files: &[(PathBuf, String)]) -> Result<Summary, Wrong> {
     let mut voters = voters.flat_map(|(_, record)| &record.now.voters);
     let mut cluster = Cluster::new();
     if voters.any(|voter| !streams.contains_key(voter)) {
-        cluster.has_strangers();
+        cluster.assume_untraced_nodes();
     }
     Merge {
         cluster,
@@ -352,7 +352,7 @@ mod tests {
     use super::super::tests::{at, blank, mark, stand, vote};
     use super::*;
 
-    fn said(text: &str) -> String {
+    fn message(text: &str) -> String {
         match check(&[("1.trace".into(), text.into())]) {
             Err(Wrong::File(why)) => why,
             other => panic!("{other:?}"),
@@ -368,15 +368,15 @@ mod tests {
             ("\n# A page\n\nof text\n", "line 2 is no record"),
             ("{}\n{}\n", "line 1 is no record"),
         ] {
-            let said = said(text);
+            let message = message(text);
             let words = "1.trace is no trace, as `biglock node --trace` writes it: ";
-            assert!(said.starts_with(&(words.to_string() + why)), "{said}");
+            assert!(message.starts_with(&(words.to_string() + why)), "{message}");
         }
     }
 
     /// The file of a node: for each run, the state at its start and after each section, with the
     /// new entry, and then the stop.
-    fn file(id: u64, lives: &[&[(TracedState, Option<Position>)]]) -> (PathBuf, String) {
+    fn file(id: u64, runs: &[&[(TracedState, Option<Position>)]]) -> (PathBuf, String) {
         let mut text = String::new();
         let mut write = |section: &str, now: &TracedState, new: Option<Position>| {
             let record = Record {
@@ -388,11 +388,11 @@ mod tests {
             };
             text += &(serde_json::to_string(&record).unwrap() + "\n");
         };
-        for life in lives {
-            for (nth, (now, new)) in life.iter().enumerate() {
+        for run in runs {
+            for (nth, (now, new)) in run.iter().enumerate() {
                 write(if nth == 0 { START } else { "a section" }, now, *new);
             }
-            let (last, _) = life.last().unwrap();
+            let (last, _) = run.last().unwrap();
             write("stop", &changed(last, |now| now.stopped = true), None);
         }
         (format!("{id}.trace").into(), text)
@@ -413,14 +413,14 @@ mod tests {
         });
         let held = changed(&leads, |now| now.log_durable = 1);
         let commits = changed(&held, |now| now.commit = 1);
-        let life = [
+        let run = [
             (blank(), None),
             (stands, None),
             (leads, Some(entry)),
             (held, None),
             (commits, None),
         ];
-        file(1, &[&life])
+        file(1, &[&run])
     }
 
     /// Node 2 voted for node 1, has its entry, and has since been a candidate in term 2.
@@ -442,12 +442,12 @@ mod tests {
             found.assumed, 2,
             "that node 1 leads, and that it commits: {found}"
         );
-        let said = found.to_string();
+        let message = found.to_string();
         assert!(
-            said.contains("2.trace does not begin with the first start of node 2, which comes back there in term 2, with entries up to 1."),
-            "{said}"
+            message.contains("2.trace does not begin with the first start of node 2, which comes back there in term 2, with entries up to 1."),
+            "{message}"
         );
-        assert!(said.ends_with(EACH_RUN), "{said}");
+        assert!(message.ends_with(EACH_RUN), "{message}");
 
         // Nothing is assumed for a node that had never run before.
         let second = file(2, &[&[(blank(), None)]]);
@@ -491,8 +491,8 @@ mod tests {
         let Err(Wrong::Rule(why)) = check(&files) else {
             panic!("it has a vote that it never gave");
         };
-        let says = "2.trace:3: refinement: node 2 starts again in term 2 with a vote for";
-        assert!(why.contains(says), "{why}");
+        let expected = "2.trace:3: refinement: node 2 starts again in term 2 with a vote for";
+        assert!(why.contains(expected), "{why}");
         assert!(
             why.contains("Or it ran without a trace in between"),
             "{why}"
@@ -501,15 +501,15 @@ mod tests {
 
     #[test]
     fn one_is_not_said_in_the_plural() {
-        let told = Summary {
+        let text = Summary {
             records: 1,
             cut_short: 1,
             assumed: 1,
             ..Summary::default()
         }
         .to_string();
-        assert!(told.starts_with("1 record, 0 of which"), "{told}");
-        assert!(told.contains("1 life ended"), "{told}");
-        assert!(told.contains("1 record needed"), "{told}");
+        assert!(text.starts_with("1 record, 0 of which"), "{text}");
+        assert!(text.contains("1 life ended"), "{text}");
+        assert!(text.contains("1 record needed"), "{text}");
     }
 }

@@ -11,14 +11,14 @@ use super::{Action, Cluster, Refused, refused};
 #[derive(Clone, Debug, Default)]
 pub struct Watched {
     recorder: Recorder,
-    glance: Option<Glance>,
+    fingerprint: Option<Fingerprint>,
     checkpoint: Option<Checkpoint>,
 }
 
 /// A quick comparison: if these fields are equal, the node has not changed, and no record is
 /// needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Glance {
+struct Fingerprint {
     changes: WriteId,
     durable: WriteId,
     role: RoleKind,
@@ -58,18 +58,18 @@ impl Watched {
         raft: &Raft,
         stopped: bool,
     ) -> Result<Vec<Action>, Refused> {
-        let glance = Glance {
+        let fingerprint = Fingerprint {
             changes: raft.latest_write(),
             durable: raft.durable_write(),
             role: raft.role().kind(),
             commit: raft.commit(),
             stopped,
         };
-        let before = self.glance.replace(glance);
-        if before == Some(glance) {
+        let before = self.fingerprint.replace(fingerprint);
+        if before == Some(fingerprint) {
             return Ok(Vec::new());
         }
-        if before.is_none_or(|before| before.changes != glance.changes) {
+        if before.is_none_or(|before| before.changes != fingerprint.changes) {
             uses_latest_members(raft)?;
             cluster.record_members(raft);
         }

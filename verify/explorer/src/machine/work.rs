@@ -214,7 +214,7 @@ impl Step<'_> {
 
     fn finish_transfer(&mut self) -> Result<(), String> {
         match self.host().transfers.pop_front().expect("it is at work") {
-            Transfer::Send(piece) => self.pieces.push(self.machine.files.read(piece)?),
+            Transfer::Send(chunk) => self.chunks.push(self.machine.files.read(chunk)?),
             Transfer::Read(wanted) => {
                 let found = read_entries(&Reader(&self.machine), &wanted, wanted.max_payload);
                 let ended = wanted.term < self.machine.raft.term();
@@ -223,14 +223,14 @@ impl Step<'_> {
                 self.reach("a term ends while entries are read", ended);
                 self.section(|raft| raft.entries_read(&wanted, found))?;
             }
-            Transfer::Store(piece) => {
-                let obsolete = piece.is_last() && self.is_obsolete(&piece.so_far.head);
-                let ended = piece.so_far.term < self.machine.raft.term();
+            Transfer::Store(chunk) => {
+                let obsolete = chunk.is_last() && self.is_obsolete(&chunk.so_far.head);
+                let ended = chunk.so_far.term < self.machine.raft.term();
                 self.reach("a snapshot is obsolete when it has arrived", obsolete);
                 self.reach("a term ends while a chunk is stored", ended);
-                self.machine.files.write(&piece)?;
+                self.machine.files.write(&chunk)?;
                 let commit = self.machine.raft.commit();
-                self.section(|raft| raft.piece_stored(&piece.so_far, piece.bytes.len()))?;
+                self.section(|raft| raft.piece_stored(&chunk.so_far, chunk.bytes.len()))?;
                 self.reach(
                     "a snapshot is installed",
                     self.machine.raft.commit() > commit,

@@ -48,7 +48,7 @@ const COMMIT: &[Move] = &[On(0, Propose), WITHOUT_THIRD];
 /// The leader takes a snapshot. Its disk keeps the entries since the one before, if needed.
 const COMPACT: &[Move] = &[On(0, Snapshot)];
 /// A heartbeat is on its way to the third node.
-const BEAT: &[Move] = &[On(0, Beat), WITHOUT_THIRD];
+const HEARTBEAT: &[Move] = &[On(0, Beat), WITHOUT_THIRD];
 /// The third node refuses it, and what it lacks is on its way.
 const REFUSE: &[Move] = &[Exchange(&[2]), Exchange(&[0])];
 
@@ -297,12 +297,12 @@ pub(super) static SETUPS: &[Setup] = &[
         opening: &[
             FOUND,
             &[On(0, Event::Change(0)), WITHOUT_THIRD],
-            BEAT,
+            HEARTBEAT,
             COMPACT,
             COMMIT,
             COMPACT,
             &[On(0, Event::Change(1)), WITHOUT_THIRD, Lose],
-            BEAT,
+            HEARTBEAT,
         ],
         absent: &[1, 3],
         disturbed: &[2],
@@ -348,7 +348,16 @@ pub(super) static SETUPS: &[Setup] = &[
             ..THREE
         },
         // The third node refuses a heartbeat that has overtaken entries, and is sent a snapshot.
-        opening: &[FOUND, COMMIT, COMPACT, COMMIT, BEAT, &[Delay], BEAT, REFUSE],
+        opening: &[
+            FOUND,
+            COMMIT,
+            COMPACT,
+            COMMIT,
+            HEARTBEAT,
+            &[Delay],
+            HEARTBEAT,
+            REFUSE,
+        ],
         absent: &[0, 1],
         disturbed: &[2],
         slow: &[2],
@@ -381,7 +390,7 @@ pub(super) static SETUPS: &[Setup] = &[
             COMMIT,
             COMPACT,
             &[Lose],
-            BEAT,
+            HEARTBEAT,
             REFUSE,
             &[On(1, Campaign), WITHOUT_THIRD],
         ],
@@ -411,7 +420,7 @@ pub(super) static SETUPS: &[Setup] = &[
             ],
             ..THREE
         },
-        opening: &[FOUND, COMMIT, COMMIT, COMPACT, COMMIT, &[Lose], BEAT],
+        opening: &[FOUND, COMMIT, COMMIT, COMPACT, COMMIT, &[Lose], HEARTBEAT],
         absent: &[1],
         disturbed: &[0],
         slow: &[0],

@@ -9,13 +9,13 @@ use crate::setup::{Move, Setup};
 use crate::{Bounds, Order};
 
 /// More steps than any opening needs.
-const MOST: usize = 1_000;
+const MAX_STEPS: usize = 1_000;
 
 /// The history before the search. Its steps are checked like all others.
 pub(super) struct Opening {
     /// The state at its end.
     pub state: State,
-    pub way: Vec<Action>,
+    pub path: Vec<Action>,
     /// The property that its last step breaks.
     pub broken: Option<String>,
     in_transit: Vec<u32>,
@@ -36,7 +36,7 @@ impl Worker<'_> {
     pub(super) fn open(&mut self) -> Opening {
         let mut opening = Opening {
             state: self.cache.beginning(),
-            way: Vec::new(),
+            path: Vec::new(),
             broken: None,
             in_transit: Vec::new(),
             sent: Vec::new(),
@@ -64,7 +64,10 @@ impl Worker<'_> {
             state, in_transit, ..
         } = opening;
         in_transit.extend(delayed);
-        let left = state.messages.iter().filter(|it| in_transit.contains(it));
+        let left = state
+            .messages
+            .iter()
+            .filter(|sent| in_transit.contains(sent));
         state.messages = left.copied().collect();
         // The bounds count from here.
         let mut history = self.cache.history(state.history).value.clone();
@@ -84,16 +87,16 @@ impl Worker<'_> {
             let Some(at) = opening
                 .in_transit
                 .iter()
-                .position(|&it| nodes.contains(&to(it)))
+                .position(|&sent| nodes.contains(&to(sent)))
             else {
                 return Ok(());
             };
             let message = opening.in_transit.remove(at);
-            let told = &self.cache.message(message).value;
+            let summary = &self.cache.message(message).value;
             self.act(
                 opening,
                 to(message),
-                Event::Receive(message, told.asks_for_vote),
+                Event::Receive(message, summary.asks_for_vote),
             )?;
         }
     }
@@ -102,8 +105,8 @@ impl Worker<'_> {
         let (nth, mut next) = (usize::from(node), Some(event));
         while let Some(event) = next {
             let action = Action { node, event };
-            opening.way.push(action);
-            if opening.way.len() > MOST {
+            opening.path.push(action);
+            if opening.path.len() > MAX_STEPS {
                 return Err("a dead end: the nodes never stop exchanging messages".into());
             }
             let outcome = self.cache.step(opening.state.nodes[nth], event);

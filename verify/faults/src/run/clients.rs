@@ -183,7 +183,7 @@ impl Load {
         let has = |client, reads| served.operations.contains(&(client, reads));
         let clients = 1..=self.threads.len() as u64;
         clients
-            .filter(|it| !(has(*it, true) && has(*it, false)))
+            .filter(|client| !(has(*client, true) && has(*client, false)))
             .collect()
     }
 
@@ -340,7 +340,7 @@ impl Client {
         self.written += 1;
         let mut value = format!("{}.{} ", self.number, self.written);
         if self.rng.u8(..20) == 0 {
-            // Longer than a datagram. It is sent in pieces.
+            // Longer than a datagram. It is sent in fragments.
             value += &"long ".repeat(self.rng.usize(..LONGEST_VALUE / 5));
         }
         match self.rng.u8(..20) {

@@ -107,7 +107,8 @@ impl Cluster {
 
     /// Switches the machine of a node on or off, as all others see it.
     pub fn set_power(&self, id: u8, is_on: bool) -> anyhow::Result<()> {
-        let is_retired = |host: &HostId| self.nodes.get(&host.0).is_some_and(|it| it.is_retired);
+        let is_retired =
+            |host: &HostId| self.nodes.get(&host.0).is_some_and(|node| node.is_retired);
         let others = self.hosts.iter();
         let mut others = others.filter(|(other, _)| other.0 != id && !is_retired(other));
         others.try_for_each(|(_, host)| host.set_power_of(HostId(id), is_on))
@@ -244,7 +245,7 @@ impl Cluster {
             if !status.success() {
                 bail!(
                     "node {id} did not stop properly: {status}{}",
-                    last_words(&self.logs, id)
+                    log_tail(&self.logs, id)
                 );
             }
         }
@@ -311,7 +312,7 @@ impl Cluster {
             };
             if let Some(status) = process.try_wait()? {
                 node.process = None;
-                let words = last_words(&self.logs, *id);
+                let words = log_tail(&self.logs, *id);
                 let names_damage = node.damaged.iter().any(|name| words.contains(name));
                 if !(node.may_end || (names_damage && status.code() == Some(1))) {
                     ended = Some((*id, status));
@@ -322,7 +323,7 @@ impl Cluster {
             None => Ok(()),
             Some((id, status)) => bail!(
                 "node {id} ended by itself ({status}){}",
-                last_words(&self.logs, id)
+                log_tail(&self.logs, id)
             ),
         }
     }
@@ -373,7 +374,7 @@ pub fn servers(nodes: impl IntoIterator<Item = u8>) -> BTreeMap<NodeId, SocketAd
         .collect()
 }
 
-fn last_words(logs: &Path, id: u8) -> String {
+fn log_tail(logs: &Path, id: u8) -> String {
     let log = fs::read_to_string(log_of(logs, id)).unwrap_or_default();
     let lines: Vec<&str> = log.lines().collect();
     let last = &lines[lines.len().saturating_sub(12)..];

@@ -103,9 +103,9 @@ impl Disk {
     pub fn fill(&self, left: u64) -> anyhow::Result<()> {
         let path = self.ballast();
         let mut ballast = File::create(&path)?;
-        let piece = vec![1; 1 << 16];
+        let block = vec![1; 1 << 16];
         // The last write may be incomplete.
-        while ballast.write(&piece).is_ok_and(|length| length > 0) {}
+        while ballast.write(&block).is_ok_and(|length| length > 0) {}
         // The file system may delay the allocation.
         let _ = ballast.sync_all();
         let length = ballast.metadata()?.len();

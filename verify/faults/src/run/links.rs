@@ -73,7 +73,7 @@ impl fmt::Display for Narrow {
 #[derive(Debug, Default)]
 pub struct Links {
     /// The condition of the links that are not cut.
-    pub weather: LinkFaults,
+    pub link_faults: LinkFaults,
     /// For each fault, the links that it cuts, each in one direction.
     cut: BTreeMap<usize, BTreeSet<(HostId, HostId)>>,
     /// For each fault, the host whose links it slows down.
@@ -127,7 +127,7 @@ impl Links {
         if self.cut.values().any(|cut| cut.contains(&(from, to))) {
             return Vec::new();
         }
-        self.weather.copies(rng).collect()
+        self.link_faults.copies(rng).collect()
     }
 }
 
@@ -169,13 +169,13 @@ mod tests {
 
     #[test]
     fn datagrams_are_lost_repeated_and_delayed() {
-        let weather = LinkFaults {
+        let link_faults = LinkFaults {
             lost: 20,
             repeated: 10,
             delay_ms: 50,
         };
         let links = Links {
-            weather,
+            link_faults,
             ..Links::default()
         };
         let mut rng = Rng::with_seed(1);

@@ -159,7 +159,7 @@ pub fn narrow(seed: u64) -> Narrow {
 }
 
 /// The condition of the links during a fault of the kind [`Kind::Weather`].
-pub fn weather(seed: u64) -> LinkFaults {
+pub fn link_faults(seed: u64) -> LinkFaults {
     let mut rng = Rng::with_seed(seed);
     LinkFaults {
         lost: rng.u8(1..=30) * rng.u8(..=1),
@@ -189,13 +189,13 @@ mod tests {
 
     #[test]
     fn a_minority_round_leaves_a_majority_healthy() {
-        for (nodes, most) in [(3, 1), (4, 1), (5, 2), (7, 3)] {
+        for (nodes, limit) in [(3, 1), (4, 1), (5, 2), (7, 3)] {
             let round = |number| minority_round(7, number, Kind::value_variants(), nodes);
-            assert_eq!((1..50).map(|n| round(n).len()).max(), Some(most));
+            assert_eq!((1..50).map(|n| round(n).len()).max(), Some(limit));
             assert!(
                 (1..50)
                     .flat_map(round)
-                    .all(|it| it.kind.concerns_one_node())
+                    .all(|fault| fault.kind.concerns_one_node())
             );
         }
         assert_eq!(minority_round(7, 1, &[Kind::Split], 5), []);

@@ -32,7 +32,10 @@ impl Run {
             })?);
         }
         let statuses = self.cluster.statuses().into_values().flatten();
-        let goal = statuses.map(|it| it.commit_index).max().unwrap_or_default();
+        let goal = statuses
+            .map(|status| status.commit_index)
+            .max()
+            .unwrap_or_default();
         self.wait_for(|run| {
             let statuses = run.cluster.statuses();
             healthy.iter().find_map(|id| match statuses.get(id)? {
@@ -42,7 +45,7 @@ impl Run {
             })
         })?;
         let longest = longest.as_secs_f64();
-        self.tell(format_args!(
+        self.report(format_args!(
             "meanwhile, each client read and wrote within {longest:.1} s"
         ));
         Ok(())

@@ -22,8 +22,8 @@ impl Run {
     /// # Errors
     /// If this takes too long, although there are no more faults.
     pub fn recover(&mut self) -> anyhow::Result<()> {
-        for errand in self.errands.drain(..) {
-            let _ = errand.join();
+        for request in self.requests.drain(..) {
+            let _ = request.join();
         }
         let begin = self.clock.now();
         let (mut start, mut goal) = (begin, None);
@@ -53,7 +53,7 @@ impl Run {
             .put("recovered", self.faults.to_string());
         written.context("the cluster has a leader, but accepts no write")?;
         let took = self.clock.now().since(begin).as_secs_f64();
-        self.tell(format_args!("recovered within {took:.1} s"));
+        self.report(format_args!("recovered within {took:.1} s"));
         Ok(())
     }
 

@@ -57,7 +57,7 @@ pub struct Run {
     /// A member that is being replaced.
     pub(super) replacement: Option<Replacement>,
     /// Requests to the cluster whose results do not matter.
-    pub(super) errands: Vec<JoinHandle<()>>,
+    pub(super) requests: Vec<JoinHandle<()>>,
     seed: u64,
     only: Vec<Kind>,
     pub(super) clock: Clock,
@@ -118,7 +118,7 @@ impl Run {
             has_images,
             disturbed: BTreeMap::new(),
             replacement: None,
-            errands: Vec::new(),
+            requests: Vec::new(),
             seed,
             only: args.kinds(),
             clock: Clock::monotonic(),
@@ -130,7 +130,7 @@ impl Run {
     }
 
     /// Prints a line with the time.
-    pub fn tell(&self, text: fmt::Arguments<'_>) {
+    pub fn report(&self, text: fmt::Arguments<'_>) {
         let seconds = self.clock.now().since(Time::ZERO).as_secs_f64();
         println!("{seconds:7.1} s  {text}");
     }
@@ -221,7 +221,7 @@ impl Run {
     fn disturb_minority(&mut self, faults: &[Fault]) -> anyhow::Result<()> {
         let numbered: Vec<(&Fault, usize)> = faults.iter().zip(self.faults..).collect();
         self.faults += faults.len();
-        self.tell(format_args!(
+        self.report(format_args!(
             "these faults last until the others have served"
         ));
         let mut healthy: BTreeSet<u8> = self.cluster.running().collect();
@@ -311,9 +311,9 @@ impl Run {
                 concerned = Vec::new();
             }
             Kind::Weather => {
-                let weather = plan::weather(fault.seed);
-                self.links().weather = weather;
-                details = weather.to_string();
+                let link_faults = plan::link_faults(fault.seed);
+                self.links().link_faults = link_faults;
+                details = link_faults.to_string();
                 concerned = Vec::new();
             }
             Kind::Full => self
@@ -333,19 +333,19 @@ impl Run {
             }
             Kind::Transfer => {
                 concerned = Vec::new();
-                self.errand(move |kv| drop(kv.client().transfer_leadership(victim.into())))?;
+                self.spawn_request(move |kv| drop(kv.client().transfer_leadership(victim.into())))?;
             }
             Kind::Snapshot => {
                 concerned = Vec::new();
                 details = "all nodes".into();
                 for id in free {
-                    self.errand(move |kv| drop(kv.client().snapshot(id.into())))?;
+                    self.spawn_request(move |kv| drop(kv.client().snapshot(id.into())))?;
                 }
             }
         }
         self.disturbed.insert(number, concerned);
         let kind = format!("{:?}", fault.kind).to_lowercase();
-        self.tell(format_args!(
+        self.report(format_args!(
             "{kind} for {:.1} s: {details}",
             lasts.as_secs_f64()
         ));
@@ -377,7 +377,7 @@ impl Run {
         };
         self.links().repair(number);
         if fault.kind == Kind::Weather {
-            self.links().weather = LinkFaults::default();
+            self.links().link_faults = LinkFaults::default();
         }
         for id in nodes {
             match fault.kind {
@@ -419,13 +419,13 @@ impl Run {
     }
 
     /// Sends a request that may fail, in a thread of its own.
-    fn errand(
+    fn spawn_request(
         &mut self,
         request: impl FnOnce(&mut KvClient) + Send + 'static,
     ) -> anyhow::Result<()> {
         let mut kv = self.client(Duration::from_secs(3))?;
         let thread = thread::Builder::new().name("errand".into());
-        self.errands.push(thread.spawn(move || request(&mut kv))?);
+        self.requests.push(thread.spawn(move || request(&mut kv))?);
         Ok(())
     }
 
@@ -450,7 +450,7 @@ impl Run {
         }
         let traces = self.cluster.traces();
         if !traces.is_empty() {
-            self.tell(format_args!(
+            self.report(format_args!(
                 "checking the traces, which takes as long as the run"
             ));
             match trace::check_files(&traces) {

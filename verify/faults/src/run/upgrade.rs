@@ -21,7 +21,7 @@ const FAULTS: [Kind; 6] = [
 /// Upgrades all nodes. The cluster recovers after each one, and after some faults.
 pub fn all_nodes(run: &mut Run) -> anyhow::Result<()> {
     run.recover()?;
-    run.tell(format_args!("all nodes run the older program"));
+    run.report(format_args!("all nodes run the older program"));
     run.wait(STEP)?;
     run.cluster.program = run.next_program.clone();
     for id in run.cluster.running().collect::<Vec<_>>() {
@@ -29,7 +29,7 @@ pub fn all_nodes(run: &mut Run) -> anyhow::Result<()> {
         run.cluster.stop(id)?;
         run.cluster.start(id)?;
         run.recover()?;
-        run.tell(format_args!("node {id} runs the newer program"));
+        run.report(format_args!("node {id} runs the newer program"));
         run.wait(STEP)?;
         run.round(id.into(), &FAULTS)?;
     }

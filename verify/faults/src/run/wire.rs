@@ -23,7 +23,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use super::host::{HostId, NODE_PORT, Namespace};
 use super::links::Links;
 
-/// How often the thread looks for new hosts and for the end.
+/// How often the thread checks for new hosts and for the end.
 const LONGEST_WAIT: Duration = Duration::from_millis(20);
 
 /// Sockets of clients that were not used for this time are closed.

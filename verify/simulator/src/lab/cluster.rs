@@ -114,7 +114,7 @@ impl Cluster {
         self.connected.contains(&id)
     }
 
-    /// `action` describes the change in the picture of a failure.
+    /// `action` describes the change in the diagram of a failure.
     fn rewire(&mut self, action: String) {
         let connected: Vec<NodeId> = self.connected.iter().copied().collect();
         self.sim.partition(&[&connected]);

@@ -20,8 +20,8 @@ const THIRD: NodeId = NodeId(3);
 const FOR_EVER: Duration = Duration::from_secs(3600);
 
 fn metrics(sim: &Sim, id: NodeId) -> Metrics {
-    let life = sim.machines[&id].life.as_ref();
-    life.expect("a node that runs").shared.metrics()
+    let node = sim.machines[&id].node.as_ref();
+    node.expect("a node that runs").shared.metrics()
 }
 
 /// A cluster in which these nodes are down, and have missed more than the leader has in memory.
@@ -48,7 +48,8 @@ fn compact(cluster: &mut Cluster) {
 /// Damages all that the leader has stored.
 fn damage(cluster: &Cluster) {
     let disk = cluster.sim.disk(LEADER);
-    let (entries, snapshot) = disk.look(|it| (it.log.last().index, it.log.before().index));
+    let (entries, snapshot) =
+        disk.inspect(|stored| (stored.log.last().index, stored.log.before().index));
     disk.damage_up_to(entries, snapshot);
 }
 

@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use biglock_spec::panics;
 
 use super::Test;
-use crate::picture::draw;
+use crate::diagram::draw;
 use crate::recording::{Recording, take_left};
 
 /// The failure of a test with a seed.
@@ -23,7 +23,7 @@ pub(super) struct Failure {
     recording: Option<Recording>,
 }
 
-/// From now on a panic of this thread prints nothing, because [`Failure::tell`] prints its message.
+/// From now on a panic of this thread prints nothing, because [`Failure::print`] prints its message.
 /// With `RUST_BACKTRACE=full`, it prints as usual.
 pub(super) fn silence_panics() {
     panics::set_quiet(std::env::var_os("RUST_BACKTRACE").is_none_or(|value| value != "full"));
@@ -47,10 +47,10 @@ pub(super) fn attempt(test: &Test, seed: u64) -> Result<(), Box<Failure>> {
 
 impl Failure {
     /// Prints the last events of each server, the message, and then `more`.
-    pub(super) fn tell(&self, more: &str) {
-        let picture = self.picture().unwrap_or_else(|| self.line());
+    pub(super) fn print(&self, more: &str) {
+        let diagram = self.diagram().unwrap_or_else(|| self.line());
         // In one write, because the other threads print their failures at the same time.
-        let text = format!("\n{picture}\n{more}");
+        let text = format!("\n{diagram}\n{more}");
         eprint!("{text}");
     }
 
@@ -61,12 +61,12 @@ impl Failure {
     }
 
     /// The last events of each server and the message, if the test had servers.
-    fn picture(&self) -> Option<String> {
+    fn diagram(&self) -> Option<String> {
         let Failure { name, seed, .. } = self;
         let message = format!("{}{}", self.message, self.place);
-        let picture = draw(self.recording.as_ref()?, &message);
+        let diagram = draw(self.recording.as_ref()?, &message);
         Some(format!(
-            "The end of {name} with seed {seed}.\n\"<\" marks a received message.\n\n{picture}"
+            "The end of {name} with seed {seed}.\n\"<\" marks a received message.\n\n{diagram}"
         ))
     }
 }
@@ -101,17 +101,17 @@ mod tests {
             cluster.sim.call(first, |_, _| panic!("on purpose"));
         };
         let failure = attempt(&Test { run, ..FAILS }, 1).unwrap_err();
-        let picture = failure.picture().expect("the test had servers");
-        assert_eq!(picture.matches("on purpose").count(), 1, "{picture}");
-        assert!(picture.contains("cause: server 1 gets a call"), "{picture}");
-        assert!(!picture.contains("starts"), "{picture}");
+        let diagram = failure.diagram().expect("the test had servers");
+        assert_eq!(diagram.matches("on purpose").count(), 1, "{diagram}");
+        assert!(diagram.contains("cause: server 1 gets a call"), "{diagram}");
+        assert!(!diagram.contains("starts"), "{diagram}");
     }
 
     #[test]
     fn the_picture_has_the_actions_of_the_test_and_what_followed() {
         let failure = attempt(&FAILS, 1).unwrap_err();
-        let picture = failure.picture().expect("the test had servers");
-        let mut rest = picture.as_str();
+        let diagram = failure.diagram().expect("the test had servers");
+        let mut rest = diagram.as_str();
         for part in [
             "disconnected ===",
             "CANDIDATE",
@@ -123,7 +123,7 @@ mod tests {
         ] {
             let at = rest.find(part);
             rest =
-                &rest[at.unwrap_or_else(|| panic!("no {part:?} here:\n{rest}\nof\n{picture}"))..];
+                &rest[at.unwrap_or_else(|| panic!("no {part:?} here:\n{rest}\nof\n{diagram}"))..];
         }
     }
 }

@@ -106,7 +106,7 @@ fn check_sizes(cluster: &mut Cluster) {
     cluster.agree(cluster.ids().len(), true);
     cluster.sleep(BUDGET);
     for id in cluster.ids() {
-        let (state, all) = cluster.sim.disk(id).look(|disk| {
+        let (state, all) = cluster.sim.disk(id).inspect(|disk| {
             let state = disk.snapshot.as_ref().map_or(0, |s| s.data.len());
             let state = disk.snapshot_length.map_or(state, |length| length as usize);
             (state, state + disk.log.bytes())

@@ -214,7 +214,7 @@ struct Proposer {
     values: u64,
     waiting: Vec<Ticket>,
     value: Bytes,
-    patience: u32,
+    rounds_left: u32,
     seen: Vec<Bytes>,
 }
 
@@ -225,7 +225,7 @@ impl Proposer {
             values: 0,
             waiting: Vec::new(),
             value: Bytes::new(),
-            patience: 0,
+            rounds_left: 0,
             seen: Vec::new(),
         }
     }
@@ -243,11 +243,11 @@ impl Proposer {
             self.seen.push(self.value.clone());
             self.waiting.clear();
         }
-        self.patience = self.patience.saturating_sub(1);
-        if self.waiting.is_empty() || self.patience == 0 {
+        self.rounds_left = self.rounds_left.saturating_sub(1);
+        if self.waiting.is_empty() || self.rounds_left == 0 {
             self.values += 1;
             self.value = format!("{} of {}", self.values, self.name).into();
-            self.patience = 50;
+            self.rounds_left = 50;
             let ids = cluster.ids();
             let started = ids
                 .into_iter()

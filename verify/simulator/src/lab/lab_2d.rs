@@ -160,7 +160,7 @@ pub fn snapshot_init(seed: u64) {
     }
     for _ in 0..2 {
         for id in cluster.ids() {
-            assert!(cluster.sim.disk(id).look(|disk| disk.snapshot.is_some()));
+            assert!(cluster.sim.disk(id).inspect(|disk| disk.snapshot.is_some()));
             cluster.sim.crash(id);
         }
         cluster.sim.start_all();

@@ -123,7 +123,7 @@ pub fn clients_are_served(seed: u64) {
     narrow(&mut cluster, BUDGET);
     for _ in 0..3 {
         let count =
-            |sim: &Sim| -> Vec<u64> { clients.iter().map(|it| sim.operations(*it)).collect() };
+            |sim: &Sim| -> Vec<u64> { clients.iter().map(|id| sim.operations(*id)).collect() };
         let before = count(&cluster.sim);
         cluster.sleep(2 * BUDGET);
         let is_served = count(&cluster.sim).iter().zip(&before).all(|(a, b)| a > b);

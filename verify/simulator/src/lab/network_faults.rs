@@ -66,8 +66,8 @@ pub fn snapshots_in_many_pieces(seed: u64) {
             "a follower that is sent snapshots never catches up"
         );
     }
-    let pieces = cluster.sim.traffic().snapshots;
-    assert!(pieces > 100, "only {pieces} pieces were sent");
+    let chunks = cluster.sim.traffic().snapshots;
+    assert!(chunks > 100, "only {chunks} pieces were sent");
     conclude(cluster);
 }
 

@@ -88,14 +88,17 @@ impl Ran {
 
     /// The seeds with which this test has failed, in ascending order.
     pub fn seeds_of(&self, test: &Test) -> Vec<u64> {
-        let failures = self.failures.iter().filter(|it| it.name == test.name);
-        let mut seeds: Vec<u64> = failures.map(|it| it.seed).collect();
+        let failures = self
+            .failures
+            .iter()
+            .filter(|failed| failed.name == test.name);
+        let mut seeds: Vec<u64> = failures.map(|failed| failed.seed).collect();
         seeds.sort_unstable();
         seeds
     }
 }
 
-/// As [`run_seeds`], with a choice of the end. The first failure of each test prints its picture,
+/// As [`run_seeds`], with a choice of the end. The first failure of each test prints its diagram,
 /// and each further one a line.
 #[doc(hidden)]
 pub fn run_until(
@@ -131,8 +134,8 @@ pub fn run_until(
             let (name, mut ran) = (test.name, lock());
             match until {
                 Until::FirstFailure if !ran.failures.is_empty() => break,
-                Until::FirstFailure => failure.tell(&how_to_repeat(name, seed)),
-                Until::AllHaveFailed if ran.seeds_of(test).is_empty() => failure.tell(""),
+                Until::FirstFailure => failure.print(&how_to_repeat(name, seed)),
+                Until::AllHaveFailed if ran.seeds_of(test).is_empty() => failure.print(""),
                 Until::AllHaveFailed => eprint!("{}", failure.line()),
             }
             let message = failure.message;
@@ -141,7 +144,8 @@ pub fn run_until(
                 seed,
                 message,
             });
-            let ends = until == Until::FirstFailure || tests.iter().all(|it| is_given_up(&ran, it));
+            let ends =
+                until == Until::FirstFailure || tests.iter().all(|test| is_given_up(&ran, test));
             is_over.store(ends, Ordering::Relaxed);
         }
         lock().coverage.add(&Coverage::take());

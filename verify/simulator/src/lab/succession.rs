@@ -93,9 +93,9 @@ impl Led {
         let all_commit = |sim: &Sim| {
             let term = sim.leader().map(|leader| sim.term(leader));
             let mut running = sim.ids().filter_map(|id| sim.raft(id));
-            running.all(|it| {
-                let of_entry = sim.committed(it.commit()).map(|entry| entry.term);
-                it.commit() > committed && (of_entry, Some(it.term())) == (term, term)
+            running.all(|raft| {
+                let of_entry = sim.committed(raft.commit()).map(|entry| entry.term);
+                raft.commit() > committed && (of_entry, Some(raft.term())) == (term, term)
             })
         };
         let commits = sim.run_until(20 * BUDGET, all_commit);

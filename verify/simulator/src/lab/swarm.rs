@@ -66,7 +66,7 @@ pub fn leases(seed: u64) {
     run(seed, Focus::Leases);
 }
 
-/// Frequent snapshots of many pieces, and slow files.
+/// Frequent snapshots of many chunks, and slow files.
 pub fn snapshots(seed: u64) {
     run(seed, Focus::Snapshots);
 }
@@ -146,7 +146,7 @@ pub fn an_old_copy_is_expelled(seed: u64) {
         "an old copy of a folder is not expelled",
         |sim| {
             let registry = sim.raft(leader).and_then(Raft::registry);
-            registry.is_some_and(|it| it.folders[&id] == Some(StorageId::LOST))
+            registry.is_some_and(|registry| registry.folders[&id] == Some(StorageId::LOST))
         },
     );
 }

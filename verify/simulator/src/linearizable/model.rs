@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::picture::draw_rows;
+use super::diagram::draw_rows;
 use super::search::{State, Verdict, depth_first};
 use super::{HistoryOf, Outcome, Record};
 
@@ -13,7 +13,7 @@ const DETOURS: u64 = 5_000;
 /// search first tries the order by `rank`. `show` describes a command with its reply.
 ///
 /// # Errors
-/// The reason, and a picture of the operations around the first one that does not fit.
+/// The reason, and a diagram of the operations around the first one that does not fit.
 ///
 /// # Panics
 /// If an operation has no reply.
@@ -25,8 +25,8 @@ pub(crate) fn check<C, R, S: Clone + PartialEq>(
     show: impl Fn(&C, &R) -> String,
 ) -> Result<(), String> {
     let records: Vec<&Record<C, R>> = history.records.iter().collect();
-    let step = |model: &mut S, it: &Record<C, R>| step(model, &it.command, reply(it));
-    let period = |it: &&Record<C, R>| (it.invoked.order, it.returned());
+    let step = |model: &mut S, record: &Record<C, R>| step(model, &record.command, reply(record));
+    let period = |record: &&Record<C, R>| (record.invoked.order, record.returned());
 
     // A model has no order, so a state has its number among those after the same operations.
     let mut models = BTreeMap::from([((0, Vec::new()), vec![initial.clone()])]);
@@ -48,17 +48,17 @@ pub(crate) fn check<C, R, S: Clone + PartialEq>(
     };
 
     let mut ranked = records.clone();
-    ranked.sort_by_key(|it| rank(&it.command));
+    ranked.sort_by_key(|record| rank(&record.command));
     let (mut model, mut latest) = (initial.clone(), 0);
-    let misfit = ranked.into_iter().find(|it| {
-        latest = latest.max(it.invoked.order);
-        it.returned() < latest || !step(&mut model, it)
+    let misfit = ranked.into_iter().find(|record| {
+        latest = latest.max(record.invoked.order);
+        record.returned() < latest || !step(&mut model, record)
     });
     let Some(culprit) = misfit else {
         return Ok(());
     };
 
-    let invoked: Vec<usize> = records.iter().map(|it| it.invoked.order).collect();
+    let invoked: Vec<usize> = records.iter().map(|record| record.invoked.order).collect();
     let bound = records.len() as u64 + DETOURS;
     let enabled = |state: &mut State<usize>| state.enabled(&records, period);
     let why = match depth_first(&invoked, 0, bound, enabled, next) {
@@ -66,10 +66,12 @@ pub(crate) fn check<C, R, S: Clone + PartialEq>(
         Verdict::NoOrder => "no other order of the operations fits".into(),
         Verdict::Exhausted { .. } => format!("a search of {bound} states found no other order"),
     };
-    let picture = draw_rows(&records, culprit, None, |it| show(&it.command, reply(it)));
+    let diagram = draw_rows(&records, culprit, None, |record| {
+        show(&record.command, reply(record))
+    });
     Err(format!(
         "the history is not linearizable: in the order of the log, the model rejects the reply \
-         marked with <-, and {why}\n{picture}"
+         marked with <-, and {why}\n{diagram}"
     ))
 }
 

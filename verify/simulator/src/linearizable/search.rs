@@ -218,7 +218,7 @@ impl<'a> Search<'a> {
 
     /// Searches depth first, through at most `bound` states.
     pub(super) fn run(&self, bound: u64) -> Verdict {
-        let invoked: Vec<usize> = self.completed.iter().map(|it| it.invoked).collect();
+        let invoked: Vec<usize> = self.completed.iter().map(|done| done.invoked).collect();
         let enabled = |state: &mut State<Value>| self.order_harmless(state);
         let next = |state: &State<Value>, enabled: &[usize]| self.next(state, enabled);
         depth_first(&invoked, Value::Seen(None), bound, enabled, next)
@@ -228,7 +228,7 @@ impl<'a> Search<'a> {
     /// value. Returns the completed operations that may come next.
     fn order_harmless(&self, state: &mut State<Value>) -> Vec<usize> {
         loop {
-            let enabled = state.enabled(&self.completed, |it| (it.invoked, it.returned));
+            let enabled = state.enabled(&self.completed, |done| (done.invoked, done.returned));
             let harmless = |&&at: &&usize| match self.completed[at].sees {
                 Sees::Read(_) => self.completed(at, &state.value).is_some(),
                 _ => state.value == Value::Unseen && self.completed[at].invisible,

@@ -52,7 +52,7 @@ impl Story {
         }
     }
 
-    /// Asserts that key `k` has no valid order. Returns the picture.
+    /// Asserts that key `k` has no valid order. Returns the diagram.
     fn is_wrong(&self) -> String {
         let violation = check(&self.history).expect_err("no order explains this history");
         assert_eq!((violation.key.as_str(), violation.why), ("k", Why::NoOrder));

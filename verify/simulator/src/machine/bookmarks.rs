@@ -17,7 +17,7 @@ impl Machine {
             return;
         };
         let (id, now) = (self.id, self.clock(context.now));
-        let stored = self.disk.look(Stored::clone);
+        let stored = self.disk.inspect(Stored::clone);
         let mut storage = Disk::default();
         let mut raft = Raft::new(
             StepContext { now, random: 0 },

@@ -47,8 +47,8 @@ impl Machine {
             Event::Node(self.id, self.boot, NodeEvent::Resumed(number)),
         );
         context.reaches(Reached::Preemption, true);
-        let life = self.life.as_mut().expect("a node that runs");
-        life.preempted.0.insert(number, (thread, Box::new(step)));
+        let node = self.node.as_mut().expect("a node that runs");
+        node.preempted.0.insert(number, (thread, Box::new(step)));
     }
 
     /// Runs the section that reports the result of a piece of work, and the work that follows.
@@ -66,8 +66,8 @@ impl Machine {
 
     /// A thread gets a processor again.
     pub(crate) fn resumed(&mut self, context: &mut Context, number: u64) {
-        let life = self.life.as_mut();
-        if let Some((thread, step)) = life.and_then(|life| life.preempted.0.remove(&number)) {
+        let node = self.node.as_mut();
+        if let Some((thread, step)) = node.and_then(|node| node.preempted.0.remove(&number)) {
             step(self, context);
             self.continues(context, thread);
         }
@@ -75,8 +75,8 @@ impl Machine {
 
     /// Lets the threads of a stopped node finish their steps.
     pub(super) fn resume_all(&mut self, context: &mut Context) {
-        while let Some(life) = &mut self.life
-            && let Some((_, (_, step))) = life.preempted.0.pop_first()
+        while let Some(node) = &mut self.node
+            && let Some((_, (_, step))) = node.preempted.0.pop_first()
         {
             step(self, context);
         }

@@ -21,10 +21,10 @@ impl Machine {
         }
         let now = self.clock.at(context.now);
         loop {
-            let Some(life) = &self.life else {
+            let Some(node) = &self.node else {
                 return;
             };
-            let due = |who| life.shared.alarm(who).is_some_and(|at: Time| at <= now);
+            let due = |who| node.shared.alarm(who).is_some_and(|at: Time| at <= now);
             let (election_due, leader_due) = (due(WaiterKind::Election), due(WaiterKind::Leader));
             let apply_due = due(WaiterKind::Apply);
             let Woken {
@@ -34,7 +34,7 @@ impl Machine {
                 apply,
                 snapshot,
                 transfer,
-            } = life.woken;
+            } = node.woken;
             let turned = (election || election_due) && self.election_turn(context)
                 || (leader || leader_due) && self.leader_turn(context)
                 || disk && self.disk_turn(context)
@@ -56,12 +56,12 @@ impl Machine {
             return false;
         }
         let now = self.clock.at(context.now);
-        let life = self.life.as_mut().expect("a node that runs");
-        life.woken.election = false;
-        if !life.has_an_election_turn(now) {
+        let node = self.node.as_mut().expect("a node that runs");
+        node.woken.election = false;
+        if !node.has_an_election_turn(now) {
             return false;
         }
-        let ballot = life.ballot.take();
+        let ballot = node.ballot.take();
         self.run_election(context, ballot);
         true
     }
@@ -72,9 +72,9 @@ impl Machine {
             |node: &NodeState| node.stopped().is_none() && node.raft.election_deadline().is_some();
         if !self.is_blocked(Thread::Election)
             && self
-                .life
+                .node
                 .as_ref()
-                .is_some_and(|life| may_campaign(&life.shared))
+                .is_some_and(|node| may_campaign(&node.shared))
         {
             self.run_election(context, None);
             self.settle(context);
@@ -96,9 +96,9 @@ impl Machine {
             };
             (ballot, shared.take_work())
         });
-        let life = self.life.as_mut().expect("a node that runs");
-        life.ballot = ballot;
-        life.woken.election = true;
+        let node = self.node.as_mut().expect("a node that runs");
+        node.ballot = ballot;
+        node.woken.election = true;
         self.carry_out(context, Thread::Election, work);
     }
 
@@ -108,18 +108,18 @@ impl Machine {
             return false;
         }
         let now = self.clock.at(context.now);
-        let life = self.life.as_mut().expect("a node that runs");
-        life.woken.leader = false;
-        let due = life.shared.upkeep_due();
-        if life.shared.stopped().is_some() || due.is_none_or(|due| now < due) {
+        let node = self.node.as_mut().expect("a node that runs");
+        node.woken.leader = false;
+        let due = node.shared.upkeep_due();
+        if node.shared.stopped().is_some() || due.is_none_or(|due| now < due) {
             return false;
         }
         let work = self.section(context, |shared, now| {
             shared.upkeep(now);
             shared.take_messages()
         });
-        let life = self.life.as_mut().expect("a node that runs");
-        let due = life.shared.upkeep_due();
+        let node = self.node.as_mut().expect("a node that runs");
+        let due = node.shared.upkeep_due();
         assert!(
             due.is_none_or(|due| now < due),
             "{}: what was due is due again at once",
@@ -134,9 +134,9 @@ impl Machine {
         if self.is_blocked(Thread::Disk) {
             return false;
         }
-        let life = self.life.as_mut().expect("a node that runs");
-        life.woken.disk = false;
-        if !life.shared.has_write() {
+        let node = self.node.as_mut().expect("a node that runs");
+        node.woken.disk = false;
+        if !node.shared.has_write() {
             return false;
         }
         let work = self.section(context, |shared, now| shared.take_disk_work(now));
@@ -147,50 +147,50 @@ impl Machine {
     /// A turn of the apply thread: see `NodeThreads::apply_turn`.
     fn apply_turn(&mut self, context: &mut Context) -> bool {
         let busy = self.is_blocked(Thread::Apply);
-        let life = self.life.as_mut().expect("a node that runs");
-        if busy || life.job.is_some() {
+        let node = self.node.as_mut().expect("a node that runs");
+        if busy || node.job.is_some() {
             return false;
         }
-        life.woken.apply = false;
-        life.shared.end_apply_pause(self.clock.at(context.now));
-        if !life.shared.has_apply_work() {
+        node.woken.apply = false;
+        node.shared.end_apply_pause(self.clock.at(context.now));
+        if !node.shared.has_apply_work() {
             return false;
         }
         let (work, job) = self.section(context, |shared, _| shared.take_apply_work());
         self.carry_out_now(context, Thread::Apply, work);
         let time = self.apply_time();
-        let life = self.life.as_mut().expect("a node that runs");
+        let node = self.node.as_mut().expect("a node that runs");
         if let Some((_, job)) = &job {
-            context.begins_job(self.id, &mut life.seen, &self.disk, job);
+            context.begins_job(self.id, &mut node.seen, &self.disk, job);
             let ends = context.now + between(&mut context.random, &time);
             context.at(ends, Event::Node(self.id, self.boot, NodeEvent::Applied));
         } else {
             // The loop continues immediately.
-            life.woken.apply = true;
+            node.woken.apply = true;
         }
-        life.job = job;
+        node.job = job;
         true
     }
 
     /// Checks that every waiting thread with something to do was woken.
     fn no_wake_up_was_lost(&self, now: Time) {
-        let Some(life) = &self.life else {
+        let Some(node) = &self.node else {
             return;
         };
-        if life.shared.stopped().is_some() {
+        if node.shared.stopped().is_some() {
             return;
         }
         let idle = |thread| !self.is_blocked(thread);
-        let pause_is_over = life.shared.apply_pause_end().is_some_and(|end| end <= now);
-        let lost = if idle(Thread::Election) && life.has_an_election_turn(now) {
+        let pause_is_over = node.shared.apply_pause_end().is_some_and(|end| end <= now);
+        let lost = if idle(Thread::Election) && node.has_an_election_turn(now) {
             "election"
-        } else if idle(Thread::Leader) && life.shared.upkeep_due().is_some_and(|due| due <= now) {
+        } else if idle(Thread::Leader) && node.shared.upkeep_due().is_some_and(|due| due <= now) {
             "leader"
-        } else if idle(Thread::Disk) && life.shared.has_write() {
+        } else if idle(Thread::Disk) && node.shared.has_write() {
             "disk"
         } else if idle(Thread::Apply)
-            && life.job.is_none()
-            && (life.shared.has_apply_work() || pause_is_over)
+            && node.job.is_none()
+            && (node.shared.has_apply_work() || pause_is_over)
         {
             "apply"
         } else if let Some(thread) = self.sleeping_file_thread() {
@@ -206,53 +206,49 @@ impl Machine {
 
     /// Checks that nothing is left undone if all threads wait.
     fn check_idle(&mut self, now: Time) {
-        let Some(life) = &mut self.life else {
+        let Some(node) = &mut self.node else {
             return;
         };
-        if life.is_writing()
-            || (life.shared.holds_write() && life.shared.stopped().is_none())
-            || life.is_applying()
-            || life.files.is_busy()
-            || !life.preempted.is_empty()
+        if node.is_writing()
+            || (node.shared.holds_write() && node.shared.stopped().is_none())
+            || node.is_applying()
+            || node.files.is_busy()
+            || !node.preempted.is_empty()
         {
             return;
         }
-        life.callers.check_waiting(&life.shared, now);
-        let (id, raft) = (self.id, &life.shared.raft);
-        match life.shared.stopped() {
+        node.callers.check_waiting(&node.shared, now);
+        let (id, raft) = (self.id, &node.shared.raft);
+        match node.shared.stopped() {
             Some(Stopped::Storage(_)) if self.disk.has_failed() => return,
             Some(why) => panic!("{id} stops without a fault: {why}"),
             None => {}
         }
-        let pauses = life.shared.apply_pause_end().is_some();
+        let pauses = node.shared.apply_pause_end().is_some();
         assert!(
             raft.is_durable() && (pauses || raft.applied() == raft.commit()),
             "all threads of {id} wait, and entries are not written or not applied"
         );
         assert!(
-            life.members.0 == 0 || life.members.1 == *raft.members(),
+            node.members.0 == 0 || node.members.1 == *raft.members(),
             "the transport of {id} did not get the latest members"
         );
     }
 
     /// Sets the timer for the next deadline of a waiting thread.
     fn arm(&mut self, context: &mut Context) {
-        let Some(life) = self
-            .life
+        let Some(node) = self
+            .node
             .as_ref()
-            .filter(|life| life.shared.stopped().is_none())
+            .filter(|node| node.shared.stopped().is_none())
         else {
             return;
         };
-        let alarm = |audience, thread| {
-            life.shared
-                .alarm(audience)
-                .filter(|_| !self.is_blocked(thread))
-        };
+        let alarm = |kind, thread| node.shared.alarm(kind).filter(|_| !self.is_blocked(thread));
         let alarms = [
             alarm(WaiterKind::Election, Thread::Election),
             alarm(WaiterKind::Leader, Thread::Leader),
-            alarm(WaiterKind::Apply, Thread::Apply).filter(|_| !life.is_applying()),
+            alarm(WaiterKind::Apply, Thread::Apply).filter(|_| !node.is_applying()),
         ];
         let Some(next) = alarms.into_iter().flatten().min() else {
             return;
@@ -262,10 +258,10 @@ impl Machine {
     }
 
     fn arm_for(&mut self, context: &mut Context, next: Time) {
-        if let Some(life) = &mut self.life
-            && next < life.armed
+        if let Some(node) = &mut self.node
+            && next < node.armed
         {
-            life.armed = next;
+            node.armed = next;
             context.at(next, Event::Node(self.id, self.boot, NodeEvent::Wake));
         }
     }

@@ -156,7 +156,7 @@ impl<'a, M: StateMachine> Audit<'a, M> {
         cuts.sort_by_key(|&(_, last)| last);
         let found = cuts.into_iter();
         let found = found.filter_map(|cut| self.check_snapshot(cut, self.log.len()).err());
-        Err(found.min_by_key(|it| it.0).map_or(symptom, text))
+        Err(found.min_by_key(|finding| finding.0).map_or(symptom, text))
     }
 
     /// Applies the log again, after the real clock has advanced.

@@ -10,7 +10,7 @@ use biglock::{NodeId, StateMachine, Time};
 use super::outcome::{Failure, Summary};
 use crate::features::Features;
 use crate::workload::{LONGEST_COMMAND, NextCommand, Workload};
-use crate::{DiskFaults, LinkFaults, Plan, Sim, picture};
+use crate::{DiskFaults, LinkFaults, Plan, Sim, diagram};
 
 /// The size of a run.
 #[derive(Clone, Copy, Debug)]
@@ -69,7 +69,7 @@ impl Cluster {
         sim.context.checks.has_service = true;
         let founders = Members::voting((1..=size.nodes).map(NodeId));
         for id in (1..=size.nodes + 1).map(NodeId) {
-            let members = Some(founders.clone()).filter(|it| it.contains(id));
+            let members = Some(founders.clone()).filter(|members| members.contains(id));
             let settings = Settings {
                 max_payload: 2 * LONGEST_COMMAND,
                 snapshot_every: sim.random().usize(1_000..8_000),
@@ -255,8 +255,11 @@ impl Cluster {
         Failure {
             seed: self.summary.seed,
             message: message.into(),
-            picture: picture::draw(&self.sim.context.recording, mistake),
-            test: thread.name().filter(|it| *it != "main").map(String::from),
+            picture: diagram::draw(&self.sim.context.recording, mistake),
+            test: thread
+                .name()
+                .filter(|name| *name != "main")
+                .map(String::from),
         }
     }
 }

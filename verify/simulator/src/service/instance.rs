@@ -137,7 +137,9 @@ impl<M: StateMachine> Instance<M> {
             .applier
             .run(&self.outside, Job::Apply { first, entries })
         {
-            ApplyResult::Applied { replies, .. } => replies.into_iter().map(|it| it.1).collect(),
+            ApplyResult::Applied { replies, .. } => {
+                replies.into_iter().map(|applied| applied.1).collect()
+            }
             other => panic!("{}", cause(other)),
         }
     }

@@ -34,13 +34,13 @@ impl Swarm {
     }
 
     pub(super) fn is_slow(&self, id: NodeId) -> bool {
-        self.sim.disk(id).habits().latency.start >= SLOW
+        self.sim.disk(id).faults().latency.start >= SLOW
     }
 
     /// Ends the slowness of all disks, and the stalls that would last longer than `rest`.
     pub(super) fn speed_up_disks(&mut self, rest: Duration) {
         for id in self.ids() {
-            if self.sim.disk(id).habits().stalled_until > self.sim.now() + rest {
+            if self.sim.disk(id).faults().stalled_until > self.sim.now() + rest {
                 self.sim.stall_disk(id, Duration::ZERO);
             }
             if self.is_slow(id) {
@@ -77,7 +77,7 @@ impl Swarm {
     /// Whether a node cannot continue its log before a snapshot of another one finds room.
     pub(super) fn awaits_room(&self, id: NodeId) -> bool {
         let machine = &self.sim.machines[&id];
-        let Some(node) = machine.life.as_ref().map(|life| &life.shared) else {
+        let Some(node) = machine.node.as_ref().map(|node| &node.shared) else {
             return false;
         };
         let others = self
@@ -93,12 +93,12 @@ impl Swarm {
     pub(super) fn expect_snapshots(&mut self) {
         // The longest pause, and an attempt.
         self.expect(TIMEOUT * 70, "snapshots do not resume", |sim| {
-            let mut running = sim.machines.values().flat_map(|machine| &machine.life);
-            running.all(|life| {
-                let raft = &life.shared.raft;
-                let covered = raft.snapshot().map_or(0, |it| it.last.index);
+            let mut running = sim.machines.values().flat_map(|machine| &machine.node);
+            running.all(|node| {
+                let raft = &node.shared.raft;
+                let covered = raft.snapshot().map_or(0, |snapshot| snapshot.last.index);
                 let is_due = covered < raft.applied() && raft.knows_members();
-                let owes = is_due && life.shared.metrics().disk_lacks_room > 0;
+                let owes = is_due && node.shared.metrics().disk_lacks_room > 0;
                 !raft.pauses_snapshots() && !owes
             })
         });
@@ -108,7 +108,8 @@ impl Swarm {
     /// again after `time`.
     pub(super) fn degrade(&mut self, id: NodeId, time: Duration) {
         let disk = self.sim.disk(id).clone();
-        let (entries, snapshot) = disk.look(|it| (it.log.last().index, it.log.before().index));
+        let (entries, snapshot) =
+            disk.inspect(|stored| (stored.log.last().index, stored.log.before().index));
         let what = match self.sim.random().u8(..8) {
             0 | 1 => return self.stall(id, time),
             2 => {
@@ -139,7 +140,7 @@ impl Swarm {
     /// Checks that each node reports only faults that its disk has had since the node started.
     pub(super) fn check_reports(&self) {
         for (id, machine) in &self.sim.machines {
-            let Some(node) = machine.life.as_ref().map(|life| &life.shared) else {
+            let Some(node) = machine.node.as_ref().map(|node| &node.shared) else {
                 continue;
             };
             let seen = node.metrics();
@@ -158,7 +159,7 @@ impl Swarm {
             );
             let is_stuck = matches!(
                 node.raft.role(),
-                Role::Follower(it) if it.gave_up == Some(GaveUp::StuckDisk)
+                Role::Follower(follower) if follower.gave_up == Some(GaveUp::StuckDisk)
             );
             assert!(
                 self.slowed.contains(id) || (seen.disk_hung + seen.disk_slow == 0 && !is_stuck),

@@ -18,7 +18,7 @@ pub(super) enum Fault {
     ShutDown,
     Isolate,
     CutLink,
-    Weather,
+    BadLinks,
     StallDisk,
     FailDisk,
     FillDisks,
@@ -59,7 +59,7 @@ impl Swarm {
             ShutDown,
             Isolate,
             CutLink,
-            Weather,
+            BadLinks,
             StallDisk,
             FailDisk,
             FillDisks,
@@ -82,11 +82,11 @@ impl Swarm {
         kinds.retain(|_| self.focus != Focus::Schedules && self.one_in(3));
         kinds.extend(match self.focus {
             Focus::Nothing | Focus::TwoClusters => &[Isolate][..],
-            Focus::Leases => &[Weather, CutLink, Transfer],
+            Focus::Leases => &[BadLinks, CutLink, Transfer],
             Focus::Snapshots => &[
                 Isolate,
                 Snapshot,
-                Weather,
+                BadLinks,
                 RestartDuringSnapshot,
                 RestartDuringSnapshot,
             ],
@@ -96,7 +96,7 @@ impl Swarm {
             Focus::Schedules => &[
                 Restart,
                 Isolate,
-                Weather,
+                BadLinks,
                 Replay,
                 Snapshot,
                 Transfer,
@@ -141,7 +141,7 @@ impl Swarm {
                 let receiver = |sim: &Sim| {
                     sim.ids().find(|&id| {
                         let progress = sim.raft(id).and_then(Raft::snapshot_received);
-                        progress.is_some_and(|it| it.received > 0)
+                        progress.is_some_and(|partial| partial.received > 0)
                     })
                 };
                 self.sim
@@ -166,7 +166,7 @@ impl Swarm {
                 let (from, to) = self.choose(&[(id, other), (other, id)]);
                 self.sim.network().cut(from, to);
             }
-            Fault::Weather => self.change_weather(id),
+            Fault::BadLinks => self.change_links(id),
             Fault::StallDisk => {
                 let time = self.choose(&[HEARTBEAT * 2, TIMEOUT, TIMEOUT * 4]);
                 self.stall(id, time);
@@ -253,7 +253,7 @@ impl Swarm {
         }
         self.call(id, Call::Read);
         let sent = self.sim.context.sent.iter().flatten().rev();
-        let old = sent.filter(|(_, it)| it.to == id).take(200);
+        let old = sent.filter(|(_, message)| message.to == id).take(200);
         let old: Vec<Message> = old.map(|(_, message)| message.clone()).collect();
         let mut kinds = Vec::new();
         for message in old {
@@ -304,9 +304,9 @@ impl Swarm {
         }
     }
 
-    fn change_weather(&mut self, id: NodeId) {
+    fn change_links(&mut self, id: NodeId) {
         let lost = self.choose(&[0.0, 0.05, 0.2]);
-        let mut weather = LinkFaults {
+        let mut faults = LinkFaults {
             delay: self.up_to(&[1, 4, 15]),
             lost_requests: lost,
             lost_replies: lost,
@@ -318,11 +318,11 @@ impl Swarm {
         self.sim.network().local_weather.clear();
         if self.one_in(2) {
             // Requests are late, too.
-            weather.delay = self.up_to(&[60, 400]);
+            faults.delay = self.up_to(&[60, 400]);
             let link = (self.any_leader(), id);
-            self.sim.network().local_weather.insert(link, weather);
+            self.sim.network().local_weather.insert(link, faults);
         } else {
-            self.sim.network().weather = weather;
+            self.sim.network().weather = faults;
         }
     }
 
@@ -414,7 +414,9 @@ impl Swarm {
         });
         is_removed
             && self.sim.machines.values().all(|machine| {
-                let registry = machine.disk.look(|it| it.identity.clone()?.registry);
+                let registry = machine
+                    .disk
+                    .inspect(|stored| stored.identity.clone()?.registry);
                 registry.is_some() || machine.settings.members.is_empty()
             })
     }

@@ -7,7 +7,7 @@ use biglock::{NodeId, Stored, Time};
 
 use super::{Focus, HEARTBEAT, Swarm, TIMEOUT};
 use crate::callers::Call;
-use crate::stranger::Stranger;
+use crate::foreign_node::ForeignNode;
 use crate::{DiskFaults, Event, Sim};
 
 impl Swarm {
@@ -47,8 +47,8 @@ impl Swarm {
         (self.sim).act(format!(
             "server {number} starts with a folder of another cluster"
         ));
-        let stranger = Stranger::start(self.sim.now(), settings, folder);
-        self.machine(id).stranger = Some(stranger);
+        let foreign_node = ForeignNode::start(self.sim.now(), settings, folder);
+        self.machine(id).foreign_node = Some(foreign_node);
         let address = String::new();
         self.call(leader, Call::Change(Change::AddLearner { id, address }));
         self.work_for(HEARTBEAT * 3);
@@ -85,5 +85,5 @@ fn foreign_folder(seed: u64, id: NodeId) -> (Settings, Stored) {
     }
     sim.run_for(pause);
     let settings = sim.machines[&id].settings.clone();
-    (settings, sim.disk(id).look(Stored::clone))
+    (settings, sim.disk(id).inspect(Stored::clone))
 }

@@ -83,7 +83,9 @@ impl Swarm {
         let planned = &mut context.planned;
         planned.retain(|&(at, _), event| at < soon || !matches!(event, Event::Deliver(_)));
         let machines = self.sim.machines.values_mut();
-        machines.map(|it| it.features.preemption.take()).collect()
+        machines
+            .map(|machine| machine.features.preemption.take())
+            .collect()
     }
 
     /// Proposes commands until a new one is committed, or until the cluster need not commit.
@@ -95,7 +97,7 @@ impl Swarm {
         let old = logs.map(|raft| raft.log().last()).max().unwrap_or_default();
         let has_committed = |sim: &Sim| {
             let index = sim.last_committed();
-            (sim.committed(index)).is_some_and(|it| (it.term, index) > (old.term, old.index))
+            (sim.committed(index)).is_some_and(|entry| (entry.term, index) > (old.term, old.index))
         };
         while self.must_commit() {
             assert!(
@@ -132,8 +134,8 @@ impl Swarm {
     /// Waits for the calls that their nodes must end in time.
     pub(super) fn await_calls(&mut self) {
         let have_ended = |sim: &Sim| {
-            let mut running = sim.machines.values().flat_map(|machine| &machine.life);
-            running.all(|life| !life.callers.have_deadline())
+            let mut running = sim.machines.values().flat_map(|machine| &machine.node);
+            running.all(|node| !node.callers.have_deadline())
         };
         let end = self.sim.now() + LIMITS[1];
         while !self.sim.run_until(TIMEOUT / 2, have_ended) {

@@ -34,8 +34,8 @@ impl Swarm {
         let now = self.sim.now();
         for machine in self.sim.machines.values_mut() {
             let now = machine.clock(now);
-            if let Some(life) = &mut machine.life {
-                life.callers.check_deadlines(&life.shared.raft, now);
+            if let Some(node) = &mut machine.node {
+                node.callers.check_deadlines(&node.shared.raft, now);
             }
         }
     }
@@ -149,11 +149,11 @@ impl Swarm {
         let id = self.any_leader();
         let asked = self.sim.clock(id);
         self.work_for(HEARTBEAT);
-        if let Some(life) = self.sim.machines[&id]
-            .life
+        if let Some(node) = self.sim.machines[&id]
+            .node
             .as_ref()
             .filter(|_| self.sim.leads(id))
-            && let raft = &life.shared.raft
+            && let raft = &node.shared.raft
             && raft.members_since() <= raft.commit()
             && let Ok(after) = raft.members().with(&change)
             && after.voters().count() < raft.members().voters().count()
@@ -161,8 +161,12 @@ impl Swarm {
                 .check_majority_after(&change, asked, self.sim.clock(id))
                 .is_ok()
         {
-            let heard = life.callers.heard.iter().filter(|(_, at)| **at >= asked);
-            let live = heard.map(|(id, _)| *id).chain([id]).collect();
+            let last_contact = node
+                .callers
+                .last_contact
+                .iter()
+                .filter(|(_, at)| **at >= asked);
+            let live = last_contact.map(|(id, _)| *id).chain([id]).collect();
             assert!(
                 after.are_majority(&live),
                 "{id} permits {change:?}, and only {live:?} have replied"

@@ -13,8 +13,8 @@ impl Swarm {
     /// The rules of a node that runs, and whose disk neither hangs nor fails. It may be full.
     fn working(&self, id: NodeId) -> Option<&Raft> {
         let (raft, disk) = (self.sim.raft(id)?, self.sim.disk(id));
-        let habits = disk.habits();
-        let works = habits.stalled_until <= self.sim.now() && !habits.fails && !disk.has_failed();
+        let faults = disk.faults();
+        let works = faults.stalled_until <= self.sim.now() && !faults.fails && !disk.has_failed();
         (works && !self.awaits_room(id)).then_some(raft)
     }
 
@@ -24,7 +24,9 @@ impl Swarm {
         let network = &self.sim.context.network;
         let is_linked = |&id: &NodeId| network.reaches(of.id(), id) && network.reaches(id, of.id());
         let is_known = |raft: &&Raft| {
-            let known = of.registry().and_then(|it| *it.folders.get(&raft.id())?);
+            let known = of
+                .registry()
+                .and_then(|registry| *registry.folders.get(&raft.id())?);
             known.is_none() || known == raft.folder()
         };
         let linked = self.sim.ids().filter(is_linked);
@@ -33,7 +35,7 @@ impl Swarm {
 
     /// Whether the neighbours of a node that `count` are a majority of its voters.
     fn has_majority(&self, of: &Raft, count: impl Fn(&Raft) -> bool) -> bool {
-        let ids = self.neighbours(of).filter(|it| count(it)).map(Raft::id);
+        let ids = self.neighbours(of).filter(|raft| count(raft)).map(Raft::id);
         of.members().are_majority(&ids.collect::<BTreeSet<_>>())
     }
 
@@ -60,7 +62,7 @@ impl Swarm {
         let can_lead = |raft: &Raft| {
             raft.members().votes(raft.id())
                 && !raft.is_removed()
-                && self.neighbours(raft).any(|it| it.id() == raft.id())
+                && self.neighbours(raft).any(|other| other.id() == raft.id())
                 && self.has_majority(raft, |other| other.log().last() <= raft.log().last())
         };
         let mut working = self.sim.ids().filter_map(|id| self.working(id));
@@ -82,7 +84,8 @@ impl Swarm {
     fn has_outsider(&self) -> bool {
         let running = || self.sim.ids().filter_map(|id| self.sim.raft(id));
         let latest = running().max_by_key(|raft| raft.log().last());
-        let is_outside = |raft: &Raft| latest.is_some_and(|it| it.members() != raft.members());
+        let is_outside =
+            |raft: &Raft| latest.is_some_and(|latest| latest.members() != raft.members());
         running().any(|raft| raft.members().votes(raft.id()) && is_outside(raft))
     }
 
@@ -97,15 +100,15 @@ impl Swarm {
     /// majority follows it, and no election or change is under way.
     pub(super) fn steady_leadership(&self) -> Option<(NodeId, Term)> {
         let leader = self.working(self.sim.leader()?)?;
-        let follows = |it: &Raft| {
-            (it.term(), it.leader()) == (leader.term(), Some(leader.id()))
-                && it.durable_log() >= leader.commit()
+        let follows = |raft: &Raft| {
+            (raft.term(), raft.leader()) == (leader.term(), Some(leader.id()))
+                && raft.durable_log() >= leader.commit()
         };
         let is_settled = |id| {
             let rest = self
                 .sim
                 .disk(id)
-                .habits()
+                .faults()
                 .stalled_until
                 .since(self.sim.now());
             self.sim.term(id) <= leader.term()

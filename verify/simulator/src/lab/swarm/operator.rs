@@ -50,10 +50,10 @@ impl Swarm {
         }
     }
 
-    /// A leader with an instant storage does not probe the disks of the others before a command.
+    /// A leader with an instant storage does not test the disks of the others before a command.
     fn overlooks_hung_disk(&self, leader: NodeId) -> bool {
-        let hangs = |id| self.sim.now() < self.sim.disk(id).habits().stalled_until;
-        self.sim.disk(leader).habits().instant && self.sim.ids().any(hangs)
+        let hangs = |id| self.sim.now() < self.sim.disk(id).faults().stalled_until;
+        self.sim.disk(leader).faults().instant && self.sim.ids().any(hangs)
     }
 
     /// Clients miss the leader, and ask some nodes. Their process checks may have become wrong.
@@ -96,11 +96,11 @@ impl Swarm {
     fn has_failed_unseen(&self, leader: NodeId, id: NodeId) -> bool {
         let machine = &self.sim.machines[&leader];
         let limit = machine.settings.election_timeout_max * 3 + HEARTBEAT;
-        let heard = machine
-            .life
+        let last_contact = machine
+            .node
             .as_ref()
-            .and_then(|it| it.callers.heard.get(&id));
-        heard.is_some_and(|&at| self.sim.clock(leader) < at + limit)
+            .and_then(|node| node.callers.last_contact.get(&id));
+        last_contact.is_some_and(|&at| self.sim.clock(leader) < at + limit)
             && !self.quorum_of_leader().contains(&id)
     }
 

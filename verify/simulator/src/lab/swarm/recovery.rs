@@ -28,7 +28,9 @@ pub(super) fn settled(sim: &Sim) -> Option<&Raft> {
 /// Whether the registry has the true folder of each member, if folders have numbers.
 fn is_registered(sim: &Sim, leader: &Raft) -> bool {
     leader.members().ids().all(|id| {
-        let known = leader.registry().and_then(|it| *it.folders.get(&id)?);
+        let known = leader
+            .registry()
+            .and_then(|registry| *registry.folders.get(&id)?);
         known == sim.raft(id).and_then(Raft::folder)
     })
 }
@@ -37,8 +39,8 @@ fn calls_have_ended(sim: &Sim) -> bool {
     let mut running = sim
         .machines
         .values()
-        .filter_map(|machine| machine.life.as_ref());
-    running.all(|life| !life.callers.are_busy())
+        .filter_map(|machine| machine.node.as_ref());
+    running.all(|node| !node.callers.are_busy())
 }
 
 impl Swarm {
@@ -49,11 +51,11 @@ impl Swarm {
         // A node that was told of its removal may be needed again, and asks after a long pause.
         self.expect(TIMEOUT * 150, "no leader commits its log", |sim| {
             let leader = sim.leader().and_then(|id| sim.raft(id));
-            leader.is_some_and(|it| {
-                it.commit() == it.log().last().index
+            leader.is_some_and(|raft| {
+                raft.commit() == raft.log().last().index
                     && sim
                         .ids()
-                        .all(|id| !it.members().votes(id) || sim.term(id) == it.term())
+                        .all(|id| !raft.members().votes(id) || sim.term(id) == raft.term())
             })
         });
         // Without pre-vote, a removed node disturbs the others until it is stopped.
@@ -181,8 +183,10 @@ impl Swarm {
         if let Some(to) = other {
             // The reply of the target may still be on its way.
             self.expect(HEARTBEAT, "a follower does not confirm the log", |sim| {
-                let followers = sim.raft(leader).map(|it| it.followers(sim.clock(leader)));
-                followers.is_some_and(|all| all.get(&to).is_some_and(|it| it.lag == 0))
+                let followers = sim
+                    .raft(leader)
+                    .map(|raft| raft.followers(sim.clock(leader)));
+                followers.is_some_and(|all| all.get(&to).is_some_and(|target| target.lag == 0))
             });
             assert!(
                 self.transfer(leader, to),
@@ -214,15 +218,15 @@ impl Swarm {
         );
         for raft in members.ids().filter_map(|id| self.sim.raft(id)) {
             let (id, settings) = (raft.id(), raft.settings());
-            let log = self.sim.disk(id).look(|stored| stored.log.bytes());
+            let log = self.sim.disk(id).inspect(|stored| stored.log.bytes());
             let limit = settings.snapshot_every.max(raft.snapshot_bytes() as usize);
             assert!(
                 log <= 2 * limit,
                 "{id} takes no snapshot of its log of {log} bytes"
             );
-            let life = self.sim.machines[&id].life.as_ref();
+            let node = self.sim.machines[&id].node.as_ref();
             assert!(
-                life.map(|life| life.shared.metrics())
+                node.map(|node| node.shared.metrics())
                     .is_some_and(|seen| seen.disk_hung + seen.disk_stalled_followers == 0),
                 "without faults, {id} reports a hung disk or a stalled follower"
             );

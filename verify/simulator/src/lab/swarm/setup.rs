@@ -43,7 +43,7 @@ impl Swarm {
         sim.let_clocks_drift(30_000);
         sim.context.sent = Some(Vec::new());
         let checks = &mut sim.context.checks;
-        checks.probes = true;
+        checks.looks_ahead = true;
         checks.sessions = Some(Default::default());
         sim.context.occurrences = Some(Default::default());
         let mut swarm = Swarm {
@@ -85,7 +85,7 @@ impl Swarm {
         let founders = Members::voting((1..=size).map(NodeId));
         let spare = if focus == Focus::Schedules { 2 } else { 1 };
         for id in (1..=size + spare).map(NodeId) {
-            let members = Some(founders.clone()).filter(|it| it.contains(id));
+            let members = Some(founders.clone()).filter(|members| members.contains(id));
             let settings = Settings::new(id, members.unwrap_or_default());
             let machine = Machine::new(id, settings, swarm.new_disk());
             swarm.sim.machines.insert(id, machine);
@@ -124,8 +124,8 @@ impl Swarm {
             .cluster
             .replace_folder(id);
         for machine in self.sim.machines.values_mut() {
-            if let Some(life) = &mut machine.life {
-                life.inbox.retain(|message| message.from != id);
+            if let Some(node) = &mut machine.node {
+                node.inbox.retain(|message| message.from != id);
             }
         }
         let is_lost = |message: &Message| message.from == id || message.to == id;
@@ -144,7 +144,7 @@ impl Swarm {
         // It may have stopped because of its disk.
         self.sim.shut_down(id);
         self.sim.disk(id).repair();
-        if !self.is_slow(id) && self.sim.disk(id).habits().stalled_until <= self.sim.now() {
+        if !self.is_slow(id) && self.sim.disk(id).faults().stalled_until <= self.sim.now() {
             self.slowed.remove(&id);
         }
         let (settings, features) = (self.new_settings(id), self.new_features());

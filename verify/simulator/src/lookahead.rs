@@ -12,7 +12,7 @@ use super::machine::Machine;
 use super::network::is_reply;
 use super::{Context, Sim, altered};
 
-/// Whether to probe after this message. Of the frequent kinds, only some are probed.
+/// Whether to look ahead after this message. Of the frequent kinds, only some are chosen.
 pub(super) fn is_due(context: &Context, message: &Message) -> bool {
     let is_frequent = matches!(
         message.body.request(),
@@ -23,12 +23,12 @@ pub(super) fn is_due(context: &Context, message: &Message) -> bool {
             }
     );
     let period = if is_frequent { 32 } else { 3 };
-    context.checks.probes && context.number.is_multiple_of(period)
+    context.checks.looks_ahead && context.number.is_multiple_of(period)
 }
 
 impl Sim {
-    /// Probes the receiver of a message.
-    pub(super) fn probe(&mut self, message: Message) {
+    /// Checks what the receiver of a message could do next.
+    pub(super) fn look_ahead(&mut self, message: Message) {
         if let Some(receiver) = self.raft(message.to) {
             let (at, number) = (
                 self.machines[&message.to].input(self.now()),
@@ -51,7 +51,8 @@ impl Sim {
     /// campaign, even if these nodes restart now.
     pub(super) fn check_lease(&mut self, id: NodeId) {
         let leader = self.raft(id).filter(|_| self.leads(id));
-        let Some((leader, lease)) = leader.and_then(|it| Some((it, it.settings().lease?))) else {
+        let Some((leader, lease)) = leader.and_then(|raft| Some((raft, raft.settings().lease?)))
+        else {
             return;
         };
         let serves = |then: &Time| {
@@ -59,7 +60,7 @@ impl Sim {
             let read = copy.read(self.machines[&id].input(*then));
             copy.take_reads()
                 .iter()
-                .any(|it| Ok(it.id) == read && it.index.is_some())
+                .any(|answer| Ok(answer.id) == read && answer.index.is_some())
         };
         let now = self.now();
         let times = [20, 15, 8, 0].map(|sixteenths| now + lease * sixteenths / 16);
@@ -86,7 +87,7 @@ impl Sim {
             return;
         };
         let registered = self.raft(message.from).and_then(Raft::registry).is_some()
-            && machine.disk.look(|stored| stored.identity.is_some());
+            && machine.disk.inspect(|stored| stored.identity.is_some());
         if !(names_folder || (self.context.checks.is_calm && registered)) {
             return;
         }
@@ -112,17 +113,17 @@ impl Sim {
             stored
                 .identity
                 .as_ref()
-                .is_some_and(|it| it.registry.is_some())
+                .is_some_and(|identity| identity.registry.is_some())
         };
         let machine = self.machines.get_mut(&message.to);
-        let Some(machine) = machine.filter(|machine| machine.disk.look(knows)) else {
+        let Some(machine) = machine.filter(|machine| machine.disk.inspect(knows)) else {
             return;
         };
-        self.context.checks.has_strangers = true;
+        self.context.checks.has_foreign_nodes = true;
 
         let introduces = matches!(message.body, Body::Introduction(_));
         let replies = is_reply(message.body.request());
-        let runs = machine.life.is_some();
+        let runs = machine.node.is_some();
         self.context
             .reaches(Reached::ForeignReply, runs && replies && !introduces);
         self.context
@@ -146,8 +147,8 @@ impl Machine {
 
     /// Whether the node neither votes nor campaigns until `then`, with and without a restart `now`.
     fn keeps_promise(&self, now: Time, then: Time) -> bool {
-        let restarted = self.load(self.input(now), self.disk.look(Stored::clone));
-        let running = self.life.as_ref().map(|life| life.shared.raft.clone());
+        let restarted = self.load(self.input(now), self.disk.inspect(Stored::clone));
+        let running = self.node.as_ref().map(|node| node.shared.raft.clone());
         let at = self.input(then);
         running.into_iter().chain([restarted]).all(|mut raft| {
             let campaigns = raft.election_deadline().is_some_and(|due| due <= at.now);
@@ -164,7 +165,7 @@ impl Machine {
             for request in [request.clone(), Body::PreVote { attempt: 0, last }, request] {
                 let body = Body::Addressed {
                     to: ExpectedIdentity {
-                        cluster: raft.registry().map(|it| it.cluster),
+                        cluster: raft.registry().map(|registry| registry.cluster),
                         folder: raft.folder(),
                     },
                     request: Box::new(request),

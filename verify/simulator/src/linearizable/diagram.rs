@@ -7,28 +7,28 @@ use bytes::Bytes;
 
 use super::{Outcome, Record, search};
 
-/// The maximum number of earlier operations, and of unfinished ones, in the picture.
+/// The maximum number of earlier operations, and of unfinished ones, in the diagram.
 const BEFORE: usize = 8;
 
 /// The maximum length of a value, in characters, that is printed in full.
 const LONGEST: usize = 24;
 
-/// The picture for a key. It also has the last operation that wrote the unexplained value.
+/// The diagram for a key. It also has the last operation that wrote the unexplained value.
 pub(super) fn draw(records: &[&Record], culprit: &Record) -> String {
     let wrote = records.iter().rev().find(|record| {
         record.invoked.order < culprit.returned()
             && seen(culprit).is_some_and(|value| writes(record, value))
     });
-    draw_rows(records, culprit, wrote.copied(), told)
+    draw_rows(records, culprit, wrote.copied(), describe)
 }
 
 /// One row for the unexplained operation, for each one that overlaps with it, for the last ones
-/// before it, and for `related`. `told` gives the text of a row.
+/// before it, and for `related`. `describe` gives the text of a row.
 pub(super) fn draw_rows<C, R>(
     records: &[&Record<C, R>],
     culprit: &Record<C, R>,
     related: Option<&Record<C, R>>,
-    told: impl Fn(&Record<C, R>) -> String,
+    describe: impl Fn(&Record<C, R>) -> String,
 ) -> String {
     let (from, to) = (culprit.invoked.order, culprit.returned());
     let mut before = records.to_vec();
@@ -57,7 +57,7 @@ pub(super) fn draw_rows<C, R>(
     let open = rows.iter().any(|record| record.returned() == usize::MAX);
     let width = 2 * moments.len() - usize::from(!open);
 
-    let mut picture = String::new();
+    let mut diagram = String::new();
     for record in &rows {
         let (begin, end) = (column(record.invoked.order), column(record.returned()));
         let bar = match record.outcome {
@@ -70,19 +70,19 @@ pub(super) fn draw_rows<C, R>(
             ""
         };
         let _ = writeln!(
-            picture,
+            diagram,
             "  client {:<3} {:begin$}{bar:<rest$}  {}{mark}",
             record.client,
             "",
-            told(record),
+            describe(record),
             rest = width - begin,
         );
     }
     let hidden = records.len() - rows.len();
     if hidden > 0 {
-        let _ = writeln!(picture, "  {hidden} others are not shown");
+        let _ = writeln!(diagram, "  {hidden} others are not shown");
     }
-    picture
+    diagram
 }
 
 /// The value that the operation found, if its reply shows it.
@@ -107,7 +107,7 @@ fn writes(record: &Record, value: &Bytes) -> bool {
 }
 
 /// The command, its reply, and the times.
-fn told(record: &Record) -> String {
+fn describe(record: &Record) -> String {
     let command = match &record.command {
         Command::Put { value, .. } => format!("put {}", quoted(value)),
         Command::Append { value, .. } => format!("append {}", quoted(value)),

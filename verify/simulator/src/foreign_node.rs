@@ -11,16 +11,16 @@ use super::pairs::Ingredient;
 use super::{Context, Event};
 
 /// The rules of such a node. It only answers messages, and its writes take no time.
-pub(super) struct Stranger(Raft);
+pub(super) struct ForeignNode(Raft);
 
 fn input(now: Time) -> StepContext {
     StepContext { now, random: 0 }
 }
 
-impl Stranger {
+impl ForeignNode {
     /// Starts a node with a folder that has a registry.
-    pub(super) fn start(now: Time, settings: Settings, folder: Stored) -> Stranger {
-        Stranger(Raft::new(input(now), settings, folder))
+    pub(super) fn start(now: Time, settings: Settings, folder: Stored) -> ForeignNode {
+        ForeignNode(Raft::new(input(now), settings, folder))
     }
 
     /// Handles a message, and sends the answers.
@@ -32,7 +32,7 @@ impl Stranger {
         }
         let raft = &mut self.0;
         context.note(Ingredient::ForeignFolder, true);
-        context.checks.has_strangers = true;
+        context.checks.has_foreign_nodes = true;
         let before = raft.clone();
         raft.receive(input(context.now), message.clone());
         enforce(check_foreign_message(&before, raft, &message));

@@ -7,18 +7,18 @@ use biglock::{NodeId, Term, Time};
 
 use super::recording::{Entry, Received, Recording, Server, State, What};
 
-/// The width of the picture.
+/// The width of the diagram.
 const WIDTH: usize = 80;
 /// The width of the column with the time.
 const TIME: usize = 10;
 /// The width of a server's column. Servers that do not fit side by side share one column.
 const COLUMN: std::ops::RangeInclusive<usize> = 13..=32;
 /// How many events and actions are drawn.
-const MOST: usize = 48;
+const MAX_ROWS: usize = 48;
 /// How many events of each server are drawn even if they are old.
 const AT_LEAST: usize = 2;
 
-/// The picture. It ends with `failed`, the message of the failure.
+/// The diagram. It ends with `failed`, the message of the failure.
 pub fn draw(recording: &Recording, failed: &str) -> String {
     let columns = Columns::new(recording.servers.keys().copied().collect());
     let mut rows = rows(recording);
@@ -61,7 +61,7 @@ fn rows(recording: &Recording) -> Vec<Row<'_>> {
     let actions = recording.actions.iter();
     let mut numbers: Vec<u64> = numbers.chain(actions.map(|entry| entry.number)).collect();
     numbers.sort_unstable();
-    let first = numbers[numbers.len().saturating_sub(MOST)..].first();
+    let first = numbers[numbers.len().saturating_sub(MAX_ROWS)..].first();
     let first = first.copied().unwrap_or(0);
 
     let of_server = |(id, server): (&NodeId, &Server)| {
@@ -110,7 +110,7 @@ impl Columns {
         head + &"-".repeat(self.all()) + "\n"
     }
 
-    /// The width of the picture.
+    /// The width of the diagram.
     fn all(&self) -> usize {
         match self.width {
             Some(width) => TIME + self.ids.len() * (width + 1),

@@ -123,7 +123,7 @@ pub struct Reading {
 }
 
 /// One step, and everything that is needed to check it.
-pub struct Look<'a> {
+pub struct Transition<'a> {
     /// The event.
     pub action: Action,
     /// The affected node before the step.
@@ -142,7 +142,7 @@ pub struct Look<'a> {
     pub history: &'a History,
 }
 
-impl Look<'_> {
+impl Transition<'_> {
     /// Checks the step. Returns the new history, if it has changed, and the goals that were
     /// reached.
     ///
@@ -151,7 +151,7 @@ impl Look<'_> {
         let mut history = None;
         let mut reached = 0;
         self.count(&mut history);
-        self.hear(&mut reached);
+        self.note_messages(&mut reached);
         self.commit(&mut history)?;
         self.read(&mut history, &mut reached)?;
         self.notice(&mut reached);
@@ -224,12 +224,12 @@ impl Look<'_> {
     }
 
     /// Detects goals that a new message reaches.
-    fn hear(&self, reached: &mut u64) {
+    fn note_messages(&self, reached: &mut u64) {
         for &number in self.fresh {
-            let told = (self.told)(number);
-            *reached |= match told.message.body.request() {
-                Body::VoteReply { .. } if told.refuses => bit("a vote is refused"),
-                Body::PreVoteReply { .. } if told.refuses => bit("a pre-vote is refused"),
+            let summary = (self.told)(number);
+            *reached |= match summary.message.body.request() {
+                Body::VoteReply { .. } if summary.refuses => bit("a vote is refused"),
+                Body::PreVoteReply { .. } if summary.refuses => bit("a pre-vote is refused"),
                 Body::TimeoutNow => bit("a node receives a request to campaign"),
                 _ => 0,
             };

@@ -52,20 +52,20 @@ time (s)   server 1               server 2               server 3
 
 FAILED: no leader
 ";
-    let picture = draw(&recording, "no leader");
-    assert!(picture == expected, "{picture}");
+    let diagram = draw(&recording, "no leader");
+    assert!(diagram == expected, "{diagram}");
 }
 
 #[test]
 fn many_servers_share_a_column() {
     let mut recording = recording(7);
     did(&mut recording, 5, 6, Event::Leads);
-    let picture = draw(&recording, "");
+    let diagram = draw(&recording, "");
     assert!(
-        picture.contains("    0.005  server 6: LEADER\n"),
-        "{picture}"
+        diagram.contains("    0.005  server 6: LEADER\n"),
+        "{diagram}"
     );
-    assert!(picture.contains("server 7: down\n"), "{picture}");
+    assert!(diagram.contains("server 7: down\n"), "{diagram}");
 }
 
 /// A server that was silent for long still has its last events.
@@ -77,15 +77,15 @@ fn old_events_are_omitted_except_the_last_of_each_server() {
             did(&mut recording, id, id, Event::Follows(NodeId(term)));
         }
     }
-    let picture = draw(&recording, "");
+    let diagram = draw(&recording, "");
     let first = |end: &str| {
-        let lines = picture.lines().filter(|line| line.starts_with("    0.001"));
+        let lines = diagram.lines().filter(|line| line.starts_with("    0.001"));
         lines.filter(|line| line.contains(end)).count()
     };
     assert_eq!(
         (first("follows 13"), first("follows 12")),
         (1, 0),
-        "{picture}"
+        "{diagram}"
     );
 }
 
@@ -100,12 +100,12 @@ fn heartbeats_and_entries_fill_one_line() {
     }
     recording.act(at(100), "server 1 crashes".into());
     recording.add(at(101), NodeId(2), heartbeat());
-    let picture = draw(&recording, "");
+    let diagram = draw(&recording, "");
     for (part, many) in [
         ("heartbeat", 2),
         ("appends entries 1-99", 1),
         ("commits up to 99", 1),
     ] {
-        assert_eq!(picture.matches(part).count(), many, "{part}: {picture}");
+        assert_eq!(diagram.matches(part).count(), many, "{part}: {diagram}");
     }
 }
