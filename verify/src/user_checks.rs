@@ -28,10 +28,10 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
-use biglock_models::harness::{GATED, Model};
+use biglock_models::harness::Model;
 use biglock_models::in_process;
 pub use biglock_models::scenario::{Scenario, Setup};
-use biglock_verify_report::goal_pictures::{self, Drawn};
+use biglock_verify_report::goal_diagrams::{self, Drawn};
 use biglock_verify_report::html::Scope;
 use biglock_verify_report::options::Options;
 use biglock_verify_report::report::check_writable::try_to_write;
@@ -39,7 +39,7 @@ use biglock_verify_report::report::failures::{self, Outcome};
 use biglock_verify_report::report::{ModelRow, layout, many, model_table, summary};
 use biglock_verify_report::workers::Run;
 use biglock_verify_report::workers::batch::{Batch, Planned};
-use biglock_verify_report::workers::search_runner::print_pictures;
+use biglock_verify_report::workers::search_runner::print_diagrams;
 use clap::Parser;
 
 use self::counts::Counts;
@@ -74,7 +74,7 @@ impl Check {
                     let check = CHOSEN.get().expect("chosen before it runs");
                     Scenario::run(world.clone(), check.body);
                 },
-                ..GATED
+                ..Model::DEFAULT
             },
             body,
             finds: None,
@@ -203,7 +203,7 @@ fn run(checks: &'static [Check], golden: &Path, options: &Options) -> Result<boo
     if let Some(goal) = &options.draw {
         let drawn: Vec<Drawn> = chosen.iter().map(|check| check.model.drawn()).collect();
         let run = |name: &str| Run::of(&program, name);
-        return goal_pictures::draw(&drawn, goal, options, &command, run);
+        return goal_diagrams::draw(&drawn, goal, options, &command, run);
     }
     let report = options.begin_report(&command)?;
     let planned = chosen.iter().map(|Check { model, finds, .. }| {
@@ -290,7 +290,7 @@ fn compare(
 
 fn print(rows: &[ModelRow], show: bool) {
     let passed: Vec<ModelRow> = rows.iter().filter(|row| row.passed()).cloned().collect();
-    print_pictures(&passed, show);
+    print_diagrams(&passed, show);
     println!("{}", model_table(rows));
     let (broken, whole): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row.found.is_some());
     for line in summary::of_threads(&whole, "check", ", no bound") {

@@ -43,7 +43,7 @@ use std::fmt;
 use std::time::Duration;
 
 use biglock::raft::{Change, Settings};
-use biglock_verify_report::goal_pictures::Drawn;
+use biglock_verify_report::goal_diagrams::Drawn;
 
 use biglock_verify_report::report::{ModelRow, Searched, Size};
 

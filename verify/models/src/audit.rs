@@ -59,20 +59,23 @@ pub struct Check {
     pub rules: Rules,
     /// How many random programs are compared, if none differs.
     pub programs: u64,
-    /// How loom's threads reach the gate of the harness, in programs that could be models.
-    pub gate: Gate,
+    /// How loom's threads reach the start barrier of the harness, in programs that could be models.
+    pub gate: Barrier,
     /// A part of the expected message, if the check is wrong on purpose.
     pub finds: Option<&'static str>,
 }
 
-/// What the gate of the harness does while threads reach it.
+/// What the start barrier of the harness does while threads reach it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Gate {
+pub enum Barrier {
     /// It holds all locks, so that each thread stops at its first one.
     Held,
     /// Nothing: some threads continue before exploring begins.
     Open,
 }
+
+#[doc(hidden)]
+pub use Barrier as Gate;
 
 /// The rules of the checks of the checker.
 #[doc(hidden)]
@@ -86,7 +89,7 @@ const AGREES: Check = Check {
     bound: None,
     rules: Rules::Right,
     programs: PROGRAMS,
-    gate: Gate::Held,
+    gate: Barrier::Held,
     finds: None,
 };
 
@@ -131,7 +134,7 @@ pub const CHECKS: &[Check] = &[
     Check {
         name: "checker-open-gate",
         property: "broken: threads continue before exploring begins, and the comparison finds what is missed",
-        gate: Gate::Open,
+        gate: Barrier::Open,
         ..MISSES
     },
     Check {

@@ -10,7 +10,7 @@ pub use loom::{sync::MutexGuard, thread::yield_now};
 use crate::lock_order;
 
 /// A mutex with which a fake makes its accesses visible to loom. It is part of the order of locks,
-/// but not of the coverage or of the gate's check.
+/// but not of the coverage or of the start barrier's check.
 #[derive(Debug)]
 pub struct Mutex<T>(loom::sync::Mutex<T>, u64);
 

@@ -2,11 +2,12 @@
 //! search was completed.
 //!
 //! `docs/contributing.md` describes how to write a model. The design:
-//! - **The gate.** The main thread holds the lock of every node while it spawns the model's
-//!   threads. Each thread runs to its first lock and stops there. Then exploring begins, and the
-//!   main thread is gone. This avoids executions that differ only in the order of spawning and
-//!   joining. It is sound only if the first visible step of each thread is to request one of these
-//!   locks, because what the thread does before runs in one order only. The harness checks this.
+//! - **The start barrier.** The main thread holds the lock of every node while it spawns the
+//!   model's threads. Each thread runs to its first lock and stops there. Then exploring begins,
+//!   and the main thread is gone. This avoids executions that differ only in the order of spawning
+//!   and joining. It is sound only if the first visible step of each thread is to request one of
+//!   these locks, because what the thread does before runs in one order only. The harness checks
+//!   this.
 //! - **Choices.** Some things do not depend on the threads, for example whether a reply grants or
 //!   refuses a vote. The model chooses them before the threads start, and every combination of
 //!   choices is a search of its own.
@@ -34,6 +35,9 @@ pub use biglock_verify_report::report::{Size, Topic};
 pub(crate) use exhaust::Combinations;
 pub use exhaust::{Found, check, check_until, exhaust};
 
+#[doc(hidden)]
+pub use crate::compat::{GATE, GATED, Gate};
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -42,8 +46,8 @@ use crate::history::Event;
 use crate::world::{Machine, World};
 use crate::{checker, lock_order};
 
-/// The main thread's name while it holds the gate.
-pub const GATE: &str = "gate";
+/// The main thread's name while it holds the start barrier.
+pub const BARRIER: &str = "gate";
 
 /// A model: what runs, what must hold, and which goals must be reached.
 pub struct Model {
@@ -70,24 +74,10 @@ pub struct Model {
     pub body: fn(&World),
 }
 
-/// The defaults of most models: four threads, held at the gate, without crashes.
-pub const GATED: Model = Model {
-    name: "",
-    property: "",
-    topic: Topic::Other,
-    rules: &[],
-    size: Size::Default,
-    threads: 4,
-    goals: &[],
-    start: Start::Gated,
-    crashes: false,
-    body: |_| (),
-};
-
 /// How a model's threads start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// Held at the gate. The registered threads run, and none is joined.
+    /// Held at the start barrier. The registered threads run, and none is joined.
     Gated,
     /// The body spawns and joins the threads itself, as a program would. For models of start and
     /// shutdown. It must call [`World::explore`] first.
@@ -95,22 +85,22 @@ pub enum Start {
 }
 
 /// A lock that the main thread holds while it spawns the threads.
-pub trait Gate: Send + Sync {
+pub trait BarrierLock: Send + Sync {
     /// Runs `inside` with the lock held.
     fn hold(&self, inside: Box<dyn FnOnce() + '_>);
 }
 
-impl Gate for NodeThreads {
+impl BarrierLock for NodeThreads {
     fn hold(&self, inside: Box<dyn FnOnce() + '_>) {
-        let mut outside = Outside::claim(GATE);
-        self.monitor().enter(&mut outside, GATE, |_| inside());
+        let mut outside = Outside::claim(BARRIER);
+        self.monitor().enter(&mut outside, BARRIER, |_| inside());
     }
 }
 
 type Body = Box<dyn FnOnce(&mut Outside) + Send>;
 type Check = Box<dyn FnOnce() + Send>;
 type Notes = Arc<Mutex<Vec<Event>>>;
-type Ear = Box<dyn Fn(Event) -> Event + Send + Sync>;
+type EventHook = Box<dyn Fn(Event) -> Event + Send + Sync>;
 
 /// A goal that every complete execution reaches.
 pub const END: &str = "every thread ends";
@@ -129,19 +119,33 @@ struct Search {
     until: Option<Until>,
     executions: AtomicU64,
     goals: Mutex<Goals>,
-    choices: Mutex<Odometer>,
+    choices: Mutex<Choices>,
 }
 
 /// How often each goal was reached.
 pub type Goals = BTreeMap<&'static str, u64>;
 
 impl Model {
+    /// The defaults of most models: four threads, held at the start barrier, without crashes.
+    pub const DEFAULT: Model = Model {
+        name: "",
+        property: "",
+        topic: Topic::Other,
+        rules: &[],
+        size: Size::Default,
+        threads: 4,
+        goals: &[],
+        start: Start::Gated,
+        crashes: false,
+        body: |_| (),
+    };
+
     /// What the models of one file share: a topic, the most common rules, and the defaults.
     pub const fn about(topic: Topic, rules: &'static [&'static str]) -> Model {
         Model {
             topic,
             rules,
-            ..GATED
+            ..Model::DEFAULT
         }
     }
 
@@ -168,7 +172,7 @@ impl Model {
 
     /// The goals for the row: all declared ones, including those that were not reached. If the
     /// model declares none, all that were reached.
-    pub fn told(&self, reached: &Goals) -> BTreeMap<String, u64> {
+    pub fn goal_counts(&self, reached: &Goals) -> BTreeMap<String, u64> {
         let times = |goal: &&'static str| reached.get(goal).copied().unwrap_or(0);
         let goals: Vec<&'static str> = match self.goals {
             [] => reached.keys().copied().collect(),
@@ -186,17 +190,17 @@ pub struct Run {
     search: Arc<Search>,
     crashes: bool,
     events: Notes,
-    ear: OnceLock<Ear>,
+    hook: OnceLock<EventHook>,
     nodes: Mutex<BTreeMap<NodeId, Arc<NodeThreads>>>,
     machines: Mutex<BTreeMap<NodeId, Machine>>,
-    locks: Mutex<Vec<Arc<dyn Gate>>>,
+    locks: Mutex<Vec<Arc<dyn BarrierLock>>>,
     threads: Mutex<Vec<(&'static str, Body)>>,
     check: Mutex<Option<Check>>,
     choices_made: AtomicUsize,
     arrived: AtomicUsize,
     unfinished: AtomicUsize,
     open: AtomicBool,
-    gate_is_gone: AtomicBool,
+    barrier_is_gone: AtomicBool,
     has_ended: AtomicBool,
     /// The addresses of the monitors that the shipped source has created itself.
     inner_monitors: Mutex<Vec<usize>>,
@@ -206,14 +210,14 @@ pub struct Run {
 
 /// Every combination of choices, one after the other.
 #[derive(Default)]
-struct Odometer {
+struct Choices {
     /// For each choice, in order: the chosen option and the number of options.
     digits: Vec<(usize, usize)>,
     /// The number of combinations before the current one.
     passed: u64,
 }
 
-impl Odometer {
+impl Choices {
     fn choose(&mut self, which: usize, options: usize) -> usize {
         if which == self.digits.len() {
             self.digits.push((0, options));
@@ -257,7 +261,7 @@ fn execute(model: &'static Model, search: &Arc<Search>) {
         search: search.clone(),
         crashes: model.crashes,
         events: Arc::new(Mutex::new(Vec::with_capacity(128))),
-        ear: OnceLock::new(),
+        hook: OnceLock::new(),
         nodes: Mutex::default(),
         machines: Mutex::default(),
         locks: Mutex::default(),
@@ -267,7 +271,7 @@ fn execute(model: &'static Model, search: &Arc<Search>) {
         arrived: AtomicUsize::new(0),
         unfinished: AtomicUsize::new(0),
         open: AtomicBool::new(false),
-        gate_is_gone: AtomicBool::new(false),
+        barrier_is_gone: AtomicBool::new(false),
         has_ended: AtomicBool::new(false),
         inner_monitors: Mutex::default(),
         is_wanted: AtomicBool::new(false),
@@ -281,34 +285,31 @@ fn execute(model: &'static Model, search: &Arc<Search>) {
         Start::Free => run.finish(),
         Start::Gated => {
             let threads = std::mem::take(&mut *locked(&run.threads));
-            let (says, has) = (model.threads, threads.len());
+            let (declared, has) = (model.threads, threads.len());
             assert!(
-                says == has,
-                "it declares {says} threads but has {has}, including those of a node"
+                declared == has,
+                "it declares {declared} threads but has {has}, including those of a node"
             );
             // The last thread to end runs the final check.
             assert!(has > 0, "it has no thread, so nothing is checked");
-            let mut gates = locked(&run.locks).clone();
-            gates.extend(
-                locked(&run.nodes)
-                    .values()
-                    .map(|node| node.clone() as Arc<dyn Gate>),
-            );
+            let (monitors, nodes) = (locked(&run.locks).clone(), locked(&run.nodes).clone());
+            let mut locks = Vec::from_iter(monitors.iter().map(Arc::as_ref));
+            locks.extend(nodes.values().map(|node| &**node as &dyn BarrierLock));
             let machines: Vec<Machine> = locked(&run.machines).values().cloned().collect();
             let held: Vec<_> = machines.iter().map(Machine::lock).collect();
-            hold(&gates, Box::new(|| release(&run, threads)));
+            hold(&locks, Box::new(|| release(&run, threads)));
             drop(held);
-            run.gate_is_gone.store(true, Ordering::Relaxed);
+            run.barrier_is_gone.store(true, Ordering::Relaxed);
             checker::explore();
         }
     }
 }
 
 /// Acquires one lock after the other, and runs `inside` with all of them held.
-fn hold(gates: &[Arc<dyn Gate>], inside: Box<dyn FnOnce() + '_>) {
-    match gates.split_first() {
+pub(crate) fn hold(locks: &[&dyn BarrierLock], inside: Box<dyn FnOnce() + '_>) {
+    match locks.split_first() {
         None => inside(),
-        Some((gate, rest)) => gate.hold(Box::new(|| hold(rest, inside))),
+        Some((lock, rest)) => lock.hold(Box::new(|| hold(rest, inside))),
     }
 }
 
@@ -371,13 +372,13 @@ impl Run {
         self.has_ended.store(true, Ordering::Relaxed);
     }
 
-    /// Registers a node, so that messages reach it and the gate holds its lock.
+    /// Registers a node, so that messages reach it and the start barrier holds its lock.
     pub fn register(&self, id: NodeId, engine: Arc<NodeThreads>) {
         locked(&self.nodes).insert(id, engine);
     }
 
-    /// Registers a lock that belongs to no node. The gate holds it, too.
-    pub fn register_lock(&self, lock: Arc<dyn Gate>) {
+    /// Registers a lock that belongs to no node. The start barrier holds it, too.
+    pub fn register_lock(&self, lock: Arc<dyn BarrierLock>) {
         locked(&self.locks).push(lock);
     }
 
@@ -399,7 +400,7 @@ impl Run {
 
     /// The same, but ignores what happens before the threads start.
     pub fn reached_by_threads(&self, goal: &'static str) {
-        if self.gate_is_open() {
+        if self.has_started() {
             self.reached(goal);
         }
     }
@@ -410,14 +411,14 @@ impl Run {
     }
 
     /// Whether the model's threads have started.
-    pub fn gate_is_open(&self) -> bool {
+    pub fn has_started(&self) -> bool {
         self.open.load(Ordering::Relaxed)
     }
 
-    /// Whether this is the main thread while it holds the gate. Threads of a user's program can
-    /// have any name.
-    pub fn is_gate(&self, thread: &str) -> bool {
-        thread == GATE && !self.gate_is_gone.load(Ordering::Relaxed)
+    /// Whether this is the main thread while it holds the start barrier. Threads of a user's
+    /// program can have any name.
+    pub fn is_barrier(&self, thread: &str) -> bool {
+        thread == BARRIER && !self.barrier_is_gone.load(Ordering::Relaxed)
     }
 
     /// Registers a thread.
@@ -437,17 +438,17 @@ impl Run {
 
     /// Records an event.
     pub fn record(&self, event: Event) {
-        let event = match self.ear.get() {
-            Some(ear) => ear(event),
+        let event = match self.hook.get() {
+            Some(hook) => hook(event),
             None => event,
         };
         locked(&self.events).push(event);
     }
 
     /// From now on, each event first passes through this function.
-    pub fn listen(&self, ear: impl Fn(Event) -> Event + Send + Sync + 'static) {
+    pub fn listen(&self, hook: impl Fn(Event) -> Event + Send + Sync + 'static) {
         // Each execution has one.
-        let _ = self.ear.set(Box::new(ear));
+        let _ = self.hook.set(Box::new(hook));
     }
 
     /// Drops all events so far, so that the diagram starts here.

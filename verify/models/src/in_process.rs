@@ -14,7 +14,7 @@ use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 
 use crate::harness::{self, Found, Model, Until};
 use crate::history::{Event, of_threads};
-use crate::{lock_order, probe};
+use crate::{lock_order, places};
 
 /// Runs the model and reports the result. If an execution fails, this function does not return.
 pub fn run(model: &'static Model) {
@@ -59,7 +59,12 @@ fn watchdog(model: &'static Model) -> Sender<()> {
                 (last, silent) = (executions, Duration::ZERO);
                 progress(executions);
             } else if silent >= limit {
-                broke(executions, model.told(&goals), events, stall_message(limit));
+                broke(
+                    executions,
+                    model.goal_counts(&goals),
+                    events,
+                    stall_message(limit),
+                );
             }
         }
     };
@@ -72,11 +77,11 @@ fn watchdog(model: &'static Model) -> Sender<()> {
 
 /// The places that the search on this thread has reached, and those of its current execution.
 fn places() -> Places {
-    let section = |it: probe::Requested| (it.thread.into(), it.section.into(), it.place.into());
-    let blocked = probe::blocked().into_iter();
+    let section = |r: places::Requested| (r.thread.into(), r.section.into(), r.place.into());
+    let blocked = places::blocked().into_iter();
     let mut places = Places::default();
-    places.reached = probe::reached().into_iter().map(Into::into).collect();
-    places.sections = probe::sections().into_iter().map(section).collect();
+    places.reached = places::reached().into_iter().map(Into::into).collect();
+    places.sections = places::sections().into_iter().map(section).collect();
     places.blocked = blocked.map(|(thread, at)| (thread, at.into())).collect();
     places
 }
@@ -84,7 +89,7 @@ fn places() -> Places {
 fn found(found: Found) {
     let mut reached = Places::default();
     reached.reached = places().reached;
-    reached.threads = Some(lock_order::take_most_threads());
+    reached.threads = Some(lock_order::take_max_threads());
     send_places(&reached);
     send(&WorkerMessage::Found {
         executions: found.executions,
@@ -115,7 +120,7 @@ fn report_failures(model: &'static Model) {
             .map(|at| format!(" ({}:{})", at.file(), at.line()))
             .unwrap_or_default();
         let (executions, events, goals) = harness::current().unwrap_or_default();
-        let goals = model.told(&goals);
+        let goals = model.goal_counts(&goals);
         broke(executions, goals, events, format!("{message}{place}"));
     }));
 }

@@ -17,6 +17,7 @@
 pub mod audit;
 #[cfg(biglock_loom)]
 mod checker;
+mod compat;
 #[cfg(biglock_loom)]
 pub mod course;
 /// The lesson that needs no model checker: its examples are tests of the documentation.
@@ -36,7 +37,7 @@ pub mod models;
 #[cfg(biglock_loom)]
 mod pairs;
 #[cfg(biglock_loom)]
-mod probe;
+mod places;
 #[cfg(biglock_loom)]
 pub mod scenario;
 #[cfg(biglock_loom)]

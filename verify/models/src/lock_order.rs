@@ -36,7 +36,7 @@ struct Record {
     /// The threads of the current execution that have taken a lock.
     threads: Vec<ThreadId>,
     /// The largest number of them in any execution.
-    most_threads: usize,
+    max_threads: usize,
     recording: Option<Recording>,
 }
 
@@ -86,7 +86,7 @@ pub(super) fn taken(mutex: u64, thread: ThreadId) {
         let known = record.threads.iter().position(|other| *other == thread);
         let position = known.unwrap_or_else(|| {
             record.threads.push(thread);
-            record.most_threads = record.most_threads.max(record.threads.len());
+            record.max_threads = record.max_threads.max(record.threads.len());
             record.threads.len() - 1
         });
         if let Some(recording) = &mut record.recording {
@@ -96,8 +96,8 @@ pub(super) fn taken(mutex: u64, thread: ThreadId) {
 }
 
 /// The largest number of threads that took a lock in one execution, since the last call.
-pub(crate) fn take_most_threads() -> usize {
-    RECORD.with_borrow_mut(|record| std::mem::take(&mut record.most_threads))
+pub(crate) fn take_max_threads() -> usize {
+    RECORD.with_borrow_mut(|record| std::mem::take(&mut record.max_threads))
 }
 
 /// Runs a search, and returns the orders of its executions.

@@ -7,7 +7,7 @@ use biglock::lock::{Guarded, Monitor, Step};
 use biglock::node::NodeThreads;
 use biglock::{Node, NodeId, Outside, StateMachine, Stopped, Time};
 
-use crate::harness::GATE;
+use crate::harness::BARRIER;
 use crate::history::Event;
 use crate::world::{NodeSpec, Wire, World, request};
 
@@ -30,7 +30,7 @@ struct Inner {
     running: Mutex<Vec<Arc<NodeThreads>>>,
     clocks: Mutex<Vec<Arc<dyn HasClock>>>,
     names: Arc<Mutex<Vec<&'static str>>>,
-    laws: Arc<Mutex<Vec<Law>>>,
+    invariants: Arc<Mutex<Vec<Invariant>>>,
     checks: Mutex<Vec<Check>>,
 }
 
@@ -44,9 +44,11 @@ const CALLER: &str = "caller";
 const SNAPSHOT: &str = "ask for a snapshot";
 
 /// Names that the threads of a check cannot have.
-const TAKEN: [&str; 7] = [GATE, SETUP, CALLER, "election", "leader", "disk", "apply"];
+const TAKEN: [&str; 7] = [
+    BARRIER, SETUP, CALLER, "election", "leader", "disk", "apply",
+];
 
-type Law = Box<dyn Fn() + Send>;
+type Invariant = Box<dyn Fn() + Send>;
 type Check = Box<dyn FnOnce() + Send>;
 
 /// Options of [`Scenario::leader`]. By default, its disk takes no time, a follower replies, and the
@@ -122,7 +124,7 @@ impl Scenario {
 
     fn new(world: World) -> Scenario {
         let inner: Arc<Inner> = Arc::default();
-        let (laws, names) = (inner.laws.clone(), inner.names.clone());
+        let (invariants, names) = (inner.invariants.clone(), inner.names.clone());
         let applies = inner.applies.clone();
         let asleep = Mutex::new(Vec::new());
         world.run.listen(move |event| {
@@ -139,15 +141,15 @@ impl Scenario {
                     !asks || applies.load(Ordering::Relaxed),
                     "no thread takes the requested snapshot: add the apply thread with `Setup::snapshots`"
                 );
-                let laws = match laws.try_lock() {
-                    Ok(laws) => laws,
-                    Err(TryLockError::Poisoned(laws)) => laws.into_inner(),
+                let invariants = match invariants.try_lock() {
+                    Ok(invariants) => invariants,
+                    Err(TryLockError::Poisoned(invariants)) => invariants.into_inner(),
                     Err(TryLockError::WouldBlock) => panic!(
                         "an invariant uses a node or a monitor whose lock may be held: let the threads record what it needs"
                     ),
                 };
                 if matches!(step, Step::Left(_) | Step::Waits(_)) {
-                    laws.iter().for_each(|law| law());
+                    invariants.iter().for_each(|check| check());
                 }
             }
             event
@@ -269,7 +271,7 @@ impl Scenario {
 
     fn assert_unset(&self, what: &str) {
         assert!(
-            !self.world.run.gate_is_open(),
+            !self.world.run.has_started(),
             "a thread cannot add a {what}: create it in the function of the check, before the threads run"
         );
     }
@@ -313,13 +315,13 @@ impl Scenario {
     /// because it runs while their locks are held. An invariant of the data in a single monitor
     /// belongs in [`Guarded::check`].
     pub fn invariant(&self, check: impl Fn() + Send + 'static) {
-        locked(&self.inner.laws).push(Box::new(check));
+        locked(&self.inner.invariants).push(Box::new(check));
     }
 
     /// The former name of [`Scenario::invariant`].
     #[doc(hidden)]
-    pub fn law(&self, law: impl Fn() + Send + 'static) {
-        self.invariant(law);
+    pub fn law(&self, check: impl Fn() + Send + 'static) {
+        self.invariant(check);
     }
 
     /// Adds a check that runs after all threads have ended.
@@ -332,8 +334,8 @@ impl Inner {
     /// Runs the final checks after the last thread, and breaks the reference cycle between clocks
     /// and scenario.
     fn finish(&self) {
-        let laws = std::mem::take(&mut *locked(&self.laws));
-        laws.iter().for_each(|law| law());
+        let invariants = std::mem::take(&mut *locked(&self.invariants));
+        invariants.iter().for_each(|check| check());
         for check in std::mem::take(&mut *locked(&self.checks)) {
             check();
         }

@@ -655,7 +655,7 @@ impl World {
         ran.get(&(NodeId(node), command)).copied().unwrap_or(0)
     }
 
-    /// Registers a thread of the model: `body` runs after the gate opens.
+    /// Registers a thread of the model: `body` runs after the start barrier opens.
     pub fn thread(&self, name: &'static str, body: impl FnOnce(&mut Outside) + Send + 'static) {
         self.run.thread(name, Box::new(body));
     }

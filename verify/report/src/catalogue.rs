@@ -1,6 +1,6 @@
 //! Reads the catalogue of known bugs in `verify/bugs/`, one page per bug.
 //!
-//! A page tells a reader where the bug comes from and what it breaks. For the program, it has the
+//! A page states where the bug comes from and what it breaks. For the program, it has the
 //! change as a diff against the real source, and the check that must find it.
 
 use std::fs;
@@ -12,16 +12,18 @@ mod changed;
 mod check;
 mod code;
 mod edit;
-mod picture;
 mod source;
+mod stored_diagram;
 #[cfg(test)]
 mod tests;
 
 pub use bug::Bug;
 pub use changed::Changes;
 pub use check::Check;
-pub use picture::Picture;
 pub use source::Source;
+pub use stored_diagram::StoredDiagram;
+#[doc(hidden)]
+pub use stored_diagram::StoredDiagram as Picture;
 
 /// Reads all pages of the source tree at `root`, in order.
 ///
@@ -50,7 +52,7 @@ pub fn read(root: &Path) -> Result<Vec<Bug>, String> {
         .map(|page| {
             let text = fs::read_to_string(page).map_err(|e| format!("{}: {e}", page.display()))?;
             let mut bug = Bug::parse(page, &text)?;
-            bug.read_drawing()?;
+            bug.read_diagram_data()?;
             Ok(bug)
         })
         .collect()

@@ -74,10 +74,10 @@ impl Report {
         for row in rows {
             let seen = row.failure.as_ref().or(row.found.as_ref());
             let drawing = seen.and_then(|f| f.drawing.as_ref());
-            self.picture(&row.name, drawing)?;
+            self.write_svg(&row.name, drawing)?;
         }
         for bug in &scope.bugs {
-            self.picture(&bug.id, known_bugs::drawing(bug))?;
+            self.write_svg(&bug.id, known_bugs::drawing(bug))?;
         }
         self.write("index.html", &of_models(rows, scope))
     }
@@ -88,7 +88,7 @@ impl Report {
     /// If a file cannot be written.
     pub fn bugs(&self, bugs: &[Bug], rows: &[BugRow], scope: &Scope) -> Result<(), String> {
         for ((id, row), bug) in planted_bugs::ids(rows).iter().zip(rows).zip(bugs) {
-            self.picture(id, row.drawing.as_ref().or(known_bugs::drawing(bug)))?;
+            self.write_svg(id, row.drawing.as_ref().or(known_bugs::drawing(bug)))?;
         }
         self.write("index.html", &planted_bugs::page(bugs, rows, scope))
     }
@@ -98,7 +98,7 @@ impl Report {
     /// # Errors
     /// If a file cannot be written.
     pub fn execution(&self, name: &str, drawing: &Diagram, command: &str) -> Result<(), String> {
-        self.picture(name, Some(drawing))?;
+        self.write_svg(name, Some(drawing))?;
         let body = html! {
             p.quiet { "Written by " code { (command) } "." }
             (shown(name, Some(drawing), Some(&drawing.text())))
@@ -116,7 +116,7 @@ impl Report {
         self.folder.join(format!("{name}.svg"))
     }
 
-    fn picture(&self, name: &str, drawing: Option<&Diagram>) -> Result<(), String> {
+    fn write_svg(&self, name: &str, drawing: Option<&Diagram>) -> Result<(), String> {
         match drawing {
             Some(drawing) => self.write(&format!("{name}.svg"), &drawing.svg_file(name)),
             None => Ok(()),

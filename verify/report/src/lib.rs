@@ -10,17 +10,18 @@
 //! | [`report`] | exports `table`, `diagram` and `output` under one name |
 //! | [`catalogue`] | the pages of known bugs |
 //! | `coverage` | the sections and waits in the shipped source, and the models that reach them |
-//! | [`goal_pictures`] | draws an execution that reaches a goal |
+//! | [`goal_diagrams`] | draws an execution that reaches a goal |
 //! | [`workers`] | runs searches as processes, several at a time |
 //! | [`options`], [`suggestions`] | options that all checks share |
 
 #![forbid(unsafe_code)]
 
 pub mod catalogue;
+mod compat;
 #[doc(hidden)]
 pub mod coverage;
 pub mod diagram;
-pub mod goal_pictures;
+pub mod goal_diagrams;
 pub mod html;
 pub mod options;
 mod output;
@@ -30,3 +31,6 @@ mod table;
 pub mod workers;
 
 pub use html as html_report;
+
+#[doc(hidden)]
+pub use goal_diagrams as goal_pictures;

@@ -88,7 +88,7 @@ impl Options {
     }
 
     /// Hints at `--exact` if the filter is the whole name of one check and selects others, too.
-    pub fn say_exact(&self, names: &[&str]) {
+    pub fn note_exact_name(&self, names: &[&str]) {
         let many = names.len();
         if let Some(filter) = self.filter.as_deref().filter(|_| !self.exact && many > 1)
             && let Some(name) = names.iter().find(|name| name.eq_ignore_ascii_case(filter))
@@ -174,13 +174,13 @@ mod tests {
 
     #[test]
     fn no_job_at_a_time_is_refused_with_a_word_on_what_to_write() {
-        for (jobs, says) in [
+        for (jobs, expected) in [
             ("0", "greater than 0"),
             ("-1", ""),
             ("few", "for example 2"),
         ] {
-            let said = parse(&["--jobs", jobs]).unwrap_err();
-            assert!(said.contains(says), "{said}");
+            let error = parse(&["--jobs", jobs]).unwrap_err();
+            assert!(error.contains(expected), "{error}");
         }
         assert_eq!(parse(&["--jobs", "3"]).unwrap().at_once(), 3);
         assert_eq!(parse(&[]).unwrap().at_once(), workers::cores());

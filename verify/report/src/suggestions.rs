@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 /// The most names to suggest.
-const MOST: usize = 3;
+const MAX_NAMES: usize = 3;
 /// The least similarity of a suggestion, from 0 to 1000: one letter in three may differ.
 const ALIKE: u64 = 650;
 
@@ -16,7 +16,10 @@ pub fn near<'a>(wrong: &str, names: impl Iterator<Item = &'a str>) -> Vec<&'a st
         .collect();
     near.sort_by_key(|&(alike, _)| Reverse(alike));
     near.dedup();
-    near.into_iter().map(|(_, name)| name).take(MOST).collect()
+    near.into_iter()
+        .map(|(_, name)| name)
+        .take(MAX_NAMES)
+        .collect()
 }
 
 /// The similarity with the name, or with a prefix of it that ends at a word. A user who looks for
@@ -37,8 +40,8 @@ pub fn nothing_is_called(wrong: &str, exact: bool, names: &[&str]) -> String {
     let is_part = |name: &&&str| name.to_lowercase().contains(&wrong.to_lowercase());
     let longer: Vec<&str> = names.iter().filter(is_part).copied().collect();
     if exact && !longer.is_empty() {
-        let first = longer[..longer.len().min(MOST)].join(", ");
-        let more = match longer.len().saturating_sub(MOST) {
+        let first = longer[..longer.len().min(MAX_NAMES)].join(", ");
+        let more = match longer.len().saturating_sub(MAX_NAMES) {
             0 => String::new(),
             more => format!(" and {more} more"),
         };
@@ -83,14 +86,17 @@ mod tests {
 
     #[test]
     fn the_message_names_similar_names() {
-        let said = |wrong, exact| nothing_is_called(wrong, exact, &NAMES);
+        let message = |wrong, exact| nothing_is_called(wrong, exact, &NAMES);
         assert_eq!(
-            said("vote-stale", false),
+            message("vote-stale", false),
             " has \"vote-stale\" in its name; did you mean votes-stale?"
         );
-        assert_eq!(said("snapshot", true), " has the exact name \"snapshot\".");
         assert_eq!(
-            said("votes", true),
+            message("snapshot", true),
+            " has the exact name \"snapshot\"."
+        );
+        assert_eq!(
+            message("votes", true),
             " has the exact name \"votes\"; without --exact it matches votes-3, votes-5, votes-pre and 1 more."
         );
     }

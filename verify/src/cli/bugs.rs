@@ -1,6 +1,6 @@
 //! Plants known bugs and prints the results.
 
-use biglock_verify_report::catalogue::{self, Bug, Changes, Check, Picture};
+use biglock_verify_report::catalogue::{self, Bug, Changes, Check, StoredDiagram};
 use biglock_verify_report::html::Scope;
 use biglock_verify_report::options::Options;
 use biglock_verify_report::report::{BugRow, ModelRow, bug_table, layout, many, that_were_found};
@@ -35,7 +35,7 @@ fn select(options: &Options) -> Result<(Vec<Bug>, usize), String> {
         ));
     }
     let ids: Vec<&str> = bugs.iter().map(|bug| bug.id.as_str()).collect();
-    options.say_exact(&ids);
+    options.note_exact_name(&ids);
     Ok((bugs, others))
 }
 
@@ -117,7 +117,7 @@ pub(super) fn run(options: &Options, flags: BugFlags) -> Result<bool, String> {
         }
         let blessed = match &diagram {
             Some(diagram) if stores => bug.bless(diagram),
-            _ if options.bless && !stores => bug.remove_picture(),
+            _ if options.bless && !stores => bug.remove_diagram(),
             _ => Ok(()),
         };
         let blessed = blessed.map_err(|e| format!("{}: {e}", bug.page.display()));
@@ -148,7 +148,7 @@ pub(super) fn run(options: &Options, flags: BugFlags) -> Result<bool, String> {
             let by_other = diagram
                 .as_ref()
                 .filter(|diagram| !also && diagram.by != bug.check);
-            if let Some(Picture {
+            if let Some(StoredDiagram {
                 by,
                 drawing: Some(drawing),
                 ..
@@ -245,7 +245,7 @@ fn list(bugs: &[Bug]) {
 
 /// The diagram of the cheapest check that drew one, or else the output of the cheapest check.
 /// `None` if the check that the page names first did not find the bug.
-fn best_diagram(bug: &Bug, rows: &[BugRow]) -> Option<Picture> {
+fn best_diagram(bug: &Bug, rows: &[BugRow]) -> Option<StoredDiagram> {
     let shown = bug.checks().filter_map(|by| {
         let row = rows.iter().find(|row| row.check == by.to_string())?;
         Some((by, row)).filter(|(_, row)| row.found)
@@ -254,7 +254,7 @@ fn best_diagram(bug: &Bug, rows: &[BugRow]) -> Option<Picture> {
     let first = shown.first().filter(|(by, _)| **by == bug.check)?;
     let drawn = shown.iter().find(|(_, row)| row.drawing.is_some());
     let (by, row) = *drawn.unwrap_or(first);
-    Some(Picture {
+    Some(StoredDiagram {
         by: by.clone(),
         text: row.diagram.clone()?,
         drawing: row.drawing.clone(),

@@ -93,7 +93,7 @@ fn try_outputs(task: &Task, options: &Options) -> Result<(), String> {
     if let Task::Bugs { .. } = task {
         for bug in catalogue::read(root())? {
             try_to_write(&bug.page)?;
-            try_to_write(&bug.drawing_file())?;
+            try_to_write(&bug.diagram_file())?;
         }
         return Ok(());
     }

@@ -2,13 +2,13 @@
 
 use std::sync::LazyLock;
 
-use biglock_verify_report::goal_pictures::Drawn;
+use biglock_verify_report::goal_diagrams::Drawn;
 
 use biglock_explorer::orders;
 use biglock_models::audit::waits::COMPARISONS;
 use biglock_models::audit::{self, CHECKS};
 use biglock_models::course;
-use biglock_models::harness::{GATED, Model};
+use biglock_models::harness::Model;
 use biglock_models::world::{NodeSpec, World};
 use biglock_models::{models, stack_reuse};
 use biglock_verify_report::report::rules::{self, Rule};
@@ -163,7 +163,7 @@ const NOTICES: Model = Model {
     name: "notices-used-stacks",
     threads: 2,
     body: notices,
-    ..GATED
+    ..Model::DEFAULT
 };
 
 fn notices(world: &World) {

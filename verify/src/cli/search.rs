@@ -4,7 +4,7 @@ use biglock_models::audit;
 use biglock_simulator::lab;
 use biglock_verify_report::catalogue::{self, Bug};
 use biglock_verify_report::coverage::Coverage;
-use biglock_verify_report::goal_pictures::{self, Drawn};
+use biglock_verify_report::goal_diagrams::{self, Drawn};
 use biglock_verify_report::html::{Report, Scope};
 use biglock_verify_report::options::Options;
 use biglock_verify_report::report::failures::{self, Outcome};
@@ -14,7 +14,7 @@ use biglock_verify_report::report::{
 };
 use biglock_verify_report::workers::Run;
 use biglock_verify_report::workers::batch::{Batch, Planned};
-use biglock_verify_report::workers::search_runner::print_pictures;
+use biglock_verify_report::workers::search_runner::print_diagrams;
 
 use super::arguments::SearchFlags;
 use super::context::{print_list, print_report, root, scope, typed};
@@ -62,7 +62,7 @@ pub(super) fn run(
     if jobs.is_empty() {
         return Err(no_model(options));
     }
-    options.say_exact(&Vec::from_iter(jobs.iter().map(|job| job.declared.name)));
+    options.note_exact_name(&Vec::from_iter(jobs.iter().map(|job| job.declared.name)));
     if options.list {
         let rows = jobs.iter().map(|job| &job.row);
         print_list(rows.map(|row| layout::list_item(&row.name, 32, &row.property)));
@@ -73,7 +73,7 @@ pub(super) fn run(
     if let Some(goal) = &options.draw {
         let drawn: Vec<Drawn> = jobs.iter().filter_map(|job| job.drawn.clone()).collect();
         let run = |name: &str| run(name).threads(options.at_once());
-        return goal_pictures::draw(&drawn, goal, options, &typed(), run);
+        return goal_diagrams::draw(&drawn, goal, options, &typed(), run);
     }
     let call = Call {
         options,
@@ -204,7 +204,7 @@ impl Call<'_> {
     fn print_results(&self, rows: &[ModelRow]) {
         if self.options.show {
             let passed: Vec<ModelRow> = rows.iter().filter(|row| row.passed()).cloned().collect();
-            print_pictures(&passed, true);
+            print_diagrams(&passed, true);
             if rows.iter().all(|row| row.passed() && row.found.is_none()) {
                 layout::print(
                     "--show: every check holds, so there is no diagram. For examples, run \

@@ -371,7 +371,11 @@ mod tests {
         for which in 0..500 {
             let program = Program::draw(7, which);
             assert!(program.is_sound(), "{program}");
-            assert_eq!(program, Program::draw(7, which), "a seed says it all");
+            assert_eq!(
+                program,
+                Program::draw(7, which),
+                "the seed determines the program"
+            );
             assert!(program.smaller().iter().all(Program::is_sound));
         }
     }

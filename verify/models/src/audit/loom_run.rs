@@ -2,15 +2,15 @@
 //!
 //! A deadlock ends loom's search with a panic. To find the other final states of such a program,
 //! too, it is searched twice. The first search runs the program as it is, and loom must report the
-//! deadlock. The second one has an **undertaker**: the main thread, which only yields. When it has
+//! deadlock. The second one has a **reaper**: the main thread, which only yields. When it has
 //! yielded so often that every other thread had a turn, and none made a step, then none can. It
 //! records the state of the threads, stops exploring, releases their locks and wakes them, so that
 //! they end.
 //!
-//! Programs that could be models are also searched behind the **gate** of the harness, which is a
-//! shortcut and must not lose a final state. Threads wait as in a model: without repeats, or on
-//! loom's `Condvar` after a broadcast without the mutex. The large comparison also searches each
-//! program with a condition variable on loom's `Condvar` alone.
+//! Programs that could be models are also searched behind the **start barrier** of the harness,
+//! which is a shortcut and must not lose a final state. Threads wait as in a model: without
+//! repeats, or on loom's `Condvar` after a broadcast without the mutex. The large comparison also
+//! searches each program with a condition variable on loom's `Condvar` alone.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,19 +22,19 @@ use biglock::lock::sync::{Condvar, Mutex, MutexGuard, explore, spawn, stop_explo
 
 use super::brute_force::{self, Explored};
 use super::program::{Op, Outcome, Program};
-use super::{CHECKS, Check, Gate, Verdict};
+use super::{Barrier, CHECKS, Check, Verdict};
 use crate::harness::exhaust;
 use crate::harness::waits::{self, Wait};
 use crate::in_process::panic_message;
 
-/// How often the undertaker yields before it concludes that no thread can run. Four threads have at
+/// How often the reaper yields before it concludes that no thread can run. Four threads have at
 /// most three steps each between two counted ones (a wait: to sleep, to be woken, to get the
 /// mutex).
-const PATIENCE: usize = 16;
+const MAX_IDLE_YIELDS: usize = 16;
 
 thread_local! {
     /// The mutexes that are held. All threads of a search run on one system thread, so the
-    /// undertaker can find them here.
+    /// reaper can find them here.
     static HELD: RefCell<Vec<Option<MutexGuard<'static, u8>>>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -51,12 +51,12 @@ struct Searched {
     fell_back: Arc<AtomicBool>,
     executions: Arc<AtomicU64>,
     outcomes: Arc<Plain<BTreeSet<Outcome>>>,
-    ghost: Arc<Plain<Ghost>>,
+    progress: Arc<Plain<Progress>>,
 }
 
 /// The state of one execution. Loom does not see it.
 #[derive(Default)]
-struct Ghost {
+struct Progress {
     values: Vec<u8>,
     seen: Vec<Vec<u8>>,
     /// The step of each thread. `None` after its end.
@@ -64,7 +64,7 @@ struct Ghost {
     steps: u64,
 }
 
-impl Ghost {
+impl Progress {
     fn outcome(&self) -> Outcome {
         Outcome {
             values: self.values.clone(),
@@ -78,13 +78,13 @@ impl Ghost {
 pub fn work(check: &Check) {
     std::panic::set_hook(Box::new(|info| {
         let message = panic_message(info.payload());
-        say(&broke(message));
+        send(&broke(message));
         // Unwinding would block on locks that are never released.
         std::process::abort();
     }));
     for line in std::io::stdin().lock().lines().map_while(Result::ok) {
         match serde_json::from_str(&line) {
-            Ok(program) => say(&judge(Arc::new(program), check)),
+            Ok(program) => send(&judge(Arc::new(program), check)),
             Err(e) => {
                 eprintln!("this is no program: {e}");
                 return;
@@ -93,7 +93,7 @@ pub fn work(check: &Check) {
     }
 }
 
-fn say(verdict: &Verdict) {
+fn send(verdict: &Verdict) {
     let line = serde_json::to_string(verdict).unwrap_or_else(|e| e.to_string());
     let mut out = std::io::stdout().lock();
     // The parent process may be gone.
@@ -110,12 +110,12 @@ fn judge(program: Arc<Program>, check: &Check) -> Verdict {
         fell_back: Arc::default(),
         executions: Arc::default(),
         outcomes: Arc::default(),
-        ghost: Arc::default(),
+        progress: Arc::default(),
     };
     let mut verdict = Verdict::default();
     let mut ways = vec![Way::Free];
-    if searched.program.fits_the_gate() {
-        ways.push(Way::Gated(check.gate));
+    if searched.program.fits_barrier() {
+        ways.push(Way::AtBarrier(check.gate));
     }
     let mut waits = vec![Wait::WithoutRepeats];
     if check.name == CHECKS[0].name && !searched.program.condvars.is_empty() {
@@ -156,7 +156,7 @@ fn broke(message: &str) -> Verdict {
     };
     let mut verdict = searched.verdict();
     verdict.gone = true;
-    let end = locked(&searched.ghost).outcome();
+    let end = locked(&searched.progress).outcome();
     let known = &searched.expected.outcomes;
     let outcomes = locked(&searched.outcomes);
     let unknown = outcomes
@@ -231,7 +231,7 @@ impl Searched {
         if fell_back {
             has.insert("a search that is repeated on loom's Condvar");
         }
-        if program.fits_the_gate() {
+        if program.fits_barrier() {
             has.insert("a gate");
         }
         let mut used = (BTreeSet::new(), BTreeSet::new());
@@ -280,7 +280,7 @@ enum Way {
     /// The first thread spawns the others, and everything is explored.
     Free,
     /// As in a model.
-    Gated(Gate),
+    AtBarrier(Barrier),
 }
 
 /// Searches one program, with the harness's choice of the wait. Returns whether loom reports a
@@ -289,12 +289,12 @@ fn search(
     searched: &Searched,
     bound: Option<usize>,
     (way, wait): (Way, Wait),
-    undertaken: bool,
+    reaps: bool,
 ) -> bool {
     let once = || {
         let before = searched.executions.load(Ordering::Relaxed);
         locked(&searched.outcomes).clear();
-        let completed = complete(searched, bound, way, undertaken);
+        let completed = complete(searched, bound, way, reaps);
         completed == Some(searched.executions.load(Ordering::Relaxed) - before)
     };
     waits::soundly(wait, once, || {
@@ -303,24 +303,24 @@ fn search(
 }
 
 /// Runs one search. Returns the number of executions that loom reports as completed.
-fn complete(searched: &Searched, bound: Option<usize>, way: Way, undertaken: bool) -> Option<u64> {
+fn complete(searched: &Searched, bound: Option<usize>, way: Way, reaps: bool) -> Option<u64> {
     let searched = searched.clone();
     *locked(&NOW) = Some(searched.clone());
     exhaust(bound, move || {
         searched.executions.fetch_add(1, Ordering::Relaxed);
         waits::begin_execution();
         let run = Arc::new(Run::new(&searched));
-        match (way, undertaken) {
+        match (way, reaps) {
             (Way::Free, false) => run.begin(0),
             (Way::Free, true) => {
                 let there = run.clone();
                 spawn("first", move || there.begin(0)).expect("loom gives threads");
-                run.undertake();
+                run.reap_when_stuck();
             }
-            (Way::Gated(gate), _) => {
-                run.come_to(gate);
-                if undertaken {
-                    run.undertake();
+            (Way::AtBarrier(barrier), _) => {
+                run.pass_barrier(barrier);
+                if reaps {
+                    run.reap_when_stuck();
                 }
             }
         }
@@ -330,22 +330,22 @@ fn complete(searched: &Searched, bound: Option<usize>, way: Way, undertaken: boo
 /// One execution.
 struct Run {
     program: Arc<Program>,
-    /// Leaked, because the undertaker keeps guards longer than the threads that acquired them: a
+    /// Leaked, because the reaper keeps guards longer than the threads that acquired them: a
     /// few hundred bytes per execution, until the process ends.
     mutexes: Vec<&'static Mutex<u8>>,
     condvars: Vec<&'static Condvar>,
-    ghost: Arc<Plain<Ghost>>,
+    progress: Arc<Plain<Progress>>,
     outcomes: Arc<Plain<BTreeSet<Outcome>>>,
     unended: AtomicUsize,
-    born: AtomicUsize,
-    buried: AtomicBool,
+    running: AtomicUsize,
+    is_reaped: AtomicBool,
 }
 
 impl Run {
     fn new(searched: &Searched) -> Run {
         let program = searched.program.clone();
         let threads = program.threads.len();
-        *locked(&searched.ghost) = Ghost {
+        *locked(&searched.progress) = Progress {
             values: vec![0; program.mutexes.into()],
             seen: vec![Vec::new(); threads],
             at: vec![Some(0); threads],
@@ -359,11 +359,11 @@ impl Run {
             condvars: (0..program.condvars.len())
                 .map(|_| &*Box::leak(Box::new(Condvar::new())))
                 .collect(),
-            ghost: searched.ghost.clone(),
+            progress: searched.progress.clone(),
             outcomes: searched.outcomes.clone(),
             unended: AtomicUsize::new(threads),
-            born: AtomicUsize::new(1),
-            buried: AtomicBool::new(false),
+            running: AtomicUsize::new(1),
+            is_reaped: AtomicBool::new(false),
             program,
         }
     }
@@ -373,35 +373,35 @@ impl Run {
         if self.steps(t).is_some() {
             self.end(t);
         }
-        locked(&self.ghost).steps += 1;
-        self.born.fetch_sub(1, Ordering::Relaxed);
+        locked(&self.progress).steps += 1;
+        self.running.fetch_sub(1, Ordering::Relaxed);
     }
 
     /// The thread reached its end.
     fn end(&self, t: usize) {
-        let mut ghost = locked(&self.ghost);
-        ghost.at[t] = None;
+        let mut progress = locked(&self.progress);
+        progress.at[t] = None;
         if self.unended.fetch_sub(1, Ordering::Relaxed) == 1 {
-            locked(&self.outcomes).insert(ghost.outcome());
+            locked(&self.outcomes).insert(progress.outcome());
         }
     }
 
-    /// Runs its steps. `None` if the undertaker ended it.
+    /// Runs its steps. `None` if the reaper ended it.
     fn steps(self: &Arc<Run>, t: usize) -> Option<()> {
         let mut children = BTreeMap::new();
         let mut read = 0;
         for (at, &op) in self.program.threads[t].iter().enumerate() {
-            locked(&self.ghost).at[t] = Some(at as u8);
+            locked(&self.progress).at[t] = Some(at as u8);
             match op {
                 Op::Lock(m) => {
                     let guard = self.mutexes[usize::from(m)].lock();
                     self.alive()?;
                     hold(m, guard);
                 }
-                Op::Unlock(m) => drop(let_go(m)),
+                Op::Unlock(m) => drop(take_guard(m)),
                 Op::Read(m) => {
                     read = self.with(m, |value| *value);
-                    locked(&self.ghost).seen[t].push(read);
+                    locked(&self.progress).seen[t].push(read);
                 }
                 Op::Write(m, new) => self.with(m, |value| *value = new),
                 Op::Add(m) => self.with(m, |value| *value += 1),
@@ -420,7 +420,7 @@ impl Run {
                 Op::Broadcast(c) => self.condvars[usize::from(c)].notify_all(),
                 Op::Spawn(child) => {
                     let there = self.clone();
-                    self.born.fetch_add(1, Ordering::Relaxed);
+                    self.running.fetch_add(1, Ordering::Relaxed);
                     let body = move || there.begin(child.into());
                     children.insert(child, spawn("child", body).expect("loom gives threads"));
                 }
@@ -430,22 +430,22 @@ impl Run {
                 }
             }
             self.alive()?;
-            locked(&self.ghost).steps += 1;
+            locked(&self.progress).steps += 1;
         }
         Some(())
     }
 
     fn alive(&self) -> Option<()> {
-        (!self.buried.load(Ordering::Relaxed)).then_some(())
+        (!self.is_reaped.load(Ordering::Relaxed)).then_some(())
     }
 
     fn wait(&self, condvar: u8) -> Option<()> {
         let mutex = self.program.condvars[usize::from(condvar)];
-        let mut guard = let_go(mutex);
+        let mut guard = take_guard(mutex);
         self.condvars[usize::from(condvar)].wait(&mut guard, None);
         self.alive()?;
         hold(mutex, guard);
-        locked(&self.ghost).steps += 1;
+        locked(&self.progress).steps += 1;
         Some(())
     }
 
@@ -458,27 +458,27 @@ impl Run {
         HELD.with_borrow_mut(|held| {
             let value = held[usize::from(mutex)].as_mut().expect("it is held");
             let result = work(value);
-            locked(&self.ghost).values[usize::from(mutex)] = **value;
+            locked(&self.progress).values[usize::from(mutex)] = **value;
             result
         })
     }
 
-    /// The gate, as in `harness::execute`: the main thread, which only spawns in such a program,
-    /// holds all locks while the others reach them.
-    fn come_to(self: &Arc<Run>, gate: Gate) {
+    /// The start barrier, as in `harness::execute`: the main thread, which only spawns in such a
+    /// program, holds all locks while the others reach them.
+    fn pass_barrier(self: &Arc<Run>, barrier: Barrier) {
         stop_exploring();
-        let held: Vec<_> = match gate {
-            Gate::Held => self.mutexes.iter().map(|mutex| mutex.lock()).collect(),
-            Gate::Open => Vec::new(),
+        let held: Vec<_> = match barrier {
+            Barrier::Held => self.mutexes.iter().map(|mutex| mutex.lock()).collect(),
+            Barrier::Open => Vec::new(),
         };
         for t in 1..self.program.threads.len() {
             let there = self.clone();
-            self.born.fetch_add(1, Ordering::Relaxed);
+            self.running.fetch_add(1, Ordering::Relaxed);
             spawn("child", move || there.begin(t)).expect("loom gives threads");
         }
         // Its own steps are done.
         self.end(0);
-        self.born.fetch_sub(1, Ordering::Relaxed);
+        self.running.fetch_sub(1, Ordering::Relaxed);
         loom::thread::yield_now();
         drop(held);
         explore();
@@ -486,26 +486,26 @@ impl Run {
 
     /// The main thread of a program that can deadlock: records and ends the threads that wait for
     /// ever.
-    fn undertake(&self) {
+    fn reap_when_stuck(&self) {
         let (mut idle, mut known) = (0, 0);
-        while self.born.load(Ordering::Relaxed) > 0 {
+        while self.running.load(Ordering::Relaxed) > 0 {
             loom::thread::yield_now();
-            let steps = locked(&self.ghost).steps;
+            let steps = locked(&self.progress).steps;
             idle = if steps == known { idle + 1 } else { 0 };
             known = steps;
-            if idle == PATIENCE {
-                self.bury();
+            if idle == MAX_IDLE_YIELDS {
+                self.reap();
                 idle = 0;
             }
         }
     }
 
-    fn bury(&self) {
-        assert!(self.alive().is_some(), "who was buried stays so");
-        let end = locked(&self.ghost).outcome();
+    fn reap(&self) {
+        assert!(self.alive().is_some(), "the threads are reaped only once");
+        let end = locked(&self.progress).outcome();
         locked(&self.outcomes).insert(end);
         stop_exploring();
-        self.buried.store(true, Ordering::Relaxed);
+        self.is_reaped.store(true, Ordering::Relaxed);
         let held =
             HELD.with_borrow_mut(|held| held.iter_mut().map(Option::take).collect::<Vec<_>>());
         drop(held);
@@ -521,7 +521,7 @@ fn hold(mutex: u8, guard: MutexGuard<'static, u8>) {
     HELD.with_borrow_mut(|held| held[usize::from(mutex)] = Some(guard));
 }
 
-fn let_go(mutex: u8) -> MutexGuard<'static, u8> {
+fn take_guard(mutex: u8) -> MutexGuard<'static, u8> {
     let held = HELD.with_borrow_mut(|held| held[usize::from(mutex)].take());
     held.expect("it is held")
 }

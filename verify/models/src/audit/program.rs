@@ -297,7 +297,7 @@ impl Program {
 
     /// Whether it could be a model: one thread spawns the others and does nothing else, and each of
     /// those starts with a lock.
-    pub fn fits_the_gate(&self) -> bool {
+    pub fn fits_barrier(&self) -> bool {
         let (first, others) = self.threads.split_first().expect("there is a first thread");
         let spawns = first.iter().all(|op| matches!(op, Op::Spawn(_)));
         let mut begins = others.iter().map(|thread| thread.first());

@@ -11,7 +11,7 @@ use biglock::lock::sync::{Condvar, Mutex, spawn};
 use biglock_verify_report::report::{ModelRow, many, thousands};
 
 use crate::harness::waits::Wait;
-use crate::harness::{Combinations, GATED, Model, Size, Start};
+use crate::harness::{Combinations, Model, Size, Start};
 use crate::lock_order::{self, Orders};
 use crate::world::World;
 
@@ -158,11 +158,11 @@ impl Comparison {
             }
         };
         let (looms, looms_executions) = search(Wait::LoomsCondvar)?;
-        if lock_order::take_most_threads() <= 1 {
+        if lock_order::take_max_threads() <= 1 {
             return Ok(());
         }
         let (others, executions) = search(self.wait)?;
-        lock_order::take_most_threads();
+        lock_order::take_max_threads();
         only_in(&looms, &others, MISSED)?;
         only_in(&others, &looms, "only without repeats")?;
         sums.combinations += 1;
@@ -210,7 +210,7 @@ pub const UNGUARDED: Model = Model {
     threads: 2,
     start: Start::Free,
     body: unguarded,
-    ..GATED
+    ..Model::DEFAULT
 };
 
 fn unguarded(world: &World) {

@@ -107,19 +107,19 @@ fn in_one_section(server: &Lock<Server>, outside: &mut Outside, id: Id, add: u8)
 /// of the program.
 fn serve(world: &World, handle: Handler) {
     let server = lock(world, "server", Server::default());
-    let told = Arc::new(Mutex::new(None));
+    let first_answer = Arc::new(Mutex::new(None));
     for (name, goal) in [
         ("the request", "the request runs"),
         ("its copy", "its copy runs"),
     ] {
-        let (there, server, told) = (world.clone(), server.clone(), told.clone());
+        let (there, server, first_answer) = (world.clone(), server.clone(), first_answer.clone());
         world.thread(name, move |outside| {
             let answer = handle(&server, outside, ("x", 1), 10);
-            let mut told = told.lock().expect("no thread panics");
-            if told.is_none() {
+            let mut first_answer = first_answer.lock().expect("no thread panics");
+            if first_answer.is_none() {
                 there.reached(goal);
             }
-            let first = *told.get_or_insert(answer);
+            let first = *first_answer.get_or_insert(answer);
             assert_eq!(answer, first, "a request ran twice, or it has two answers");
         });
     }

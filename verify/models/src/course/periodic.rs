@@ -26,7 +26,7 @@ pub const LESSONS: &[Lesson] = &[
         2,
         "? still waits for a change",
         |world| {
-            start(world, looks_once, PERIOD);
+            start(world, checks_once, PERIOD);
         },
     )
     .lecture("Shared data is read and written under a lock, even if it is only a flag."),
@@ -37,7 +37,7 @@ pub const LESSONS: &[Lesson] = &[
         &["no heartbeat", "a heartbeat"],
         "course-periodic-looks-once",
         |world| {
-            start(world, looks_before, PERIOD);
+            start(world, checks_before, PERIOD);
         },
     )
     .lecture("To do something periodically: check a flag, do it, sleep. No more is needed."),
@@ -46,7 +46,7 @@ pub const LESSONS: &[Lesson] = &[
         "the same loop where it must end at once: it sleeps for up to 100 ms after the kill",
         3,
         "waste: the loop ends late",
-        |world| at_once(world, looks_before),
+        |world| at_once(world, checks_before),
     )
     .lecture("If a loop must end at once, it must not sleep: a sleeping thread notices no kill."),
     RULES.lesson(
@@ -55,7 +55,7 @@ pub const LESSONS: &[Lesson] = &[
         3,
         &["the next heartbeat", "no heartbeat", "a heartbeat"],
         "course-periodic-sleeps-on",
-        |world| at_once(world, looks_while_waiting),
+        |world| at_once(world, checks_while_waiting),
     )
     .lecture("A thread that must notice a change at once waits on a condition variable."),
 ];
@@ -78,7 +78,7 @@ impl State for Server {
 /// Sends heartbeats until the server is killed. Returns their number.
 type Heartbeats = fn(&Lock<Server>, &mut Outside) -> u8;
 
-fn looks_once(server: &Lock<Server>, outside: &mut Outside) -> u8 {
+fn checks_once(server: &Lock<Server>, outside: &mut Outside) -> u8 {
     let mut sent = 0;
     if server.enter(outside, "check the flag", |server| server.is_killed) {
         return sent;
@@ -89,7 +89,7 @@ fn looks_once(server: &Lock<Server>, outside: &mut Outside) -> u8 {
     }
 }
 
-fn looks_before(server: &Lock<Server>, outside: &mut Outside) -> u8 {
+fn checks_before(server: &Lock<Server>, outside: &mut Outside) -> u8 {
     let mut sent = 0;
     while !server.enter(outside, "check the flag", |server| server.is_killed) {
         send_heartbeat(outside, &mut sent);
@@ -98,7 +98,7 @@ fn looks_before(server: &Lock<Server>, outside: &mut Outside) -> u8 {
     sent
 }
 
-fn looks_while_waiting(server: &Lock<Server>, outside: &mut Outside) -> u8 {
+fn checks_while_waiting(server: &Lock<Server>, outside: &mut Outside) -> u8 {
     let mut sent = 0;
     let mut next = Time::ZERO;
     loop {

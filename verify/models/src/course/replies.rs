@@ -1,7 +1,7 @@
 //! How long must a server remember its replies?
 //!
 //! A server that remembers its replies can recognize a repeated request. But its table must not
-//! grow for ever. So each client numbers its requests, and each request tells up to which number
+//! grow for ever. So each client numbers its requests, and each request states up to which number
 //! the client has all replies. The server can forget these replies. It must not forget the number:
 //! the network may still deliver an old copy, and without the number it looks like a new request.
 

@@ -128,20 +128,20 @@ fn with_lock(votes: &Lock<Votes>, outside: &mut Outside, granted: bool) {
 }
 
 /// Waits until the election is decided. Returns whether it is won.
-type Await = fn(&Lock<Votes>, &mut Outside, &Looks) -> bool;
+type Await = fn(&Lock<Votes>, &mut Outside, &Polls) -> bool;
 
-fn busily(votes: &Lock<Votes>, outside: &mut Outside, looks: &Looks) -> bool {
-    with_pause(votes, outside, looks, Duration::ZERO)
+fn busily(votes: &Lock<Votes>, outside: &mut Outside, polls: &Polls) -> bool {
+    with_pause(votes, outside, polls, Duration::ZERO)
 }
 
-fn with_sleep(votes: &Lock<Votes>, outside: &mut Outside, looks: &Looks) -> bool {
-    with_pause(votes, outside, looks, Duration::from_millis(50))
+fn with_sleep(votes: &Lock<Votes>, outside: &mut Outside, polls: &Polls) -> bool {
+    with_pause(votes, outside, polls, Duration::from_millis(50))
 }
 
-fn with_pause(votes: &Lock<Votes>, outside: &mut Outside, looks: &Looks, pause: Duration) -> bool {
+fn with_pause(votes: &Lock<Votes>, outside: &mut Outside, polls: &Polls, pause: Duration) -> bool {
     loop {
         let (decided, won) = votes.enter(outside, "look", |votes| {
-            looks.look(votes, votes.time());
+            polls.poll(votes, votes.time());
             (votes.is_decided(), votes.granted >= MAJORITY)
         });
         if decided {
@@ -151,24 +151,24 @@ fn with_pause(votes: &Lock<Votes>, outside: &mut Outside, looks: &Looks, pause: 
     }
 }
 
-fn on_the_condvar(votes: &Lock<Votes>, outside: &mut Outside, looks: &Looks) -> bool {
+fn on_the_condvar(votes: &Lock<Votes>, outside: &mut Outside, polls: &Polls) -> bool {
     votes.enter(outside, "await the votes", |votes| {
         votes.wait("an end of the election", |votes| votes.is_decided());
-        looks.look(votes, votes.time());
+        polls.poll(votes, votes.time());
         votes.granted >= MAJORITY
     })
 }
 
 /// Measures the waste of the candidate. Not part of the program.
-struct Looks {
+struct Polls {
     waste: Waste,
-    /// The time and the votes of the last look in vain.
+    /// The time and the votes of the last poll in vain.
     in_vain: Cell<Option<(Time, Votes)>>,
 }
 
-impl Looks {
-    /// The candidate looks at the votes.
-    fn look(&self, votes: &Votes, now: Time) {
+impl Polls {
+    /// The candidate checks the votes.
+    fn poll(&self, votes: &Votes, now: Time) {
         let is_late = votes.decided_at.is_some_and(|decided| decided < now);
         self.waste
             .check(is_late, "the candidate learns the result late");
@@ -203,7 +203,7 @@ fn count(world: &World, count: Count, wait: Await) {
     let there = world.clone();
     world.thread("candidate", move |outside| {
         let in_vain = Cell::default();
-        let won = wait(&votes, outside, &Looks { waste, in_vain });
+        let won = wait(&votes, outside, &Polls { waste, in_vain });
         judge(&there, won, should_win);
     });
 }

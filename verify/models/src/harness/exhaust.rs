@@ -79,7 +79,7 @@ fn search(
     Found {
         executions: combinations.executions(),
         exhausted,
-        goals: model.told(&locked(&combinations.search.goals)),
+        goals: model.goal_counts(&locked(&combinations.search.goals)),
     }
 }
 
@@ -224,13 +224,13 @@ impl tracing::Subscriber for Witness {
         }
         let mut message = Message(String::new());
         event.record(&mut message);
-        let said = message
+        let count = message
             .0
             .strip_prefix("Completed in ")
             .and_then(|rest| rest.strip_suffix(" iterations"))
             .and_then(|count| count.parse().ok());
-        if said.is_some() {
-            *locked(&self.completed) = said;
+        if count.is_some() {
+            *locked(&self.completed) = count;
         }
     }
 

@@ -11,7 +11,7 @@ use biglock_verify_report::diagram::FIRST_MONITOR;
 
 use super::{Run, locked, waits};
 use crate::history::Event;
-use crate::probe::{self, Place};
+use crate::places::{self, Place};
 
 /// The number in the diagram of the first monitor that the shipped source creates itself. Those
 /// that a model creates come before.
@@ -27,7 +27,7 @@ thread_local! {
 /// From now on, the operations belong to this execution.
 pub(super) fn begin(run: &Arc<Run>) {
     RUN.set(Arc::downgrade(run));
-    probe::begin_execution();
+    places::begin_execution();
     sync::set_spinning(false);
     sync::set_operation_hook(Some(on_operation));
 }
@@ -37,7 +37,7 @@ fn on_operation(place: Place, operation: Operation) {
         return;
     };
     match operation {
-        Operation::Section { thread, .. } if run.is_gate(thread) => return,
+        Operation::Section { thread, .. } if run.is_barrier(thread) => return,
         Operation::Section {
             unobserved: Some((address, state)),
             thread,
@@ -46,12 +46,12 @@ fn on_operation(place: Place, operation: Operation) {
         } if SHIPPED.iter().any(|prefix| state.starts_with(prefix)) => {
             run.inner_step((address, state), thread, section, step);
         }
-        Operation::Join => probe::assert_unlocked("joins another one"),
+        Operation::Join => places::assert_unlocked("joins another one"),
         Operation::Resume => waits::resumed(),
         _ => {}
     }
-    let explores = run.gate_is_open() && !run.has_ended.load(Ordering::Relaxed);
-    probe::record(place, operation, explores);
+    let explores = run.has_started() && !run.has_ended.load(Ordering::Relaxed);
+    places::record(place, operation, explores);
 }
 
 impl Run {
@@ -65,7 +65,7 @@ impl Run {
     ) {
         match step {
             Step::Wants => {
-                probe::assert_unlocked("takes a second lock");
+                places::assert_unlocked("takes a second lock");
                 self.arrived();
             }
             Step::Waits(what) => self.reached_by_threads(what),

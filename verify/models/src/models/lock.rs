@@ -121,8 +121,8 @@ fn monitor(world: &World) -> Arc<Monitor<Shared>> {
     )
 }
 
-fn await_turn(section: &mut Section<'_, Shared>, audience: u8, turn: u8) {
-    section.wait_checked(audience, "its turn", move |shared, _| {
+fn await_turn(section: &mut Section<'_, Shared>, kind: u8, turn: u8) {
+    section.wait_checked(kind, "its turn", move |shared, _| {
         if shared.turn == turn {
             WaitState::Ready(())
         } else {
@@ -143,12 +143,12 @@ fn turns(world: &World, count: usize) {
         ("second", 0, &[(1, 0)]),
         ("third", other, &[(2, 2)]),
     ];
-    for (name, audience, moves) in threads.into_iter().take(count) {
+    for (name, kind, moves) in threads.into_iter().take(count) {
         let monitor = monitor.clone();
         world.thread(name, move |outside| {
             monitor.enter(outside, "take turns", |section| {
                 for &(own, next) in moves {
-                    await_turn(section, audience, own);
+                    await_turn(section, kind, own);
                     section.turn = next;
                 }
             });
@@ -159,12 +159,12 @@ fn turns(world: &World, count: usize) {
 /// A section panics at its beginning, or after a wait.
 fn panics(world: &World) {
     let (monitor, waits) = (monitor(world), world.choose([false, true]));
-    for (name, audience) in [("first", 0), ("second", 1)] {
+    for (name, kind) in [("first", 0), ("second", 1)] {
         let monitor = monitor.clone();
         world.thread(name, move |outside| {
             monitor.enter(outside, "wait", |section| {
                 section.turn = section.turn.max(1);
-                await_turn(section, audience, GIVEN_UP);
+                await_turn(section, kind, GIVEN_UP);
             });
         });
     }
@@ -196,11 +196,11 @@ pub(super) fn panic_in_section<S: Guarded>(
 fn timers(world: &World) {
     let (monitor, other) = (monitor(world), world.choose([0, 1]));
     let [early, moved, late] = [10, 20, 30].map(Time::from_millis);
-    for (name, audience, own) in [("early", 0, early), ("late", other, late)] {
+    for (name, kind, own) in [("early", 0, early), ("late", other, late)] {
         let monitor = monitor.clone();
         world.thread(name, move |outside| {
             monitor.enter(outside, "sleep", |section| {
-                section.wait_checked(audience, "its deadline", move |shared, now| {
+                section.wait_checked(kind, "its deadline", move |shared, now| {
                     match shared.deadline.unwrap_or(own).min(own) {
                         deadline if deadline <= now => WaitState::Ready(()),
                         deadline => WaitState::NotBefore(Some(deadline)),
@@ -242,9 +242,9 @@ fn spinning_reply(world: &World) {
     let first = world.choose(["nothing", "poll", "timeout"]);
     let second = world.choose(["wait", "wait with a timeout", "await"]);
     let (monitor, (promise, mut awaited)) = (monitor(world), promise::<u64>());
-    let (there, gate) = (world.clone(), monitor.clone());
+    let (there, started) = (world.clone(), monitor.clone());
     world.thread("caller", move |outside| {
-        gate.enter(outside, "start", |_| ());
+        started.enter(outside, "start", |_| ());
         let attempt = match first {
             "poll" => match Pin::new(&mut awaited).poll(&mut Context::from_waker(Waker::noop())) {
                 Poll::Ready(got) => Ok(got),

@@ -190,7 +190,7 @@ fn start(world: &World) {
     config.check_processes = false;
     let process = Process::new(world, config, 2, 1);
     process.record().fails = true;
-    process.gate();
+    process.register_locks();
     let holders = Arc::strong_count(&process.node);
     let (udp, inbox) = (process.udp.clone(), process.inbox());
     world.thread("caller", move |_| udp.start(inbox).expect("it starts"));
@@ -224,7 +224,7 @@ fn long_messages(world: &World) {
     let next = world.choose([Some((1, LONG)), Some((1, 10)), Some((2, LONG)), None]);
     let next = next.map(|(term, length)| [entry(term, 2, length)]);
     next.iter().for_each(|next| net.expect(next));
-    process.gate();
+    process.register_locks();
     // The last of the other threads gives the sender a lookup, in case it has had no work.
     let (first, second) = {
         let both = Arc::new(process.udp.clone());
@@ -266,7 +266,7 @@ fn follower(world: &World) {
     let process = net.process(2);
     process.record().arrived.extend(net.in_flight.drain(..));
     process.record().replies = true;
-    process.gate();
+    process.register_locks();
     let receiver = Shared::new(net.peers[1].receiver.take());
     receiver.thread(world, "receiver", |receiver, outside| {
         assert!(receiver.turn(outside))
@@ -310,7 +310,7 @@ fn process_checks(world: &World) {
     process.node.receive(outside, heartbeat(2, 1, 1));
     let check = miss_heartbeat(&process.node, outside, now);
     let checks = Shared::new(Peer::new(process.clone()).checks);
-    process.gate();
+    process.register_locks();
     checks.thread(world, "process checks", move |checks, outside| {
         let turns = (0..1 + usize::from(stops))
             .take_while(|_| checks.turn(outside))
@@ -362,7 +362,7 @@ fn lookups(world: &World) {
         lookup = Some(begun)
     });
     process.record().host = world.choose([None, Some(vec![address(9)])]);
-    process.gate();
+    process.register_locks();
     let (sender, udp) = (Shared::new(Some(sender)), process.udp.clone());
     world.thread("leader", move |outside| {
         udp.members_changed(outside, &members_with(2, HOST))

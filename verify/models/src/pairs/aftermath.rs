@@ -12,7 +12,7 @@ use super::states::State;
 use crate::world::{Cluster, HEARTBEAT, Member, Task};
 
 /// Longer than every timeout of a call, and than an election after it.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One side of the pair.
 pub(super) struct Side {
@@ -45,7 +45,10 @@ pub(super) struct Before {
 impl Before {
     pub(super) fn of(cluster: &Cluster) -> Before {
         let views = cluster.members.iter().map(|member| member.host.view());
-        let stopped = cluster.members.iter().filter(|it| it.host.view().stopped);
+        let stopped = cluster
+            .members
+            .iter()
+            .filter(|member| member.host.view().stopped);
         Before {
             last: views.clone().map(|view| view.last).max().unwrap_or(0),
             term: latest_term(cluster),
@@ -99,7 +102,7 @@ impl Aftermath<'_> {
     /// timeout of the node, so a caller's deadline is not rounded up.
     fn run_until(&mut self, failure: &str, mut done: impl FnMut(&mut Self) -> bool) {
         let timeout = self.scene.member.host.election_timeout().as_nanos();
-        let deadline = self.scene.member.now() + PATIENCE;
+        let deadline = self.scene.member.now() + TIMEOUT;
         loop {
             self.work();
             if done(self) {
@@ -123,7 +126,11 @@ impl Aftermath<'_> {
                 return;
             }
             for _ in 0..2 {
-                drop(self.cluster.leader().map(|it| it.node.propose("later")));
+                drop(
+                    self.cluster
+                        .leader()
+                        .map(|leader| leader.node.propose("later")),
+                );
                 self.take_turns();
                 drop(self.scene.member.node.snapshot_async());
                 self.take_turns();
@@ -231,7 +238,7 @@ impl Aftermath<'_> {
         self.cluster
             .members
             .iter()
-            .filter(move |it| is_member(it.id))
+            .filter(move |member| is_member(member.id))
     }
 
     fn members_catch_up(&mut self) {
@@ -269,7 +276,9 @@ impl Aftermath<'_> {
             "a transfer outlasts its call"
         );
         let (monitor, outside) = (node.internals().monitor(), &mut Outside::caller());
-        let members = monitor.enter(outside, "read the members", |it| it.raft.members().clone());
+        let members = monitor.enter(outside, "read the members", |section| {
+            section.raft.members().clone()
+        });
         assert!(
             host.members().is_none_or(|known| known == members),
             "the transport does not have the latest members"

@@ -76,7 +76,7 @@ impl Caller {
         assert!(
             committed
                 .first()
-                .is_some_and(|(_, it)| it.payload == *payload),
+                .is_some_and(|(_, entry)| entry.payload == *payload),
             "a proposal has a reply, and another entry or none is committed at its index"
         );
         assert!(

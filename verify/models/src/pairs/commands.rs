@@ -10,72 +10,77 @@ use serde::{Deserialize, Serialize};
 
 use super::caller::{Caller, Outcome};
 use super::scene::EARLIER;
-use crate::probe;
+use crate::places;
 
 /// The state machine replies with the command.
-async fn reply_to(it: &Caller, command: &'static str, proposal: Proposal) -> Outcome {
+async fn reply_to(caller: &Caller, command: &'static str, proposal: Proposal) -> Outcome {
     let (index, bytes) = (proposal.index(), Bytes::from(command));
-    let reply = if it.blocks {
+    let reply = if caller.blocks {
         proposal.wait()
     } else {
         proposal.await
     };
-    let reply = reply.map_err(|why| it.undecided(Some(&bytes), &why))?;
+    let reply = reply.map_err(|why| caller.undecided(Some(&bytes), &why))?;
     assert_eq!(reply, bytes, "the reply is not that of the command");
-    it.assert_applied(index, &Payload::Command(bytes));
-    assert_ran_once(it, command);
+    caller.assert_applied(index, &Payload::Command(bytes));
+    assert_ran_once(caller, command);
     Ok(())
 }
 
-fn assert_ran_once(it: &Caller, command: &'static str) {
-    let ran = it.scene.world.ran(it.id().0, command);
+fn assert_ran_once(caller: &Caller, command: &'static str) {
+    let ran = caller.scene.world.ran(caller.id().0, command);
     assert!(ran == 1, "a command with a reply has run {ran} times");
 }
 
-pub(super) async fn propose(it: &Caller) -> Outcome {
-    let command = it.own(["first", "second"]);
-    let proposal = it.node().propose(command);
-    let proposal = proposal.map_err(|why| it.not_proposed(Some(&command.into()), &why))?;
-    reply_to(it, command, proposal).await
+pub(super) async fn propose(caller: &Caller) -> Outcome {
+    let command = caller.own(["first", "second"]);
+    let proposal = caller.node().propose(command);
+    let proposal = proposal.map_err(|why| caller.not_proposed(Some(&command.into()), &why))?;
+    reply_to(caller, command, proposal).await
 }
 
-pub(super) async fn propose_then(it: &Caller) -> Outcome {
-    let command = it.own(["first", "second"]);
-    let ((promise, awaited), host) = (promise(), it.scene.member.host.clone());
-    let begun = it.node().propose_then(command, move |outside, decided| {
-        probe::assert_unlocked("runs a callback");
-        let thread = outside.thread();
-        assert!(
-            thread == "apply" || host.view().stopped,
-            "thread {thread} runs a callback"
-        );
-        promise.fulfill(outside, decided);
-    });
+pub(super) async fn propose_then(caller: &Caller) -> Outcome {
+    let command = caller.own(["first", "second"]);
+    let ((promise, awaited), host) = (promise(), caller.scene.member.host.clone());
+    let begun = caller
+        .node()
+        .propose_then(command, move |outside, decided| {
+            places::assert_unlocked("runs a callback");
+            let thread = outside.thread();
+            assert!(
+                thread == "apply" || host.view().stopped,
+                "thread {thread} runs a callback"
+            );
+            promise.fulfill(outside, decided);
+        });
     let bytes = Bytes::from(command);
-    begun.map_err(|why| it.not_proposed(Some(&bytes), &why))?;
+    begun.map_err(|why| caller.not_proposed(Some(&bytes), &why))?;
     let decided = awaited.await.expect("a callback runs, and is not dropped");
-    let reply = decided.map_err(|why| it.undecided(Some(&bytes), &why))?;
+    let reply = decided.map_err(|why| caller.undecided(Some(&bytes), &why))?;
     assert_eq!(reply, Reply::Command(bytes), "the reply of the command");
-    assert_ran_once(it, command);
+    assert_ran_once(caller, command);
     Ok(())
 }
 
 /// The third command is too long, so the fourth is not proposed.
-pub(super) async fn propose_all(it: &Caller) -> Outcome {
-    let accepted = [it.own(["first", "second"]), it.own(["first+", "second+"])];
+pub(super) async fn propose_all(caller: &Caller) -> Outcome {
+    let accepted = [
+        caller.own(["first", "second"]),
+        caller.own(["first+", "second+"]),
+    ];
     let [first, second] = accepted.map(Bytes::from);
     let commands = [first, second, Bytes::from_static(&[0; 5000]), "late".into()];
-    let (proposals, refusal) = it.node().propose_all(commands.clone());
+    let (proposals, refusal) = caller.node().propose_all(commands.clone());
     let never = commands[proposals.len()..].iter().cloned();
-    it.scene.record().never_committed.extend(never);
+    caller.scene.record().never_committed.extend(never);
     match (proposals.len(), refusal) {
         (2, Err(ProposeError::TooLarge { size: 5000, .. })) => {}
-        (0, Err(why)) => return Err(it.not_proposed(None, &why)),
+        (0, Err(why)) => return Err(caller.not_proposed(None, &why)),
         other => panic!("a batch with a long third command gives {other:?}"),
     }
     let mut outcome = Ok(());
     for (command, proposal) in accepted.into_iter().zip(proposals) {
-        outcome = outcome.and(reply_to(it, command, proposal).await);
+        outcome = outcome.and(reply_to(caller, command, proposal).await);
     }
     outcome
 }
@@ -88,17 +93,17 @@ impl typed::Command for Echo {
     type Reply = u8;
 }
 
-pub(super) async fn propose_typed(it: &Caller) -> Outcome {
-    let command = Echo(0, 1 + u8::from(it.is_second));
+pub(super) async fn propose_typed(caller: &Caller) -> Outcome {
+    let command = Echo(0, 1 + u8::from(caller.is_second));
     let bytes = typed::encode(&command).expect("two numbers can be encoded");
     let failed = |why| match why {
-        TypedError::Propose(why) => it.not_proposed(Some(&bytes), &why),
-        TypedError::Undecided(why) => it.undecided(Some(&bytes), &why),
+        TypedError::Propose(why) => caller.not_proposed(Some(&bytes), &why),
+        TypedError::Undecided(why) => caller.undecided(Some(&bytes), &why),
         other => panic!("a typed command gives {other}"),
     };
-    let proposal = it.node().propose_typed(&command).map_err(failed)?;
+    let proposal = caller.node().propose_typed(&command).map_err(failed)?;
     let index = proposal.index();
-    let reply = if it.blocks {
+    let reply = if caller.blocks {
         proposal.wait()
     } else {
         proposal.await
@@ -108,68 +113,72 @@ pub(super) async fn propose_typed(it: &Caller) -> Outcome {
         command.1,
         "the reply of the command"
     );
-    it.assert_applied(index, &Payload::Command(bytes));
+    caller.assert_applied(index, &Payload::Command(bytes));
     Ok(())
 }
 
 /// Returns the index of the request and its reply.
-async fn call(it: &Caller, request: SessionRequest) -> Result<(u64, SessionReply), String> {
-    let call = it.node().call(request.clone());
-    let call = call.map_err(|why| it.not_proposed(None, &why))?;
+async fn call(caller: &Caller, request: SessionRequest) -> Result<(u64, SessionReply), String> {
+    let call = caller.node().call(request.clone());
+    let call = call.map_err(|why| caller.not_proposed(None, &why))?;
     let index = call.index();
-    let reply = if it.blocks { call.wait() } else { call.await };
-    let reply = reply.map_err(|why| it.undecided(None, &why))?;
-    it.assert_applied(index, &Payload::Session(request.into()));
+    let reply = if caller.blocks {
+        call.wait()
+    } else {
+        call.await
+    };
+    let reply = reply.map_err(|why| caller.undecided(None, &why))?;
+    caller.assert_applied(index, &Payload::Session(request.into()));
     Ok((index, reply))
 }
 
 /// Whether an entry before `index` has closed the session.
-fn is_closed(it: &Caller, index: u64) -> bool {
-    let session = it.scene.session;
+fn is_closed(caller: &Caller, index: u64) -> bool {
+    let session = caller.scene.session;
     let close = Payload::Session(SessionRequest::Close { session }.into());
-    let entries = it.scene.world.committed_from(session);
+    let entries = caller.scene.world.committed_from(session);
     let mut earlier = entries.iter().take_while(|(at, _)| *at < index);
     earlier.any(|(_, entry)| entry.payload == close)
 }
 
-pub(super) async fn open_session(it: &Caller) -> Outcome {
+pub(super) async fn open_session(caller: &Caller) -> Outcome {
     let patience = Duration::from_secs(3600);
-    let (session, reply) = call(it, SessionRequest::Open { patience }).await?;
+    let (session, reply) = call(caller, SessionRequest::Open { patience }).await?;
     assert_eq!(reply, SessionReply::Opened { session }, "the new session");
     Ok(())
 }
 
 /// Both sides of a pair send the same request.
-pub(super) async fn call_in_session(it: &Caller) -> Outcome {
-    run_once(it, 2, "once").await
+pub(super) async fn call_in_session(caller: &Caller) -> Outcome {
+    run_once(caller, 2, "once").await
 }
 
-pub(super) async fn repeat_in_session(it: &Caller) -> Outcome {
-    run_once(it, 1, EARLIER).await
+pub(super) async fn repeat_in_session(caller: &Caller) -> Outcome {
+    run_once(caller, 1, EARLIER).await
 }
 
-async fn run_once(it: &Caller, sequence: u64, command: &'static str) -> Outcome {
+async fn run_once(caller: &Caller, sequence: u64, command: &'static str) -> Outcome {
     let request = SessionRequest::Call {
-        session: it.scene.session,
+        session: caller.scene.session,
         sequence,
         seen: 1,
         command: command.into(),
     };
-    let (index, reply) = call(it, request).await?;
-    if is_closed(it, index) {
+    let (index, reply) = call(caller, request).await?;
+    if is_closed(caller, index) {
         assert_eq!(reply, SessionReply::Expired, "a closed session replies");
     } else {
         let done = SessionReply::Done(command.into());
         assert!(reply == done, "an open session replies {reply:?}");
-        assert_ran_once(it, command);
+        assert_ran_once(caller, command);
     }
     Ok(())
 }
 
-pub(super) async fn close_session(it: &Caller) -> Outcome {
-    let session = it.scene.session;
-    let (index, reply) = call(it, SessionRequest::Close { session }).await?;
-    let expected = if is_closed(it, index) {
+pub(super) async fn close_session(caller: &Caller) -> Outcome {
+    let session = caller.scene.session;
+    let (index, reply) = call(caller, SessionRequest::Close { session }).await?;
+    let expected = if is_closed(caller, index) {
         SessionReply::Expired
     } else {
         SessionReply::Closed

@@ -254,7 +254,9 @@ impl Cause {
         }
         let leader = cluster.leader()?.clone();
         let voters = 1..=3.min(cluster.members.len() as u64);
-        let other = voters.into_iter().find(|it| ![id, leader.id].contains(it));
+        let other = voters
+            .into_iter()
+            .find(|voter| ![id, leader.id].contains(voter));
         let transfer = |to| {
             let outside = &mut Outside::claim("operator");
             drop(leader.node.internals().begin_transfer(outside, NodeId(to)));

@@ -48,8 +48,11 @@ impl Operation {
     }
 
     fn calls() -> impl Iterator<Item = Operation> {
-        let forms =
-            |call: &'static Call| call.forms.iter().map(move |it| Operation::Call(call, *it));
+        let forms = |call: &'static Call| {
+            call.forms
+                .iter()
+                .map(move |form| Operation::Call(call, *form))
+        };
         CALLS.iter().flat_map(forms)
     }
 
@@ -71,7 +74,7 @@ impl Operation {
     fn is_usual(self, state: &State) -> bool {
         match self {
             Operation::Call(call, blocks) => {
-                let has_topic = call.topic.is_none_or(|it| state.topics.contains(&it));
+                let has_topic = call.topic.is_none_or(|topic| state.topics.contains(&topic));
                 call.forms[0] == blocks && has_topic && (state.leads || !call.needs_leader)
             }
             Operation::Event(event) => {
@@ -124,9 +127,9 @@ impl Part {
         match self {
             Part::Calls | Part::OtherCalls => all.collect(),
             Part::Events => Operation::events().collect(),
-            Part::StalledReads => all.filter(|it| it.uses_disk()).collect(),
+            Part::StalledReads => all.filter(|op| op.uses_disk()).collect(),
             Part::Progress | Part::Commands => {
-                (all.filter(|it| it.is_usual(state) && it.begins_work())).collect()
+                (all.filter(|op| op.is_usual(state) && op.begins_work())).collect()
             }
         }
     }
@@ -151,24 +154,24 @@ impl Part {
         let calls = Operation::calls().skip_while(is_before);
         match self {
             Part::Calls => calls.filter(is_basic).collect(),
-            Part::OtherCalls => calls.filter(|it| !is_basic(it) && meets(it)).collect(),
+            Part::OtherCalls => calls.filter(|op| !is_basic(op) && meets(op)).collect(),
             Part::Events => Operation::events().skip_while(is_before).collect(),
             Part::StalledReads => {
-                let stop = Operation::events().filter(|it| it.name() == "stop");
-                calls.filter(|it| it.uses_disk()).chain(stop).collect()
+                let stop = Operation::events().filter(|op| op.name() == "stop");
+                calls.filter(|op| op.uses_disk()).chain(stop).collect()
             }
             Part::Progress | Part::Commands => {
                 // Two calls with several steps, or a blocking one on a leader, would multiply the
                 // orders of a whole round. They meet in the other parts.
-                let is_long = |it: &Operation| match (first, *it) {
+                let is_long = |op: &Operation| match (first, *op) {
                     (_, Operation::Call(_, true)) => state.leads,
                     (Operation::Call(a, _), Operation::Call(b, _)) => a.has_steps && b.has_steps,
                     _ => false,
                 };
-                let is_command = |it: &Operation| !it.is_event() && it.effect() != Effect::Nothing;
-                let acts = Operation::events().filter(|it| it.is_act());
-                let all = acts.chain(Operation::calls().filter(|it| is_usual(it) && !is_long(it)));
-                all.filter(|it| is_command(it) == (self == Part::Commands))
+                let is_command = |op: &Operation| !op.is_event() && op.effect() != Effect::Nothing;
+                let acts = Operation::events().filter(|op| op.is_act());
+                let all = acts.chain(Operation::calls().filter(|op| is_usual(op) && !is_long(op)));
+                all.filter(|op| is_command(op) == (self == Part::Commands))
                     .collect()
             }
         }
@@ -197,7 +200,7 @@ pub(super) fn run(world: &World, state: &'static State, part: Part) {
         },
     };
     let has_stood_still = matches!(first_ready, Some(Ready::Turn(_))) && time < scene.member.now();
-    let loses = |it: &Operation| matches!(it, Operation::Event(event) if event.needs_losses());
+    let loses = |op: &Operation| matches!(op, Operation::Event(event) if event.needs_losses());
     let losses = [first, second].into_iter().filter(loses).count() + scene.record().isolated.len();
     // A thread has not run for a while, or the leader may have missed a majority.
     let effect = if has_stood_still || losses > 1 {

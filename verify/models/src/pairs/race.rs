@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use biglock::lock::sync::locks_taken;
 use loom::thread::{self, Thread, ThreadId};
 
-use crate::harness::Gate;
+use crate::harness::{BarrierLock, hold};
 use crate::world::World;
-use crate::{checker, probe};
+use crate::{checker, places};
 
 /// The name of a thread, and its code.
 pub(crate) type Racer = (&'static str, Box<dyn FnOnce() + Send>);
@@ -34,9 +34,9 @@ impl Race {
     }
 }
 
-/// Each thread must begin by taking one of the `gates`. Returns when both threads have ended or
+/// Each thread must begin by taking one of the `locks`. Returns when both threads have ended or
 /// sleep. Loom explores nothing from then on.
-pub(crate) fn run(world: &World, gates: &[&dyn Gate], racers: [Racer; 2]) {
+pub(crate) fn run(world: &World, locks: &[&dyn BarrierLock], racers: [Racer; 2]) {
     let race = Arc::new(Race {
         running: Mutex::default(),
         main: thread::current(),
@@ -60,19 +60,12 @@ pub(crate) fn run(world: &World, gates: &[&dyn Gate], racers: [Racer; 2]) {
         checker::yield_now();
         racers.into_iter().for_each(start);
     };
-    hold(gates, Box::new(start_all));
+    hold(locks, Box::new(start_all));
     let sleeper = race.clone();
-    probe::on_sleep(move || sleeper.leave());
+    places::on_sleep(move || sleeper.leave());
     world.explore();
     thread::park();
     // A thread that the other one has woken continues first.
     checker::yield_now();
     world.run.end_race();
-}
-
-fn hold(gates: &[&dyn Gate], inside: Box<dyn FnOnce() + '_>) {
-    match gates.split_first() {
-        None => inside(),
-        Some((gate, rest)) => gate.hold(Box::new(|| hold(rest, inside))),
-    }
 }

@@ -167,7 +167,7 @@ impl Cluster {
     /// The same after node 1 was elected and has committed its first entries.
     pub(crate) fn elect(world: &World, size: u64) -> Cluster {
         let mut cluster = Cluster::new(world, size);
-        let is_led = cluster.pass_until(|it| it.member(1).host.view().applied > 0);
+        let is_led = cluster.pass_until(|cluster| cluster.member(1).host.view().applied > 0);
         assert!(is_led, "a new cluster elects a leader");
         cluster
     }
@@ -194,7 +194,10 @@ impl Cluster {
 
     /// The running node that leads the latest term.
     pub(crate) fn leader(&self) -> Option<&Member> {
-        let views = self.members.iter().map(|it| (it, it.host.view()));
+        let views = self
+            .members
+            .iter()
+            .map(|member| (member, member.host.view()));
         let leaders = views.filter(|(_, view)| view.role == RoleKind::Leader && !view.stopped);
         Some(leaders.max_by_key(|(_, view)| view.hard_state.term)?.0)
     }
@@ -274,7 +277,8 @@ impl Cluster {
 
     /// Takes one turn, or delivers the messages for one node. False if no node has work.
     fn step(&mut self) -> bool {
-        let is_near = |it: &&Message| [Some(it.from), Some(it.to)].contains(&self.nearest);
+        let is_near =
+            |message: &&Message| [Some(message.from), Some(message.to)].contains(&self.nearest);
         let near = self.in_transit.iter().find(is_near);
         if let Some((at, thread)) = self.next_turn() {
             self.members[at].turn(thread);
@@ -312,8 +316,8 @@ impl Cluster {
             leader.internals().monitor(),
             &mut Outside::claim("operator"),
         );
-        monitor.enter(outside, "limit the log", |it| {
-            it.raft.limit_log_memory_to(0)
+        monitor.enter(outside, "limit the log", |section| {
+            section.raft.limit_log_memory_to(0)
         });
         self.world.cut(1, 3);
         // The storage keeps the entries for a follower until the second snapshot.
@@ -330,7 +334,7 @@ impl Cluster {
 
     /// The first message of this kind that is in transit to a node, as its place in the queue.
     pub(crate) fn find_message(&self, to: u64, kind: &str) -> Option<usize> {
-        let is_wanted = |it: &Message| it.to == NodeId(to) && it.body.name() == kind;
+        let is_wanted = |message: &Message| message.to == NodeId(to) && message.body.name() == kind;
         self.in_transit.iter().position(is_wanted)
     }
 
@@ -353,7 +357,7 @@ impl Cluster {
     /// Whether this thread of a node has work.
     pub(crate) fn has_work(&self, id: u64, thread: &str) -> bool {
         self.threads_with_work(id as usize - 1)
-            .any(|it| it == thread)
+            .any(|name| name == thread)
     }
 
     fn threads_with_work(&self, at: usize) -> impl Iterator<Item = &'static str> {

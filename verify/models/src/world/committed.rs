@@ -11,7 +11,9 @@ impl World {
     pub(crate) fn committed_from(&self, first: u64) -> Vec<(u64, Entry)> {
         let facts = self.facts();
         let entries = facts.invariants.committed.entries(first..=u64::MAX);
-        entries.map(|(index, it)| (index, it.clone())).collect()
+        entries
+            .map(|(index, entry)| (index, entry.clone()))
+            .collect()
     }
 
     /// Checks that the state machine in a snapshot has the committed commands up to its end.

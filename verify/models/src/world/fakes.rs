@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::{Wire, World};
 use crate::history::{Event, View};
-use crate::{checker, probe};
+use crate::{checker, places};
 
 /// Observes the critical sections of one node.
 pub(super) struct Watch {
@@ -32,17 +32,17 @@ impl Observer<NodeState> for Watch {
         state: Option<&NodeState>,
     ) {
         let run = &self.world.run;
-        if run.is_gate(thread) {
+        if run.is_barrier(thread) {
             return;
         }
         let view = state.map(View::of);
         match step {
             Step::Wants => run.arrived(),
             // Events before the threads start do not count as goals.
-            Step::Waits(what) if run.gate_is_open() => run.reached(what),
+            Step::Waits(what) if run.has_started() => run.reached(what),
             Step::Left(_)
                 if section == "watch for a change"
-                    && run.gate_is_open()
+                    && run.has_started()
                     && state.is_some_and(|state| state.watch_count() > 0) =>
             {
                 run.reached("a caller waits");
@@ -96,7 +96,7 @@ impl Storage for ModelDisk {
     }
 
     fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
-        probe::assert_unlocked("writes to the disk");
+        places::assert_unlocked("writes to the disk");
         let _machine = self.machine.lock();
         let mut facts = self.world.facts();
         if !facts.alive(self.node, self.boot) {
@@ -193,7 +193,7 @@ impl Transport for ModelWire {
     fn send(&self, outside: &Outside, messages: &[Message]) {
         // On the other wires the consequence is a deadlock, whose diagram explains more.
         if self.kind == Wire::Nowhere {
-            probe::assert_unlocked("sends");
+            places::assert_unlocked("sends");
         }
         for message in messages {
             {
@@ -222,19 +222,19 @@ impl Transport for ModelWire {
                 }
                 continue;
             }
-            if !self.world.run.gate_is_open() {
+            if !self.world.run.has_started() {
                 self.world.facts().held.push(message.clone());
             } else if let Some(receiver) = self.world.run.engine(message.to) {
                 // The type of `outside` proves that the thread holds no lock here, so it may run
                 // the receiver's handler itself.
                 let mut there = Outside::claim(outside.thread());
-                probe::as_another_thread(|| receiver.receive(&mut there, message.clone()));
+                places::as_another_thread(|| receiver.receive(&mut there, message.clone()));
             }
         }
     }
 
     fn stop(&self, _: &Outside) {
-        probe::assert_unlocked("stops the transport");
+        places::assert_unlocked("stops the transport");
         self.world.facts().released.push("transport");
     }
 }

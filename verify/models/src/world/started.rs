@@ -24,7 +24,7 @@ use loom::thread::{self, Thread, ThreadId};
 use super::fakes::{ModelDisk, ModelMachine, ModelWire, Watch};
 use super::{MAX_PAYLOAD, TIMEOUT, Wire, World};
 use crate::history::View;
-use crate::{checker, probe};
+use crate::{checker, places};
 
 /// The heartbeat interval of these nodes.
 pub(crate) const HEARTBEAT: Duration = Duration::from_millis(40);
@@ -345,7 +345,7 @@ impl Host {
         {
             self.record().stalls = Some((reads - 1, exempt));
             self.record().stalled.push(thread::current());
-            probe::sleeps();
+            places::sleeps();
             thread::park();
         }
         self.access(what, Failure::Read)
@@ -397,7 +397,7 @@ impl Host {
 
     /// A call that may block or panic.
     fn call(&self, what: &'static str) {
-        probe::assert_unlocked(what);
+        places::assert_unlocked(what);
         self.world.run.reached_by_threads(what);
         if self.is_due(Failure::Panic) {
             // Without the panic hook, which would end the search.
@@ -591,7 +591,7 @@ impl SnapshotStore for Host {
 
     fn partial(&self) -> Option<PartialSnapshot> {
         let partial = self.files.partial();
-        partial.filter(|it| it.received < it.head.length)
+        partial.filter(|partial| partial.received < partial.head.length)
     }
 }
 
@@ -620,7 +620,7 @@ impl Transport for Hosted<ModelWire> {
     }
 
     fn check_process(&self, _: &Outside, check: ProcessCheck) {
-        probe::assert_unlocked("checks a process");
+        places::assert_unlocked("checks a process");
         let mut facts = self.0.world.facts();
         if !facts.cut.contains(&(self.0.id, check.node)) {
             facts.questions.push((self.0.id, check));
@@ -628,7 +628,7 @@ impl Transport for Hosted<ModelWire> {
     }
 
     fn members_changed(&self, _: &Outside, members: &Members) {
-        probe::assert_unlocked("passes the members to the transport");
+        places::assert_unlocked("passes the members to the transport");
         let _ordered = self.0.reports.lock();
         self.0.record().members = Some(members.clone());
     }

@@ -8,7 +8,7 @@ use biglock_verify_report::diagram::FIRST_MONITOR;
 use bytes::Bytes;
 
 use super::World;
-use crate::harness::{GATE, Gate, Run};
+use crate::harness::{BARRIER, BarrierLock, Run};
 use crate::history::Event;
 
 impl World {
@@ -50,12 +50,12 @@ impl World {
     }
 }
 
-impl<S: Guarded + Send> Gate for Monitor<S>
+impl<S: Guarded + Send> BarrierLock for Monitor<S>
 where
     S::Audience: Send + Sync,
 {
     fn hold(&self, inside: Box<dyn FnOnce() + '_>) {
-        self.enter(&mut Outside::claim(GATE), GATE, |_| inside());
+        self.enter(&mut Outside::claim(BARRIER), BARRIER, |_| inside());
     }
 }
 
@@ -71,12 +71,12 @@ struct Watch<S> {
 
 impl<S> Observer<S> for Watch<S> {
     fn observe(&self, thread: &'static str, section: &'static str, step: Step, state: Option<&S>) {
-        if self.run.is_gate(thread) {
+        if self.run.is_barrier(thread) {
             return;
         }
         match step {
             Step::Wants => self.run.arrived(),
-            Step::Waits(what) if self.run.gate_is_open() => self.run.reached(what),
+            Step::Waits(what) if self.run.has_started() => self.run.reached(what),
             _ => {}
         }
         if let (Step::Waits(_) | Step::Left(_), Some(state)) = (step, state) {

@@ -5,8 +5,8 @@ use std::{fmt, fs, io, iter};
 
 use super::change;
 use super::check::Check;
-use super::picture::{Picture, with_picture, without_picture};
 use super::source::Source;
+use super::stored_diagram::{StoredDiagram, with_diagram, without_diagram};
 
 /// One known bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub struct Bug {
     /// The change, as a unified diff.
     pub diff: String,
     /// The stored diagram. Only the pages of the course have one.
-    pub picture: Option<Picture>,
+    pub picture: Option<StoredDiagram>,
 }
 
 /// The heading above the diff of a page.
@@ -92,16 +92,16 @@ impl Bug {
             .ok_or_else(|| wrong("it has no ```diff block"))?;
         // The text between the table and the change.
         let above = text.split(CHANGE).next().unwrap_or_default();
-        let told = above.lines().skip(1);
-        let told: Vec<&str> = told.filter(|line| !line.starts_with('|')).collect();
-        let story = told.join("\n").trim().to_string();
+        let lines = above.lines().skip(1);
+        let lines: Vec<&str> = lines.filter(|line| !line.starts_with('|')).collect();
+        let story = lines.join("\n").trim().to_string();
         Ok(Bug {
             id: id.into(),
             title: title.into(),
             made_by: rows("made by").next().map(String::from),
             breaks: rows("breaks").next().unwrap_or_default().into(),
             page: page.into(),
-            picture: Picture::parse(text, &check),
+            picture: StoredDiagram::parse(text, &check),
             check,
             says: row("says")?.trim_matches('`').into(),
             also,
@@ -161,7 +161,7 @@ impl Bug {
     }
 
     /// Whether the course uses the bug: it is from the lectures, or `docs/course.md` under `root`
-    /// links to its page. Only these pages store a picture.
+    /// links to its page. Only these pages store a diagram.
     pub fn is_of_course(&self, root: &Path) -> bool {
         let link = format!("verify/bugs/{}-", self.id);
         let course = || fs::read_to_string(root.join("docs/course.md"));
@@ -176,14 +176,14 @@ impl Bug {
     }
 
     /// The file for the data of the diagram.
-    pub fn drawing_file(&self) -> PathBuf {
+    pub fn diagram_file(&self) -> PathBuf {
         let file = format!("drawings/{}.json", self.id);
         self.page.with_file_name(file)
     }
 
     /// Reads the data of the diagram, if there is any.
-    pub(super) fn read_drawing(&mut self) -> Result<(), String> {
-        let file = self.drawing_file();
+    pub(super) fn read_diagram_data(&mut self) -> Result<(), String> {
+        let file = self.diagram_file();
         let Ok(text) = fs::read_to_string(&file) else {
             return Ok(());
         };
@@ -205,7 +205,7 @@ impl Bug {
     /// # Errors
     /// If the page cannot be read or written.
     pub fn redraw(&self) -> io::Result<bool> {
-        let Some(Picture {
+        let Some(StoredDiagram {
             by,
             drawing: Some(drawing),
             ..
@@ -213,13 +213,13 @@ impl Bug {
         else {
             return Ok(false);
         };
-        let new = Picture {
+        let new = StoredDiagram {
             by: by.clone(),
             text: drawing.text(),
             drawing: None,
         };
         let page = with_lf(&fs::read_to_string(&self.page)?);
-        let redrawn = with_picture(&page, &new, &self.check);
+        let redrawn = with_diagram(&page, &new, &self.check);
         if redrawn != page {
             fs::write(&self.page, &redrawn)?;
         }
@@ -230,10 +230,10 @@ impl Bug {
     ///
     /// # Errors
     /// If a file cannot be read or written.
-    pub fn bless(&self, new: &Picture) -> io::Result<()> {
+    pub fn bless(&self, new: &StoredDiagram) -> io::Result<()> {
         let page = with_lf(&fs::read_to_string(&self.page)?);
-        fs::write(&self.page, with_picture(&page, new, &self.check))?;
-        let file = self.drawing_file();
+        fs::write(&self.page, with_diagram(&page, new, &self.check))?;
+        let file = self.diagram_file();
         match &new.drawing {
             Some(drawing) => {
                 file.parent().map_or(Ok(()), fs::create_dir_all)?;
@@ -248,12 +248,12 @@ impl Bug {
     ///
     /// # Errors
     /// If a file cannot be read or written.
-    pub fn remove_picture(&self) -> io::Result<()> {
+    pub fn remove_diagram(&self) -> io::Result<()> {
         if self.picture.is_some() {
             let page = with_lf(&fs::read_to_string(&self.page)?);
-            fs::write(&self.page, format!("{}\n", without_picture(&page)))?;
+            fs::write(&self.page, format!("{}\n", without_diagram(&page)))?;
         }
-        match self.drawing_file() {
+        match self.diagram_file() {
             file if file.exists() => fs::remove_file(file),
             _ => Ok(()),
         }

@@ -50,9 +50,10 @@ fn a_checkout_with_crlf_has_the_same_bugs() {
     for bug in read(&root()).unwrap() {
         let page = crlf(&fs::read_to_string(&bug.page).unwrap());
         let mut same = Bug::parse(&bug.page, &page).unwrap();
-        same.read_drawing().unwrap();
+        same.read_diagram_data().unwrap();
         assert_eq!(same, bug);
-        let [here, there] = [&source, &other].map(|it| bug.plant_in(it).unwrap_or_default());
+        let [here, there] =
+            [&source, &other].map(|source| bug.plant_in(source).unwrap_or_default());
         assert!(
             here.iter().map(code).eq(there.iter().map(code)),
             "{}",
@@ -63,7 +64,7 @@ fn a_checkout_with_crlf_has_the_same_bugs() {
 
 /// A page whose diagram differs from its data was not saved as a whole.
 #[test]
-fn only_the_pages_of_the_course_have_a_picture_and_its_data() {
+fn only_the_pages_of_the_course_have_a_diagram_and_its_data() {
     let bugs = read(&root()).unwrap();
     let mut kept = Vec::new();
     for bug in &bugs {
@@ -81,16 +82,16 @@ fn only_the_pages_of_the_course_have_a_picture_and_its_data() {
         } else {
             &bug.also.iter().find(|(check, _)| check == by).unwrap().1
         };
-        let says_so = match &picture.drawing {
+        let is_quoted = match &picture.drawing {
             Some(drawing) => drawing.says(says),
             None => picture.text.contains(says),
         };
-        assert!(says_so, "{}: {says:?} is not in its picture", bug.id);
+        assert!(is_quoted, "{}: {says:?} is not in its picture", bug.id);
         let text = picture.drawing.as_ref().map(|drawing| drawing.text());
         let text = text.as_ref().map(|text| text.trim_end());
         let wanted = by.is_drawn().then_some(&picture.text[..]);
         assert_eq!(text, wanted, "{}: {again}", bug.id);
-        kept.extend(by.is_drawn().then(|| bug.drawing_file()));
+        kept.extend(by.is_drawn().then(|| bug.diagram_file()));
     }
     let folder = fs::read_dir(root().join("verify/bugs/drawings")).unwrap();
     let mut files: Vec<PathBuf> = folder.map(|file| file.unwrap().path()).collect();
@@ -100,12 +101,12 @@ fn only_the_pages_of_the_course_have_a_picture_and_its_data() {
 }
 
 #[test]
-fn what_another_check_has_drawn_is_said_to_be_its() {
+fn a_diagram_of_another_check_names_that_check() {
     let page =
         "# X1: x\n\n| found by | the test `a::b` of `p --test q` |\n| says | s |\n\n```diff\n```\n";
     let bug = |page: &str| Bug::parse(Path::new("x.md"), page).unwrap();
     assert_eq!(bug(page).picture, None);
-    let by = |by: Check| Picture {
+    let by = |by: Check| StoredDiagram {
         by,
         text: "one\n```\ntwo".into(),
         drawing: None,
@@ -117,7 +118,7 @@ fn what_another_check_has_drawn_is_said_to_be_its() {
         by(Check::Model("orders-x".into())),
         by(Check::Compiler("E0502".into())),
     ] {
-        blessed = picture::with_picture(&blessed, &by, &cheapest);
+        blessed = stored_diagram::with_diagram(&blessed, &by, &cheapest);
         let sentence = blessed.contains("Drawn by ");
         assert_eq!(sentence, by.by != cheapest, "{blessed}");
         assert_eq!(bug(&blessed).picture, Some(by));
@@ -132,11 +133,11 @@ fn a_blessed_drawing_is_kept_beside_the_page_and_one_that_is_no_more_goes() {
     fs::write(&page, text).unwrap();
     let read = || {
         let mut bug = Bug::parse(&page, &fs::read_to_string(&page).unwrap()).unwrap();
-        bug.read_drawing().unwrap();
+        bug.read_diagram_data().unwrap();
         bug
     };
     let drawing = Diagram::new(Vec::new(), Story::Threads(Vec::new()), "s");
-    let mut new = Picture {
+    let mut new = StoredDiagram {
         by: Check::Model("m".into()),
         text: "X s".into(),
         drawing: Some(drawing),
@@ -144,14 +145,14 @@ fn a_blessed_drawing_is_kept_beside_the_page_and_one_that_is_no_more_goes() {
     for _ in 0..2 {
         read().bless(&new).unwrap();
         assert_eq!(read().picture.as_ref(), Some(&new));
-        assert_eq!(read().drawing_file().exists(), new.drawing.is_some());
+        assert_eq!(read().diagram_file().exists(), new.drawing.is_some());
         new.drawing = None;
     }
     new.drawing = Some(Diagram::new(Vec::new(), Story::Threads(Vec::new()), "s"));
     read().bless(&new).unwrap();
-    read().remove_picture().unwrap();
+    read().remove_diagram().unwrap();
     assert_eq!(fs::read_to_string(&page).unwrap(), text);
-    assert!(!read().drawing_file().exists());
+    assert!(!read().diagram_file().exists());
 }
 
 #[test]
@@ -162,12 +163,12 @@ fn a_page_is_drawn_again_from_its_data() {
     fs::write(&page, text).unwrap();
     let read = || {
         let mut bug = Bug::parse(&page, &fs::read_to_string(&page).unwrap()).unwrap();
-        bug.read_drawing().unwrap();
+        bug.read_diagram_data().unwrap();
         bug
     };
     assert!(!read().redraw().unwrap(), "there is no picture");
     let drawing = Diagram::new(vec!["one".into()], Story::Threads(Vec::new()), "it broke");
-    let old = Picture {
+    let old = StoredDiagram {
         by: Check::Model("m".into()),
         text: "an old picture".into(),
         drawing: Some(drawing.clone()),
@@ -181,7 +182,7 @@ fn a_page_is_drawn_again_from_its_data() {
 }
 
 #[test]
-fn the_picture_is_of_the_cheapest_check_that_draws() {
+fn the_diagram_is_of_the_cheapest_check_that_draws() {
     let bug = |found_by: &str| {
         let rows = "| also found by | the test `c` of `p --test q`, which says `t` |\n\
                     | also found by | the model `checker-x`, which says `u` |\n\

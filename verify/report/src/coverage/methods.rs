@@ -24,7 +24,8 @@ pub(super) fn of_type(name: &str, stream: TokenStream) -> Vec<String> {
         // The words before the block, without the path of the type.
         let mut before = tokens[..at].iter().rev();
         let is_named = is(before.next(), name);
-        let is_keyword = |it: &&TokenTree| ["impl", "for", "fn"].iter().any(|k| is(Some(it), k));
+        let is_keyword =
+            |token: &&TokenTree| ["impl", "for", "fn"].iter().any(|k| is(Some(token), k));
         if is_named && is(before.find(is_keyword), "impl") {
             methods.extend(of_block(&Vec::from_iter(block)));
         } else if at >= 2 && is(tokens.get(at - 2), "mod") {
@@ -38,11 +39,14 @@ fn of_block(tokens: &[TokenTree]) -> Vec<String> {
     let items = tokens.split(|token| inside(token, Delimiter::Brace).is_some());
     let method = |item: &[TokenTree]| {
         let at = item.iter().position(|token| is(Some(token), "fn"))?;
-        let public = item[..at].iter().rposition(|it| is(Some(it), "pub"))?;
+        let public = item[..at]
+            .iter()
+            .rposition(|token| is(Some(token), "pub"))?;
         let is_restricted = inside(&item[public + 1], Delimiter::Parenthesis).is_some();
         let lists = item[at..].iter();
-        let mut parameters = lists.filter_map(|it| inside(it, Delimiter::Parenthesis));
-        let has_receiver = parameters.any(|it| it.into_iter().any(|it| is(Some(&it), "self")));
+        let mut parameters = lists.filter_map(|token| inside(token, Delimiter::Parenthesis));
+        let has_receiver =
+            parameters.any(|list| list.into_iter().any(|token| is(Some(&token), "self")));
         (has_receiver && !is_restricted).then(|| item[at + 1].to_string())
     };
     items.filter_map(method).collect()

@@ -178,7 +178,7 @@ impl<'a> Canvas<'a> {
     }
 
     /// The number of lines so far.
-    pub(super) fn said(&self) -> usize {
+    pub(super) fn line_count(&self) -> usize {
         self.words.len()
     }
 
@@ -297,9 +297,9 @@ impl<'a> Canvas<'a> {
         let (width, height) = (self.right() + MARGIN, self.y + MARGIN);
         self.boxes.sort_by_key(|(depth, _)| *depth);
         let (title, described) = (format!("{name}-title"), format!("{name}-desc"));
-        let drawing = format!("{name}-drawing");
+        let group = format!("{name}-drawing");
         html! {
-            @if !style { (sheets(&drawing, &self.cuts, width, height)) }
+            @if !style { (sheets(&group, &self.cuts, width, height)) }
             svg.diagram xmlns="http://www.w3.org/2000/svg" role="img" aria-labelledby={ (title) " " (described) }
                 width=(width) height=(height) viewBox={ "0 0 " (width) " " (height) } {
                 title id=(title) { "Diagram of " (name) }
@@ -308,7 +308,7 @@ impl<'a> Canvas<'a> {
                 }
                 @if style { style { (PreEscaped(without_variables(STYLE))) } }
                 // A printed sheet shows only this group, so the group needs the class, too.
-                g.diagram id=(drawing) {
+                g.diagram id=(group) {
                     rect.paper width=(width) height=(height) {}
                     @for shape in &self.lines { (shape) }
                     @for (_, shape) in &self.boxes { (shape) }
@@ -333,8 +333,8 @@ impl Word {
     }
 }
 
-/// The same diagram in pieces for printing. A sheet ends where the names of the lanes are repeated.
-fn sheets(drawing: &str, cuts: &[i32], width: i32, height: i32) -> Markup {
+/// The same diagram in parts for printing. A sheet ends where the names of the lanes are repeated.
+fn sheets(group: &str, cuts: &[i32], width: i32, height: i32) -> Markup {
     let ends = cuts.iter().copied().chain([height]);
     let begins = [0].into_iter().chain(cuts.iter().copied());
     html! {
@@ -342,7 +342,7 @@ fn sheets(drawing: &str, cuts: &[i32], width: i32, height: i32) -> Markup {
             div.sheets aria-hidden="true" {
                 @for (from, to) in begins.zip(ends) {
                     svg.sheet width=(width) height=(to - from) viewBox={ "0 " (from) " " (width) " " (to - from) } {
-                        use href={ "#" (drawing) } {}
+                        use href={ "#" (group) } {}
                     }
                 }
             }

@@ -1,8 +1,8 @@
-//! The last lines of a picture: the exact message of the check, and then one plain sentence.
+//! The last lines of a diagram: the exact message of the check, and then one plain sentence.
 
 use super::{Act, DEADLOCK, Diagram, Row, Story, sentences};
 
-/// How a picture ends.
+/// How a diagram ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ending {
     /// The exact message of the check, unless the sentence is the same.
@@ -25,7 +25,7 @@ enum Wait<'a> {
 }
 
 impl Diagram {
-    /// The message and the sentence of this picture.
+    /// The message and the sentence of this diagram.
     pub(super) fn ending(&self) -> Ending {
         if !self.goal.is_empty() {
             return Ending {

@@ -173,7 +173,7 @@ pub(super) fn without_technical_parts(message: &[String]) -> String {
         return format!("two values must be equal: {left} and {right}");
     }
     let sentence = without_prefix(without_place(first));
-    // The name of the thread is at the end of a broken invariant. The picture shows that thread.
+    // The name of the thread is at the end of a broken invariant. The diagram shows that thread.
     let end = if first.starts_with("invariant broken: ") {
         sentence.rfind(" (thread ")
     } else {

@@ -1,4 +1,4 @@
-//! Explains the signs of a picture: only those that it uses.
+//! Explains the signs of a diagram: only those that it uses.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ pub(super) fn of_thread_lines(lines: &[Line], width: usize) -> Vec<String> {
     let meaning = |sign: &Sign| {
         Some(match sign {
             Sign::Enters => "+ takes the named lock, and the next + releases it",
-            Sign::Looks => "- takes and releases it without a change",
+            Sign::Unchanged => "- takes and releases it without a change",
             Sign::Changes => "| a change of the data under the lock",
             Sign::Broadcasts => "broadcasts: wakes threads that wait for such a change",
             Sign::Sleeps => "zz releases the lock and sleeps",
@@ -120,7 +120,7 @@ pub(super) fn of_boxes(diagram: &Diagram) -> String {
     text
 }
 
-/// How the logs of the nodes are written, if the picture has one.
+/// How the logs of the nodes are written, if the diagram has one.
 fn log_notation(journey: &Journey) -> Option<String> {
     let begins = journey.begins.iter().map(|(_, text)| text);
     let texts = begins.chain(journey.hops.iter().flat_map(|hop| &hop.changes));

@@ -53,7 +53,7 @@ struct Stay {
     changed: bool,
 }
 
-struct Drawing<'a> {
+struct Painter<'a> {
     diagram: &'a Diagram,
     canvas: Canvas<'a>,
     threads: Vec<Thread<'a>>,
@@ -62,7 +62,7 @@ struct Drawing<'a> {
 }
 
 fn threads<'a>(diagram: &'a Diagram, rows: &'a [Row]) -> Canvas<'a> {
-    let mut drawing = Drawing {
+    let mut painter = Painter {
         diagram,
         canvas: Canvas::new(diagram, GUTTER, 0),
         threads: diagram.lanes.iter().map(|_| Thread::default()).collect(),
@@ -75,22 +75,22 @@ fn threads<'a>(diagram: &'a Diagram, rows: &'a [Row]) -> Canvas<'a> {
         }
         match row {
             Row::Did(lane, act) => {
-                drawing.act(nth, *lane, act);
+                painter.act(nth, *lane, act);
                 if let Some(again) = Repeated::find(rows, nth + 1) {
-                    drawing.repeats(*lane, &again);
+                    painter.repeats(*lane, &again);
                     next = again.next;
                 }
-                drawing.threads[*lane].last = drawing.canvas.y;
+                painter.threads[*lane].last = painter.canvas.y;
             }
-            Row::LeftOut(many) => drawing.left_out(*many),
+            Row::LeftOut(many) => painter.left_out(*many),
         }
     }
     let last = rows.iter().rev().find_map(|row| match row {
         Row::Did(lane, _) => Some(*lane),
         Row::LeftOut(_) => None,
     });
-    drawing.end(last, diagram.broken.starts_with(DEADLOCK));
-    drawing.canvas
+    painter.end(last, diagram.broken.starts_with(DEADLOCK));
+    painter.canvas
 }
 
 /// Steps of one thread that come again at once. Without this, a polling thread would fill the
@@ -179,7 +179,7 @@ fn wakes(rows: &[Row]) -> BTreeMap<usize, Vec<usize>> {
     all
 }
 
-impl<'a> Drawing<'a> {
+impl<'a> Painter<'a> {
     fn act(&mut self, nth: usize, lane: usize, act: &'a Act) {
         let depth = self.threads[lane].inside.len();
         match act {
@@ -262,7 +262,7 @@ impl<'a> Drawing<'a> {
         {
             self.canvas.life(lane, since, at.y, "awake");
         }
-        let title = (first, self.canvas.said());
+        let title = (first, self.canvas.line_count());
         self.threads[lane].inside.push(Stay {
             at,
             title,

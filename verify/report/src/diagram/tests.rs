@@ -1,4 +1,4 @@
-//! Tests of the words around a picture: folded steps, explained signs, the last sentence.
+//! Tests of the words around a diagram: folded steps, explained signs, the last sentence.
 
 use std::fs;
 use std::path::Path;
@@ -60,7 +60,7 @@ fn steps_that_a_thread_repeats_are_folded() {
 }
 
 #[test]
-fn only_the_signs_of_the_picture_are_explained() {
+fn only_the_signs_of_the_diagram_are_explained() {
     let signs = |rows: Vec<Row>| diagram(rows, "x").text();
     let changes = signs(section(0, "count", "1"));
     assert!(
@@ -195,7 +195,7 @@ fn a_quote_may_lack_the_name_of_the_lock() {
     );
 }
 
-/// Every picture of a known bug ends with words that a reader of the paper understands.
+/// Every diagram of a known bug ends with words that a reader of the paper understands.
 #[test]
 fn no_sentence_has_the_notation_of_the_program() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");

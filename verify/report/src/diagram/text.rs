@@ -29,15 +29,15 @@ impl Diagram {
         layout::wrap(&self.lines(true, layout::width()).join("\n")) + "\n"
     }
 
-    /// Whether the picture or its message has this text. Checks quote such a part. Locks without
-    /// names had no name in the picture, so the quote may lack the names.
+    /// Whether the diagram or its message has this text. Checks quote such a part. Locks without
+    /// names had no name in the diagram, so the quote may lack the names.
     pub fn says(&self, part: &str) -> bool {
         let unnamed = Diagram {
             locks: BTreeMap::new(),
             ..self.clone()
         };
-        let pictures = [self, &unnamed].map(|diagram| diagram.lines(false, usize::MAX).join("\n"));
-        self.broken.contains(part) || pictures.iter().any(|picture| picture.contains(part))
+        let texts = [self, &unnamed].map(|diagram| diagram.lines(false, usize::MAX).join("\n"));
+        self.broken.contains(part) || texts.iter().any(|text| text.contains(part))
     }
 
     fn lines(&self, explained: bool, width: usize) -> Vec<String> {
@@ -132,47 +132,46 @@ pub(super) fn cut(text: &str, room: usize) -> usize {
 
 fn nodes(lanes: &[String], journey: &Journey, width: usize) -> Vec<String> {
     let stride = stride(lanes, NODE, width - NUMBER);
-    let mut picture = Picture {
+    let mut grid = Grid {
         lines: Vec::new(),
         stride,
         width,
     };
     for line in heading(lanes, NODE, stride) {
-        picture.row("", 0, &line);
+        grid.row("", 0, &line);
     }
     for (lane, text) in &journey.begins {
-        picture.lane("", *lane, &format!("| {text}"));
+        grid.lane("", *lane, &format!("| {text}"));
     }
     for (step, hop) in (1..).zip(&journey.hops) {
         if journey.quiet == Some(step - 1) {
-            picture
-                .lines
+            grid.lines
                 .push("     ..... no more faults; messages in transit are lost .....".into());
         }
         let number = format!("{step:>3}");
         match &hop.cause {
             Cause::Arrives { from, text, late } => {
-                picture.arrow(&number, *from, hop.lane, &messages::in_words(text));
+                grid.arrow(&number, *from, hop.lane, &messages::in_words(text));
                 if *late {
-                    picture.lane("", hop.lane, "| no recent contact with a leader");
+                    grid.lane("", hop.lane, "| no recent contact with a leader");
                 }
             }
-            Cause::Happens(what) => picture.lane(&number, hop.lane, &format!("* {what}")),
+            Cause::Happens(what) => grid.lane(&number, hop.lane, &format!("* {what}")),
         }
         for change in &hop.changes {
-            picture.lane("", hop.lane, &format!("| {change}"));
+            grid.lane("", hop.lane, &format!("| {change}"));
         }
     }
-    picture.lines
+    grid.lines
 }
 
-struct Picture {
+struct Grid {
     lines: Vec<String>,
     stride: usize,
     width: usize,
 }
 
-impl Picture {
+impl Grid {
     /// Writes wrapped text into the lane of a node.
     fn lane(&mut self, number: &str, lane: usize, text: &str) {
         let mut line = String::new();

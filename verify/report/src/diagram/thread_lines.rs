@@ -24,7 +24,7 @@ pub(super) enum Sign {
     /// It releases the lock.
     Leaves,
     /// It takes and releases a lock without a change.
-    Looks,
+    Unchanged,
     /// It changes the guarded data.
     Changes,
     /// It wakes other threads and releases the lock.
@@ -46,7 +46,7 @@ impl Sign {
     pub(super) fn mark(self) -> char {
         match self {
             Sign::Enters | Sign::Leaves | Sign::Broadcasts | Sign::Sleeps => '+',
-            Sign::Looks => '-',
+            Sign::Unchanged => '-',
             Sign::Changes => '|',
             Sign::Sends => '>',
             Sign::Writes => '#',
@@ -105,7 +105,7 @@ pub(super) fn of(diagram: &Diagram, rows: &[Row]) -> Vec<Line> {
                 } else if let Some(Line::In(of, sign @ Sign::Enters, _)) = lines.last_mut()
                     && *of == lane
                 {
-                    *sign = Sign::Looks;
+                    *sign = Sign::Unchanged;
                     continue;
                 } else {
                     (Sign::Leaves, String::new())

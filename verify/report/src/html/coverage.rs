@@ -95,13 +95,13 @@ fn line(row: &ModelRow) -> Markup {
             td.name { a href={ "#" (row.name) } { (row.name) } }
             td.property { (row.property) }
             td.number data-label=(unit) { (thousands(row.searched.count())) }
-            td.verdict { span.(class) { (said(row)) } }
+            td.verdict { span.(class) { (verdict(row)) } }
             td.number data-label="seconds" { (format!("{:.1}", row.seconds)) }
         }
     }
 }
 
-fn said(row: &ModelRow) -> &'static str {
+fn verdict(row: &ModelRow) -> &'static str {
     match rules::outcome(row) {
         "exhausted" => "yes",
         "expected failure found" => "found",

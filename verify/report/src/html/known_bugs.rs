@@ -44,12 +44,12 @@ fn article(bug: &Bug, rows: &[ModelRow]) -> Markup {
     let id = &bug.id;
     let wide = drawing(bug).is_some_and(Diagram::is_wide);
     let happens = (happens(id, bug), wide);
-    told(bug, [id, id], false, short, found_by, happens)
+    entry(bug, [id, id], false, short, found_by, happens)
 }
 
 /// One known bug, folded behind its title. `short` follows the title, `found_by` names the checks,
 /// `happens` shows the diagram.
-pub(super) fn told(
+pub(super) fn entry(
     bug: &Bug,
     [id, name]: [&str; 2],
     open: bool,

@@ -157,13 +157,13 @@ fn failure(row: &ModelRow) -> Markup {
     let Some(failure) = &row.failure else {
         return html! {};
     };
-    let picture = failure.drawing.as_ref();
+    let drawing = failure.drawing.as_ref();
     html! {
         section.failure id=(row.name) {
             h3 { (row.name) }
             p { "Expected property: " (row.property) "." }
             @for line in failure.message.trim().lines() { p.wrong { (line) } }
-            (shown(&row.name, picture, failure.diagram.as_deref()))
+            (shown(&row.name, drawing, failure.diagram.as_deref()))
         }
     }
 }

@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::elements::{linked, page as whole, shown};
-use super::known_bugs::{self, told};
+use super::known_bugs::{self, entry};
 use super::scope::{Scope, not_run};
 use crate::catalogue::Bug;
 use crate::diagram::Diagram;
@@ -73,7 +73,7 @@ fn article(id: &str, row: &BugRow, bug: &Bug, open: bool) -> Markup {
     };
     let drawn = row.drawing.as_ref().or(known_bugs::drawing(bug));
     let wide = drawn.is_some_and(Diagram::is_wide);
-    told(
+    entry(
         bug,
         [id, &row.name],
         open,

@@ -6,7 +6,7 @@ use std::path::Path;
 use roxmltree::{Document, Node};
 
 use super::{Report, Scope, of_models, planted_bugs, unfinished};
-use crate::catalogue::{Bug, Check, Picture};
+use crate::catalogue::{Bug, Check, StoredDiagram};
 use crate::diagram::{Act, Diagram, Row, Story};
 use crate::table::{BugRow, Failure, ModelRow, Searched};
 
@@ -74,7 +74,7 @@ fn text(node: Node<'_, '_>) -> String {
 }
 
 /// The number of diagrams, without the copies for printing.
-fn pictures(node: Node<'_, '_>) -> usize {
+fn diagrams(node: Node<'_, '_>) -> usize {
     let whole = |n: &Node<'_, '_>| n.has_tag_name("svg") && n.attribute("class") == Some("diagram");
     node.descendants().filter(whole).count()
 }
@@ -147,14 +147,14 @@ fn the_page_has_a_row_for_each_model_with_all_that_is_known() {
 }
 
 #[test]
-fn the_first_line_says_what_was_not_exhausted() {
-    let said = |rows: &[ModelRow], scope: &Scope| {
+fn the_first_line_states_what_was_not_exhausted() {
+    let shown = |rows: &[ModelRow], scope: &Scope| {
         let page = of_models(rows, scope);
         check_whole(&page);
         lead(&Document::parse(seen(&page)).unwrap())
     };
     let none = Scope::default();
-    let whole = said(&[row("a", true), order("o", true)], &none);
+    let whole = shown(&[row("a", true), order("o", true)], &none);
     assert!(whole.starts_with("Every model of threads that ran was exhausted without bounds."));
     assert!(
         whole.contains("exhausted within their stated bounds"),
@@ -162,14 +162,14 @@ fn the_first_line_says_what_was_not_exhausted() {
     );
     assert!(whole.contains("1 of 1 model holds"), "{whole}");
 
-    let short = said(
+    let short = shown(
         &[row("a", true), row("cut", false), order("o", false)],
         &none,
     );
     assert!(short.starts_with("Not exhausted: cut, o."), "{short}");
     assert!(!short.contains("exhausted without") && !short.contains("exhausted within"));
 
-    let broke = said(&[broken("a"), order("o", true)], &none);
+    let broke = shown(&[broken("a"), order("o", true)], &none);
     assert!(
         broke.starts_with("Failed, and therefore not exhausted: a."),
         "{broke}"
@@ -178,14 +178,14 @@ fn the_first_line_says_what_was_not_exhausted() {
 
     let mut counted = row("count", true);
     counted.fail("12345 executions, but 9 expected");
-    let counted = said(&[counted], &none);
+    let counted = shown(&[counted], &none);
     assert!(counted.starts_with("Failed: count."), "{counted}");
 
     let gone = Scope {
         gone: vec!["old".into()],
         ..Scope::default()
     };
-    let gone = said(&[row("a", true)], &gone);
+    let gone = shown(&[row("a", true)], &gone);
     assert!(
         gone.starts_with("Models that no longer exist, but still have an expected count: old."),
         "{gone}"
@@ -193,7 +193,7 @@ fn the_first_line_says_what_was_not_exhausted() {
 }
 
 #[test]
-fn the_page_says_what_was_not_run() {
+fn the_page_states_what_was_not_run() {
     let scope = |filter: Option<&str>, others, deep: &[&str]| Scope {
         command: "cargo verify <x>".into(),
         filter: filter.map(String::from),
@@ -201,11 +201,11 @@ fn the_page_says_what_was_not_run() {
         deep: deep.iter().map(|&name| name.into()).collect(),
         ..Scope::default()
     };
-    let said = |scope: &Scope| {
+    let shown = |scope: &Scope| {
         let page = of_models(&[row("a", true)], scope);
         text(Document::parse(seen(&page)).unwrap().root())
     };
-    let some = said(&scope(Some("vo<"), 61, &[]));
+    let some = shown(&scope(Some("vo<"), 61, &[]));
     assert!(
         some.contains("Not run: 61 other checks, whose name does not contain vo<."),
         "{some}"
@@ -215,13 +215,13 @@ fn the_page_says_what_was_not_run() {
         exact: true,
         ..scope(Some("a"), 1, &[])
     };
-    assert!(said(&one).contains("Not run: 1 other check, whose name is not a."));
-    let most = said(&scope(None, 0, &["orders-deep"]));
+    assert!(shown(&one).contains("Not run: 1 other check, whose name is not a."));
+    let most = shown(&scope(None, 0, &["orders-deep"]));
     assert!(
         most.contains("the deep searches (orders-deep). All others ran."),
         "{most}"
     );
-    assert!(said(&scope(None, 0, &[])).contains("none; every check ran."));
+    assert!(shown(&scope(None, 0, &[])).contains("none; every check ran."));
 }
 
 #[test]
@@ -267,7 +267,7 @@ fn the_page_has_the_results_by_rule_and_what_was_not_checked() {
     for rule in &rules {
         assert!(of(&rule.id).contains(&rule.says), "{}", rule.id);
     }
-    let said = text(main.root());
+    let shown = text(main.root());
     for part in [
         "What was not checked, and why",
         "Started, but not exhausted: votes-stale.",
@@ -277,7 +277,7 @@ fn the_page_has_the_results_by_rule_and_what_was_not_checked() {
         "It wakes the thread that has waited longest",
         "Loom has room for five, the main thread included",
     ] {
-        assert!(said.contains(part), "{part} is not in {said}");
+        assert!(shown.contains(part), "{part} is not in {shown}");
     }
     // The parts of loom that are not compared are a list. Each item starts with names.
     let cells = main.descendants().filter(|n| n.has_tag_name("code"));
@@ -337,8 +337,8 @@ fn a_failure_is_drawn_in_the_page_and_in_a_file() {
             "{word} is not in {drawn:?}"
         );
     }
-    let said = text(main.root());
-    assert!(said.contains("execution 7: two <leaders>") && said.contains("  X  two <leaders>"));
+    let shown = text(main.root());
+    assert!(shown.contains("execution 7: two <leaders>") && shown.contains("  X  two <leaders>"));
     let file = std::fs::read_to_string(report.file("a")).unwrap();
     Document::parse(&file).unwrap();
     assert!(!report.file("b").exists());
@@ -426,7 +426,7 @@ fn planted(bug: &Bug, found: bool) -> BugRow {
 }
 
 #[test]
-fn the_page_of_bugs_has_each_with_its_story_its_change_and_its_picture() {
+fn the_page_of_bugs_has_each_with_its_story_its_change_and_its_diagram() {
     let all = [
         bug(
             "K2",
@@ -450,7 +450,7 @@ fn the_page_of_bugs_has_each_with_its_story_its_change_and_its_picture() {
     let ids: Vec<_> = articles.iter().filter_map(|n| n.attribute("id")).collect();
     assert_eq!(ids, ["K2", "K2-2", "L1"]);
     for article in &articles {
-        assert_eq!(pictures(*article), 1);
+        assert_eq!(diagrams(*article), 1);
     }
     let first = text(articles[0]);
     for part in [
@@ -468,10 +468,10 @@ fn the_page_of_bugs_has_each_with_its_story_its_change_and_its_picture() {
         .descendants()
         .filter(|n| n.attribute("class") == Some("plus"));
     assert_eq!(added.map(text).collect::<Vec<_>>(), ["+new\n"; 3]);
-    let said = lead(&main);
+    let shown = lead(&main);
     assert!(
-        said.starts_with("Not found: L1. 2 of 3 planted bugs were found."),
-        "{said}"
+        shown.starts_with("Not found: L1. 2 of 3 planted bugs were found."),
+        "{shown}"
     );
     assert!(text(articles[2]).contains("It was not found: votes-3 fails <for another reason>"));
 }
@@ -499,7 +499,7 @@ fn the_stories_of_the_catalogue_become_pages() {
 }
 
 #[test]
-fn the_page_of_models_has_the_catalogue_with_its_pictures() {
+fn the_page_of_models_has_the_catalogue_with_its_diagrams() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let scope = Scope {
         bugs: crate::catalogue::read(&root).unwrap(),
@@ -524,37 +524,41 @@ fn the_page_of_models_has_the_catalogue_with_its_pictures() {
         let mut all = main.descendants();
         let article = all.find(|n| n.attribute("id") == Some(&bug.id));
         let article = article.unwrap_or_else(|| panic!("{} is not in the page", bug.id));
-        let said = text(article);
-        let told = [Some(&bug.title), bug.made_by.as_ref(), Some(&bug.breaks)];
-        let told = told.into_iter().flatten().chain(&bug.not_seen_by);
+        let shown = text(article);
+        let fields = [Some(&bug.title), bug.made_by.as_ref(), Some(&bug.breaks)];
+        let fields = fields.into_iter().flatten().chain(&bug.not_seen_by);
         let checks = bug.checks().map(|check| check.to_string());
         let says = bug.also.iter().map(|(_, says)| says).chain([&bug.says]);
-        let parts = told.map(|part| plain(part)).chain(checks);
+        let parts = fields.map(|part| plain(part)).chain(checks);
         let parts = parts.chain(says.cloned());
         let command = format!("cargo verify bugs {} --exact --show", bug.id);
-        let picture = bug.picture.as_ref().map_or(&command, |it| &it.text);
+        let picture = bug.picture.as_ref().map_or(&command, |stored| &stored.text);
         let lines = bug.diff.lines().chain(picture.lines());
         for part in parts.chain(lines.map(String::from)) {
-            assert!(said.contains(&part), "{}: {part} is not in {said}", bug.id);
+            assert!(
+                shown.contains(&part),
+                "{}: {part} is not in {shown}",
+                bug.id
+            );
         }
-        let svg = pictures(article);
+        let svg = diagrams(article);
         let drawing = super::known_bugs::drawing(bug);
         assert_eq!(svg, usize::from(drawing.is_some()), "{}", bug.id);
         assert_eq!(svg == 1, report.file(&bug.id).exists());
         drawn += svg;
     }
     assert!(drawn >= 15, "{drawn} pictures");
-    let said = text(main.root());
-    assert!(said.contains("saved earlier and are not from this run"));
+    let shown = text(main.root());
+    assert!(shown.contains("saved earlier and are not from this run"));
     // A check and the bugs of a rule are links.
     let leads = |to: &str| main.descendants().any(|n| n.attribute("href") == Some(to));
     assert!(leads("#votes-3") && leads("#catalogue") && leads("#K2"));
 }
 
 #[test]
-fn a_bug_whose_test_draws_nothing_has_the_picture_that_is_kept() {
+fn a_bug_whose_test_draws_nothing_has_the_diagram_that_is_kept() {
     let mut all = [bug("K2", "x")];
-    all[0].picture = Some(Picture {
+    all[0].picture = Some(StoredDiagram {
         by: Check::Model("orders-x".into()),
         text: drawing().text(),
         drawing: Some(drawing()),
@@ -568,8 +572,8 @@ fn a_bug_whose_test_draws_nothing_has_the_picture_that_is_kept() {
 }
 
 #[test]
-fn the_page_says_whose_threads_ran() {
-    let said = |levels: &[&str]| {
+fn the_page_states_whose_threads_ran() {
+    let shown = |levels: &[&str]| {
         let rows: Vec<ModelRow> = levels
             .iter()
             .map(|level| ModelRow {
@@ -581,9 +585,9 @@ fn the_page_says_whose_threads_ran() {
     };
     let (node, course) = ("threads of the real node", "of the course");
     let has = |page: &str| (page.contains(node), page.contains(course));
-    assert_eq!(has(&said(&["threads"])), (true, false));
-    assert_eq!(has(&said(&["course"])), (false, true));
-    assert_eq!(has(&said(&["threads", "course"])), (true, true));
+    assert_eq!(has(&shown(&["threads"])), (true, false));
+    assert_eq!(has(&shown(&["course"])), (false, true));
+    assert_eq!(has(&shown(&["threads", "course"])), (true, true));
 }
 
 /// Chromium prints the content of a folded element only with this rule, and cuts off what scrolls

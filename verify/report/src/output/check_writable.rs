@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_can_not_be_written_is_said_and_what_can_is_left_alone() {
+    fn reports_an_unwritable_file_and_changes_no_other() {
         let name = format!("biglock-verify-output-{}", std::process::id());
         let folder = std::env::temp_dir().join(name);
         fs::create_dir(&folder).unwrap();

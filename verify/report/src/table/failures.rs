@@ -49,7 +49,7 @@ pub fn verify_command(row: &ModelRow) -> String {
 }
 
 /// The diagram, fitted to the screen.
-pub(crate) fn picture(failure: &Failure) -> String {
+pub(crate) fn diagram_text(failure: &Failure) -> String {
     match &failure.drawing {
         Some(drawing) => drawing.screen_text(),
         None => failure.diagram.clone().unwrap_or_default(),
@@ -95,7 +95,7 @@ pub fn text(
         failed.truncate(1);
     }
     for (Outcome { row, places }, failure) in failed.into_iter().rev() {
-        parts.push(picture(failure).trim_matches('\n').into());
+        parts.push(diagram_text(failure).trim_matches('\n').into());
         parts.push(places.text());
         let (name, property, message) = (&row.name, &row.property, failure.message.trim());
         let verdict = wrap(&format!("FAILED: {name}\nProperty: {property}\n{message}"));

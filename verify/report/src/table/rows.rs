@@ -214,14 +214,14 @@ impl ModelRow {
     }
 
     /// For a program that is broken on purpose: passes if an execution failed with a message that
-    /// contains `says`. A search that failed for another reason, such as a missed goal or a dead
+    /// contains `part`. A search that failed for another reason, such as a missed goal or a dead
     /// process, does not count.
-    pub fn expect(&mut self, says: &str) {
+    pub fn expect(&mut self, part: &str) {
         let found = |failure: &Failure| {
             failure.drawing.as_ref().is_some_and(|drawing| {
-                failure.message.contains(says)
-                    || drawing.says(says)
-                    || former(&drawing.broken).is_some_and(|former| former.contains(says))
+                failure.message.contains(part)
+                    || drawing.says(part)
+                    || former(&drawing.broken).is_some_and(|former| former.contains(part))
             })
         };
         match self.failure.take() {
@@ -230,13 +230,13 @@ impl ModelRow {
             }
             Some(failure) => {
                 let message = format!(
-                    "expected a failure with {says:?}, but got: {}",
+                    "expected a failure with {part:?}, but got: {}",
                     failure.message
                 );
                 self.failure = Some(Failure { message, ..failure });
             }
             None => self.fail(format!(
-                "this program is broken on purpose, but no execution failed with {says:?}"
+                "this program is broken on purpose, but no execution failed with {part:?}"
             )),
         }
     }

@@ -58,7 +58,7 @@ impl Planned {
             row.expect(part);
         }
         if row.level == "checker" {
-            // Its only picture is the message once more.
+            // Its only diagram is the message once more.
             for failure in [&mut row.failure, &mut row.found].into_iter().flatten() {
                 (failure.diagram, failure.drawing) = (None, None);
             }

@@ -177,37 +177,44 @@ impl Run {
         let mut child = self.command().spawn()?;
         let (stdout, stderr) = (lines(child.stdout.take())?, lines(child.stderr.take())?);
         let limit = limit.saturating_add(limit.min(GRACE));
-        let (mut said, mut places, mut silent) = (None, Places::default(), Duration::ZERO);
-        while said.is_none() && silent <= limit && !stop.load(Ordering::Relaxed) {
+        let (mut message, mut places, mut silent) = (None, Places::default(), Duration::ZERO);
+        while message.is_none() && silent <= limit && !stop.load(Ordering::Relaxed) {
             match stdout.recv_timeout(TICK) {
                 Ok(line) => match serde_json::from_str(&line) {
                     Ok(WorkerMessage::Progress(count)) => {
                         silent = Duration::ZERO;
                         progress(count);
                     }
-                    Ok(result) => said = Some(result),
+                    Ok(result) => message = Some(result),
                     Err(_) => places = serde_json::from_str(&line).unwrap_or(places),
                 },
                 Err(RecvTimeoutError::Timeout) => silent += TICK,
                 Err(RecvTimeoutError::Disconnected) => break,
             }
         }
-        if !matches!(said, Some(WorkerMessage::Found { .. })) {
+        if !matches!(message, Some(WorkerMessage::Found { .. })) {
             let _ = child.kill();
         }
         let status = child.wait()?;
-        if said.is_none() && stop.load(Ordering::Relaxed) {
+        if message.is_none() && stop.load(Ordering::Relaxed) {
             return Ok(None);
         }
         let stderr = std::iter::from_fn(|| stderr.recv_timeout(DRAIN).ok());
         let mut stderr: String = stderr.map(|line| line + "\n").collect();
         if silent > limit {
             stderr += &stall_message(limit);
-        } else if said.is_none() {
+        } else if message.is_none() {
             stderr += &status.to_string();
         }
         let took = start.elapsed();
-        Ok(Some((Ended { said, stderr, took }, places)))
+        Ok(Some((
+            Ended {
+                said: message,
+                stderr,
+                took,
+            },
+            places,
+        )))
     }
 
     fn command(&self) -> Command {
@@ -235,8 +242,8 @@ fn lines(pipe: Option<impl Read + Send + 'static>) -> std::io::Result<Receiver<S
 }
 
 /// Sends one message to the parent process, as a line of JSON.
-pub fn send(said: &WorkerMessage) {
-    send_line(said);
+pub fn send(message: &WorkerMessage) {
+    send_line(message);
 }
 
 /// Sends the places of a model to the parent process. Call it before the result is sent.
@@ -245,9 +252,9 @@ pub fn send_places(places: &Places) {
     send_line(places);
 }
 
-fn send_line(said: &impl Serialize) {
+fn send_line(message: &impl Serialize) {
     let mut out = std::io::stdout().lock();
-    let line = match serde_json::to_string(said) {
+    let line = match serde_json::to_string(message) {
         Ok(line) => line,
         Err(e) => format!("{e}"),
     };

@@ -85,12 +85,15 @@ pub fn row_of(mut row: ModelRow, ended: std::io::Result<Ended>) -> ModelRow {
 }
 
 /// Prints each failure with its diagram, and with `show` each expected failure, too.
-pub fn print_pictures(rows: &[ModelRow], show: bool) {
+pub fn print_diagrams(rows: &[ModelRow], show: bool) {
     for row in rows {
         let shown = row.failure.as_ref().or(row.found.as_ref().filter(|_| show));
         if let Some(failure) = shown {
             layout::print(&format!("\n{}: {}", row.name, failure.message.trim()));
-            layout::print_unwrapped(&failures::picture(failure));
+            layout::print_unwrapped(&failures::diagram_text(failure));
         }
     }
 }
+
+#[doc(hidden)]
+pub use print_diagrams as print_pictures;

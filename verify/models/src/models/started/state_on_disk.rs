@@ -36,7 +36,7 @@ pub const MODELS: &[Model] = &[
     },
 ];
 
-/// Node 3 gets an entry together with the news that it is committed.
+/// Node 3 gets an entry and its commit index in one message.
 fn follows_the_log(world: &World) {
     world.state_on_disk(3);
     let mut cluster = Cluster::led(world, 3);
@@ -134,9 +134,10 @@ fn restarts(world: &World) {
         cluster.apart = None;
         cluster.restart(3);
         let monitor = cluster.member(3).node.internals().monitor();
-        let (applied, snapshot) = monitor.enter(&mut Outside::claim("operator"), "look", |it| {
-            (it.raft.applied(), it.raft.log().before().index)
-        });
+        let (applied, snapshot) =
+            monitor.enter(&mut Outside::claim("operator"), "look", |section| {
+                (section.raft.applied(), section.raft.log().before().index)
+            });
         if state.index() < snapshot {
             cluster.world.reached("needs its snapshot");
         } else {

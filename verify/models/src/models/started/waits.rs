@@ -79,7 +79,9 @@ fn handles(cluster: &mut Cluster) {
     let (proposals, refusal) = node.propose_all(lengths.map(|length| vec![b'x'; length]));
     let is_refused = matches!(refusal, Err(ProposeError::TooLarge { .. }));
     assert!(is_refused && proposals.len() == 2, "{refusal:?}");
-    let early = proposals.into_iter().map(|it| it.wait_for(now).err());
+    let early = proposals
+        .into_iter()
+        .map(|proposal| proposal.wait_for(now).err());
     let proposals: Option<Vec<_>> = early.collect();
     cluster.settle();
     for (proposal, length) in proposals.expect("no reply yet").into_iter().zip(lengths) {

@@ -11,7 +11,7 @@ use super::Folder;
 use super::folder::{IDENTITY, WRITES};
 use super::reference::{Reference, head, snapshot};
 use super::workload::Step::{self, *};
-use super::workload::{Driver, Layout, NODE, PIECE, receive, save};
+use super::workload::{CHUNK, Driver, Layout, NODE, receive, save};
 use crate::world::{World, at};
 
 const LAYOUTS: [Layout; 3] = [Layout::Recycled, Layout::Filled, Layout::Created];
@@ -33,10 +33,10 @@ pub const OPERATIONS: &[&[Step]] = &[
     &[Replace(2, 1)],
     &[Replace(1, 0)],
     &[Save(1, 1600), Compact(2), Jobs],
-    &[Save(0, PIECE), Compact(0)],
+    &[Save(0, CHUNK), Compact(0)],
     &[Hold, Put(1600), Jobs],
     &[Install, Jobs],
-    &[Receive(3 * PIECE), Reopen],
+    &[Receive(3 * CHUNK), Reopen],
 ];
 
 /// Begins the diagram anew, with this line.
@@ -75,7 +75,7 @@ pub fn workloads(world: &World) {
     );
     driver.check_readers();
     for step in &steps[known..] {
-        let received = |driver: &Driver| driver.transfer.as_ref().map(|(_, bytes)| bytes / PIECE);
+        let received = |driver: &Driver| driver.transfer.as_ref().map(|(_, bytes)| bytes / CHUNK);
         let before = received(&driver);
         driver.run(&[*step]);
         if matches!(step, Reopen) {
@@ -84,7 +84,7 @@ pub fn workloads(world: &World) {
                 "a crash is reported after a clean stop"
             );
             assert!(
-                received(&driver) >= before.map(|pieces| pieces - 1),
+                received(&driver) >= before.map(|chunks| chunks - 1),
                 "a restart loses a partial snapshot"
             );
         }
@@ -149,7 +149,7 @@ fn check_emptied(driver: &Driver) {
     );
 }
 
-/// Pieces out of order are refused, and so is everything after closing.
+/// Chunks out of order are refused, and so is everything after closing.
 fn check_misuse(mut driver: Driver) {
     let open = driver.open.as_mut().expect("the storage is open");
     let again = open.storage.get().load(&Outside::caller());
@@ -378,7 +378,7 @@ enum Damage {
     Flipped(usize),
     /// The same after the storage was opened.
     FlippedLater(usize),
-    /// The last two pieces of a snapshot have changed places.
+    /// The last two chunks of a snapshot have changed places.
     Swapped,
 }
 
@@ -389,7 +389,7 @@ fn image(world: &World, layout: Layout) -> Image {
     let mut driver = Driver::empty(world, layout);
     driver.run(&LIFE[..3].concat());
     driver.run(&[
-        Put(2 * PIECE),
+        Put(2 * CHUNK),
         Jobs,
         Append(2, 400),
         Jobs,
@@ -401,7 +401,7 @@ fn image(world: &World, layout: Layout) -> Image {
     let earlier = FakeDisk::new(driver.folder.disk.state());
     driver.run(&[Append(1, 20)]);
     let mut before_last = driver.expected.clone();
-    driver.run(&[Receive(2 * PIECE), Vote, Close]);
+    driver.run(&[Receive(2 * CHUNK), Vote, Close]);
     before_last.attempted = Some(Batch::new(driver.expected.stored.hard_state));
     Image {
         layout,
@@ -466,7 +466,7 @@ pub fn damage(world: &World) {
             // It may fail, but it may not return other entries.
             return drop(driver.expected.read_all(&*driver.opened().reader()));
         }
-        Damage::Swapped => content[used - 2 * (PIECE + 4)..].rotate_left(PIECE + 4),
+        Damage::Swapped => content[used - 2 * (CHUNK + 4)..].rotate_left(CHUNK + 4),
     }
     disk.put(&name, &content);
     if matches!(kind, Damage::Missing) {

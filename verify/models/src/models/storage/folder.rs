@@ -10,7 +10,7 @@ use biglock_doubles::disk::{FakeDisk, State};
 
 use super::{File, Folder};
 use crate::world::World;
-use crate::{checker, probe};
+use crate::{checker, places};
 
 pub const WRITES: &str = "biglock.writes";
 pub const IDENTITY: &str = "identity.biglock";
@@ -106,8 +106,11 @@ impl ModelFolder {
     }
 
     fn access(&self, objects: &[Object<&str>]) -> io::Result<()> {
-        probe::assert_unlocked("uses a file");
-        let mutexes: Vec<_> = objects.iter().filter_map(|it| self.mutex(it)).collect();
+        places::assert_unlocked("uses a file");
+        let mutexes: Vec<_> = objects
+            .iter()
+            .filter_map(|object| self.mutex(object))
+            .collect();
         // No other thread runs between this and the operation.
         drop(mutexes.iter().map(|mutex| mutex.lock()).collect::<Vec<_>>());
         let mut controls = self.controls();
@@ -307,7 +310,7 @@ impl Drop for ModelFile {
     /// Closing can free all blocks of a file.
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            probe::assert_unlocked("closes a file");
+            places::assert_unlocked("closes a file");
         }
     }
 }

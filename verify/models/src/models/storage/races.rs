@@ -7,7 +7,7 @@ use biglock_doubles::disk::FakeDisk;
 
 use super::reference::{check_data, head, snapshot};
 use super::workload::Step::{self, *};
-use super::workload::{Driver, Layout, PIECE, pass, receive, save};
+use super::workload::{CHUNK, Driver, Layout, pass, receive, save};
 use crate::checker;
 use crate::world::{World, at};
 
@@ -152,7 +152,7 @@ pub fn snapshots(world: &World) {
     if closes {
         driver.run(&[Jobs]);
     }
-    let new = snapshot(at(2, 30), if closes { PIECE + 1 } else { 1 });
+    let new = snapshot(at(2, 30), if closes { CHUNK + 1 } else { 1 });
     let (store, folder) = (driver.opened().store.clone(), driver.folder.clone());
     world.thread(if saves { "snapshot" } else { "transfer" }, move |_| {
         let stored = if saves {
@@ -185,8 +185,8 @@ fn fill(driver: &mut Driver, room: usize) {
 /// The disk has room for a snapshot with its headroom, or for a write of the log beside less of it.
 pub fn room_of_snapshot(world: &World) {
     let mut driver = used(world, Layout::Tight);
-    fill(&mut driver, 4 * PIECE + 150);
-    let (new, saves) = (snapshot(at(2, 30), 2 * PIECE), world.choose([true, false]));
+    fill(&mut driver, 4 * CHUNK + 150);
+    let (new, saves) = (snapshot(at(2, 30), 2 * CHUNK), world.choose([true, false]));
     let (store, there) = (driver.opened().store.clone(), world.clone());
     world.thread(if saves { "snapshot" } else { "transfer" }, move |_| {
         let stored = if saves {

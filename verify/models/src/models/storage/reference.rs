@@ -143,7 +143,7 @@ impl Reference {
     }
 }
 
-/// A snapshot whose data differs from that of others, and from piece to piece.
+/// A snapshot whose data differs from that of others, and from chunk to chunk.
 pub fn snapshot(last: Position, length: usize) -> Snapshot {
     Snapshot {
         last,

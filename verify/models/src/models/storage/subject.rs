@@ -70,8 +70,8 @@ impl OtherLog {
     pub fn open(folder: &ModelFolder, versions: Versions) -> Result<OtherLog, StorageError> {
         let exists = folder.disk.file(Self::NAME).is_some();
         let number = exists.then(|| folder.disk.content(Self::NAME));
-        let number = number.and_then(|it| Some(u64::from_le_bytes(it.try_into().ok()?)));
-        let known = number.and_then(|it| it.checked_sub(1));
+        let number = number.and_then(|bytes| Some(u64::from_le_bytes(bytes.try_into().ok()?)));
+        let known = number.and_then(|number| number.checked_sub(1));
         let file = match known {
             Some(_) => folder.open(Self::NAME),
             None => Self::create(folder, exists),
@@ -80,7 +80,7 @@ impl OtherLog {
             folder: StorageId(1),
             registry: None,
         };
-        let content = known.map(|it| versions.lock().unwrap()[it as usize].clone());
+        let content = known.map(|index| versions.lock().unwrap()[index as usize].clone());
         let mut log = OtherLog {
             file: file.map_err(failed)?,
             versions,

@@ -19,9 +19,9 @@ use super::subject::{OtherLog, Subject};
 use crate::world::{World, at};
 
 pub const NODE: NodeId = NodeId(1);
-pub const PIECE: usize = 256;
+pub const CHUNK: usize = 256;
 /// The length of a snapshot that is received.
-const RECEIVED: usize = 6 * PIECE;
+const RECEIVED: usize = 6 * CHUNK;
 
 /// How the storage gets its segments.
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +54,7 @@ impl Layout {
             sizes.headroom = 0;
         }
         sizes.stride = 400;
-        sizes.piece = PIECE;
+        sizes.piece = CHUNK;
         sizes
     }
 }
@@ -275,7 +275,7 @@ impl Driver {
         batch.with_log(first, entries)
     }
 
-    /// `is_stored` tells whether the snapshot is in its file already.
+    /// `is_stored` is whether the snapshot is in its file already.
     fn write(&mut self, mut batch: Batch, is_stored: bool) -> Result<(), StorageError> {
         self.record();
         self.expected.attempted = Some(batch.clone());
@@ -289,7 +289,7 @@ impl Driver {
             assert!(
                 storage
                     .disk()
-                    .is_none_or(|it| it.write(&outside, again).is_err()),
+                    .is_none_or(|storage| storage.write(&outside, again).is_err()),
                 "a write succeeds after one has failed: {error}"
             );
         })?;
@@ -346,7 +346,7 @@ impl Driver {
         let store = storage.get().snapshot_store().expect("it has one");
         let reader = storage
             .disk()
-            .map(|it| it.log_reader().expect("it has one"));
+            .map(|storage| storage.log_reader().expect("it has one"));
         let mut found = storage.get().load(&outside)?;
         if let Some(snapshot) = &mut found.snapshot {
             let mut data = Vec::new();
@@ -365,7 +365,7 @@ impl Driver {
         assert!(
             storage
                 .disk()
-                .is_none_or(|it| it.is_new() == (self.expected.writes == 0)),
+                .is_none_or(|storage| storage.is_new() == (self.expected.writes == 0)),
             "only a folder without writes is new"
         );
         self.needed = self.expected.oldest_write();

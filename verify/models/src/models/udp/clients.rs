@@ -8,7 +8,7 @@ use biglock::raft::Change;
 use biglock::{Members, NodeId, Outside, SessionReply, SessionRequest, Stopped, Transport};
 use biglock_udp::UdpConfig;
 use biglock_udp::codec::{
-    self, Ack, AnyAsk, ClientReply, ClientRequest, Content, Outcome, Part, Piece, Refused,
+    self, Ack, AnyAsk, ClientReply, ClientRequest, Content, Fragment, Outcome, Part, Refused,
     SAFE_DATAGRAM,
 };
 use bytes::Bytes;
@@ -50,11 +50,11 @@ pub(super) struct Client {
     /// The address of the client that this one has [replaced](Client::replace).
     earlier: Option<SocketAddr>,
     pub(super) accepts_long: bool,
-    pub(super) greetings: usize,
+    pub(super) handshakes: usize,
     xid: u64,
     transfer: u64,
     /// By receiver, transfer and position.
-    pieces: BTreeMap<(SocketAddr, u64), BTreeMap<u32, Vec<u8>>>,
+    fragments: BTreeMap<(SocketAddr, u64), BTreeMap<u32, Vec<u8>>>,
     replies: Vec<ClientReply>,
 }
 
@@ -66,10 +66,10 @@ impl Client {
             id: CLIENT,
             earlier: None,
             accepts_long: true,
-            greetings: 0,
+            handshakes: 0,
             xid: 0,
             transfer: 0,
-            pieces: BTreeMap::new(),
+            fragments: BTreeMap::new(),
             replies: Vec::new(),
         }
     }
@@ -135,7 +135,7 @@ impl Client {
         let size = self.net.process(1).config().max_datagram as u16 - 200;
         let (transfer, total) = (self.transfer, content.len() as u32);
         for (bytes, index) in content.chunks(size.into()).zip(0..) {
-            self.send_part(Part::Piece(Piece {
+            self.send_part(Part::Piece(Fragment {
                 transfer,
                 number: index + 1,
                 total,
@@ -159,7 +159,7 @@ impl Client {
                     .push(reply.expect("a client receives replies").1);
             }
             Some((.., Part::Greeting { number, length })) => {
-                self.greetings += 1;
+                self.handshakes += 1;
                 let buffer = self.net.process(1).config().receive_buffer;
                 let buffer = buffer.unwrap_or(RECEIVE_BUFFER) as u32;
                 self.send_part(Part::GreetingReply {
@@ -168,25 +168,25 @@ impl Client {
                     buffer,
                 });
             }
-            Some((from, to, Part::Piece(piece))) => {
-                let pieces = self
-                    .pieces
-                    .entry((self.address, piece.transfer))
+            Some((from, to, Part::Piece(fragment))) => {
+                let fragments = self
+                    .fragments
+                    .entry((self.address, fragment.transfer))
                     .or_default();
-                pieces.insert(piece.index, piece.bytes.into());
-                let next = pieces
+                fragments.insert(fragment.index, fragment.bytes.into());
+                let next = fragments
                     .keys()
                     .zip(0..)
                     .filter(|(index, at)| *index == at)
                     .count() as u32;
-                if pieces.values().map(Vec::len).sum::<usize>() == piece.total as usize {
-                    let content = Vec::from_iter(pieces.values().map(Vec::as_slice)).concat();
+                if fragments.values().map(Vec::len).sum::<usize>() == fragment.total as usize {
+                    let content = Vec::from_iter(fragments.values().map(Vec::as_slice)).concat();
                     match codec::decode_content(content, from, to) {
                         Ok(Content::Reply(reply)) => self.replies.push(reply),
                         _ => panic!("a long reply is damaged"),
                     }
                 }
-                let (transfer, latest) = (piece.transfer, piece.number);
+                let (transfer, latest) = (fragment.transfer, fragment.number);
                 self.send_part(Part::Receipt(Ack {
                     transfer,
                     copy: 1,
@@ -204,7 +204,10 @@ impl Client {
         while self.net.advance() {
             for datagram in std::mem::take(&mut self.net.elsewhere) {
                 let own = self.address;
-                self.address = self.earlier.filter(|it| *it == datagram.to).unwrap_or(own);
+                self.address = self
+                    .earlier
+                    .filter(|earlier| *earlier == datagram.to)
+                    .unwrap_or(own);
                 self.receive(datagram);
                 self.address = own;
             }
@@ -226,7 +229,7 @@ impl Client {
         self.request(xid, ask);
         while self.net.step() {}
         let sent = self.net.elsewhere.drain(..);
-        let mut replies = sent.flat_map(|it| codec::decode_client_reply(&it.bytes, CLUSTER));
+        let mut replies = sent.flat_map(|sent| codec::decode_client_reply(&sent.bytes, CLUSTER));
         let (_, reply) = replies.next()?;
         assert_eq!((reply.xid, replies.count()), (xid, 0), "one reply is sent");
         Some(reply.outcome)
@@ -236,8 +239,10 @@ impl Client {
     pub(super) fn take_replies(&mut self) -> Vec<(u64, Outcome)> {
         while self.net.step() {}
         let sent = self.net.elsewhere.drain(..);
-        let replies = sent.flat_map(|it| codec::decode_client_reply(&it.bytes, CLUSTER));
-        replies.map(|(_, it)| (it.xid, it.outcome)).collect()
+        let replies = sent.flat_map(|sent| codec::decode_client_reply(&sent.bytes, CLUSTER));
+        replies
+            .map(|(_, reply)| (reply.xid, reply.outcome))
+            .collect()
     }
 
     /// Sends a request, and repeats it once for each fault.
@@ -291,7 +296,7 @@ fn race(world: &World) {
             process.apply();
         }
     }
-    process.gate();
+    process.register_locks();
     let receiver = Shared::new(client.net.peers[0].receiver.take());
     receiver.thread(world, "receiver", |receiver, outside| {
         assert!(receiver.turn(outside))

@@ -68,19 +68,19 @@ fn cases() -> Vec<(Vec<u8>, &'static str)> {
         bytes.resize(bytes.len().wrapping_add_signed(by), 0);
         bytes
     };
-    let piece = |total, size, index, length| {
-        let piece = Fragment {
+    let part = |total, size, index, length| {
+        let fragment = Fragment {
             total,
             size,
             index,
             bytes: &vec![0; length][..],
             ..fragment(1, &[0], 1, 0)
         };
-        encode_part(1, &Part::Piece(piece))
+        encode_part(1, &Part::Piece(fragment))
     };
     let whole = |from, content: &[u8]| {
-        let piece = fragment(1, content, content.len() as u16, 0);
-        encode_part(from, &Part::Piece(piece))
+        let only = fragment(1, content, content.len() as u16, 0);
+        encode_part(from, &Part::Piece(only))
     };
     let ack = Part::Receipt(Ack {
         transfer: 1,
@@ -105,16 +105,16 @@ fn cases() -> Vec<(Vec<u8>, &'static str)> {
     });
     let status = codec::encode_status_request(room, CLUSTER).to_vec();
     let asks = codec::encode_client_request(room, CLUSTER, &request).expect("it fits");
-    let beat = encode_message(&heartbeat(1, 2, 1));
-    let beats = codec::messages_content(&[heartbeat(1, 2, 1)]);
-    let longest = piece(CONTENT, 65_458, 0, 65_458);
+    let single = encode_message(&heartbeat(1, 2, 1));
+    let content = codec::messages_content(&[heartbeat(1, 2, 1)]);
+    let longest = part(CONTENT, 65_458, 0, 65_458);
     assert_eq!(longest.len(), MAX_DATAGRAM);
     vec![
-        (with(&beat, 0, 3), "version"),
-        (with(&beat, 1, 1), "cluster"),
-        (with(&beat, 17, 4), "kind"),
-        (with(&beat, 17, 9), "kind"),
-        (beat[..26].into(), "truncated"),
+        (with(&single, 0, 3), "version"),
+        (with(&single, 1, 1), "cluster"),
+        (with(&single, 17, 4), "kind"),
+        (with(&single, 17, 9), "kind"),
+        (single[..26].into(), "truncated"),
         (encode_message(&heartbeat(2, 2, 1)), "stranger"),
         (encode_message(&heartbeat(0, 2, 1)), "stranger"),
         (encode_message(&heartbeat(1, 3, 1)), "misaddressed"),
@@ -127,16 +127,16 @@ fn cases() -> Vec<(Vec<u8>, &'static str)> {
         (with(asks, asks.len() - 1, 99), "malformed"),
         (resized(&longest, 1), "oversized"),
         (longest, ""),
-        (piece(CONTENT + 1, 256, 0, 256), "oversized"),
-        (piece(600, 256, 2, 88), ""),
-        (piece(600, 256, 2, 87), "malformed"),
-        (piece(600, 256, 2, 256), "malformed"),
-        (piece(600, 256, 1, 255), "malformed"),
-        (piece(600, 256, 1, 257), "malformed"),
-        (piece(600, 255, 0, 255), "malformed"),
-        (piece(512, 256, 2, 0), "malformed"),
-        (piece(512, 256, u32::MAX, 256), "malformed"),
-        (piece(0, 0, 0, 0), "malformed"),
+        (part(CONTENT + 1, 256, 0, 256), "oversized"),
+        (part(600, 256, 2, 88), ""),
+        (part(600, 256, 2, 87), "malformed"),
+        (part(600, 256, 2, 256), "malformed"),
+        (part(600, 256, 1, 255), "malformed"),
+        (part(600, 256, 1, 257), "malformed"),
+        (part(600, 255, 0, 255), "malformed"),
+        (part(512, 256, 2, 0), "malformed"),
+        (part(512, 256, u32::MAX, 256), "malformed"),
+        (part(0, 0, 0, 0), "malformed"),
         (resized(&ack, -1), "truncated"),
         (resized(&ack, 1024), ""),
         (resized(&ack, 1025), "trailing"),
@@ -144,11 +144,11 @@ fn cases() -> Vec<(Vec<u8>, &'static str)> {
         (resized(&greeted, -1), "truncated"),
         (resized(&greeted, 1), "trailing"),
         (greeted, ""),
-        (whole(1, &beats), ""),
-        (whole(0, &beats), "stranger"),
-        (whole(1, &resized(&beats, -1)), "truncated"),
-        (whole(1, &beats[..3]), "truncated"),
-        (whole(1, &with(&beats, 0, 9)), "kind"),
+        (whole(1, &content), ""),
+        (whole(0, &content), "stranger"),
+        (whole(1, &resized(&content, -1)), "truncated"),
+        (whole(1, &content[..3]), "truncated"),
+        (whole(1, &with(&content, 0, 9)), "kind"),
         (whole(0, &codec::request_content(&request, 0)), ""),
         (whole(1, &codec::request_content(&request, 0)), "kind"),
         (whole(0, &reply), "kind"),
@@ -266,9 +266,9 @@ fn sources(world: &World) {
         config.listen.set_ip([0; 4].into());
         let mut node = Single::new(world, config);
         let (number, length) = (1, 100);
-        let greeting = encode_part(0, &Part::Greeting { number, length });
+        let handshake = encode_part(0, &Part::Greeting { number, length });
         for port in 1..=4098 {
-            let sent = node.receive((address(100).ip(), port).into(), &greeting);
+            let sent = node.receive((address(100).ip(), port).into(), &handshake);
             assert_eq!(sent[0].from, address(2), "the reply to sender {port}");
         }
         node.peer.process.record().refuses = true;

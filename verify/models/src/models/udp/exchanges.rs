@@ -387,11 +387,11 @@ fn invalid(world: &World) {
         net.deliver(datagram(9, bytes), true);
     }
     for (from, to) in [(1, 3), (2, 2), (1, 0)] {
-        let greeting = Part::Greeting {
+        let handshake = Part::Greeting {
             number: 1,
             length: 100,
         };
-        let bytes = greeting.encode(buffer, CLUSTER, NodeId(from), NodeId(to));
+        let bytes = handshake.encode(buffer, CLUSTER, NodeId(from), NodeId(to));
         net.deliver(datagram(9, bytes.expect("it fits")), true);
     }
     exchange(&mut net, 3);
@@ -404,7 +404,7 @@ fn earlier_release(world: &World) {
     let mut net = Network::pair(world, false);
     net.send(&[entry(1, 1, LONG), entry(1, 2, LONG)]);
     net.send(&[entry(1, 3, 10)]);
-    // That release takes the greeting for a status request.
+    // That release takes the handshake for a status request.
     net.in_flight[0] = datagram(
         1,
         codec::encode_status_request(&mut [0; STATUS_DATAGRAM], CLUSTER),

@@ -87,7 +87,7 @@ fn race(world: &World) {
     let process = client.net.process(1);
     let request = client.net.in_flight.drain(..);
     process.record().arrived.extend(request);
-    process.gate();
+    process.register_locks();
     let receiver = Shared::new(client.net.peers[0].receiver.take());
     receiver.thread(world, "receiver", |receiver, outside| {
         assert!(receiver.turn(outside))

@@ -20,7 +20,7 @@ const MAX_STEPS: usize = 1500;
 /// The number of datagrams that overtake a late one.
 const LATE: usize = 6;
 
-/// The length of a command that takes two pieces.
+/// The length of a command that takes two fragments.
 pub(super) const LONG: usize = 1300;
 
 /// The host of the clients.
@@ -85,7 +85,7 @@ pub(super) struct Network {
     pub(super) steps: usize,
 }
 
-/// Bytes in which every piece differs.
+/// Bytes in which every fragment differs.
 pub(super) fn bytes(seed: u64, length: usize) -> Bytes {
     let mut bytes = vec![0; length];
     fastrand::Rng::with_seed(seed).fill(&mut bytes);
@@ -386,7 +386,8 @@ impl Network {
         let Some(next) = busy.map(|peer| peer.due.0).min() else {
             return false;
         };
-        // A sender gives up after two seconds or four round trips. A late datagram shows a long one.
+        // A sender gives up after two seconds or four round trips. A late datagram shows a long
+        // one.
         assert!(
             next <= Duration::from_secs(2).max(4 * self.elapsed),
             "a message or a request is stuck in a queue (faults: {:?})",

@@ -16,7 +16,7 @@ use super::clients::{Client, command, done};
 use super::network::{LONG, Network, bytes};
 use super::process::{CLUSTER, Process, address, answer, asking_for, config};
 use crate::checker;
-use crate::harness::{Gate, Model, Size, Start, Topic};
+use crate::harness::{BarrierLock, Model, Size, Start, Topic};
 use crate::pairs::race::{self, Racer};
 use crate::world::{World, heartbeat};
 
@@ -47,7 +47,7 @@ pub(crate) const MODELS: &[Model] = &[
         property: "a node that sends a backup answers each other request",
         size: Size::Larger,
         goals: &[TIMER],
-        body: |world| run(world, State::Backup, |it| !it.is_for_backup()),
+        body: |world| run(world, State::Backup, |request| !request.is_for_backup()),
         ..PAIRS
     },
     Model {
@@ -143,23 +143,23 @@ const COMMANDS: [usize; 2] = [10, 500];
 #[rustfmt::skip]
 const REQUESTS: &[Request] = &[
     request("command", |session| command(session, 1, &bytes(1, COMMANDS[0])),
-        |it| *it == done(&bytes(1, COMMANDS[0]))),
+        |outcome| *outcome == done(&bytes(1, COMMANDS[0]))),
     request("long reply", |session| command(session, 2, &bytes(1, COMMANDS[1])),
-        |it| *it == done(&bytes(1, COMMANDS[1]))),
+        |outcome| *outcome == done(&bytes(1, COMMANDS[1]))),
     request("too long command", |session| command(session, 3, &bytes(1, LONG)),
-        |it| matches!(it, Outcome::TooLarge { .. })),
+        |outcome| matches!(outcome, Outcome::TooLarge { .. })),
     request("new session", |_| AnyAsk::Session(SessionRequest::Open { patience: Duration::MAX }),
-        |it| matches!(it, Outcome::Session(SessionReply::Opened { .. }))),
+        |outcome| matches!(outcome, Outcome::Session(SessionReply::Opened { .. }))),
     request("read", |_| AnyAsk::Read(asking_for(1)),
-        |it| *it == Outcome::Value(answer(&asking_for(1)))),
+        |outcome| *outcome == Outcome::Value(answer(&asking_for(1)))),
     request("members", |_| AnyAsk::Members,
-        |it| matches!(it, Outcome::Members { leader: Some(NodeId(1)), .. })),
+        |outcome| matches!(outcome, Outcome::Members { leader: Some(NodeId(1)), .. })),
     request("change", |_| AnyAsk::Change(learner()), is_change),
     request("forced change", |_| AnyAsk::ForceChange(learner()), is_change),
     request("move", moving, is_change),
     request("transfer", |_| AnyAsk::Transfer(ABSENT), is_no_voter),
     request("forced transfer", |_| AnyAsk::ForceTransfer(ABSENT), is_no_voter),
-    request("snapshot", |_| AnyAsk::Snapshot, |it| matches!(it, Outcome::Snapshot(_))),
+    request("snapshot", |_| AnyAsk::Snapshot, |outcome| matches!(outcome, Outcome::Snapshot(_))),
     request("backup", |_| chunk(OPEN, 1000), is_of_backup),
     request("other backup", |_| chunk(OPEN + 1, 1000), is_of_backup),
     request("end of a backup", |_| chunk(OPEN, 0), is_of_backup),
@@ -235,7 +235,7 @@ fn prepare(event: &'static str, process: Process, sender: Shared<Sender>) -> Opt
             while process.apply() {}
             process.due().0.is_zero().then_some(())?;
             let outside = || Outside::claim("sender");
-            let turn = move || sender.with(|it| _ = it.turn(&mut outside(), Lookup::run));
+            let turn = move || sender.with(|sender| _ = sender.turn(&mut outside(), Lookup::run));
             ("sender", Box::new(turn))
         }
         TIMER => (
@@ -252,7 +252,7 @@ fn prepare(event: &'static str, process: Process, sender: Shared<Sender>) -> Opt
 
 /// The earlier request is for a backup if the state has one.
 fn run(world: &World, state: State, wanted: fn(&Request) -> bool) {
-    let suits = |it: &&Request| it.is_for_backup() == (state == State::Backup);
+    let suits = |request: &&Request| request.is_for_backup() == (state == State::Backup);
     let earlier = REQUESTS.iter().filter(|_| state != State::Follower);
     let earlier = world.choose([None].into_iter().chain(earlier.filter(suits).map(Some)));
     let event = world.choose(EVENTS);
@@ -268,15 +268,15 @@ fn run(world: &World, state: State, wanted: fn(&Request) -> bool) {
     let Some(other) = prepare(event, process.clone(), sender.clone()) else {
         return end(&mut client);
     };
-    let request = world.choose(REQUESTS.iter().filter(|it| wanted(it)));
+    let request = world.choose(REQUESTS.iter().filter(|request| wanted(request)));
     let ask = (request.ask)(session);
     let is_command = ["command", "long reply"].contains(&request.name);
-    let is_copy = is_command && earlier.is_some_and(|it| it.name == request.name);
+    let is_copy = is_command && earlier.is_some_and(|earlier| earlier.name == request.name);
     asked.push((if is_copy { 10 } else { 11 }, request));
     arrive(&mut client, asked[asked.len() - 1].0, &ask);
 
     world.run.forget();
-    for name in asked.iter().map(|(_, it)| it.name) {
+    for name in asked.iter().map(|(_, request)| request.name) {
         world.note("receiver", name);
     }
     world.reached(event);
@@ -285,9 +285,9 @@ fn run(world: &World, state: State, wanted: fn(&Request) -> bool) {
     }
     let receiver = Shared::new(client.net.peers[0].receiver.take());
     let lent = receiver.clone();
-    let receive = move || lent.with(|it| _ = it.turn(&mut Outside::claim("receiver")));
-    let gates: [&dyn Gate; 2] = [&*process.udp, &*process.node];
-    race::run(world, &gates, [("receiver", Box::new(receive)), other]);
+    let receive = move || lent.with(|receiver| _ = receiver.turn(&mut Outside::claim("receiver")));
+    let locks: [&dyn BarrierLock; 2] = [&*process.udp, &*process.node];
+    race::run(world, &locks, [("receiver", Box::new(receive)), other]);
     work(&process);
     let peer = &mut client.net.peers[0];
     (peer.receiver, peer.sender) = (receiver.take(), sender.take());
@@ -299,7 +299,7 @@ fn run(world: &World, state: State, wanted: fn(&Request) -> bool) {
 /// threads.
 fn late_copies(world: &World) {
     let earlier = world.choose(REQUESTS.iter().chain([&LATER_CHUNK]));
-    let others = REQUESTS.iter().filter(|it| !it.is_for_backup());
+    let others = REQUESTS.iter().filter(|request| !request.is_for_backup());
     let (own, moment) = (
         world.choose(others.chain([&RUNNING_CHUNK])),
         world.choose(0..4),
@@ -396,11 +396,11 @@ fn check(world: &World, client: &mut Client, how: (State, &str), asked: &[(u64, 
         work(&process);
     }
     let sent = process.record().sent.clone();
-    let replies = (sent.iter()).flat_map(|it| codec::decode_client_reply(&it.bytes, CLUSTER));
+    let replies = (sent.iter()).flat_map(|sent| codec::decode_client_reply(&sent.bytes, CLUSTER));
     let replies = Vec::from_iter(replies.map(|(_, reply)| reply));
     for (xid, request) in asked {
-        // A refusal may be followed by the news of another leader.
-        let is_final = |it: &&ClientReply| !matches!(it.outcome, Outcome::NotLeader { .. });
+        // A refusal may be followed by a reply that names another leader.
+        let is_final = |reply: &&ClientReply| !matches!(reply.outcome, Outcome::NotLeader { .. });
         let own = Vec::from_iter(replies.iter().filter(|reply| reply.xid == *xid));
         let finals = own.iter().copied().filter(is_final).count();
         let copies = asked.iter().filter(|(other, _)| other == xid).count();
@@ -412,10 +412,10 @@ fn check(world: &World, client: &mut Client, how: (State, &str), asked: &[(u64, 
     }
     assert!(is_answered(&process), "a request gets no answer");
     // A stopped transport receives nothing, and the timer ends a transfer without a receipt.
-    let is_lost = |it: &Request| event == TIMER && it.name == "long reply";
+    let is_lost = |request: &Request| event == TIMER && request.name == "long reply";
     let answered = asked
         .iter()
-        .filter(|(_, it)| event != STOP_OF_TRANSPORT && !is_lost(it));
+        .filter(|(_, request)| event != STOP_OF_TRANSPORT && !is_lost(request));
     for (xid, request) in answered {
         client.net.pass(Duration::ZERO);
         let short = replies.iter().find(|reply| reply.xid == *xid);
@@ -446,8 +446,8 @@ fn check(world: &World, client: &mut Client, how: (State, &str), asked: &[(u64, 
 
 fn is_answered(process: &Process) -> bool {
     let (monitor, outside) = (process.udp.monitor(), &mut Outside::caller());
-    monitor.enter(outside, "read the state", |it| {
-        it.pending_requests().is_empty()
+    monitor.enter(outside, "read the state", |section| {
+        section.pending_requests().is_empty()
     })
 }
 

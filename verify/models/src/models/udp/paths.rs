@@ -53,33 +53,36 @@ fn slow_paths(world: &World) {
     let mut sent = 0;
     while net.process(2).record().delivered.is_empty() {
         let mut burst = Vec::from(std::mem::take(&mut net.in_flight));
-        sent += burst.iter().filter(|it| it.to == address(2)).count();
+        sent += burst
+            .iter()
+            .filter(|datagram| datagram.to == address(2))
+            .count();
         let mut carried = path
             .iter()
             .flatten()
-            .filter(|it| it.to == address(2))
+            .filter(|datagram| datagram.to == address(2))
             .count();
-        burst.retain(|it| {
-            carried += usize::from(it.to == address(2));
-            it.to != address(2) || carried <= capacity
+        burst.retain(|datagram| {
+            carried += usize::from(datagram.to == address(2));
+            datagram.to != address(2) || carried <= capacity
         });
         path.push_back(burst);
         net.steps = 0;
         net.pass(step);
         let arrived = path.pop_front().into_iter().flatten();
-        arrived.for_each(|it| net.deliver(it, false));
+        arrived.for_each(|datagram| net.deliver(datagram, false));
         net.receive();
         assert!(net.elapsed < 200 * delay, "a transfer does not end");
     }
     net.in_flight.extend(path.into_iter().flatten());
     let delays = net.elapsed.div_duration_f64(delay) as usize;
     // At best, each round trip carries the capacity, or twice as much as the one before.
-    let (most, longest) = match capacity {
+    let (max_sent, max_delays) = match capacity {
         FRAGMENTS => (FRAGMENTS + 20, 24),
         _ => (FRAGMENTS / 4 * 5, 2 * (2 * FRAGMENTS / capacity)),
     };
     assert!(
-        sent <= most && delays <= longest,
+        sent <= max_sent && delays <= max_delays,
         "{FRAGMENTS} fragments take {sent} datagrams and {delays} times {delay:?}"
     );
     net.finish();
@@ -103,7 +106,7 @@ fn distant_paths(world: &World) {
         net.steps = 0;
         net.pass(STEP);
         let arrived = path.pop_front().into_iter().flatten();
-        arrived.for_each(|it| net.deliver(it, false));
+        arrived.for_each(|datagram| net.deliver(datagram, false));
         net.receive();
     }
     assert!(
@@ -117,7 +120,7 @@ fn wrong_acks(world: &World) {
     world.explore();
     let mut net = Network::pair(world, false);
     net.send(&[entry(1, 1, 2 * LONG)]);
-    // The greeting and its reply arrive, and all fragments are lost.
+    // The handshake and its reply arrive, and all fragments are lost.
     assert!(net.step() && net.step());
     let lost = std::mem::take(&mut net.in_flight);
     let Ok(Some((.., Part::Piece(last)))) = codec::decode_part(&lost[2].bytes, CLUSTER) else {

@@ -23,9 +23,9 @@ use biglock_udp::{Keys, NodeAddress, UdpConfig, UdpTransport};
 use bytes::Bytes;
 
 use super::network::bytes;
-use crate::harness::Gate;
+use crate::harness::BarrierLock;
 use crate::history::{Event, View};
-use crate::probe::assert_unlocked;
+use crate::places::assert_unlocked;
 use crate::world::{HEARTBEAT, TIMEOUT, World};
 
 pub(super) const CLUSTER: u64 = 7;
@@ -162,8 +162,8 @@ impl Process {
         Inbox::new(self.node.clone())
     }
 
-    /// Lets the gate hold both locks, and begins the diagram.
-    pub(super) fn gate(&self) {
+    /// Lets the start barrier hold both locks, and begins the diagram.
+    pub(super) fn register_locks(&self) {
         let run = &self.fake.world.run;
         run.register_lock(self.udp.clone());
         run.register_lock(self.node.clone());
@@ -217,7 +217,7 @@ pub(super) fn asking_for(length: usize) -> Bytes {
         .into()
 }
 
-impl Gate for UdpTransport {
+impl BarrierLock for UdpTransport {
     fn hold(&self, inside: Box<dyn FnOnce() + '_>) {
         self.monitor().hold(inside);
     }
@@ -361,7 +361,7 @@ impl Observer<NodeState> for Fake {
         state: Option<&NodeState>,
     ) {
         let run = &self.world.run;
-        if run.is_gate(thread) {
+        if run.is_barrier(thread) {
             return;
         }
         if step == Step::Wants {

@@ -176,7 +176,7 @@ fn refusals_of_leader(world: &World) {
     client.finish(&[]);
 }
 
-/// The source address of the requests may be forged. Or a client has missed the greetings.
+/// The source address of the requests may be forged. Or a client has missed the handshakes.
 fn silent_client(world: &World) {
     let (mut client, session) = Client::of_leader(world, config(1, false));
     world.explore();
@@ -198,11 +198,17 @@ fn silent_client(world: &World) {
         client.net.pass(Duration::from_millis(200));
     }
     client.net.settle();
-    let sent = Vec::from_iter(client.net.elsewhere.drain(..).map(|it| it.bytes.len()));
+    let sent = Vec::from_iter(
+        client
+            .net
+            .elsewhere
+            .drain(..)
+            .map(|datagram| datagram.bytes.len()),
+    );
     // A query has a short answer of its own.
-    let greetings = copies + queries * usize::from(answer(&question).len() > SAFE_DATAGRAM);
+    let handshakes = copies + queries * usize::from(answer(&question).len() > SAFE_DATAGRAM);
     assert!(
-        sent.len() == greetings + queries && sent.iter().all(|it| *it <= SAFE_DATAGRAM),
+        sent.len() == handshakes + queries && sent.iter().all(|length| *length <= SAFE_DATAGRAM),
         "{copies} requests and {queries} queries cause datagrams of {sent:?} bytes"
     );
     client.request(10, &ask);
@@ -266,13 +272,13 @@ fn limits(world: &World) {
         "clients" => {
             // A client that the node has forgotten is greeted again. The first is used twice.
             let ports = (1..=255).chain([1, 256, 257]).map(|port| (port, None));
-            for (port, is_greeted) in ports.chain([(1, Some(false)), (2, Some(true))]) {
+            for (port, has_handshake) in ports.chain([(1, Some(false)), (2, Some(true))]) {
                 client.address.set_port(port);
                 client.net.pass(Duration::from_millis(1));
-                let greetings = client.greetings;
+                let handshakes = client.handshakes;
                 assert!(client.call(read(LONG)) == value(LONG), "client {port}");
                 assert!(
-                    is_greeted.is_none_or(|is| is == (client.greetings > greetings)),
+                    has_handshake.is_none_or(|is| is == (client.handshakes > handshakes)),
                     "the node forgets the client that was idle the longest, not {port}"
                 );
             }

@@ -128,7 +128,7 @@ impl Replica {
 #[derive(Clone, Default)]
 struct Session {
     used: u64,
-    patience: u64,
+    timeout: u64,
     seen: u64,
     /// The lengths of the replies.
     replies: BTreeMap<u64, u64>,
@@ -143,11 +143,12 @@ struct Reference {
 
 impl Reference {
     fn handle(&mut self, index: u64, now: u64, request: &SessionRequest) -> SessionReply {
-        self.open.retain(|_, it| now <= it.used + it.patience);
+        self.open
+            .retain(|_, session| now <= session.used + session.timeout);
         match request {
             SessionRequest::Open { patience } => {
                 let new = self.open.entry(index).or_default();
-                (new.used, new.patience) = (now, patience.as_millis() as u64);
+                (new.used, new.timeout) = (now, patience.as_millis() as u64);
                 SessionReply::Opened { session: index }
             }
             SessionRequest::Close { session } => match self.open.remove(session) {
@@ -195,7 +196,10 @@ fn continue_with_any(world: &World, replica: &Replica, reference: &Reference, mo
         SessionRequest::Close { session: 1 },
     ];
     let replicas = [replica.clone(), replica.clone().restored()];
-    for (request, after) in requests.iter().flat_map(|it| [(it, 1), (it, 2)]) {
+    for (request, after) in requests
+        .iter()
+        .flat_map(|request| [(request, 1), (request, 2)])
+    {
         let (mut replicas, mut reference) = (replicas.clone(), reference.clone());
         let expected = reference.handle(replica.index + 1, replica.now + after, request);
         for replica in &mut replicas {

@@ -86,23 +86,23 @@ fn configurations(world: &World) {
         let result = config.validate();
         assert_eq!(result.is_ok(), is_valid, "{config:?} gives {result:?}");
         world.reached(if is_valid { "valid" } else { "invalid" });
-        if let Ok(it) = result {
-            let arrive = (it.election_timeout_min, it.election_timeout_max) == (min, max)
-                && (it.id, it.heartbeat, it.lease) == (config.id, heartbeat, lease)
-                && (it.pre_vote, it.check_quorum) == (config.pre_vote, config.check_quorum)
-                && (it.max_in_flight, it.max_unapplied) == (flight as usize, 11)
-                && (it.max_reads, it.snapshot_every, it.keep_entries) == (12, 13, 14)
-                && it.members.voters().eq(config.members.iter().copied());
-            assert!(arrive, "{config:?} becomes {it:?}");
+        if let Ok(valid) = result {
+            let arrive = (valid.election_timeout_min, valid.election_timeout_max) == (min, max)
+                && (valid.id, valid.heartbeat, valid.lease) == (config.id, heartbeat, lease)
+                && (valid.pre_vote, valid.check_quorum) == (config.pre_vote, config.check_quorum)
+                && (valid.max_in_flight, valid.max_unapplied) == (flight as usize, 11)
+                && (valid.max_reads, valid.snapshot_every, valid.keep_entries) == (12, 13, 14)
+                && valid.members.voters().eq(config.members.iter().copied());
+            assert!(arrive, "{config:?} becomes {valid:?}");
         }
     }
 }
 
 /// Starts node 1 with these members, or as a joining node. Returns the members that it then has.
-fn start(stored: &mut Stored, told: &[u64], max_payload: usize) -> Result<Members, StartError> {
-    let mut config = match told {
+fn start(stored: &mut Stored, given: &[u64], max_payload: usize) -> Result<Members, StartError> {
+    let mut config = match given {
         [] => Config::joining(1),
-        _ => Config::new(1, told.iter().copied()),
+        _ => Config::new(1, given.iter().copied()),
     };
     config.clock = Clock::manual();
     let storage = SharedStorage::new(stored.clone());
@@ -116,7 +116,7 @@ fn start(stored: &mut Stored, told: &[u64], max_payload: usize) -> Result<Member
 
 fn starts(world: &World) {
     let lists: [&[u64]; 6] = [&[], &[1], &[1, 2], &[1, 3], &[1, 2, 3], &[1, 2, 4]];
-    let (first, told) = (world.choose(lists), world.choose(lists));
+    let (first, given) = (world.choose(lists), world.choose(lists));
     let changes = world.choose([&lists[..0], &lists[2..3], &lists[2..4], &lists[3..5]]);
     // An earlier release did not store the first members.
     let has_founders = world.choose([true, false]);
@@ -133,14 +133,14 @@ fn starts(world: &World) {
         ..noop(1)
     }));
     let (before, latest) = (stored.clone(), changes.last().copied());
-    let may_start = latest == Some(told)
+    let may_start = latest == Some(given)
         || if has_founders {
-            told == first || told.len() > 2 && latest.is_some_and(|ids| ids.len() > 2)
+            given == first || given.len() > 2 && latest.is_some_and(|ids| ids.len() > 2)
         } else {
-            told.is_empty() || latest.is_none()
+            given.is_empty() || latest.is_none()
         };
-    let founders = if has_founders { first } else { told };
-    match start(&mut stored, told, 1025) {
+    let founders = if has_founders { first } else { given };
+    match start(&mut stored, given, 1025) {
         Ok(members) if may_start => {
             assert_eq!(members, voting(latest.unwrap_or(founders)), "the members");
             assert_eq!(stored, before.with_founders(Some(voting(founders))));
@@ -150,7 +150,7 @@ fn starts(world: &World) {
             assert_eq!(stored, before, "a refused start writes");
             world.reached("refused");
         }
-        other => panic!("a start with {told:?} after {first:?} and {changes:?} gives {other:?}"),
+        other => panic!("a start with {given:?} after {first:?} and {changes:?} gives {other:?}"),
     }
 }
 
@@ -200,9 +200,9 @@ fn transfer(world: &World) {
     });
     let mut ballot = Some(nodes[0].campaign(at(1000)));
     for from in [0, 1].repeat(8) {
-        ballot = ballot.and_then(|it| match nodes[0].standing() {
-            Some(_) => nodes[0].count_votes(at(1000), it),
-            None => Some(it),
+        ballot = ballot.and_then(|ballot| match nodes[0].standing() {
+            Some(_) => nodes[0].count_votes(at(1000), ballot),
+            None => Some(ballot),
         });
         while let Some(write) = nodes[from].take_write() {
             nodes[from].written(write.id);

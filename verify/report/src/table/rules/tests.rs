@@ -133,20 +133,23 @@ fn a_wrong_declaration_is_an_error() {
 fn the_text_states_what_this_run_shows_and_what_it_does_not() {
     let all = declare(&[("m-1", &["a"]), ("n", &["b"])]).unwrap();
     let mut rows = [row("m-1"), row("other")];
-    let said = text(&all, &rows);
-    assert!(said.contains("a: first\n  x. This run: holds."), "{said}");
+    let printed = text(&all, &rows);
     assert!(
-        said.contains("m-1") && said.contains("1,234  exhausted, 0.5 s"),
-        "{said}"
+        printed.contains("a: first\n  x. This run: holds."),
+        "{printed}"
     );
-    assert!(said.contains("bugs, not run here: K1"), "{said}");
     assert!(
-        said.contains("b: second\n  y. This run: not run."),
-        "{said}"
+        printed.contains("m-1") && printed.contains("1,234  exhausted, 0.5 s"),
+        "{printed}"
     );
-    assert!(!said.contains("other"));
-    let told = summary(&by_rule(&all, &rows));
-    assert_eq!(told, "No rule is broken. This run covers 1 of 2 rules");
+    assert!(printed.contains("bugs, not run here: K1"), "{printed}");
+    assert!(
+        printed.contains("b: second\n  y. This run: not run."),
+        "{printed}"
+    );
+    assert!(!printed.contains("other"));
+    let sentence = summary(&by_rule(&all, &rows));
+    assert_eq!(sentence, "No rule is broken. This run covers 1 of 2 rules");
     let none = summary(&by_rule(&all, &rows[1..]));
     assert_eq!(none, "This run covers none of the 2 rules");
     rows[0].breaks("two leaders");
@@ -158,10 +161,10 @@ fn the_text_states_what_this_run_shows_and_what_it_does_not() {
     rows[0] = row("m-1");
     rows[0].exhausted = false;
     rows[0].judge();
-    let said = text(&all, &rows);
+    let printed = text(&all, &rows);
     assert!(
-        said.contains("This run: FAILED.") && said.contains("FAILED, not exhausted"),
-        "{said}"
+        printed.contains("This run: FAILED.") && printed.contains("FAILED, not exhausted"),
+        "{printed}"
     );
     assert_eq!(
         summary(&by_rule(&all, &rows)),
@@ -176,9 +179,9 @@ fn a_rule_of_which_not_all_ran_holds_in_part() {
     assert_eq!(by_rule(&all, &rows)[0].verdict(), "holds");
     let part = by_rule(&all, &rows[1..]);
     assert_eq!(part[0].verdict(), "holds in part");
-    let told = summary(&part);
+    let sentence = summary(&part);
     assert_eq!(
-        told,
+        sentence,
         "No rule is broken. This run covers 2 of 2 rules; `--all` has more checks for 1"
     );
 }

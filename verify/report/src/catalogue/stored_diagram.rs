@@ -13,7 +13,7 @@ const DRAWN: &str = "Drawn by ";
 
 /// The diagram of a bug, as it was last saved.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Picture {
+pub struct StoredDiagram {
     /// The check that drew it.
     pub by: Check,
     /// The text: a diagram, the output of a test, or the errors of the compiler.
@@ -22,14 +22,14 @@ pub struct Picture {
     pub drawing: Option<Diagram>,
 }
 
-impl Picture {
+impl StoredDiagram {
     /// Parses the part of a page below the heading. The data is in another file.
-    pub(super) fn parse(page: &str, cheapest: &Check) -> Option<Picture> {
+    pub(super) fn parse(page: &str, cheapest: &Check) -> Option<StoredDiagram> {
         let (_, below) = page.split_once(HEADING)?;
         let (above, rest) = below.split_once("```text\n")?;
         let (text, _) = rest.rsplit_once("\n```")?;
         let by = above.trim().strip_prefix(DRAWN).and_then(Check::parse);
-        Some(Picture {
+        Some(StoredDiagram {
             by: by.map_or(cheapest.clone(), |(by, _)| by),
             text: text.into(),
             drawing: None,
@@ -38,13 +38,13 @@ impl Picture {
 }
 
 /// The part of a page above its diagram.
-pub(super) fn without_picture(page: &str) -> &str {
+pub(super) fn without_diagram(page: &str) -> &str {
     page.split(HEADING).next().unwrap_or(page).trim_end()
 }
 
 /// The page with this diagram in place of the old one.
-pub(super) fn with_picture(page: &str, new: &Picture, cheapest: &Check) -> String {
-    let above = without_picture(page);
+pub(super) fn with_diagram(page: &str, new: &StoredDiagram, cheapest: &Check) -> String {
+    let above = without_diagram(page);
     let by = if new.by == *cheapest {
         String::new()
     } else {

@@ -12,7 +12,7 @@ use crate::suggestions::near;
 use crate::workers::{Ended, Run, WorkerMessage, spread};
 
 /// How many goals an error names.
-const MOST_NAMED: usize = 24;
+const MAX_NAMED: usize = 24;
 
 /// A check that can draw its executions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,21 +136,21 @@ fn choose<'a>(
         };
         format!(
             "no goal of {of} has {goal:?} in its name{meant}\n{}",
-            most_common(known(), MOST_NAMED)
+            most_common(known(), MAX_NAMED)
         )
     })
 }
 
 /// The goals that most checks have.
-fn most_common<'a>(goals: impl Iterator<Item = &'a str>, most: usize) -> String {
+fn most_common<'a>(goals: impl Iterator<Item = &'a str>, max: usize) -> String {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for goal in goals {
         *counts.entry(goal).or_default() += 1;
     }
     let mut goals: Vec<&str> = counts.keys().copied().collect();
     goals.sort_by_key(|goal| Reverse(counts[goal]));
-    let others = goals.len().saturating_sub(most);
-    goals.truncate(most);
+    let others = goals.len().saturating_sub(max);
+    goals.truncate(max);
     let others = match others {
         0 => String::new(),
         _ => format!("; {others} more with --draw alone"),
