@@ -7,13 +7,10 @@ mod calls;
 mod changes;
 mod config;
 mod error;
-
 mod fragments;
 mod kv;
-
 mod pool;
 mod retry;
-
 mod search;
 mod servers;
 pub(crate) mod socket;
@@ -24,7 +21,6 @@ pub use backup::RemoteBackup;
 pub use calls::Client;
 pub use config::ClientConfig;
 pub use error::{ClientError, LastResponse};
-
 pub use kv::{KvClient, Swapped, kv_reader};
 pub use pool::{ClientPool, PoolCall};
 pub use status_query::{QueryError, find_node};

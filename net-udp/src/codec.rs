@@ -50,7 +50,8 @@
 //! is 1 as well, and a snapshot has found no room, `abandoned_snapshots` and `lacks_room` follow.
 //!
 //! # Long messages
-//! A message that is longer than a datagram is sent as a *transfer* of fragments.
+//! A message that is longer than a datagram is sent as a *transfer* of fragments. First a
+//! *handshake* ([`Part::Greeting`]) finds the longest datagram that reaches the receiver.
 //!
 //! | kind | name | payload |
 //! |---|---|---|
@@ -124,7 +125,6 @@ mod fragments;
 mod header;
 pub(crate) mod kv_questions;
 pub(crate) mod leader_query;
-
 mod raft_messages;
 mod report;
 mod request;

@@ -1,7 +1,6 @@
 //! What exists only for the programs and the nodes of earlier releases.
 
 pub(crate) mod blocking_probes;
-
 pub(crate) mod log_targets;
 pub(crate) mod names;
 pub(crate) mod old_nodes;

@@ -79,8 +79,8 @@
 //!
 //! # Clients
 //! A [`Client`] times its repetitions by the measured round trip. If it misses the leader, it waits
-//! at the other nodes, which name the next one as soon as they know it. It learns the
-//! members while it is in use, so one [address](ClientConfig::addresses) of the cluster is enough.
+//! at the other nodes, which name the next one as soon as they know it. It learns the members while
+//! it is in use, so one [address](ClientConfig::addresses) of the cluster is enough.
 //!
 //! A [`Client`] has one request at a time, and repeats it until there is an answer. A node drops a
 //! repetition while it still processes the request. Afterwards, the client's session shows that the

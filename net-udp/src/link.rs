@@ -108,10 +108,8 @@ impl Link {
         let route = self.enter(outside, "find a node", |state| {
             let now = state.now();
             let sending = state.sending_to(now, to);
-            let addresses = (
-                state.addresses.find(to)?,
-                state.addresses.unknown_source(to),
-            );
+            let address = state.addresses.find(to)?;
+            let addresses = (address, state.addresses.unknown_source(to));
             let is_old = state.old_nodes.contains(now, to);
             Some((sending, addresses, is_old, state.long.backlog(to, mine())))
         });

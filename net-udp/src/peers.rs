@@ -5,7 +5,6 @@
 mod address;
 mod addresses;
 mod contact;
-
 mod resolver;
 mod route;
 
@@ -13,6 +12,5 @@ pub(crate) use address::canonical;
 pub use address::{InvalidAddress, NodeAddress};
 pub(crate) use addresses::Addresses;
 pub(crate) use contact::{Contacts, Sending};
-
 pub(crate) use resolver::{Resolve, Resolver};
 pub(crate) use route::{Hosts, Route, usable};

@@ -326,7 +326,8 @@ impl Server {
             (encode(buffer, link.cluster, &report), "status")
         };
         if let Err(error) = link.send_encoded(outside, encoded, from) {
-            tracing::debug!(target: RECEIVER, node = link.id.0, asker = %from, %error, "{what} not sent");
+            let node = link.id.0;
+            tracing::debug!(target: RECEIVER, node, asker = %from, %error, "{what} not sent");
         }
     }
 }

@@ -3,7 +3,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `log-N.biglock` | a [segment](log::segment) of the log: everything written from write N on |
-//! | `log.next` | the file for the next segment, [prepared](log::segment::Spare) while the log is busy |
+//! | `log.next` | the next segment, [prepared](log::segment::Spare) while the log is busy |
 //! | `*.old` | a file that is no longer needed, and will be [recycled](space::recycling) |
 //! | `snapshot-I-T.biglock` | a [snapshot] up to the entry with index I and term T |
 //! | `identity.biglock` | the [identity] of the folder and of its cluster |
@@ -46,7 +46,6 @@ pub(crate) mod files;
 mod identity;
 pub(crate) mod log;
 mod opening;
-
 pub(crate) mod salvage;
 pub(crate) mod shared;
 pub(crate) mod sizes;

@@ -292,10 +292,8 @@ fn derive(place: &str, secrets: &[&[u8]]) -> Result<Checked, KeyError> {
         let mistakes = likely_mistakes(&String::from_utf8_lossy(secret));
         warnings.extend(mistakes.map(|mistake| format!("{place}: key {number} {mistake}")));
     }
-    let keys = secrets
-        .iter()
-        .map(|secret| blake3::derive_key(CONTEXT, secret));
-    let keys = keys.collect();
+    let derive = |secret: &&[u8]| blake3::derive_key(CONTEXT, secret);
+    let keys = secrets.iter().map(derive).collect();
     Ok(Checked { keys, warnings })
 }
 

@@ -1,5 +1,7 @@
 //! What a socket knows of the sockets that it exchanges authenticated datagrams with: their
 //! tickets, and the numbers that have arrived. A plain value without sockets and clocks.
+//!
+//! The public items are in `internals`, for the models.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -8,7 +8,6 @@ use serde::de::DeserializeOwned;
 use super::calls::Client;
 use super::config::ClientConfig;
 use super::error::ClientError;
-
 use crate::codec::kv_questions::{self, Digest, Question, decode_marked, digest, encode_marked};
 use crate::codec::{MAX_CONTENT, MAX_LONG};
 

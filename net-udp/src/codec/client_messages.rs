@@ -149,7 +149,8 @@ pub enum Refused {
     Change(#[from] BadChange),
     /// The learner cannot become a voter before it has caught up.
     #[error(
-        "the learner is {entries} entries behind: wait until it has caught up, or force the promotion"
+        "the learner is {entries} entries behind: wait until it has caught up, or force the \
+         promotion"
     )]
     CatchingUp {
         /// The number of missing entries.
@@ -284,8 +285,7 @@ pub fn decode_client_reply(bytes: &[u8], cluster: u64) -> Result<(NodeId, Client
 /// The maximum length of a chunk of a backup, in bytes.
 pub(crate) const MAX_CHUNK: u32 = 4 << 20;
 
-/// The answer to [`AnyAsk::Backup`], encoded in an
-/// [`Outcome::Value`].
+/// The answer to [`AnyAsk::Backup`], encoded in an [`Outcome::Value`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum BackupReply {
     /// Bytes of the backup, from the requested offset on.

@@ -86,10 +86,9 @@ impl Finding {
 impl Probe<'_> {
     /// Sends the question.
     pub(crate) fn begin(&self) -> OpenProbe {
+        let failed = |why| Finding::of_connection(Err(why));
         let begun = match self.question {
-            Question::Connection => self
-                .connect()
-                .map_err(|why| Finding::of_connection(Err(why))),
+            Question::Connection => self.connect().map_err(failed),
             _ => self.request().map_err(Finding::of_udp_error),
         };
         begun.unwrap_or_else(Finding::at_once)

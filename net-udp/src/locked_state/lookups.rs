@@ -70,10 +70,8 @@ impl Lookups {
 
     /// Begins a lookup that is due.
     pub(crate) fn begin(&mut self, now: Time) -> Option<Subject> {
-        let (subject, schedule) = self
-            .0
-            .iter_mut()
-            .find(|(_, schedule)| schedule.due <= now)?;
+        let mut all = self.0.iter_mut();
+        let (subject, schedule) = all.find(|(_, schedule)| schedule.due <= now)?;
         schedule.due = Time::NEVER;
         Some(subject.clone())
     }

@@ -165,9 +165,8 @@ impl FromStr for NodeAddress {
         let digits = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
         let port = port.parse().ok().filter(|_| digits);
         let port = port.ok_or_else(|| wrong("has no port from 1 to 65535"))?;
-        let bracketed = host
-            .strip_prefix('[')
-            .and_then(|rest| rest.strip_suffix(']'));
+        let opened = host.strip_prefix('[');
+        let bracketed = opened.and_then(|rest| rest.strip_suffix(']'));
         let host = bracketed.map_or(host, str::trim);
         if let Some(ip) = bracketed.and_then(|_| with_ipv6(host, port)) {
             return Ok(ip);

@@ -93,11 +93,8 @@ impl Contacts {
 
     /// Whether to resolve the host names of a node now.
     pub(crate) fn take_lookup(&mut self, now: Time, id: NodeId) -> bool {
-        match self
-            .0
-            .get_mut(&id)
-            .and_then(|contact| contact.doubt.as_mut())
-        {
+        let contact = self.0.get_mut(&id);
+        match contact.and_then(|contact| contact.doubt.as_mut()) {
             Some((since, next)) if *next <= now => {
                 *next = now + FIRST_LOOKUP.max(now.since(*since) / 4);
                 true

@@ -41,5 +41,5 @@ pub(super) fn is_congested(_: &UdpSocket) -> bool {
     false
 }
 
-/// These systems permit it by default.
+/// On these systems, routers may divide datagrams by default.
 pub(super) fn permit_fragments(_: &socket2::Socket) {}

@@ -199,9 +199,10 @@ impl Leader {
                 (Purpose::Check { check, .. }, Finding::Refused | Finding::Elections(Some(0))) => {
                     report_end(check);
                     self.next_attempt = None;
-                    self.open.retain(
-                        |sent| matches!(sent.purpose, Purpose::Check { check: of, .. } if of != check),
-                    );
+                    self.open.retain(|sent| match sent.purpose {
+                        Purpose::Check { check: other, .. } => other != check,
+                        Purpose::FindPort => false,
+                    });
                 }
                 (Purpose::FindPort, Finding::Port(Some(port))) if self.port.is_none() => {
                     let port = with_port(self.address, port);

@@ -35,7 +35,9 @@ pub(crate) fn migrate(
     id: NodeId,
     _: Option<&LastWrites>,
 ) -> Result<Option<String>, StorageError> {
-    let why = "an earlier version of Biglock wrote this database, and this program can't read it; build it with the feature `redb` of the package `biglock`, which moves the contents into the current format";
+    let why = "an earlier version of Biglock wrote this database, and this program can't read it; \
+        build it with the feature `redb` of the package `biglock`, which moves the contents into \
+        the current format";
     migration::run(shared, id, |file| {
         Err(crate::disk::error::refused(file, why))
     })

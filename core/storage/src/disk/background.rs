@@ -1,4 +1,5 @@
-//! The thread of the storage: it prepares the next segment, and recycles or frees old files.
+//! The thread of a storage, from its start to its end: it prepares the next segment, and recycles
+//! or frees old files.
 //!
 //! A file system can need longer than an election timeout to delete a gigabyte. The thread that
 //! writes the log must not wait for that, because votes wait for that thread. A large file is freed
@@ -49,9 +50,10 @@ pub(super) fn start(shared: &Shared) -> Result<JoinHandle, StorageError> {
 /// changes the folder after this, so another storage can open it.
 pub(super) fn close(shared: &Shared, thread: Option<JoinHandle>) {
     shared.close();
-    match thread {
-        Some(thread) => _ = thread.join(),
-        None => run(shared, false),
+    if let Some(thread) = thread {
+        thread.join();
+    } else {
+        run(shared, false);
     }
     // The files are closed without the lock.
     drop(shared.enter("release the files", |state| {

@@ -11,7 +11,8 @@ use crate::StorageError;
 use crate::error::means_no_room;
 
 /// The remedy for a node that lost its storage.
-pub(crate) const REPLACE: &str = "remove this node from the cluster and let it join under a new id, with a new folder: its vote is lost";
+pub(crate) const REPLACE: &str = "remove this node from the cluster and let it join under a new \
+    id, with a new folder: its vote is lost";
 
 /// An error with the failed operation, the cause and the remedy.
 pub(crate) fn failed(action: &str, file: &Path, cause: impl Display, remedy: &str) -> StorageError {
@@ -41,7 +42,8 @@ pub(super) fn unsaved(file: &Path) -> impl Fn(io::Error) -> StorageError {
 pub(crate) fn unreadable<E: Display>(file: &Path) -> impl Fn(E) -> StorageError {
     move |cause| {
         let remedy = format!(
-            "check the disk, and that this user may read and write the file; if it is damaged, {REPLACE}"
+            "check the disk, and that this user may read and write the file; if it is damaged, \
+             {REPLACE}"
         );
         failed("read", file, cause, &remedy)
     }
@@ -83,13 +85,15 @@ pub(super) fn misused(file: &Path, what: impl Display) -> StorageError {
 /// Why a node refuses a format. `known` names the formats that it reads.
 pub(crate) fn unknown_format(version: u8, known: &str) -> String {
     format!(
-        "it is of format {version}, and this version of Biglock knows {known}; use the version that wrote it"
+        "it is of format {version}, and this version of Biglock knows {known}; use the version \
+         that wrote it"
     )
 }
 
 /// Why the node `id` refuses the log of `owner`.
 pub(crate) fn other_owner(owner: NodeId, id: NodeId) -> String {
     format!(
-        "it belongs to {owner}, and this is {id}; correct the id, or give this node a folder of its own"
+        "it belongs to {owner}, and this is {id}; correct the id, or give this node a folder of \
+         its own"
     )
 }

@@ -262,7 +262,8 @@ impl FileLock {
         match file.try_lock() {
             Ok(()) => Ok(FileLock(file)),
             Err(TryLockError::WouldBlock) => Err(StorageError::new(format!(
-                "{} is in use: another node runs on it; stop that one, or give this one a folder of its own",
+                "{} is in use: another node runs on it; stop that one, or give this one a folder \
+                 of its own",
                 folder.display()
             ))),
             Err(TryLockError::Error(cause)) => Err(fail(cause)),

@@ -4,8 +4,6 @@ pub(super) mod index;
 pub(super) mod reader;
 pub(super) mod record;
 pub(crate) mod recovery;
-
 pub(crate) mod segment;
-
 pub(crate) mod state;
 pub(crate) mod write_numbers;

@@ -265,7 +265,6 @@ impl Shared {
         self.enter("close the storage", |section| {
             section.closed = true;
             let ended = |state: &DiskState, _| WaitState::ready_if(state.changes == 0, None);
-
             section.wait_checked(
                 WaiterKind::Closing,
                 "the end of all changes of files",

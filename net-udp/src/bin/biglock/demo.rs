@@ -2,7 +2,6 @@
 //! checks the result.
 
 mod args;
-
 mod cluster;
 mod cluster_state;
 mod load;

@@ -8,7 +8,6 @@ mod election_options;
 mod errors;
 mod logging;
 mod new_folder;
-
 mod node;
 mod node_event;
 mod progress;

@@ -261,7 +261,8 @@ pub(crate) fn check_term(
     let current = now.hard_state.term;
     if term < before || term > current {
         return Err(format!(
-            "entry {index} is of {term}, which can't be: the one before is of {before}, and the node is in {current}"
+            "entry {index} is of {term}, which can't be: the one before is of {before}, and the \
+             node is in {current}"
         ));
     }
     Ok(())

@@ -79,7 +79,8 @@ pub(crate) fn check(
     let (writes, acknowledged) = (now.writes, last.map_or(0, |last| last.acknowledged));
     if writes < acknowledged {
         return Err(format!(
-            "write {acknowledged} was acknowledged, and it has only what was there after write {writes}: it lost the rest, or is an old copy"
+            "write {acknowledged} was acknowledged, and it has only what was there after write \
+             {writes}: it lost the rest, or is an old copy"
         ));
     }
     let write = match last.filter(|last| last.begun > writes) {
@@ -89,7 +90,9 @@ pub(crate) fn check(
     };
     let (file, term, last) = (file.display(), now.hard_state.term, now.last);
     Ok(Some(format!(
-        "{file}: it seems that a crash cut off {write}, which is dropped; what is kept: {term} and the log up to entry {last}, as of write {writes} (after a power failure, an acknowledged write that the disk has damaged looks the same)"
+        "{file}: it seems that a crash cut off {write}, which is dropped; what is kept: {term} and \
+         the log up to entry {last}, as of write {writes} (after a power failure, an acknowledged \
+         write that the disk has damaged looks the same)"
     )))
 }
 

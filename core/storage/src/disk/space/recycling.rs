@@ -121,8 +121,8 @@ pub(crate) fn recycle(shared: &Shared, kind: Kind, name: &str) -> Option<Box<dyn
 /// Frees all files that wait to be recycled, and have no reader.
 pub(crate) fn free_all(shared: &Shared) -> io::Result<()> {
     let all = shared.enter("take all old files", |state| state.recycled.take_all());
-    all.iter()
-        .try_for_each(|old| large_files::remove(shared, &old.name))
+    let remove = |old: &RecycledFile| large_files::remove(shared, &old.name);
+    all.iter().try_for_each(remove)
 }
 
 /// Frees the end of a file, and keeps the rest.

@@ -1,7 +1,6 @@
 //! `biglock members`: lists the members, adds, moves or removes one.
 
 use std::collections::BTreeMap;
-
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::ExitCode;
@@ -150,7 +149,8 @@ fn relocate(cluster: &Cluster, client: &mut Client, node: &Peer) -> anyhow::Resu
     let status = status_at(cluster, addr, &members, cluster.short_timeout());
     if !status.is_ok_and(|status| status.id == id) {
         note(format_args!(
-            "{id} does not listen on {addr} yet{}: stop it, and start it there with its data folder",
+            "{id} does not listen on {addr} yet{}: stop it, and start it there with its data \
+             folder",
             as_resolved_here(addr)
         ));
     }

@@ -9,7 +9,6 @@ use console::{Style, Term, style};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use super::args::{Args, Kill};
-
 use super::cluster_state::{ClusterState, NodeState, ProcessState};
 use super::process::{Event, EventKind, now};
 use super::summary::{Failover, Summary};

@@ -232,14 +232,16 @@ impl Summary {
             format!("{lines} lines of {processes} processes were checked, over {rounds}:"),
             format!("  ✓ {leaders} terms had a leader, and none had two"),
             format!(
-                "  ✓ {elected} leaders were followed by all nodes, and had a majority of durable votes"
+                "  ✓ {elected} leaders were followed by all nodes, and had a majority of durable \
+                 votes"
             ),
             "  ✓ no node ever took back a term or a vote".into(),
         ];
         if let Some(found) = self.writes {
             let writes = found.appends + found.swaps;
             verdict.push(format!(
-                "  ✓ {writes} writes of {} were acknowledged: none was lost, and none applied twice",
+                "  ✓ {writes} writes of {} were acknowledged: none was lost, and none applied \
+                 twice",
                 many(found.clients as u64, "client")
             ));
             verdict.push(format!(

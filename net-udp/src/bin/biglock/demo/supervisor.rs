@@ -13,7 +13,6 @@ use fastrand::Rng;
 use thiserror::Error;
 
 use super::args::{Args, Kill};
-
 use super::cluster::Cluster;
 use super::cluster_state::{ClusterState, Leadership};
 use super::load::{CheckedWrites, Load};
