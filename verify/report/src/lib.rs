@@ -26,7 +26,6 @@ pub mod html;
 pub mod options;
 mod output;
 pub mod report;
-pub mod suggestions;
 mod table;
 pub mod workers;
 
@@ -34,3 +33,6 @@ pub use html as html_report;
 
 #[doc(hidden)]
 pub use goal_diagrams as goal_pictures;
+
+#[doc(inline)]
+pub use biglock_suggestions as suggestions;

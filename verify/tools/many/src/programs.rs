@@ -3,12 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::arguments::Arguments;
-use suggestions::nothing_is_called;
+use biglock_suggestions::nothing_is_called;
 
-// Not the whole package `biglock-verify-report`, which takes long to compile.
-#[path = "../../../report/src/suggestions.rs"]
-mod suggestions;
+use crate::arguments::Arguments;
 
 /// A test.
 #[derive(Clone, Debug, PartialEq, Eq)]
