@@ -2,17 +2,14 @@
 //! the one list of exceptions: it names each file, what it may use, and the reason.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
-use crate::source::{code_of, sources_of, text_of};
+use crate::source::{code_of, library_sources, root, text_of};
 
-/// The facade, and the monitor that is built on it.
-const FACADE: [&str; 4] = [
-    "core/lock/src/sync.rs",
-    "core/lock/src/sync/parking.rs",
-    "core/lock/src/sync/scheduled.rs",
-    "core/lock/src/monitor.rs",
-];
+/// How the paths of the facade begin, and that of the monitor that is built on it.
+const FACADE: [&str; 2] = ["core/lock/src/sync", "core/lock/src/monitor"];
+
+/// The ways to import from the facade.
+const FACADE_PATHS: [&str; 3] = ["lock::sync::", "crate::sync::", "super::sync::"];
 
 /// The ways to synchronise that this source uses besides a monitor, without its unit tests.
 fn primitives(source: &str) -> BTreeSet<&'static str> {
@@ -27,9 +24,7 @@ fn primitives(source: &str) -> BTreeSet<&'static str> {
     // An import precedes the uses of its names.
     for statement in code.split(';') {
         let words: Vec<&str> = statement.split(|c| !is_part(c)).collect();
-        if words.contains(&"use") && statement.contains("lock::sync::")
-            || statement.contains("super::sync::")
-        {
+        if words.contains(&"use") && FACADE_PATHS.iter().any(|path| statement.contains(path)) {
             from_facade.extend(words.iter().copied());
         }
         let names_std = statement.contains("std::sync") || statement.contains("thread::");
@@ -67,20 +62,13 @@ fn exceptions(page: &str) -> BTreeSet<(String, &str)> {
 
 #[test]
 fn the_libraries_use_no_lock_that_is_not_listed() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let mut used = BTreeSet::new();
-    for folder in ["core/src", "net-udp/src"] {
-        for (path, source) in sources_of(&root.join(folder)) {
-            let file = format!("{folder}/{path}");
-            let is_library = !file
-                .split('/')
-                .any(|part| ["bin", "tests", "tests.rs"].contains(&part));
-            if is_library && !FACADE.contains(&file.as_str()) {
-                used.extend(primitives(&source).iter().map(|kind| (file.clone(), *kind)));
-            }
+    for (path, source) in library_sources() {
+        if !FACADE.iter().any(|start| path.starts_with(start)) {
+            used.extend(primitives(&source).iter().map(|kind| (path.clone(), *kind)));
         }
     }
-    let page = text_of(&root.join("core/LOCKING.md"));
+    let page = text_of(&root().join("core/LOCKING.md"));
     let listed = exceptions(&page);
     let new: Vec<_> = used.difference(&listed).collect();
     assert!(
@@ -110,7 +98,7 @@ fn each_kind_of_primitive_is_found() {
             &["atomic"],
         ),
         ("use std::thread::{self, Builder};", &["thread"]),
-        ("section.wait_until(audience, what, look);", &["wait"]),
+        ("section.wait_until(kind, what, check);", &["wait"]),
         ("// Mutex\nuse crate::lock::sync::spawn;", &[]),
         (
             "#[cfg(test)]\nmod tests {\n    use mpsc;\n}\nuse RwLock;",

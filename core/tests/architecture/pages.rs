@@ -1,22 +1,15 @@
 //! The pages that describe the source.
 
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use crate::source::{sources_of, text_of};
-
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
-}
+use crate::source::{library_sources, repository_paths, root, text_of};
 
 /// `LOCKING.md` lists the effect of every critical section. A missing section could hide a lost
 /// wake-up.
 #[test]
 fn every_critical_section_is_on_the_page_about_the_lock() {
-    let core = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let page = text_of(&core.join("LOCKING.md"));
-    let sources = sources_of(&core.join("src/node")).into_iter();
-    let shipped = sources.filter(|(path, _)| !path.ends_with("tests.rs"));
+    let page = text_of(&root().join("core/LOCKING.md"));
+    let shipped = library_sources().filter(|(path, _)| path.starts_with("core/src/node/"));
     let code: String = shipped.map(|(_, source)| source).collect();
     let code = code.replace(".run_section(", ".enter(");
     let sections = code.split(".enter(").skip(1);
@@ -27,28 +20,6 @@ fn every_critical_section_is_on_the_page_about_the_lock() {
     for section in sections {
         assert!(page.contains(&format!("\"{section}\"")), "{section}");
     }
-}
-
-/// Every file and folder of the repository, by its path from the root. A folder ends with `/`.
-fn repository_paths() -> Vec<String> {
-    let (mut paths, mut folders) = (Vec::new(), vec![String::new()]);
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(root().join(&folder)).expect("a folder") {
-            let entry = entry.expect("an entry");
-            let name = entry.file_name().to_string_lossy().into_owned();
-            if name == "target" || name == ".git" {
-                continue;
-            }
-            let mut path = format!("{folder}{name}");
-            if entry.file_type().expect("a type").is_dir() {
-                path.push('/');
-                folders.push(path.clone());
-            }
-            paths.push(path);
-        }
-    }
-    paths.sort();
-    paths
 }
 
 fn has_extension(path: &str, extension: &str) -> bool {

@@ -1,4 +1,4 @@
-//! Reads source files as code, without comments and strings.
+//! Reads the files of the repository, and source files as code without comments and strings.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,49 +16,41 @@ pub fn names(line: &str, word: &str) -> bool {
 
 /// The source with comments and the contents of strings replaced by blanks. Line numbers stay.
 pub fn code_of(source: &str) -> String {
-    let chars: Vec<char> = source.chars().collect();
-    let starts = |at: usize, with: &str| chars[at..].starts_with(&with.chars().collect::<Vec<_>>());
-    let (mut code, mut at) = (String::new(), 0);
-    while at < chars.len() {
-        let end = if starts(at, "//") {
-            find(&chars, at, "\n")
-        } else if starts(at, "/*") {
-            find(&chars, at + 2, "*/") + 2
-        } else if starts(at, "r#\"") {
-            find(&chars, at + 3, "\"#") + 2
-        } else if starts(at, "r\"") {
-            find(&chars, at + 2, "\"") + 1
-        } else if starts(at, "\"") {
-            string_end(&chars, at + 1)
-        } else if starts(at, "'\"'") {
-            at + 3
+    let (mut code, mut rest) = (String::new(), source);
+    while let Some(first) = rest.chars().next() {
+        let (skipped, after) = rest.split_at(comment_or_string_length(rest));
+        if skipped.is_empty() {
+            code.push(first);
+            rest = &rest[first.len_utf8()..];
         } else {
-            code.push(chars[at]);
-            at += 1;
-            continue;
-        };
-        let end = end.min(chars.len());
-        code.extend(
-            chars[at..end]
-                .iter()
-                .map(|&c| if c == '\n' { c } else { ' ' }),
-        );
-        at = end;
+            code.extend(skipped.chars().map(|c| if c == '\n' { c } else { ' ' }));
+            rest = after;
+        }
     }
     code
 }
 
-fn find(chars: &[char], from: usize, what: &str) -> usize {
-    let what: Vec<char> = what.chars().collect();
-    let found = (from..chars.len()).find(|&at| chars[at..].starts_with(&what));
-    found.unwrap_or(chars.len())
-}
-
-fn string_end(chars: &[char], mut at: usize) -> usize {
-    while at < chars.len() && chars[at] != '"' {
-        at += if chars[at] == '\\' { 2 } else { 1 };
+/// The length of the comment or the string with which `text` begins, or 0.
+fn comment_or_string_length(text: &str) -> usize {
+    let through = |from: usize, end: &str| {
+        let found = text[from..].find(end);
+        found.map_or(text.len(), |at| from + at + end.len())
+    };
+    match text.as_bytes() {
+        [b'/', b'/', ..] => through(2, "\n"),
+        [b'/', b'*', ..] => through(2, "*/"),
+        [b'r', b'#', b'"', ..] => through(3, "\"#"),
+        [b'r', b'"', ..] => through(2, "\""),
+        [b'\'', b'"', b'\'', ..] => 3,
+        bytes @ [b'"', ..] => {
+            let mut at = 1;
+            while at < bytes.len() && bytes[at] != b'"' {
+                at += if bytes[at] == b'\\' { 2 } else { 1 };
+            }
+            text.len().min(at + 1)
+        }
+        _ => 0,
     }
-    at + 1
 }
 
 /// The text of a file, with LF also in a checkout with CRLF.
@@ -67,34 +59,46 @@ pub fn text_of(file: &Path) -> String {
     text.replace("\r\n", "\n")
 }
 
-/// Every file in `core/src`, with its path relative to that folder.
-pub fn sources() -> Vec<(String, String)> {
-    sources_of(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"))
+pub fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// Every source file in this folder, with its relative path. Skips build results.
-pub fn sources_of(root: &Path) -> Vec<(String, String)> {
-    fn walk(dir: &Path, files: &mut Vec<PathBuf>) {
-        for entry in fs::read_dir(dir).expect("a folder") {
-            let path = entry.expect("an entry").path();
-            if path.is_dir() && path.file_name().is_some_and(|name| name != "target") {
-                walk(&path, files);
-            } else if path.extension().is_some_and(|kind| kind == "rs") {
-                files.push(path);
+/// Every file and folder of the repository, by its path from the root. A folder ends with `/`.
+pub fn repository_paths() -> Vec<String> {
+    let (mut paths, mut folders) = (Vec::new(), vec![String::new()]);
+    while let Some(folder) = folders.pop() {
+        for entry in fs::read_dir(root().join(&folder)).expect("a folder") {
+            let entry = entry.expect("an entry");
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if name == "target" || name == ".git" {
+                continue;
             }
+            let mut path = format!("{folder}{name}");
+            if entry.file_type().expect("a type").is_dir() {
+                path.push('/');
+                folders.push(path.clone());
+            }
+            paths.push(path);
         }
     }
-    let mut files = Vec::new();
-    walk(root, &mut files);
-    let name = |file: &Path| {
-        let parts = file.strip_prefix(root).expect("under the root").iter();
-        parts
-            .map(|part| part.to_string_lossy())
-            .collect::<Vec<_>>()
-            .join("/")
-    };
-    let read = |file: &PathBuf| (name(file), text_of(file));
-    files.iter().map(read).collect()
+    paths.sort();
+    paths
+}
+
+/// Every Rust file of the repository, with its path from the root.
+pub fn sources() -> impl Iterator<Item = (String, String)> {
+    let paths = repository_paths().into_iter();
+    let paths = paths.filter(|path| path.ends_with(".rs"));
+    paths.map(|path| (path.clone(), text_of(&root().join(path))))
+}
+
+/// The files that users compile into `biglock` and `biglock-udp`.
+pub fn library_sources() -> impl Iterator<Item = (String, String)> {
+    sources().filter(|(path, _)| {
+        let has = |name| path.split('/').any(|part| part == name);
+        let is_library = has("src") && !["bin", "tests", "tests.rs"].into_iter().any(has);
+        is_library && (path.starts_with("core/") || path.starts_with("net-udp/"))
+    })
 }
 
 #[test]

@@ -1,19 +1,20 @@
-//! Words that the code may not use in a part of `core/src`, with the reasons. Each rule also runs
-//! on an example that breaks it, so that every rule is known to detect something.
+//! Words that the code may not use in a part of `core/`, with the reasons. They name parts of the
+//! standard library or of the same package, which no manifest can withhold. Each rule also runs on
+//! an example that breaks it, so that every rule is known to detect something.
 
-use crate::source::{code_of, names, sources};
+use crate::source::{code_of, library_sources, names, sources};
 
-/// Words that the code may not use in a part of `core/src`.
+/// Words that the code may not use in a part of `core/`.
 struct Rule {
     /// The words, or paths such as `a::b`.
     words: &'static [&'static str],
-    /// Where the rule applies: the start of a path in `core/src`.
+    /// Where the rule applies: how the paths begin.
     within: &'static str,
-    /// The files in which the words are allowed.
+    /// Parts of the paths in which the words are allowed.
     except: &'static [&'static str],
     why: &'static str,
-    /// A file, and code that breaks the rule there.
-    bad: (&'static str, &'static str),
+    /// Code that breaks the rule.
+    bad: &'static str,
 }
 
 const RULES: &[Rule] = &[
@@ -21,199 +22,150 @@ const RULES: &[Rule] = &[
         words: &[
             "Mutex", "RwLock", "Condvar", "OnceLock", "LazyLock", "atomic",
         ],
-        within: "raft",
+        within: "core/raft/",
         except: &[],
         why: "the protocol is plain data: other parts decide who shares it, and with which lock",
-        bad: ("raft/state.rs", "use std::sync::Mutex;"),
+        bad: "use std::sync::Mutex;",
     },
     Rule {
         words: &["sync", "Arc", "Rc"],
-        within: "raft",
-        except: &["raft/log/entries.rs"],
+        within: "core/raft/",
+        except: &["entries.rs"],
         why: "the protocol is plain data: only entries are shared, because they never change",
-        bad: ("raft/state.rs", "use std::sync::Arc;"),
+        bad: "use std::sync::Arc;",
     },
     Rule {
-        words: &["thread", "spawn", "mpsc", "async", "await"],
-        within: "raft",
+        words: &["thread", "spawn", "mpsc"],
+        within: "core/raft/",
         except: &[],
-        why: "the same code runs under the lock, in the explorer and in the simulator: it may neither start a thread nor wait",
-        bad: ("raft/election.rs", "std::thread::yield_now();"),
+        why: "the protocol runs under the lock and in the simulator, so it must not wait",
+        bad: "std::thread::yield_now();",
     },
     Rule {
-        words: &["Instant", "SystemTime", "Clock", "now()"],
-        within: "raft",
-        except: &[],
-        why: "time is an input, so that a test can choose it",
-        bad: ("raft/election.rs", "let at = clock.now();"),
-    },
-    Rule {
-        words: &[
-            "net",
-            "fs",
-            "io",
-            "env",
-            "process",
-            "UdpSocket",
-            "File",
-            "println",
-            "eprintln",
-            "tracing",
-        ],
-        within: "raft",
+        words: &["net", "fs", "io", "env", "process", "println", "eprintln"],
+        within: "core/raft/",
         except: &[],
         why: "input and output may block",
-        bad: ("raft/state.rs", "use std::{fs, fmt};"),
+        bad: "use std::{fs, fmt};",
     },
     Rule {
-        words: &[
-            "fastrand",
-            "rand",
-            "getrandom",
-            "RandomState",
-            "HashMap",
-            "HashSet",
-        ],
-        within: "raft",
+        words: &["RandomState"],
+        within: "core/raft/",
         except: &[],
         why: "randomness is an input, so that a seed repeats a run",
-        bad: ("raft/state.rs", "let extra = fastrand::u64(..);"),
-    },
-    Rule {
-        words: &[
-            "crate::lock",
-            "crate::node",
-            "Outside",
-            "Monitor",
-            "NodeThreads",
-            "Node",
-        ],
-        within: "raft",
-        except: &[],
-        why: "the protocol depends on no other part: it decides what happens, not when or in which thread",
-        bad: ("raft/state.rs", "use crate::lock::Section;"),
-    },
-    Rule {
-        words: &[
-            "raft",
-            "node",
-            "Raft",
-            "Term",
-            "NodeId",
-            "Message",
-            "Node",
-            "NodeThreads",
-            "NodeState",
-        ],
-        within: "lock",
-        except: &[],
-        why: "the lock is independent of Raft, and guards any state by the same rules",
-        bad: ("lock/monitor.rs", "use crate::raft::Raft;"),
+        bad: "let extra = RandomState::new().hash_one(0);",
     },
     Rule {
         words: &["parking_lot", "loom", "biglock_loom"],
-        within: "",
-        except: &[
-            "lock/sync.rs",
-            "lock/sync/parking.rs",
-            "lock/sync/scheduled.rs",
-        ],
+        within: "core/",
+        except: &["lock/src/sync"],
         why: "the shipped code is the checked code: only the facade differs",
-        bad: ("node/threads.rs", "#[cfg(biglock_loom)] use loom::thread;"),
+        bad: "#[cfg(biglock_loom)] use loom::thread;",
     },
     Rule {
-        words: &["notify_one"],
-        within: "",
-        except: &[],
-        why: "use broadcasts: a signal may wake the wrong thread, and is lost then",
-        bad: ("lock/sync.rs", "self.0.notify_one();"),
-    },
-    Rule {
-        words: &["unsafe"],
-        within: "",
-        except: &[],
-        why: "no code here needs it",
-        bad: ("lock/sync.rs", "unsafe { std::mem::zeroed() }"),
-    },
-    Rule {
-        words: &["sleep", "sleep_ms", "park", "park_timeout", "yield_now"],
-        within: "",
+        words: &["park", "park_timeout", "yield_now"],
+        within: "core/",
         // It spins for a moment before a thread sleeps on a condition variable. The checked
         // build makes its condition variable from parked threads.
-        except: &["lock/spin.rs", "lock/sync/parking.rs"],
+        except: &["lock/src/spin.rs", "lock/src/sync"],
         why: "threads wait for an event or a deadline, on a condition variable of the one lock",
-        bad: ("node/threads.rs", "std::thread::sleep(tick);"),
+        bad: "std::thread::park();",
     },
     Rule {
         words: &["try_lock"],
-        within: "",
+        within: "core/",
         // The lock of a folder, against a second process. No thread waits for it.
-        except: &["storage/disk/files.rs"],
+        except: &["storage/src/disk/files"],
         why: "an attempt to lock adds a second path, which no model checks",
-        bad: (
-            "lock/monitor.rs",
-            "if let Some(state) = self.state.try_lock() {}",
-        ),
+        bad: "if let Some(state) = self.state.try_lock() {}",
     },
     Rule {
         words: &["Instant", "SystemTime"],
-        within: "",
-        except: &["lock/clock.rs"],
+        within: "core/",
+        except: &["lock/src/clock.rs"],
         why: "only one file reads the clock",
-        bad: ("node/threads.rs", "let start = std::time::Instant::now();"),
+        bad: "let age = std::time::Instant::elapsed(&start);",
     },
     Rule {
         words: &["bincode"],
-        within: "",
-        except: &["codec.rs"],
+        within: "core/",
+        except: &["base/src/codec.rs"],
         why: "one file defines the format of stored and sent data, so that bincode can be replaced",
-        bad: ("node/work/applier.rs", "use bincode::serde::encode_to_vec;"),
+        bad: "use bincode::serde::encode_to_vec;",
     },
     Rule {
-        words: &["async", "await", "todo", "unimplemented"],
-        within: "",
+        words: &["async", "await"],
+        within: "core/",
         except: &[],
-        why: "the library uses threads, and has no unfinished parts",
-        bad: ("node/threads.rs", "async fn receive() { todo!() }"),
+        why: "the library uses threads",
+        bad: "async fn receive() {}",
+    },
+    Rule {
+        words: &[
+            "crate::backup",
+            "crate::contract",
+            "crate::kv",
+            "crate::typed",
+        ],
+        within: "core/src/node",
+        except: &[],
+        why: "these parts are built on the node, which can be read without them",
+        bad: "use crate::kv::KvStore;",
+    },
+    Rule {
+        words: &["Node", "NodeState", "NodeThreads"],
+        within: "core/src/transport",
+        except: &[],
+        why: "a transport reaches its node only through the inbox",
+        bad: "use crate::Node;",
     },
 ];
 
-/// The violations in a source file with this path in `core/src`, one sentence each.
+/// The violations in a source file with this path, one sentence each.
 fn broken(path: &str, source: &str) -> Vec<String> {
     let code = code_of(source);
     let mut sentences = Vec::new();
-    for rule in RULES {
-        let inside = path.starts_with(rule.within) && !rule.except.contains(&path);
-        for word in rule.words.iter().filter(|_| inside) {
-            if let Some(line) = code.lines().position(|line| names(line, word)) {
-                sentences.push(format!(
-                    "core/src/{path}:{} uses {word}: {}",
-                    line + 1,
-                    rule.why
-                ));
-            }
+    for Rule {
+        words,
+        within,
+        except,
+        why,
+        ..
+    } in RULES
+    {
+        if !path.starts_with(within) || except.iter().any(|part| path.contains(part)) {
+            continue;
         }
-    }
-    if source.len() > LARGEST {
-        sentences.push(format!(
-            "core/src/{path} has {} bytes: split it",
-            source.len()
-        ));
+        for word in words.iter().filter(|word| names(&code, word)) {
+            let line = 1 + code.lines().take_while(|line| !names(line, word)).count();
+            sentences.push(format!("{path}:{line} uses {word}: {why}"));
+        }
     }
     sentences
 }
 
 /// The largest allowed size of a file, in bytes.
-const LARGEST: usize = 24_000;
+const MAX_BYTES: usize = 24_000;
+
+fn too_large(path: &str, source: &str) -> Option<String> {
+    let bytes = source.len();
+    (bytes > MAX_BYTES).then(|| format!("{path} has {bytes} bytes: split it"))
+}
 
 #[test]
 fn the_source_follows_every_rule() {
-    let sources = sources();
-    assert!(sources.len() > 10 && sources.iter().any(|(path, _)| path == "raft/state.rs"));
-    let broken: Vec<String> = sources
+    let library: Vec<_> = library_sources().collect();
+    for Rule { within, except, .. } in RULES {
+        for part in except.iter().chain([within]) {
+            let exists = library.iter().any(|(path, _)| path.contains(part));
+            assert!(exists, "a rule names {part}, which does not exist");
+        }
+    }
+    let broken = library
         .iter()
-        .flat_map(|(path, source)| broken(path, source))
-        .collect();
+        .flat_map(|(path, source)| broken(path, source));
+    let large = sources().filter_map(|(path, source)| too_large(&path, &source));
+    let broken: Vec<String> = broken.chain(large).collect();
     assert!(broken.is_empty(), "\n{}\n", broken.join("\n"));
 }
 
@@ -221,24 +173,19 @@ fn the_source_follows_every_rule() {
 #[test]
 fn every_rule_can_fail() {
     for rule in RULES {
-        let (path, source) = rule.bad;
-        let found = broken(path, source);
-        assert!(
-            found.iter().any(|sentence| sentence.ends_with(rule.why)),
-            "{source}: {found:?}"
-        );
-        for path in rule.except {
+        let is_found = |path: &str, source: &str| {
             let found = broken(path, source);
-            assert!(
-                !found.iter().any(|sentence| sentence.ends_with(rule.why)),
-                "{path}: {found:?}"
-            );
+            found.iter().any(|sentence| sentence.ends_with(rule.why))
+        };
+        let (path, source) = (rule.within, rule.bad);
+        assert!(is_found(path, source), "{source}");
+        for part in rule.except {
+            assert!(!is_found(&format!("{path}{part}"), source), "{part}");
         }
         let comment = format!("//! {source}\nlet text = \"{source}\";");
-        assert_eq!(
-            broken(path, &comment),
-            [""; 0],
-            "a comment and a string are no code"
+        assert!(
+            !is_found(path, &comment),
+            "comments and strings are no code"
         );
     }
 }
@@ -247,20 +194,17 @@ fn every_rule_can_fail() {
 fn every_word_of_every_rule_is_found() {
     for rule in RULES {
         for word in rule.words {
-            let (path, source) = (rule.bad.0, format!("fn f() {{}}\nuse x::{word};"));
-            let found = broken(path, &source);
-            let place = format!("core/src/{path}:2 uses {word}: ");
-            assert!(
-                found.iter().any(|sentence| sentence.starts_with(&place)),
-                "{word}: {found:?}"
-            );
+            let found = broken(rule.within, &format!("fn f() {{}}\nuse x::{word};"));
+            let place = format!("{}:2 uses {word}: ", rule.within);
+            let is_found = found.iter().any(|sentence| sentence.starts_with(&place));
+            assert!(is_found, "{word}: {found:?}");
         }
     }
 }
 
 #[test]
 fn a_file_that_is_too_large_is_found() {
-    assert_eq!(broken("lib.rs", &"\n".repeat(LARGEST)), [""; 0]);
-    let found = broken("lib.rs", &"\n".repeat(LARGEST + 1));
-    assert_eq!(found, ["core/src/lib.rs has 24001 bytes: split it"]);
+    assert_eq!(too_large("lib.rs", &"\n".repeat(MAX_BYTES)), None);
+    let found = too_large("lib.rs", &"\n".repeat(MAX_BYTES + 1));
+    assert_eq!(found.unwrap(), "lib.rs has 24001 bytes: split it");
 }

@@ -1,0 +1,147 @@
+//! The packages. The compiler keeps each within its manifest; these tests check the manifests.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::source::{repository_paths, root, sources, text_of};
+
+/// The folder of each layer, and the packages of Biglock that it may use.
+const LAYERS: &[(&str, &[&str])] = &[
+    ("core/base", &[]),
+    ("core/lock", &["biglock-base"]),
+    ("core/raft", &["biglock-base"]),
+    (
+        "core/storage",
+        &["biglock-base", "biglock-lock", "biglock-raft"],
+    ),
+    (
+        "core",
+        &[
+            "biglock-base",
+            "biglock-lock",
+            "biglock-raft",
+            "biglock-storage",
+        ],
+    ),
+    ("net-udp", &["biglock"]),
+    ("verify/doubles", &["biglock"]),
+    ("verify/report", &["biglock-suggestions"]),
+    ("verify/spec", &["biglock", "biglock-verify-report"]),
+    ("verify/simulator", &["biglock", "biglock-spec"]),
+    (
+        "verify/explorer",
+        &["biglock", "biglock-spec", "biglock-verify-report"],
+    ),
+    (
+        "verify/models",
+        &[
+            "biglock",
+            "biglock-doubles",
+            "biglock-spec",
+            "biglock-udp",
+            "biglock-verify-report",
+        ],
+    ),
+];
+
+/// Other packages, and the only layers that may use them.
+const RESTRICTED: &[(&str, &[&str])] = &[
+    ("bincode", &["core/base"]),
+    ("loom", &["core/lock", "verify/models"]),
+    ("parking_lot", &["core/lock"]),
+];
+
+/// The protocol gets time and randomness as inputs, and has no output but its results.
+const NOT_IN_THE_PROTOCOL: &[&str] = &["fastrand", "getrandom", "rand", "rustix", "tracing"];
+
+/// The packages that a manifest names, without those that only its tests use.
+fn dependencies(manifest: &str) -> Vec<&str> {
+    let (mut names, mut is_list) = (Vec::new(), false);
+    for line in manifest.lines() {
+        if let Some(table) = line.strip_prefix('[') {
+            is_list = table.ends_with("dependencies]") && !table.ends_with("dev-dependencies]");
+            let single = table.strip_prefix("dependencies.");
+            names.extend(single.and_then(|name| name.strip_suffix(']')));
+        } else if is_list && line.starts_with(char::is_alphabetic) {
+            names.extend(line.split([' ', '.', '=']).next());
+        }
+    }
+    names
+}
+
+/// The dependencies that this layer must not have.
+fn forbidden<'a>(layer: &str, manifest: &'a str) -> Vec<&'a str> {
+    let (_, lower) = LAYERS.iter().find(|(folder, _)| *folder == layer).unwrap();
+    let is_plain = ["core/base", "core/raft"].contains(&layer);
+    let mut names = dependencies(manifest);
+    names.retain(|name| {
+        let users = RESTRICTED.iter().find(|(package, _)| package == name);
+        name.starts_with("biglock") && !lower.contains(name)
+            || users.is_some_and(|(_, users)| !users.contains(&layer))
+            || is_plain && NOT_IN_THE_PROTOCOL.contains(name)
+    });
+    names
+}
+
+#[test]
+fn no_layer_names_a_forbidden_dependency() {
+    for (layer, _) in LAYERS {
+        let manifest = text_of(&root().join(layer).join("Cargo.toml"));
+        assert!(!dependencies(&manifest).is_empty(), "{layer}");
+        assert_eq!(forbidden(layer, &manifest), [""; 0], "{layer}");
+    }
+}
+
+#[test]
+fn each_kind_of_forbidden_dependency_is_found() {
+    let manifest = "\
+        [package]\nloom = 1\n\
+        [dependencies]\n# rand\nbiglock-base.workspace = true\nbiglock-lock = { path = \"..\" }\n\
+        [dependencies.tracing]\nversion = \"1\"\n\
+        [target.'cfg(unix)'.dependencies]\nparking_lot = \"1\"\nserde = \"1\"\n\
+        [dev-dependencies]\nbiglock.workspace = true\n";
+    let found = forbidden("core/raft", manifest);
+    assert_eq!(found, ["biglock-lock", "tracing", "parking_lot"]);
+}
+
+/// Those in `verify/examples` are as a user would write them.
+#[test]
+fn every_package_has_a_readme() {
+    let paths = repository_paths();
+    let packages = paths
+        .iter()
+        .filter_map(|path| path.strip_suffix("Cargo.toml"));
+    let is_checked = |folder: &&str| {
+        ["core/", "net-udp/", "verify/"]
+            .iter()
+            .any(|top| folder.starts_with(top))
+            && !folder.starts_with("verify/examples/")
+    };
+    let mut packages: Vec<&str> = packages.filter(is_checked).collect();
+    assert!(packages.len() >= LAYERS.len());
+    packages.retain(|folder| !paths.contains(&format!("{folder}README.md")));
+    assert_eq!(packages, [""; 0], "name its job, and what it must not use");
+}
+
+/// The folder of the package that has this file.
+fn package_of(file: &Path) -> PathBuf {
+    let file = fs::canonicalize(file).unwrap_or_else(|why| panic!("{}: {why}", file.display()));
+    let mut folders = file.ancestors();
+    let package = folders.find(|folder| folder.join("Cargo.toml").exists());
+    package.expect("a package").to_owned()
+}
+
+/// `#[path]` could get around the manifests.
+#[test]
+fn no_package_compiles_a_file_of_another() {
+    for (path, source) in sources() {
+        let file = root().join(&path);
+        let attributes = source
+            .lines()
+            .filter_map(|line| line.strip_prefix("#[path = \""));
+        for included in attributes.filter_map(|rest| rest.strip_suffix("\"]")) {
+            let owner = package_of(&file.with_file_name(included));
+            assert_eq!(owner, package_of(&file), "{path} includes {included}");
+        }
+    }
+}
