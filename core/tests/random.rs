@@ -92,7 +92,7 @@ fn observable(shared: &NodeState, who: WaiterKind, ballot: Option<&Ballot>) -> S
 /// The time at which these waiters can continue without another change.
 fn due(shared: &NodeState, who: WaiterKind, ballot: Option<&Ballot>) -> Option<Time> {
     match who {
-        WaiterKind::Election if ballot.is_some() => shared.raft.next_look(),
+        WaiterKind::Election if ballot.is_some() => shared.raft.next_check(),
         WaiterKind::Election => shared.raft.election_deadline(),
         WaiterKind::Leader => shared.upkeep_due(),
         WaiterKind::Apply => shared.apply_pause_end(),

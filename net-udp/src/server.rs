@@ -22,8 +22,9 @@ use biglock::raft::{Change, ChangeRefused, Payload};
 use biglock::{Inbox, NoLeader, NodeId, Outside, ProposeError, SessionRequest, Time};
 use bytes::Bytes;
 
+use crate::codec::leader_query::LeaderQuery;
 use crate::codec::{
-    self, AnyAsk, ClientRequest, Details, Outcome, Refused, Report, STATUS_DATAGRAM, leader_query,
+    self, AnyAsk, ClientRequest, Details, Outcome, Refused, Report, STATUS_DATAGRAM,
 };
 use crate::compat::log_targets::RECEIVER;
 use crate::link::Link;
@@ -78,7 +79,7 @@ impl Server {
     ) {
         self.link.counts.client_requests.add(1);
         let id = (client, xid);
-        let subject = leader_query::subject(xid, &ask);
+        let subject = LeaderQuery::from_request(xid, &ask).map(|query| query.0);
         let (is_full, is_new, has_subject) = self.link.enter(outside, "begin a request", |state| {
             if subject.is_some() {
                 state.long.permit_handshake(from);

@@ -246,7 +246,7 @@ impl Survivor {
     /// When this server acts next, without a message.
     fn next_event(&self) -> Time {
         let timer = match &self.ballot {
-            Some(_) => self.raft.next_look(),
+            Some(_) => self.raft.next_check(),
             None => self.raft.election_deadline(),
         };
         let durable = self.writing.map(|(at, _)| at);

@@ -5,7 +5,11 @@
 
 mod batch;
 
-use crate::Body;
+use std::collections::BTreeMap;
+
+use biglock_base::Time;
+
+use crate::{Body, NodeId, PartialSnapshot, Raft};
 
 #[doc(hidden)]
 pub use crate::{
@@ -23,5 +27,32 @@ impl Body {
 
     pub fn request_mut(&mut self) -> &mut Body {
         self.inner_mut()
+    }
+}
+
+#[doc(hidden)]
+impl Raft {
+    pub fn next_look(&self) -> Option<Time> {
+        self.next_check()
+    }
+
+    pub fn answered_beats(&self) -> BTreeMap<NodeId, Beat> {
+        self.answered_rounds()
+    }
+
+    pub fn has_pieces(&self) -> bool {
+        self.has_chunks()
+    }
+
+    pub fn take_pieces_to_send(&mut self) -> Vec<PieceToSend> {
+        self.take_chunks_to_send()
+    }
+
+    pub fn take_pieces_to_store(&mut self) -> Vec<PieceToStore> {
+        self.take_chunks_to_store()
+    }
+
+    pub fn piece_stored(&mut self, so_far: &PartialSnapshot, length: usize) {
+        self.chunk_stored(so_far, length);
     }
 }

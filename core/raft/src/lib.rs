@@ -2,8 +2,8 @@
 //!
 //! [`Raft`] takes a message or a point in time and changes its state. The writes and messages that
 //! result are queued until the caller takes them. `Raft` cannot lock, wait, send, sync, spawn a
-//! thread, read a clock or draw a random number. So the same value runs under the lock of a
-//! `Node`, by itself in a model checker, and millions of times in a simulator.
+//! thread, read a clock or draw a random number. So the same value runs under the lock of a `Node`,
+//! by itself in a model checker, and millions of times in a simulator.
 //!
 //! | to write | start with |
 //! |---|---|
@@ -39,113 +39,111 @@
 //! after the [write](Raft::take_write) that it relies on is durable. A vote request promises
 //! nothing, and may leave earlier.
 //!
+//! **Members.** The members are an entry of the log, too. They [change](Raft::force_change) by one
+//! node at a time, so that an old and a new majority always share a node.
+//!
+//! **Snapshots.** A [`Snapshot`] of the state machine [replaces](Raft::compact) the entries that
+//! led to it. A follower that needs such entries gets the snapshot.
+//!
+//! **Clients.** [`Sessions`] let a repeated command run only once. A [read](Raft::read) needs no
+//! entry: the leader confirms with a round of heartbeats that it still leads.
+//!
 //! # Reading the source
 //!
-//! These files of `src/raft/` are the Raft of the paper. `message.rs` has the messages that they
-//! exchange, `log/` their log, and `durability.rs` the queue behind `send`. A first reading can
-//! skip `replication/pacing.rs`, which only decides when entries share a message.
+//! The folder `paper/` has these rules, and can be read alone. One election takes rows 1 to 6, one
+//! command rows 7 to 11.
 //!
 //! | | file | content |
 //! |---|---|---|
-//! | 1 | `primitives.rs`, `role.rs` | terms and votes; the roles (figure 4) |
-//! | 2 | `state.rs` | [`Raft`] (figure 2), and [`Raft::receive`], which dispatches messages |
-//! | 3 | `election/candidate.rs`, `election/state.rs` | a candidate asks for votes, counts them |
-//! | 4 | `election/voter.rs` | a voter grants or refuses |
-//! | 5 | `replication/proposal.rs` | the leader appends |
-//! | 6 | `replication/leader.rs`, `replication/progress.rs` | it sends, and tracks each follower |
-//! | 7 | `replication/follower.rs` | a follower appends |
-//! | 8 | `replication/commit.rs` | the leader commits |
-//! | 9 | `replication/heartbeat.rs` | it repeats lost messages, or steps down |
+//! | 1 | `primitives.rs`, `message.rs`, `entry.rs` | terms and votes; messages; entries |
+//! | 2 | `paper/state.rs`, `paper/role.rs` | [`Raft`] (figure 2), [`Raft::receive`]; the roles |
+//! | 3 | `paper/election.rs` | the election timeout, the tally of the votes |
+//! | 4 | `paper/election/candidate.rs` | a candidate asks for votes, and counts them |
+//! | 5 | `paper/election/voter.rs` | a voter grants or refuses |
+//! | 6 | `paper/durability.rs` | which write a message waits for |
+//! | 7 | `paper/replication/proposal.rs` | the leader appends |
+//! | 8 | `paper/replication.rs`, `paper/replication/leader.rs` | it tracks followers, and sends |
+//! | 9 | `paper/replication/follower.rs` | a follower appends |
+//! | 10 | `paper/replication/commit.rs` | the leader commits |
+//! | 11 | `paper/replication/heartbeat.rs` | it repeats lost messages, or steps down |
+//! | 12 | `paper/replication/stalls.rs` | it also steps down if disks hang |
+//! | 13 | `paper/election/transfer.rs` | it hands over to another node |
+//! | 14 | `paper/membership.rs`, `paper/membership/` | section 6 |
+//! | 15 | `paper/snapshot.rs`, `paper/snapshot/` | section 7 |
+//! | 16 | `paper/client/` | section 8: reads and sessions |
+//! | 17 | `paper/log.rs`, `paper/log/` | the log in memory |
 //!
-//! The later sections of the paper are in `membership/` (6), `snapshot/` (7) and `client/` (8). In
-//! each topic, `state.rs` has the data, which does not know `Raft`. The other files have the rules,
-//! as methods of `Raft`.
+//! The folder `extensions/` has what Biglock adds. The rules above reach it only through the
+//! functions of `extensions/events.rs`, at no more than 20 calls. `extensions.rs` has its state.
 //!
-//! Four topics go beyond the paper. Each has one struct in `Raft`, and what it needs for a single
-//! term in [`LeaderState`]. The files above meet them only at these calls, which a first reading
-//! can skip:
+//! | file | content |
+//! |---|---|
+//! | `extensions/identity.rs`, `extensions/identity/` | lost and foreign data folders are refused |
+//! | `extensions/lease.rs` | reads without a message |
+//! | `extensions/succession.rs` | which follower campaigns when |
+//! | `extensions/failure_detector.rs` | a follower learns that its leader's process has ended |
+//! | `extensions/upgrade.rs`, `extensions/upgrade/` | clusters with several releases |
+//! | `extensions/disk_log.rs` | the part of the log that is only on disk |
+//! | `extensions/damage.rs` | a snapshot replaces stored data that cannot be read |
+//! | `extensions/guards.rs` | transfers and member changes that would stop a cluster are refused |
 //!
-//! | topic, struct | when | call |
-//! |---|---|---|
-//! | `identity/`, `Identities` | a message arrives, or leaves | `admit`, `address` |
-//! | | the log changes | `add_entry`, `truncate`, `commit_registry` |
-//! | | a snapshot is applied | `knows_registry`, `rebuild_registry` |
-//! | | a heartbeat is due, a reply arrives | `register_folders`, `confirm_folders` |
-//! | | a request to a session is proposed | `session_offset` |
-//! | | the leader sends entries | `watch_for_lost_entries` |
-//! | | a follower refuses them | `has_lost_entries`, `expel_folder` |
-//! | `lease.rs`, `Promise` | a node starts, campaigns | `promise_after_restart`, `Promise::end` |
-//! | | a term begins; its leader sends | `first_round`; `renew_promise` |
-//! | | a candidate asks | `has_leader_contact`, `keep_promise` |
-//! | `failure_detector.rs`, `FailureDetector` | the leader sends | `leader_process_runs` |
-//! | | a node campaigns | `leader_has_ended`, `campaign_began` |
-//! | | a candidate asks | `remember_pre_vote` |
-//! | `upgrade/`, `Upgrades` | a term begins, a heartbeat is due | `ask_members`, `negotiate` |
-//! | | a question or its answer arrives | `answer_version`, `on_version_reply` |
-//! | | a command arrives | `check_command_length` |
-//! | | the leader sends entries | `message_payload`, `record_long_message` |
-//! | | it sends a heartbeat | `heartbeat_index` |
+//! `checks.rs` and `checks/` have the invariants and the validation of messages. `settings.rs`,
+//! `stored.rs` and `status.rs` have the data that a node exchanges with the protocol.
 
 #![forbid(unsafe_code)]
 
-mod client;
+mod checks;
 mod compat;
-mod durability;
-mod election;
-mod failure_detector;
-mod identity;
-mod invariants;
-mod lease;
-mod log;
-mod membership;
+mod entry;
+mod extensions;
 mod message;
+mod paper;
 mod primitives;
-mod replication;
-mod resume;
-mod role;
 mod settings;
-mod snapshot;
-mod state;
 mod status;
 mod stored;
-mod transient;
-mod upgrade;
-mod validate;
 
-pub use client::read::ReadRefused;
-pub use client::read::state::{ReadAnswer, ReadId};
-pub use client::session::{MAX_REPLY_BYTES, MAX_SESSIONS, SessionReply, SessionRequest, Sessions};
-pub use durability::{Write, state::WriteId};
-pub use election::candidate::{Ballot, Verdict};
-pub use election::state::{Tally, Voters};
-pub use election::transfer::TransferRefused;
-pub use failure_detector::ProcessCheck;
-pub use identity::types::{
-    ClusterId, ExpectedIdentity, Identity, Introduction, Mismatch, Registry, RegistryAt, StorageId,
-};
-pub use log::entry::{Entry, Payload, Position};
-pub use log::{entries::Entries, memory::Log};
-pub use membership::changes::ChangeRefused;
-pub use membership::members::{BadChange, Change, MAX_ADDRESS, MAX_MEMBERS, Member, Members};
+pub use entry::{Entry, Payload, Position};
+pub use extensions::failure_detector::ProcessCheck;
+pub use extensions::identity::admission::ExpectedIdentity;
+pub use extensions::identity::mismatch::{Introduction, Mismatch};
+pub use extensions::identity::{ClusterId, Identity, Registry, RegistryAt, StorageId};
+pub use extensions::upgrade::long_messages::LongMessages;
+pub use extensions::upgrade::state_version::StateVersion;
 pub use message::{AppendResult, Body, Conflict, HeartbeatRound, Message, Refusal, VoteResult};
+pub use paper::client::read::{ReadAnswer, ReadId, ReadRefused};
+pub use paper::client::session::{
+    MAX_REPLY_BYTES, MAX_SESSIONS, SessionReply, SessionRequest, Sessions,
+};
+pub use paper::durability::{Write, WriteId};
+pub use paper::election::candidate::{Ballot, Verdict};
+pub use paper::election::transfer::TransferRefused;
+pub use paper::election::{Tally, Voters};
+pub use paper::log::Log;
+pub use paper::log::entries::Entries;
+pub use paper::membership::ChangeRefused;
+pub use paper::membership::members::{
+    BadChange, Change, MAX_ADDRESS, MAX_MEMBERS, Member, Members,
+};
+pub use paper::replication::proposal::ProposalRefused;
+pub use paper::role::{FollowerState, GaveUp, LeaderState, Role, RoleKind};
+pub use paper::snapshot::{Chunk, PartialSnapshot, Snapshot, SnapshotHead};
+pub use paper::state::Raft;
 pub use primitives::{HardState, NodeId, StepContext, Term, majority};
-pub use replication::proposal::ProposalRefused;
-pub use role::{FollowerState, GaveUp, LeaderState, Role, RoleKind};
 pub use settings::Settings;
-pub use snapshot::types::{Chunk, PartialSnapshot, Snapshot, SnapshotHead};
-pub use state::Raft;
 pub use status::{FollowerProgress, SnapshotProgress};
 pub use stored::{Batch, OtherMembers, Stored, Suffix};
-pub use upgrade::{state::LongMessages, state_version::StateVersion};
 
 // For the threads of a node, and for the checks that stand in for them.
 #[doc(hidden)]
 pub use self::{
-    invariants::{Before, Checkpoint},
-    log::disk::state::EntriesToRead,
-    replication::progress::{Progress, ProgressState},
-    snapshot::state::{IncomingChunk, OutgoingChunk},
-    validate::check_limits,
+    checks::invariants::Before,
+    checks::steps::Checkpoint,
+    checks::validation::check_limits,
+    extensions::disk_log::EntriesToRead,
+    paper::replication::{Progress, ProgressState},
+    paper::snapshot::receive::IncomingChunk,
+    paper::snapshot::send::OutgoingChunk,
 };
 
 #[doc(hidden)]

@@ -4,11 +4,12 @@
 mod tests;
 
 use std::fmt;
+use std::time::Duration;
 
 use biglock_base::Time;
 use serde::{Deserialize, Serialize};
 
-use super::{Chunk, Entries, ExpectedIdentity, Introduction, NodeId, Position, Term};
+use crate::{Chunk, Entries, ExpectedIdentity, Introduction, NodeId, Position, Term};
 
 /// A message from one node to another. All messages are one-way. A reply is a separate message. The
 /// network may lose, delay, duplicate or reorder messages.
@@ -76,7 +77,7 @@ pub enum Body {
     },
     /// The answer to [`Body::AppendEntries`].
     AppendReply {
-        /// The latest beat received from the leader. The default value if the leader's term is
+        /// The latest round received from the leader. The default value if the leader's term is
         /// over.
         beat: HeartbeatRound,
         /// The result.
@@ -96,11 +97,11 @@ pub enum Body {
         last: Position,
         /// The number of bytes received. The next chunk begins there.
         received: u64,
-        /// The latest beat received from the leader.
+        /// The latest round received from the leader.
         beat: HeartbeatRound,
     },
     /// Asks the receiver to start an election immediately, for a leadership transfer (dissertation,
-    /// 3.10). From a node that does not lead, it offers the receiver the turn to succeed a leader
+    /// 3.10). From a node that does not lead, it offers the receiver the slot to succeed a leader
     /// that has failed.
     TimeoutNow,
     /// Asks the leader for a read index (dissertation, 6.4).
@@ -126,7 +127,7 @@ pub enum Body {
         #[serde(deserialize_with = "biglock_base::codec::read_once")]
         request: Box<Body>,
     },
-    /// Tells the cluster and the data folder of the sender: the answer to a question, and to a
+    /// Names the cluster and the data folder of the sender: the answer to a question, and to a
     /// request for another folder.
     Introduction(Introduction),
 }
@@ -142,6 +143,44 @@ pub struct HeartbeatRound {
     /// When this message was sent, by the leader's clock. The reply returns it; if the leader
     /// relies on a promise that ends with a restart of the follower, the highest bit is set.
     pub sent: Time,
+}
+
+/// What a [`HeartbeatRound`] contains about a lease, in bits that no round and no time reaches.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LeaseTerms {
+    /// For how long the leader relies on a follower that answers. Zero without a lease.
+    pub(crate) promise: Duration,
+    /// In a reply: whether the follower forgets its promise in a restart.
+    pub(crate) ends_with_restart: bool,
+}
+
+impl HeartbeatRound {
+    /// The lower bits of `round` count the rounds. The upper ones are the promise in microseconds.
+    const COUNTER_BITS: u32 = 40;
+    /// The lower bits of `sent` are the time. The highest one marks a promise that ends with a
+    /// restart.
+    const TIME_BITS: u32 = 63;
+
+    /// When the leader sent the heartbeat.
+    pub(crate) fn sent_at(self) -> Time {
+        Time::from_nanos(self.sent.as_nanos() % (1 << Self::TIME_BITS))
+    }
+
+    pub(crate) fn lease(self) -> LeaseTerms {
+        LeaseTerms {
+            promise: Duration::from_micros(self.round >> Self::COUNTER_BITS),
+            ends_with_restart: self.sent != self.sent_at(),
+        }
+    }
+
+    pub(crate) fn with_lease(self, lease: LeaseTerms) -> HeartbeatRound {
+        let counter = self.round % (1 << Self::COUNTER_BITS);
+        let mark = u64::from(lease.ends_with_restart) << Self::TIME_BITS;
+        HeartbeatRound {
+            round: ((lease.promise.as_micros() as u64) << Self::COUNTER_BITS) | counter,
+            sent: Time::from_nanos(self.sent_at().as_nanos() | mark),
+        }
+    }
 }
 
 /// The result of AppendEntries.

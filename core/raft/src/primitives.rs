@@ -1,6 +1,7 @@
 //! The small values that every part of the protocol uses.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 
 use biglock_base::Time;
 use serde::{Deserialize, Serialize};
@@ -63,4 +64,27 @@ pub struct StepContext {
     pub now: Time,
     /// A new random number that uses all 64 bits.
     pub random: u64,
+}
+
+/// A value that follows from other fields, or only waits to be freed. It is neither compared nor
+/// hashed, so the equality of states does not depend on it.
+#[derive(Clone, Default)]
+pub(crate) struct Transient<T>(pub(crate) T);
+
+impl<T> PartialEq for Transient<T> {
+    fn eq(&self, _: &Transient<T>) -> bool {
+        true
+    }
+}
+
+impl<T> Eq for Transient<T> {}
+
+impl<T> Hash for Transient<T> {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+impl<T> fmt::Debug for Transient<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
 }

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use super::{Entry, Members, NodeId};
+use crate::{Entry, Members, NodeId};
 
-/// The settings of a node. They are fixed when it starts. `Config` creates valid
-/// ones.
+/// The settings of a node. They are fixed when it starts. `Config` creates valid ones.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Settings {
     /// The number of this node.
@@ -66,8 +65,8 @@ impl Settings {
         }
     }
 
-    /// The maximum length of a command, in bytes, unless [long messages](crate::LongMessages)
-    /// are in force. It must fit into one message together with the overhead of an entry, and of a
+    /// The maximum length of a command, in bytes, unless [long messages](crate::LongMessages) are
+    /// in force. It must fit into one message together with the overhead of an entry, and of a
     /// session request.
     pub fn max_command(&self) -> usize {
         self.max_payload.saturating_sub(Entry::OVERHEAD + 48)
@@ -76,7 +75,7 @@ impl Settings {
     /// How long to wait without success before an operation is given up: a read, or a write to the
     /// disk.
     #[doc(hidden)]
-    pub fn patience(&self) -> Duration {
+    pub fn operation_timeout(&self) -> Duration {
         self.election_timeout_max.saturating_mul(3)
     }
 }

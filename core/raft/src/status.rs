@@ -6,7 +6,7 @@ use std::time::Duration;
 use biglock_base::Time;
 use serde::{Deserialize, Serialize};
 
-use super::{NodeId, ProgressState, Raft};
+use crate::{NodeId, ProgressState, Raft};
 
 /// What a leader knows about another member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ impl Raft {
     pub fn followers(&self, now: Time) -> BTreeMap<NodeId, FollowerProgress> {
         let last = self.log.last().index;
         let progress = self.role.followers().map(|(id, follower)| {
-            // A beat of round 0 means that there was no reply.
+            // Round 0 means that there was no reply.
             let has_replied = follower.matched > 0 || follower.beat.round > 0;
             let snapshot = match &follower.sending {
                 ProgressState::Snapshot {

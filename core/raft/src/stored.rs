@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{
+use crate::{
     Entries, Entry, HardState, Identity, Log, Members, Payload, Position, RegistryAt, Snapshot,
 };
 
@@ -20,13 +20,11 @@ pub struct Stored {
     pub hard_state: HardState,
     /// The latest snapshot.
     pub snapshot: Option<Snapshot>,
-    /// The length of its data, if that is in the `SnapshotStore` and not in
-    /// `snapshot`.
+    /// The length of its data, if that is in the `SnapshotStore` and not in `snapshot`.
     pub snapshot_length: Option<u64>,
     /// The entries after the snapshot. The first one directly follows it, or has index 1.
     pub log: Log,
-    /// The identity of the storage. A node gets it from
-    /// `Storage::identity`.
+    /// The identity of the storage. A node gets it from `Storage::identity`.
     pub identity: Option<Identity>,
 }
 
@@ -82,42 +80,42 @@ impl Stored {
         self.log.before() == held.unwrap_or_default()
     }
 
-    /// The members with which this node starts, if its configuration names `told`.
+    /// The members with which this node starts, if its configuration has the members `named`.
     ///
     /// A server "always uses the latest configuration in its log" (section 6). While the log has
     /// none, the configured members define the majority. Therefore the first configuration is
     /// stored permanently. Otherwise a node that restarts with only itself as a member could elect
     /// itself in a term that the other nodes share, and commit entries that they never receive.
-    /// `told` may also name the current members, even if this node has missed the change to them.
-    /// The result is the same then, so `told` never decides the majority.
+    /// `named` may also name the current members, even if this node has missed the change to them.
+    /// The result is the same then, so `named` never decides the majority.
     ///
     /// # Errors
-    /// If the node first started with other members, and cannot have missed a change to `told`.
-    pub fn founded_by(&self, told: &Members) -> Result<Members, OtherMembers> {
-        let same = |members: &Members| members.ids().eq(told.ids());
+    /// If the node first started with other members, and cannot have missed a change to `named`.
+    pub fn founded_by(&self, named: &Members) -> Result<Members, OtherMembers> {
+        let same = |members: &Members| members.ids().eq(named.ids());
         let now = self.members();
         match &self.founders {
             Some(founders) if same(founders) || now.is_some_and(same) => Ok(founders.clone()),
-            Some(founders) if self.may_have_missed(founders, told) => Ok(founders.clone()),
+            Some(founders) if self.may_have_missed(founders, named) => Ok(founders.clone()),
             // The node is new, or its storage is from a version that did not store the first
-            // members. In that case `told` must match the members in the log, if there are any.
-            None if told.is_empty() || now.is_none_or(same) => Ok(told.clone()),
+            // members. In that case `named` must match the members in the log, if there are any.
+            None if named.is_empty() || now.is_none_or(same) => Ok(named.clone()),
             founders => Err(OtherMembers {
                 began: founders.clone(),
                 now: now.cloned(),
-                told: told.clone(),
+                told: named.clone(),
                 has_promised: self.hard_state != HardState::default()
                     || self.log.last() != Position::default(),
             }),
         }
     }
 
-    /// Whether the others can have changed the members to `told` without this node. It must have
+    /// Whether the others can have changed the members to `named` without this node. It must have
     /// been part of a cluster, in which the others were a majority before and after the change.
-    fn may_have_missed(&self, founders: &Members, told: &Members) -> bool {
+    fn may_have_missed(&self, founders: &Members, named: &Members) -> bool {
         let known = self.members().unwrap_or(founders);
         let could_be_absent = known.len() > 2 || known.learners().next().is_some();
-        self.log.last() != Position::default() && could_be_absent && told.len() > 2
+        self.log.last() != Position::default() && could_be_absent && named.len() > 2
     }
 
     /// The latest members in the log or the snapshot. `None` if they never changed.
@@ -226,17 +224,16 @@ pub struct Batch {
     pub hard_state: HardState,
     /// A new snapshot. It replaces the previous one and all entries that it covers.
     pub snapshot: Option<Snapshot>,
-    /// The length of its data, if that is in the `SnapshotStore` and not in
-    /// `snapshot`.
+    /// The length of its data, if that is in the `SnapshotStore` and not in `snapshot`.
     pub snapshot_length: Option<u64>,
     /// Only together with a snapshot: a follower may still need the entries from this index on,
-    /// although the snapshot covers them. The `LogReader` of the storage keeps
-    /// them until the next snapshot. [`Stored`] does not contain them.
+    /// although the snapshot covers them. The `LogReader` of the storage keeps them until the next
+    /// snapshot. [`Stored`] does not contain them.
     pub keep_from: Option<u64>,
     /// The changed end of the log.
     pub log: Option<Suffix>,
-    /// The identity of the cluster, if it has changed. Only a storage with an
-    /// identity gets it, and must return it from there.
+    /// The identity of the cluster, if it has changed. Only a storage with an identity gets it, and
+    /// must return it from there.
     pub registry: Option<RegistryAt>,
 }
 

@@ -27,9 +27,10 @@ use super::search::{RequestInfo, Search, Step, is_final};
 use super::servers::Servers;
 use super::socket::ClientSocket;
 use crate::authentication::Keys;
+use crate::codec::leader_query::{self, LeaderQuery};
 use crate::codec::{
     self, AnyAsk, ClientReply, ClientRequest, MAX_DATAGRAM, MAX_LONG, NO_NODE, Outcome,
-    SAFE_DATAGRAM, leader_query,
+    SAFE_DATAGRAM,
 };
 use crate::compat::old_nodes;
 use crate::peers::NodeAddress;
@@ -322,7 +323,9 @@ impl Requester {
                     self.send(pending.length);
                     (pending.sent, pending.to) = (pending.sent + 1, self.address(id));
                 }
-                Step::Query(id) => self.send_short(id, &leader_query::query(self.client, self.xid)),
+                Step::Query(id) => {
+                    self.send_short(id, &LeaderQuery(self.xid).into_request(self.client))
+                }
                 Step::TryOtherAddress(id) => self.servers.on_timeout(id),
             }
         }
@@ -394,7 +397,7 @@ impl Requester {
         from: NodeId,
         reply: ClientReply,
     ) -> Option<Outcome> {
-        let to_query = reply.xid == leader_query::query_number(self.xid);
+        let to_query = reply.xid == LeaderQuery(self.xid).xid();
         if !to_query && reply.xid != self.xid || !search.accepts(from) {
             return None;
         }

@@ -11,20 +11,26 @@ use super::header::NO_NODE;
 
 const MARK: u64 = 1 << 63;
 
-/// The number of the query about this request.
-pub(crate) fn query_number(xid: u64) -> u64 {
-    xid | MARK
-}
+/// The query about the request with this number.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LeaderQuery(pub(crate) u64);
 
-/// The query about this request.
-pub(crate) fn query(client: u64, xid: u64) -> ClientRequest<AnyAsk> {
-    let (xid, ask) = (query_number(xid), AnyAsk::Transfer(NO_NODE));
-    ClientRequest { client, xid, ask }
-}
+impl LeaderQuery {
+    /// The number of the query itself.
+    pub(crate) fn xid(self) -> u64 {
+        self.0 | MARK
+    }
 
-/// If this is a query, the number of the request that it is about.
-pub(crate) fn subject(xid: u64, ask: &AnyAsk) -> Option<u64> {
-    (xid & MARK != 0 && *ask == AnyAsk::Transfer(NO_NODE)).then_some(xid & !MARK)
+    pub(crate) fn into_request(self, client: u64) -> ClientRequest<AnyAsk> {
+        let (xid, ask) = (self.xid(), AnyAsk::Transfer(NO_NODE));
+        ClientRequest { client, xid, ask }
+    }
+
+    /// The query in a request with this number, if it is one.
+    pub(crate) fn from_request(xid: u64, ask: &AnyAsk) -> Option<LeaderQuery> {
+        let is_query = xid & MARK != 0 && *ask == AnyAsk::Transfer(NO_NODE);
+        is_query.then_some(LeaderQuery(xid & !MARK))
+    }
 }
 
 /// The answer of this node to a query, as the current release gives it.

@@ -8,7 +8,8 @@ use biglock::{NodeId, Outside};
 use bytes::Bytes;
 
 use super::held::Notice;
-use crate::codec::{self, ClientReply, MAX_LONG, MemberInfo, Outcome, leader_query};
+use crate::codec::leader_query::LeaderQuery;
+use crate::codec::{self, ClientReply, MAX_LONG, MemberInfo, Outcome};
 use crate::compat::log_targets::SERVER;
 use crate::link::Link;
 use crate::locked_state::TransportState;
@@ -108,7 +109,7 @@ pub(super) fn send_notices(
                 id.1
             } else if state.requests.pending.contains(&id) {
                 // This copy may still take effect, so it must not be reported as refused.
-                leader_query::query_number(id.1)
+                LeaderQuery(id.1).xid()
             } else {
                 return None;
             };

@@ -510,7 +510,7 @@ impl Server {
     pub fn timer(&self) -> Time {
         let election = match &self.ballot {
             Some(ballot) if self.raft.verdict(ballot, Time::ZERO).is_none() => {
-                self.raft.next_look().unwrap_or(Time::NEVER)
+                self.raft.next_check().unwrap_or(Time::NEVER)
             }
             _ => self.raft.election_deadline().unwrap_or(Time::NEVER),
         };

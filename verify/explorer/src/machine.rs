@@ -529,15 +529,15 @@ impl Step<'_> {
 
     /// Reads and writes the chunks of snapshots that are due. Returns whether there were any.
     fn move_chunks(&mut self) -> Result<bool, String> {
-        let to_send = self.machine.raft.take_pieces_to_send();
-        let to_store = self.machine.raft.take_pieces_to_store();
+        let to_send = self.machine.raft.take_chunks_to_send();
+        let to_store = self.machine.raft.take_chunks_to_store();
         let none = to_send.is_empty() && to_store.is_empty();
         for chunk in to_send {
             self.chunks.push(self.machine.files.read(chunk)?);
         }
         for chunk in to_store {
             self.machine.files.write(&chunk)?;
-            self.section(|raft| raft.piece_stored(&chunk.so_far, chunk.bytes.len()))?;
+            self.section(|raft| raft.chunk_stored(&chunk.so_far, chunk.bytes.len()))?;
         }
         Ok(!none)
     }

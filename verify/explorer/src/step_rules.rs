@@ -93,7 +93,7 @@ fn counts_reply(old: &Raft, new: &Raft, reply: &Message) -> Result<(), String> {
         _ => return Ok(()),
     };
     let known = |raft: &Raft| {
-        let round = *raft.answered_beats().get(&reply.from)?;
+        let round = *raft.answered_rounds().get(&reply.from)?;
         Some((round, raft.followers(NOW).get(&reply.from)?.matched))
     };
     let both = known(old).zip(known(new));

@@ -96,7 +96,7 @@ impl NodeState {
     /// proposals.
     pub(super) fn unblock_followers(&mut self, at: StepContext) {
         self.raft.hasten_replacement(at);
-        let timeout = self.raft.settings().patience();
+        let timeout = self.raft.settings().operation_timeout();
         if let Some(hangs) = self.measures.disk.access_hangs_at()
             && hangs.max(self.disk.damage.hung_read_seen) + timeout <= at.now
         {

@@ -93,11 +93,11 @@ impl NodeState {
 
     /// Lets the voters show that they can write, if a caller waits until one may lose its vote. An
     /// instant storage does not hang.
-    pub(super) fn probe_disks(&mut self, condition: WaitCondition) {
+    pub(super) fn test_disks(&mut self, condition: WaitCondition) {
         if let WaitCondition::MemberChange { without, asked } = condition
             && let Some(id) = without.filter(|_| !self.disk.is_instant && self.stopped.is_none())
         {
-            self.raft.probe_disks(id, asked);
+            self.raft.test_disks(id, asked);
         }
     }
 

@@ -103,7 +103,7 @@ impl NodeState {
         if self.pending.abandon_at().is_some_and(|at| at <= now) {
             // Its caller would propose a long command again while the first copy is on its way.
             let needed = self.raft.time_for_longest_entry(self.applicable());
-            let timeout = self.raft.settings().patience();
+            let timeout = self.raft.settings().operation_timeout();
             self.pending.prolong(now, timeout, needed);
         }
         self.pending.abandon(self.applicable(), now);

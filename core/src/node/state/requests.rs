@@ -151,7 +151,7 @@ impl NodeState {
         match request {
             ChangeRequest::Change(change) => {
                 if let Some(asked) = asked {
-                    self.probe_disks(WaitCondition::begin_of(change, asked));
+                    self.test_disks(WaitCondition::begin_of(change, asked));
                     self.raft.check_majority_after(change, asked, now)?;
                 }
                 self.raft.change_members(at, change)
@@ -166,7 +166,7 @@ impl NodeState {
         let at = self.at(now);
         // An instant storage does not hang.
         if !self.disk.is_instant && self.stopped.is_none() {
-            self.raft.probe_target(at, to);
+            self.raft.test_target_disk(at, to);
         }
         self.raft.transfer(at, to)
     }

@@ -80,7 +80,7 @@ impl NodeState {
 
     /// Whether there is work for the transfer thread.
     pub fn has_chunks(&self) -> bool {
-        let due = self.raft.has_pieces() || self.raft.has_entries_to_read();
+        let due = self.raft.has_chunks() || self.raft.has_entries_to_read();
         self.stopped().is_none() && due
     }
 
@@ -91,12 +91,12 @@ impl NodeState {
 
     /// Takes the chunks that are due, for the transfer thread.
     pub fn take_chunks(&mut self) -> Chunks {
-        let mut to_send = self.raft.take_pieces_to_send();
+        let mut to_send = self.raft.take_chunks_to_send();
         to_send.retain(|chunk| !self.raft.is_damaged(chunk.last));
         self.measures.counts.messages_sent += to_send.len() as u64;
         let chunks = Chunks {
             to_send,
-            to_store: self.raft.take_pieces_to_store(),
+            to_store: self.raft.take_chunks_to_store(),
             to_read: self.raft.take_entries_to_read(),
             sending: self.raft.snapshots_sent(),
         };
@@ -119,7 +119,7 @@ impl NodeState {
         self.measures.disk.accesses_end(now, ended);
         match written {
             Ok(()) => {
-                self.raft.piece_stored(so_far, length);
+                self.raft.chunk_stored(so_far, length);
                 if so_far.received + length as u64 >= so_far.head.length {
                     self.snapshot_stored();
                 }

@@ -65,7 +65,7 @@ impl NodeState {
             self.apply.commit_in_durable_term = self.raft.commit();
         }
         let applied = self.raft.applied();
-        let deadline = self.now + self.raft.settings().patience();
+        let deadline = self.now + self.raft.settings().operation_timeout();
         for answer in self.raft.take_reads() {
             self.pending.read_answered(answer, applied, deadline);
         }

@@ -21,14 +21,21 @@ fn a_broken_state_is_found_once() {
         now: Time::ZERO,
         random: 0,
     };
-    let raft = Raft::new(at, settings, Stored::default());
+    let raft = Raft::new(at, settings.clone(), Stored::default());
+    // No node has an entry of a later term than its own, and no section repairs that.
+    let too_late = Entry {
+        term: Term(1),
+        time: Time::ZERO,
+        payload: Payload::Noop,
+    };
+    let invalid = Raft::new(at, settings, Stored::default().with_entries([too_late]));
     let storage = Box::new(MemoryStorage::new());
     let monitor = Monitor::new(NodeState::new(raft, storage, Box::new(()), 0));
     let mut outside = Outside::claim("test");
     let broken = catch_unwind(AssertUnwindSafe(|| {
         let mut outside = Outside::claim("vandal");
         monitor.enter(&mut outside, "break it", |shared| {
-            shared.raft.break_for_good();
+            shared.raft = invalid;
         });
     }));
     assert!(broken.is_err());
@@ -297,7 +304,7 @@ fn a_read_ends_although_its_index_is_never_committed_here() {
 #[test]
 fn reads_at_one_index_have_their_own_timeouts() {
     let mut shared = follower();
-    let timeout = shared.raft.settings().patience();
+    let timeout = shared.raft.settings().operation_timeout();
     for half in 0..10 {
         let now = Time::ZERO + timeout / 2 * half;
         shared.upkeep(now);
@@ -376,6 +383,6 @@ fn a_leader_with_a_full_backlog_probes_the_target_of_a_transfer() {
         while state.raft.push(at, command.clone()).is_ok() {}
     }
     let last = state.raft.log().last().index;
-    state.raft.probe_target(at, NodeId(2));
+    state.raft.test_target_disk(at, NodeId(2));
     assert_eq!(state.raft.log().last().index, last + 1);
 }

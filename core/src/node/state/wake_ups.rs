@@ -93,7 +93,7 @@ impl Guarded for NodeState {
     #[inline]
     fn alarm(&self, waiter: WaiterKind) -> Option<Time> {
         match waiter {
-            WaiterKind::Election => self.raft.next_look(),
+            WaiterKind::Election => self.raft.next_check(),
             WaiterKind::Leader => self.upkeep_due(),
             WaiterKind::Apply => self.apply_pause_end(),
             // These threads wait for no time. Each caller has its own timeout, which never moves

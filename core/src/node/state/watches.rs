@@ -111,7 +111,7 @@ impl WaitCondition {
                 | WaitCondition::MemberChange { .. }
                 | WaitCondition::Transfer { .. }
         );
-        has_limit.then(|| raft.settings().patience())
+        has_limit.then(|| raft.settings().operation_timeout())
     }
 }
 
@@ -243,7 +243,7 @@ impl NodeState {
             let stopped = Err(why.clone());
             return self.pending.add_result(Completion::Seen(caller, stopped));
         }
-        self.probe_disks(condition);
+        self.test_disks(condition);
         let timeout = timeout.or(condition.limit(&self.raft));
         let by = timeout.map_or(Time::NEVER, |timeout| now + timeout);
         if condition.is_reached(&self.raft, now, by) {

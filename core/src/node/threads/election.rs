@@ -62,6 +62,6 @@ fn await_decision(section: &mut Section<'_, NodeState>, ballot: &Ballot) -> Resu
     let campaign = ballot.campaign();
     section.wait_or_stop(Election, "votes", move |state, now| {
         let verdict = state.verdict_of(campaign, now);
-        WaitState::ready_if(verdict.is_some(), state.raft.next_look())
+        WaitState::ready_if(verdict.is_some(), state.raft.next_check())
     })
 }

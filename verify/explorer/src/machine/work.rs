@@ -112,9 +112,9 @@ impl Step<'_> {
     pub(super) fn work(&mut self) -> Result<bool, String> {
         if self.host().transfers.is_empty() {
             let raft = &mut self.machine.raft;
-            let send = raft.take_pieces_to_send().into_iter().map(Transfer::Send);
+            let send = raft.take_chunks_to_send().into_iter().map(Transfer::Send);
             let read = raft.take_entries_to_read().into_iter().map(Transfer::Read);
-            let store = raft.take_pieces_to_store().into_iter().map(Transfer::Store);
+            let store = raft.take_chunks_to_store().into_iter().map(Transfer::Store);
             self.host().transfers = send.chain(read).chain(store).collect();
         }
         if self.host().applying.is_none() {
@@ -230,7 +230,7 @@ impl Step<'_> {
                 self.reach("a term ends while a chunk is stored", ended);
                 self.machine.files.write(&chunk)?;
                 let commit = self.machine.raft.commit();
-                self.section(|raft| raft.piece_stored(&chunk.so_far, chunk.bytes.len()))?;
+                self.section(|raft| raft.chunk_stored(&chunk.so_far, chunk.bytes.len()))?;
                 self.reach(
                     "a snapshot is installed",
                     self.machine.raft.commit() > commit,

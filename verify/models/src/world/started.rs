@@ -109,7 +109,7 @@ impl Due {
         let (raft, now_if) = (&state.raft, |has_work: bool| has_work.then_some(Time::ZERO));
         let is_over = raft.campaign_running().is_none() || raft.standing().is_some();
         Due {
-            counting: now_if(is_over).or(raft.next_look()),
+            counting: now_if(is_over).or(raft.next_check()),
             threads: [
                 raft.election_deadline(),
                 state.upkeep_due(),

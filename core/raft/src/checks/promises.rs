@@ -1,0 +1,140 @@
+//! The properties behind a lease (dissertation, 6.4.1). Each concerns one node and its own clock.
+//! They decode a round by themselves, so that they do not share a mistake with the rules.
+
+use std::time::Duration;
+
+use biglock_base::Time;
+
+use crate::{Body, HeartbeatRound, Message, Raft, Role, StepContext, Term};
+
+/// The longest promise that a leader of any release relies on.
+const MAX_PROMISE: Duration = Duration::from_secs(1);
+
+/// The promise of a node to a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Promised {
+    since: Time,
+    until: Time,
+    /// Whether the election deadline is not before its end.
+    delays_campaign: bool,
+}
+
+impl Promised {
+    pub(crate) fn of(raft: &Raft) -> Option<Promised> {
+        let length = raft.promise();
+        let since = raft.last_contact.filter(|_| !length.is_zero())?;
+        let until = since + length;
+        Some(Promised {
+            since,
+            until,
+            delays_campaign: raft.deadline >= until,
+        })
+    }
+}
+
+#[doc(hidden)]
+impl HeartbeatRound {
+    fn asked_promise(self) -> Duration {
+        Duration::from_micros(self.round >> 40).min(MAX_PROMISE)
+    }
+
+    /// Whether a reply with this round lets the leader rely on a promise.
+    pub fn grants_lease(self) -> bool {
+        !self.asked_promise().is_zero() && self.sent.as_nanos() >> 63 == 0
+    }
+}
+
+#[doc(hidden)]
+impl Raft {
+    /// Whether this node would serve a read by its lease at this time.
+    pub fn holds_lease(&self, now: Time) -> bool {
+        let leading = self.role.leading();
+        leading.is_some_and(|leading| self.has_lease(leading, now))
+    }
+
+    /// Whether this node would ignore a candidate of the next term at this time.
+    pub fn ignores_candidates(&self, now: Time) -> bool {
+        let request = Message {
+            from: self.id(),
+            to: self.id(),
+            term: Term(self.term().0 + 1),
+            body: Body::RequestVote {
+                last: self.log.last(),
+                handed_over: false,
+            },
+        };
+        self.ignores_vote_request(StepContext { now, random: 0 }, &request)
+    }
+
+    /// A node with a term on its disk may have answered a leader.
+    pub(crate) fn check_promise_after_restart(&self) -> Result<(), String> {
+        let may_have_promised = self.settings.lease.is_some() && self.term() > Term(0);
+        require!(
+            !may_have_promised || (Promised::of(self).is_some() && self.promise() >= MAX_PROMISE),
+            "a promise survives a restart (dissertation, 6.4.1)"
+        );
+        self.check_promise(None, false)
+    }
+
+    pub(crate) fn check_promise(
+        &self,
+        old: Option<Promised>,
+        new_term: bool,
+    ) -> Result<(), String> {
+        // A campaign begins at the election deadline, which is checked before.
+        let Role::Follower(following) = &self.role else {
+            return Ok(());
+        };
+        let new = Promised::of(self);
+        let asked = following.round.asked_promise();
+        require!(
+            asked.is_zero() || (new.is_some() && self.promise() >= asked),
+            "a follower makes the promise that its leader relies on: {asked:?}"
+        );
+        if let Some(old) = old {
+            // A leader may ask for less: the leases of earlier terms ended before its election.
+            let renewed = following.leader.is_some() || new_term;
+            require!(
+                self.last_contact >= Some(old.since)
+                    && (renewed || new.is_some_and(|new| new.until >= old.until)),
+                "only a leader shortens a promise: {old:?} became {new:?}"
+            );
+        }
+        let Some(promise) = new else {
+            return Ok(());
+        };
+        // TimeoutNow releases a node, and its deadline stays if a later term follows.
+        let released = self.handed_over || old == new || (new_term && following.leader.is_none());
+        require!(
+            promise.delays_campaign || released,
+            "a node does not campaign within a promise: its deadline is {:?} too early",
+            promise.until.since(self.deadline)
+        );
+        let last_moment = Time::from_nanos(promise.until.as_nanos() - 1);
+        require!(
+            !self.settings.check_quorum || self.ignores_candidates(last_moment),
+            "a node does not vote within a promise"
+        );
+        Ok(())
+    }
+
+    pub(crate) fn check_lease(&self) -> Result<(), String> {
+        let (Some(leading), Some(_)) = (self.role.leading(), self.settings.lease) else {
+            return Ok(());
+        };
+        let end = |id| match leading.followers.get(&id).map(|follower| follower.beat) {
+            Some(round) if round.grants_lease() => round.sent + round.asked_promise(),
+            Some(_) => Time::ZERO,
+            None => Time::NEVER,
+        };
+        let mut ends: Vec<Time> = self.members().voters().map(end).collect();
+        ends.sort_unstable();
+        let by_majority = ends.into_iter().nth_back(self.members().majority() - 1);
+        let end = by_majority.unwrap_or(Time::NEVER);
+        require!(
+            end == Time::NEVER || !self.holds_lease(end.max(leading.now)),
+            "a lease never outlasts the promises of a majority (dissertation, 6.4.1)"
+        );
+        Ok(())
+    }
+}

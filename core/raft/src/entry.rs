@@ -1,0 +1,96 @@
+//! Log entries and their positions.
+
+use biglock_base::Time;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{Members, Registry, SessionRequest, StateVersion, Term};
+
+/// The position of an entry in the log: its term and index. `Position::default()` is the position
+/// before the first entry.
+///
+/// Positions are ordered as in section 5.4.1: a log is *more up to date* than another if its last
+/// entry has a later term, or the same term and a higher index.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
+pub struct Position {
+    /// The term. It is the first field because it is compared first.
+    pub term: Term,
+    /// The index. The first entry has index 1.
+    pub index: u64,
+}
+
+/// A log entry.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Entry {
+    /// The term in which a leader received it.
+    pub term: Term,
+    /// The log time at which the leader received it. Log time never decreases along the log, and
+    /// advances with the clock of the current leader (dissertation, 6.3).
+    pub time: Time,
+    /// The content.
+    pub payload: Payload,
+}
+
+/// The content of an entry.
+///
+/// This enum gets no further variants, so a `match` on it stays complete. The protocol grows by
+/// [state versions](StateVersion#how-the-protocol-grows).
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Payload {
+    /// Nothing: "each leader commits a blank no-op entry at the start of its term" (section 8).
+    Noop,
+    /// A command for the state machine.
+    Command(#[serde(deserialize_with = "biglock_base::codec::read_bytes")] Bytes),
+    /// A command in a client session, which runs at most once (section 8; dissertation, 6.3). It is
+    /// boxed because every entry takes as much memory as the largest variant.
+    Session(Box<SessionRequest>),
+    /// The members of the cluster from this entry on (dissertation, 4.1).
+    Members(Members),
+    /// The version of the rules of the replicated state from this entry on.
+    StateVersion(StateVersion),
+    /// The identity of the cluster from this entry on.
+    Registry(Box<Registry>),
+}
+
+// Writing entries to memory is a large part of the cost of a command.
+const _: () = assert!(size_of::<Entry>() <= 56);
+
+impl Entry {
+    /// The maximum encoded size of an entry without its payload, in bytes.
+    pub const OVERHEAD: usize = 32;
+
+    /// The maximum encoded size of this entry, in bytes.
+    #[inline]
+    pub fn size(&self) -> usize {
+        Entry::OVERHEAD + self.payload.size()
+    }
+}
+
+impl Payload {
+    /// The length of the command, in bytes. Zero if there is none.
+    pub fn command_len(&self) -> usize {
+        match self {
+            Payload::Command(command) => command.len(),
+            Payload::Session(request) => request.command_len(),
+            Payload::Noop
+            | Payload::Members(_)
+            | Payload::StateVersion(_)
+            | Payload::Registry(_) => 0,
+        }
+    }
+
+    /// The maximum encoded size in addition to [`Entry::OVERHEAD`], in bytes.
+    #[inline]
+    pub fn size(&self) -> usize {
+        match self {
+            Payload::Noop => 0,
+            Payload::Command(command) => command.len(),
+            Payload::Session(request) => request.size(),
+            Payload::Members(members) => members.size(),
+            Payload::StateVersion(_) => 1,
+            Payload::Registry(registry) => 16 + 17 * registry.folders.len(),
+        }
+    }
+}

@@ -1,0 +1,250 @@
+//! Guards against an operator's mistake: a leadership transfer or a membership change that would
+//! leave the cluster without a working leader or majority. A forced request skips them.
+//!
+//! Each entry has the time at which it was appended, so the first one that a member lacks shows how
+//! long the next commit would wait for that member.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use biglock_base::Time;
+
+use crate::{
+    Change, ChangeRefused, HeartbeatRound, LeaderState, NodeId, Payload, Position, Progress,
+    ProgressState, Raft, StepContext, TransferRefused,
+};
+
+/// The maximum number of entries that the target of a transfer may lack.
+const MAX_TARGET_LAG: u64 = 10_000;
+
+/// The maximum number of entries that a learner may lack when it becomes a voter.
+const MAX_LEARNER_LAG: u64 = 1000;
+
+impl Raft {
+    /// As [`force_transfer`](Raft::force_transfer), but refuses a target that is silent or lacks
+    /// many entries.
+    ///
+    /// # Errors
+    /// If this node refuses the transfer. Its state is unchanged.
+    pub fn transfer(&mut self, at: StepContext, to: NodeId) -> Result<(), TransferRefused> {
+        self.check_target(at.now, to)?;
+        self.force_transfer(at, to)
+    }
+
+    /// Starts a transfer to the first voter that confirms the complete log from now on. An earlier
+    /// reply does not count, because its sender may have stopped since. As in every transfer, only
+    /// one node receives TimeoutNow. Until then, the [successor](Raft::successor) is the target.
+    ///
+    /// Returns whether a transfer is in progress now, which may be an earlier one.
+    pub fn transfer_to_any(&mut self, at: StepContext) -> bool {
+        let successor = self.successor(at.now);
+        if let Some(to) = successor.filter(|&to| self.check_target(at.now, to).is_ok())
+            && self.transferring_to().is_none()
+        {
+            self.begin_transfer(at, to, true);
+            self.send_heartbeats(at);
+        }
+        self.transferring_to().is_some()
+    }
+
+    /// Whether the target can probably take over. Invalid transfers pass.
+    fn check_target(&self, now: Time, to: NodeId) -> Result<(), TransferRefused> {
+        let is_first = self.transferring_to().is_none();
+        let target = self.follower(to).filter(|_| is_first);
+        let Some(target) = target.filter(|_| self.members().votes(to)) else {
+            return Ok(());
+        };
+        if now >= target.heard + self.settings.election_timeout_max {
+            return Err(TransferRefused::Silent(to));
+        }
+        // A new leader does not know yet which entries the others have.
+        let is_known = !matches!(target.sending, ProgressState::Probing { .. });
+        let entries = self.log.last().index - target.matched;
+        if (is_known && entries > MAX_TARGET_LAG) || !self.keeps_up(to, now) {
+            return Err(TransferRefused::Behind { to, entries });
+        }
+        Ok(())
+    }
+
+    /// The node that should lead after this one: of the voters that reply, the one with the most
+    /// complete log. `None` if this node does not lead, or no other voter has confirmed an entry of
+    /// its term and replied within the shortest election timeout.
+    pub fn successor(&self, now: Time) -> Option<NodeId> {
+        let leading = self.role.leading()?;
+        let replies = |follower: &Progress| {
+            follower.matched >= leading.noop_index
+                && now < follower.heard + self.settings.election_timeout_min
+        };
+        let fits = |&(id, follower): &(NodeId, _)| self.members().votes(id) && replies(follower);
+        let voters = self.role.followers().filter(fits);
+        let best = voters.max_by_key(|(_, follower)| (follower.matched, follower.heard));
+        best.map(|(id, _)| id)
+    }
+
+    /// As [`force_change`](Raft::force_change), but refuses to promote a learner that is silent or
+    /// lacks entries.
+    ///
+    /// # Errors
+    /// If this node refuses the change. Its state is unchanged.
+    pub fn change_members(
+        &mut self,
+        at: StepContext,
+        change: &Change,
+    ) -> Result<Position, ChangeRefused> {
+        let leading = self.check_no_change()?;
+        let members = self.members().with(change)?;
+        if let Change::Promote(id) = *change {
+            let is_stalled = self.is_live(id, at.now) && !self.keeps_up(id, at.now);
+            if is_stalled || !self.has_caught_up(leading, id) {
+                let has = self.follower(id).map_or(0, |follower| follower.matched);
+                let entries = self.log.last().index - has;
+                return Err(ChangeRefused::CatchingUp { entries });
+            }
+            if !self.is_live(id, at.now) {
+                return Err(ChangeRefused::Silent);
+            }
+        }
+        self.append_members(at, members)
+    }
+
+    /// Whether a learner lacks so few entries that it may become a voter.
+    fn has_caught_up(&self, leading: &LeaderState, learner: NodeId) -> bool {
+        let has = leading.followers.get(&learner).map_or(0, |f| f.matched);
+        // An entry of the current term shows that the learner is reachable now.
+        let has_caught_up =
+            has >= leading.noop_index && self.log.last().index - has <= MAX_LEARNER_LAG;
+        has_caught_up && self.is_registered(learner)
+    }
+
+    /// The learners of this leader, and whether each has caught up and may be promoted.
+    #[doc(hidden)]
+    pub fn learners_led(&self) -> BTreeMap<NodeId, bool> {
+        let Some(leading) = self.role.leading() else {
+            return BTreeMap::new();
+        };
+        let writes = |id| self.is_live(id, leading.now) && self.keeps_up(id, leading.now);
+        let is_ready = |id| writes(id) && self.has_caught_up(leading, id);
+        let learners = self.members().learners();
+        learners.map(|id| (id, is_ready(id))).collect()
+    }
+
+    /// Checks that the cluster can commit entries after `change`: that a majority of the remaining
+    /// voters has replied to a message that was sent at `asked` or later, and has written the
+    /// entries up to then. An earlier reply proves little, because the node may have failed since.
+    /// Invalid changes pass: [`change_members`](Raft::change_members) refuses them.
+    ///
+    /// # Errors
+    /// [`ChangeRefused::TooEarly`] while replies may still arrive, for the longest election timeout
+    /// after `asked`; then [`ChangeRefused::NoMajority`] or [`ChangeRefused::NotWriting`].
+    pub fn check_majority_after(
+        &self,
+        change: &Change,
+        asked: Time,
+        now: Time,
+    ) -> Result<(), ChangeRefused> {
+        let (Change::Remove(id) | Change::Demote(id)) = change else {
+            return Ok(());
+        };
+        let is_valid = self.members().votes(*id) && self.members_since() <= self.commit;
+        let leading = self.role.leading().filter(|_| is_valid);
+        let (Some(leading), Ok(members)) = (leading, self.members().with(change)) else {
+            return Ok(());
+        };
+        let replied = |id: &NodeId| {
+            let follower = leading.followers.get(id);
+            *id == self.id() || follower.is_some_and(|follower| follower.beat.sent_at() >= asked)
+        };
+        let silent: BTreeSet<NodeId> = members.voters().filter(|id| !replied(id)).collect();
+        let (needed, voters) = (members.majority(), members.voters().count());
+        let is_stalled = |id: &NodeId| !replied(id) || !self.has_confirmed_until(*id, asked);
+        let stalled: BTreeSet<NodeId> = members.voters().filter(is_stalled).collect();
+        if voters - stalled.len() >= needed {
+            return Ok(());
+        }
+        if now < asked + self.settings.election_timeout_max {
+            return Err(ChangeRefused::TooEarly);
+        }
+        if voters - silent.len() >= needed {
+            return Err(ChangeRefused::NotWriting {
+                needed,
+                voters,
+                stalled,
+            });
+        }
+        Err(ChangeRefused::NoMajority {
+            needed,
+            voters,
+            silent,
+        })
+    }
+
+    /// Whether a change has to wait: for the first entry of this leader's term, or for replies.
+    #[doc(hidden)]
+    pub fn is_early(&self, change: &Change, asked: Time, now: Time) -> bool {
+        self.lacks_first_commit()
+            || self.check_majority_after(change, asked, now) == Err(ChangeRefused::TooEarly)
+    }
+
+    /// The last heartbeat that each follower of this leader has answered.
+    #[doc(hidden)]
+    pub fn answered_rounds(&self) -> BTreeMap<NodeId, HeartbeatRound> {
+        let followers = self.role.followers();
+        followers.map(|(id, peer)| (id, peer.beat)).collect()
+    }
+
+    /// The log time of the first entry of this term that a member has not confirmed. Zero if that
+    /// entry has left the memory.
+    fn first_unconfirmed(&self, leading: &LeaderState, id: NodeId) -> Option<Time> {
+        let next = leading.noop_index.max(self.confirmed_by(id) + 1);
+        let time = || self.log.get(next).map_or(Time::ZERO, |entry| entry.time);
+        (next <= self.log.last().index).then(time)
+    }
+
+    /// Whether a member has confirmed all entries that this leader had appended at `time`.
+    fn has_confirmed_until(&self, id: NodeId, time: Time) -> bool {
+        self.role.leading().is_some_and(|leading| {
+            let first = self.first_unconfirmed(leading, id);
+            first.is_none_or(|first| first > leading.log_time_at(time))
+        })
+    }
+
+    /// Whether a member has confirmed all entries of this leader that are older than the longest
+    /// election timeout.
+    #[doc(hidden)]
+    pub fn keeps_up(&self, id: NodeId, now: Time) -> bool {
+        self.role.leading().is_some_and(|leading| {
+            let first = self.first_unconfirmed(leading, id);
+            let timeout = self.settings.election_timeout_max;
+            first.is_none_or(|first| leading.log_time_at(now) < first + timeout)
+        })
+    }
+
+    /// Gives the members something to write before this voter loses its vote, unless an entry was
+    /// appended since that was requested at `asked`. An idle cluster does not show a hung disk.
+    #[doc(hidden)]
+    pub fn test_disks(&mut self, without: NodeId, asked: Time) {
+        let is_free = self.transferring_to().is_none();
+        let Some(leading) = self.role.leading().filter(|_| is_free) else {
+            return;
+        };
+        let is_valid = self.members().votes(without) && self.members().voters().count() > 1;
+        if is_valid && self.log.last_time() < leading.log_time_at(asked) {
+            // With the time of the request, so that the guard waits for it.
+            let (now, random) = (asked, 0);
+            self.append_entry(StepContext { now, random }, Payload::Noop);
+            self.send_entries();
+        }
+    }
+
+    /// Gives the target of a transfer something to write. With a hung disk and the complete log, it
+    /// would depose this leader and never win its election.
+    #[doc(hidden)]
+    pub fn test_target_disk(&mut self, at: StepContext, to: NodeId) {
+        let is_free = self.role.leading().is_some() && self.transferring_to().is_none();
+        let is_valid = to != self.id() && self.members().votes(to) && !self.is_leaving();
+        if is_free && is_valid && self.replies(to, at.now) {
+            // No proposal, which a full backlog would refuse.
+            self.append_entry(at, Payload::Noop);
+            self.send_entries();
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Nodes that refuse each other exchange introductions, so that both can name the reason.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use biglock_base::Time;
+use serde::{Deserialize, Serialize};
+
+use super::{Identities, differ};
+use crate::extensions::upgrade::Termless;
+use crate::{ClusterId, MAX_MEMBERS, NodeId, Raft, Registry, StepContext, StorageId};
+
+/// What a node reports to another one about itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Introduction {
+    /// Its cluster, if it knows that its registry is committed.
+    pub cluster: Option<ClusterId>,
+    /// Its data folder.
+    pub folder: Option<StorageId>,
+    /// Whether the receiver is in its registry.
+    pub member: bool,
+    /// The data folder by which it knows the receiver.
+    pub yours: Option<StorageId>,
+    /// Whether the receiver should introduce itself, too.
+    pub asks: bool,
+}
+
+/// Why two nodes do not work together, as one of them sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Mismatch {
+    /// The other node belongs to another cluster.
+    OtherCluster,
+    /// The other node has another data folder than the one with which it became a member.
+    OtherFolder,
+    /// The other node has lost entries that it had acknowledged.
+    OtherLost,
+    /// The other node knows this one by another data folder.
+    ThisFolder,
+    /// The other node knows that this one has lost entries that it had acknowledged.
+    ThisLost,
+    /// The other node belongs to a cluster, and this one is no member of it.
+    NoMember,
+}
+
+impl Mismatch {
+    /// Whether the data folder of the node that sees the mismatch is the wrong one.
+    pub fn concerns_this_node(self) -> bool {
+        match self {
+            Mismatch::ThisFolder | Mismatch::ThisLost | Mismatch::NoMember => true,
+            Mismatch::OtherCluster | Mismatch::OtherFolder | Mismatch::OtherLost => false,
+        }
+    }
+}
+
+/// Completes a sentence about the other node.
+impl fmt::Display for Mismatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Mismatch::OtherCluster => "belongs to another cluster",
+            Mismatch::OtherFolder => {
+                "has another data folder than the one with which it became a member"
+            }
+            Mismatch::OtherLost => {
+                "has lost entries that it had acknowledged, as with an old copy of its data folder"
+            }
+            Mismatch::ThisFolder => "knows this node by another data folder",
+            Mismatch::ThisLost => {
+                "knows that this node has lost entries that it had acknowledged, as with an old \
+                 copy of its data folder"
+            }
+            Mismatch::NoMember => "belongs to a cluster of which this node is no member",
+        })
+    }
+}
+
+/// The latest introduction of a node that does not match.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Introduced {
+    theirs: Introduction,
+    /// When it arrived.
+    at: Time,
+    /// When the first one of this mismatch arrived.
+    since: Time,
+}
+
+impl Raft {
+    /// A quick test: if it is false, there are no [mismatches](Raft::mismatches).
+    #[doc(hidden)]
+    pub fn may_have_mismatches(&self) -> bool {
+        !self.ext.identities.introduced.is_empty()
+    }
+
+    /// The nodes that do not work together with this one, and why. A node that is silent or was
+    /// replaced is not among them.
+    pub fn mismatches(&self, now: Time) -> BTreeMap<NodeId, Mismatch> {
+        let timeout = self.settings.operation_timeout();
+        let all = self.ext.identities.introduced.iter();
+        let all = all.filter(|(_, introduced)| now < introduced.at + timeout);
+        all.filter_map(|(&id, introduced)| Some((id, self.reported_mismatch(id, introduced)?)))
+            .collect()
+    }
+
+    /// The mismatch with a node, unless it can be explained by one of the two catching up.
+    fn reported_mismatch(&self, id: NodeId, introduced: &Introduced) -> Option<Mismatch> {
+        let Introduced { theirs, at, since } = *introduced;
+        let mut why = self.ext.identities.mismatch(id, &theirs)?;
+        let registry = self.registry();
+        let joins = self.settings.members.is_empty();
+        // A node that follows another leader is in the right cluster.
+        if why.concerns_this_node() && self.leader().is_some_and(|leader| leader != id) {
+            if self.may_share_cluster(&theirs) {
+                return None;
+            }
+            why = Mismatch::OtherCluster;
+        }
+        // A new member passes through all earlier registries, also those from before a recovery.
+        let fits = registry.is_some_and(|known| !differ(theirs.folder, known.folder(id)));
+        let may_be_new = joins || (fits && self.members().contains(id));
+        let may_pass = may_be_new && matches!(why, Mismatch::OtherCluster | Mismatch::NoMember);
+        (!may_pass || at >= since + self.settings.election_timeout_max).then_some(why)
+    }
+
+    fn may_share_cluster(&self, theirs: &Introduction) -> bool {
+        let is_same = |known: &Registry| !differ(theirs.cluster, Some(known.cluster));
+        let joins = self.settings.members.is_empty();
+        // Without a registry, only the requests of its leader name the cluster of this node.
+        let asked = &self.ext.identities.asked;
+        let named = self.leader().and_then(|id| asked.get(&id));
+        let is_named = named.is_some_and(|named| theirs.cluster == Some(*named));
+        self.registry().map_or(joins || is_named, is_same)
+    }
+
+    /// Forgets what lagging members have objected to this node, which its leader accepts. Otherwise
+    /// the objections would be reported as soon as the next election begins.
+    pub(super) fn forget_refuted_mismatches(&mut self) {
+        let mut introduced = std::mem::take(&mut self.ext.identities.introduced);
+        introduced.retain(|&id, Introduced { theirs, .. }| {
+            let why = self.ext.identities.mismatch(id, theirs);
+            !(why.is_some_and(Mismatch::concerns_this_node) && self.may_share_cluster(theirs))
+        });
+        self.ext.identities.introduced = introduced;
+    }
+
+    /// Whether this node finds no leader because of its data folder: it is not the known one, or
+    /// does not fit those of so many voters that no majority is left.
+    pub fn is_refused(&self, now: Time) -> bool {
+        let all = self.mismatches(now);
+        let members = self.members();
+        let fit = members.voters().filter(|id| !all.contains_key(id)).count();
+        all.values().any(|why| why.concerns_this_node())
+            || (!all.is_empty() && fit < members.majority())
+    }
+
+    /// Sends another node the identity of this one.
+    pub(super) fn introduce(&mut self, to: NodeId, asks: bool) {
+        let registry = self.registry();
+        let own = Introduction {
+            cluster: self.ext.identities.cluster(),
+            folder: self.ext.identities.folder,
+            member: registry.is_some_and(|registry| registry.folders.contains_key(&to)),
+            yours: registry.and_then(|registry| registry.folder(to)),
+            asks,
+        };
+        self.send_termless(to, Termless::Introduction(own));
+    }
+
+    pub(super) fn on_introduction(&mut self, at: StepContext, from: NodeId, theirs: Introduction) {
+        if theirs.asks {
+            self.introduce(from, false);
+        }
+        let known = self.ext.identities.introduced.get(&from);
+        let is_new = known.is_none();
+        let recent = known.filter(|known| at.now < known.at + self.settings.operation_timeout());
+        let introduced = Introduced {
+            theirs,
+            at: at.now,
+            since: recent.map_or(at.now, |known| known.since),
+        };
+        match self.ext.identities.mismatch(from, &theirs) {
+            Some(_) if is_new && self.ext.identities.introduced.len() >= MAX_MEMBERS => {}
+            Some(_) => drop(self.ext.identities.introduced.insert(from, introduced)),
+            None => drop(self.ext.identities.introduced.remove(&from)),
+        }
+        // A new node applies the identity that a recovered cluster had before its own one, so it
+        // may name another cluster. The requests of this leader name the cluster, too, and a
+        // registered node of another one refuses them. But without a registry, they name none.
+        if theirs.cluster.is_none() || self.registry().is_some() {
+            self.add_claim(at, from, theirs.folder);
+        }
+    }
+}
+
+impl Identities {
+    fn mismatch(&self, id: NodeId, theirs: &Introduction) -> Option<Mismatch> {
+        let known = self.registry().and_then(|registry| registry.folder(id));
+        let lost = Some(StorageId::LOST);
+        let is_outside = theirs.cluster.is_some() && !theirs.member && self.cluster().is_none();
+        let is_other = differ(theirs.folder, known);
+        match (is_other, differ(theirs.yours, self.folder)) {
+            _ if differ(theirs.cluster, self.cluster()) => Some(Mismatch::OtherCluster),
+            (true, _) if known == lost => Some(Mismatch::OtherLost),
+            (true, _) => Some(Mismatch::OtherFolder),
+            (_, true) if theirs.yours == lost => Some(Mismatch::ThisLost),
+            (_, true) => Some(Mismatch::ThisFolder),
+            _ => is_outside.then_some(Mismatch::NoMember),
+        }
+    }
+}

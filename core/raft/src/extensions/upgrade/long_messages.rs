@@ -1,0 +1,87 @@
+//! Messages that release 0.1.0 cannot receive. The state version puts their limits in force.
+
+use super::state_version::Negotiation;
+use crate::{Entries, Entry, NodeId, Position, Raft, StateVersion};
+
+/// The limits for messages that a node of release 0.1.0 could not receive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct LongMessages {
+    /// The maximum size of the entries, or of the snapshot data, in one message, in bytes. A
+    /// message with a single entry may be longer.
+    pub max_payload: usize,
+    /// The maximum length of a command, in bytes.
+    pub max_command: usize,
+    /// Whether all members know these limits.
+    in_force: bool,
+}
+
+impl LongMessages {
+    /// Limits that are not in force yet.
+    pub fn new(max_payload: usize, max_command: usize) -> LongMessages {
+        LongMessages {
+            max_payload,
+            max_command,
+            in_force: false,
+        }
+    }
+}
+
+#[doc(hidden)]
+impl Raft {
+    /// Uses these limits in place of those in the [`Settings`](crate::Settings) once all members
+    /// know them.
+    pub fn allow_long_messages(&mut self, limits: LongMessages) {
+        self.ext.upgrades.long_messages = Some(limits);
+        self.update_message_limits();
+    }
+
+    /// Records the version of the applied state. Returns whether a later one would permit [long
+    /// messages](LongMessages).
+    pub fn applied_version(&mut self, version: StateVersion) -> bool {
+        let Some(long) = &mut self.ext.upgrades.long_messages else {
+            return false;
+        };
+        long.in_force |= version >= StateVersion::LONG_MESSAGES;
+        self.update_message_limits();
+        version < StateVersion::LONG_MESSAGES
+    }
+
+    /// The limits for long messages, if all members receive them.
+    pub(crate) fn limits_in_force(&self) -> Option<LongMessages> {
+        self.ext.upgrades.long_messages.filter(|long| long.in_force)
+    }
+
+    fn update_message_limits(&mut self) {
+        let short = LongMessages::new(self.settings.max_payload, self.settings.max_command());
+        let limits = self.limits_in_force().unwrap_or(short);
+        self.parameters.max_payload = limits.max_payload;
+        self.parameters.max_command = limits.max_command;
+    }
+
+    /// Whether this leader does not know yet if all members receive a command of this length.
+    pub(in crate::extensions) fn may_fit_later(&self, size: usize) -> bool {
+        let leading = self.role.leading();
+        let negotiation = leading.and_then(|leading| leading.ext.upgrade.as_ref());
+        let may_fit = |long: LongMessages| !long.in_force && size <= long.max_command;
+        self.ext.upgrades.long_messages.is_some_and(may_fit)
+            && !negotiation.is_some_and(Negotiation::is_stalled)
+    }
+
+    /// Records a message with these entries if it takes longer than others, so that later ones
+    /// overtake it, or if it waits behind such a message.
+    pub(in crate::extensions) fn record_long_message(
+        &mut self,
+        to: NodeId,
+        prev: Position,
+        entries: &Entries,
+    ) {
+        let is_long = || entries.iter().map(Entry::size).sum::<usize>() > self.settings.max_payload;
+        if self.ext.upgrades.long_messages.is_some()
+            && !entries.is_empty()
+            && let Some(follower) = self.role.follower_mut(to)
+            && (follower.matched < follower.long || is_long())
+        {
+            (follower.long, follower.quiet) = (prev.index + entries.len() as u64, 0);
+        }
+    }
+}

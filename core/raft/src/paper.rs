@@ -1,0 +1,21 @@
+//! Raft as the paper and the dissertation describe it. The [page of this package](crate) lists the
+//! files in reading order.
+//!
+//! These files can be read alone. A call of `events::…` leads to the extensions, and a first
+//! reading can skip it: if it returns a value, assume the one that was passed in, or the usual
+//! case.
+
+pub(crate) mod durability;
+pub(crate) mod election;
+pub(crate) mod log;
+pub(crate) mod membership;
+pub(crate) mod replication;
+pub(crate) mod role;
+pub(crate) mod snapshot;
+pub(crate) mod state;
+
+/// What clients need beyond proposals (section 8; dissertation, chapter 6).
+pub(crate) mod client {
+    pub(crate) mod read;
+    pub(crate) mod session;
+}

@@ -1,0 +1,219 @@
+//! Client sessions (section 8; dissertation, chapter 6). They ensure that a repeated command runs
+//! only once.
+//!
+//! The session table is part of the replicated state. Every node builds it from the same entries in
+//! the same order, so all tables are equal. A snapshot contains the table together with the state
+//! machine.
+
+mod table;
+
+use std::time::Duration;
+
+use biglock_base::Time;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use self::table::{Session, Table};
+use crate::extensions::events::SessionExtensions;
+
+/// A request to a session. It is replicated as a log entry.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum SessionRequest {
+    /// Opens a session. The reply has its number: the index of this entry, plus a constant in a
+    /// cluster that `biglock recover` has begun.
+    Open {
+        /// How long the session may be idle before it expires, in log time.
+        patience: Duration,
+    },
+    /// Runs a command at most once.
+    Call {
+        /// The number of the session.
+        session: u64,
+        /// The number of the command in the session. The first one is 1.
+        sequence: u64,
+        /// The client has received the replies to all commands before this number, so they can be
+        /// dropped.
+        seen: u64,
+        /// The command for the state machine.
+        #[serde(deserialize_with = "biglock_base::codec::read_bytes")]
+        command: Bytes,
+    },
+    /// Closes a session.
+    Close {
+        /// The number of the session.
+        session: u64,
+    },
+}
+
+impl SessionRequest {
+    /// The length of the command, in bytes. Zero if there is none.
+    pub fn command_len(&self) -> usize {
+        match self {
+            SessionRequest::Call { command, .. } => command.len(),
+            SessionRequest::Open { .. } | SessionRequest::Close { .. } => 0,
+        }
+    }
+
+    /// The maximum encoded size, in bytes.
+    pub fn size(&self) -> usize {
+        match self {
+            SessionRequest::Call { command, .. } => 48 + command.len(),
+            SessionRequest::Open { .. } | SessionRequest::Close { .. } => 48,
+        }
+    }
+}
+
+/// The reply of a session.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum SessionReply {
+    /// The session is open.
+    Opened {
+        /// The number of the session.
+        session: u64,
+    },
+    /// The reply of the command. The command ran once, however often it was sent.
+    Done(Bytes),
+    /// The session does not exist. It has expired or was closed. It is unknown whether the command
+    /// ran before that.
+    Expired,
+    /// The command ran, but its reply was dropped because the client had confirmed it.
+    Forgotten,
+    /// The session is closed.
+    Closed,
+}
+
+/// The maximum number of sessions. When it is reached, a new session ends the one that was idle the
+/// longest.
+pub const MAX_SESSIONS: usize = 65_536;
+
+/// The maximum size of all stored replies, in bytes. Above it, the session with the largest replies
+/// ends. This keeps the table small enough for a snapshot even if a client never confirms replies,
+/// and that client does not end the sessions of others.
+/// [`StateVersion::FIRST`](crate::StateVersion::FIRST) has another rule.
+pub const MAX_REPLY_BYTES: u64 = 64 << 20;
+
+/// The session table. A clone takes constant time.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub struct Sessions {
+    open: Table,
+    /// No session expires before this log time.
+    soonest: Time,
+    /// The total size of the stored replies, in bytes.
+    pub(crate) bytes: u64,
+    /// Whether the idlest session ends if the replies exceed their limit, and not the largest.
+    #[serde(skip)]
+    pub(crate) ends_idlest: bool,
+    /// The number by which a client knows a session, minus the index that opened it.
+    #[serde(skip)]
+    pub(crate) offset: u64,
+    /// Only the extensions can look inside.
+    #[serde(skip)]
+    pub(crate) ext: SessionExtensions,
+}
+
+impl Sessions {
+    /// Handles the request in the log entry at `index` with log time `time`. `run` executes a
+    /// command on the state machine.
+    pub fn handle(
+        &mut self,
+        index: u64,
+        time: Time,
+        request: &SessionRequest,
+        run: impl FnOnce(&[u8]) -> Bytes,
+    ) -> SessionReply {
+        self.expire(time);
+        match request {
+            SessionRequest::Open { patience } => {
+                self.make_room();
+                let session = Session::new(time, *patience);
+                self.soonest = self.soonest.min(session.expires());
+                self.open.open(index, session);
+                let session = index + self.offset;
+                SessionReply::Opened { session }
+            }
+            SessionRequest::Call {
+                session,
+                sequence,
+                seen,
+                command,
+            } => {
+                let reply = self.open.change(*session, |session| {
+                    session.last_used = time;
+                    self.bytes -= session.see(*seen);
+                    if let Some(reply) = session.reply(*sequence) {
+                        return SessionReply::Done(reply.clone());
+                    }
+                    if *sequence < session.seen {
+                        return SessionReply::Forgotten;
+                    }
+                    let reply = run(command);
+                    self.bytes += session.keep(*sequence, reply.clone());
+                    SessionReply::Done(reply)
+                });
+                while self.bytes > MAX_REPLY_BYTES {
+                    self.drop_replies();
+                }
+                reply.unwrap_or(SessionReply::Expired)
+            }
+            SessionRequest::Close { session } => {
+                if self.end(*session) {
+                    SessionReply::Closed
+                } else {
+                    SessionReply::Expired
+                }
+            }
+        }
+    }
+
+    /// The number of open sessions.
+    pub fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    /// Whether no session is open.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Ends expired sessions. Log time is the same on every node, so all nodes end them at the same
+    /// entry.
+    fn expire(&mut self, time: Time) {
+        if time > self.soonest {
+            self.soonest = loop {
+                match self.open.next_to_expire() {
+                    Some((expires, id)) if time > expires => {
+                        self.end(id);
+                    }
+                    next => break next.map_or(Time::NEVER, |(expires, _)| expires),
+                };
+            };
+        }
+    }
+
+    fn make_room(&mut self) {
+        if self.open.len() >= MAX_SESSIONS
+            && let Some(idlest) = self.open.idlest()
+        {
+            self.end(idlest);
+        }
+    }
+
+    /// Ends a session because the replies exceed their limit.
+    fn drop_replies(&mut self) {
+        let ends = if self.ends_idlest {
+            self.open.idlest()
+        } else {
+            self.open.largest()
+        };
+        if let Some(session) = ends {
+            self.end(session);
+        }
+    }
+
+    /// Ends a session. Returns false if it does not exist.
+    pub(crate) fn end(&mut self, session: u64) -> bool {
+        let ended = self.open.end(session);
+        self.bytes -= ended.unwrap_or(0);
+        ended.is_some()
+    }
+}

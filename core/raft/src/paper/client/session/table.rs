@@ -1,0 +1,176 @@
+//! The open sessions, and the order in which they end.
+
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use biglock_base::Time;
+use biglock_base::cow_map::CowMap;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize, Serializer};
+
+use crate::primitives::Transient;
+
+/// The open sessions. It has no method that visits all of them, so the cost of a request does not
+/// depend on their number. A clone, for a snapshot, takes constant time.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Default, Deserialize)]
+#[serde(from = "CowMap<u64, Session>")]
+pub(crate) struct Table {
+    sessions: CowMap<u64, Session>,
+    order: Transient<Order>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(crate) struct Session {
+    /// The log time of its last request.
+    pub(crate) last_used: Time,
+    #[serde(rename = "patience")]
+    timeout: Duration,
+    /// The client has received the replies to all commands before this number.
+    pub(crate) seen: u64,
+    /// The stored replies, by command number. The client may request them again.
+    replies: CowMap<u64, Bytes>,
+    /// Their total size.
+    #[serde(skip)]
+    bytes: Transient<u64>,
+}
+
+/// The sessions in the orders in which they end. Of equal ones, that with the lowest number ends
+/// first.
+#[derive(Clone, Default)]
+struct Order {
+    by_expiry: CowMap<(Time, u64), ()>,
+    by_last_use: CowMap<(Time, u64), ()>,
+    /// The first one is the largest, and of these the idlest.
+    by_size: CowMap<(Reverse<u64>, Time, u64), ()>,
+}
+
+impl Table {
+    pub(crate) fn len(&self) -> usize {
+        self.sessions.len()
+    }
+
+    pub(crate) fn open(&mut self, id: u64, session: Session) {
+        self.order.0.add(id, &session);
+        let replaced = self.sessions.insert(id, session);
+        assert!(replaced.is_none(), "session {id} was already open");
+    }
+
+    /// Changes a session, if it is open.
+    pub(crate) fn change<R>(&mut self, id: u64, by: impl FnOnce(&mut Session) -> R) -> Option<R> {
+        let session = self.sessions.get_mut(&id)?;
+        self.order.0.remove(id, session);
+        let result = by(session);
+        self.order.0.add(id, session);
+        Some(result)
+    }
+
+    /// Ends a session, if it is open. Returns the size of its replies in bytes.
+    pub(crate) fn end(&mut self, id: u64) -> Option<u64> {
+        let session = self.sessions.remove(&id)?;
+        self.order.0.remove(id, &session);
+        Some(session.bytes.0)
+    }
+
+    /// The session that expires first, and when.
+    pub(crate) fn next_to_expire(&self) -> Option<(Time, u64)> {
+        self.order.0.by_expiry.first().map(|(&next, ())| next)
+    }
+
+    /// The session whose last request is the oldest.
+    pub(crate) fn idlest(&self) -> Option<u64> {
+        let first = self.order.0.by_last_use.first();
+        first.map(|(&(_, id), ())| id)
+    }
+
+    /// The session with the largest stored replies.
+    pub(crate) fn largest(&self) -> Option<u64> {
+        let first = self.order.0.by_size.first();
+        first.map(|(&(_, _, id), ())| id)
+    }
+}
+
+impl From<CowMap<u64, Session>> for Table {
+    fn from(sessions: CowMap<u64, Session>) -> Table {
+        let mut table = Table::default();
+        for (&id, session) in sessions.iter() {
+            let mut session = session.clone();
+            session.bytes.0 = session.replies.iter().map(|(_, reply)| size(reply)).sum();
+            table.open(id, session);
+        }
+        table
+    }
+}
+
+impl Serialize for Table {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.sessions.serialize(to)
+    }
+}
+
+impl Order {
+    fn add(&mut self, id: u64, session: &Session) {
+        self.by_expiry.insert((session.expires(), id), ());
+        self.by_last_use.insert((session.last_used, id), ());
+        self.by_size.insert(session.by_size(id), ());
+    }
+
+    fn remove(&mut self, id: u64, session: &Session) {
+        self.by_expiry.remove(&(session.expires(), id));
+        self.by_last_use.remove(&(session.last_used, id));
+        self.by_size.remove(&session.by_size(id));
+    }
+}
+
+impl Session {
+    pub(crate) fn new(time: Time, timeout: Duration) -> Session {
+        Session {
+            last_used: time,
+            timeout,
+            seen: 1,
+            replies: CowMap::default(),
+            bytes: Transient(0),
+        }
+    }
+
+    pub(crate) fn expires(&self) -> Time {
+        self.last_used + self.timeout
+    }
+
+    pub(crate) fn reply(&self, sequence: u64) -> Option<&Bytes> {
+        self.replies.get(&sequence)
+    }
+
+    /// Stores a reply. Returns its size in bytes.
+    pub(crate) fn keep(&mut self, sequence: u64, reply: Bytes) -> u64 {
+        let more = size(&reply);
+        self.replies.insert(sequence, reply);
+        self.bytes.0 += more;
+        more
+    }
+
+    /// Drops the replies before number `seen`. Returns their size in bytes.
+    pub(crate) fn see(&mut self, seen: u64) -> u64 {
+        self.seen = self.seen.max(seen);
+        let mut less = 0;
+        while let Some((&sequence, reply)) = self.replies.first()
+            && sequence < self.seen
+        {
+            less += size(reply);
+            self.replies.remove(&sequence);
+        }
+        self.bytes.0 -= less;
+        less
+    }
+
+    fn by_size(&self, id: u64) -> (Reverse<u64>, Time, u64) {
+        (Reverse(self.bytes.0), self.last_used, id)
+    }
+}
+
+/// The size of a reply in the table, in bytes.
+fn size(reply: &Bytes) -> u64 {
+    16 + reply.len() as u64
+}

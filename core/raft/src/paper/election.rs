@@ -1,0 +1,102 @@
+//! Leader election (5.2, 5.4.1), with pre-vote (dissertation, 9.6) and leadership transfer (3.10).
+//!
+//! This file has the timeout after which a node campaigns, and the tally of the votes.
+
+pub(crate) mod candidate;
+pub(crate) mod transfer;
+pub(crate) mod voter;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use biglock_base::Time;
+
+use crate::{NodeId, Raft, Refusal, Role, StepContext, VoteResult};
+
+impl Raft {
+    /// When this node starts a campaign unless a message from a leader arrives first. `None` for a
+    /// leader, and for a node that may not campaign.
+    #[inline]
+    pub fn election_deadline(&self) -> Option<Time> {
+        match self.role {
+            Role::Leader(_) => None,
+            _ => self.may_campaign().then_some(self.deadline),
+        }
+    }
+
+    /// Chooses a new election deadline: "election timeouts are chosen randomly from a fixed
+    /// interval" (5.2).
+    pub(crate) fn reset_deadline(&mut self, at: StepContext) {
+        let min = self.settings.election_timeout_min;
+        let max = self.settings.election_timeout_max;
+        let range = u64::try_from((max - min).as_nanos()).unwrap_or(u64::MAX);
+        let extra = at.random % range.saturating_add(1).max(1);
+        self.deadline = at.now + self.lengthened(min + Duration::from_nanos(extra));
+        self.handed_over = false;
+    }
+
+    /// A timeout of the settings, as long as it is now.
+    pub(crate) fn lengthened(&self, timeout: Duration) -> Duration {
+        timeout.saturating_mul(self.parameters.timeout_factor)
+    }
+}
+
+/// The voters that granted. A set instead of a counter, because the network may duplicate a vote.
+pub type Voters = BTreeSet<NodeId>;
+
+/// The votes of a campaign.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Tally {
+    /// The voters that granted.
+    pub granted: Voters,
+    /// The voters that refused, with the reason.
+    pub refused: BTreeMap<NodeId, Refusal>,
+    /// When to repeat the request to voters that have not answered.
+    pub ask_again: Time,
+    /// The voters that refused because this node was removed from the cluster.
+    pub removed: Voters,
+}
+
+impl Tally {
+    pub(crate) fn new(granted: Voters) -> Tally {
+        Tally {
+            granted,
+            refused: Default::default(),
+            ask_again: Time::NEVER,
+            removed: Voters::new(),
+        }
+    }
+
+    /// Counts one reply. A granted vote is final. A refusal is final too, except for
+    /// [`Refusal::LeaderAlive`], which time may change.
+    pub(crate) fn count(&mut self, from: NodeId, answer: VoteResult) {
+        if self.granted.contains(&from) || self.has_refused(from) {
+            return;
+        }
+        match answer {
+            VoteResult::Granted => {
+                self.refused.remove(&from);
+                self.granted.insert(from);
+            }
+            VoteResult::Refused(why) => {
+                self.refused.insert(from, why);
+            }
+            VoteResult::Removed { .. } => {
+                self.refused.insert(from, Refusal::LogBehind);
+                self.removed.insert(from);
+            }
+        }
+    }
+
+    /// Whether this voter has finally refused.
+    fn has_refused(&self, voter: NodeId) -> bool {
+        let why = self.refused.get(&voter);
+        why.is_some_and(|&why| why != Refusal::LeaderAlive)
+    }
+
+    /// Whether to repeat the request to this voter: it has not answered, or it refused only because
+    /// it was in contact with a leader.
+    fn awaits(&self, voter: NodeId) -> bool {
+        !self.granted.contains(&voter) && !self.has_refused(voter)
+    }
+}

@@ -1,0 +1,332 @@
+//! The candidate's side of an election (5.2): it asks for votes and counts them.
+//!
+//! A campaign takes several critical sections, and the lock is free between them. A [`Ballot`]
+//! records the term in which the campaign began. The critical section that counts the votes
+//! consumes the ballot and checks that the campaign is still current (rule 5 of the MIT 6.824
+//! locking advice).
+
+use biglock_base::Time;
+
+use crate::extensions::events;
+use crate::{
+    Body, HardState, LeaderState, NodeId, Payload, Progress, Raft, Role, StepContext, Tally, Term,
+    VoteResult, Voters,
+};
+
+/// Identifies a campaign while the lock is free: the term and the pre-vote attempt in which it
+/// began.
+///
+/// It cannot be copied. [`Raft::count_votes`] consumes it.
+#[derive(Debug)]
+#[must_use = "the votes of a campaign are never counted if its ballot is dropped"]
+pub struct Ballot {
+    term: Term,
+    /// Identifies a pre-vote. `None` for an election, which the term identifies.
+    attempt: Option<u64>,
+}
+
+impl Ballot {
+    /// The term in which the campaign began.
+    pub fn term(&self) -> Term {
+        self.term
+    }
+
+    /// Its campaign, as [`Raft::campaign_running`] names it.
+    #[doc(hidden)]
+    pub fn campaign(&self) -> (Term, Option<u64>) {
+        (self.term, self.attempt)
+    }
+
+    /// Whether this is a pre-vote.
+    pub fn is_pre_vote(&self) -> bool {
+        self.attempt.is_some()
+    }
+}
+
+/// The outcome of a campaign, or the next thing to do for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Verdict {
+    /// A majority granted its vote.
+    Won,
+    /// So many voters refused that a majority is no longer possible.
+    Refused,
+    /// The campaign is over: the node has changed its term or role since.
+    Superseded,
+    /// The election timeout passed: "each candidate will time out and start a new election" (5.2).
+    TimedOut,
+    /// It is time to repeat the request to voters that have not answered ("servers retry RPCs",
+    /// 5.1).
+    AskAgain,
+}
+
+impl Raft {
+    /// Starts a campaign after the election timeout: a pre-vote if that is enabled, otherwise an
+    /// election.
+    ///
+    /// # Panics
+    /// If this node leads.
+    pub fn campaign(&mut self, at: StepContext) -> Ballot {
+        assert!(
+            !matches!(self.role, Role::Leader(_)),
+            "a leader does not campaign"
+        );
+        let pre_vote = events::campaign_due(self, at.now, self.settings.pre_vote);
+        if self.handed_over || !pre_vote {
+            return self.start_election(at);
+        }
+        self.reset_deadline(at);
+        // The node's own pre-vote counts at once. It promises nothing, so it need not be durable.
+        self.role = Role::PreCandidate {
+            attempt: at.random,
+            tally: Tally::new([self.id()].into()),
+        };
+        self.last_contact = None;
+        self.send_vote_requests(at.now);
+        Ballot {
+            term: self.term(),
+            attempt: Some(at.random),
+        }
+    }
+
+    /// Starts an election: "to begin an election, a follower increments its current term and
+    /// transitions to candidate state. It then votes for itself and issues RequestVote RPCs" (5.2).
+    /// This is one critical section, so that no other thread sees an intermediate state.
+    fn start_election(&mut self, at: StepContext) -> Ballot {
+        let asks_early = self.log_only_grows();
+        let term = Term(self.term().0.checked_add(1).expect("terms do not overflow"));
+        self.set_hard_state(HardState {
+            term,
+            voted_for: Some(self.id()),
+        });
+        let handed_over = self.handed_over;
+        self.reset_deadline(at);
+        // The node's own vote is missing here. `count_own_vote` adds it when it is durable.
+        self.role = Role::Candidate {
+            tally: Tally::new(Voters::new()),
+            handed_over,
+        };
+        self.last_contact = None;
+        self.send_vote_requests(at.now);
+        if asks_early {
+            self.release_messages();
+        }
+        Ballot {
+            term,
+            attempt: None,
+        }
+    }
+
+    /// Whether the vote requests may leave while the node's own vote is written, so that the voters
+    /// write theirs at the same time.
+    ///
+    /// If the node crashes before its write, it may campaign in the same term again, and count the
+    /// votes that it asked for before. They were granted for its former log, so its log must not
+    /// have lost an entry in between. That holds if the log is durable and ends with an entry of
+    /// the current term: it is then a prefix of the log of that term's leader, which only appends.
+    fn log_only_grows(&self) -> bool {
+        let last = self.log.last();
+        self.is_durable() && last.index > 0 && last.term == self.term()
+    }
+
+    /// Starts the election if a pre-vote has just been won, and returns its ballot. The ballot of
+    /// the pre-vote is void then. After the deadline, no thread may wait with that ballot any more.
+    #[doc(hidden)]
+    pub fn follow_pre_vote(&mut self, at: StepContext) -> Option<Ballot> {
+        let is_running = matches!(self.role, Role::PreCandidate { .. }) && at.now < self.deadline;
+        (is_running && self.standing() == Some(Verdict::Won)).then(|| self.start_election(at))
+    }
+
+    /// What to do about the campaign of this ballot at time `now`. `None` while it waits for votes.
+    pub fn verdict(&self, ballot: &Ballot, now: Time) -> Option<Verdict> {
+        self.verdict_of(ballot.campaign(), now)
+    }
+
+    /// The same for a predicate, which cannot hold the ballot.
+    #[doc(hidden)]
+    pub fn verdict_of(&self, campaign: (Term, Option<u64>), now: Time) -> Option<Verdict> {
+        if self.campaign_running() != Some(campaign) {
+            return Some(Verdict::Superseded);
+        }
+        self.standing()
+            .or_else(|| (now >= self.deadline).then_some(Verdict::TimedOut))
+            .or_else(|| (now >= self.ask_again_at()).then_some(Verdict::AskAgain))
+    }
+
+    /// Whether the campaign is won or lost by the votes so far. `None` while both are possible.
+    #[doc(hidden)]
+    #[inline]
+    pub fn standing(&self) -> Option<Verdict> {
+        let tally = self.role.tally()?;
+        let members = self.members();
+        // Without its own durable vote, a node could win the same term again after a crash.
+        if members.are_majority(&tally.granted) && tally.granted.contains(&self.id()) {
+            return self.held_until().is_none().then_some(Verdict::Won);
+        }
+        if tally.refused.is_empty() {
+            return None;
+        }
+        let lost = members.voters().filter(|&id| tally.has_refused(id)).count();
+        let may_lose = members.voters().count().saturating_sub(members.majority());
+        (lost > may_lose).then_some(Verdict::Refused)
+    }
+
+    /// The next time at which the campaign needs attention without a new message: the election
+    /// deadline, or the earlier time to repeat the requests. `None` for a leader.
+    #[inline]
+    pub fn next_check(&self) -> Option<Time> {
+        let deadline = self.election_deadline()?;
+        let again = self.standing().is_none().then(|| self.ask_again_at());
+        Some(again.map_or(deadline, |again| deadline.min(again)))
+    }
+
+    /// Counts the votes of a campaign, and acts on the result. It first checks that the campaign of
+    /// this ballot is still current.
+    ///
+    /// Returns the ballot of the campaign that continues: the same one while votes are missing, or
+    /// the election that follows a successful pre-vote.
+    pub fn count_votes(&mut self, at: StepContext, ballot: Ballot) -> Option<Ballot> {
+        match self.verdict(&ballot, at.now) {
+            None => Some(ballot),
+            Some(Verdict::Won) if ballot.is_pre_vote() => Some(self.start_election(at)),
+            Some(Verdict::Won) => {
+                self.become_leader(at);
+                None
+            }
+            Some(Verdict::AskAgain) => {
+                self.expire_hold(at.now);
+                if self.standing() == Some(Verdict::Won) {
+                    return Some(self.start_election(at));
+                }
+                self.send_vote_requests(at.now);
+                Some(ballot)
+            }
+            // Refused: the term cannot be won. The candidate waits for its deadline or for another
+            // leader.
+            // Superseded: a later critical section changed the term or role, so the ballot is void.
+            // TimedOut: the caller starts the next campaign, because the deadline has passed.
+            Some(Verdict::Refused | Verdict::TimedOut) => {
+                self.notice_removal(at);
+                None
+            }
+            Some(Verdict::Superseded) => None,
+        }
+    }
+
+    /// Counts the reply to a pre-vote request of the current attempt.
+    pub(crate) fn on_pre_vote_reply(
+        &mut self,
+        at: StepContext,
+        from: NodeId,
+        attempt: u64,
+        answer: VoteResult,
+    ) {
+        let answer = self.check_removal(answer);
+        let Role::PreCandidate { attempt: id, tally } = &mut self.role else {
+            return;
+        };
+        let is_current = *id == attempt;
+        if is_current {
+            tally.count(from, answer);
+        }
+        events::pre_vote_answered(self, at, from, answer, is_current);
+    }
+
+    /// Counts a vote, or a refusal, for the current term.
+    pub(crate) fn on_vote_reply(&mut self, from: NodeId, answer: VoteResult) {
+        let answer = self.check_removal(answer);
+        if let Role::Candidate { tally, .. } = &mut self.role {
+            tally.count(from, answer);
+        }
+    }
+
+    /// Counts a candidate's vote for itself. Like every vote it must be durable first, so that a
+    /// crash cannot revoke it.
+    pub(crate) fn count_own_vote(&mut self) {
+        let (me, durable) = (self.id(), self.is_hard_state_durable());
+        if let Role::Candidate { tally, .. } = &mut self.role
+            && durable
+        {
+            tally.granted.insert(me);
+        }
+    }
+
+    /// "Upon election: send initial empty AppendEntries RPCs (heartbeat) to each server" (figure
+    /// 2). Here they carry the no-op entry with which the term begins. Its commitment shows the
+    /// leader which entries are committed (section 8).
+    fn become_leader(&mut self, at: StepContext) {
+        let last = self.log.last().index;
+        let followers = self.peers().map(|id| (id, Progress::new(last + 1, at.now)));
+        let leading = LeaderState {
+            noop_index: last + 1,
+            next_heartbeat: at.now + self.settings.heartbeat,
+            followers: followers.collect(),
+            round: self.parameters.first_round,
+            now: at.now,
+            reads: Default::default(),
+            transfer: None,
+            has_sent_timeout_now: false,
+            log_clock: (self.log.last_time(), at.now),
+            stalls: Default::default(),
+            ext: Default::default(),
+        };
+        self.role = Role::Leader(leading);
+        self.membership.reported_removed = false;
+        self.append_entry(at, Payload::Noop);
+        self.request_read_index(at);
+        self.send_entries();
+        events::elected(self);
+    }
+
+    /// Sends a vote request to every voter that has not answered, and sets the time to repeat it.
+    fn send_vote_requests(&mut self, now: Time) {
+        let interval = events::votes_requested(self, now, self.settings.heartbeat);
+        if let Role::PreCandidate { tally, .. } | Role::Candidate { tally, .. } = &mut self.role {
+            tally.ask_again = now + interval;
+        }
+        let last = self.log.last();
+        let (body, tally) = match &self.role {
+            Role::PreCandidate { attempt, tally } => {
+                let attempt = *attempt;
+                (Body::PreVote { attempt, last }, tally)
+            }
+            Role::Candidate { tally, handed_over } => {
+                let handed_over = *handed_over;
+                (Body::RequestVote { last, handed_over }, tally)
+            }
+            Role::Follower(_) | Role::Leader(_) => return,
+        };
+        let awaited = |&id: &NodeId| self.members().votes(id) && tally.awaits(id);
+        let silent: Vec<NodeId> = self.peers().filter(awaited).collect();
+        for peer in silent {
+            self.send(peer, body.clone());
+        }
+    }
+
+    fn ask_again_at(&self) -> Time {
+        let again = self.role.tally().map(|tally| tally.ask_again);
+        let again = again.unwrap_or(Time::NEVER);
+        self.held_until().map_or(again, |until| until.min(again))
+    }
+
+    /// Until when the running pre-vote cannot be won, whatever the votes are.
+    fn held_until(&self) -> Option<Time> {
+        let is_pre_vote = matches!(self.role, Role::PreCandidate { .. });
+        self.parameters.pre_vote_held_until.filter(|_| is_pre_vote)
+    }
+
+    pub(crate) fn expire_hold(&mut self, now: Time) {
+        let held_until = &mut self.parameters.pre_vote_held_until;
+        held_until.take_if(|until| *until <= now);
+    }
+
+    /// The campaign in progress: its term, and the attempt if it is a pre-vote. Unique for every
+    /// campaign of this node.
+    #[doc(hidden)]
+    pub fn campaign_running(&self) -> Option<(Term, Option<u64>)> {
+        match self.role {
+            Role::PreCandidate { attempt, .. } => Some((self.term(), Some(attempt))),
+            Role::Candidate { .. } => Some((self.term(), None)),
+            Role::Follower(_) | Role::Leader(_) => None,
+        }
+    }
+}

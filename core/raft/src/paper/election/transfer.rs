@@ -1,0 +1,161 @@
+//! Leadership transfer to a chosen node (dissertation, 3.10).
+
+use biglock_base::Time;
+use thiserror::Error;
+
+use crate::{Body, GaveUp, NodeId, Raft, Role, StepContext};
+
+/// A transfer in progress. It is part of the leader's state, so it ends with the term at the
+/// latest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Transfer {
+    pub(crate) to: NodeId,
+    /// When the leader gives up the transfer and accepts proposals again.
+    pub(crate) until: Time,
+    /// Whether TimeoutNow was sent to the target.
+    timeout_now_sent: bool,
+    /// Whether another voter replaces the target if it confirms the complete log first.
+    to_any: bool,
+}
+
+/// Why a leader refused a transfer. Its state is unchanged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum TransferRefused {
+    /// This node is not the leader.
+    #[error("this node does not lead")]
+    NotLeader,
+    /// The target is not a voter, or it is this node itself.
+    #[error("{0} is not another voter")]
+    NotAVoter(NodeId),
+    /// Another transfer is in progress.
+    #[error("another transfer is under way")]
+    Pending,
+    /// The target has not replied for the longest election timeout.
+    #[error("{0} does not reply: start it, check the network, or force the transfer")]
+    Silent(NodeId),
+    /// The target lacks so many entries that it cannot receive them within an election timeout, or
+    /// has not written one that is older than that.
+    #[error("{to} lacks {entries} entries: wait until it has caught up, or force the transfer")]
+    Behind {
+        /// The target.
+        to: NodeId,
+        /// The number of missing entries.
+        entries: u64,
+    },
+}
+
+impl Raft {
+    /// Starts a leadership transfer to `to`. From now on the leader refuses proposals. When the
+    /// target has the complete log, the leader asks it to start an election immediately. If the
+    /// target has not won after the longest election timeout, this node continues to lead.
+    ///
+    /// Unlike [`transfer`](Raft::transfer), it accepts a node that is silent or lacks many entries.
+    ///
+    /// # Errors
+    /// If the transfer is invalid now. The state of this node is unchanged.
+    pub fn force_transfer(&mut self, at: StepContext, to: NodeId) -> Result<(), TransferRefused> {
+        let votes = to != self.id() && self.members().votes(to);
+        let Role::Leader(leading) = &mut self.role else {
+            return Err(TransferRefused::NotLeader);
+        };
+        if leading.transfer.is_some() {
+            return Err(TransferRefused::Pending);
+        }
+        if !votes {
+            return Err(TransferRefused::NotAVoter(to));
+        }
+        leading.now = at.now;
+        self.begin_transfer(at, to, false);
+        self.send_to(to);
+        self.send_timeout_now_if_ready(to);
+        Ok(())
+    }
+
+    /// With `to_any`, the first voter that confirms the complete log replaces the target.
+    pub(crate) fn begin_transfer(&mut self, at: StepContext, to: NodeId, to_any: bool) {
+        if let Role::Leader(leading) = &mut self.role {
+            leading.transfer = Some(Transfer {
+                to,
+                until: at.now + self.settings.election_timeout_max,
+                timeout_now_sent: false,
+                to_any,
+            });
+        }
+    }
+
+    /// The target of the leadership transfer in progress.
+    pub fn transferring_to(&self) -> Option<NodeId> {
+        Some(self.role.leading()?.transfer?.to)
+    }
+
+    /// Sends TimeoutNow to the target once it has the complete log.
+    pub(crate) fn send_timeout_now_if_ready(&mut self, id: NodeId) {
+        if self.transferring_to().is_none() {
+            return;
+        }
+        let (last, votes) = (self.log.last().index, self.members().votes(id));
+        let is_complete = self.follower(id).is_some_and(|f| f.matched == last);
+        if let Role::Leader(leading) = &mut self.role
+            && let Some(transfer) = &mut leading.transfer
+            && (transfer.to == id || transfer.to_any && votes)
+            && !transfer.timeout_now_sent
+            && is_complete
+        {
+            transfer.to = id;
+            transfer.timeout_now_sent = true;
+            leading.has_sent_timeout_now = true;
+            self.send(id, Body::TimeoutNow);
+        }
+    }
+
+    /// Repeats TimeoutNow, because the message may be lost.
+    pub(crate) fn resend_timeout_now(&mut self, id: NodeId) {
+        let transfer = self.role.leading().and_then(|leading| leading.transfer);
+        if transfer.is_some_and(|transfer| transfer.to == id && transfer.timeout_now_sent) {
+            self.send(id, Body::TimeoutNow);
+        }
+    }
+
+    pub(crate) fn give_up_transfer(&mut self, at: StepContext) {
+        if let Role::Leader(leading) = &mut self.role {
+            leading.transfer = leading.transfer.filter(|transfer| at.now < transfer.until);
+        }
+    }
+
+    /// Steps down after the removal of this leader is committed (dissertation, 4.2.2). It first
+    /// commits the rest of its log, so that its callers get their replies and a voter can take over
+    /// at once. Meanwhile it refuses proposals.
+    pub(crate) fn leave_leadership(&mut self, at: StepContext) {
+        let last = self.log.last().index;
+        if self.commit < last {
+            return;
+        }
+        // The last heartbeats inform the followers of the commit index.
+        self.send_heartbeats(at);
+        let followers = self.role.followers();
+        let voters = followers.filter(|&(id, _)| self.members().votes(id));
+        let complete = voters.filter(|(_, follower)| follower.matched == last);
+        let latest = complete.max_by_key(|(_, follower)| follower.heard);
+        let successor = latest.map(|(id, _)| id);
+        let transfer = self.role.leading().and_then(|leading| leading.transfer);
+        let is_sent = transfer.is_some_and(|transfer| transfer.timeout_now_sent);
+        self.step_down(at, GaveUp::Removed);
+        if let Some(successor) = successor.filter(|_| !is_sent) {
+            self.send(successor, Body::TimeoutNow);
+        }
+    }
+
+    /// Whether the committed members do not include this node as a voter.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.members_since() <= self.commit && !self.members().votes(self.id())
+    }
+
+    /// If the leader transfers its leadership to this node, the election deadline is now.
+    pub(crate) fn on_timeout_now(&mut self, at: StepContext, from: NodeId) {
+        if self.leader() == Some(from) && self.may_campaign() {
+            self.deadline = at.now;
+            self.handed_over = true;
+        }
+    }
+}

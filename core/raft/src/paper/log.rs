@@ -1,0 +1,424 @@
+//! The log (5.3): entries numbered from 1, each with the term in which a leader received it. A
+//! snapshot can replace the beginning of the log (section 7).
+
+pub(crate) mod entries;
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+use std::hash::{Hash, Hasher};
+use std::ops::Range;
+
+use biglock_base::Time;
+
+use crate::{Entries, Entry, Position, Term};
+
+/// The log of one node, without the entries that a snapshot has replaced.
+#[derive(Clone, Debug, Default)]
+pub struct Log {
+    /// The position of the last entry that is no longer in memory.
+    before: Position,
+    /// The log time of that entry.
+    before_time: Time,
+    /// The entries, in runs that share an allocation. The boundaries between runs have no meaning.
+    runs: VecDeque<Run>,
+    /// The total size of the entries, in bytes.
+    bytes: usize,
+}
+
+/// Consecutive entries of a log. A run is never empty.
+#[derive(Clone, Debug)]
+struct Run {
+    /// The index of the first entry.
+    first: u64,
+    entries: Entries,
+    /// The total size of the entries, in bytes.
+    bytes: usize,
+}
+
+impl Run {
+    fn new(first: u64, entries: Entries) -> Run {
+        let bytes = size(&entries);
+        Run {
+            first,
+            entries,
+            bytes,
+        }
+    }
+
+    /// Keeps only these entries of the run, and returns the size of the others.
+    fn keep(&mut self, part: Range<usize>) -> usize {
+        let gone = size(&self.entries[..part.start]) + size(&self.entries[part.end..]);
+        self.first += part.start as u64;
+        self.entries = self.entries.part(part);
+        self.bytes -= gone;
+        gone
+    }
+
+    /// The index of the last entry.
+    #[inline]
+    fn last(&self) -> u64 {
+        self.first + self.entries.len() as u64 - 1
+    }
+
+    /// The number of entries in this run before `index`.
+    fn before(&self, index: u64) -> usize {
+        let before = index.saturating_sub(self.first);
+        usize::try_from(before).map_or(self.entries.len(), |count| count.min(self.entries.len()))
+    }
+}
+
+/// Fewer entries than this are added to the last run if that is not shared. A run for each would
+/// take more memory than the entries.
+const MIN_RUN_LEN: usize = 8;
+
+/// A run of this size, in bytes, gets no further entries. The memory of a run is freed as a whole.
+const MAX_RUN_BYTES: usize = 1 << 20;
+
+/// So many of the last runs are searched one by one.
+const RECENT_RUNS: usize = 4;
+
+impl Log {
+    /// Creates an empty log.
+    pub fn new() -> Log {
+        Log::default()
+    }
+
+    /// Creates an empty log that follows the entry at `before`, the last one of a snapshot.
+    pub fn after(before: Position, time: Time) -> Log {
+        Log {
+            before,
+            before_time: time,
+            ..Log::default()
+        }
+    }
+
+    /// The position of the last entry.
+    #[inline]
+    pub fn last(&self) -> Position {
+        let Some(run) = self.runs.back() else {
+            return self.before;
+        };
+        let (term, index) = (run.entries[run.entries.len() - 1].term, run.last());
+        Position { term, index }
+    }
+
+    /// The log time of the last entry.
+    pub fn last_time(&self) -> Time {
+        let last = self.runs.back().and_then(|run| run.entries.last());
+        last.map_or(self.before_time, |entry| entry.time)
+    }
+
+    /// The position of the last entry that is no longer in memory.
+    pub fn before(&self) -> Position {
+        self.before
+    }
+
+    /// The index of the first entry in memory. For an empty log, the index of the next entry.
+    pub fn first(&self) -> u64 {
+        self.before.index + 1
+    }
+
+    /// The total size of the entries, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The size of the entries in memory up to `index`, in bytes.
+    pub(crate) fn bytes_until(&self, index: u64) -> usize {
+        self.bytes_between(self.before.index, index)
+    }
+
+    /// The size of the entries in memory after index `after`, up to `last`, in bytes. The time it
+    /// takes does not depend on the length of the rest of the log.
+    pub(crate) fn bytes_between(&self, after: u64, last: u64) -> usize {
+        let (first, last) = (self.run_of(after + 1).unwrap_or(0), last.max(after));
+        let covered = self.runs.range(first..);
+        let covered = covered.take_while(|run| run.first <= last);
+        let sizes = covered.map(|run| {
+            if run.first > after && run.last() <= last {
+                run.bytes
+            } else {
+                size(&run.entries[run.before(after + 1)..run.before(last + 1)])
+            }
+        });
+        sizes.sum()
+    }
+
+    /// The index of the first entry of the end of the log that has at most this many bytes. Whole
+    /// runs count, so it may be a later one.
+    pub(crate) fn first_within(&self, bytes: usize) -> u64 {
+        let mut left = bytes;
+        let mut first = self.last().index + 1;
+        for run in self.runs.iter().rev() {
+            if run.bytes > left {
+                break;
+            }
+            left -= run.bytes;
+            first = run.first;
+        }
+        first
+    }
+
+    /// The entry at `index`, if it is in memory.
+    pub fn get(&self, index: u64) -> Option<&Entry> {
+        let run = self.runs.get(self.run_of(index)?)?;
+        run.entries.get(run.before(index))
+    }
+
+    /// The run that contains the entry at `index`, or that would contain it if it were longer.
+    /// `None` for an index before the first entry in memory.
+    fn run_of(&self, index: u64) -> Option<usize> {
+        // Most calls ask for one of the last runs, and a log may have a run for each entry.
+        let has_begun = |run: &Run| run.first <= index;
+        let before = match self.runs.iter().rev().take(RECENT_RUNS).position(has_begun) {
+            Some(later) => self.runs.len() - later,
+            None => self.runs.partition_point(has_begun),
+        };
+        before.checked_sub(1)
+    }
+
+    /// The term of the entry at `index`, if it is known: the entry is in memory, or is the last one
+    /// before it. Index 0 has term 0.
+    pub fn term_at(&self, index: u64) -> Option<Term> {
+        if index == self.before.index {
+            return Some(self.before.term);
+        }
+        self.get(index).map(|entry| entry.term)
+    }
+
+    /// Whether the log has an entry with this index and term: the consistency check of
+    /// AppendEntries (5.3).
+    pub fn contains(&self, position: Position) -> bool {
+        self.term_at(position.index) == Some(position.term)
+    }
+
+    /// The entries from `first` on, up to `bytes` in total, but at least one if there is one.
+    /// Entries of one run are shared, others are copied.
+    ///
+    /// # Panics
+    /// If the entry at `first` is no longer in memory.
+    pub fn share(&self, first: u64, bytes: usize) -> Entries {
+        self.share_until(first, u64::MAX, bytes)
+    }
+
+    /// Like [`share`](Log::share), but ends at index `last`.
+    ///
+    /// # Panics
+    /// If the entry at `first` is no longer in memory.
+    pub fn share_until(&self, first: u64, last: u64, bytes: usize) -> Entries {
+        assert!(
+            first > self.before.index,
+            "entry {first} is no longer in memory"
+        );
+        let mut left = bytes;
+        let mut count = 0;
+        for (_, entry) in self.iter_from(first).take_while(|(i, _)| *i <= last) {
+            let size = entry.size();
+            if count > 0 && size > left {
+                break;
+            }
+            left = left.saturating_sub(size);
+            count += 1;
+        }
+        let run = self.run_of(first).map(|run| &self.runs[run]);
+        match run.map(|run| (run, run.before(first))) {
+            Some((run, from)) if from + count <= run.entries.len() => {
+                run.entries.part(from..from + count)
+            }
+            _ => {
+                let entries = self.iter_from(first).take(count);
+                entries.map(|(_, entry)| entry.clone()).collect()
+            }
+        }
+    }
+
+    /// The index up to which the entries from `first` on can be shared without a copy. `None` if
+    /// they are so few that a copy costs less than handling them separately.
+    #[doc(hidden)]
+    pub fn shared_until(&self, first: u64) -> Option<u64> {
+        let last = self.runs.get(self.run_of(first)?)?.last();
+        (last + 1 >= first + MIN_RUN_LEN as u64).then_some(last)
+    }
+
+    /// All entries in memory, with their indexes.
+    pub fn iter(&self) -> impl Iterator<Item = (u64, &Entry)> {
+        self.iter_from(self.first())
+    }
+
+    /// The entries in memory from index `first` on, with their indexes.
+    pub fn iter_from(&self, first: u64) -> impl Iterator<Item = (u64, &Entry)> {
+        let runs = self.runs.range(self.run_of(first).unwrap_or(0)..);
+        runs.flat_map(move |run| {
+            let from = run.before(first);
+            (run.first + from as u64..).zip(&run.entries[from..])
+        })
+    }
+
+    /// The position of the last known entry whose term is at most `term`.
+    pub fn last_of(&self, term: Term) -> Position {
+        let index = self.end_of(|entry| entry.term <= term) - 1;
+        let term = self.term_at(index).unwrap_or_default();
+        Position { term, index }
+    }
+
+    /// The index of the first entry whose term is at least `term`. If there is none, the index
+    /// after the last entry.
+    pub fn first_of(&self, term: Term) -> u64 {
+        self.end_of(|entry| entry.term < term)
+    }
+
+    /// The index after the last entry for which `holds` is true. `holds` must be true for a prefix
+    /// of the log. Terms never decrease along the log, so a binary search works.
+    fn end_of(&self, holds: impl Fn(&Entry) -> bool) -> u64 {
+        let begins_so = |run: &Run| run.entries.first().is_some_and(&holds);
+        let begin = self.runs.partition_point(begins_so);
+        match begin.checked_sub(1).and_then(|run| self.runs.get(run)) {
+            Some(run) => run.first + run.entries.partition_point(holds) as u64,
+            None => self.first(),
+        }
+    }
+
+    /// Appends an entry.
+    ///
+    /// # Panics
+    /// If its term is lower than the last entry's. Terms never decrease along a log.
+    pub fn push(&mut self, entry: Entry) {
+        let last = self.last();
+        let size = check(last.term, &entry);
+        self.bytes += size;
+        let alone = match self.runs.back_mut() {
+            Some(run) if run.bytes < MAX_RUN_BYTES => {
+                let alone = run.entries.push(entry);
+                run.bytes += if alone.is_none() { size } else { 0 };
+                alone
+            }
+            _ => Some(entry),
+        };
+        if let Some(entry) = alone {
+            let entries = vec![entry].into();
+            self.runs.push_back(Run::new(last.index + 1, entries));
+        }
+    }
+
+    /// Appends several entries at once.
+    ///
+    /// # Panics
+    /// Like [`push`](Log::push).
+    pub fn append(&mut self, entries: Entries) {
+        if entries.len() < MIN_RUN_LEN {
+            return entries.iter().for_each(|entry| self.push(entry.clone()));
+        }
+        let Position { mut term, index } = self.last();
+        for entry in &entries {
+            self.bytes += check(term, entry);
+            term = entry.term;
+        }
+        self.runs.push_back(Run::new(index + 1, entries));
+    }
+
+    /// Removes the entry at `index` and all that follow it.
+    pub fn truncate_from(&mut self, index: u64) {
+        while let Some(run) = self.runs.back_mut()
+            && index <= run.last()
+        {
+            let keep = run.before(index);
+            self.bytes -= run.keep(0..keep);
+            if keep == 0 {
+                self.runs.pop_back();
+            }
+        }
+    }
+
+    /// Replaces the entries up to `last` by a snapshot that ends there.
+    pub(crate) fn begin_after(&mut self, last: Position, time: Time) {
+        self.compact_to(last.index);
+        (self.before, self.before_time) = (last, time);
+    }
+
+    /// All entries in memory, in order.
+    pub(crate) fn into_entries(self) -> Vec<Entries> {
+        self.runs.into_iter().map(|run| run.entries).collect()
+    }
+
+    /// Removes the entries up to and including `index`, and returns them. A snapshot covers them.
+    pub fn compact_to(&mut self, index: u64) -> Vec<Entries> {
+        let mut removed = Vec::new();
+        while let Some(run) = self.runs.front_mut()
+            && run.first <= index
+        {
+            let (gone, count) = (run.before(index + 1), run.entries.len());
+            let last = &run.entries[gone - 1];
+            self.before = Position {
+                term: last.term,
+                index: run.first + gone as u64 - 1,
+            };
+            self.before_time = last.time;
+            if gone < count {
+                self.bytes -= run.keep(gone..count);
+            } else if let Some(run) = self.runs.pop_front() {
+                self.bytes -= run.bytes;
+                removed.push(run.entries);
+            }
+        }
+        removed
+    }
+}
+
+/// The total size of these entries, in bytes.
+fn size(entries: &[Entry]) -> usize {
+    entries.iter().map(Entry::size).sum()
+}
+
+/// Checks that `entry` may follow one of term `last`, and returns its size in bytes.
+fn check(last: Term, entry: &Entry) -> usize {
+    assert!(
+        entry.term >= last,
+        "an entry of {} cannot follow one of {last}",
+        entry.term
+    );
+    entry.size()
+}
+
+impl PartialEq for Log {
+    fn eq(&self, other: &Log) -> bool {
+        (self.before, self.before_time, self.last())
+            == (other.before, other.before_time, other.last())
+            && self.iter().eq(other.iter())
+    }
+}
+
+impl Eq for Log {}
+
+impl Hash for Log {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        // Hash the log as a flat list: the model checker identifies states by this hash.
+        (self.before, self.before_time).hash(state);
+        self.iter().count().hash(state);
+        self.iter().for_each(|(_, entry)| entry.hash(state));
+        self.bytes.hash(state);
+    }
+}
+
+/// Adds many entries, for example from a disk, in runs of limited size, so that their memory can be
+/// freed step by step.
+impl Extend<Entry> for Log {
+    fn extend<I: IntoIterator<Item = Entry>>(&mut self, entries: I) {
+        let mut entries = entries.into_iter();
+        loop {
+            let run: Entries = entries.by_ref().take(Entries::MAX_SHARED).collect();
+            if run.is_empty() {
+                return;
+            }
+            self.append(run);
+        }
+    }
+}
+
+impl FromIterator<Entry> for Log {
+    fn from_iter<I: IntoIterator<Item = Entry>>(entries: I) -> Log {
+        let mut log = Log::new();
+        log.extend(entries);
+        log
+    }
+}

@@ -1,0 +1,294 @@
+//! The members of a cluster, and changes of them, one node at a time (section 6; dissertation,
+//! chapter 4).
+
+pub(crate) mod members;
+mod removal;
+
+use std::collections::BTreeSet;
+
+use biglock_base::Time;
+use thiserror::Error;
+
+use crate::extensions::events;
+use crate::{
+    BadChange, Change, LeaderState, Members, NodeId, Payload, Position, Progress, ProposalRefused,
+    Raft, Role, StepContext,
+};
+
+/// What a node knows about the members of its cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Membership {
+    /// The cluster configurations, each with the index at which it begins. The last one applies,
+    /// "whether they are committed or not" (dissertation, 4.1). An earlier one applies again if the
+    /// entry of a later one is truncated.
+    pub(crate) configs: Vec<(u64, Members)>,
+    /// Whether voters answered that this node was removed.
+    pub(crate) reported_removed: bool,
+}
+
+impl Membership {
+    pub(crate) fn new(since: u64, members: Members) -> Membership {
+        Membership {
+            configs: vec![(since, members)],
+            reported_removed: false,
+        }
+    }
+
+    /// The configuration that applies at the entry with this index, and all later ones.
+    fn configs_from(&self, index: u64) -> &[(u64, Members)] {
+        let first = self.configs.iter().rposition(|(since, _)| *since <= index);
+        &self.configs[first.unwrap_or(0)..]
+    }
+
+    /// Records a new entry of the log.
+    pub(crate) fn add_entry(&mut self, index: u64, payload: &Payload) {
+        if let Payload::Members(members) = payload {
+            self.configs.push((index, members.clone()));
+        }
+    }
+
+    /// Records that the log was truncated at this index.
+    pub(crate) fn truncate(&mut self, index: u64) {
+        self.configs.retain(|(since, _)| *since < index);
+    }
+
+    /// Forgets the configurations that ended before the entry with this index.
+    pub(crate) fn compact_to(&mut self, index: u64) {
+        let ended = self.configs.len() - self.configs_from(index).len();
+        self.configs.drain(..ended);
+    }
+
+    /// Records the members of a received snapshot whose last entry is in the log. A node that joins
+    /// may have that entry, and no members: only earlier entries or the snapshot name them.
+    pub(crate) fn set_first(&mut self, index: u64, members: &Members) {
+        if self.configs[0].1 != *members {
+            self.configs[0] = (index, members.clone());
+        }
+    }
+}
+
+/// Why a leader refused a membership change. Its state is unchanged.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum ChangeRefused {
+    /// The change is invalid for the current members.
+    #[error(transparent)]
+    Bad(#[from] BadChange),
+    /// An earlier change is not yet committed (dissertation, 4.1).
+    #[error("an earlier change of the members is not yet committed")]
+    Pending,
+    /// This leader has not committed an entry of its own term. Until then it does not know whether
+    /// a change by an earlier leader is pending.
+    #[error("the leader has not yet committed an entry of its own term")]
+    TooEarly,
+    /// The learner lacks too many entries, or one that is older than an election timeout. As a
+    /// voter it might delay commits (dissertation, 4.2.1).
+    #[error(
+        "the learner lacks {entries} entries: wait until it has caught up, or force the promotion"
+    )]
+    CatchingUp {
+        /// The number of missing entries.
+        entries: u64,
+    },
+    /// The learner has not replied lately. As a voter it could stop the cluster.
+    #[error("the learner does not reply: start it, check the network, or force the promotion")]
+    Silent,
+    /// Fewer than a majority of the remaining voters reply. The cluster could commit nothing after
+    /// the change, not even the change itself.
+    #[error(
+        "{needed} of the {voters} remaining voters must reply, but {} did not: start the missing \
+         ones first, or force the change",
+        names(.silent)
+    )]
+    NoMajority {
+        /// The number of voters that form a majority after the change.
+        needed: usize,
+        /// The number of voters after the change.
+        voters: usize,
+        /// Those that did not reply.
+        silent: BTreeSet<NodeId>,
+    },
+    /// The transport cannot send to this address.
+    #[error("{why}")]
+    Address {
+        /// What is wrong, and how to correct it.
+        why: String,
+    },
+    /// The leader refused the entry as it would refuse any proposal.
+    #[error(transparent)]
+    Proposal(#[from] ProposalRefused),
+    /// A majority of the remaining voters replies, but fewer confirm new entries in time.
+    #[error(
+        "{needed} of the {voters} remaining voters must write new entries, but {} did not in \
+         time: check the status and the disk there, or force the change",
+        names(.stalled)
+    )]
+    #[non_exhaustive]
+    NotWriting {
+        /// The number of voters that form a majority after the change.
+        needed: usize,
+        /// The number of voters after the change.
+        voters: usize,
+        /// Those that did not reply, or did not confirm the entries.
+        stalled: BTreeSet<NodeId>,
+    },
+}
+
+/// `node 1 and node 2`.
+fn names(nodes: &BTreeSet<NodeId>) -> String {
+    let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
+    names.join(" and ")
+}
+
+impl Raft {
+    /// The current members: "a server always uses the latest configuration in its log, regardless
+    /// of whether the entry is committed" (section 6).
+    #[inline]
+    pub fn members(&self) -> &Members {
+        let latest = self.membership.configs.last();
+        &latest.expect("there is always one").1
+    }
+
+    /// The index of the entry that set the current members.
+    pub fn members_since(&self) -> u64 {
+        let latest = self.membership.configs.last();
+        latest.map_or(0, |(since, _)| *since)
+    }
+
+    /// The members that applied at the entry with this index.
+    pub(crate) fn members_at(&self, index: u64) -> &Members {
+        &self.membership.configs_from(index)[0].1
+    }
+
+    /// The members other than this node.
+    pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> {
+        self.members().ids().filter(|&id| id != self.id())
+    }
+
+    /// Whether this node may start a campaign. It must be a voter in the latest configuration, or,
+    /// while that is not known to be committed, in one since the last committed configuration
+    /// (dissertation, 4.2.2: it "might still be needed").
+    #[inline]
+    pub(crate) fn may_campaign(&self) -> bool {
+        let mut configs = self.membership.configs_from(self.commit).iter();
+        configs.any(|(_, members)| members.votes(self.id())) && events::may_campaign(self)
+    }
+
+    /// When a node that may not campaign forgets its leader, unless a message from it arrives
+    /// first. Other nodes campaign then.
+    pub(crate) fn leader_expires(&self) -> Option<Time> {
+        (self.role.followed().is_some() && !self.may_campaign()).then_some(self.deadline)
+    }
+
+    /// Starts a membership change by appending the new members to the log. They apply immediately.
+    ///
+    /// Unlike [`change_members`](Raft::change_members), it also promotes a learner that is silent
+    /// or lacks entries. The cluster may stop until the learner has caught up.
+    ///
+    /// # Errors
+    /// If the change is invalid now. The state of this node is unchanged.
+    pub fn force_change(
+        &mut self,
+        at: StepContext,
+        change: &Change,
+    ) -> Result<Position, ChangeRefused> {
+        self.check_no_change()?;
+        let members = self.members().with(change)?;
+        self.append_members(at, members)
+    }
+
+    /// Gives a member another address. It keeps its number, its role and its data. Otherwise this
+    /// is a membership change as any other.
+    ///
+    /// # Errors
+    /// If this node refuses the change. Its state is unchanged.
+    pub fn move_member(
+        &mut self,
+        at: StepContext,
+        id: NodeId,
+        address: &str,
+    ) -> Result<Position, ChangeRefused> {
+        self.check_no_change()?;
+        let members = self.members().with_address(id, address)?;
+        self.append_members(at, members)
+    }
+
+    /// Checks that this node leads, and that no other change is in progress.
+    pub(crate) fn check_no_change(&self) -> Result<&LeaderState, ChangeRefused> {
+        let Some(leading) = self.role.leading() else {
+            return Err(ProposalRefused::NotLeader.into());
+        };
+        // "The leader must have committed an entry from its current term before it may append a new
+        // configuration" (Ongaro, raft-dev, 10 July 2015). Otherwise two leaders could start
+        // different changes from the same old members.
+        if self.commit < leading.noop_index {
+            return Err(ChangeRefused::TooEarly);
+        }
+        if self.members_since() > self.commit {
+            return Err(ChangeRefused::Pending);
+        }
+        Ok(leading)
+    }
+
+    pub(crate) fn append_members(
+        &mut self,
+        at: StepContext,
+        members: Members,
+    ) -> Result<Position, ChangeRefused> {
+        let pushed = self.push(at, Payload::Members(members));
+        let position = pushed.map_err(|(why, _)| why)?;
+        self.replicate_to_new_members(at);
+        self.send_entries();
+        Ok(position)
+    }
+
+    /// Whether this is a leader that has not committed an entry of its own term yet.
+    #[doc(hidden)]
+    pub fn lacks_first_commit(&self) -> bool {
+        let leading = self.role.leading();
+        leading.is_some_and(|leading| self.commit < leading.noop_index)
+    }
+
+    /// Whether a follower has replied lately.
+    pub(crate) fn is_live(&self, id: NodeId, now: Time) -> bool {
+        let heard = self.follower(id).map(|follower| follower.heard);
+        heard.is_some_and(|heard| now < heard + self.settings.operation_timeout())
+    }
+
+    /// Starts replication to new members. A removed member stays until the removal is committed.
+    fn replicate_to_new_members(&mut self, at: StepContext) {
+        let next = self.log.last().index + 1;
+        let peers: Vec<NodeId> = self.peers().collect();
+        if let Role::Leader(leading) = &mut self.role {
+            for id in peers {
+                let new = || Progress::new(next, at.now);
+                leading.followers.entry(id).or_insert_with(new);
+            }
+        }
+    }
+
+    /// Completes a committed membership change: sends removed nodes a last heartbeat with the
+    /// commit index and stops replication to them. If this leader was removed, it "steps down once
+    /// Cnew is committed" (dissertation, 4.2.2).
+    pub(crate) fn complete_member_change(&mut self, at: StepContext) {
+        if self.members_since() > self.commit {
+            return;
+        }
+        let (me, members) = (self.id(), self.members());
+        let Some(leading) = self.role.leading() else {
+            return;
+        };
+        let all = leading.followers.keys().copied();
+        let gone: Vec<NodeId> = all.filter(|&id| !members.contains(id)).collect();
+        let removed = !members.votes(me);
+        if removed {
+            return self.leave_leadership(at);
+        }
+        for id in gone {
+            self.send_heartbeat(id);
+            if let Role::Leader(leading) = &mut self.role {
+                leading.followers.remove(&id);
+            }
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! The leader's periodic work: heartbeats, and stepping down without a majority or a working disk.
+
+use biglock_base::Time;
+
+use crate::extensions::events;
+use crate::{GaveUp, NodeId, ProgressState, Raft, Role, StepContext};
+
+impl Raft {
+    /// When the next heartbeats are due. `None` unless this node leads.
+    pub fn heartbeat_due(&self) -> Option<Time> {
+        Some(self.role.leading()?.next_heartbeat)
+    }
+
+    /// Does a leader's periodic work. Steps down if a majority no longer answers, or if disks hang
+    /// and another leader may do better. Otherwise it sends heartbeats "to prevent election
+    /// timeouts" (figure 2) and repeats lost messages. Does nothing unless this node leads.
+    pub fn heartbeat(&mut self, at: StepContext) {
+        if self.role.leading().is_none() {
+            return;
+        }
+        if self.settings.check_quorum && !self.has_quorum_contact(at.now) {
+            return self.step_down(at, GaveUp::NoQuorum);
+        }
+        self.record_stalls(at.now);
+        if let Some(why) = self.reason_to_give_way(at.now) {
+            return self.step_down(at, why);
+        }
+        let heartbeat = self.settings.heartbeat;
+        if let Some(leading) = self.role.leading_mut() {
+            leading.next_heartbeat = at.now + heartbeat;
+        }
+        self.give_up_transfer(at);
+        self.give_up_reads(at);
+        self.resend_snapshots();
+        events::heartbeat_due(self, at);
+        self.send_heartbeats(at);
+        self.advance_reads(at);
+    }
+
+    /// Starts a new heartbeat round: sends one message to every follower.
+    pub(crate) fn send_heartbeats(&mut self, at: StepContext) {
+        if let Role::Leader(leading) = &mut self.role {
+            leading.round += 1;
+            leading.now = at.now;
+        }
+        self.for_each_follower(Raft::send_heartbeat);
+    }
+
+    pub(crate) fn send_heartbeat(&mut self, to: NodeId) {
+        let Some(follower) = self.role.follower_mut(to) else {
+            return;
+        };
+        match &mut follower.sending {
+            // The last probe or its reply may be lost. The repetition carries no entries, because
+            // the follower may be down.
+            ProgressState::Probing { asked } => {
+                let empty = *asked;
+                self.send_append(to, empty);
+            }
+            // The reply confirms all earlier entries, or shows that a message was lost.
+            ProgressState::Streaming { .. } => {
+                let (matched, checks_loss) = (follower.matched, follower.is_loss_check_due());
+                if matched < follower.long {
+                    self.send_heartbeat_at(to, matched);
+                }
+                if checks_loss {
+                    self.send_append(to, true);
+                }
+            }
+            ProgressState::Snapshot { .. } => self.send_snapshot_heartbeat(to),
+        }
+        self.resend_timeout_now(to);
+    }
+
+    /// Steps down: "a leader in Raft steps down if an election timeout elapses without a successful
+    /// round of heartbeats to a majority of its cluster" (dissertation, 6.2). The term and the vote
+    /// stay the same.
+    pub(crate) fn step_down(&mut self, at: StepContext, why: GaveUp) {
+        self.become_follower(at, None);
+        if let Role::Follower(following) = &mut self.role {
+            following.gave_up = Some(why);
+        }
+    }
+
+    fn has_quorum_contact(&self, now: Time) -> bool {
+        let members = self.members();
+        members.voters().filter(|&id| self.replies(id, now)).count() >= members.majority()
+    }
+
+    /// Whether a member is this leader, or has replied within the longest election timeout.
+    pub(crate) fn replies(&self, id: NodeId, now: Time) -> bool {
+        let timeout = self.lengthened(self.settings.election_timeout_max);
+        self.follower(id)
+            .is_none_or(|peer| now < peer.heard + timeout)
+    }
+}

@@ -1,0 +1,126 @@
+//! Proposals: the leader appends an entry to its log (5.3).
+
+use biglock_base::Time;
+use thiserror::Error;
+
+use crate::extensions::events;
+use crate::paper::state::LogChange;
+use crate::{Entry, LeaderState, Payload, Position, Raft, Role, StepContext};
+
+/// Why a leader refused a proposal. Its state is unchanged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum ProposalRefused {
+    /// This node is not the leader.
+    #[error("this node does not lead")]
+    NotLeader,
+    /// A leadership transfer is in progress, or the leader has been removed and hands over.
+    #[error("the leader is handing over to another node")]
+    Transferring,
+    /// Too many bytes wait to be committed and applied, or it is not known yet whether all members
+    /// receive [long messages](crate::LongMessages).
+    #[error("too much is waiting to be committed and applied")]
+    Busy,
+    /// The command does not fit into the largest message.
+    #[error("{size} bytes are too many: at most {limit} fit into a message")]
+    TooLarge {
+        /// The size of the command, in bytes.
+        size: usize,
+        /// The maximum size, in bytes.
+        limit: usize,
+    },
+}
+
+impl Raft {
+    /// Appends an entry to the leader's log and sends it: "if command received from client: append
+    /// entry to local log" (figure 2). The entry is sent before it is durable on this node, because
+    /// the leader counts its own copy only when it is durable (dissertation, 10.2.1). Returns the
+    /// position of the entry.
+    ///
+    /// # Errors
+    /// If this node refuses the proposal. Its state is unchanged.
+    pub fn propose(
+        &mut self,
+        at: StepContext,
+        payload: Payload,
+    ) -> Result<Position, ProposalRefused> {
+        let position = self.push(at, payload).map_err(|(why, _)| why)?;
+        self.send_entries();
+        Ok(position)
+    }
+
+    /// Appends an entry like [`propose`](Raft::propose), but does not send it. After several calls,
+    /// call [`send_entries`](Raft::send_entries) once.
+    ///
+    /// # Errors
+    /// If this node refuses the proposal. Its state is unchanged. The error returns the payload, so
+    /// that a caller that holds a lock can drop it after the unlock.
+    pub fn push(
+        &mut self,
+        at: StepContext,
+        mut payload: Payload,
+    ) -> Result<Position, (ProposalRefused, Payload)> {
+        let checked = self.check_proposal(at.now, &payload);
+        match events::proposal_checked(self, &mut payload, checked) {
+            Ok(()) => Ok(self.append_entry(at, payload)),
+            Err(why) => Err((why, payload)),
+        }
+    }
+
+    fn check_proposal(&mut self, now: Time, payload: &Payload) -> Result<(), ProposalRefused> {
+        let Role::Leader(leading) = &mut self.role else {
+            return Err(ProposalRefused::NotLeader);
+        };
+        leading.now = now;
+        if leading.transfer.is_some() || self.is_leaving() {
+            return Err(ProposalRefused::Transferring);
+        }
+        let (size, limit) = (payload.command_len(), self.max_command());
+        if size > limit {
+            return Err(ProposalRefused::TooLarge { size, limit });
+        }
+        let size_as_entry = Entry::OVERHEAD + payload.size();
+        if self.unapplied + size_as_entry > self.settings.max_unapplied && self.unapplied > 0 {
+            return Err(ProposalRefused::Busy);
+        }
+        Ok(())
+    }
+
+    /// The maximum length of a command now, in bytes.
+    pub fn max_command(&self) -> usize {
+        self.parameters.max_command
+    }
+
+    /// Appends an entry of the current term to the leader's log.
+    pub(crate) fn append_entry(&mut self, at: StepContext, payload: Payload) -> Position {
+        let (term, index) = (self.term(), self.log.last().index + 1);
+        let time = self.log_time(at);
+        self.membership.add_entry(index, &payload);
+        self.unapplied += Entry::OVERHEAD + payload.size();
+        self.log.push(Entry {
+            term,
+            time,
+            payload,
+        });
+        self.record_log_change(LogChange::From(index));
+        Position { term, index }
+    }
+
+    /// The log time of a new entry. It continues from the last entry of the previous leader
+    /// (dissertation, 6.3).
+    fn log_time(&self, at: StepContext) -> Time {
+        let since = match &self.role {
+            Role::Leader(leading) => leading.log_time_at(at.now),
+            _ => self.log.last_time(),
+        };
+        since.max(self.log.last_time())
+    }
+}
+
+impl LeaderState {
+    /// The log time that an entry gets if it is appended at this time of the node.
+    pub(crate) fn log_time_at(&self, time: Time) -> Time {
+        let (log_time, begin) = self.log_clock;
+        log_time + time.since(begin)
+    }
+}

@@ -1,0 +1,265 @@
+//! The leader sends its snapshot to a follower that needs entries which the log no longer has.
+//!
+//! Time does not show that a chunk is lost, because a slow link may still carry it. Only the reply
+//! to a later message does: to a later chunk, or to a *loss check*, which is a chunk without data
+//! at the end of what was sent.
+
+use bytes::Bytes;
+
+use crate::{
+    Body, Chunk, HeartbeatRound, LeaderState, Message, NodeId, Position, Progress, ProgressState,
+    Raft, Snapshot, SnapshotHead, StepContext,
+};
+
+/// After this many replies without progress to the chunks of one round, a chunk is lost.
+const REPLIES_UNTIL_LOST: u8 = 3;
+
+/// A chunk of a stored snapshot that is due to be sent.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct OutgoingChunk {
+    /// The message. The data of its chunk is still missing.
+    pub message: Message,
+    /// The snapshot.
+    pub last: Position,
+    /// The offset of the data in the snapshot, in bytes.
+    pub offset: u64,
+    /// The length of the data, in bytes.
+    pub length: usize,
+}
+
+impl Raft {
+    /// Starts to send the latest snapshot to this follower.
+    pub(crate) fn send_snapshot(&mut self, to: NodeId) {
+        let snapshot = self.snapshots.latest.clone();
+        let snapshot = snapshot.expect("the snapshot covers all entries removed from the log");
+        if let Some(follower) = self.role.follower_mut(to) {
+            follower.begin_snapshot(snapshot, self.snapshots.stored_length);
+        }
+        self.send_chunks(to);
+    }
+
+    /// Sends snapshot chunks to this follower, as many as may be in flight.
+    pub(crate) fn send_chunks(&mut self, to: NodeId) {
+        let (beat, limit) = (self.current_round(), self.parameters.max_payload as u64);
+        let in_flight = self.settings.max_in_flight as u64;
+        while let Some(follower) = self.role.follower_mut(to)
+            && let Some((chunk, unread)) = follower.next_chunk(limit, in_flight)
+        {
+            follower.long = beat.round;
+            match unread {
+                0 => self.send(to, Body::InstallSnapshot { chunk, beat }),
+                _ => self.read_chunk(to, chunk, unread),
+            }
+        }
+    }
+
+    /// Queues a chunk whose data must be read first.
+    fn read_chunk(&mut self, to: NodeId, chunk: Chunk, length: usize) {
+        let (last, offset, beat) = (chunk.last, chunk.offset, self.current_round());
+        let message = Message {
+            from: self.id(),
+            to,
+            term: self.term(),
+            body: Body::InstallSnapshot { chunk, beat },
+        };
+        // A repetition replaces a chunk that a slow disk has not delivered yet. This bounds the
+        // queue.
+        let queue = &mut self.snapshots.to_send;
+        queue.retain(|old| (old.message.to, old.last, old.offset) != (to, last, offset));
+        queue.push(OutgoingChunk {
+            message,
+            last,
+            offset,
+            length,
+        });
+    }
+
+    /// The snapshots that this leader is sending.
+    #[doc(hidden)]
+    pub fn snapshots_sent(&self) -> Vec<Position> {
+        let peers = self.role.followers();
+        peers.filter_map(|(_, peer)| peer.snapshot_sent()).collect()
+    }
+
+    /// Called once per heartbeat. Sends a loss check to each follower whose snapshot makes no
+    /// progress.
+    pub(crate) fn resend_snapshots(&mut self) {
+        self.for_each_follower(|raft, to| {
+            let (latest, stored) = (raft.snapshots.latest.as_ref(), raft.snapshots.stored_length);
+            let follower = raft.role.follower_mut(to);
+            let Some(chunk) = follower.and_then(|peer| peer.loss_check(latest, stored)) else {
+                return;
+            };
+            let beat = raft.current_round();
+            match stored {
+                // It must not overtake the chunks that wait for the disk.
+                Some(_) => raft.read_chunk(to, chunk, 0),
+                None => raft.send(to, Body::InstallSnapshot { chunk, beat }),
+            }
+        });
+    }
+
+    /// Sends a heartbeat, and the chunks that are due. The heartbeat is no chunk, so it may
+    /// overtake them, and its reply shows nothing about them.
+    pub(crate) fn send_snapshot_heartbeat(&mut self, to: NodeId) {
+        self.send_heartbeat_at(to, 0);
+        self.send_chunks(to);
+    }
+
+    /// Records how much of a snapshot a follower has, and sends the next chunks.
+    pub(crate) fn on_snapshot_reply(
+        &mut self,
+        at: StepContext,
+        from: NodeId,
+        of: Position,
+        received: u64,
+        beat: HeartbeatRound,
+    ) {
+        let Some(follower) = self.record_follower_contact(at, from, beat) else {
+            return;
+        };
+        let latest_chunk = follower.long;
+        if let ProgressState::Snapshot {
+            snapshot,
+            acked,
+            sent,
+            silent,
+            repeated,
+            ..
+        } = &mut follower.sending
+            && snapshot.last == of
+        {
+            if received > *acked {
+                (*acked, *silent, *repeated) = (received, false, 0);
+                *sent = sent.map(|sent| sent.max(received));
+            } else if received == *acked {
+                // Chunks arrive, but not the next one. After one or two replies it may only be
+                // delayed. A request of an earlier round may have left before it, and one of a
+                // later round has left after all chunks.
+                let counts = beat.round == latest_chunk && *repeated < REPLIES_UNTIL_LOST;
+                *repeated += u8::from(counts);
+                if beat.round > latest_chunk || (counts && *repeated == REPLIES_UNTIL_LOST) {
+                    *sent = Some(received).filter(|&sent| sent > 0);
+                }
+            } else if received == 0 || *silent {
+                // The follower has lost the data that it had: it was restarted.
+                *acked = received;
+                *sent = Some(received).filter(|&sent| sent > 0);
+            }
+            self.send_chunks(from);
+        }
+        self.advance_reads(at);
+    }
+}
+
+impl Progress {
+    /// The snapshot that this follower receives.
+    pub(crate) fn snapshot_sent(&self) -> Option<Position> {
+        match &self.sending {
+            ProgressState::Snapshot { snapshot, .. } => Some(snapshot.last),
+            _ => None,
+        }
+    }
+
+    /// Starts to send a snapshot, because the log no longer has the entries that the follower
+    /// needs.
+    pub(crate) fn begin_snapshot(&mut self, snapshot: Snapshot, stored: Option<u64>) {
+        self.sending = ProgressState::Snapshot {
+            snapshot,
+            stored,
+            acked: 0,
+            sent: None,
+            silent: false,
+            repeated: 0,
+        };
+    }
+
+    /// The next chunk of at most `limit` bytes, unless `in_flight` such chunks are unconfirmed. The
+    /// number is the length of its data if that must be read from a file, and otherwise zero.
+    fn next_chunk(&mut self, limit: u64, in_flight: u64) -> Option<(Chunk, usize)> {
+        let ProgressState::Snapshot {
+            snapshot,
+            stored,
+            acked,
+            sent,
+            silent,
+            ..
+        } = &mut self.sending
+        else {
+            return None;
+        };
+        let (last, length) = (snapshot.last, stored.unwrap_or(snapshot.data.len() as u64));
+        // A follower that does not answer may be down. It gets one chunk at a time.
+        let window = if *silent { 1 } else { limit * in_flight };
+        if sent.is_some_and(|sent| sent >= length || sent >= *acked + window) {
+            return None;
+        }
+        let head = sent.is_none().then(|| SnapshotHead {
+            last,
+            time: snapshot.time,
+            members: snapshot.members.clone(),
+            length,
+        });
+        let head_size = head
+            .as_ref()
+            .map_or(0, |head| head.members.size() as u64 + 64);
+        let offset = sent.unwrap_or(0);
+        let end = length.min(offset + limit.saturating_sub(head_size).max(1));
+        *sent = Some(end);
+        let (bytes, unread) = match stored {
+            Some(_) => (Bytes::new(), (end - offset) as usize),
+            None => (snapshot.data.slice(offset as usize..end as usize), 0),
+        };
+        let chunk = Chunk {
+            last,
+            head,
+            offset,
+            bytes,
+        };
+        Some((chunk, unread))
+    }
+
+    /// Called at every heartbeat. Returns a loss check if the follower has received nothing since
+    /// the last one. If it has received nothing at all, the latest snapshot replaces the current
+    /// one, so that an unreachable follower does not keep an old snapshot in memory.
+    pub(crate) fn loss_check(
+        &mut self,
+        latest: Option<&Snapshot>,
+        length: Option<u64>,
+    ) -> Option<Chunk> {
+        let ProgressState::Snapshot {
+            snapshot,
+            stored,
+            acked,
+            sent,
+            silent,
+            ..
+        } = &mut self.sending
+        else {
+            return None;
+        };
+        if !std::mem::replace(silent, true) {
+            return None;
+        }
+        if *acked == 0
+            && let Some(latest) = latest
+            && snapshot.last < latest.last
+        {
+            (*snapshot, *stored, *sent) = (latest.clone(), length, None);
+        }
+        sent.map(|offset| Chunk {
+            last: snapshot.last,
+            head: None,
+            offset,
+            bytes: Bytes::new(),
+        })
+    }
+}
+
+impl LeaderState {
+    /// Whether a snapshot is being sent to any follower.
+    pub fn sends_snapshots(&self) -> bool {
+        let mut followers = self.followers.values();
+        followers.any(|follower| follower.snapshot_sent().is_some())
+    }
+}

@@ -1,0 +1,404 @@
+//! The state of a Raft server (figure 2), message dispatch, and changes of term, role and log.
+
+use biglock_base::Time;
+
+use crate::extensions::events::{self, Extensions};
+use crate::paper::client::read::OwnReads;
+use crate::paper::durability::Durability;
+use crate::paper::election::voter::PreVote;
+use crate::paper::membership::Membership;
+use crate::paper::snapshot::Snapshots;
+use crate::primitives::Transient;
+use crate::{
+    Body, Entries, FollowerState, HardState, Log, Message, NodeId, Role, Settings, StepContext,
+    Stored, Term, VoteResult,
+};
+
+/// One node's Raft state machine: a plain value without threads or I/O.
+///
+/// The inputs are [`receive`](Raft::receive), [`campaign`](Raft::campaign),
+/// [`count_votes`](Raft::count_votes), [`heartbeat`](Raft::heartbeat), [`propose`](Raft::propose)
+/// and similar functions. After each input, the caller
+///
+/// 1. writes what [`take_write`](Raft::take_write) returns, and reports it with
+///    [`written`](Raft::written) when it is durable,
+/// 2. sends what [`take_messages`](Raft::take_messages) returns,
+/// 3. applies the entries that are [committed](Raft::commit).
+///
+/// `Raft` holds a message back until the write that the message relies on was reported as durable.
+///
+/// ```
+/// use biglock::Time;
+/// use biglock::raft::{Members, NodeId, Payload, Raft, Settings, StepContext, Stored};
+///
+/// let at = StepContext { now: Time::ZERO, random: 7 };
+/// let settings = Settings::new(NodeId(1), Members::voting([NodeId(1)]));
+/// let mut raft = Raft::new(at, settings, Stored::default());
+/// let mut disk = Stored::default();
+/// let mut sync = |raft: &mut Raft| {
+///     if let Some(write) = raft.take_write() {
+///         disk.apply(write.batch);
+///         raft.written(write.id);
+///     }
+/// };
+///
+/// // The only voter wins the pre-vote, and the election once its vote is durable.
+/// let mut campaign = Some(raft.campaign(at));
+/// while let Some(ballot) = campaign {
+///     sync(&mut raft);
+///     campaign = raft.count_votes(at, ballot);
+/// }
+/// let position = raft.propose(at, Payload::Command("hello".into()))?;
+/// assert!(raft.commit() < position.index);
+/// sync(&mut raft);
+/// assert_eq!(raft.commit(), position.index);
+/// # Ok::<(), biglock::raft::ProposalRefused>(())
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Raft {
+    pub(crate) settings: Settings,
+    /// Persistent state on all servers (figure 2). Only `set_hard_state` changes it.
+    pub(crate) hard_state: HardState,
+    pub(crate) log: Log,
+    pub(crate) snapshots: Snapshots,
+    /// Volatile state on all servers (figure 2): commitIndex.
+    pub(crate) commit: u64,
+    /// The last entry that the state machine has applied (figure 2, lastApplied), and the size of
+    /// the entries after it, in bytes.
+    pub(crate) applied: u64,
+    pub(crate) unapplied: usize,
+    pub(crate) membership: Membership,
+    pub(crate) role: Role,
+    /// When to start a campaign unless a message from a leader arrives first. It is chosen once per
+    /// reset.
+    pub(crate) deadline: Time,
+    /// Whether the leader requested an election by this node (TimeoutNow).
+    pub(crate) handed_over: bool,
+    /// When the last message from a leader arrived, in this term or an earlier one. A campaign ends
+    /// the contact.
+    pub(crate) last_contact: Option<Time>,
+    /// Entries that left the log. They are freed without the lock.
+    pub(crate) discarded: Transient<Vec<Entries>>,
+    pub(crate) own_reads: OwnReads,
+    pub(crate) parameters: Parameters,
+    /// Only the extensions can look inside.
+    pub(crate) ext: Extensions,
+    /// The last field: the model checker finds the numbers of the writes at the end of the hash.
+    pub(crate) durability: Durability,
+}
+
+/// The values of the rules that are not fixed by the [`Settings`]. The rules are complete with the
+/// initial values. Only extensions set others; [`events`] lists which one and when.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Parameters {
+    /// The election timeouts are this many times as long as the settings state.
+    pub(crate) timeout_factor: u32,
+    /// Until when a pre-vote cannot be won.
+    pub(crate) pre_vote_held_until: Option<Time>,
+    /// The maximum size of the entries, or of the snapshot data, in one message, in bytes. One
+    /// entry may be longer.
+    pub(crate) max_payload: usize,
+    /// The maximum length of a command, in bytes.
+    pub(crate) max_command: usize,
+    /// The number of a leader's first heartbeat round.
+    pub(crate) first_round: u64,
+}
+
+impl Parameters {
+    fn new(settings: &Settings) -> Parameters {
+        Parameters {
+            timeout_factor: 1,
+            pre_vote_held_until: None,
+            max_payload: settings.max_payload,
+            max_command: settings.max_command(),
+            first_round: 1,
+        }
+    }
+}
+
+/// How the log has changed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum LogChange {
+    /// The entries from this index on were appended or removed.
+    From(u64),
+    /// A received snapshot that ends at this index has replaced the entries up to there.
+    Covered(u64),
+    /// A received snapshot that ends at this index has replaced all entries.
+    Replaced(u64),
+}
+
+impl Raft {
+    /// Creates a node from its stored state: "when servers start up, they begin as followers"
+    /// (5.2).
+    ///
+    /// # Panics
+    /// If the settings are invalid, or if the stored entries do not follow the stored snapshot.
+    pub fn new(at: StepContext, settings: Settings, stored: Stored) -> Raft {
+        let id = settings.id;
+        assert!(
+            settings.members.is_empty() || settings.members.contains(id),
+            "the members must include the node itself"
+        );
+        assert!(
+            settings.election_timeout_min <= settings.election_timeout_max,
+            "the shortest election timeout must not exceed the longest"
+        );
+        // The settings already contain the founders.
+        let (commit, members) = match &stored.snapshot {
+            Some(snapshot) => (snapshot.last.index, &snapshot.members),
+            None => (0, &settings.members),
+        };
+        assert_eq!(
+            stored.log.before().index,
+            commit,
+            "the log must directly follow the snapshot"
+        );
+        let mut raft = Raft {
+            durability: Durability::loaded(stored.log.last().index),
+            membership: Membership::new(commit, members.clone()),
+            parameters: Parameters::new(&settings),
+            settings,
+            hard_state: stored.hard_state,
+            log: stored.log,
+            snapshots: Snapshots::loaded(stored.snapshot),
+            commit,
+            applied: 0,
+            unapplied: 0,
+            role: Role::follower(),
+            deadline: Time::NEVER,
+            handed_over: false,
+            last_contact: None,
+            discarded: Transient::default(),
+            own_reads: OwnReads::starting_at(at.random),
+            ext: Extensions::default(),
+        };
+        raft.track_entries(commit + 1);
+        raft.reset_deadline(at);
+        events::started(&mut raft, at, stored.identity);
+        raft
+    }
+
+    /// Handles one message completely. The caller holds the lock for the whole call (rules 2 and 3
+    /// of the MIT 6.824 locking advice).
+    ///
+    /// Messages to another node are ignored. Requests from servers that are not members are
+    /// answered: "servers process incoming RPC requests without consulting their current
+    /// configurations" (section 6). Votes and replies of such servers do not count.
+    ///
+    /// # Panics
+    /// If the message proves that an invariant is violated: two leaders in one term, or a conflict
+    /// with a committed entry.
+    pub fn receive(&mut self, at: StepContext, message: Message) {
+        if message.to != self.id() || message.from == self.id() {
+            return;
+        }
+        let Some(message) = events::message_arrived(self, at, message) else {
+            return;
+        };
+        if self.ignores_vote_request(at, &message) {
+            return self.inform_if_removed(message.from);
+        }
+        self.observe_term(at, message.term);
+        let Message {
+            from, term, body, ..
+        } = message;
+        let current = term == self.term();
+        match body {
+            Body::PreVote { attempt, last } => {
+                let request = PreVote {
+                    term,
+                    attempt,
+                    last,
+                };
+                self.on_pre_vote(at, from, request);
+            }
+            Body::RequestVote { last, handed_over } => {
+                self.on_request_vote(at, from, term, last, handed_over);
+            }
+            Body::AppendEntries { .. } | Body::InstallSnapshot { .. } if !current => {
+                self.reply_stale_term(from);
+            }
+            Body::AppendEntries {
+                prev,
+                entries,
+                commit,
+                beat,
+            } => self.on_append_entries(at, from, prev, entries, commit, beat),
+            // The voter ignored the term of the request. A removal holds in every term.
+            Body::VoteReply {
+                answer: answer @ VoteResult::Removed { .. },
+            } if !current => self.on_vote_reply(from, answer),
+            Body::InstallSnapshot { chunk, beat } => {
+                self.on_install_snapshot(at, from, chunk, beat)
+            }
+            // A read request is answered whatever its term: the answer describes the present state.
+            Body::ReadIndex { read } => self.on_read_index(at, from, read),
+            // A reply from another term belongs to a request that is no longer relevant.
+            _ if !current => {}
+            Body::PreVoteReply { attempt, answer } => {
+                self.on_pre_vote_reply(at, from, attempt, answer);
+            }
+            Body::VoteReply { answer } => self.on_vote_reply(from, answer),
+            Body::AppendReply { beat, answer } => self.on_append_reply(at, from, beat, answer),
+            Body::SnapshotReply {
+                last,
+                received,
+                beat,
+            } => self.on_snapshot_reply(at, from, last, received, beat),
+            Body::TimeoutNow => self.on_timeout_now(at, from),
+            Body::ReadIndexReply { read, index } => self.on_read_index_reply(at, from, read, index),
+            // Only the extensions send these, and they have handled them.
+            Body::Addressed { .. } | Body::Introduction(_) => {}
+        }
+    }
+
+    /// Records that the state machine has applied all entries up to `index`, which must be
+    /// committed.
+    pub(crate) fn record_applied(&mut self, index: u64) {
+        assert!(
+            index <= self.commit,
+            "only committed entries may be applied (5.3): {index} is not committed"
+        );
+        let new = self.log.iter_from(self.applied + 1);
+        for (_, entry) in new.take_while(|(i, _)| *i <= index) {
+            self.unapplied -= entry.size();
+        }
+        self.applied = self.applied.max(index);
+    }
+
+    /// The number of this node.
+    pub fn id(&self) -> NodeId {
+        self.settings.id
+    }
+
+    /// The settings.
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    /// The latest term this node has seen.
+    pub fn term(&self) -> Term {
+        self.hard_state.term
+    }
+
+    /// The current term and vote. They may not be durable yet.
+    pub fn hard_state(&self) -> HardState {
+        self.hard_state
+    }
+
+    /// The current role with its data.
+    pub fn role(&self) -> &Role {
+        &self.role
+    }
+
+    /// The log.
+    pub fn log(&self) -> &Log {
+        &self.log
+    }
+
+    /// The commit index: the highest index known to be committed.
+    pub fn commit(&self) -> u64 {
+        self.commit
+    }
+
+    /// The index of the last entry that the state machine has applied.
+    pub fn applied(&self) -> u64 {
+        self.applied
+    }
+
+    /// The size of the entries that the state machine has not applied, in bytes.
+    #[doc(hidden)]
+    pub fn unapplied_bytes(&self) -> usize {
+        self.unapplied
+    }
+
+    /// The leader of the current term, if this node knows it.
+    #[inline]
+    pub fn leader(&self) -> Option<NodeId> {
+        match &self.role {
+            Role::Follower(following) => following.leader,
+            Role::Leader(_) => Some(self.id()),
+            Role::PreCandidate { .. } | Role::Candidate { .. } => None,
+        }
+    }
+
+    /// "If RPC request or response contains term T > currentTerm: set currentTerm = T, convert to
+    /// follower" (figure 2).
+    pub(crate) fn observe_term(&mut self, at: StepContext, term: Term) {
+        if term > self.term() {
+            self.enter_term(at, term);
+        }
+    }
+
+    /// Enters a later term, without a vote.
+    fn enter_term(&mut self, at: StepContext, term: Term) {
+        self.set_hard_state(HardState {
+            term,
+            voted_for: None,
+        });
+        // `last_contact` stays: this node supports no other candidate for a while after a message
+        // from a leader (dissertation, 4.2.3 and 6.4.1), also if a later term begins elsewhere.
+        // A transfer requested by the leader of an earlier term is void.
+        self.handed_over = false;
+        self.become_follower(at, None);
+    }
+
+    /// Becomes or remains a follower in the current term. A leader that steps down chooses a new
+    /// deadline. In other roles the deadline stays, because only a message from the leader or a
+    /// granted vote resets it (5.2).
+    pub(crate) fn become_follower(&mut self, at: StepContext, leader: Option<NodeId>) {
+        // The known match with the leader's log remains valid while the leader is the same.
+        if let Role::Follower(following) = &mut self.role
+            && following.leader == leader
+        {
+            following.gave_up = None;
+            return;
+        }
+        if self.role.leading().is_some() {
+            self.reschedule_reads(at);
+            self.reset_deadline(at);
+        }
+        self.role = Role::Follower(FollowerState {
+            leader,
+            ..FollowerState::default()
+        });
+    }
+
+    /// Records a change of the log, so that the next write includes it.
+    pub(crate) fn record_log_change(&mut self, change: LogChange) {
+        match change {
+            LogChange::From(index) => self.durability.log_changed(index),
+            LogChange::Replaced(last) => self.durability.log_replaced(last + 1),
+            LogChange::Covered(_) => {}
+        }
+        events::log_changed(self, change);
+    }
+
+    /// Updates what this node derives from its log with the entries from `first` on.
+    pub(crate) fn track_entries(&mut self, first: u64) {
+        for (index, entry) in self.log.iter_from(first) {
+            self.membership.add_entry(index, &entry.payload);
+            self.unapplied += entry.size();
+        }
+    }
+
+    /// Removes the entry at `index` and all that follow it: "if an existing entry conflicts with a
+    /// new one, delete the existing entry and all that follow it" (figure 2).
+    pub(crate) fn truncate(&mut self, index: u64) {
+        assert!(
+            index > self.commit,
+            "committed entries are never removed (5.4): {index} was to be removed, \
+             and the commit index is {}",
+            self.commit
+        );
+        assert!(
+            !matches!(self.role, Role::Leader(_)),
+            "a leader never removes an entry (5.3)"
+        );
+        let before = self.log.bytes();
+        self.log.truncate_from(index);
+        self.unapplied -= before - self.log.bytes();
+        self.membership.truncate(index);
+        self.record_log_change(LogChange::From(index));
+    }
+}
