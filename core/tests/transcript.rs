@@ -315,7 +315,8 @@ fn difference(kept: &str, new: &str) -> Option<String> {
     };
     let at = (0..lines).find(|&at| line(kept, at) != line(new, at))?;
     Some(format!(
-        "docs/one-election.md differs from the protocol in line {}:\n  file:     {}\n  protocol: {}\n\
+        "docs/one-election.md differs from the protocol in line {}:\n  \
+         file:     {}\n  protocol: {}\n\
          If the change is intended, update the file:\n  \
          {UPDATE}=1 cargo test -p biglock --test transcript",
         at + 1,

@@ -105,8 +105,8 @@ fn a_heartbeat_that_is_too_slow() {
         assert_eq!(
             error.to_string(),
             format!(
-                "a heartbeat every {heartbeat:?} is too slow for election timeouts from 150ms: one that is lost would start \
-                 an election; make it at most half"
+                "a heartbeat every {heartbeat:?} is too slow for election timeouts from 150ms: one \
+                 that is lost would start an election; make it at most half"
             )
         );
     }

@@ -48,11 +48,8 @@ fn a_transport_and_a_storage_may_be_behind_a_pointer() {
     let transport = HookedTransport::unconnected().with_max_payload(7);
     let storage = || -> Box<dyn Storage> { Box::new(MemoryStorage::new()) };
     let refused = start_node(config(1, 3), storage(), Arc::new(transport), ());
-    let max_payload = 7;
-    assert!(matches!(
-        refused.err(),
-        Some(StartError::Config(ConfigError::MessagesTooSmall { max_payload: size })) if size == max_payload
-    ));
+    let expected = ConfigError::MessagesTooSmall { max_payload: 7 };
+    assert!(matches!(refused, Err(StartError::Config(error)) if error == expected));
 
     let (wire, _sent) = Wire::new();
     let wire = Arc::new(wire);
@@ -88,11 +85,10 @@ fn a_receiver_that_panics_stops_the_node() {
     }));
     assert!(broken.is_err());
     let ended = waiting.result();
-    let thread = "receiver";
-    assert!(
-        matches!(ended, Err(WaitError::Stopped(Stopped::Panicked { thread: lost })) if lost == thread),
-        "{ended:?}"
-    );
+    let Err(WaitError::Stopped(Stopped::Panicked { thread })) = ended else {
+        panic!("{ended:?}");
+    };
+    assert_eq!(thread, "receiver");
 }
 
 /// Once for the members with which the node starts, and once for each change, as soon as the change

@@ -157,15 +157,7 @@ fn waiting_with_a_leader_does_not_wait() {
 #[test]
 fn a_change_wakes_all_waiters() {
     let bench = bench(3);
-    let wait = |_| {
-        let node = bench.node.clone();
-        let waiting = begin("wait", move || {
-            node.wait_for_change(Leadership::default(), None)
-        });
-        bench.until_watches("caller");
-        waiting
-    };
-    let waiting: Vec<_> = (0..8).map(wait).collect();
+    let waiting: Vec<_> = (0..8).map(|_| bench.begin_waiter()).collect();
     bench.deliver(2, 4, heartbeat());
     for waiting in waiting {
         let seen = waiting.result().unwrap();

@@ -15,7 +15,7 @@ use biglock::raft::{
 };
 use biglock::{
     Applied, Clock, Config, HardState, Inbox, Leadership, LocalNetwork, MemoryStorage, Message,
-    Node, NodeId, Outside, RestoreError, StateMachine, Storage, StorageError, Term, Time,
+    Node, NodeId, Outside, Proposal, RestoreError, StateMachine, Storage, StorageError, Term, Time,
     Transport, TransportError, WaitError, codec,
 };
 use biglock_doubles::HookedStorage;
@@ -389,6 +389,22 @@ pub fn leader_of_three(
     bench
 }
 
+/// A leader of three whose apply thread waits within a command, that command's proposal, and the
+/// channel that lets the thread continue.
+pub fn leader_that_applies() -> (Bench, Proposal, Sender<Release>) {
+    let (keeper, _, asked, release) = Keeper::blocking();
+    let bench = leader_of_three(MemoryStorage::new(), keeper);
+    let first = bench.node.propose(b"first".as_slice()).unwrap();
+    bench.deliver(2, 1, matched(2));
+    release.send(Release::Done).unwrap();
+    ends("wait", move || first.wait()).unwrap();
+    asked.recv_timeout(TIMEOUT).unwrap();
+    let second = bench.node.propose(b"x".as_slice()).unwrap();
+    bench.deliver(2, 1, matched(3));
+    asked.recv_timeout(TIMEOUT).unwrap();
+    (bench, second, release)
+}
+
 /// The settings of node `id` of `n`, in virtual time: election timeouts of 150 to 300 ms, and a
 /// heartbeat every 30 ms.
 pub fn config(id: u64, n: u64) -> Config {
@@ -470,6 +486,16 @@ impl Bench {
     pub fn until_watches(&self, thread: &str) {
         let has_left = |step| matches!(step, Step::Left(_));
         while self.until(thread, has_left).section != "watch for a change" {}
+    }
+
+    /// Starts a caller that waits for the first change of the leadership. Returns when it waits.
+    pub fn begin_waiter(&self) -> Begun<Result<Leadership, WaitError>> {
+        let node = self.node.clone();
+        let waiting = begin("wait", move || {
+            node.wait_for_change(Leadership::default(), None)
+        });
+        self.until_watches("caller");
+        waiting
     }
 
     /// The next message that the node sends.

@@ -263,9 +263,8 @@ fn it_is_not_given_up_while_others_are_committed() {
         bench.tick(now);
         // The thread that sends heartbeats then has also given up what was due.
         let sent = Time::from_millis(now);
-        while !matches!(bench.next_sent().body, Body::AppendEntries { beat, .. } if beat.sent == sent)
-        {
-        }
+        let is_round = |body| matches!(body, Body::AppendEntries { beat, .. } if beat.sent == sent);
+        while !is_round(bench.next_sent().body) {}
         let next = propose(&bench, round.to_string().as_bytes());
         bench.deliver(2, 1, matched(1 + round));
         let ended = end(std::mem::replace(&mut waiting, next));

@@ -75,8 +75,9 @@ fn pre_votes_are_missing() {
     assert_eq!(votes.silent, [NodeId(4), NodeId(5)].into());
     assert_eq!(
         sentence(&bench),
-        "node 1: pre-candidate in term 0, no leader: asks the voters whether they would elect it (dissertation, 9.6): has 2 of 3; node 2 \
-         refused, it is in contact with a leader; node 4 has not answered; node 5 has not answered"
+        "node 1: pre-candidate in term 0, no leader: asks the voters whether they would elect it \
+         (dissertation, 9.6): has 2 of 3; node 2 refused, it is in contact with a leader; node 4 \
+         has not answered; node 5 has not answered"
     );
 }
 
@@ -90,8 +91,8 @@ fn votes_are_missing() {
     assert!(matches!(why(&bench), NoLeader::VotesMissing(_)));
     assert_eq!(
         sentence(&bench),
-        "node 1: candidate in term 1, no leader: asks for votes (5.2): has 1 of 2; node 3 refused, it voted for another; node \
-         2 has not answered"
+        "node 1: candidate in term 1, no leader: asks for votes (5.2): has 1 of 2; node 3 \
+         refused, it voted for another; node 2 has not answered"
     );
 }
 
@@ -123,7 +124,8 @@ fn it_lost_its_quorum() {
         sentence(&bench)
     );
     assert!(sentence(&bench).starts_with(
-        "node 1: follower in term 1, no leader: stepped down because no majority answered, and starts an election in "
+        "node 1: follower in term 1, no leader: stepped down because no majority answered, and \
+         starts an election in "
     ));
     // In the next term it is an ordinary follower.
     bench.deliver(2, 9, request_vote());

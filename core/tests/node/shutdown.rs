@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use biglock::lock::Step;
 use biglock::{
-    Leadership, LocalNetwork, MemoryStorage, NoLeader, Node, Outside, StartError, Stopped,
-    StorageError, TransportError, WaitError,
+    LocalNetwork, MemoryStorage, NoLeader, Node, Outside, StartError, Stopped, StorageError,
+    TransportError, WaitError,
 };
 use biglock_doubles::watchdog::start_node;
 use biglock_doubles::{HookedStorage, HookedTransport};
@@ -71,15 +71,7 @@ fn dropping_it_shuts_it_down() {
 #[test]
 fn every_waiter_ends() {
     let bench = bench(3);
-    let wait = |_| {
-        let node = bench.node.clone();
-        let waiting = begin("wait", move || {
-            node.wait_for_change(Leadership::default(), None)
-        });
-        bench.until_watches("caller");
-        waiting
-    };
-    let waiting: Vec<_> = (0..4).map(wait).collect();
+    let waiting: Vec<_> = (0..4).map(|_| bench.begin_waiter()).collect();
     let node = bench.node.clone();
     assert!(ends("shutdown", move || node.shutdown()).is_ok());
     for waiting in waiting {
@@ -294,9 +286,10 @@ fn a_start_that_fails_leaves_nothing_behind() {
     let failed = ends("start", || {
         start_node(config(1, 1), MemoryStorage::new(), transport, ()).err()
     });
-    assert!(
-        matches!(failed, Some(StartError::Transport(ref e)) if e.to_string() == "transport: the port is taken")
-    );
+    let Some(StartError::Transport(error)) = failed else {
+        panic!("{failed:?}");
+    };
+    assert_eq!(error.to_string(), "transport: the port is taken");
     assert_eq!(
         Arc::strong_count(&alive),
         1,

@@ -12,7 +12,7 @@ use biglock_doubles::SharedStorage;
 
 use crate::harness::{
     Keeper, Release, TIMEOUT, append, begin, bench_of, blocking_storage, ends, leader_of_three,
-    matched, request_vote, snapshot_of,
+    leader_that_applies, matched, request_vote, snapshot_of,
 };
 
 /// A slow state machine delays the callers that wait for its replies, and nothing else.
@@ -305,16 +305,7 @@ fn a_snapshot_is_taken_by_policy() {
 /// command.
 #[test]
 fn a_snapshot_waits_for_the_command_that_is_applied() {
-    let (keeper, _, asked, release) = Keeper::blocking();
-    let bench = leader_of_three(MemoryStorage::new(), keeper);
-    let first = bench.node.propose(b"first".as_slice()).unwrap();
-    bench.deliver(2, 1, matched(2));
-    release.send(Release::Done).unwrap();
-    ends("wait", move || first.wait()).unwrap();
-    asked.recv_timeout(TIMEOUT).unwrap();
-    let proposal = bench.node.propose(b"x".as_slice()).unwrap();
-    bench.deliver(2, 1, matched(3));
-    asked.recv_timeout(TIMEOUT).unwrap();
+    let (bench, proposal, release) = leader_that_applies();
     let node = bench.node.clone();
     let taking = begin("snapshot", move || node.snapshot());
     bench.until_left("ask for a snapshot");

@@ -12,7 +12,8 @@ use biglock::{
 
 use crate::harness::{
     Bench, Keeper, Release, TIMEOUT, add_learner, begin, bench, bench_of, bench_with,
-    blocking_storage, empty_snapshot, ends, heartbeat, leader_of_three, matched,
+    blocking_storage, empty_snapshot, ends, heartbeat, leader_of_three, leader_that_applies,
+    matched,
 };
 
 #[test]
@@ -159,16 +160,7 @@ fn for_more_reads_than_allowed() {
 
 #[test]
 fn for_a_snapshot() {
-    let (keeper, _, asked, release) = Keeper::blocking();
-    let bench = leader_of_three(MemoryStorage::new(), keeper);
-    let first = bench.node.propose(b"first".as_slice()).unwrap();
-    bench.deliver(2, 1, matched(2));
-    release.send(Release::Done).unwrap();
-    ends("wait", move || first.wait()).unwrap();
-    asked.recv_timeout(TIMEOUT).unwrap();
-    drop(bench.node.propose(b"slow".as_slice()).unwrap());
-    bench.deliver(2, 1, matched(3));
-    asked.recv_timeout(TIMEOUT).unwrap();
+    let (bench, _, release) = leader_that_applies();
     let node = bench.node.clone();
     let waiting = begin("snapshot", move || node.snapshot());
     bench.until_left("ask for a snapshot");

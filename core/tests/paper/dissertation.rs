@@ -1,10 +1,10 @@
 //! Additions of the dissertation: pre-vote (9.6), check-quorum (6.2), and ignoring candidates while
 //! there is a leader (4.2.3).
 
-use biglock::raft::{Body, Refusal, Role, RoleKind, Settings, VoteResult, majority};
+use biglock::raft::{Body, Refusal, Role, RoleKind, VoteResult, majority};
 use biglock::{Message, Time};
 use biglock_doubles::cluster::{
-    Cluster, HEARTBEAT, MAX, MIN, granted, grants, heartbeat, last, matched, pre_vote,
+    Cluster, HEARTBEAT, MAX, MIN, granted, grants, heartbeat, last, matched, pre_vote, protected,
     request_vote, request_vote_with, stale,
 };
 
@@ -14,11 +14,6 @@ fn with_pre_vote(n: u64) -> Cluster {
 
 fn with_check_quorum(n: u64) -> Cluster {
     Cluster::with(n, |settings| settings.check_quorum = true)
-}
-
-fn protected(settings: &mut Settings) {
-    settings.pre_vote = true;
-    settings.check_quorum = true;
 }
 
 /// The current pre-vote attempt of server `id`.

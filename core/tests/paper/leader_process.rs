@@ -6,7 +6,7 @@ use std::time::Duration;
 use biglock::raft::{Body, ProcessCheck, RoleKind, Settings, VoteResult};
 use biglock::{Message, NodeId, Time};
 use biglock_doubles::cluster::{
-    Cluster, HEARTBEAT, MAX, MIN, grants, heartbeat, pre_vote, request_vote_with,
+    Cluster, HEARTBEAT, MAX, MIN, grants, heartbeat, pre_vote, protected, request_vote_with,
 };
 
 /// The time of a message, in [`Cluster::run`].
@@ -22,11 +22,6 @@ fn asking(n: u64, change: impl Fn(&mut Settings)) -> Cluster {
         cluster.with_raft(id, |raft, _| raft.allow_process_checks());
     }
     cluster
-}
-
-fn protected(settings: &mut Settings) {
-    settings.pre_vote = true;
-    settings.check_quorum = true;
 }
 
 /// Servers that ask. One leads, and all others follow it.
@@ -341,7 +336,7 @@ fn the_second_question_is_due_when_a_heartbeat_is_missing() {
     assert!(cluster.process_ended(2, second));
 }
 
-/// Tells this follower that a client misses the leader, and returns its question.
+/// Notifies this follower that a client misses the leader, and returns its question.
 fn suspect(cluster: &mut Cluster, id: u64) -> Option<ProcessCheck> {
     cluster.with_raft(id, |raft, at| {
         raft.suspect_leader(at);

@@ -10,7 +10,7 @@ use biglock_doubles::cluster::{Cluster, command};
 const LIMIT: usize = 1 << 20;
 
 /// Three servers whose transport carries 1,000 bytes at once, and commands of this length in
-/// pieces.
+/// fragments.
 fn with_limit(max_command: usize) -> Cluster {
     let mut cluster = Cluster::with(3, |settings| settings.max_payload = 1000);
     for id in 1..=3 {

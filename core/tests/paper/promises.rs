@@ -173,7 +173,7 @@ fn an_unreachable_follower_gets_one_snapshot_chunk_at_a_time() {
             data: Bytes::from(vec![7; 100_000]),
         });
     });
-    let mut pieces = Vec::new();
+    let mut chunks = Vec::new();
     for _ in 0..8 {
         let before = cluster.sent.len();
         cluster.heartbeat(1);
@@ -181,10 +181,10 @@ fn an_unreachable_follower_gets_one_snapshot_chunk_at_a_time() {
             m.to == NodeId(3)
                 && matches!(&m.body, Body::InstallSnapshot { chunk, .. } if !chunk.bytes.is_empty())
         };
-        pieces.push(cluster.sent[before..].iter().filter(to_dead).count());
+        chunks.push(cluster.sent[before..].iter().filter(to_dead).count());
         cluster.deliver_without(&[3]);
     }
     let leading = cluster.raft(1).role().leading().expect("it leads");
-    assert!(leading.sends_snapshots(), "{pieces:?}");
-    assert!(pieces[3..].iter().all(|&many| many <= 1), "{pieces:?}");
+    assert!(leading.sends_snapshots(), "{chunks:?}");
+    assert!(chunks[3..].iter().all(|&many| many <= 1), "{chunks:?}");
 }

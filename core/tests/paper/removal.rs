@@ -1,5 +1,5 @@
-//! A server that was removed learns it, also if it was down at that time. The answer that tells it
-//! may be old or forged, so it does not silence the server for good.
+//! A server that was removed learns it, also if it was down at that time. The reply that reports
+//! the removal may be old or forged, so it does not silence the server for good.
 
 use biglock::NodeId;
 use biglock::raft::{Body, Change, RoleKind, VoteResult};

@@ -174,7 +174,8 @@ fn a_transfer_does_not_outlive_the_term() {
     let proposed = cluster.with_raft(1, |raft, at| raft.propose(at, command(b"y")));
     assert!(
         proposed.is_ok(),
-        "a transfer ends with its term, and a leader that is elected again accepts proposals: {proposed:?}"
+        "a transfer ends with its term, and a leader that is elected again accepts proposals: \
+         {proposed:?}"
     );
 }
 

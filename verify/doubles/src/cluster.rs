@@ -552,6 +552,12 @@ pub fn settings(id: u64, n: u64) -> Settings {
     settings
 }
 
+/// Switches on what protects a leader from disruption: pre-vote and check-quorum.
+pub fn protected(settings: &mut Settings) {
+    settings.pre_vote = true;
+    settings.check_quorum = true;
+}
+
 /// Entries with these terms.
 pub fn entries(terms: &[u64]) -> Vec<Entry> {
     let entry = |&term: &u64| Entry {
