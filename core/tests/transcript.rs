@@ -31,7 +31,8 @@ and the disk needs no time. A node writes its changes to disk before it sends me
 on them.
 
 Section numbers refer to the [extended Raft paper](https://raft.github.io/raft.pdf). Not shown are
-the fields that serve reads and leases.
+the fields that serve reads and leases. [The architecture](../ARCHITECTURE.md#one-election) names
+the threads and the functions that take these steps.
 
 `core/tests/transcript.rs` generates this page and fails if the protocol behaves differently.
 ";
