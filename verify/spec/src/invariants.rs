@@ -107,6 +107,8 @@ impl Invariants {
     pub fn check_send(&mut self, message: &Message, stored: Term) {
         enforce(self.cluster.send(message, stored));
         match *message.body.request() {
+            // This number asks for the version of a member, which the reply has as its index.
+            Body::ReadIndex { read: u64::MAX } => {}
             Body::ReadIndex { read } => {
                 let committed = self.committed.last();
                 self.reads.entry((message.from, read)).or_insert(committed);
