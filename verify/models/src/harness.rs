@@ -27,7 +27,7 @@ use biglock::NodeId;
 use biglock::lock::Outside;
 use biglock::lock::sync::locks_taken;
 use biglock::node::NodeThreads;
-use biglock_verify_report::goal_pictures::Drawn;
+use biglock_verify_report::goal_diagrams::Drawn;
 use biglock_verify_report::report::{ModelRow, many};
 
 #[doc(hidden)]

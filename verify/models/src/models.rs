@@ -60,7 +60,6 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         udp::texts::MODELS,
         started::threads::MODELS,
         started::ends::MODELS,
-        started::restarts::MODELS,
         started::state_on_disk::MODELS,
         started::waits::MODELS,
         values::sessions::MODELS,

@@ -4,7 +4,6 @@
 //! the turns of all threads in a fixed order, and the thread under test runs beside it.
 
 pub(super) mod ends;
-pub(super) mod restarts;
 pub(super) mod state_on_disk;
 pub(super) mod threads;
 pub(super) mod waits;

@@ -20,6 +20,8 @@ use std::time::Duration;
 
 use biglock::lock::Guarded;
 use biglock::{Members, NodeId, Outside, Time, Transport};
+use biglock_udp::internals::Receiver;
+use biglock_udp::{UdpConfig, UdpTransport};
 
 use self::network::{LONG, Network, Peer, entry};
 use self::process::{Port, Process, address, config};
@@ -144,6 +146,22 @@ impl<T: Send + 'static> Shared<T> {
     }
 }
 
+/// Adds a thread that takes one turn of the peer's receiver. The final check gives that back.
+fn receiver_thread(world: &World, peer: &mut Peer) -> Shared<Receiver> {
+    let receiver = Shared::new(peer.receiver.take());
+    receiver.thread(world, "receiver", |receiver, outside| {
+        assert!(receiver.turn(outside));
+    });
+    receiver
+}
+
+/// Node 1, which knows node `id` by a host name.
+fn config_with_host(id: u64) -> UdpConfig {
+    let (mut config, host) = (config(1, false), HOST.parse().expect("a host name"));
+    config.hosts.insert(NodeId(id), host);
+    config
+}
+
 /// Nodes 1 to 3, one of which has this address in the log.
 fn members_with(id: u64, address: &str) -> Members {
     let members = Members::voting([1, 2, 3].map(NodeId));
@@ -164,12 +182,11 @@ fn assert_stopped(process: &Process, holders_of_node: usize) {
 
 /// The third thread of the transport checks processes, or looks up a name.
 fn stop(world: &World) {
-    let (mut config, checks) = (config(1, false), world.choose([true, false]));
+    let checks = world.choose([true, false]);
+    let mut config = config_with_host(3);
     config.check_processes = checks;
-    if !checks {
-        config
-            .hosts
-            .insert(NodeId(3), HOST.parse().expect("a host name"));
+    if checks {
+        config.hosts.clear();
     }
     let process = Process::new(world, config, 2, 1);
     process.record().blocks = checks;
@@ -215,7 +232,7 @@ fn start(world: &World) {
 fn long_messages(world: &World) {
     let mut net = Network::pair(world, false);
     net.send(&[entry(1, 1, LONG)]);
-    // The reply to the greeting, the first receipt, or the last one.
+    // The reply to the handshake, the first acknowledgement, or the last one.
     for _ in 0..world.choose([1, 4, 5]) {
         net.step();
     }
@@ -230,7 +247,7 @@ fn long_messages(world: &World) {
         let both = Arc::new(process.udp.clone());
         (both.clone(), both)
     };
-    let end = |udp: Arc<Arc<biglock_udp::UdpTransport>>, outside: &Outside| {
+    let end = |udp: Arc<Arc<UdpTransport>>, outside: &Outside| {
         if let Some(udp) = Arc::into_inner(udp) {
             udp.members_changed(outside, &members_with(3, HOST));
         }
@@ -267,10 +284,7 @@ fn follower(world: &World) {
     process.record().arrived.extend(net.in_flight.drain(..));
     process.record().replies = true;
     process.register_locks();
-    let receiver = Shared::new(net.peers[1].receiver.take());
-    receiver.thread(world, "receiver", |receiver, outside| {
-        assert!(receiver.turn(outside))
-    });
+    let receiver = receiver_thread(world, &mut net.peers[1]);
     world.thread("election", move |outside| {
         process.node.status(outside);
         process.udp.send(outside, &[heartbeat(2, 1, 0)]);
@@ -351,11 +365,7 @@ fn process_checks(world: &World) {
 
 /// A lookup ends while the members change and the sender waits for the next one.
 fn lookups(world: &World) {
-    let mut first = config(1, false);
-    first
-        .hosts
-        .insert(NodeId(2), HOST.parse().expect("a host name"));
-    let mut net = Network::new(world, &[first, config(2, false)]);
+    let mut net = Network::new(world, &[config_with_host(2), config(2, false)]);
     let (process, mut lookup) = (net.process(1), None);
     let sender = net.peers[0].sender.take().expect("no thread has it");
     sender.turn(&mut Outside::claim("sender"), |begun, _| {

@@ -125,17 +125,23 @@ fn a_diagram_of_another_check_names_that_check() {
     }
 }
 
-#[test]
-fn a_blessed_drawing_is_kept_beside_the_page_and_one_that_is_no_more_goes() {
-    let folder = tempfile::tempdir().unwrap();
-    let page = folder.path().join("X1-x.md");
-    let text = "# X1: x\n\n| found by | the model `m` |\n| says | s |\n\n```diff\n```\n";
-    fs::write(&page, text).unwrap();
-    let read = || {
+const EMPTY_PAGE: &str = "# X1: x\n\n| found by | the model `m` |\n| says | s |\n\n```diff\n```\n";
+
+/// Writes a page without a diagram. Returns a function that reads the page.
+fn empty_page(folder: &Path) -> impl Fn() -> Bug {
+    let page = folder.join("X1-x.md");
+    fs::write(&page, EMPTY_PAGE).unwrap();
+    move || {
         let mut bug = Bug::parse(&page, &fs::read_to_string(&page).unwrap()).unwrap();
         bug.read_diagram_data().unwrap();
         bug
-    };
+    }
+}
+
+#[test]
+fn the_data_of_a_diagram_is_stored_and_removed_with_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let read = empty_page(folder.path());
     let drawing = Diagram::new(Vec::new(), Story::Threads(Vec::new()), "s");
     let mut new = StoredDiagram {
         by: Check::Model("m".into()),
@@ -151,26 +157,19 @@ fn a_blessed_drawing_is_kept_beside_the_page_and_one_that_is_no_more_goes() {
     new.drawing = Some(Diagram::new(Vec::new(), Story::Threads(Vec::new()), "s"));
     read().bless(&new).unwrap();
     read().remove_diagram().unwrap();
-    assert_eq!(fs::read_to_string(&page).unwrap(), text);
+    assert_eq!(fs::read_to_string(read().page).unwrap(), EMPTY_PAGE);
     assert!(!read().diagram_file().exists());
 }
 
 #[test]
 fn a_page_is_drawn_again_from_its_data() {
     let folder = tempfile::tempdir().unwrap();
-    let page = folder.path().join("X1-x.md");
-    let text = "# X1: x\n\n| found by | the model `m` |\n| says | s |\n\n```diff\n```\n";
-    fs::write(&page, text).unwrap();
-    let read = || {
-        let mut bug = Bug::parse(&page, &fs::read_to_string(&page).unwrap()).unwrap();
-        bug.read_diagram_data().unwrap();
-        bug
-    };
-    assert!(!read().redraw().unwrap(), "there is no picture");
+    let read = empty_page(folder.path());
+    assert!(!read().redraw().unwrap(), "there is no diagram");
     let drawing = Diagram::new(vec!["one".into()], Story::Threads(Vec::new()), "it broke");
     let old = StoredDiagram {
         by: Check::Model("m".into()),
-        text: "an old picture".into(),
+        text: "an old diagram".into(),
         drawing: Some(drawing.clone()),
     };
     read().bless(&old).unwrap();

@@ -332,10 +332,10 @@ impl BugRow {
 pub const PASSES: &str = " passes";
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
-    fn row(executions: u64, exhausted: bool, goal: u64) -> ModelRow {
+    pub(crate) fn row(executions: u64, exhausted: bool, goal: u64) -> ModelRow {
         ModelRow {
             searched: Searched::Executions { executions },
             exhausted,

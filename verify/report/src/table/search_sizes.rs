@@ -104,16 +104,7 @@ impl Golden {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::table::Searched;
-
-    fn row(executions: u64, exhausted: bool, goal: u64) -> ModelRow {
-        ModelRow {
-            searched: Searched::Executions { executions },
-            exhausted,
-            goals: [("waited".to_string(), goal)].into(),
-            ..ModelRow::new("model", "threads", "it holds", "2 threads".into())
-        }
-    }
+    use crate::table::rows::tests::row;
 
     #[test]
     fn a_model_that_shrinks_fails() {

@@ -1,4 +1,5 @@
 //! The ways in which a started node stops: an error, a panic, a broken invariant, a shutdown.
+//! And how it starts again on what it has stored.
 
 use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -10,7 +11,7 @@ use biglock::{Applied, FrozenState, Node, Outside, RestoreError, StateMachine, S
 use bytes::Bytes;
 
 use super::STARTED;
-use super::threads::{Source, has_caught_up, lagging};
+use super::threads::{Source, assert_catches_up, has_caught_up, lagging};
 use crate::harness::Model;
 use crate::models::lock::panic_in_section;
 use crate::world::{
@@ -49,6 +50,22 @@ pub const MODELS: &[Model] = &[
         threads: 2,
         goals: &["complete", "interrupted"],
         body: long_snapshot,
+        ..STARTED
+    },
+    Model {
+        name: "started-restarts",
+        property: "after any failed write, a node restarts on its disk and catches up",
+        threads: 1,
+        goals: &["after a failure", "after a shutdown"],
+        body: restarts,
+        ..STARTED
+    },
+    Model {
+        name: "started-unreadable",
+        property: "a failed read for a follower is repeated; a failed restore stops with its cause",
+        threads: 1,
+        goals: &["continues", "storage", "state machine"],
+        body: unreadable,
         ..STARTED
     },
 ];
@@ -223,4 +240,55 @@ fn long_snapshot(world: &World) {
             "a part of a snapshot is kept"
         );
     });
+}
+
+fn restarts(world: &World) {
+    let source = world.choose([Source::Log, Source::Snapshot]);
+    let (id, calls) = (world.choose([1, 3]), world.choose(0..8));
+    let script = move |cluster: &mut Cluster| {
+        let member = cluster.member(id).clone();
+        member.host.fail_after(calls, Failure::Error);
+        cluster.propose("b");
+        (0..2).for_each(|_| cluster.pass(HEARTBEAT));
+        cluster.world.reached(match member.node.shutdown() {
+            Ok(()) => "after a shutdown",
+            Err(_) => "after a failure",
+        });
+        cluster.restart(id);
+        let length = cluster.member(id).node.metrics().snapshot_bytes;
+        assert_eq!(
+            length,
+            member.host.snapshot_length().unwrap_or(0),
+            "the snapshot's length"
+        );
+        let is_done = cluster.pass_until(|cluster| {
+            has_caught_up(cluster) && cluster.member(id).node.leadership().leader.is_some()
+        });
+        let runs = !cluster.member(id).host.view().stopped;
+        assert!(is_done && runs, "a restarted node never catches up");
+        cluster.check_transports();
+    };
+    lagging(world, source).run(script, |_| ());
+}
+
+fn unreadable(world: &World) {
+    let source = world.choose([Source::Log, Source::Snapshot]);
+    let (id, calls) = (world.choose([1, 3]), world.choose(0..3));
+    let failure = world.choose([Failure::Read, Failure::Restore]);
+    let script = move |cluster: &mut Cluster| {
+        let member = cluster.member(id).clone();
+        member.host.fail_after(calls, failure);
+        assert_catches_up(cluster);
+        let stops = id == 3 && member.host.has_failed();
+        match (failure, stops, member.node.shutdown()) {
+            (_, false, Ok(())) if member.host.has_failed() => cluster.world.reached("continues"),
+            (_, false, Ok(())) => {}
+            (Failure::Read, true, Err(Stopped::Storage(_))) => cluster.world.reached("storage"),
+            (Failure::Restore, true, Err(Stopped::StateMachine(_))) => {
+                cluster.world.reached("state machine");
+            }
+            (.., other) => panic!("after {failure:?} node {id} reports {other:?}"),
+        }
+    };
+    lagging(world, source).run(script, |_| ());
 }

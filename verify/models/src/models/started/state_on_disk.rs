@@ -3,7 +3,7 @@
 
 use biglock::{NodeId, Outside, ReadError, Stopped, Undecided};
 
-use super::threads::{Source, has_caught_up, lagging};
+use super::threads::{Source, has_caught_up, lagging, one_turn};
 use crate::harness::{Model, Topic};
 use crate::world::{Cluster, Failure, HEARTBEAT, Loops, World};
 
@@ -49,12 +49,8 @@ fn follows_the_log(world: &World) {
     let (_, messages) = cluster.withheld.take().expect("it was set");
     let follower = cluster.member(3).node.clone();
     world.run.forget();
-    for thread in ["disk", "apply"] {
-        let node = follower.clone();
-        world.thread(thread, move |_| {
-            Loops::default().turn(thread, node.internals());
-        });
-    }
+    one_turn(world, &follower, "disk");
+    one_turn(world, &follower, "apply");
     world.thread("receiver", move |outside| {
         for message in messages {
             follower.internals().receive(outside, message);

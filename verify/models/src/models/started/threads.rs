@@ -1,8 +1,9 @@
 //! Threads of a started node beside all others, while a follower catches up.
 
+use std::sync::Arc;
 use std::task::Wake;
 
-use biglock::{NodeId, Outside, Stopped};
+use biglock::{Node, NodeId, Outside, Stopped};
 
 use super::STARTED;
 use crate::harness::Model;
@@ -36,14 +37,18 @@ pub const MODELS: &[Model] = &[
     },
 ];
 
+/// Adds a thread that takes one turn of this thread of the node.
+pub(super) fn one_turn(world: &World, node: &Arc<Node>, thread: &'static str) {
+    let node = node.clone();
+    world.thread(thread, move |_| {
+        Loops::default().turn(thread, node.internals());
+    });
+}
+
 fn commit(world: &World) {
     let member = Cluster::led(world, 1).member(1).clone();
-    for thread in ["disk", "apply"] {
-        let node = member.node.clone();
-        world.thread(thread, move |_| {
-            Loops::default().turn(thread, node.internals())
-        });
-    }
+    one_turn(world, &member.node, "disk");
+    one_turn(world, &member.node, "apply");
     let (there, node) = (world.clone(), member.node.clone());
     world.thread("caller", move |outside| {
         there
@@ -103,10 +108,7 @@ fn receivers(world: &World) {
         move |_| deliver(second),
         |cluster| {
             cluster.check_transports();
-            assert!(
-                cluster.pass_until(has_caught_up),
-                "a follower never catches up"
-            );
+            assert_catches_up(cluster);
             cluster.check_transports();
         },
     );
@@ -134,46 +136,34 @@ pub(super) fn has_caught_up(cluster: &Cluster) -> bool {
     views.all(|view| view.stopped || view.applied == cluster.world.commit_index())
 }
 
+pub(super) fn assert_catches_up(cluster: &mut Cluster) {
+    let is_done = cluster.pass_until(has_caught_up);
+    assert!(is_done, "a follower never catches up");
+}
+
 fn log_reader(world: &World) {
     let (id, thread) = (1, "transfer");
     let event = world.choose(["snapshot", "new leader", "stop"]);
     let mut cluster = lagging(world, Source::Log);
     cluster.apart = Some((id, thread));
-    let node = cluster.member(id).node.clone();
-    world.thread(thread, move |_| {
-        Loops::default().turn(thread, node.internals())
-    });
+    one_turn(world, &cluster.member(id).node, thread);
     let script = move |cluster: &mut Cluster| {
         cluster.pass(HEARTBEAT);
-        let (leader, outside) = (&cluster.member(1).node, &mut Outside::claim("operator"));
+        let leader = cluster.member(id).node.clone();
+        let outside = &mut Outside::claim("operator");
         match event {
             "snapshot" => {
                 cluster.propose("b");
                 drop(leader.snapshot_async());
             }
             "new leader" => drop(leader.internals().begin_transfer(outside, NodeId(2))),
-            _ => drop(
-                cluster
-                    .member(id)
-                    .node
-                    .internals()
-                    .stop(outside, Stopped::Shutdown),
-            ),
+            _ => drop(leader.internals().stop(outside, Stopped::Shutdown)),
         }
         cluster.settle();
         if event == "new leader" {
             // Its work may have ended with the term.
-            cluster
-                .member(id)
-                .node
-                .internals()
-                .stop(outside, Stopped::Shutdown);
+            leader.internals().stop(outside, Stopped::Shutdown);
         }
     };
-    cluster.run(script, |cluster| {
-        assert!(
-            cluster.pass_until(has_caught_up),
-            "a follower never catches up"
-        );
-    });
+    cluster.run(script, assert_catches_up);
 }

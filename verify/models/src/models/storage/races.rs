@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use biglock::{Snapshot, SnapshotStore, StorageError};
 use biglock_doubles::disk::FakeDisk;
 
 use super::reference::{check_data, head, snapshot};
@@ -144,6 +145,15 @@ pub fn readers(world: &World) {
     race(world, driver, steps);
 }
 
+/// Saves a snapshot, or else receives it.
+fn put(store: &dyn SnapshotStore, new: &Snapshot, saves: bool) -> Result<(), StorageError> {
+    if saves {
+        return save(store, new);
+    }
+    receive(store, new, 0, new.data.len())?;
+    store.complete(&head(new))
+}
+
 /// A snapshot is saved or received while the storage retires another one, or closes.
 pub fn snapshots(world: &World) {
     let mut driver = used(world, Layout::Filled);
@@ -155,12 +165,7 @@ pub fn snapshots(world: &World) {
     let new = snapshot(at(2, 30), if closes { CHUNK + 1 } else { 1 });
     let (store, folder) = (driver.opened().store.clone(), driver.folder.clone());
     world.thread(if saves { "snapshot" } else { "transfer" }, move |_| {
-        let stored = if saves {
-            save(&*store, &new)
-        } else {
-            receive(&*store, &new, 0, new.data.len()).and_then(|()| store.complete(&head(&new)))
-        };
-        if let Err(error) = stored {
+        if let Err(error) = put(&*store, &new, saves) {
             assert!(closes, "the storage fails on a sound disk: {error}");
             return folder.world.reached("a snapshot is refused");
         }
@@ -188,13 +193,9 @@ pub fn room_of_snapshot(world: &World) {
     fill(&mut driver, 4 * CHUNK + 150);
     let (new, saves) = (snapshot(at(2, 30), 2 * CHUNK), world.choose([true, false]));
     let (store, there) = (driver.opened().store.clone(), world.clone());
-    world.thread(if saves { "snapshot" } else { "transfer" }, move |_| {
-        let stored = if saves {
-            save(&*store, &new)
-        } else {
-            receive(&*store, &new, 0, new.data.len()).and_then(|()| store.complete(&head(&new)))
-        };
-        match stored {
+    world.thread(
+        if saves { "snapshot" } else { "transfer" },
+        move |_| match put(&*store, &new, saves) {
             Ok(()) => {
                 check_data(&mut *store.open(new.last).expect("it is stored"), &new);
                 there.reached("a snapshot is stored");
@@ -204,8 +205,8 @@ pub fn room_of_snapshot(world: &World) {
                 assert!(is_refusal, "a full disk counts as a failure: {error}");
                 there.reached("a snapshot is abandoned");
             }
-        }
-    });
+        },
+    );
     race(world, driver, &[Append(1, 20)]);
 }
 

@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use super::network::{CLIENT, Fault, LONG, Network, bytes};
 use super::process::{CLUSTER, Datagram, RECEIVE_BUFFER, address, answer, config};
-use super::{SEQUENTIAL, Shared, UDP};
+use super::{SEQUENTIAL, UDP, receiver_thread};
 use crate::harness::Model;
 use crate::world::{DEADLINE, World, heartbeat, run_election};
 
@@ -297,10 +297,7 @@ fn race(world: &World) {
         }
     }
     process.register_locks();
-    let receiver = Shared::new(client.net.peers[0].receiver.take());
-    receiver.thread(world, "receiver", |receiver, outside| {
-        assert!(receiver.turn(outside))
-    });
+    let receiver = receiver_thread(world, &mut client.net.peers[0]);
     world.thread("apply", move |_| assert!(process.apply()));
     let there = world.clone();
     world.finally(move || {

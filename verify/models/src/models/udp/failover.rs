@@ -14,7 +14,7 @@ use super::clients::{Client, command};
 use super::network::{Network, Peer, bytes};
 use super::process::{Datagram, Port, Process, address, config};
 use super::single::encode_message;
-use super::{CHECKED, HOST, PLAIN, Shared, UDP};
+use super::{CHECKED, PLAIN, Shared, UDP, config_with_host};
 use crate::harness::Model;
 use crate::world::{World, heartbeat, miss_heartbeat};
 
@@ -281,9 +281,7 @@ fn late_refusals(world: &World) {
 
 /// Node 1 sends to node 2 once a millisecond.
 fn silent_node(world: &World) {
-    let mut first = config(1, false);
-    first.hosts.insert(TWO, HOST.parse().expect("a host name"));
-    let mut net = Network::new(world, &[first, config(2, false)]);
+    let mut net = Network::new(world, &[config_with_host(2), config(2, false)]);
     let process = net.process(1);
     process.record().host = Some(vec![address(2)]);
     net.pass(Duration::ZERO);
