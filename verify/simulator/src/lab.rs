@@ -244,8 +244,8 @@ macro_rules! lab_suite {
                 states_on_disk 70,
                 two_clusters 2,
                 a_faulty_minority 3,
-                safety_holds_under_random_schedules 60,
-                once_the_network_heals_a_leader_is_elected_and_stays 40,
+                safety_holds_under_random_schedules 100,
+                once_the_network_heals_a_leader_is_elected_and_stays 60,
                 an_old_copy_is_expelled 1,
                 goals_are_reached 1,
             }

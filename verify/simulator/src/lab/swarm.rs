@@ -56,6 +56,13 @@ enum Focus {
     Schedules,
 }
 
+impl Focus {
+    /// How many times shorter than usual the pauses and the stalls are.
+    fn speed(self) -> u32 {
+        if self == Focus::Schedules { 16 } else { 1 }
+    }
+}
+
 /// Any settings and faults.
 pub fn any_faults(seed: u64) {
     run(seed, Focus::Nothing);
@@ -220,12 +227,7 @@ impl Swarm {
     /// The time until the next call or fault: up to one of these numbers of milliseconds.
     fn pause(&mut self, millis: &[u64]) -> Duration {
         let times = self.up_to(millis);
-        let speed = if self.focus == Focus::Schedules {
-            16
-        } else {
-            1
-        };
-        between(self.sim.random(), &times) / speed
+        between(self.sim.random(), &times) / self.focus.speed()
     }
 
     fn ids(&self) -> Vec<NodeId> {

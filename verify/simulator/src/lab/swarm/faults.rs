@@ -100,7 +100,9 @@ impl Swarm {
                 Replay,
                 Snapshot,
                 Transfer,
+                StallDisk,
                 ClockJump,
+                EarlyCampaign,
                 EarlyCampaign,
                 AnyChange,
                 AnyChange,
@@ -169,7 +171,7 @@ impl Swarm {
             Fault::BadLinks => self.change_links(id),
             Fault::StallDisk => {
                 let time = self.choose(&[HEARTBEAT * 2, TIMEOUT, TIMEOUT * 4]);
-                self.stall(id, time);
+                self.stall(id, time / self.focus.speed());
             }
             Fault::FailDisk => self.sim.disk(id).change(|disk| disk.fails = true),
             Fault::FillDisks => self.fill_disks(id),

@@ -56,15 +56,16 @@ impl Swarm {
             slowed: BTreeSet::new(),
             foreign: Vec::new(),
         };
-        let leases = focus == Focus::Leases || (focus != Focus::Schedules && swarm.one_in(4));
+        let is_schedule = focus == Focus::Schedules;
+        let leases = focus == Focus::Leases || (!is_schedule && swarm.one_in(4));
         swarm.shared = Shared {
             identities: matches!(focus, Focus::Replacements | Focus::TwoClusters)
                 || !swarm.one_in(4),
             leases,
-            pre_vote: !swarm.one_in(6),
+            pre_vote: !swarm.one_in(if is_schedule { 2 } else { 6 }),
             process_checks: !swarm.one_in(3),
             long_messages: swarm.one_in(2),
-            check_quorum: leases || !swarm.one_in(5),
+            check_quorum: leases || !swarm.one_in(if is_schedule { 2 } else { 5 }),
             addresses_replies: focus == Focus::TwoClusters || !swarm.one_in(3),
             sporadic_checks: swarm.one_in(2),
             restores: swarm.one_in(4),
@@ -83,7 +84,7 @@ impl Swarm {
             _ => swarm.choose(&[3, 3, 3, 4, 5]),
         };
         let founders = Members::voting((1..=size).map(NodeId));
-        let spare = if focus == Focus::Schedules { 2 } else { 1 };
+        let spare = if is_schedule { 2 } else { 1 };
         for id in (1..=size + spare).map(NodeId) {
             let members = Some(founders.clone()).filter(|members| members.contains(id));
             let settings = Settings::new(id, members.unwrap_or_default());
