@@ -90,12 +90,12 @@ fn cases() -> Vec<(Vec<u8>, &'static str)> {
         bits: &[],
     });
     let (number, length, buffer, client, xid) = (1, 1200, 1 << 16, 1, 1);
-    let greeted = Part::GreetingReply {
+    let handshake_reply = Part::GreetingReply {
         number,
         length,
         buffer,
     };
-    let [ack, greeted] = [ack, greeted].map(|part| encode_part(1, &part));
+    let [ack, handshake_reply] = [ack, handshake_reply].map(|part| encode_part(1, &part));
     let (ask, outcome, room) = (AnyAsk::Members, Outcome::Busy, &mut [0; STATUS_DATAGRAM]);
     let request = ClientRequest { client, xid, ask };
     let reply = codec::reply_content(&ClientReply {
@@ -141,9 +141,9 @@ fn cases() -> Vec<(Vec<u8>, &'static str)> {
         (resized(&ack, 1024), ""),
         (resized(&ack, 1025), "trailing"),
         (with(&ack, 26, 1), "malformed"),
-        (resized(&greeted, -1), "truncated"),
-        (resized(&greeted, 1), "trailing"),
-        (greeted, ""),
+        (resized(&handshake_reply, -1), "truncated"),
+        (resized(&handshake_reply, 1), "trailing"),
+        (handshake_reply, ""),
         (whole(1, &content), ""),
         (whole(0, &content), "stranger"),
         (whole(1, &resized(&content, -1)), "truncated"),

@@ -411,7 +411,7 @@ fn check(world: &World, client: &mut Client, how: (State, &str), asked: &[(u64, 
         );
     }
     assert!(is_answered(&process), "a request gets no answer");
-    // A stopped transport receives nothing, and the timer ends a transfer without a receipt.
+    // A stopped transport receives nothing, and the timer ends a transfer without an ack.
     let is_lost = |request: &Request| event == TIMER && request.name == "long reply";
     let answered = asked
         .iter()

@@ -124,7 +124,7 @@ fn wrong_acks(world: &World) {
     assert!(net.step() && net.step());
     let lost = std::mem::take(&mut net.in_flight);
     let Ok(Some((.., Part::Piece(last)))) = codec::decode_part(&lost[2].bytes, CLUSTER) else {
-        panic!("fragments do not follow the reply to a greeting");
+        panic!("fragments do not follow the reply to a handshake");
     };
     let (transfer, latest) = (last.transfer, last.number);
     let (from, transfer, latest, next, bits) = world.choose([

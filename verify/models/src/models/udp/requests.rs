@@ -270,7 +270,7 @@ fn limits(world: &World) {
             assert!(client.call(read(LONG)) == value(LONG), "the memory is free");
         }
         "clients" => {
-            // A client that the node has forgotten is greeted again. The first is used twice.
+            // A client that the node has forgotten gets a handshake again. The first is used twice.
             let ports = (1..=255).chain([1, 256, 257]).map(|port| (port, None));
             for (port, has_handshake) in ports.chain([(1, Some(false)), (2, Some(true))]) {
                 client.address.set_port(port);
