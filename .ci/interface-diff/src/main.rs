@@ -1,8 +1,11 @@
 //! `interface-diff RELEASED PRESENT`: prints what the released interface has and the present one
-//! lacks, and fails if there is any. Each folder contains the JSON of rustdoc for every crate.
+//! lacks, and fails if there is any. Each folder contains the JSON of rustdoc for every crate: in
+//! `shipped` for the libraries, and in `checked` for the checked build of `biglock-verify`.
 //!
 //! `public-api` lists an interface as lines of text. An addition that breaks programs must remove a
 //! line, too, so each type that a program can spell out completely gets a line with all its parts.
+
+mod link;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -11,13 +14,20 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use public_api::PublicItem;
-use rustdoc_types::{
-    Attribute, Crate, FORMAT_VERSION, Id, Item, ItemEnum, StructKind, VariantKind,
-};
+use rustdoc_types::{Attribute, Crate, Id, Item, ItemEnum, StructKind, VariantKind};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-const CRATES: [&str; 2] = ["biglock", "biglock_udp"];
+/// The modules of `biglock-verify` that users take, with their former names.
+const USER_MODULES: [&str; 7] = [
+    "simulator",
+    "spec",
+    "user_checks",
+    "sim",
+    "lab",
+    "linearizable",
+    "check",
+];
 
 /// Marker traits that a program on stable Rust cannot name.
 const UNSTABLE_TRAITS: [&str; 2] = ["::Freeze for", "::UnsafeUnpin for"];
@@ -59,34 +69,32 @@ fn main() -> Result<ExitCode> {
 impl Interface {
     fn read(folder: &str) -> Result<Interface> {
         let mut interface = Interface::default();
-        for name in CRATES {
-            interface.add_crate(&Path::new(folder).join(name).with_extension("json"))?;
+        let folder = Path::new(folder);
+        // `public-api` reads only files.
+        let scratch = folder.join("linked.json");
+        for name in ["biglock", "biglock_udp"] {
+            interface.add_crate(&link::link(&folder.join("shipped"), name)?, &scratch)?;
         }
+        let mut verify = link::link(&folder.join("checked"), "biglock_verify")?;
+        link::keep_only(&mut verify, &USER_MODULES);
+        interface.add_crate(&verify, &scratch)?;
         Ok(interface)
     }
 
-    fn add_crate(&mut self, file: &Path) -> Result<()> {
-        let json = fs::read_to_string(file)?;
-        if !json.contains(&format!("\"format_version\":{FORMAT_VERSION}")) {
-            return Err(format!(
-                "this toolchain does not write format {FORMAT_VERSION} of rustdoc: \
-                 see .ci/interface-diff/Cargo.toml"
-            )
-            .into());
-        }
-        let docs: Crate = serde_json::from_str(&json)?;
-        let listing = public_api::Builder::from_rustdoc_json(file).omit_blanket_impls(true);
+    fn add_crate(&mut self, docs: &Crate, scratch: &Path) -> Result<()> {
+        fs::write(scratch, serde_json::to_vec(docs)?)?;
+        let listing = public_api::Builder::from_rustdoc_json(scratch).omit_blanket_impls(true);
         for listed in listing.build()?.items() {
             let line = listed.to_string();
             let is_negative_impl = line.starts_with("impl") && line.contains(" !");
             if is_negative_impl
-                || is_method_of_trait_impl(&docs, listed)
+                || is_method_of_trait_impl(docs, listed)
                 || UNSTABLE_TRAITS.iter().any(|name| line.contains(name))
             {
                 continue;
             }
             let item = docs.index.get(&listed.id());
-            if let Some(parts) = item.and_then(|item| all_parts(&docs, item)) {
+            if let Some(parts) = item.and_then(|item| all_parts(docs, item)) {
                 self.lines.push(format!("{line} has exactly: {parts}"));
             }
             self.lines.push(line);
@@ -138,8 +146,8 @@ fn all_parts(docs: &Crate, item: &Item) -> Option<String> {
         return None;
     }
     let mut parts: Vec<Id> = match &item.inner {
-        ItemEnum::Enum(it) => it.variants.clone(),
-        ItemEnum::Struct(it) => match &it.kind {
+        ItemEnum::Enum(choice) => choice.variants.clone(),
+        ItemEnum::Struct(record) => match &record.kind {
             StructKind::Unit => Vec::new(),
             StructKind::Tuple(fields) => fields.iter().copied().collect::<Option<_>>()?,
             StructKind::Plain {
@@ -147,12 +155,12 @@ fn all_parts(docs: &Crate, item: &Item) -> Option<String> {
                 has_stripped_fields,
             } => (!has_stripped_fields).then(|| fields.clone())?,
         },
-        ItemEnum::Variant(it) => match &it.kind {
+        ItemEnum::Variant(variant) => match &variant.kind {
             VariantKind::Struct { fields, .. } => fields.clone(),
             // Their own lines show all fields.
             VariantKind::Plain | VariantKind::Tuple(_) => return None,
         },
-        ItemEnum::Trait(it) => it.items.clone(),
+        ItemEnum::Trait(definition) => definition.items.clone(),
         _ => return None,
     };
     parts.retain(|id| !has_default(&docs.index[id]));
@@ -172,17 +180,17 @@ fn has_default(item: &Item) -> bool {
 fn words(line: &str) -> impl Iterator<Item = &str> {
     let in_path = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
     line.split_inclusive(move |c| !in_path(c))
-        .flat_map(move |piece| {
-            let path = piece
+        .flat_map(move |chunk| {
+            let path = chunk
                 .trim_end_matches(|c| !in_path(c))
                 .trim_end_matches(':');
-            [path, &piece[path.len()..]]
+            [path, &chunk[path.len()..]]
         })
 }
 
 fn is_ours(path: &str) -> bool {
     path.split_once("::")
-        .is_some_and(|(first, _)| CRATES.contains(&first))
+        .is_some_and(|(first, _)| first.starts_with("biglock"))
 }
 
 /// The segments from the type on, or else the last one.
@@ -190,7 +198,7 @@ fn without_modules(path: &str) -> Vec<&str> {
     let mut segments: Vec<&str> = path.split("::").collect();
     let of_type = segments
         .iter()
-        .position(|it| it.starts_with(char::is_uppercase));
+        .position(|segment| segment.starts_with(char::is_uppercase));
     segments.split_off(of_type.unwrap_or(segments.len() - 1))
 }
 
