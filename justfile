@@ -60,9 +60,9 @@ mutants *ARGS:
 lint:
     .ci/run lint
 
-# Run everything that must pass before a change is merged.
-ci:
-    .ci/run
+# Run what must pass before a change is merged, or before a release: `just ci release`.
+ci *ARGS:
+    .ci/run "$@"
 
 # Retired recipes. Each runs its replacement after a note, so that old scripts work.
 
