@@ -89,12 +89,6 @@ impl HookedTransport {
         self
     }
 
-    /// Keeps the node from calling [`Transport::check_process`].
-    pub fn without_process_checks(mut self) -> HookedTransport {
-        self.checks_processes = false;
-        self
-    }
-
     /// Sets the result of [`Transport::max_payload`].
     pub fn with_max_payload(mut self, max_payload: usize) -> HookedTransport {
         self.max_payload = max_payload;
