@@ -106,13 +106,27 @@ impl<S: Guarded> Monitor<S> {
         name: &'static str,
         body: impl FnOnce(&mut Section<'_, S>) -> R,
     ) -> R {
+        // The result outlives the section: if that panics on leaving, the result is dropped without
+        // the lock.
+        let (mut body, mut result) = (Some(body), None);
+        self.run_section(outside, name, &mut |section| {
+            result = body.take().map(|body| body(section));
+        });
+        result.expect("the body has returned")
+    }
+
+    /// The part of [`enter`](Monitor::enter) that is compiled only once for all callers.
+    #[track_caller]
+    fn run_section(
+        &self,
+        outside: &mut Outside,
+        name: &'static str,
+        body: &mut dyn FnMut(&mut Section<'_, S>),
+    ) {
         let (thread, token) = (outside.thread, outside.token);
         self.board.set(thread, token, Activity::WantsLock(name));
         let place = Location::caller();
         self.observe(thread, name, place, Step::Wants, None);
-        // Declared first and therefore dropped last: if the section panics on leaving, the result
-        // of `body` is dropped without the lock.
-        let mut result = None;
         let guard = self.guarded.lock();
         self.board.set(thread, token, Activity::Inside(name));
         let mut section = Section {
@@ -128,7 +142,7 @@ impl<S: Guarded> Monitor<S> {
         // Not a drop guard: loom cannot switch threads while one of them unwinds.
         let ended = catch_unwind(AssertUnwindSafe(|| {
             section.observe(Step::Entered);
-            result = Some(body(&mut section));
+            body(&mut section);
             let broadcast = section.settle();
             section.check_sleepers();
             section.observe(Step::Left(broadcast));
@@ -139,7 +153,6 @@ impl<S: Guarded> Monitor<S> {
         }
         drop(section);
         self.publish_outside(outside, name);
-        result.expect("the body has returned")
     }
 
     /// Shows in [`threads`](Monitor::threads) that this thread waits for `what` while `wait` runs:
