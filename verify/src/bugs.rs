@@ -1,6 +1,8 @@
 //! Known bugs: their pages, and planting them in a copy of the source.
 
 pub mod plant;
+#[cfg(any(biglock_loom, test))]
+pub(crate) mod queue;
 #[cfg(test)]
 mod tests;
 

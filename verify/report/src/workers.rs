@@ -6,5 +6,5 @@ pub mod pool;
 pub mod process;
 pub mod search_runner;
 
-pub use pool::{cores, spread};
+pub use pool::{cores, spread, spread_in_order};
 pub use process::{Ended, Run, WorkerMessage, send};

@@ -285,22 +285,6 @@ impl SourceCopy {
     }
 }
 
-/// The priority of `bug` among `all`: the highest is planted first. Bugs that need the same build
-/// and change the same file follow each other, which keeps the incremental builds small.
-#[cfg(biglock_loom)]
-pub(crate) fn priority(bug: &Bug, all: &[Bug]) -> u64 {
-    fn key(bug: &Bug) -> impl Ord {
-        let test = match &bug.check {
-            Check::Test {
-                package, target, ..
-            } => Some((package, target)),
-            Check::Model(_) | Check::Compiler(_) => None,
-        };
-        (test, first_line(&bug.diff))
-    }
-    all.iter().filter(|other| key(other) > key(bug)).count() as u64
-}
-
 /// The row of a bug before it is planted, with what is known about its check.
 fn row_of(bug: &Bug, blank: Blank) -> BugRow {
     let check = bug.check.to_string();

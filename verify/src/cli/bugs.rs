@@ -4,9 +4,10 @@ use biglock_verify_report::catalogue::{self, Bug, Changes, Check, StoredDiagram}
 use biglock_verify_report::html::Scope;
 use biglock_verify_report::options::Options;
 use biglock_verify_report::report::{BugRow, ModelRow, bug_table, layout, many, that_were_found};
-use biglock_verify_report::workers::spread;
+use biglock_verify_report::workers::spread_in_order;
 
-use crate::bugs::plant::{SourceCopy, priority};
+use crate::bugs::plant::SourceCopy;
+use crate::bugs::queue::Queue;
 
 use super::context::{print_list, print_report, root, scope, typed};
 use super::jobs::JOBS;
@@ -136,8 +137,9 @@ pub(super) fn run(options: &Options, flags: BugFlags) -> Result<bool, String> {
         };
         rows.iter().map(line).collect::<Vec<_>>().join("\n")
     };
-    let first = |at: usize| priority(&bugs[at], &bugs);
-    let planted = spread(&names, at_once, "executions", first, job, finished);
+    let queue = Queue::new(&bugs);
+    let next = |slot| queue.next(slot);
+    let planted = spread_in_order(&names, at_once, "executions", next, job, finished);
     let (mut pages, mut rows) = (Vec::new(), Vec::new());
     for (bug, (own_rows, diagram)) in bugs.iter().zip(planted) {
         let diagram = diagram?;

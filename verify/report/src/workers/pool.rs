@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, unbounded};
+use crossbeam_channel::{RecvTimeoutError, unbounded};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use crate::output::layout;
@@ -33,26 +33,40 @@ pub fn spread<R: Send>(
     job: impl Fn(usize, usize, &dyn Fn(u64)) -> R + Sync,
     finished: impl Fn(&R) -> String + Sync,
 ) -> Vec<R> {
+    let mut order: Vec<usize> = (0..names.len()).collect();
+    order.sort_by_key(|&at| std::cmp::Reverse(size(at)));
+    let waiting = Mutex::new(order.into_iter());
+    let next = |_| {
+        waiting
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .next()
+    };
+    spread_in_order(names, at_once, unit, next, job, finished)
+}
+
+/// As [`spread`], but a free slot asks `next` for the index of its next job.
+#[doc(hidden)]
+pub fn spread_in_order<R: Send>(
+    names: &[&str],
+    at_once: usize,
+    unit: &str,
+    next: impl Fn(usize) -> Option<usize> + Sync,
+    job: impl Fn(usize, usize, &dyn Fn(u64)) -> R + Sync,
+    finished: impl Fn(&R) -> String + Sync,
+) -> Vec<R> {
     if names.is_empty() {
         return Vec::new();
     }
     let screen = Screen::new(names.len(), unit);
-    let (jobs, waiting): (Sender<usize>, Receiver<usize>) = unbounded();
-    let mut order: Vec<usize> = (0..names.len()).collect();
-    order.sort_by_key(|&at| std::cmp::Reverse(size(at)));
-    for at in order {
-        // The channel lives as long as this function.
-        let _ = jobs.send(at);
-    }
-    drop(jobs);
     let (results, done) = unbounded();
     let mut all: Vec<(usize, R)> = Vec::new();
     thread::scope(|scope| {
         for slot in 0..at_once.clamp(1, names.len()) {
-            let (waiting, results) = (waiting.clone(), results.clone());
-            let (screen, job, finished) = (&screen, &job, &finished);
+            let results = results.clone();
+            let (screen, next, job, finished) = (&screen, &next, &job, &finished);
             scope.spawn(move || {
-                for at in waiting {
+                while let Some(at) = next(slot) {
                     let line = screen.begin(names[at]);
                     let result = job(slot, at, &|count| screen.progress(&line, count));
                     let text = finished(&result);

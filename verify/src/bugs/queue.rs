@@ -1,0 +1,66 @@
+//! The order in which the copies of the source take their bugs.
+//!
+//! Compiling takes most of the time. Bugs that need the same build and change the same file follow
+//! each other, which keeps the incremental builds small. Half of the copies begin at the other end
+//! of that order, so that few copies need the first compilation of each build.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
+
+use biglock_verify_report::catalogue::{Bug, Check};
+
+/// The indexes of the bugs that no copy has taken.
+pub(crate) struct Queue(Mutex<VecDeque<usize>>);
+
+impl Queue {
+    pub(crate) fn new(bugs: &[Bug]) -> Queue {
+        let mut order: Vec<usize> = (0..bugs.len()).collect();
+        order.sort_by_key(|&at| (test_target(&bugs[at]), bugs[at].diff.lines().next()));
+        Queue(Mutex::new(order.into()))
+    }
+
+    /// The next bug for the copy with this number.
+    pub(crate) fn next(&self, slot: usize) -> Option<usize> {
+        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if slot.is_multiple_of(2) {
+            waiting.pop_front()
+        } else {
+            waiting.pop_back()
+        }
+    }
+}
+
+/// The package and the target of the test that finds the bug. `None` for the checked build.
+fn test_target(bug: &Bug) -> Option<(&str, &str)> {
+    match &bug.check {
+        Check::Test {
+            package, target, ..
+        } => Some((package, target)),
+        Check::Model(_) | Check::Compiler(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::path::Path;
+
+    use biglock_verify_report::catalogue;
+
+    use super::*;
+
+    #[test]
+    fn two_copies_take_each_bug_once_and_share_at_most_one_build() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        let bugs = catalogue::read(&root).unwrap();
+        let queue = Queue::new(&bugs);
+        let (mut taken, mut builds) = (BTreeSet::new(), [BTreeSet::new(), BTreeSet::new()]);
+        for turn in 0..bugs.len() {
+            let at = queue.next(turn % 2).unwrap();
+            assert!(taken.insert(at));
+            builds[turn % 2].insert(test_target(&bugs[at]));
+        }
+        assert_eq!(queue.next(0), None);
+        assert!(builds[0].intersection(&builds[1]).count() <= 1);
+    }
+}
