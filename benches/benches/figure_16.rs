@@ -1,4 +1,4 @@
-//! Figure 16 of the Raft paper with Biglock's protocol, simulated: a table, and a picture as SVG.
+//! Figure 16 of the Raft paper with Biglock's protocol, simulated: a table, and a plot as SVG.
 //!
 //! `cargo bench --bench figure_16 -- --seed 7` uses other random numbers.
 
@@ -24,7 +24,7 @@ fn main() {
         "\nTime without a leader after {CRASHES} simulated crashes for each row, seed {seed}\n"
     );
     let figure = Figure::simulate(seed);
-    let picture = Path::new(env!("CARGO_TARGET_TMPDIR")).join("figure-16.svg");
-    std::fs::write(&picture, figure.picture()).expect("a writable target folder");
-    println!("{}\nPicture: {}", figure.table(), picture.display());
+    let plot = Path::new(env!("CARGO_TARGET_TMPDIR")).join("figure-16.svg");
+    std::fs::write(&plot, figure.plot()).expect("a writable target folder");
+    println!("{}\nPlot: {}", figure.table(), plot.display());
 }

@@ -169,7 +169,7 @@ impl Figure {
     }
 
     /// The cumulative distributions as SVG, with the paper's figures as circles.
-    pub fn picture(&self) -> String {
+    pub fn plot(&self) -> String {
         let line = |[described, faster, _]: &[Simulated; 3]| Line {
             name: format!("{}-{} ms", described.range.min, described.range.max),
             times: described.times.clone(),

@@ -2,7 +2,7 @@
 //!
 //! The simulation has a fixed seed, so its result is the same on every machine, and this test fails
 //! when the protocol changes it. To accept a change, run the test with the variable [`UPDATE`] set,
-//! and look at the picture.
+//! and check the plot.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -39,7 +39,7 @@ fn the_manual_shows_what_the_protocol_does() {
     let page = fs::read_to_string(manual("figure-16.md")).expect("the page exists");
     let new = [
         ("figure-16.md", with_table(&page, &figure.table())),
-        ("figure-16.svg", figure.picture()),
+        ("figure-16.svg", figure.plot()),
     ];
     for (name, new) in new {
         if std::env::var_os(UPDATE).is_some() {

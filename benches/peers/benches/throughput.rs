@@ -79,18 +79,18 @@ fn main() {
             });
             drop(alone);
             for &(peer, start) in wire.peers {
-                let mut duel = Comparison::new(start, wire.biglock);
+                let mut comparison = Comparison::new(start, wire.biglock);
                 let mut ran = false;
                 bench(&mut group, peer, in_flight, |commands| {
                     ran = true;
-                    duel.commit(commands, in_flight)
+                    comparison.commit(commands, in_flight)
                 });
                 if ran {
                     rows.push(Row {
                         wire: wire.name,
                         peer,
                         in_flight,
-                        samples: duel.finish(),
+                        samples: comparison.finish(),
                     });
                 }
             }

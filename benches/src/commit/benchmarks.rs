@@ -73,8 +73,8 @@ fn commits(criterion: &mut Criterion, kind: Kind, scratch: &Path) -> Vec<Commits
     let mut floor = None;
     let measured = PACES.map(|pace| {
         let (in_flight, at_once) = match pace {
-            Pace::Window(many) => (many, false),
-            Pace::Batch(many) => (many, true),
+            Pace::Window(count) => (count, false),
+            Pace::Batch(count) => (count, true),
         };
         let mut commits = Commits {
             wire: wire.to_string(),

@@ -88,10 +88,10 @@ impl CommitCluster {
         let begin = now();
         let mut left = commands;
         match pace {
-            Pace::Window(many) => {
-                let mut window = VecDeque::with_capacity(many);
+            Pace::Window(count) => {
+                let mut window = VecDeque::with_capacity(count);
                 while left > 0 || !window.is_empty() {
-                    while left > 0 && window.len() < many {
+                    while left > 0 && window.len() < count {
                         window.push_back(node.propose(command.clone()).expect("it leads"));
                         left -= 1;
                     }
@@ -100,15 +100,15 @@ impl CommitCluster {
                     }
                 }
             }
-            Pace::Batch(many) => {
+            Pace::Batch(count) => {
                 while left > 0 {
-                    let now = left.min(many as u64);
-                    let (proposals, all) = node.propose_all((0..now).map(|_| command.clone()));
+                    let batch = left.min(count as u64);
+                    let (proposals, all) = node.propose_all((0..batch).map(|_| command.clone()));
                     all.expect("it leads");
                     for proposal in proposals {
                         proposal.wait().expect("it is committed");
                     }
-                    left -= now;
+                    left -= batch;
                 }
             }
         }

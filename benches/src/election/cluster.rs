@@ -18,7 +18,7 @@ use crate::election::progress::{Progress, ProgressObserver};
 use crate::election::step_trace::Trace;
 use crate::election::{Election, ROUND_TIMEOUT, Rejected};
 use crate::support::nodes::{Store, Wire, config, start, store, transports};
-use crate::support::stopwatch::{Moment, SILENCE, keep_silent, now};
+use crate::support::stopwatch::{Moment, SILENCE, now, pause};
 
 /// A thread that has something to do runs within this time.
 const LATE: Duration = Duration::from_millis(100);
@@ -188,7 +188,7 @@ impl Cluster {
             self.pass(index, shortest());
         }
         self.approach_deadline();
-        keep_silent(SILENCE);
+        pause(SILENCE);
     }
 
     /// The index of the next candidate.
@@ -201,7 +201,7 @@ impl Cluster {
     fn approach_deadline(&mut self) {
         let candidate = self.candidate();
         let monitor = self.nodes[candidate].internals().monitor();
-        let left = monitor.enter(&mut self.outside, "look at the deadline", |section| {
+        let left = monitor.enter(&mut self.outside, "read the deadline", |section| {
             let deadline = section.raft.election_deadline();
             deadline.map_or(Duration::ZERO, |deadline| deadline.since(section.now()))
         });
@@ -217,7 +217,7 @@ impl Cluster {
             // On a busy machine, a reply can arrive only now. Then the leader stays, and more time
             // has to pass.
             while self.nodes[leader].leadership() == before && now().since(passed) < LATE {
-                keep_silent(SILENCE / 10);
+                pause(SILENCE / 10);
             }
         }
     }

@@ -19,7 +19,7 @@ use biglock::raft::majority;
 use crate::election::{Election, FLOOR_TIMEOUT, Rejected};
 use crate::support::nodes::Wire;
 use crate::support::processes::spawn;
-use crate::support::stopwatch::{Moment, SILENCE, keep_silent, now};
+use crate::support::stopwatch::{Moment, SILENCE, now, pause};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct FloorMessage {
@@ -165,7 +165,7 @@ impl MessageFloor {
         while self.unanswered > 0 {
             self.receive()?;
         }
-        keep_silent(SILENCE);
+        pause(SILENCE);
         Ok(Election {
             leader: leader.since(begin),
             majority: self.reached.majority().since(begin),

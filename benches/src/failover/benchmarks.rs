@@ -96,7 +96,7 @@ pub(crate) fn silent_leaders(scratch: &Path) {
         (Store::Durable, 5, true, short),
     ];
     let named = settings.map(|(store, nodes, pre_vote, timeouts)| {
-        let (Timeouts { min, max, .. }, asks) =
+        let (Timeouts { min, max, .. }, suffix) =
             (timeouts, if pre_vote { ", pre-vote" } else { "" });
         let scenario = Scenario {
             timeouts,
@@ -105,7 +105,7 @@ pub(crate) fn silent_leaders(scratch: &Path) {
             ..Scenario::new(Failure::Silent, nodes)
         };
         (
-            format!("UDP {store}, {nodes} nodes, {min}-{max} ms{asks}"),
+            format!("UDP {store}, {nodes} nodes, {min}-{max} ms{suffix}"),
             scenario,
         )
     });
@@ -154,8 +154,8 @@ fn run(
         let mut running = None;
         group.bench_function(name, |bencher| {
             let rounds = running.get_or_insert_with(|| or_panic(Rounds::start(&scenario, scratch)));
-            bencher.iter_custom(|many| {
-                (0..many)
+            bencher.iter_custom(|count| {
+                (0..count)
                     .map(|_| time(or_panic(rounds.fail_leader())))
                     .sum()
             });

@@ -21,7 +21,7 @@ use super::history::Event;
 use super::scenario::Scenario;
 use crate::support::nodes::{Store, store};
 use crate::support::processes::{self, report, spawn};
-use crate::support::stopwatch::{keep_silent, now};
+use crate::support::stopwatch::{now, pause};
 
 /// What a node starts with.
 #[derive(Serialize, Deserialize)]
@@ -113,7 +113,7 @@ impl Storage for ReportingStorage {
     fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
         let (begin, written) = (now(), batch.hard_state);
         self.inner.write(outside, batch)?;
-        keep_silent(self.sync.saturating_sub(now().since(begin)));
+        pause(self.sync.saturating_sub(now().since(begin)));
         if std::mem::replace(&mut self.reported, written) != written {
             report(&Event::Durable {
                 term: written.term.0,

@@ -22,7 +22,7 @@ use super::history::{Election, Leader, survivors};
 use super::scenario::Scenario;
 use crate::support::nodes::node_folder;
 use crate::support::processes::{Process, free_addresses, spawn};
-use crate::support::stopwatch::{keep_silent, now};
+use crate::support::stopwatch::{now, pause};
 
 const RETRY: Duration = Duration::from_millis(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
@@ -172,7 +172,7 @@ impl Cluster for Etcd {
         }
         // The questions must not slow a transfer of the leadership down.
         if failed.is_some() {
-            keep_silent(self.scenario.heartbeat());
+            pause(self.scenario.heartbeat());
         }
         let leader = self.ask(failed);
         match (leader, failed) {
@@ -180,7 +180,7 @@ impl Cluster for Etcd {
                 let follower = (leader.node + 1) % self.scenario.nodes;
                 self.follower.store(follower, Ordering::Relaxed);
             }
-            (None, None) => keep_silent(self.scenario.heartbeat()),
+            (None, None) => pause(self.scenario.heartbeat()),
             (_, Some(_)) => {}
         }
         Ok(leader)

@@ -18,7 +18,7 @@ use super::relay::{Relay, Route};
 use super::scenario::{Network, Scenario, System};
 use crate::support::nodes::node_folder;
 use crate::support::processes::{Process, child_command, free_addresses};
-use crate::support::stopwatch::{Moment, keep_silent, now};
+use crate::support::stopwatch::{Moment, now, pause};
 
 /// An event of a node, and when it arrived.
 type Report = (usize, Event, Moment);
@@ -108,10 +108,10 @@ impl Nodes {
         let mut client = Client::connect(self.client_config()).map_err(|why| why.to_string())?;
         let begin = now();
         while let Err(why) = client.change_members(change.clone()) {
-            if now().since(begin) > self.scenario.patience() {
+            if now().since(begin) > self.scenario.wait_limit() {
                 return Err(format!("the members cannot be changed: {why}"));
             }
-            keep_silent(self.scenario.heartbeat());
+            pause(self.scenario.heartbeat());
         }
         Ok(())
     }

@@ -60,7 +60,7 @@ impl Relay {
                 count: 0,
                 buffer: vec![0; 1 << 16],
             };
-            while proxies.turn(&received) {}
+            while proxies.step(&received) {}
         });
         Relay {
             orders: Arc::new(orders),
@@ -121,11 +121,13 @@ struct Proxies {
 
 impl Proxies {
     /// Waits for datagrams, an arrival or an order. Returns false after the last order.
-    fn turn(&mut self, mut orders: &TcpStream) -> bool {
+    fn step(&mut self, mut orders: &TcpStream) -> bool {
         let next = self.in_transit.keys().next();
         let wait = next.and_then(|(at, _)| Timespec::try_from(at.since(now())).ok());
         let sockets = self.proxies.values().map(|proxy| &proxy.socket);
-        let mut polled: Vec<_> = sockets.map(|it| PollFd::new(it, PollFlags::IN)).collect();
+        let mut polled: Vec<_> = sockets
+            .map(|socket| PollFd::new(socket, PollFlags::IN))
+            .collect();
         polled.push(PollFd::new(orders, PollFlags::IN));
         // After an interruption nothing is ready.
         let _ = poll(&mut polled, wait.as_ref());
@@ -135,7 +137,7 @@ impl Proxies {
             .proxies
             .keys()
             .zip(&polled)
-            .filter(|(_, it)| is_ready(it));
+            .filter(|(_, polled)| is_ready(polled));
         let ready: Vec<SocketAddr> = ready.map(|(to, _)| *to).collect();
 
         for to in ready {
@@ -161,7 +163,8 @@ impl Proxies {
         self.proxies.remove(&route.listen);
         if is_open {
             let is_of_other = |from: &UdpSocket| from.local_addr().ok() != Some(route.public);
-            self.in_transit.retain(|_, it| is_of_other(&it.from));
+            self.in_transit
+                .retain(|_, datagram| is_of_other(&datagram.from));
             let proxy = Proxy::bind(route.public).expect("the public port of a node is free");
             self.proxies.insert(route.listen, proxy);
         }

@@ -13,7 +13,7 @@ use super::scenario::{Failure, Samples, Scenario, System};
 use super::writer::{Acknowledged, Writer};
 use crate::support::processes::{Signal, check_signals};
 use crate::support::results::{add, nanos};
-use crate::support::stopwatch::{Moment, keep_silent, now};
+use crate::support::stopwatch::{Moment, now, pause};
 
 /// Before a failure, the cluster is complete for so many heartbeat intervals and so many writes:
 /// the node that has returned catches up.
@@ -89,7 +89,7 @@ impl Rounds {
     /// # Errors
     /// If the cluster elects no leader or acknowledges no write.
     pub fn observe(&mut self, time: Duration) -> Result<(), String> {
-        keep_silent(time);
+        pause(time);
         self.record_writes(1)?;
         self.healthy_leader().map(drop)
     }
@@ -134,11 +134,11 @@ impl Rounds {
         let heartbeat = self.scenario.heartbeat();
         for _ in 0..MAX_ATTEMPTS {
             let leader = self.healthy_leader()?;
-            keep_silent(heartbeat * BEFORE.0);
+            pause(heartbeat * BEFORE.0);
             self.record_writes(BEFORE.1)?;
             // The failure must also be independent of the client's writes.
             let write = Duration::from_nanos(self.samples.writes.last().copied().unwrap_or(0));
-            keep_silent(heartbeat.max(write).mul_f64(fastrand::f64()));
+            pause(heartbeat.max(write).mul_f64(fastrand::f64()));
             if self.healthy_leader()? == leader {
                 return Ok(leader);
             }
@@ -184,9 +184,9 @@ impl Rounds {
     }
 
     fn next_write(&mut self) -> Result<Acknowledged, String> {
-        let patience = self.scenario.patience();
-        let write = self.writer.acknowledged.recv_timeout(patience);
-        let write = write.map_err(|_| format!("no write succeeded in {patience:.0?}: {REMEDY}"))?;
+        let limit = self.scenario.wait_limit();
+        let write = self.writer.acknowledged.recv_timeout(limit);
+        let write = write.map_err(|_| format!("no write succeeded in {limit:.0?}: {REMEDY}"))?;
         self.written = write.at;
         Ok(write)
     }
@@ -197,13 +197,13 @@ fn await_leader(
     scenario: &Scenario,
     failed: Option<Leader>,
 ) -> Result<Leader, String> {
-    let (begin, patience) = (now(), scenario.patience());
-    while now().since(begin) < patience {
+    let (begin, limit) = (now(), scenario.wait_limit());
+    while now().since(begin) < limit {
         if let Some(leader) = cluster.leader(failed)? {
             return Ok(leader);
         }
     }
     Err(format!(
-        "the nodes agreed on no leader in {patience:.0?}: {REMEDY}"
+        "the nodes agreed on no leader in {limit:.0?}: {REMEDY}"
     ))
 }

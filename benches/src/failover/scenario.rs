@@ -151,7 +151,7 @@ impl Scenario {
     }
 
     /// The time after which the wait for a leader or for a write fails.
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn wait_limit(&self) -> Duration {
         let timeout = Duration::from_millis(self.timeouts.max);
         Duration::from_secs(15) + 20 * (timeout + self.network.longest_round_trip() + self.sync)
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::cluster::Write;
 use crate::support::processes::spawn;
-use crate::support::stopwatch::{Moment, keep_silent, now};
+use crate::support::stopwatch::{Moment, now, pause};
 
 /// The pause between two writes. It leaves the processors to the nodes.
 const PAUSE: Duration = Duration::from_millis(1);
@@ -36,7 +36,7 @@ impl Writer {
         let thread = spawn("writer", move || {
             while !stopped.load(Ordering::Relaxed) {
                 let paused = now();
-                keep_silent(PAUSE);
+                pause(PAUSE);
                 let begin = now();
                 if write() {
                     let (at, stall) = (now(), begin.since(paused).saturating_sub(PAUSE));

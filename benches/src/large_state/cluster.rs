@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use super::member::{Member, NODES, Order, POLL, Report};
 use crate::support::nodes::node_folder;
 use crate::support::processes::Process;
-use crate::support::stopwatch::{Moment, keep_silent, now};
+use crate::support::stopwatch::{Moment, now, pause};
 
 /// A cluster on loopback, with its files in a temporary folder.
 pub struct Cluster {
@@ -183,7 +183,7 @@ impl Cluster {
             for node in &mut self.nodes {
                 node.peak = node.peak.max(memory(node.process.id()));
             }
-            keep_silent(POLL);
+            pause(POLL);
         }
         true
     }

@@ -12,7 +12,7 @@ use crate::support::disk::ParallelWrites;
 use crate::support::nodes::{Store, Wire};
 use crate::support::results::nanos;
 use crate::support::statistics::median;
-use crate::support::stopwatch::{SILENCE, keep_silent};
+use crate::support::stopwatch::{SILENCE, pause};
 
 /// One command at a time, in turn with what it needs at least: a raw write on each node at the same
 /// time, and a message to the followers with its reply.
@@ -28,7 +28,7 @@ pub(super) fn commit(extent: Extent, scratch: &Path) {
     let (mut commits, mut floor) = (Vec::new(), Vec::new());
     for _ in 0..extent.samples {
         commits.push(nanos(cluster.commit(1, Pace::Window(1))));
-        keep_silent(SILENCE);
+        pause(SILENCE);
         let write = writes.write().expect("a disk");
         let round = messages.elect().expect("no message is lost").leader;
         floor.push(nanos(write + round));

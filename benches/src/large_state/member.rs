@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use crate::support::nodes::{CLUSTER, node_folder};
 use crate::support::processes::{self, report, spawn};
 use crate::support::results::nanos;
-use crate::support::stopwatch::{Moment, keep_silent, now};
+use crate::support::stopwatch::{Moment, now, pause};
 
 /// The size of a key with its value in a snapshot, and nearly that of an entry in the log. The
 /// default datagram carries it.
@@ -167,18 +167,18 @@ fn write(node: &Node, rate: &AtomicU64, keys: u64) {
     let replied = Arc::new(AtomicU64::new(0));
     let replies = replied.clone();
     spawn("replies", move || {
-        for (begin, many, last) in waiting {
+        for (begin, count, last) in waiting {
             // An error is the end of the wait, too: the node is no longer the leader.
             let _ = last.wait();
             report(&Report::Commit(nanos(now().since(begin))));
-            replies.fetch_add(many, Ordering::Relaxed);
+            replies.fetch_add(count, Ordering::Relaxed);
         }
     });
 
     let mut key = 0;
     let (mut before, mut owed) = (now(), 0.0);
     loop {
-        keep_silent(PACE);
+        pause(PACE);
         let begin = now();
         let rate = rate.load(Ordering::Relaxed);
         owed += rate as f64 * begin.since(before).as_secs_f64() / ENTRY as f64;
@@ -196,11 +196,11 @@ fn write(node: &Node, rate: &AtomicU64, keys: u64) {
             .map(|key| put(key.wrapping_mul(0x9E37_79B9) % keys))
             .collect();
         let (mut proposals, _) = node.propose_all(commands);
-        let many = proposals.len() as u64;
-        key += many;
-        owed -= many as f64;
+        let count = proposals.len() as u64;
+        key += count;
+        owed -= count as f64;
         if let Some(last) = proposals.pop() {
-            let batch = (begin, many, last);
+            let batch = (begin, count, last);
             sent.send(batch).expect("a thread that waits");
         }
     }
@@ -212,7 +212,7 @@ fn report_status(node: &Node) {
     loop {
         report(&Report::Status(Box::new(node.status())));
         let begin = now();
-        keep_silent(POLL);
+        pause(POLL);
         let late = now().since(begin).saturating_sub(POLL);
         if late > longest {
             longest = late;

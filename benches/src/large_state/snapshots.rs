@@ -38,9 +38,9 @@ pub(super) fn measure(extent: Extent, scratch: &Path) {
         return print("memory beyond the state", "not measured: it needs Linux");
     }
     print("memory beyond the state, MiB", steady);
-    let most = cluster.memory_beyond_state() / MIB;
+    let peak = cluster.memory_beyond_state() / MIB;
     let what = "the same while the cluster writes as fast as it can, MiB";
-    print(what, most);
+    print(what, peak);
 }
 
 fn steady_writes(cluster: &mut Cluster, extent: Extent) {

@@ -11,7 +11,7 @@ use biglock::{Batch, DiskStorage, HardState, NodeId, Outside, Storage, Term};
 use tempfile::TempDir;
 
 use crate::support::processes::spawn;
-use crate::support::stopwatch::{SILENCE, keep_silent, now};
+use crate::support::stopwatch::{SILENCE, now, pause};
 
 /// A preallocated file, and a storage.
 pub struct Disk {
@@ -86,7 +86,7 @@ impl Disk {
         let begin = now();
         self.file.write()?;
         let took = now().since(begin);
-        keep_silent(SILENCE);
+        pause(SILENCE);
         Ok(took)
     }
 
@@ -105,7 +105,7 @@ impl Disk {
             .write(&self.outside, batch)
             .expect("a durable write");
         let took = now().since(begin);
-        keep_silent(SILENCE);
+        pause(SILENCE);
         took
     }
 }
@@ -166,7 +166,7 @@ impl ParallelWrites {
             ended.recv().expect("a result")?;
         }
         let took = now().since(begin);
-        keep_silent(SILENCE);
+        pause(SILENCE);
         Ok(took)
     }
 }

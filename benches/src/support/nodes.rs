@@ -16,7 +16,7 @@ use biglock::{
 use biglock_udp::{Keys, UdpConfig, UdpTransport};
 use serde::{Deserialize, Serialize};
 
-use super::stopwatch::keep_silent;
+use super::stopwatch::pause;
 
 /// Any key costs the same.
 const KEY: &str = "0123456789abcdef0123456789abcdef";
@@ -146,7 +146,7 @@ impl Storage for SimulatedDisk {
     }
 
     fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
-        keep_silent(Duration::from_millis(1));
+        pause(Duration::from_millis(1));
         self.0.write(outside, batch)
     }
 }

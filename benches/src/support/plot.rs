@@ -1,6 +1,6 @@
 //! Cumulative distributions as SVG, with a logarithmic time axis.
 //!
-//! The picture has its own background, and a style sheet with a light and a dark theme. The crate
+//! The plot has its own background, and a style sheet with a light and a dark theme. The crate
 //! plotters writes fixed colours, so it cannot draw this.
 
 use crate::support::statistics::quantile;
@@ -45,14 +45,14 @@ impl Line {
 /// The ticks of the series 1, 2, 5, 10 that enclose all samples.
 pub fn ticks_around(lines: &[Line]) -> Vec<f64> {
     let times = lines.iter().flat_map(|line| &line.times);
-    let [least, most] = [times.clone().min(), times.max()].map(|time| time.copied().unwrap_or(0));
+    let [min, max] = [times.clone().min(), times.max()].map(|time| time.copied().unwrap_or(0));
     // In nanoseconds, from 10 microseconds on.
     let decades = (4..13).flat_map(|power| [1, 2, 5].map(|digit| digit * 10_u64.pow(power)));
     let series: Vec<u64> = decades.collect();
-    let first = series.iter().rposition(|&tick| tick <= least).unwrap_or(0);
+    let first = series.iter().rposition(|&tick| tick <= min).unwrap_or(0);
     let last = series
         .iter()
-        .position(|&tick| tick > most)
+        .position(|&tick| tick > max)
         .unwrap_or(series.len() - 1);
     let ticks = series.iter().take(last.max(first + 1) + 1).skip(first);
     ticks.map(|&tick| tick as f64 / 1e6).collect()

@@ -163,15 +163,14 @@ fn json(value: &impl Serialize) -> String {
 
 /// Addresses on loopback that are free for UDP and TCP. The system chooses its own ports from a
 /// higher range, so these stay free while a node restarts.
-pub(crate) fn free_addresses(many: usize) -> Result<Vec<SocketAddr>, String> {
+pub(crate) fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, String> {
     let ports = fastrand::u16(20_000..31_000)..32_768;
     let addresses = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     let is_free = |at: &SocketAddr| UdpSocket::bind(at).is_ok() && TcpListener::bind(at).is_ok();
-    let free: Vec<SocketAddr> = addresses.filter(is_free).take(many).collect();
-    if free.len() == many {
-        Ok(free)
-    } else {
-        Err("too few ports of 127.0.0.1 are free".into())
+    let free: Vec<SocketAddr> = addresses.filter(is_free).take(count).collect();
+    match free.len() == count {
+        true => Ok(free),
+        false => Err("too few ports of 127.0.0.1 are free".into()),
     }
 }
 

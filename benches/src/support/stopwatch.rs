@@ -28,10 +28,10 @@ pub fn now() -> Moment {
 }
 
 /// Leaves the processor idle for this time. There is no event to wait for.
-pub fn keep_silent(pause: Duration) {
+pub fn pause(time: Duration) {
     let from = now();
     loop {
-        let left = pause.saturating_sub(now().since(from));
+        let left = time.saturating_sub(now().since(from));
         if left.is_zero() {
             return;
         }

@@ -17,7 +17,8 @@ use crate::scratch;
 /// The other tests start this program again with this name as a filter, and it becomes a node.
 #[test]
 fn child_process() {
-    let is_child = std::env::args().count() == 3 && std::env::args().any(|it| it.starts_with('{'));
+    let is_child =
+        std::env::args().count() == 3 && std::env::args().any(|argument| argument.starts_with('{'));
     assert_eq!(run_node(), is_child);
 }
 

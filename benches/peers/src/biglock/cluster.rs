@@ -1,10 +1,13 @@
 //! Biglock's nodes with their threads, started as an application starts them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use biglock::node::{Applied, Proposal, RestoreError};
-use biglock::{LocalNetwork, MemoryStorage, Node, StateMachine, Transport};
+use biglock::{LocalNetwork, MemoryStorage, Node, NodeId, StateMachine, Transport};
+use biglock_benches::support::nodes::CLUSTER;
+use biglock_udp::{UdpConfig, UdpTransport};
 use bytes::Bytes;
 
 use super::{LEADER, config};
@@ -40,7 +43,26 @@ impl Cluster {
         Cluster::start((1..=NODES).map(|id| network.transport(id)))
     }
 
-    pub(super) fn start<T: Transport + 'static>(transports: impl Iterator<Item = T>) -> Cluster {
+    /// Starts a cluster over UDP on loopback, and waits for a leader.
+    ///
+    /// # Panics
+    /// If a node does not start, or no leader is elected.
+    pub fn udp() -> Cluster {
+        let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        let bind = |id| {
+            let mut config = UdpConfig::new(NodeId(id), CLUSTER, listen);
+            // Loopback does not fragment these. raft-rs has the same limit here.
+            config.max_datagram = 60_000;
+            UdpTransport::bind(config).expect("a socket")
+        };
+        let bound: Vec<UdpTransport> = (1..=NODES).map(bind).collect();
+        let addresses = bound.iter().map(UdpTransport::local_addr);
+        let peers: BTreeMap<NodeId, SocketAddr> = (1..=NODES).map(NodeId).zip(addresses).collect();
+        let connect = |transport: UdpTransport| transport.with_peers(peers.clone());
+        Cluster::start(bound.into_iter().map(connect))
+    }
+
+    fn start<T: Transport + 'static>(transports: impl Iterator<Item = T>) -> Cluster {
         let node = |(id, transport)| {
             let node = Node::start(config(id), MemoryStorage::new(), transport, Echo);
             node.expect("a node that starts")

@@ -2,7 +2,6 @@
 
 mod cluster;
 mod protocol_only;
-mod udp;
 
 pub use cluster::Cluster;
 pub use protocol_only::ProtocolOnly;

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use biglock_benches::election::cluster::Setup;
 use biglock_benches::support::nodes::Store;
-use biglock_benches::support::stopwatch::{Moment, SILENCE, keep_silent, now};
+use biglock_benches::support::stopwatch::{Moment, SILENCE, now, pause};
 use tempfile::TempDir;
 
 use super::Node;
@@ -27,7 +27,7 @@ const CAMPAIGN: u8 = 3;
 const MAX_MESSAGE: u64 = 50_000;
 
 /// The time after which a campaign is considered lost. It doubles with each attempt.
-const AGAIN: Duration = Duration::from_millis(50);
+const CAMPAIGN_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The threads of the nodes, and the addresses of their sockets.
 pub struct Elections {
@@ -120,30 +120,30 @@ impl Elections {
     pub fn elect(&mut self) -> Option<Duration> {
         self.candidate = (self.candidate + 1) % self.members.len();
         let first = now();
-        let (mut begin, mut patience) = (first, AGAIN);
-        while !self.campaign(begin, patience) {
+        let (mut begin, mut timeout) = (first, CAMPAIGN_TIMEOUT);
+        while !self.campaign(begin, timeout) {
             assert!(
                 now().since(first) < REPLY_TIMEOUT,
                 "all know the leader in time"
             );
-            (begin, patience) = (now(), 2 * patience);
+            (begin, timeout) = (now(), 2 * timeout);
         }
         let known = self.progress.known.iter();
         let mut known: Vec<Moment> = known.map(|at| Moment(at.load(Ordering::Acquire))).collect();
         known.sort_unstable();
-        keep_silent(SILENCE);
+        pause(SILENCE);
         (begin == first).then(|| known[known.len() / 2].since(begin))
     }
 
     /// Starts a campaign. Returns whether all nodes know the leader soon.
-    fn campaign(&mut self, begin: Moment, patience: Duration) -> bool {
+    fn campaign(&mut self, begin: Moment, timeout: Duration) -> bool {
         self.send(self.candidate, CAMPAIGN);
-        while now().since(begin) < patience {
+        while now().since(begin) < timeout {
             if let Some(term) = self.progress.agreed_term().filter(|&term| term > self.term) {
                 self.term = term;
                 return true;
             }
-            thread::park_timeout(patience);
+            thread::park_timeout(timeout);
         }
         false
     }

@@ -47,7 +47,7 @@ impl Node {
             max_inflight_msgs: 256,
             check_quorum: true,
             pre_vote: true,
-            // It merges messages beyond any size limit. Here the commands of a turn are one
+            // It merges messages beyond any size limit. Here the commands of a step are one
             // proposal, so they are one message anyway.
             batch_append: false,
             // Followers receive the commit index with the next append or heartbeat, as in Biglock.

@@ -102,7 +102,7 @@ struct Member {
     node: Node,
     peers: Vec<Sender<Input>>,
     inbox: Receiver<Input>,
-    /// The commands of this turn.
+    /// The commands of this step.
     proposals: Vec<Command>,
     reply: Sender<Vec<u64>>,
     /// The leader sends here once, when it is elected.

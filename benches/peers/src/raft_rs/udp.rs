@@ -1,7 +1,7 @@
 //! raft-rs over UDP on loopback, with a thread and a socket per node.
 //!
 //! The socket also receives the proposer's commands, so the thread waits for nothing else: a second
-//! thread or a channel would add a hand-off to every message. All messages of one turn for the same
+//! thread or a channel would add a hand-off to every message. All messages of one step for the same
 //! node share a datagram if they fit.
 
 use std::io::{self, ErrorKind};

@@ -14,7 +14,7 @@ use super::{Arrivals, Endpoint, FloorMessage, Kind, start_voters};
 use crate::election::{Election, FLOOR_TIMEOUT, Rejected};
 use crate::support::nodes::Wire;
 use crate::support::processes::spawn;
-use crate::support::stopwatch::{Moment, SILENCE, keep_silent, now};
+use crate::support::stopwatch::{Moment, SILENCE, now, pause};
 
 /// The endpoints over UDP, each with a thread, and the election thread of the candidate.
 pub struct HandOffFloor {
@@ -103,7 +103,7 @@ impl HandOffFloor {
         let leader = votes.leader.filter(|_| !late.timed_out());
         drop(votes);
         let leader = leader.ok_or_else(|| Rejected("the floor lost a message".into()))?;
-        keep_silent(SILENCE);
+        pause(SILENCE);
         Ok(Election {
             leader: leader.since(begin),
             majority: self.reached.majority().since(begin),

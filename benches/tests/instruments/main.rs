@@ -1,8 +1,6 @@
 //! Each measurement runs a few times and gives plausible results.
 
-#[path = "instruments/failovers.rs"]
 mod failovers;
-#[path = "instruments/situation.rs"]
 mod situation;
 
 use std::path::Path;
