@@ -8,19 +8,20 @@ use biglock_benches::election::cluster::{Cluster, Setup};
 use biglock_benches::election::floor::MessageFloor;
 use biglock_benches::election::floor::hand_offs::HandOffFloor;
 use biglock_benches::election::hops::{HOPS, measure};
-use biglock_benches::measures;
 use biglock_benches::support::nodes::{Store, Wire};
 use biglock_benches::support::results::add;
 use biglock_benches::support::statistics::median;
+use biglock_benches::support::table::{Table, micros};
+use biglock_benches::{has_flag, sample_count};
 
 /// The number of elections per configuration.
 const ELECTIONS: usize = 400;
 
 fn main() {
-    if std::env::args().any(|argument| argument == "--list") {
+    if has_flag("--list") {
         return;
     }
-    let elections = if measures() { ELECTIONS } else { 1 };
+    let elections = sample_count(ELECTIONS);
     let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let setups: Vec<Setup> = [Store::Memory, Store::Durable]
         .into_iter()
@@ -39,7 +40,7 @@ fn main() {
             let hop = |hop| {
                 let mut samples = Vec::new();
                 rows.iter().for_each(|row| add(&mut samples, row[hop]));
-                median(&samples).unwrap_or_default() / 1000.0
+                median(&samples).unwrap_or_default()
             };
             (0..HOPS.len()).map(hop).collect()
         })
@@ -49,39 +50,27 @@ fn main() {
         "\nHOPS of an election over UDP without pre-vote; microseconds, medians of {elections}, \
          including the cost of recording"
     );
-    let heads = |text: fn(&Setup) -> String| {
-        setups
-            .iter()
-            .map(|setup| format!("{:>9}", text(setup)))
-            .collect::<String>()
-    };
-    println!("{:50}{}", "", heads(|setup| setup.store.to_string()));
-    println!(
-        "{:50}{}",
-        "",
-        heads(|setup| format!("{} nodes", setup.nodes))
-    );
+    let table = Table::new("", 49).numbers(setups.iter().map(|setup| setup.store), 7);
+    let sizes = setups.iter().map(|setup| format!("{} nodes", setup.nodes));
+    println!("{}\n{}", table.heading(), table.row("", sizes));
     for (hop, name) in HOPS.iter().enumerate() {
-        let cells: String = columns
-            .iter()
-            .map(|column| format!("{:>9.1}", column[hop]))
-            .collect();
-        println!("{name:50}{cells}");
+        let cells = columns.iter().map(|column| micros(column[hop]));
+        println!("{}", table.row(name, cells));
     }
-    let sums: String = columns
+    let sums = columns
         .iter()
-        .map(|column| format!("{:>9.1}", column.iter().sum::<f64>()))
-        .collect();
-    println!("{:50}{sums}", "sum of the medians");
+        .map(|column| micros(column.iter().sum::<f64>()));
+    println!("{}", table.row("sum of the medians", sums));
     hand_offs(scratch, elections);
 }
 
 /// Compares elections with their floor, and with a floor that has their hand-offs between threads.
 fn hand_offs(scratch: &Path, elections: usize) {
+    let table = Table::new("", 26).numbers(["floor", "with hand-offs", "election"], 14);
     println!(
         "\nHAND-OFFS of an election over UDP, in memory, until a majority knows the leader; \
-         microseconds, medians of {elections}\n{:36}{:>9}{:>16}{:>10}",
-        "", "floor", "with hand-offs", "election"
+         microseconds, medians of {elections}\n{}",
+        table.heading()
     );
     for pre_vote in [true, false] {
         for nodes in [3, 5, 7] {
@@ -107,11 +96,9 @@ fn hand_offs(scratch: &Path, elections: usize) {
                     add(samples, one.majority);
                 }
             }
-            let [floor, hand_offs, election] =
-                samples.map(|samples| median(&samples).unwrap_or_default() / 1000.0);
+            let cells = samples.map(|samples| micros(median(&samples)));
             let pre_vote = if pre_vote { "" } else { ", without pre-vote" };
-            let name = format!("{nodes} nodes{pre_vote}");
-            println!("{name:36}{floor:>9.1}{hand_offs:>16.1}{election:>10.1}");
+            println!("{}", table.row(&format!("{nodes} nodes{pre_vote}"), cells));
         }
     }
 }

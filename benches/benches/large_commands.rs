@@ -6,6 +6,7 @@ use std::path::Path;
 use biglock_benches::commit::large_commands::{LargeCluster, Network};
 use biglock_benches::support::nodes::Store;
 use biglock_benches::support::statistics::median;
+use biglock_benches::support::table::{Table, millis, ratio};
 
 /// The number of turns, without the first, which fills caches and windows.
 const TURNS: usize = 15;
@@ -15,13 +16,11 @@ fn main() {
         return;
     }
     let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    println!();
-    println!("LONG COMMANDS, 3 nodes, median of {TURNS} turns in milliseconds");
-    println!();
-    println!(
-        "{:<38}     TCP     UDP   ratio   UDP with 0.1.0",
-        "commands"
-    );
+    let table = Table::new("commands", 32)
+        .numbers(["TCP", "UDP", "ratio"], 7)
+        .numbers(["UDP with 0.1.0"], 16);
+    println!("\nLONG COMMANDS, 3 nodes, median of {TURNS} turns in milliseconds");
+    println!("{}", table.heading());
     for store in [Store::Memory, Store::Durable] {
         let start = |network| LargeCluster::start(network, store, scratch);
         let all = [Network::Tcp, Network::Udp, Network::OldUdp].map(start);
@@ -38,14 +37,10 @@ fn main() {
                 }
             }
             let medians: Vec<f64> = times.iter().filter_map(|times| median(times)).collect();
-            let milliseconds = |which: usize| medians[which] / 1e6;
-            let name = format!("{count} of {size} bytes, {store}");
-            let (tcp, udp) = (milliseconds(0), milliseconds(1));
-            print!("{name:<38} {tcp:>7.2} {udp:>7.2} {:>7.2}", udp / tcp);
-            match medians.len() {
-                3 => println!(" {:>16.2}", milliseconds(2)),
-                _ => println!(),
-            }
+            let (tcp, udp, old_udp) = (medians[0], medians[1], medians.get(2).copied());
+            let cells = [millis(tcp), millis(udp), ratio(udp / tcp), millis(old_udp)];
+            let label = format!("{count} of {size} bytes, {store}");
+            println!("{}", table.row(&label, cells));
         }
     }
 }

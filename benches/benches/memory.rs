@@ -1,6 +1,7 @@
 //! The heap memory of one node: idle, and with a long log.
 
 use biglock::{Config, LocalNetwork, MemoryStorage, Node, RoleKind};
+use biglock_benches::support::table::{Table, number};
 use peak_alloc::PeakAlloc;
 
 #[global_allocator]
@@ -36,18 +37,16 @@ fn main() {
         left -= 1000;
     }
     let full = HEAP.current_usage();
-    println!();
-    println!("MEMORY on the heap, without the stacks of the threads");
-    println!();
+    let (node, log) = ((idle - before) as f64, (full - idle) as f64);
+    let table = Table::new("", 32).numbers([""], 8).text("", 0);
+    let per_entry = format!("MB, {:.0} bytes an entry", log / ENTRIES as f64);
+    let entries = format!("and {ENTRIES} entries of {COMMAND} bytes");
+    println!("\nMEMORY on the heap, without the stacks of the threads");
     println!(
-        "a node that idles                      {:>8.1} kB",
-        (idle - before) as f64 / 1e3
+        "{}",
+        table.row("a node that idles", [number(node / 1e3, 1), "kB".into()])
     );
-    println!(
-        "and {ENTRIES} entries of {COMMAND} bytes       {:>8.1} MB, {:.0} bytes an entry",
-        (full - idle) as f64 / 1e6,
-        (full - idle) as f64 / ENTRIES as f64
-    );
+    println!("{}", table.row(&entries, [number(log / 1e6, 1), per_entry]));
 }
 
 /// Confirms every write without keeping it.

@@ -4,11 +4,12 @@ use std::io;
 use std::process::ExitCode;
 
 use biglock_benches::failover::child::run_node;
+use biglock_benches::has_flag;
 use biglock_benches::situation::{self, arguments::Arguments};
 use clap::Parser;
 
 fn main() -> ExitCode {
-    if run_node() || std::env::args().any(|argument| argument == "--list") {
+    if run_node() || has_flag("--list") {
         return ExitCode::SUCCESS;
     }
     let scratch = env!("CARGO_TARGET_TMPDIR").as_ref();

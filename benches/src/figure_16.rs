@@ -4,6 +4,7 @@
 
 pub mod outage;
 
+use std::iter;
 use std::thread::{self, ScopedJoinHandle};
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use outage::{Conditions, crash};
 use crate::support::plot::{Diagram, Line, svg};
 use crate::support::results::nanos;
 use crate::support::statistics::{mean, quantile};
+use crate::support::table::Table;
 
 /// The seed of the figure in the manual.
 pub const SEED: u64 = 16;
@@ -217,29 +219,25 @@ impl Figure {
 
     /// The table, in Markdown with aligned columns.
     pub fn table(&self) -> String {
-        let heads = ["p50", "mean", "p90", "p99", "max", "split"].map(str::to_string);
-        let mut table = row("timeouts", "servers", &heads);
-        let line = ["-----"; 6].map(str::to_string);
-        table += &row("--------", "----------------", &line);
+        let table = Table::new("timeouts", 8)
+            .text("servers", 16)
+            .numbers(["p50", "mean", "p90", "p99", "max", "split"], 5)
+            .markdown();
+        let mut lines = vec![table.heading()];
         for simulated in self.lower.iter().chain(self.upper.iter().rev()) {
             let Range { min, max, paper } = simulated[0].range;
             let Some(paper) = paper else {
                 continue;
             };
-            let [p50, mean, p90, p99, most] = paper.map(|time| time.to_string());
-            let cells = [p50, mean, p90, p99, most, String::new()];
-            table += &row(&format!("{min}-{max}"), "paper", &cells);
+            let cells = iter::once("paper".into()).chain(paper.map(|time| time.to_string()));
+            lines.push(table.row(&format!("{min}-{max}"), cells));
             for one in simulated {
-                table += &row("", one.servers.name(), &one.cells());
+                let cells = iter::once(one.servers.name().into()).chain(one.cells());
+                lines.push(table.row("", cells));
             }
         }
-        table
+        lines.join("\n") + "\n"
     }
-}
-
-fn row(range: &str, servers: &str, cells: &[String; 6]) -> String {
-    let cells = cells.each_ref().map(|cell| format!("{cell:>5}"));
-    format!("| {range:8} | {servers:16} | {} |\n", cells.join(" | "))
 }
 
 impl Simulated {

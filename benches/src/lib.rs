@@ -16,6 +16,22 @@ pub mod support;
 /// `cargo bench` does. `cargo test --benches` only checks that everything runs, and `--list` only
 /// prints names.
 pub fn measures() -> bool {
-    let given = |flag: &str| std::env::args().any(|argument| argument == flag);
-    given("--bench") && !given("--list") && !given("--test")
+    has_flag("--bench") && !has_flag("--list") && !has_flag("--test")
+}
+
+/// Whether the command line has this flag.
+pub fn has_flag(flag: &str) -> bool {
+    std::env::args().any(|argument| argument == flag)
+}
+
+/// The number of samples to take, for a target without criterion: a tenth with `--quick`, and one
+/// if this run does not measure.
+pub fn sample_count(wanted: usize) -> usize {
+    if !measures() {
+        1
+    } else if has_flag("--quick") {
+        wanted.div_ceil(10)
+    } else {
+        wanted
+    }
 }

@@ -1,9 +1,11 @@
-//! What several topics use: nodes, processes, the disk, the clock, samples and plots.
+//! What several topics use: nodes, processes, the disk, the clock, samples, tables and plots.
 
 pub mod disk;
+pub mod load;
 pub mod nodes;
 pub mod plot;
 pub(crate) mod processes;
 pub mod results;
 pub mod statistics;
 pub mod stopwatch;
+pub mod table;

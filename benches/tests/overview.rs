@@ -5,14 +5,17 @@ use std::path::Path;
 use biglock_benches::failover::benchmarks::OUTAGES;
 use biglock_benches::failover::scenario::{Samples, Scenario, System};
 use biglock_benches::report::overview::{
-    Figures, Row, SECTIONS, Source, print, prints_table, reason,
+    COMMITS, ELECTIONS, Figures, Row, Source, print, prints_table, reason,
 };
+use biglock_benches::support::load::{Load, Ticks};
 use biglock_benches::support::results::{Commits, Elections, Pair};
+use biglock_benches::support::statistics::Turns;
 
 /// The same results for every row.
 struct Fixed {
     figures: Result<Figures, String>,
     etcd: Result<(), String>,
+    load: Load,
 }
 
 impl Source for Fixed {
@@ -34,21 +37,39 @@ impl Source for Fixed {
     fn row(&mut self, _: &Row) -> Result<Figures, String> {
         self.figures.clone()
     }
+
+    fn load(&self) -> Load {
+        self.load
+    }
 }
 
 const FIGURES: Figures = Figures {
-    samples: 50_000,
-    median: 3_000_000.0,
+    turns: Turns {
+        count: 50_000,
+        measured: 3_000_000.0,
+        reference: 2_000_000.0,
+        median_ratio: 1.6,
+    },
     p99: 900_000_000.0,
-    floor: 2_000_000.0,
 };
+
+const ROWS: usize = ELECTIONS.rows.len() + COMMITS.rows.len();
 
 /// `etcd` is `None` if it is not installed.
 fn table(figures: Result<Figures, String>, etcd: Option<Result<(), String>>) -> String {
+    table_under(Load::default(), figures, etcd)
+}
+
+fn table_under(
+    load: Load,
+    figures: Result<Figures, String>,
+    etcd: Option<Result<(), String>>,
+) -> String {
     let (mut page, program) = (Vec::new(), etcd.as_ref().map(|_| Path::new("etcd")));
     let mut source = Fixed {
         figures,
         etcd: etcd.unwrap_or(Ok(())),
+        load,
     };
     print(&mut page, Path::new("target/tmp"), program, &mut source).expect("a vector");
     let page = String::from_utf8(page).expect("text");
@@ -74,16 +95,23 @@ fn words(page: &str, text: &str) -> String {
 }
 
 #[test]
-fn the_outages_come_first_with_their_goals_and_etcd() {
+fn elections_come_first_with_durable_ones_then_outages_and_commits() {
     let page = table(Ok(FIGURES), Some(Ok(())));
-    assert!(page.find("OUTAGES").expect("outages") < page.find("ELECTIONS").expect("elections"));
+    let parts = ["ELECTIONS", "7 nodes, durable", "OUTAGES", "COMMITS"];
+    assert!(parts.map(|part| page.find(part).expect(part)).is_sorted());
+    assert!(!page.to_lowercase().contains("goal"), "{page}");
+}
+
+#[test]
+fn the_outages_stand_beside_those_of_etcd() {
+    let page = table(Ok(FIGURES), Some(Ok(())));
     assert_eq!(
         words(&page, "silent, 5"),
-        "falls silent, 5 nodes 3 30.0 60.0 60.0 160, p99 180 700.0 1300.0"
+        "falls silent, 5 nodes 3 30.0 60.0 60.0 700.0 1300.0"
     );
     assert_eq!(
         words(&page, "removed"),
-        "is removed, 3 nodes 3 30.0 60.0 60.0 8 - -"
+        "is removed, 3 nodes 3 30.0 60.0 60.0 - -"
     );
 }
 
@@ -97,7 +125,7 @@ fn the_table_does_not_depend_on_etcd() {
         let page = table(Ok(FIGURES), etcd);
         assert_eq!(
             words(&page, "killed"),
-            "is killed, 3 nodes 3 30.0 60.0 60.0 25 - -"
+            "is killed, 3 nodes 3 30.0 60.0 60.0 - -"
         );
         assert!(page.contains(note), "{page}");
     }
@@ -106,14 +134,14 @@ fn the_table_does_not_depend_on_etcd() {
 #[test]
 fn elections_and_commits_have_a_floor_and_its_ratio() {
     let page = table(Ok(FIGURES), None);
-    let count: usize = SECTIONS.iter().map(|section| section.rows.len()).sum();
-    assert_eq!(page.matches(" 2000.0    1.50\n").count(), count, "{page}");
+    let cells = " 2000.0     1.50     1.60\n";
+    assert_eq!(page.matches(cells).count(), ROWS, "{page}");
 }
 
 #[test]
 fn a_row_that_could_not_be_measured_shows_why() {
     let page = table(Err("no leader is elected ".repeat(20)), Some(Ok(())));
-    let rows = SECTIONS.iter().flat_map(|section| section.rows).count() + OUTAGES.len();
+    let rows = ROWS + OUTAGES.len();
     assert_eq!(
         page.matches("not measured: no leader is elected").count(),
         rows,
@@ -137,7 +165,7 @@ fn the_reason_is_the_message_of_a_panic_or_the_last_line() {
 
 #[test]
 fn the_figures_of_a_row_are_medians_of_its_samples() {
-    let elections = Elections {
+    let mut elections = Elections {
         leader: Pair {
             measured: vec![1; 5],
             floor: vec![1; 5],
@@ -149,8 +177,13 @@ fn the_figures_of_a_row_are_medians_of_its_samples() {
         ..Elections::default()
     };
     let figures = Figures::of_elections(&elections).expect("samples");
-    assert_eq!((figures.samples, figures.median), (5, 40.0));
-    assert_eq!((figures.p99, figures.floor), (1000.0, 8.0));
+    assert_eq!((figures.turns.count, figures.turns.measured), (5, 40.0));
+    assert_eq!((figures.p99, figures.turns.reference), (1000.0, 8.0));
+
+    // The floor of a durable election includes a write.
+    elections.raw_write = vec![12; 5];
+    let turns = Figures::of_elections(&elections).expect("samples").turns;
+    assert_eq!((turns.reference, turns.ratio()), (20.0, 2.0));
 
     // A sample may contain several commands.
     let commits = Commits {
@@ -159,7 +192,10 @@ fn the_figures_of_a_row_are_medians_of_its_samples() {
         ..Commits::default()
     };
     let figures = Figures::of_commits(&commits).expect("samples");
-    assert_eq!((figures.median, figures.floor), (70.0, 40.0));
+    assert_eq!(
+        (figures.turns.measured, figures.turns.reference),
+        (70.0, 40.0)
+    );
 }
 
 #[test]
@@ -173,4 +209,70 @@ fn a_filter_or_another_argument_runs_the_benchmarks_of_criterion() {
     assert!(!table(&["--save-baseline", "main", "--bench"]));
     assert!(!table(&["--list", "--bench"]));
     assert!(!table(&[]), "a test run measures nothing");
+}
+
+#[test]
+fn the_table_notes_a_busy_machine_and_still_fits() {
+    assert!(!table(Ok(FIGURES), None).contains("too busy"));
+    let (mut figures, stolen, others) = (FIGURES, 1.0, 1.0);
+    figures.turns.median_ratio = 3.0;
+    let page = table_under(Load { stolen, others }, Ok(figures), None);
+    assert!(page.contains("The machine was too busy"), "{page}");
+    assert!(
+        page.contains(&format!("in {ROWS} of {ROWS} rows")),
+        "{page}"
+    );
+}
+
+#[test]
+fn stolen_time_and_other_programs_make_a_machine_too_busy() {
+    // user, nice, system, idle, iowait, irq, softirq, steal; and utime and cutime of the process.
+    let ticks = |machine: &str, (own, children): (u64, u64)| {
+        let process = format!("7 (a) b) R 1 7 7 0 -1 0 5 5 0 0 {own} 33 {children} 44 20 0");
+        Ticks::parse(&format!("cpu  {machine} 0 0\ncpu0 1"), &process).expect("ticks")
+    };
+    let begin = ticks("1000 0 0 1000 0 0 0 500", (0, 0));
+    for (machine, process, sign) in [
+        ("1400 0 90 1500 0 0 0 510", (100, 290), None),
+        ("1400 0 50 1500 0 0 0 550", (100, 100), None),
+        (
+            "1300 0 100 1400 0 0 0 700",
+            (100, 200),
+            Some("33 % stolen time"),
+        ),
+        (
+            "1500 300 100 1100 0 0 0 500",
+            (100, 200),
+            Some("other programs used 50 % of the processors"),
+        ),
+        // A run of a few ticks.
+        ("1005 0 0 1000 0 0 0 505", (0, 0), None),
+    ] {
+        let note = Load::between(begin, ticks(machine, process)).note(&[]);
+        assert_eq!(note.lines().nth(1).map(str::trim), sign, "{machine}");
+    }
+    assert!(Ticks::parse("", "").is_none(), "a system without /proc");
+}
+
+#[test]
+fn turns_disagree_if_a_slowdown_hit_only_one_side() {
+    // An election takes twice its floor. Both take three times as long in a slow turn.
+    let turns = |count: u64, slow_elections: u64, slow_floors: u64| {
+        let times = |time: u64, slow: u64| -> Vec<u64> {
+            let time = |turn| if turn < slow { 3 * time } else { time };
+            (0..count).map(time).collect()
+        };
+        Turns::of_times(&times(200, slow_elections), &times(100, slow_floors)).expect("turns")
+    };
+    assert!(!turns(100, 0, 0).disagree());
+    assert!(!turns(100, 60, 60).disagree(), "both were slow");
+    assert!(!turns(100, 20, 0).disagree(), "the medians have not moved");
+    assert!(turns(100, 60, 40).disagree());
+    assert!(turns(100, 40, 60).disagree());
+    assert!(!turns(10, 6, 4).disagree(), "too few turns");
+    let note = Load::default().note(&[turns(100, 0, 0), turns(100, 60, 40)]);
+    assert!(
+        note.ends_with("\n  turns disagree in 1 of 2 rows\n"),
+        "{note}"
+    );
 }

@@ -21,9 +21,9 @@ const MEASUREMENT: Duration = Duration::from_millis(1000);
 /// The end (b) in the names of the benchmarks.
 const MAJORITY: &str = "b majority";
 
-/// The name of the benchmark that measures (b) over UDP with the in-memory storage.
-pub(crate) fn name(nodes: usize, pre_vote: bool) -> String {
-    let (group, wire, store) = (group(nodes, pre_vote), Wire::Udp, Store::Memory);
+/// The name of the benchmark that measures (b) over UDP.
+pub(crate) fn name(nodes: usize, pre_vote: bool, store: Store) -> String {
+    let (group, wire) = (group(nodes, pre_vote), Wire::Udp);
     format!("{group}/{wire} {store}/{MAJORITY}")
 }
 

@@ -44,6 +44,11 @@ impl Setup {
     pub fn rounds(&self) -> usize {
         1 + usize::from(self.pre_vote)
     }
+
+    /// Each request round and the announcement: one message to every other node, and one reply.
+    fn messages(&self) -> usize {
+        2 * (self.nodes - 1) * (self.rounds() + 1)
+    }
 }
 
 /// A cluster of real nodes.
@@ -126,50 +131,62 @@ impl Cluster {
     /// # Errors
     /// As [`elect`](Cluster::elect).
     pub fn fire(&mut self) -> Result<(Election, (usize, Moment)), Rejected> {
-        let Setup { nodes, .. } = self.setup;
         let candidate = self.candidate();
-        let term = self.term + 1;
-        // Each request round and the announcement: one message to every other node, and one reply.
-        let messages = 2 * (nodes - 1) * (self.setup.rounds() + 1);
+        let fired = self.campaign()?;
+        Ok((self.conclude(fired)?, (candidate, fired)))
+    }
+
+    /// The first half of [`elect`](Cluster::elect): fires the deadline, and waits until all
+    /// messages of the election are handled. Returns when the deadline fired.
+    ///
+    /// # Errors
+    /// If a message was lost. This cluster can't be used any more then.
+    pub fn campaign(&mut self) -> Result<Moment, Rejected> {
+        let messages = self.setup.messages();
         self.progress.expect(messages);
-        let monitor = self.nodes[candidate].internals().monitor();
+        let monitor = self.nodes[self.candidate()].internals().monitor();
         let deadline = monitor.clock().now() + LAST_STEP;
 
         let fired = now();
         monitor.tick(&mut self.outside, deadline);
         while self.progress.handled() < messages {
             if now().since(fired) > ROUND_TIMEOUT {
-                return Err(self.rejected("a message was lost", messages));
+                return Err(self.rejected("a message was lost"));
             }
             thread::park_timeout(ROUND_TIMEOUT);
         }
+        Ok(fired)
+    }
 
+    /// The second half: prepares the cluster for the next election, and checks this one.
+    ///
+    /// # Errors
+    /// As [`elect`](Cluster::elect).
+    pub fn conclude(&mut self, fired: Moment) -> Result<Election, Rejected> {
+        let (nodes, candidate, term) = (self.setup.nodes, self.candidate(), self.term + 1);
         self.term = term;
         self.leader = Some(candidate);
         self.settle();
-        if self.progress.handled() != messages {
-            return Err(self.rejected("there was more than one campaign", messages));
+        if self.progress.handled() != self.setup.messages() {
+            return Err(self.rejected("there was more than one campaign"));
         }
         let mut knew = Vec::with_capacity(nodes);
         for node in 0..nodes {
             let Some(moment) = self.progress.knew(node, term) else {
-                return Err(self.rejected("a node missed the leader of this term", messages));
+                return Err(self.rejected("a node missed the leader of this term"));
             };
             knew.push(moment);
         }
         let leader = knew[candidate].since(fired);
         knew.sort_unstable();
-        let election = Election {
-            leader,
-            majority: knew[majority(nodes) - 1].since(fired),
-        };
-        Ok((election, (candidate, fired)))
+        let majority = knew[majority(nodes) - 1].since(fired);
+        Ok(Election { leader, majority })
     }
 
-    fn rejected(&self, why: &str, messages: usize) -> Rejected {
+    fn rejected(&self, why: &str) -> Rejected {
         let status = |node: &Node| node.status().to_string();
         let status: Vec<String> = self.nodes.iter().map(status).collect();
-        let handled = self.progress.handled();
+        let (handled, messages) = (self.progress.handled(), self.setup.messages());
         let status = status.join("; ");
         Rejected(format!("{why}: {handled} of {messages} messages; {status}"))
     }

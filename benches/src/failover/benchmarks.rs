@@ -24,26 +24,20 @@ pub struct OutageRow {
     pub failure: Failure,
     /// The number of nodes.
     pub nodes: usize,
-    /// The goal for the mean, and for p99 if there is one, in milliseconds.
-    pub goal: (u64, Option<u64>),
 }
 
 /// The table of outages.
 pub const OUTAGES: [OutageRow; 5] = [
-    OutageRow::new(Failure::Killed, 3, (25, None)),
-    OutageRow::new(Failure::Silent, 3, (160, Some(180))),
-    OutageRow::new(Failure::Silent, 5, (160, Some(180))),
-    OutageRow::new(Failure::Terminated, 3, (8, None)),
-    OutageRow::new(Failure::Removed, 3, (8, None)),
+    OutageRow::new(Failure::Killed, 3),
+    OutageRow::new(Failure::Silent, 3),
+    OutageRow::new(Failure::Silent, 5),
+    OutageRow::new(Failure::Terminated, 3),
+    OutageRow::new(Failure::Removed, 3),
 ];
 
 impl OutageRow {
-    const fn new(failure: Failure, nodes: usize, goal: (u64, Option<u64>)) -> OutageRow {
-        OutageRow {
-            failure,
-            nodes,
-            goal,
-        }
+    const fn new(failure: Failure, nodes: usize) -> OutageRow {
+        OutageRow { failure, nodes }
     }
 
     /// The scenario for Biglock.

@@ -48,8 +48,7 @@ pub(super) fn elections(extent: Extent, scratch: &Path) {
         }
         let measured = elections.finish();
         let what = format!("election of {nodes} nodes, to its messages + a raw sync");
-        let time = median(&measured.majority.measured).unwrap_or(f64::INFINITY);
-        let floor = measured.majority.floor_with(&measured.raw_write);
-        print_ratio(&what, time / floor.unwrap_or_default());
+        let turns = measured.majority.turns(&measured.raw_write);
+        print_ratio(&what, turns.expect("a sample").ratio());
     }
 }

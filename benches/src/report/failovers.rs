@@ -5,21 +5,23 @@ use std::fmt::{self, Write as _};
 use crate::failover::benchmarks::{OUTAGES, OutageRow};
 use crate::failover::scenario::{Failure, Measured, Samples, System};
 use crate::support::statistics::{mean, quantile};
+use crate::support::table::{Table, millis, yes_or_no};
 
-/// The lines above the rows of outages.
-pub(super) fn outage_heading() -> String {
-    format!(
-        "\nOUTAGES, the longest gap between the acknowledged writes of one client; milliseconds\n\
-         {:33}{:>8}{:>7}{:>7}{:>8}  {:<12}{:>11}{:>8}",
-        "  the leader", "samples", "mean", "p99", "longest", "goal", "etcd: mean", "longest"
-    )
-}
+/// The title of the outages.
+pub(super) const OUTAGE_TITLE: &str =
+    "OUTAGES, the longest gap between the acknowledged writes of one client; milliseconds";
 
 /// The line below them.
 pub(super) const CONDITIONS: &str =
     "  Durable processes, heartbeat 30 ms, election timeouts 150-300 ms, Biglock's default client.";
 
-/// The first column.
+pub(super) fn outage_table() -> Table {
+    Table::new("the leader", 30)
+        .numbers(["samples", "mean", "p99", "longest"], 8)
+        .numbers(["etcd: mean"], 12)
+        .numbers(["longest"], 8)
+}
+
 pub(super) fn outage_label(row: &OutageRow) -> String {
     let failure = match row.failure {
         Failure::Killed => "is killed",
@@ -27,33 +29,25 @@ pub(super) fn outage_label(row: &OutageRow) -> String {
         Failure::Terminated => "gets SIGTERM",
         Failure::Removed => "is removed",
     };
-    format!("  {:<31}", format!("{failure}, {} nodes", row.nodes))
+    format!("{failure}, {} nodes", row.nodes)
 }
 
-/// The columns of Biglock, and the goal.
-pub(super) fn biglock_cells(row: &OutageRow, samples: &Samples) -> String {
-    let times = &samples.outages;
-    let [mean, p99, longest] =
-        [mean(times), quantile(times, 0.99), quantile(times, 1.0)].map(millis);
-    let goal = match row.goal {
-        (mean, Some(p99)) => format!("{mean}, p99 {p99}"),
-        (mean, None) => mean.to_string(),
-    };
-    format!(
-        "{:>8}{mean:>7}{p99:>7}{longest:>8}  {goal:<12}",
-        times.len()
-    )
-}
-
-/// The columns of etcd.
-pub(super) fn etcd_cells(samples: &Samples) -> String {
-    let [mean, longest] = [mean(&samples.outages), quantile(&samples.outages, 1.0)].map(millis);
-    format!("{mean:>11}{longest:>8}")
+pub(super) fn outage_cells(biglock: &Samples, etcd: &Samples) -> [String; 6] {
+    let (biglock, etcd) = (&biglock.outages, &etcd.outages);
+    [
+        biglock.len().to_string(),
+        millis(mean(biglock)),
+        millis(quantile(biglock, 0.99)),
+        millis(quantile(biglock, 1.0)),
+        millis(mean(etcd)),
+        millis(quantile(etcd, 1.0)),
+    ]
 }
 
 /// The table of the target `outage`.
 pub(super) fn outages(page: &mut String, measured: &[Measured], age: u64) -> fmt::Result {
-    writeln!(page, "{}", outage_heading())?;
+    let table = outage_table();
+    writeln!(page, "\n{OUTAGE_TITLE}\n{}", table.heading())?;
     let none = Samples::default();
     for row in &OUTAGES {
         let [biglock, etcd] = [false, true].map(|is_etcd| {
@@ -63,43 +57,45 @@ pub(super) fn outages(page: &mut String, measured: &[Measured], age: u64) -> fmt
             });
             found.map_or(&none, |(_, samples)| samples)
         });
-        let (label, biglock) = (outage_label(row), biglock_cells(row, biglock));
-        writeln!(page, "{label}{biglock}{}", etcd_cells(etcd))?;
+        let cells = outage_cells(biglock, etcd);
+        writeln!(page, "{}", table.row(&outage_label(row), cells))?;
     }
     writeln!(page, "{CONDITIONS}\n  Measured {age} s ago.")
 }
 
 /// The table of the targets `failover` and `killed_leader`.
 pub(super) fn elections(page: &mut String, measured: &[Measured], age: u64) -> fmt::Result {
+    let table = Table::new("leader", 6)
+        .text("store", 7)
+        .text("pre-vote", 8)
+        .text("checks", 6)
+        .numbers(["nodes"], 5)
+        .numbers(["timeouts", "heartbeat"], 9)
+        .numbers(["p50", "mean", "p90", "max", "split"], 6)
+        .numbers(["needless"], 8);
     writeln!(
         page,
         "\nFAILOVERS, from the failure until a majority knows the next leader; milliseconds; \
-         {age} s ago\n\
-         leader store   pre-vote checks nodes timeouts heartbeat |    p50   mean    p90    max | \
-         split needless"
+         {age} s ago\n{}",
+        table.heading()
     )?;
     for (scenario, samples) in measured {
-        let [pre_vote, checks] =
-            [scenario.pre_vote, scenario.check_processes].map(|on| if on { "yes" } else { "no" });
-        let timeouts = format!("{}-{}", scenario.timeouts.min, scenario.timeouts.max);
-        let [p50, p90, max] =
-            [0.5, 0.9, 1.0].map(|part| millis(quantile(&samples.elections, part)));
-        writeln!(
-            page,
-            "{:6} {:7} {pre_vote:8} {checks:6} {:>5} {timeouts:>8} {:>9} | {p50:>6} {:>6} {p90:>6} \
-             {max:>6} | {:>5} {:>8}",
-            scenario.failure,
+        let (timeouts, times) = (scenario.timeouts, &samples.elections);
+        let cells = [
             scenario.store.to_string(),
-            scenario.nodes,
-            scenario.timeouts.heartbeat,
-            millis(mean(&samples.elections)),
-            samples.split_votes,
-            samples.needless_elections,
-        )?;
+            yes_or_no(scenario.pre_vote),
+            yes_or_no(scenario.check_processes),
+            scenario.nodes.to_string(),
+            format!("{}-{}", timeouts.min, timeouts.max),
+            timeouts.heartbeat.to_string(),
+            millis(quantile(times, 0.5)),
+            millis(mean(times)),
+            millis(quantile(times, 0.9)),
+            millis(quantile(times, 1.0)),
+            samples.split_votes.to_string(),
+            samples.needless_elections.to_string(),
+        ];
+        writeln!(page, "{}", table.row(&scenario.failure.to_string(), cells))?;
     }
     Ok(())
-}
-
-fn millis(nanos: Option<f64>) -> String {
-    nanos.map_or("-".into(), |nanos| format!("{:.1}", nanos / 1e6))
 }

@@ -1,21 +1,22 @@
-//! The table of a plain `cargo bench`: the figures that matter most, each with its goal or floor.
+//! The table of a plain `cargo bench`: elections, outages and commits, beside a floor or a peer.
 //!
 //! Each row is one of criterion's benchmarks. A process of its own measures it and writes
 //! criterion's output to a file, so that only the table is on the screen. If it fails, its row
 //! shows the reason.
 
 mod measure;
+mod page;
 mod rows;
-mod table;
 
 use std::io;
 use std::path::Path;
 use std::process::Command;
 
-pub use rows::{Kind, Row, SECTIONS, Section};
-pub use table::{Figures, Source, print, reason};
+pub use page::{Figures, Source, print, reason};
+pub use rows::{COMMITS, ELECTIONS, Kind, Row, Section};
 
 use crate::failover::etcd;
+use crate::has_flag;
 use crate::report::targets::{self, Target};
 
 /// The arguments with which the table is printed. cargo adds `--bench`.
@@ -55,8 +56,7 @@ pub fn prints_table(arguments: &[String]) -> bool {
 /// Whether criterion finds no benchmark for these arguments. It would end without a message.
 fn selects_nothing(arguments: &[String]) -> bool {
     // A process that lists the names, or measures a row of the table, must not start another one.
-    let given = |flag: &str| arguments.iter().any(|argument| argument == flag);
-    if !given("--bench") || given("--list") || given("--exact") {
+    if !has_flag("--bench") || has_flag("--list") || has_flag("--exact") {
         return false;
     }
     let Ok(program) = std::env::current_exe() else {

@@ -10,6 +10,7 @@ use super::failovers;
 use crate::commit::cluster::COMMAND;
 use crate::support::results::{Commits, Elections, Pair, load};
 use crate::support::statistics::{median, quantile};
+use crate::support::table::{Table, micros, number, ratio, yes_or_no};
 
 /// The tables of everything that the bench targets saved under `scratch`.
 pub fn of(scratch: &Path) -> String {
@@ -22,8 +23,8 @@ pub fn since(scratch: &Path, time: Duration) -> String {
 }
 
 fn tables(scratch: &Path, max_age: Option<Duration>) -> String {
-    table(scratch, max_age, "outage", failovers::outages)
-        + &table(scratch, max_age, "elections", elections)
+    table(scratch, max_age, "elections", elections)
+        + &table(scratch, max_age, "outage", failovers::outages)
         + &table(scratch, max_age, "failover", failovers::elections)
         + &table(scratch, max_age, "killed_leader", failovers::elections)
         + &table(scratch, max_age, "replication", commits)
@@ -81,52 +82,45 @@ fn election_table(
     if rows.is_empty() {
         return Ok(());
     }
-    writeln!(page, "\nFloor: the same messages{floor}")?;
-    *page += "wire     store    pre-vote  nodes |  (a) lead    floor  ratio  turns | \
-        (b) known    floor  ratio  turns\n";
-    for one in rows {
-        let store = one.store.as_deref().unwrap_or("-");
-        let setup = setup(&one.wire, store, one.pre_vote, one.nodes);
-        let [leader, majority] = [&one.leader, &one.majority].map(|end| pair(end, writes(one)));
-        writeln!(page, "{setup} | {leader} | {majority}")?;
+    let mut table = Table::new("wire", 7)
+        .text("store", 7)
+        .text("pre-vote", 8)
+        .numbers(["nodes"], 5);
+    for end in ["(a) lead", "(b) known"] {
+        table = table
+            .numbers([end, "floor"], 9)
+            .numbers(["ratio", "turns"], 5);
+    }
+    writeln!(
+        page,
+        "\nFloor: the same messages{floor}\n{}",
+        table.heading()
+    )?;
+    for row in rows {
+        let store = row.store.clone().unwrap_or("-".into());
+        let mut cells = vec![store, yes_or_no(row.pre_vote), row.nodes.to_string()];
+        cells.extend(end_cells(&row.leader, writes(row)));
+        cells.extend(end_cells(&row.majority, writes(row)));
+        writeln!(page, "{}", table.row(&row.wire, cells))?;
     }
     Ok(())
 }
 
-/// The first four columns.
-fn setup(wire: &str, store: &str, pre_vote: bool, nodes: usize) -> String {
-    let pre_vote = if pre_vote { "yes" } else { "no" };
-    format!("{wire:8} {store:8} {pre_vote:9} {nodes:>5}")
-}
-
-fn pair(pair: &Pair, writes: &[u64]) -> String {
-    let Some(measured) = median(&pair.measured).map(micros) else {
-        return String::new();
-    };
-    let Some(floor) = pair.floor_with(writes).map(micros) else {
-        return format!("{measured:>9.2}        -      -      -");
-    };
-    let (ratio, turns) = (measured / floor, turns(pair, writes));
-    format!("{measured:>9.1} {floor:>8.1} {ratio:>6.2} {turns:>6.2}")
-}
-
-/// The median of the ratios of each election to its own floor. A short slowdown of the machine or
-/// its disk affects both.
-fn turns(pair: &Pair, writes: &[u64]) -> f64 {
-    let ratio = |(turn, (&measured, &floor)): (usize, (&u64, &u64))| {
-        let write = writes.get(turn).map_or(0.0, |&write| write as f64);
-        measured as f64 / (floor as f64 + write)
-    };
-    let turns = pair.measured.iter().zip(&pair.floor).enumerate();
-    let mut ratios: Vec<f64> = turns.map(ratio).collect();
-    ratios.sort_by(f64::total_cmp);
-    ratios.get(ratios.len() / 2).copied().unwrap_or_default()
+/// The columns for one end of an election.
+fn end_cells(end: &Pair, writes: &[u64]) -> [String; 4] {
+    let turns = end.turns(writes);
+    [
+        micros(median(&end.measured)),
+        micros(turns.map(|turns| turns.reference)),
+        ratio(turns.map(|turns| turns.ratio())),
+        ratio(turns.map(|turns| turns.median_ratio)),
+    ]
 }
 
 fn disk(page: &mut String, measured: &[Elections]) -> fmt::Result {
     let at = |part: f64, writes: Writes| {
         let all: Vec<u64> = measured.iter().flat_map(writes).copied().collect();
-        quantile(&all, part).map(micros)
+        quantile(&all, part).map(|nanos| nanos / 1e3)
     };
     let median_and_p99 = |writes: Writes| at(0.5, writes).zip(at(0.99, writes));
     let raw = median_and_p99(|one| &one.raw_write);
@@ -143,27 +137,27 @@ fn disk(page: &mut String, measured: &[Elections]) -> fmt::Result {
 }
 
 fn commits(page: &mut String, measured: &[Commits], age: u64) -> fmt::Result {
+    let table = Table::new("wire", 7)
+        .text("store", 7)
+        .numbers(["nodes", "in flight", "proposed", "a second"], 10)
+        .numbers(["us a command"], 13);
     writeln!(
         page,
         "\nCOMMITS, from the proposal to its reply; {COMMAND} bytes a command; \
-         measured {age} s ago\n"
+         measured {age} s ago\n{}",
+        table.heading()
     )?;
-    *page += "wire     store    nodes in flight proposed |   a second us a command\n";
-    for one in measured {
-        let Some(rate) = one.per_second() else {
-            continue;
-        };
-        let (wire, store, nodes, in_flight) = (&one.wire, &one.store, one.nodes, one.in_flight);
-        let proposed = if one.at_once { "at once" } else { "each" };
-        writeln!(
-            page,
-            "{wire:8} {store:8} {nodes:>5} {in_flight:>9} {proposed:8} | {rate:>10.0} {:>12.2}",
-            1e6 / rate
-        )?;
+    for row in measured {
+        let rate = row.per_second();
+        let cells = [
+            row.store.clone(),
+            row.nodes.to_string(),
+            row.in_flight.to_string(),
+            if row.at_once { "at once" } else { "each" }.into(),
+            number(rate, 0),
+            number(rate.map(|rate| 1e6 / rate), 2),
+        ];
+        writeln!(page, "{}", table.row(&row.wire, cells))?;
     }
     Ok(())
-}
-
-fn micros(nanos: f64) -> f64 {
-    nanos / 1000.0
 }

@@ -3,16 +3,17 @@
 use std::path::Path;
 
 use super::summary;
+use crate::support::load::{Load, Ticks};
 use crate::support::stopwatch::now;
 use crate::{commit, election, failover, measures};
 
 /// A bench target that uses criterion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// The outages of a client, beside those of etcd.
-    Outage,
     /// Elections and their floor.
     Elections,
+    /// The outages of a client, beside those of etcd.
+    Outage,
     /// Failovers after a leader falls silent.
     Failover,
     /// Failovers after a leader is killed.
@@ -24,8 +25,8 @@ pub enum Target {
 impl Target {
     /// All of them.
     pub const ALL: [Target; 5] = [
-        Target::Outage,
         Target::Elections,
+        Target::Outage,
         Target::Failover,
         Target::KilledLeader,
         Target::Replication,
@@ -38,7 +39,7 @@ pub fn run(targets: &[Target], scratch: &Path) {
     if failover::child::run_node() {
         return;
     }
-    let begin = now();
+    let (begin, ticks) = (now(), Ticks::now());
     for target in targets {
         match target {
             Target::Elections => election::benchmarks::run(scratch),
@@ -50,5 +51,6 @@ pub fn run(targets: &[Target], scratch: &Path) {
     }
     if measures() {
         print!("{}", summary::since(scratch, now().since(begin)));
+        print!("{}", Load::since(ticks).note(&[]));
     }
 }

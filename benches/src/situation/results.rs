@@ -8,6 +8,7 @@ use super::suggestion::{Suggestion, suggest};
 use crate::failover::scenario::{Samples, Scenario, System, Timeouts};
 use crate::support::plot::{Diagram, Line, svg, ticks_around};
 use crate::support::statistics::{mean, quantile};
+use crate::support::table::{Table, number};
 
 /// The columns of a distribution.
 const COLUMNS: [&str; 6] = ["min", "p50", "mean", "p90", "p99", "max"];
@@ -58,12 +59,17 @@ impl Results {
             millis(scenario.sync),
             self.busy,
         );
-        let heads = COLUMNS.map(|name| format!("{name:>7}")).concat();
-        text += &format!("{:9}{:>8}{heads}\n", "ms", "samples");
+        let table = Table::new("ms", 8)
+            .numbers(["samples"], 7)
+            .numbers(COLUMNS, 6)
+            .text("", 0);
+        text += &(table.heading() + "\n");
         for (name, meaning, times) in self.distributions() {
             if let Some(figures) = figures(times) {
-                let cells = figures.map(|time| format!(" {time:>6.1}")).concat();
-                text += &format!("{name:9}{:>8}{cells}  {meaning}\n", times.len());
+                let mut cells = vec![times.len().to_string()];
+                cells.extend(figures.map(|time| number(time, 1)));
+                cells.push(format!(" {meaning}"));
+                text += &(table.row(name, cells) + "\n");
             }
         }
         text + &format!(

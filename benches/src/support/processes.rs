@@ -168,10 +168,10 @@ pub(crate) fn free_addresses(count: usize) -> Result<Vec<SocketAddr>, String> {
     let addresses = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     let is_free = |at: &SocketAddr| UdpSocket::bind(at).is_ok() && TcpListener::bind(at).is_ok();
     let free: Vec<SocketAddr> = addresses.filter(is_free).take(count).collect();
-    match free.len() == count {
-        true => Ok(free),
-        false => Err("too few ports of 127.0.0.1 are free".into()),
+    if free.len() < count {
+        return Err("too few ports of 127.0.0.1 are free".into());
     }
+    Ok(free)
 }
 
 /// Starts a thread of this name.

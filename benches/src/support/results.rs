@@ -4,6 +4,7 @@
 
 use std::fs;
 use std::io;
+use std::iter;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::measures;
-use crate::support::statistics::median;
+use crate::support::statistics::{Turns, median};
 
 /// The elections of one configuration, with the floor and the durable writes that were measured
 /// in turn with them. All times are in nanoseconds.
@@ -47,10 +48,13 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// The median of the floor, with the one durable write of an election: the candidate and
-    /// the voters write at the same time. `None` without samples.
-    pub(crate) fn floor_with(&self, writes: &[u64]) -> Option<f64> {
-        Some(median(&self.floor)? + median(writes).unwrap_or_default())
+    /// The elections beside their floor, to which these durable writes are added. An election has
+    /// one, because the candidate and the voters write at the same time. `None` without a floor.
+    pub(crate) fn turns(&self, writes: &[u64]) -> Option<Turns> {
+        let writes = writes.iter().chain(iter::repeat(&0));
+        let floor = self.floor.iter().zip(writes);
+        let floor: Vec<u64> = floor.map(|(messages, write)| messages + write).collect();
+        Turns::of_times(&self.measured, &floor)
     }
 }
 

@@ -8,10 +8,11 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::page::{Figures, OUTPUT, Source, reason};
 use super::rows::{Kind, Row};
-use super::table::{Figures, OUTPUT, Source, reason};
 use crate::failover::benchmarks::outage_name;
 use crate::failover::scenario::{Measured, Samples, Scenario, System};
+use crate::support::load::{Load, Ticks};
 use crate::support::processes::check_signals;
 use crate::support::results::{Commits, Elections, load, save};
 use crate::support::stopwatch::now;
@@ -27,6 +28,7 @@ const ETCD_ROUNDS: &str = "10";
 pub(super) struct Measurement {
     scratch: PathBuf,
     arguments: Vec<String>,
+    begin: Ticks,
     /// What the processes have printed.
     output: String,
     elections: Vec<Elections>,
@@ -40,6 +42,7 @@ impl Measurement {
         Measurement {
             scratch: scratch.into(),
             arguments: arguments.into(),
+            begin: Ticks::now(),
             output: String::new(),
             elections: Vec::new(),
             outages: Vec::new(),
@@ -95,12 +98,16 @@ impl Source for Measurement {
                 let new = keep(scratch, "elections", age, &mut self.elections)?;
                 Figures::of_elections(new)
             }
-            Kind::Commit(_) => {
+            Kind::Commit => {
                 let new = keep(scratch, "replication", age, &mut self.commits)?;
                 Figures::of_commits(new)
             }
         };
         figures.ok_or_else(|| "the run was too short for a sample".into())
+    }
+
+    fn load(&self) -> Load {
+        Load::since(self.begin)
     }
 }
 

@@ -10,8 +10,6 @@ pub struct Section {
     pub title: &'static str,
     /// What the floor is.
     pub floor: &'static str,
-    /// The goal, as a sentence.
-    pub goal: &'static str,
     /// The rows.
     pub rows: &'static [Row],
 }
@@ -21,6 +19,8 @@ pub struct Section {
 pub struct Row {
     /// The number of nodes.
     pub nodes: usize,
+    /// The storage.
+    pub store: Store,
     /// What is measured.
     pub kind: Kind,
 }
@@ -33,62 +33,62 @@ pub enum Kind {
         /// Whether pre-vote is on, as it is by default.
         pre_vote: bool,
     },
-    /// A commit with this storage.
-    Commit(Store),
+    /// A commit.
+    Commit,
 }
 
-/// The table below the outages.
-pub const SECTIONS: [Section; 2] = [
-    Section {
-        title: "ELECTIONS, from the election timeout until a majority knows the leader",
-        floor: "the same messages between bare sockets",
-        goal: "at most the time of raft-rs, and 0.7 of it if durable; see benches/peers",
-        rows: &[
-            row(3, PRE_VOTE),
-            row(5, PRE_VOTE),
-            row(7, PRE_VOTE),
-            row(3, NO_PRE_VOTE),
-            row(5, NO_PRE_VOTE),
-            row(7, NO_PRE_VOTE),
-        ],
-    },
-    Section {
-        title: "COMMITS, one command in flight, from the proposal until its reply",
-        floor: "a round trip between bare sockets; if durable, also a write on all nodes at once",
-        goal: "no slower than before; `--save-baseline` and `--baseline` compare two runs",
-        rows: &[
-            row(3, Kind::Commit(Store::Memory)),
-            row(5, Kind::Commit(Store::Memory)),
-            row(3, Kind::Commit(Store::Durable)),
-        ],
-    },
-];
+/// The part above the outages.
+pub const ELECTIONS: Section = Section {
+    title: "ELECTIONS, from the election timeout until a majority knows the leader",
+    floor: "the same messages between bare sockets; if durable, also one write",
+    rows: &[
+        row(3, Store::Durable, PRE_VOTE),
+        row(5, Store::Durable, PRE_VOTE),
+        row(7, Store::Durable, PRE_VOTE),
+        row(3, Store::Memory, PRE_VOTE),
+        row(5, Store::Memory, PRE_VOTE),
+        row(7, Store::Memory, PRE_VOTE),
+        row(3, Store::Memory, NO_PRE_VOTE),
+        row(5, Store::Memory, NO_PRE_VOTE),
+        row(7, Store::Memory, NO_PRE_VOTE),
+    ],
+};
+
+/// The part below the outages.
+pub const COMMITS: Section = Section {
+    title: "COMMITS, one command in flight, from the proposal until its reply",
+    floor: "a round trip between bare sockets; if durable, also a write on all nodes at once",
+    rows: &[
+        row(3, Store::Durable, Kind::Commit),
+        row(3, Store::Memory, Kind::Commit),
+        row(5, Store::Memory, Kind::Commit),
+    ],
+};
 
 const PRE_VOTE: Kind = Kind::Election { pre_vote: true };
 const NO_PRE_VOTE: Kind = Kind::Election { pre_vote: false };
 
-const fn row(nodes: usize, kind: Kind) -> Row {
-    Row { nodes, kind }
+const fn row(nodes: usize, store: Store, kind: Kind) -> Row {
+    Row { nodes, store, kind }
 }
 
 impl Row {
     /// The first column.
     pub fn label(&self) -> String {
-        let nodes = self.nodes;
-        match self.kind {
-            Kind::Election { pre_vote: true } | Kind::Commit(Store::Memory) => {
-                format!("{nodes} nodes")
-            }
-            Kind::Election { pre_vote: false } => format!("{nodes} nodes, without pre-vote"),
-            Kind::Commit(store) => format!("{nodes} nodes, {store}"),
-        }
+        let suffix = if self.kind == NO_PRE_VOTE {
+            ", no pre-vote"
+        } else {
+            ""
+        };
+        format!("{} nodes, {}{suffix}", self.nodes, self.store)
     }
 
     /// The name of criterion's benchmark.
     pub fn benchmark(&self) -> String {
-        match self.kind {
-            Kind::Election { pre_vote } => election::benchmarks::name(self.nodes, pre_vote),
-            Kind::Commit(store) => commit::benchmarks::name(self.nodes, store),
+        let Row { nodes, store, kind } = *self;
+        match kind {
+            Kind::Election { pre_vote } => election::benchmarks::name(nodes, pre_vote, store),
+            Kind::Commit => commit::benchmarks::name(nodes, store),
         }
     }
 }

@@ -3,51 +3,58 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use super::rows::{Row, SECTIONS, Section};
+use super::rows::{COMMITS, ELECTIONS, Row, Section};
 use crate::failover::benchmarks::OUTAGES;
 use crate::failover::scenario::{Samples, Scenario};
 use crate::report::failovers::{
-    CONDITIONS, biglock_cells, etcd_cells, outage_heading, outage_label,
+    CONDITIONS, OUTAGE_TITLE, outage_cells, outage_label, outage_table,
 };
+use crate::support::load::Load;
 use crate::support::results::{Commits, Elections};
-use crate::support::statistics::{median, quantile};
+use crate::support::statistics::{Turns, quantile};
+use crate::support::table::{Table, micros, ratio, shortened};
 
-/// The longest line.
-const COLUMNS: usize = 100;
+/// The file with criterion's output.
+pub(super) const OUTPUT: &str = "overview.txt";
 
 /// The figures of a row, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Figures {
-    /// The number of samples.
-    pub samples: usize,
-    /// Their median.
-    pub median: f64,
-    /// The time that 99 % of them do not exceed.
+    /// The samples beside their floor.
+    pub turns: Turns,
+    /// The time that 99 % of the samples do not exceed.
     pub p99: f64,
-    /// The floor.
-    pub floor: f64,
 }
 
 impl Figures {
     /// Of elections, until a majority knows the leader. `None` without samples.
     pub fn of_elections(measured: &Elections) -> Option<Figures> {
-        Figures::with_median(&measured.majority.measured, &measured.majority.floor)
+        Some(Figures {
+            turns: measured.majority.turns(&measured.raw_write)?,
+            p99: quantile(&measured.majority.measured, 0.99)?,
+        })
     }
 
     /// Of commits with one command in flight. `None` without samples.
     pub fn of_commits(measured: &Commits) -> Option<Figures> {
         let each = |&(commands, nanos): &(u64, u64)| nanos / commands.max(1);
         let times: Vec<u64> = measured.samples.iter().map(each).collect();
-        Figures::with_median(&times, &measured.floor)
+        Some(Figures {
+            turns: Turns::of_times(&times, &measured.floor)?,
+            p99: quantile(&times, 0.99)?,
+        })
     }
 
-    fn with_median(times: &[u64], floor: &[u64]) -> Option<Figures> {
-        Some(Figures {
-            samples: times.len(),
-            median: median(times)?,
-            p99: quantile(times, 0.99)?,
-            floor: median(floor)?,
-        })
+    fn cells(&self) -> [String; 6] {
+        let turns = self.turns;
+        [
+            turns.count.to_string(),
+            micros(turns.measured),
+            micros(self.p99),
+            micros(turns.reference),
+            ratio(turns.ratio()),
+            ratio(turns.median_ratio),
+        ]
     }
 }
 
@@ -64,6 +71,9 @@ pub trait Source {
     /// # Errors
     /// Why it could not be measured.
     fn row(&mut self, row: &Row) -> Result<Figures, String>;
+
+    /// The load of the machine during all rows so far.
+    fn load(&self) -> Load;
 }
 
 /// Prints the table, each row as soon as it is measured. `etcd` is that program, if installed.
@@ -78,25 +88,11 @@ pub fn print(
 ) -> io::Result<()> {
     writeln!(
         out,
-        "\nBiglock over UDP on loopback. This takes one to two minutes."
+        "Biglock over UDP on loopback, in one to two minutes. benches/peers compares with raft-rs."
     )?;
+    let mut rows = section(out, &ELECTIONS, source)?;
     outages(out, etcd, source)?;
-    for section in &SECTIONS {
-        heading(out, section)?;
-        for row in section.rows {
-            write!(out, "  {:<31}", row.label())?;
-            out.flush()?;
-            let text = source
-                .row(row)
-                .map_or_else(not_measured, |figures| cells(&figures));
-            writeln!(out, "{text}")?;
-        }
-        writeln!(
-            out,
-            "  Floor: {}.\n  Goal: {}.",
-            section.floor, section.goal
-        )?;
-    }
+    rows.extend(section(out, &COMMITS, source)?);
     let target = scratch.parent().unwrap_or(scratch);
     let plots = target.join("criterion/report/index.html");
     writeln!(out, "\nPlots:  {}", plots.display())?;
@@ -104,73 +100,69 @@ pub fn print(
     writeln!(
         out,
         "More:   docs/benchmarks.md; your own network: `cargo bench --bench situation -- --help`"
-    )
+    )?;
+    write!(out, "{}", source.load().note(&rows))
 }
 
-/// The file with criterion's output.
-pub(super) const OUTPUT: &str = "overview.txt";
+/// Returns the turns of the rows that were measured.
+fn section(
+    out: &mut impl Write,
+    section: &Section,
+    source: &mut impl Source,
+) -> io::Result<Vec<Turns>> {
+    let titles = ["samples", "median", "p99", "floor", "ratio", "turns"];
+    let table = Table::new("", 30).numbers(titles, 8);
+    writeln!(
+        out,
+        "\n{}; microseconds\n{}",
+        section.title,
+        table.heading()
+    )?;
+    let mut measured = Vec::new();
+    for row in section.rows {
+        let line = match source.row(row) {
+            Ok(figures) => {
+                measured.push(figures.turns);
+                table.row(&row.label(), figures.cells())
+            }
+            Err(why) => table.note(&row.label(), &format!("not measured: {why}")),
+        };
+        writeln!(out, "{line}")?;
+    }
+    writeln!(out, "  Floor: {}.", section.floor)?;
+    Ok(measured)
+}
 
 fn outages(out: &mut impl Write, etcd: Option<&Path>, source: &mut impl Source) -> io::Result<()> {
-    writeln!(out, "{}", outage_heading())?;
+    let table = outage_table();
+    writeln!(out, "\n{OUTAGE_TITLE}\n{}", table.heading())?;
     let mut note = match etcd {
         Some(_) => "etcd has its best case: a client that retries through a survivor every 10 ms.",
         None => "To compare with etcd, install it: the program `etcd` is not in the PATH.",
     }
     .to_string();
     for row in &OUTAGES {
-        write!(out, "{}", outage_label(row))?;
-        out.flush()?;
-        match source.outages(&row.biglock()) {
-            Ok(samples) => write!(out, "{}", biglock_cells(row, &samples))?,
+        let label = outage_label(row);
+        let biglock = match source.outages(&row.biglock()) {
+            Ok(samples) => samples,
             Err(why) => {
-                writeln!(out, "{}", not_measured(why))?;
+                writeln!(
+                    out,
+                    "{}",
+                    table.note(&label, &format!("not measured: {why}"))
+                )?;
                 continue;
             }
-        }
-        out.flush()?;
+        };
         let scenario = etcd.and_then(|program| row.etcd(program));
-        let samples = scenario
-            .map(|scenario| source.outages(&scenario))
-            .transpose();
-        if let Err(why) = &samples {
+        let etcd = scenario.map_or(Ok(Samples::default()), |etcd| source.outages(&etcd));
+        if let Err(why) = &etcd {
             note = format!("etcd was not measured: {why}");
         }
-        writeln!(
-            out,
-            "{}",
-            etcd_cells(&samples.ok().flatten().unwrap_or_default())
-        )?;
+        let cells = outage_cells(&biglock, &etcd.unwrap_or_default());
+        writeln!(out, "{}", table.row(&label, cells))?;
     }
-    writeln!(out, "{CONDITIONS}\n  {}", shortened(&note, COLUMNS - 2))
-}
-
-fn heading(out: &mut impl Write, section: &Section) -> io::Result<()> {
-    writeln!(out, "\n{}; microseconds", section.title)?;
-    writeln!(
-        out,
-        "  {:<31}{:>8}{:>9}{:>9}{:>9}{:>8}",
-        "in memory if not durable", "samples", "median", "p99", "floor", "ratio"
-    )
-}
-
-fn cells(figures: &Figures) -> String {
-    let ratio = figures.median / figures.floor;
-    let [median, p99, floor] = [figures.median, figures.p99, figures.floor].map(|it| it / 1e3);
-    format!(
-        "{:>8}{median:>9.1}{p99:>9.1}{floor:>9.1}{ratio:>8.2}",
-        figures.samples
-    )
-}
-
-fn not_measured(why: impl AsRef<str>) -> String {
-    shortened(&format!(" not measured: {}", why.as_ref()), COLUMNS - 33)
-}
-
-fn shortened(text: &str, length: usize) -> String {
-    match text.char_indices().nth(length) {
-        None => text.into(),
-        Some(_) => text.chars().take(length - 3).chain("...".chars()).collect(),
-    }
+    writeln!(out, "{CONDITIONS}\n{}", shortened(&format!("  {note}")))
 }
 
 /// Why a process failed, from its output: the message of a panic, or else the last line.

@@ -1,0 +1,136 @@
+//! The tables of all benchmarks, and the text of their numbers.
+//!
+//! Columns have fixed widths, so a row can be printed as soon as it is measured.
+
+use std::fmt::Display;
+
+/// The longest line that a note may fill.
+const MAX_LINE: usize = 100;
+
+/// The columns of a table. The first one has the label of each row.
+#[derive(Clone, Debug)]
+pub struct Table {
+    columns: Vec<Column>,
+    is_markdown: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Column {
+    title: String,
+    width: usize,
+    is_text: bool,
+}
+
+impl Table {
+    /// A table with only the column of the labels.
+    pub fn new(title: &str, width: usize) -> Table {
+        let empty = Table {
+            columns: Vec::new(),
+            is_markdown: false,
+        };
+        empty.text(title, width)
+    }
+
+    /// Adds a column that is aligned to the left.
+    pub fn text(self, title: &str, width: usize) -> Table {
+        self.add([title], width, true)
+    }
+
+    /// Adds columns that are aligned to the right.
+    pub fn numbers(self, titles: impl IntoIterator<Item: Display>, width: usize) -> Table {
+        self.add(titles, width, false)
+    }
+
+    /// Switches to the syntax of Markdown.
+    pub fn markdown(mut self) -> Table {
+        self.is_markdown = true;
+        self
+    }
+
+    fn add(
+        mut self,
+        titles: impl IntoIterator<Item: Display>,
+        width: usize,
+        is_text: bool,
+    ) -> Self {
+        self.columns.extend(titles.into_iter().map(|title| Column {
+            title: title.to_string(),
+            width,
+            is_text,
+        }));
+        self
+    }
+
+    /// The titles. Like all lines of a table, it has no line break at its end.
+    pub fn heading(&self) -> String {
+        let titles = self.line(self.columns.iter().map(|column| column.title.clone()));
+        if !self.is_markdown {
+            return titles;
+        }
+        let rule = self.line(self.columns.iter().map(|column| "-".repeat(column.width)));
+        format!("{titles}\n{rule}")
+    }
+
+    /// A row. Columns without a cell stay empty.
+    pub fn row(&self, label: &str, cells: impl IntoIterator<Item: Display>) -> String {
+        let cells = cells.into_iter().map(|cell| cell.to_string());
+        self.line([label.to_string()].into_iter().chain(cells))
+    }
+
+    /// A row that has a text in place of its cells.
+    pub fn note(&self, label: &str, text: &str) -> String {
+        let width = self.columns[0].width;
+        shortened(&format!("  {label:width$} {text}"))
+    }
+
+    fn line(&self, mut cells: impl Iterator<Item = String>) -> String {
+        let aligned = |&Column { width, is_text, .. }: &Column| {
+            let cell = cells.next().unwrap_or_default();
+            if is_text {
+                format!("{cell:<width$}")
+            } else {
+                format!("{cell:>width$}")
+            }
+        };
+        let cells: Vec<String> = self.columns.iter().map(aligned).collect();
+        if self.is_markdown {
+            format!("| {} |", cells.join(" | "))
+        } else {
+            format!("  {}", cells.join(" ").trim_end())
+        }
+    }
+}
+
+/// Cuts a line that is too long for the screen.
+pub fn shortened(line: &str) -> String {
+    if line.chars().count() <= MAX_LINE {
+        return line.into();
+    }
+    line.chars().take(MAX_LINE - 3).collect::<String>() + "..."
+}
+
+/// A number with so many decimals, or a dash if it is missing.
+pub fn number(value: impl Into<Option<f64>>, decimals: usize) -> String {
+    let text = |value| format!("{value:.decimals$}");
+    value.into().map_or("-".into(), text)
+}
+
+/// A ratio.
+pub fn ratio(ratio: impl Into<Option<f64>>) -> String {
+    number(ratio, 2)
+}
+
+/// Nanoseconds as microseconds.
+pub fn micros(nanos: impl Into<Option<f64>>) -> String {
+    number(nanos.into().map(|nanos| nanos / 1e3), 1)
+}
+
+/// Nanoseconds as milliseconds.
+pub fn millis(nanos: impl Into<Option<f64>>) -> String {
+    number(nanos.into().map(|nanos| nanos / 1e6), 1)
+}
+
+/// Whether a setting is on.
+pub fn yes_or_no(is_on: bool) -> String {
+    if is_on { "yes" } else { "no" }.into()
+}
