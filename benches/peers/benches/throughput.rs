@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use biglock_benches::measures;
+use biglock_benches::support::load::{Load, Ticks};
 use biglock_peers::comparison::{Comparison, RenewedCluster, Start};
-use biglock_peers::summary::{self, Row};
+use biglock_peers::tables::{self, ThroughputRow};
 use biglock_peers::{biglock, openraft, raft_rs, retired};
 use criterion::measurement::WallTime;
 use criterion::{BenchmarkGroup, BenchmarkId, Criterion, SamplingMode, Throughput};
@@ -62,11 +63,11 @@ fn main() {
         .nresamples(10_000)
         .configure_from_args();
     if let Some(filter) = retired::filter(&std::env::args().collect::<Vec<_>>()) {
-        eprintln!("{}", retired::NOTICE);
+        eprintln!("{}", retired::OPENRAFT);
         criterion = criterion.with_filter(filter);
     }
 
-    let mut rows = Vec::new();
+    let (begin, mut rows) = (Ticks::now(), Vec::new());
     for wire in WIRES {
         let mut group = criterion.benchmark_group(wire.name);
         // One iteration is one command.
@@ -79,18 +80,18 @@ fn main() {
             });
             drop(alone);
             for &(peer, start) in wire.peers {
-                let mut comparison = Comparison::new(start, wire.biglock);
+                let mut comparison = Comparison::new(start, wire.biglock, in_flight);
                 let mut ran = false;
                 bench(&mut group, peer, in_flight, |commands| {
                     ran = true;
-                    comparison.commit(commands, in_flight)
+                    comparison.commit(commands)
                 });
                 if ran {
-                    rows.push(Row {
+                    rows.push(ThroughputRow {
                         wire: wire.name,
                         peer,
                         in_flight,
-                        samples: comparison.finish(),
+                        rates: comparison.finish(),
                     });
                 }
             }
@@ -99,7 +100,7 @@ fn main() {
     }
     criterion.final_summary();
     if measures() && !rows.is_empty() {
-        print!("{}", summary::of(&rows));
+        tables::throughput(&rows, Load::since(begin));
     }
 }
 

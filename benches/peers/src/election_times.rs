@@ -7,28 +7,26 @@ use biglock_benches::election::floor::MessageFloor;
 use biglock_benches::election::floor::hand_offs::HandOffFloor;
 use biglock_benches::support::nodes::{Store, Wire};
 use biglock_benches::support::results::add;
-use biglock_benches::support::statistics::median;
+use biglock_benches::support::statistics::{Turns, median};
 
 use crate::raft_rs::elections::Elections;
 
 /// More invalid elections than this point to a bug.
 const MAX_REJECTED: usize = 100;
 
-/// The median times until a majority knows the leader, in microseconds.
+/// The median times until a majority knows the leader, in nanoseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct ElectionTimes {
     /// The same messages between bare sockets, without a write.
     pub floor: f64,
     /// The same with Biglock's hand-offs between threads.
     pub hand_offs: f64,
-    /// raft-rs, with a thread per node.
-    pub raft_rs: f64,
-    /// Biglock.
-    pub biglock: f64,
+    /// Biglock, with raft-rs as the reference.
+    pub turns: Turns,
 }
 
 impl ElectionTimes {
-    /// Runs at least this many elections of each kind.
+    /// Runs this many turns, each with a valid election of each kind.
     ///
     /// # Panics
     /// If a message of a floor is lost, or too many elections are invalid.
@@ -52,11 +50,12 @@ impl ElectionTimes {
         let mut samples: [Vec<u64>; 4] = Default::default();
         let mut random = fastrand::Rng::with_seed(1);
         let (mut order, mut rejected) = ([0, 1, 2, 3], 0);
-        while samples.iter().any(|kind| kind.len() < elections) {
+        while samples[0].len() < elections {
             // Each election leaves caches and scheduler in a state that affects the next one.
             random.shuffle(&mut order);
+            let mut turn = [None; 4];
             for kind in order {
-                let time = match kind {
+                turn[kind] = match kind {
                     0 => Some(floor.elect().expect("no message is lost").majority),
                     1 => Some(hand_offs.elect().expect("no message is lost").majority),
                     2 => raft_rs.elect(),
@@ -70,18 +69,18 @@ impl ElectionTimes {
                         }
                     },
                 };
-                if let Some(time) = time {
-                    add(&mut samples[kind], time);
+            }
+            if turn.iter().all(Option::is_some) {
+                for (samples, time) in samples.iter_mut().zip(turn.into_iter().flatten()) {
+                    add(samples, time);
                 }
             }
         }
-        let [floor, hand_offs, raft_rs, biglock] =
-            samples.map(|kind| median(&kind).unwrap_or_default() / 1000.0);
+        let [floor, hand_offs, raft_rs, biglock] = samples;
         ElectionTimes {
-            floor,
-            hand_offs,
-            raft_rs,
-            biglock,
+            floor: median(&floor).expect("a turn"),
+            hand_offs: median(&hand_offs).expect("a turn"),
+            turns: Turns::of_times(&biglock, &raft_rs).expect("a turn"),
         }
     }
 }

@@ -4,6 +4,7 @@
 
 pub mod biglock;
 pub mod comparison;
+pub mod counts;
 pub mod election_times;
 pub mod in_flight;
 #[cfg(feature = "openraft")]
@@ -11,7 +12,7 @@ pub mod openraft;
 pub mod raft_rs;
 pub mod retired;
 pub mod stopwatch;
-pub mod summary;
+pub mod tables;
 
 use std::time::Duration;
 

@@ -1,7 +1,10 @@
-//! Filters that name openraft 0.9 select the benchmarks of openraft 0.10.
+//! What earlier releases had: the target `goals`, and filters that name openraft 0.9.
+
+/// The note for the user of that target.
+pub const GOALS: &str = "The target `goals` is retired: running `cargo bench --bench raft_rs`.";
 
 /// The note for the user of such a filter.
-pub const NOTICE: &str = "openraft 0.9 is retired from these benchmarks: running openraft 0.10.";
+pub const OPENRAFT: &str = "openraft 0.9 is retired from these benchmarks: running openraft 0.10.";
 
 /// How a regular expression writes the retired version.
 const VERSIONS: [&str; 3] = ["0.9", r"0\.9", "0.(9|10)"];

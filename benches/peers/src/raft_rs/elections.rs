@@ -118,25 +118,32 @@ impl Elections {
     /// # Panics
     /// If the nodes do not agree on a leader in time.
     pub fn elect(&mut self) -> Option<Duration> {
+        let begin = self.campaign();
+        let known = self.progress.known.iter();
+        let mut known: Vec<Moment> = known.map(|at| Moment(at.load(Ordering::Acquire))).collect();
+        known.sort_unstable();
+        pause(SILENCE);
+        Some(known[known.len() / 2].since(begin?))
+    }
+
+    /// The election of [`elect`](Elections::elect) alone, until all nodes know the leader. Returns
+    /// when it began.
+    pub(crate) fn campaign(&mut self) -> Option<Moment> {
         self.candidate = (self.candidate + 1) % self.members.len();
         let first = now();
         let (mut begin, mut timeout) = (first, CAMPAIGN_TIMEOUT);
-        while !self.campaign(begin, timeout) {
+        while !self.attempt(begin, timeout) {
             assert!(
                 now().since(first) < REPLY_TIMEOUT,
                 "all know the leader in time"
             );
             (begin, timeout) = (now(), 2 * timeout);
         }
-        let known = self.progress.known.iter();
-        let mut known: Vec<Moment> = known.map(|at| Moment(at.load(Ordering::Acquire))).collect();
-        known.sort_unstable();
-        pause(SILENCE);
-        (begin == first).then(|| known[known.len() / 2].since(begin))
+        (begin == first).then_some(begin)
     }
 
     /// Starts a campaign. Returns whether all nodes know the leader soon.
-    fn campaign(&mut self, begin: Moment, timeout: Duration) -> bool {
+    fn attempt(&mut self, begin: Moment, timeout: Duration) -> bool {
         self.send(self.candidate, CAMPAIGN);
         while now().since(begin) < timeout {
             if let Some(term) = self.progress.agreed_term().filter(|&term| term > self.term) {

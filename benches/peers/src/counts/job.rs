@@ -1,0 +1,188 @@
+//! The child process: it runs one workload on one library, and marks what must be counted.
+//!
+//! A mark is a call of `getrusage`, which callgrind and strace both see. Each round has three, and
+//! each mark ends an interval:
+//!
+//! | interval | content | counts |
+//! |---|---|---|
+//! | preparation | the start of the cluster, or the step-down of its leader; a pause | not |
+//! | work | the operations, and a pause in which all threads fall asleep | plus |
+//! | idle | the same pause without operations | minus |
+
+use std::fmt;
+use std::path::Path;
+use std::time::Duration;
+
+use biglock_benches::election::cluster::{Cluster, Setup};
+use biglock_benches::support::nodes::{Store, Wire};
+use biglock_benches::support::stopwatch::pause;
+use nix::sys::resource::{UsageWho, getrusage};
+use serde::{Deserialize, Serialize};
+use stats_alloc::INSTRUMENTED_SYSTEM;
+
+use crate::{MeasuredCluster, biglock, raft_rs};
+
+/// The function of the C library, and the system call, that ends an interval.
+pub(super) const MARK: &str = "getrusage";
+
+/// The first argument of a child. The second is its job.
+const CHILD: &str = "child_process";
+
+/// Long enough for all threads to finish their work, also under valgrind.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// The commits of a round.
+const COMMITS: u64 = 250;
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) enum Library {
+    RaftRs,
+    Biglock,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) enum Workload {
+    /// With pre-vote, one in each round.
+    Election { nodes: usize },
+    /// With three nodes and one command in flight.
+    Commit,
+}
+
+impl fmt::Display for Workload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Workload::Election { nodes } => write!(f, "election, {nodes} nodes"),
+            Workload::Commit => f.write_str("commit, 3 nodes"),
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Job {
+    pub(super) library: Library,
+    pub(super) workload: Workload,
+    pub(super) rounds: usize,
+}
+
+/// What a child prints, as JSON.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Report {
+    /// The counters of the process at each mark.
+    pub(super) marks: Vec<Reading>,
+    /// The operations of each round. An invalid election has none.
+    pub(super) operations: Vec<u64>,
+}
+
+/// The counts of all threads since the start of the process.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Reading {
+    /// New blocks, and resized ones.
+    pub(super) allocations: [f64; 2],
+    /// Voluntary and involuntary ones.
+    pub(super) context_switches: [f64; 2],
+}
+
+impl Job {
+    /// The arguments with which this program runs the job.
+    pub(super) fn arguments(&self) -> [String; 2] {
+        [CHILD.into(), serde_json::to_string(self).expect("JSON")]
+    }
+
+    /// The job of this process, if it is a child.
+    pub(super) fn from_arguments() -> Option<Job> {
+        let mut arguments = std::env::args().skip(1);
+        arguments.next().filter(|first| first == CHILD)?;
+        serde_json::from_str(&arguments.next()?).ok()
+    }
+
+    /// Runs the rounds, and prints the report.
+    pub(super) fn run(&self, scratch: &Path) {
+        // No mark may allocate.
+        let mut report = Report {
+            marks: Vec::with_capacity(3 * self.rounds),
+            operations: Vec::new(),
+        };
+        let setup = |nodes| Setup {
+            nodes,
+            pre_vote: true,
+            wire: Wire::Udp,
+            store: Store::Memory,
+        };
+        match (self.workload, self.library) {
+            (Workload::Election { nodes }, Library::RaftRs) => {
+                self.raft_rs_elections(setup(nodes), scratch, &mut report);
+            }
+            (Workload::Election { nodes }, Library::Biglock) => {
+                self.biglock_elections(setup(nodes), scratch, &mut report);
+            }
+            (Workload::Commit, Library::RaftRs) => {
+                self.commits(raft_rs::udp::Udp::start(), &mut report);
+            }
+            (Workload::Commit, Library::Biglock) => {
+                self.commits(biglock::Cluster::udp(), &mut report);
+            }
+        }
+        println!("{}", serde_json::to_string(&report).expect("JSON"));
+    }
+
+    fn raft_rs_elections(&self, setup: Setup, scratch: &Path, report: &mut Report) {
+        let mut cluster = raft_rs::elections::Elections::start(setup, scratch);
+        // Each node leads once, which fills its buffers.
+        for _ in 0..setup.nodes {
+            cluster.elect();
+        }
+        for _ in 0..self.rounds {
+            let is_valid = report.round(|| cluster.campaign()).is_some();
+            report.operations.push(is_valid.into());
+        }
+    }
+
+    fn biglock_elections(&self, setup: Setup, scratch: &Path, report: &mut Report) {
+        let warm_cluster = || {
+            let mut cluster = Cluster::start(setup, scratch);
+            // As above. After an invalid election, the next round fails and starts a new cluster.
+            let _ = (0..setup.nodes).try_for_each(|_| cluster.elect().map(drop));
+            cluster
+        };
+        let mut cluster = warm_cluster();
+        for _ in 0..self.rounds {
+            let fired = report.round(|| cluster.campaign());
+            let is_valid = fired.and_then(|fired| cluster.conclude(fired)).is_ok();
+            report.operations.push(is_valid.into());
+            if !is_valid {
+                cluster = warm_cluster();
+            }
+        }
+    }
+
+    fn commits(&self, mut cluster: impl MeasuredCluster, report: &mut Report) {
+        cluster.commit(COMMITS, 1);
+        for _ in 0..self.rounds {
+            report.round(|| cluster.commit(COMMITS, 1));
+            report.operations.push(COMMITS);
+        }
+    }
+}
+
+impl Report {
+    fn round<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        self.pause_and_mark();
+        let result = work();
+        self.pause_and_mark();
+        self.pause_and_mark();
+        result
+    }
+
+    fn pause_and_mark(&mut self) {
+        pause(PAUSE);
+        let usage = getrusage(UsageWho::RUSAGE_SELF).expect("the usage of this process");
+        let heap = INSTRUMENTED_SYSTEM.stats();
+        self.marks.push(Reading {
+            allocations: [heap.allocations as f64, heap.reallocations as f64],
+            context_switches: [
+                usage.voluntary_context_switches() as f64,
+                usage.involuntary_context_switches() as f64,
+            ],
+        });
+    }
+}

@@ -1,0 +1,157 @@
+//! The tables that compare the times of Biglock with those of other libraries.
+
+use std::path::Path;
+
+use biglock_benches::support::load::{Load, Ticks};
+use biglock_benches::support::nodes::Store;
+use biglock_benches::support::statistics::Turns;
+use biglock_benches::support::table::{Table, micros, number, ratio};
+use biglock_benches::{has_flag, sample_count};
+
+use crate::comparison::{Comparison, Start};
+use crate::election_times::ElectionTimes;
+use crate::{biglock, raft_rs};
+
+/// The number of elections in each row.
+const ELECTIONS: usize = 1000;
+
+/// Each library commits so many commands in each of so many turns.
+const COMMANDS: u64 = 2000;
+const TURNS: usize = 40;
+
+/// Measures and prints the table of the target `elections`.
+pub fn elections_and_floors(scratch: &Path) {
+    if has_flag("--list") {
+        return;
+    }
+    let (begin, count) = (Ticks::now(), sample_count(ELECTIONS));
+    let table = Table::new("", 18)
+        .numbers(["floor", "hand-offs", "raft-rs", "Biglock"], 9)
+        .numbers(["Biglock/raft-rs", "Biglock/floor"], 16);
+    println!("\nELECTIONS over UDP, in memory, {}", end_and_unit(count));
+    println!("{}", table.heading());
+    let mut rows = Vec::new();
+    for (pre_vote, suffix) in [(false, ""), (true, ", pre-vote")] {
+        for nodes in [3, 5, 7] {
+            let times = ElectionTimes::measure(nodes, pre_vote, Store::Memory, count, scratch);
+            let (raft_rs, biglock) = (times.turns.reference, times.turns.measured);
+            let medians = [times.floor, times.hand_offs, raft_rs, biglock].map(micros);
+            let ratios = [biglock / raft_rs, biglock / times.floor].map(ratio);
+            let label = format!("{nodes} nodes{suffix}");
+            println!("{}", table.row(&label, medians.iter().chain(&ratios)));
+            rows.push(times.turns);
+        }
+    }
+    print!("{}", Load::since(begin).note(&rows));
+}
+
+fn end_and_unit(elections: usize) -> String {
+    format!("until a majority knows the leader; microseconds, medians of {elections}")
+}
+
+/// Measures and prints the tables of the target `raft_rs`.
+pub fn beside_raft_rs(scratch: &Path) {
+    if has_flag("--list") {
+        return;
+    }
+    let begin = Ticks::now();
+    let table = Table::new("", 31).numbers(["raft-rs", "Biglock", "ratio", "turns"], 8);
+    let rows = [elections(&table, scratch), commits(&table)].concat();
+    print!("{}", Load::since(begin).note(&rows));
+}
+
+fn elections(table: &Table, scratch: &Path) -> Vec<Turns> {
+    let (count, mut rows) = (sample_count(ELECTIONS), Vec::new());
+    println!("ELECTIONS over UDP, {}", end_and_unit(count));
+    println!("{}", table.heading());
+    for (store, pre_vote, name) in [
+        (Store::Durable, true, "one shared disk"),
+        (Store::Simulated, true, "simulated own disks"),
+        (Store::Memory, true, "in memory"),
+        (Store::Memory, false, "in memory, no pre-vote"),
+    ] {
+        for nodes in [3, 5, 7] {
+            let turns = ElectionTimes::measure(nodes, pre_vote, store, count, scratch).turns;
+            let cells = [
+                micros(turns.reference),
+                micros(turns.measured),
+                ratio(turns.ratio()),
+                ratio(turns.median_ratio),
+            ];
+            println!("{}", table.row(&format!("{nodes} nodes, {name}"), cells));
+            rows.push(turns);
+        }
+    }
+    rows
+}
+
+fn commits(table: &Table) -> Vec<Turns> {
+    let wires: [(&str, Start, Start); 2] = [
+        (
+            "threads",
+            || Box::new(raft_rs::threads::Threads::start()),
+            || Box::new(biglock::Cluster::local()),
+        ),
+        (
+            "UDP",
+            || Box::new(raft_rs::udp::Udp::start()),
+            || Box::new(biglock::Cluster::udp()),
+        ),
+    ];
+    let (count, mut rows) = (sample_count(TURNS), Vec::new());
+    println!("\nCOMMITS, one in flight, 3 nodes in memory; per second, medians of {count} turns");
+    println!("{}", table.heading());
+    for (wire, peer, biglock) in wires {
+        let mut comparison = Comparison::new(peer, biglock, 1);
+        for _ in 0..count {
+            comparison.commit(COMMANDS);
+        }
+        let turns = comparison.finish();
+        println!("{}", table.row(wire, rate_cells(&turns)));
+        rows.push(turns);
+    }
+    rows
+}
+
+fn rate_cells(rates: &Turns) -> [String; 4] {
+    [
+        number(rates.reference, 0),
+        number(rates.measured, 0),
+        ratio(rates.ratio()),
+        ratio(rates.median_ratio),
+    ]
+}
+
+/// The comparison of the throughput with one library under one load.
+#[derive(Clone, Debug)]
+pub struct ThroughputRow {
+    /// The transport.
+    pub wire: &'static str,
+    /// The name and version of the library.
+    pub peer: &'static str,
+    /// The number of commands in flight.
+    pub in_flight: usize,
+    /// The result of [`Comparison::finish`].
+    pub rates: Turns,
+}
+
+/// Prints the table of the target `throughput`, which ran under this load.
+pub fn throughput(rows: &[ThroughputRow], load: Load) {
+    let table = Table::new("wire", 7)
+        .text("library", 13)
+        .numbers(["in flight", "samples", "peer", "Biglock"], 9)
+        .numbers(["ratio", "turns"], 6);
+    println!("\nTHROUGHPUT, 3 nodes in memory, commands of 16 bytes; replies per second, medians");
+    println!("{}", table.heading());
+    for row in rows {
+        let mut cells = vec![row.peer.to_string()];
+        cells.extend([row.in_flight, row.rates.count].map(|count| count.to_string()));
+        cells.extend(rate_cells(&row.rates));
+        println!("{}", table.row(row.wire, cells));
+    }
+    println!(
+        "  Ratio: median of Biglock / median of the peer. Turns: median of the single ratios."
+    );
+    let rates: Vec<Turns> = rows.iter().map(|row| row.rates).collect();
+    print!("{}", load.note(&rates));
+}
