@@ -2,6 +2,7 @@
 
 use biglock::{Config, LocalNetwork, MemoryStorage, Node, RoleKind};
 use biglock_benches::support::table::{Table, number};
+use biglock_doubles::HookedStorage;
 use peak_alloc::PeakAlloc;
 
 #[global_allocator]
@@ -19,8 +20,8 @@ fn main() {
     // No compaction.
     config.snapshot_after_bytes = usize::MAX;
     let transport = LocalNetwork::direct().transport(1);
-    // `MemoryStorage` would hold a second copy of the log.
-    let storage = DiscardWrites(MemoryStorage::new());
+    // It discards the writes: `MemoryStorage` would hold a second copy of the log.
+    let storage = HookedStorage::new(MemoryStorage::new()).on_write(|_, _, _| Ok(()));
     let node = Node::start(config, storage, transport, ()).expect("the node starts");
     while node.status().role != RoleKind::Leader {
         node.wait_for_leader(std::time::Duration::from_secs(10))
@@ -47,28 +48,4 @@ fn main() {
         table.row("a node that idles", [number(node / 1e3, 1), "kB".into()])
     );
     println!("{}", table.row(&entries, [number(log / 1e6, 1), per_entry]));
-}
-
-/// Confirms every write without keeping it.
-struct DiscardWrites(MemoryStorage);
-
-impl biglock::Storage for DiscardWrites {
-    fn load(
-        &mut self,
-        outside: &biglock::Outside,
-    ) -> Result<biglock::Stored, biglock::StorageError> {
-        self.0.load(outside)
-    }
-
-    fn write(
-        &mut self,
-        _: &biglock::Outside,
-        _: biglock::Batch,
-    ) -> Result<(), biglock::StorageError> {
-        Ok(())
-    }
-
-    fn is_instant(&self) -> bool {
-        true
-    }
 }

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use biglock::raft::Members;
-use biglock::{Inbox, Message, Outside, ProposeError, Transport, TransportError};
+use biglock::{ProposeError, Transport};
+use biglock_doubles::HookedTransport;
 use bytes::Bytes;
 
 use crate::commit::cluster::CommitCluster;
@@ -38,9 +38,8 @@ impl LargeCluster {
             Network::Tcp => tcp(3),
             Network::Udp => transports(Wire::Udp, 3),
             Network::OldUdp => {
-                let all = transports(Wire::Udp, 3).into_iter();
-                all.map(|udp| Arc::new(Short(udp)) as Arc<dyn Transport>)
-                    .collect()
+                let short = |udp| Arc::new(HookedTransport::new(udp).with_long_messages(None)) as _;
+                transports(Wire::Udp, 3).into_iter().map(short).collect()
             }
         };
         LargeCluster(CommitCluster::over(transports, storage, scratch))
@@ -77,29 +76,4 @@ impl LargeCluster {
 
 fn wait(proposal: biglock::Proposal) {
     proposal.wait().expect("it is committed");
-}
-
-/// A transport without long messages.
-struct Short(Arc<dyn Transport>);
-
-impl Transport for Short {
-    fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
-        self.0.start(inbox)
-    }
-
-    fn send(&self, outside: &Outside, messages: &[Message]) {
-        self.0.send(outside, messages);
-    }
-
-    fn max_payload(&self) -> usize {
-        self.0.max_payload()
-    }
-
-    fn members_changed(&self, outside: &Outside, members: &Members) {
-        self.0.members_changed(outside, members);
-    }
-
-    fn stop(&self, outside: &Outside) {
-        self.0.stop(outside);
-    }
 }

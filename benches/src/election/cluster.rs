@@ -94,10 +94,14 @@ impl Cluster {
                 match trace {
                     None => start(config, storage, transport, Arc::new(observer)),
                     Some(trace) => {
-                        let (transport, storage) =
-                            (trace.on(node, transport), trace.on(node, storage));
-                        let observer = Arc::new(trace.on(node, observer));
-                        start(config, Box::new(storage), Arc::new(transport), observer)
+                        let storage = Box::new(trace.storage(node, storage));
+                        let transport = Arc::new(trace.transport(node, transport));
+                        start(
+                            config,
+                            storage,
+                            transport,
+                            Arc::new(trace.observer(observer)),
+                        )
                     }
                 }
             })

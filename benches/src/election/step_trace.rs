@@ -7,10 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use biglock::lock::{Observer, Step};
 use biglock::node::NodeState;
 use biglock::raft::RoleKind;
-use biglock::{
-    Batch, Inbox, LogReader, Members, Message, Outside, SnapshotStore, Storage, StorageError,
-    Stored, Transport, TransportError,
-};
+use biglock::{Storage, Transport};
+use biglock_doubles::{HookedStorage, HookedTransport};
 
 use crate::election::progress::ProgressObserver;
 use crate::support::stopwatch::{Moment, now};
@@ -66,10 +64,32 @@ impl Trace {
         steps
     }
 
-    /// Wraps an observer, transport or storage of this node so that its steps are recorded.
-    pub fn on<T>(&self, node: usize, inner: T) -> Traced<T> {
+    /// Records the critical sections that this observer sees.
+    pub fn observer(&self, inner: ProgressObserver) -> TracedObserver {
         let trace = self.clone();
-        Traced { inner, node, trace }
+        TracedObserver { inner, trace }
+    }
+
+    /// Records what this node sends.
+    pub fn transport(&self, node: usize, inner: Arc<dyn Transport>) -> HookedTransport {
+        let trace = self.clone();
+        HookedTransport::new(inner).on_send(move |inner, outside, messages| {
+            if let Some(first) = messages.first() {
+                trace.record(node, Event::Sends(first.body.name()));
+            }
+            inner.send(outside, messages);
+        })
+    }
+
+    /// Records the writes of this node.
+    pub fn storage(&self, node: usize, inner: Box<dyn Storage>) -> HookedStorage {
+        let (trace, storage) = (self.clone(), HookedStorage::new(inner).without_identity());
+        storage.on_write(move |inner, outside, batch| {
+            trace.record(node, Event::Writes);
+            let result = inner.write(outside, batch);
+            trace.record(node, Event::Written);
+            result
+        })
     }
 
     fn record(&self, node: usize, event: Event) {
@@ -79,20 +99,13 @@ impl Trace {
     }
 }
 
-/// An observer, transport or storage whose steps are recorded.
-pub struct Traced<T> {
-    inner: T,
-    node: usize,
+/// An observer whose steps are recorded.
+pub struct TracedObserver {
+    inner: ProgressObserver,
     trace: Trace,
 }
 
-impl<T> Traced<T> {
-    fn record(&self, event: Event) {
-        self.trace.record(self.node, event);
-    }
-}
-
-impl Observer<NodeState> for Traced<ProgressObserver> {
+impl Observer<NodeState> for TracedObserver {
     fn observe(
         &self,
         thread: &'static str,
@@ -100,10 +113,11 @@ impl Observer<NodeState> for Traced<ProgressObserver> {
         step: Step,
         state: Option<&NodeState>,
     ) {
+        let record = |event| self.trace.record(self.inner.node, event);
         match (step, state) {
-            (Step::Wants, _) => self.record(Event::Wants(section)),
-            (Step::Entered | Step::Woke, _) => self.record(Event::Has(section)),
-            (Step::Left(_), Some(state)) => self.record(Event::Left(section, Standing::of(state))),
+            (Step::Wants, _) => record(Event::Wants(section)),
+            (Step::Entered | Step::Woke, _) => record(Event::Has(section)),
+            (Step::Left(_), Some(state)) => record(Event::Left(section, Standing::of(state))),
             _ => {}
         }
         self.inner.observe(thread, section, step, state);
@@ -122,55 +136,5 @@ impl Standing {
                 .fold(0, |bits, id| bits | 1 << (id.0 - 1)),
             led: raft.leader().is_some(),
         }
-    }
-}
-
-impl Transport for Traced<Arc<dyn Transport>> {
-    fn start(&self, inbox: Inbox) -> Result<(), TransportError> {
-        self.inner.start(inbox)
-    }
-
-    fn send(&self, outside: &Outside, messages: &[Message]) {
-        if let Some(first) = messages.first() {
-            self.record(Event::Sends(first.body.name()));
-        }
-        self.inner.send(outside, messages);
-    }
-
-    fn max_payload(&self) -> usize {
-        self.inner.max_payload()
-    }
-
-    fn members_changed(&self, outside: &Outside, members: &Members) {
-        self.inner.members_changed(outside, members);
-    }
-
-    fn stop(&self, outside: &Outside) {
-        self.inner.stop(outside);
-    }
-}
-
-impl Storage for Traced<Box<dyn Storage>> {
-    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
-        self.inner.load(outside)
-    }
-
-    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
-        self.record(Event::Writes);
-        let result = self.inner.write(outside, batch);
-        self.record(Event::Written);
-        result
-    }
-
-    fn is_instant(&self) -> bool {
-        self.inner.is_instant()
-    }
-
-    fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
-        self.inner.snapshot_store()
-    }
-
-    fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
-        self.inner.log_reader()
     }
 }

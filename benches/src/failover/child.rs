@@ -9,11 +9,8 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use biglock::kv::KvStore;
-use biglock::raft::Identity;
-use biglock::{
-    Batch, DiskStorage, HardState, Leadership, LogReader, Node, NodeId, Outside, SnapshotStore,
-    Storage, StorageError, Stored,
-};
+use biglock::{DiskStorage, HardState, Leadership, Node, NodeId, Storage};
+use biglock_doubles::HookedStorage;
 use biglock_udp::{UdpConfig, UdpTransport};
 use serde::{Deserialize, Serialize};
 
@@ -73,16 +70,13 @@ fn start(description: Description) -> Node {
     udp.peers = description.peers;
     udp.check_processes = scenario.check_processes;
     let transport = UdpTransport::bind(udp).expect("a socket");
-    let storage = ReportingStorage {
-        inner: match scenario.store {
-            Store::Durable => {
-                Box::new(DiskStorage::open(description.folder, config.id).expect("a folder"))
-            }
-            other => store(other, &description.folder, 0),
-        },
-        sync: scenario.sync,
-        reported: HardState::default(),
+    let storage = match scenario.store {
+        Store::Durable => {
+            Box::new(DiskStorage::open(description.folder, config.id).expect("a folder"))
+        }
+        other => store(other, &description.folder, 0),
     };
+    let storage = reporting(storage, scenario.sync);
     Node::start(config, storage, transport, KvStore::new()).expect("the node starts")
 }
 
@@ -99,43 +93,20 @@ fn report_leaders(node: &Node) {
 }
 
 /// Reports each vote, and lets each write take at least `sync`.
-struct ReportingStorage {
-    inner: Box<dyn Storage>,
-    sync: Duration,
-    reported: HardState,
-}
-
-impl Storage for ReportingStorage {
-    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
-        self.inner.load(outside)
-    }
-
-    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
+fn reporting(storage: Box<dyn Storage>, sync: Duration) -> HookedStorage {
+    let is_instant = storage.is_instant() && sync.is_zero();
+    let storage = HookedStorage::new(storage).instant(is_instant);
+    let mut reported = HardState::default();
+    storage.on_write(move |storage, outside, batch| {
         let (begin, written) = (now(), batch.hard_state);
-        self.inner.write(outside, batch)?;
-        pause(self.sync.saturating_sub(now().since(begin)));
-        if std::mem::replace(&mut self.reported, written) != written {
+        storage.write(outside, batch)?;
+        pause(sync.saturating_sub(now().since(begin)));
+        if std::mem::replace(&mut reported, written) != written {
             report(&Event::Durable {
                 term: written.term.0,
                 voted_for: written.voted_for.map(|id| id.0),
             });
         }
         Ok(())
-    }
-
-    fn identity(&mut self, outside: &Outside) -> Result<Option<Identity>, StorageError> {
-        self.inner.identity(outside)
-    }
-
-    fn is_instant(&self) -> bool {
-        self.inner.is_instant() && self.sync.is_zero()
-    }
-
-    fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
-        self.inner.snapshot_store()
-    }
-
-    fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
-        self.inner.log_reader()
-    }
+    })
 }

@@ -9,10 +9,8 @@ use std::time::Duration;
 
 use biglock::lock::Observer;
 use biglock::node::NodeState;
-use biglock::{
-    Batch, Config, DiskStorage, LocalNetwork, LogReader, MemoryStorage, Node, NodeId, Outside,
-    SnapshotStore, Storage, StorageError, Stored, Transport,
-};
+use biglock::{Config, DiskStorage, LocalNetwork, MemoryStorage, Node, NodeId, Storage, Transport};
+use biglock_doubles::HookedStorage;
 use biglock_udp::{Keys, UdpConfig, UdpTransport};
 use serde::{Deserialize, Serialize};
 
@@ -132,44 +130,17 @@ pub fn store(store: Store, folder: &Path, node: usize) -> Box<dyn Storage> {
         Store::Durable => {
             let id = NodeId(node as u64 + 1);
             let storage = DiskStorage::open(node_folder(folder, node), id);
-            Box::new(WithoutIdentity(storage.expect("a storage")))
+            // Else the first leader would register the identities of all storages, with messages
+            // that are no part of an election.
+            Box::new(HookedStorage::new(storage.expect("a storage")).without_identity())
         }
-        Store::Simulated => Box::new(SimulatedDisk(MemoryStorage::new())),
-    }
-}
-
-struct SimulatedDisk(MemoryStorage);
-
-impl Storage for SimulatedDisk {
-    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
-        self.0.load(outside)
-    }
-
-    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
-        pause(Duration::from_millis(1));
-        self.0.write(outside, batch)
-    }
-}
-
-/// A durable storage without an identity. The first leader of a cluster registers the identities of
-/// all storages, with messages that are no part of an election.
-struct WithoutIdentity(DiskStorage);
-
-impl Storage for WithoutIdentity {
-    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
-        self.0.load(outside)
-    }
-
-    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
-        self.0.write(outside, batch)
-    }
-
-    fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
-        self.0.snapshot_store()
-    }
-
-    fn log_reader(&mut self) -> Option<Arc<dyn LogReader>> {
-        self.0.log_reader()
+        Store::Simulated => {
+            let memory = HookedStorage::basic(MemoryStorage::new());
+            Box::new(memory.on_write(|memory, outside, batch| {
+                pause(Duration::from_millis(1));
+                memory.write(outside, batch)
+            }))
+        }
     }
 }
 
