@@ -102,6 +102,7 @@ impl Cluster {
 
     /// A node that has just started ran before without records. The check may assume any step of it
     /// before this start.
+    #[cfg(feature = "trace")]
     pub(super) fn had_run_before(&mut self, id: NodeId) {
         let term = self.nodes.get(&id).map(|node| node.term);
         self.silent.entry(id).or_default().push((Term(0), term));

@@ -303,6 +303,7 @@ impl Cluster {
     }
 
     /// Whether this node has started.
+    #[cfg(feature = "trace")]
     fn knows(&self, id: NodeId) -> bool {
         self.nodes.contains_key(&id)
     }
