@@ -110,7 +110,29 @@ fn smaller(name: &'static str, change: fn(&mut Order)) -> Order {
     order
 }
 
-const NONE: Bounds = Order::of(0).bounds;
+/// Bounds that permit this number of terms, and no event.
+const fn terms(terms: u8) -> Bounds {
+    Bounds {
+        terms,
+        ..Order::of(0).bounds
+    }
+}
+
+/// Gives [`Bounds`] a method for each of these fields, which sets it.
+macro_rules! setters {
+    ($($field:ident)*) => {
+        impl Bounds {
+            $(const fn $field(self, $field: u8) -> Bounds {
+                Bounds { $field, ..self }
+            })*
+        }
+    };
+}
+
+setters! {
+    campaigns crashes give_ups wrong_reports proposals beats snapshots changes transfers reads retries calls
+}
+
 /// All that a cluster knows that has committed one entry.
 const ONE: &[First] = &[Noop(1)];
 
@@ -151,12 +173,7 @@ static ORDERS: &[Order] = &[
         name: "orders-elections-of-2",
         property: "each term has one leader and each node gives one vote, with slow disks and crashes during writes",
         rules: &["figure-3-election", "figure-2-durable", "section-5-2"],
-        bounds: Bounds {
-            terms: 3,
-            campaigns: 3,
-            crashes: 2,
-            ..NONE
-        },
+        bounds: terms(3).campaigns(3).crashes(2),
         slow_disk: true,
         slow_count: true,
         noise: true,
@@ -173,12 +190,7 @@ static ORDERS: &[Order] = &[
         property: "each term has one leader, whose log has every committed entry, with old requests and refusals arriving at any time",
         rules: ELECTIONS,
         size: Size::Larger,
-        bounds: Bounds {
-            terms: 3,
-            campaigns: 3,
-            crashes: 1,
-            ..NONE
-        },
+        bounds: terms(3).campaigns(3).crashes(1),
         noise: true,
         goals: &[
             "a leader of a later term",
@@ -193,12 +205,7 @@ static ORDERS: &[Order] = &[
         property: "with pre-votes and check-quorum, each term has one leader, a leader that steps down keeps its vote, and no node is locked out for ever",
         rules: &["figure-3-election", "pre-vote"],
         size: Size::Larger,
-        bounds: Bounds {
-            terms: 2,
-            campaigns: 3,
-            give_ups: 1,
-            ..NONE
-        },
+        bounds: terms(2).campaigns(3).give_ups(1),
         pre_vote: true,
         check_quorum: true,
         noise: true,
@@ -214,12 +221,7 @@ static ORDERS: &[Order] = &[
         name: "orders-ended-leader",
         property: "a follower that learns at any moment that its leader has ended breaks no rule, also if that is wrong",
         rules: &["pre-vote"],
-        bounds: Bounds {
-            terms: 2,
-            campaigns: 2,
-            wrong_reports: 2,
-            ..NONE
-        },
+        bounds: terms(2).campaigns(2).wrong_reports(2),
         pre_vote: true,
         check_quorum: true,
         goals: &[
@@ -235,13 +237,7 @@ static ORDERS: &[Order] = &[
         property: "diverged logs become equal again, and all nodes commit the same entries",
         rules: REPLICATION,
         size: Size::Larger,
-        bounds: Bounds {
-            terms: 2,
-            campaigns: 2,
-            proposals: 1,
-            beats: 1,
-            ..NONE
-        },
+        bounds: terms(2).campaigns(2).proposals(1).beats(1),
         goals: &[
             "a command is proposed",
             "an entry is committed",
@@ -259,11 +255,7 @@ static ORDERS: &[Order] = &[
             "section-5-4-2",
         ],
         size: Size::Larger,
-        bounds: Bounds {
-            terms: 4,
-            campaigns: 4,
-            ..NONE
-        },
+        bounds: terms(4).campaigns(4),
         one_entry: true,
         goals: &[
             "an uncommitted entry is truncated",
@@ -276,14 +268,7 @@ static ORDERS: &[Order] = &[
         property: "a snapshot in a file replaces any log, and a crash loses nothing",
         rules: &["figure-3-matching", "figure-3-machine", "section-7"],
         size: Size::Larger,
-        bounds: Bounds {
-            terms: 2,
-            campaigns: 2,
-            beats: 1,
-            crashes: 1,
-            snapshots: 1,
-            ..NONE
-        },
+        bounds: terms(2).campaigns(2).beats(1).crashes(1).snapshots(1),
         snapshot_files: true,
         goals: &[
             "a snapshot is taken",
@@ -297,14 +282,7 @@ static ORDERS: &[Order] = &[
         property: "a snapshot replaces any log, and a crash loses nothing",
         rules: &["figure-3-matching", "figure-3-machine", "section-7"],
         size: Size::Larger,
-        bounds: Bounds {
-            terms: 2,
-            campaigns: 2,
-            beats: 1,
-            crashes: 1,
-            snapshots: 1,
-            ..NONE
-        },
+        bounds: terms(2).campaigns(2).beats(1).crashes(1).snapshots(1),
         goals: &[
             "a snapshot is taken",
             "a snapshot is installed",
@@ -316,12 +294,7 @@ static ORDERS: &[Order] = &[
         name: "orders-membership",
         property: "two leaders that each remove a node from the same four never have disjoint majorities",
         rules: &["figure-3-completeness", "section-6"],
-        bounds: Bounds {
-            terms: 3,
-            campaigns: 2,
-            changes: 1,
-            ..NONE
-        },
+        bounds: terms(3).campaigns(2).changes(1),
         // Node 1 has appended the removal of node 4, and no other node has that entry.
         start: &[&[Noop(1), Without(1, 3)], ONE, ONE, ONE],
         committed: 1,
@@ -337,12 +310,7 @@ static ORDERS: &[Order] = &[
         name: "orders-removal-by-snapshot",
         property: "a node that learns of a removal from a snapshot does not count the vote of the removed node",
         rules: &["section-6", "section-7"],
-        bounds: Bounds {
-            terms: 3,
-            campaigns: 2,
-            snapshots: 1,
-            ..NONE
-        },
+        bounds: terms(3).campaigns(2).snapshots(1),
         // Node 4 was removed, and nodes 3 and 4 do not have that entry.
         start: &[
             &[Noop(1), Without(1, 3)],
@@ -358,13 +326,7 @@ static ORDERS: &[Order] = &[
         name: "orders-lost-folder",
         property: "a voter that returns without its data folder elects no leader that lacks a committed entry",
         rules: &["figure-3-completeness"],
-        bounds: Bounds {
-            terms: 3,
-            campaigns: 3,
-            proposals: 1,
-            beats: 1,
-            ..NONE
-        },
+        bounds: terms(3).campaigns(3).proposals(1).beats(1),
         // Nodes 1 and 3 had acknowledged the second entry. Node 3 returns with an empty folder.
         start: &[&[Noop(1), Noop(1)], ONE, &[]],
         committed: 2,
@@ -383,13 +345,7 @@ static ORDERS: &[Order] = &[
         rules: &["figure-3-machine", "section-6"],
         size: Size::Larger,
         voters: 2,
-        bounds: Bounds {
-            terms: 2,
-            campaigns: 2,
-            beats: 1,
-            changes: 2,
-            ..NONE
-        },
+        bounds: terms(2).campaigns(2).beats(1).changes(2),
         changes: || {
             let (id, address) = (node(2), String::new());
             let add = Change::AddLearner { id, address };
@@ -403,14 +359,7 @@ static ORDERS: &[Order] = &[
         property: "a transfer of the leadership loses nothing, and the leader continues if it fails",
         rules: &["figure-3-completeness", "transfer"],
         size: Size::Larger,
-        bounds: Bounds {
-            terms: 2,
-            campaigns: 2,
-            proposals: 1,
-            give_ups: 1,
-            transfers: 1,
-            ..NONE
-        },
+        bounds: terms(2).campaigns(2).proposals(1).give_ups(1).transfers(1),
         goals: &[
             "a command is proposed",
             "a transfer begins",
@@ -424,13 +373,7 @@ static ORDERS: &[Order] = &[
         property: "a read on any node sees every entry that was committed before it began, also if the leader changes",
         rules: &["section-8-reads"],
         size: Size::Larger,
-        bounds: Bounds {
-            terms: 3,
-            campaigns: 2,
-            reads: 1,
-            retries: 1,
-            ..NONE
-        },
+        bounds: terms(3).campaigns(2).reads(1).retries(1),
         start: &[ONE, ONE, ONE],
         committed: 1,
         read_anywhere: true,
@@ -447,14 +390,7 @@ static ORDERS: &[Order] = &[
         property: "a repeated request runs once, also with a new leader or after a snapshot",
         rules: &["section-7", "section-8-once"],
         size: Size::Larger,
-        bounds: Bounds {
-            terms: 2,
-            campaigns: 2,
-            calls: 2,
-            crashes: 1,
-            snapshots: 1,
-            ..NONE
-        },
+        bounds: terms(2).campaigns(2).calls(2).crashes(1).snapshots(1),
         start: &[OPEN, OPEN, OPEN],
         committed: 2,
         goals: &[
@@ -470,12 +406,7 @@ static ORDERS: &[Order] = &[
         property: "a reply that arrives in a later term does not count, also if the node is a candidate or leader again",
         rules: LATE_ANSWERS,
         size: Size::Larger,
-        bounds: Bounds {
-            terms: 3,
-            campaigns: 3,
-            proposals: 1,
-            ..NONE
-        },
+        bounds: terms(3).campaigns(3).proposals(1),
         late_answers: true,
         goals: &[
             "an answer of an earlier term arrives at a leader",
@@ -490,12 +421,7 @@ static ORDERS: &[Order] = &[
         property: "a reply of an earlier term commits nothing where a crash has removed the entry that it acknowledges",
         rules: LATE_ANSWERS,
         size: Size::Larger,
-        bounds: Bounds {
-            terms: 2,
-            campaigns: 2,
-            crashes: 1,
-            ..NONE
-        },
+        bounds: terms(2).campaigns(2).crashes(1),
         slow_disk: true,
         late_answers: true,
         goals: &[
@@ -509,13 +435,7 @@ static ORDERS: &[Order] = &[
         name: "orders-replication-crashes",
         property: "diverged logs become equal again, with nodes that crash and restart",
         rules: DURABLE_REPLICATION,
-        bounds: Bounds {
-            terms: 2,
-            campaigns: 2,
-            proposals: 1,
-            crashes: 2,
-            ..NONE
-        },
+        bounds: terms(2).campaigns(2).proposals(1).crashes(2),
         goals: &[
             "a crash",
             "a leader crashes with an uncommitted tail",
@@ -529,12 +449,7 @@ static ORDERS: &[Order] = &[
         property: "entries count where they are durable, not where they are only in memory",
         rules: DURABLE_REPLICATION,
         size: Size::Larger,
-        bounds: Bounds {
-            terms: 2,
-            campaigns: 2,
-            proposals: 1,
-            ..NONE
-        },
+        bounds: terms(2).campaigns(2).proposals(1),
         slow_disk: true,
         goals: &[
             "a command is proposed",
@@ -548,13 +463,7 @@ static ORDERS: &[Order] = &[
         property: "two leaders that each remove a node never have disjoint majorities, also if a node crashes and restarts",
         rules: &["figure-3-completeness", "section-6"],
         size: Size::Larger,
-        bounds: Bounds {
-            terms: 3,
-            campaigns: 2,
-            changes: 1,
-            crashes: 1,
-            ..NONE
-        },
+        bounds: terms(3).campaigns(2).changes(1).crashes(1),
         start: &[&[Noop(1), Without(1, 3)], ONE, ONE, ONE],
         committed: 1,
         changes: || vec![Change::Remove(node(0))],
@@ -571,14 +480,7 @@ static ORDERS: &[Order] = &[
         property: "a node that joins with a snapshot learns the members from it, also after a crash",
         rules: &["figure-3-machine", "section-6", "section-7"],
         voters: 2,
-        bounds: Bounds {
-            terms: 2,
-            campaigns: 2,
-            changes: 2,
-            snapshots: 1,
-            crashes: 1,
-            ..NONE
-        },
+        bounds: terms(2).campaigns(2).changes(2).snapshots(1).crashes(1),
         changes: || {
             let (id, address) = (node(2), String::new());
             vec![Change::AddLearner { id, address }, Change::Promote(id)]
@@ -596,11 +498,7 @@ static ORDERS: &[Order] = &[
         property: "a reply of an earlier term commits nothing in figure 8, where other entries have replaced those that it acknowledges",
         rules: LATE_ANSWERS,
         size: Size::Deep,
-        bounds: Bounds {
-            terms: 6,
-            campaigns: 3,
-            ..NONE
-        },
+        bounds: terms(6).campaigns(3),
         one_entry: true,
         late_answers: true,
         // Node 1 led term 2, and node 2 has one of its two entries. Node 3 led term 3 and sent
@@ -624,13 +522,7 @@ static ORDERS: &[Order] = &[
         property: "diverged logs become equal again, in a third term, with a crash",
         rules: REPLICATION,
         size: Size::Larger,
-        bounds: Bounds {
-            terms: 3,
-            campaigns: 3,
-            proposals: 1,
-            crashes: 1,
-            ..NONE
-        },
+        bounds: terms(3).campaigns(3).proposals(1).crashes(1),
         goals: &[
             "a crash",
             "a leader crashes with an uncommitted tail",
@@ -644,12 +536,7 @@ static ORDERS: &[Order] = &[
         property: "each term has one leader among three nodes with slow disks, also after a crash during a write",
         rules: ELECTIONS,
         size: Size::Deep,
-        bounds: Bounds {
-            terms: 2,
-            campaigns: 3,
-            crashes: 1,
-            ..NONE
-        },
+        bounds: terms(2).campaigns(3).crashes(1),
         slow_disk: true,
         slow_count: true,
         noise: true,

@@ -3,11 +3,11 @@
 
 use biglock::raft::Change;
 
-use super::{NONE, node};
+use super::{node, terms};
+use crate::Order;
 use crate::event::Event::{self, Beat, Campaign, Propose, Read, Snapshot, Transfer};
 use crate::setup::Move::{self, Delay, Exchange, Lose, On};
 use crate::setup::Setup;
-use crate::{Bounds, Order};
 
 const THREE: Order = Order {
     pre_vote: true,
@@ -92,12 +92,7 @@ pub(super) static SETUPS: &[Setup] = &[
             name: "orders-early-requests",
             property: "votes that a candidate asked for before its write and a crash elect no leader that lacks a committed entry",
             rules: &["figure-2-durable"],
-            bounds: Bounds {
-                terms: 2,
-                campaigns: 2,
-                crashes: 1,
-                ..NONE
-            },
+            bounds: terms(2).campaigns(2).crashes(1),
             pre_vote: false,
             check_quorum: false,
             goals: &[
@@ -119,11 +114,7 @@ pub(super) static SETUPS: &[Setup] = &[
             name: "orders-succession",
             property: "turns that successors pass and offer break no rule, and lock no node out",
             rules: &["pre-vote"],
-            bounds: Bounds {
-                terms: 2,
-                campaigns: 2,
-                ..NONE
-            },
+            bounds: terms(2).campaigns(2),
             noise: true,
             goals: &["a successor passes its turn", "a leader of a later term"],
             ..THREE
@@ -137,13 +128,7 @@ pub(super) static SETUPS: &[Setup] = &[
             name: "orders-leases",
             property: "no majority can elect a leader during a lease, with unequal timeouts and a restart",
             rules: &["section-8-reads"],
-            bounds: Bounds {
-                terms: 2,
-                campaigns: 1,
-                beats: 1,
-                crashes: 1,
-                ..NONE
-            },
+            bounds: terms(2).campaigns(1).beats(1).crashes(1),
             goals: &[
                 "a lease is valid",
                 "a lease expires",
@@ -163,14 +148,7 @@ pub(super) static SETUPS: &[Setup] = &[
             name: "orders-leases-mixed",
             property: "no reply of a node without leases extends a lease",
             rules: &["section-8-reads"],
-            bounds: Bounds {
-                terms: 1,
-                proposals: 1,
-                beats: 1,
-                crashes: 1,
-                reads: 1,
-                ..NONE
-            },
+            bounds: terms(1).proposals(1).beats(1).crashes(1).reads(1),
             goals: &[
                 "a lease is valid",
                 "a lease expires",
@@ -190,13 +168,7 @@ pub(super) static SETUPS: &[Setup] = &[
             name: "orders-leases-reads",
             property: "a read by a lease is never stale, also if followers take their leader for ended",
             rules: &["section-8-reads"],
-            bounds: Bounds {
-                terms: 2,
-                campaigns: 1,
-                reads: 1,
-                wrong_reports: 1,
-                ..NONE
-            },
+            bounds: terms(2).campaigns(1).reads(1).wrong_reports(1),
             goals: &[
                 "a lease is valid",
                 "a leader is taken for ended",
@@ -214,12 +186,7 @@ pub(super) static SETUPS: &[Setup] = &[
             name: "orders-leases-transfer",
             property: "a transfer ends the old lease, and its late requests end no promise to the new leader",
             rules: &["section-8-reads"],
-            bounds: Bounds {
-                terms: 2,
-                campaigns: 1,
-                beats: 1,
-                ..NONE
-            },
+            bounds: terms(2).campaigns(1).beats(1),
             goals: &["a lease is valid", "a leader of a later term"],
             ..THREE
         },
@@ -234,11 +201,7 @@ pub(super) static SETUPS: &[Setup] = &[
             name: "orders-reads-overlapping",
             property: "the replies that confirm a read confirm no later one",
             rules: &["section-8-reads"],
-            bounds: Bounds {
-                terms: 2,
-                reads: 2,
-                ..NONE
-            },
+            bounds: terms(2).reads(2),
             read_anywhere: true,
             goals: &[
                 "a stale leader is asked to read",
@@ -267,12 +230,7 @@ pub(super) static SETUPS: &[Setup] = &[
             rules: &["section-6"],
             nodes: 2,
             voters: 2,
-            bounds: Bounds {
-                terms: 1,
-                campaigns: 1,
-                crashes: 1,
-                ..NONE
-            },
+            bounds: terms(1).campaigns(1).crashes(1),
             goals: &["a registry is applied", "a crash"],
             ..THREE
         },
@@ -285,11 +243,7 @@ pub(super) static SETUPS: &[Setup] = &[
             property: "a node knows the data folders after a snapshot, also if the members change while it is restored",
             rules: &["section-6"],
             nodes: 4,
-            bounds: Bounds {
-                terms: 1,
-                crashes: 1,
-                ..NONE
-            },
+            bounds: terms(1).crashes(1),
             changes: || vec![add(3), Change::Remove(node(1))],
             goals: &["the members change while a snapshot is restored", "a crash"],
             ..THREE
@@ -314,11 +268,7 @@ pub(super) static SETUPS: &[Setup] = &[
             name: "orders-other-cluster",
             property: "no request and no reply of another cluster has an effect",
             rules: &["figure-3-completeness"],
-            bounds: Bounds {
-                terms: 2,
-                campaigns: 1,
-                ..NONE
-            },
+            bounds: terms(2).campaigns(1),
             goals: &[
                 "a message of another cluster arrives",
                 "an entry is committed",
@@ -335,11 +285,7 @@ pub(super) static SETUPS: &[Setup] = &[
             name: "orders-slow-follower",
             property: "late entries and a snapshot of its own may overtake the snapshot that a node stores",
             rules: &["section-7"],
-            bounds: Bounds {
-                terms: 1,
-                snapshots: 1,
-                ..NONE
-            },
+            bounds: terms(1).snapshots(1),
             goals: &[
                 "a snapshot is installed",
                 "a snapshot is obsolete when it has arrived",
@@ -370,12 +316,7 @@ pub(super) static SETUPS: &[Setup] = &[
             name: "orders-slow-follower-terms",
             property: "a node stores a snapshot while it takes one, and while the term ends",
             rules: &["section-7"],
-            bounds: Bounds {
-                terms: 2,
-                snapshots: 1,
-                crashes: 1,
-                ..NONE
-            },
+            bounds: terms(2).snapshots(1).crashes(1),
             pre_vote: false,
             goals: &[
                 "a term ends while a chunk is stored",
@@ -404,12 +345,7 @@ pub(super) static SETUPS: &[Setup] = &[
             name: "orders-slow-leader",
             property: "a leader reads entries and chunks from its disk while it takes a snapshot, and while its term ends",
             rules: &["section-7"],
-            bounds: Bounds {
-                terms: 2,
-                campaigns: 1,
-                snapshots: 1,
-                ..NONE
-            },
+            bounds: terms(2).campaigns(1).snapshots(1),
             pre_vote: false,
             check_quorum: false,
             goals: &[
