@@ -27,6 +27,7 @@ pub mod trace {
     pub use crate::counterexample::*;
 }
 
+/// The former name of [`crate::invariants`].
 pub mod laws {
     pub use crate::invariants::Transition as Look;
     pub use crate::invariants::*;

@@ -130,7 +130,8 @@ macro_rules! setters {
 }
 
 setters! {
-    campaigns crashes give_ups wrong_reports proposals beats snapshots changes transfers reads retries calls
+    campaigns crashes give_ups wrong_reports proposals beats snapshots changes
+    transfers reads retries calls
 }
 
 /// All that a cluster knows that has committed one entry.

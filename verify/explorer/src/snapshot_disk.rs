@@ -61,7 +61,7 @@ impl SnapshotDisk {
         let before = self.partial.take().filter(|_| so_far.received > 0);
         let mut data = before.map_or(Vec::new(), |(_, data)| data);
         if data.len() as u64 != so_far.received {
-            return Err("a piece of a snapshot does not follow those before it".into());
+            return Err("a chunk of a snapshot does not follow those before it".into());
         }
         data.extend_from_slice(bytes);
         if chunk.is_last() {

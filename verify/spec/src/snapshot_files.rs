@@ -66,20 +66,23 @@ impl SnapshotFiles {
     /// Deletes the snapshots before this one, as a storage does when its log names this one. An
     /// open file stays readable.
     pub fn delete_before(&self, last: Position) {
-        self.files().complete.retain(|it, _| it.index >= last.index);
+        self.files()
+            .complete
+            .retain(|other, _| other.index >= last.index);
     }
 
     /// Deletes what a storage deletes at a start: all but the snapshot that its log names, and a
     /// part of a later one. Of that part, only the first `synced` bytes are left.
     pub fn reopen(&self, last: Position, synced: impl FnOnce(usize) -> usize) {
         let mut files = self.files();
-        files.complete.retain(|it, _| *it == last);
+        files.complete.retain(|other, _| *other == last);
         if let Some((so_far, data)) = &mut files.partial {
             data.truncate(synced(data.len()));
             so_far.received = data.len() as u64;
         }
-        let is_useless =
-            |it: &PartialSnapshot| it.received == 0 || it.head.last.index <= last.index;
+        let is_useless = |partial: &PartialSnapshot| {
+            partial.received == 0 || partial.head.last.index <= last.index
+        };
         files.partial.take_if(|(so_far, _)| is_useless(so_far));
     }
 
@@ -111,17 +114,17 @@ impl SnapshotStore for SnapshotFiles {
         Ok(Box::new(Cursor::new(data)))
     }
 
-    fn receive(&self, so_far: &PartialSnapshot, piece: &[u8]) -> Result<(), StorageError> {
+    fn receive(&self, so_far: &PartialSnapshot, chunk: &[u8]) -> Result<(), StorageError> {
         let mut files = self.files();
         let before = files.partial.take().filter(|_| so_far.received > 0);
         assert!(
             before
                 .as_ref()
                 .map_or(so_far.received == 0, |(known, _)| known == so_far),
-            "a piece does not follow those before it"
+            "a chunk does not follow those before it"
         );
         let mut data = before.map_or(Vec::new(), |(_, data)| data);
-        data.extend_from_slice(piece);
+        data.extend_from_slice(chunk);
         check_room(files.room, data.len())?;
         let received = data.len() as u64;
         let so_far = PartialSnapshot {

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use biglock_explorer::laws::GOALS;
+use biglock_explorer::invariants::GOALS;
 use biglock_verify_report::options::{Options, at_once};
 use clap::{Args, Parser, Subcommand};
 

@@ -41,7 +41,7 @@ pub(super) struct Facts {
     pub(super) writes: BTreeMap<NodeId, u64>,
     pub(super) heartbeats: BTreeMap<NodeId, u64>,
     pub(super) answers: BTreeMap<NodeId, u64>,
-    /// For each node: its snapshot files, and the number of pieces of them that it sent.
+    /// For each node: its snapshot files, and the number of chunks of them that it sent.
     pub(super) files: BTreeMap<NodeId, (SnapshotFiles, u64)>,
     /// The latest attempt of each pre-candidate.
     pub(super) attempts: BTreeMap<NodeId, u64>,
@@ -146,13 +146,13 @@ impl Facts {
             Body::AppendEntries { .. } => {
                 *self.heartbeats.entry(from).or_default() += 1;
             }
-            Body::InstallSnapshot { chunk, .. } => self.check_piece(from, chunk),
+            Body::InstallSnapshot { chunk, .. } => self.check_chunk(from, chunk),
             _ => {}
         }
     }
 
-    /// Checks that a piece of a snapshot has the data of that snapshot.
-    fn check_piece(&mut self, from: NodeId, chunk: &Chunk) {
+    /// Checks that a chunk of a snapshot has the data of that snapshot.
+    fn check_chunk(&mut self, from: NodeId, chunk: &Chunk) {
         if let Some((files, sent)) = self.files.get_mut(&from)
             && !chunk.bytes.is_empty()
         {

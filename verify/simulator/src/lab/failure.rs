@@ -23,7 +23,7 @@ pub(super) struct Failure {
     recording: Option<Recording>,
 }
 
-/// From now on a panic of this thread prints nothing, because [`Failure::print`] prints its message.
+/// From now on a panic of this thread prints nothing, because [`Failure::print`] has its message.
 /// With `RUST_BACKTRACE=full`, it prints as usual.
 pub(super) fn silence_panics() {
     panics::set_quiet(std::env::var_os("RUST_BACKTRACE").is_none_or(|value| value != "full"));

@@ -67,7 +67,7 @@ pub fn snapshots_in_many_pieces(seed: u64) {
         );
     }
     let chunks = cluster.sim.traffic().snapshots;
-    assert!(chunks > 100, "only {chunks} pieces were sent");
+    assert!(chunks > 100, "only {chunks} chunks were sent");
     conclude(cluster);
 }
 

@@ -140,8 +140,8 @@ fn a_compare_and_swap_that_succeeded_twice_is_wrong() {
         story
     };
     swaps(Reply::Mismatch(value("one"))).is_right();
-    let picture = swaps(Reply::Done).is_wrong();
-    assert!(picture.contains("cas \"old\" to \"two\": done (4ms to 6ms)  <-"));
+    let diagram = swaps(Reply::Done).is_wrong();
+    assert!(diagram.contains("cas \"old\" to \"two\": done (4ms to 6ms)  <-"));
 }
 
 #[test]
@@ -207,8 +207,8 @@ fn an_unknown_write_may_not_take_effect_twice() {
     let unknown = story.begin(append("b"));
     story.history.unknown(unknown);
     story.get("abb");
-    let picture = story.is_wrong();
-    assert!(picture.contains("|----?  append \"b\": unknown (from 3ms)"));
+    let diagram = story.is_wrong();
+    assert!(diagram.contains("|----?  append \"b\": unknown (from 3ms)"));
 
     let mut story = Story::default();
     let unknown = story.begin(put("b"));
@@ -302,13 +302,13 @@ fn the_picture_is_small() {
             story.get("from nowhere");
         }
     }
-    let picture = story.is_wrong();
-    assert!(picture.lines().count() < 12, "{picture}");
-    assert!(picture.contains("get: \"from nowhere\""), "{picture}");
-    assert!(picture.contains("put \"a long value.. end must do\" (55 bytes): done"));
+    let diagram = story.is_wrong();
+    assert!(diagram.lines().count() < 12, "{diagram}");
+    assert!(diagram.contains("get: \"from nowhere\""), "{diagram}");
+    assert!(diagram.contains("put \"a long value.. end must do\" (55 bytes): done"));
     assert!(
-        picture.ends_with("  43 others are not shown\n"),
-        "{picture}"
+        diagram.ends_with("  43 others are not shown\n"),
+        "{diagram}"
     );
 }
 
@@ -321,10 +321,10 @@ fn the_picture_has_the_write_that_was_seen() {
         story.run(put("new"), Reply::Done);
     }
     story.get("old");
-    let picture = story.is_wrong();
+    let diagram = story.is_wrong();
     assert!(
-        picture.contains("put \"old\": done (1ms to 2ms)"),
-        "{picture}"
+        diagram.contains("put \"old\": done (1ms to 2ms)"),
+        "{diagram}"
     );
 }
 
