@@ -3,7 +3,6 @@
 //! The persistent maps of imbl and rpds are slower at what a store does all the time: replacing a
 //! value, and [releasing](CowMap::release_each) a clone while a snapshot is written.
 
-mod range;
 #[cfg(test)]
 mod tests;
 
@@ -63,6 +62,32 @@ impl<K, V> CowMap<K, V> {
         });
         let pairs = leaves.flatten().inspect(|_| count_step());
         pairs.map(|(key, value)| (key, value))
+    }
+
+    /// The pairs whose keys are not below `start`, in order. Skipping the others takes logarithmic
+    /// time.
+    pub fn iter_from<'a, Q: Ord + ?Sized>(
+        &'a self,
+        start: &'a Q,
+    ) -> impl Iterator<Item = (&'a K, &'a V)>
+    where
+        K: Borrow<Q>,
+    {
+        // In reverse order.
+        let mut left = vec![&*self.root];
+        let leaves = std::iter::from_fn(move || {
+            loop {
+                match left.pop()? {
+                    Node::Leaf(pairs) => return Some(pairs),
+                    Node::Inner(parts) => {
+                        let from_start = &parts[part_of(parts, start)..];
+                        left.extend(from_start.iter().rev().map(|(_, part)| &**part));
+                    }
+                }
+            }
+        });
+        let pairs = leaves.flatten().map(|(key, value)| (key, value));
+        pairs.skip_while(move |(key, _)| (*key).borrow() < start)
     }
 
     /// Calls `visit` with the pairs in the order of their keys, and ends with its first error.

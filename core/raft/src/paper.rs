@@ -2,8 +2,7 @@
 //! files in reading order.
 //!
 //! These files can be read alone. A call of `events::…` leads to the extensions, and a first
-//! reading can skip it: if it returns a value, assume the one that was passed in, or the usual
-//! case.
+//! reading can skip it. If it returns a value, its comment names the usual one.
 
 pub(crate) mod durability;
 pub(crate) mod election;

@@ -162,7 +162,7 @@ fn heartbeats_do_not_repeat_a_long_message_that_is_on_its_way() {
     assert_eq!(cluster.log(2), cluster.log(1));
 }
 
-/// A transport may drop a loss probe while it has the entries, so the heartbeat is another message.
+/// A transport may drop a loss check while it has the entries, so the heartbeat is another message.
 /// The same holds for a short entry that waits behind the long one.
 #[test]
 fn a_heartbeat_precedes_each_loss_probe() {

@@ -36,7 +36,7 @@ fn sending() -> Sending {
     }
 }
 
-/// The round of the latest chunk or loss probe.
+/// The round of the latest chunk or loss check.
 fn latest_round(cluster: &Cluster) -> HeartbeatRound {
     let beat = |message: &Message| match message.body {
         Body::InstallSnapshot { beat, .. } => Some(beat),

@@ -13,8 +13,8 @@ pub enum Layout {
     /// That of release 0.1.0.
     Former,
     /// Not at all: the decoder only finds out whether the value contains one.
-    Probe,
-    /// The probe has found one.
+    Search,
+    /// The search has found one.
     Found,
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn with_either_layout<T, E>(
     read: impl Fn() -> Result<T, E>,
     read_limited: impl Fn() -> Result<T, E>,
 ) -> Result<T, E> {
-    let _restore = Restore(LAYOUT.replace(Layout::Probe));
+    let _restore = Restore(LAYOUT.replace(Layout::Search));
     let without_batch = read();
     if LAYOUT.replace(Layout::Current) != Layout::Found {
         return without_batch;

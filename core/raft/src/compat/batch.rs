@@ -39,7 +39,7 @@ impl<'de> Deserialize<'de> for Batch {
                     ..Batch::default()
                 })
             }
-            Layout::Probe | Layout::Found => {
+            Layout::Search | Layout::Found => {
                 LAYOUT.set(Layout::Found);
                 Err(D::Error::custom(
                     "the layout of this batch is not known yet",

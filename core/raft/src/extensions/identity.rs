@@ -4,9 +4,8 @@
 //! node with the folder of another cluster has those of another log. Neither may count as the
 //! member whose number it has. The number and the address do not reveal them, so this is done:
 //!
-//! - Each data folder has a random number, the [`StorageId`](crate::StorageId).
-//! - The [`Registry`](crate::Registry) is replicated like the members: it has the folder of each
-//!   member.
+//! - Each data folder has a random number, the [`StorageId`].
+//! - The [`Registry`] is replicated like the members: it has the folder of each member.
 //! - Requests of candidates and leaders have an [`ExpectedIdentity`](crate::ExpectedIdentity): the
 //!   cluster and the folder for which they are meant. **A node with another folder does not answer
 //!   them.** So no vote and no acknowledgement of another folder exists.

@@ -3,7 +3,7 @@
 use super::*;
 use crate::{Entry, Payload};
 
-fn said(body: Body) -> String {
+fn text_of(body: Body) -> String {
     let message = Message {
         from: NodeId(1),
         to: NodeId(2),
@@ -53,7 +53,7 @@ fn a_message_shows_its_name_term_receiver_and_main_field() {
             "AppendReply of term 3 to node 2: the term has passed",
         ),
     ] {
-        assert_eq!(said(body), words);
+        assert_eq!(text_of(body), words);
     }
     for (answer, words) in [
         (VoteResult::Granted, "granted"),
@@ -79,7 +79,10 @@ fn a_message_shows_its_name_term_receiver_and_main_field() {
             (Body::VoteReply { answer }, "VoteReply"),
             (Body::PreVoteReply { attempt, answer }, "PreVoteReply"),
         ] {
-            assert_eq!(said(body), format!("{name} of term 3 to node 2: {words}"));
+            assert_eq!(
+                text_of(body),
+                format!("{name} of term 3 to node 2: {words}")
+            );
         }
     }
 }

@@ -87,7 +87,7 @@ pub struct LeaderState {
     pub(crate) log_clock: (Time, Time),
     /// The members that stalled at the last heartbeat. This node may be among them.
     pub(crate) stalls: BTreeMap<NodeId, Stall>,
-    /// Only the extensions can look inside.
+    /// The state of the extensions. Its fields are private to them.
     pub(crate) ext: LeaderExtensions,
 }
 

@@ -81,7 +81,7 @@ pub struct Raft {
     pub(crate) discarded: Transient<Vec<Entries>>,
     pub(crate) own_reads: OwnReads,
     pub(crate) parameters: Parameters,
-    /// Only the extensions can look inside.
+    /// The state of the extensions. Its fields are private to them.
     pub(crate) ext: Extensions,
     /// The last field: the model checker finds the numbers of the writes at the end of the hash.
     pub(crate) durability: Durability,

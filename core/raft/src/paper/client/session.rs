@@ -106,7 +106,7 @@ pub struct Sessions {
     /// The number by which a client knows a session, minus the index that opened it.
     #[serde(skip)]
     pub(crate) offset: u64,
-    /// Only the extensions can look inside.
+    /// The state of the extensions. Its fields are private to them.
     #[serde(skip)]
     pub(crate) ext: SessionExtensions,
 }

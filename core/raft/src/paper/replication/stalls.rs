@@ -1,4 +1,4 @@
-//! Whether a member writes, as far as its leader can tell. One rule judges the followers and the
+//! Whether a member writes, as far as its leader can see. One rule judges the followers and the
 //! leader itself.
 //!
 //! A node with a hung disk still sends and answers heartbeats. A member *stalls* while it replies

@@ -121,8 +121,8 @@ fn a_snapshot_without_progress_is_probed_and_not_sent_again() {
     // The current one is continued if a part has arrived, or if the other one is not newer.
     for (confirmed, latest) in [(4, 8), (0, 5)] {
         let mut follower = sending(confirmed);
-        let probe = follower.loss_check(Some(&snapshot(latest)), None).unwrap();
-        assert_eq!((probe.offset, probe.bytes.len()), (9, 0));
+        let check = follower.loss_check(Some(&snapshot(latest)), None).unwrap();
+        assert_eq!((check.offset, check.bytes.len()), (9, 0));
         assert_eq!(state(&follower), (6, confirmed, Some(9), true));
     }
 }
