@@ -82,7 +82,7 @@ fn observable(shared: &NodeState, who: WaiterKind, ballot: Option<&Ballot>) -> S
         WaiterKind::Apply => format!("{} {stopped}", shared.has_apply_work()),
         WaiterKind::Snapshot => format!("{} {stopped}", shared.has_frozen()),
         WaiterKind::Transfer => {
-            let (chunks, sends) = (shared.has_pieces(), shared.sends_snapshots());
+            let (chunks, sends) = (shared.has_chunks(), shared.sends_snapshots());
             format!("{chunks} {sends} {stopped}")
         }
         WaiterKind::Callers => format!("{:?} {stopped}", shared.leadership()),
@@ -271,8 +271,8 @@ fn others_act(shared: &mut NodeState, now: Time, random: &mut fastrand::Rng) {
             if let Some(frozen) = shared.take_frozen() {
                 shared.finish_snapshot(now, frozen.head.clone(), Ok(100));
             }
-            for chunk in shared.take_pieces().to_store {
-                shared.finish_piece(now, &chunk.so_far, chunk.bytes.len(), Ok(()));
+            for chunk in shared.take_chunks().to_store {
+                shared.chunk_written(now, &chunk.so_far, chunk.bytes.len(), Ok(()));
             }
         }
         _ if random.u32(..5) == 0 => shared.stop(Stopped::Shutdown),

@@ -94,7 +94,7 @@ impl NodeThreads {
     }
 
     /// Reads the whole file. So the node finds damage before the backup begins, while a client can
-    /// still turn to another node.
+    /// still use another node.
     fn check_file(
         &self,
         outside: &mut Outside,

@@ -279,13 +279,13 @@ pub enum ConfigError {
         /// The shortest election timeout.
         min: Duration,
     },
-    /// A lease is only as good as the promise of the others not to vote meanwhile.
+    /// A lease needs voters that refuse to vote meanwhile.
     #[error(
         "a lease needs check_quorum, on every node: without it the others may elect another \
          leader at any time"
     )]
     LeaseWithoutQuorum,
-    /// The lease would outlast the others' promise.
+    /// The lease would outlast the time for which the voters refuse.
     #[error(
         "a lease of {lease:?} is too long for election timeouts from {min:?}: make it at most \
          nine tenths, and shorter if clocks drift apart"

@@ -202,7 +202,7 @@ pub trait StateMachine: Send {
     }
 
     /// The [bytes](Bookmark::bytes) of the bookmarks that are stored with the state, in the order
-    /// of their indexes. They tell the node up to which entry the state is durable. The list is
+    /// of their indexes. They show up to which entry the state is durable. The list is
     /// empty for a new state on disk. `None`, the default, means that the state is in memory.
     ///
     /// [`Node::start`](crate::Node::start) calls it once, before any command.

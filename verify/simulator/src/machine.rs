@@ -470,7 +470,7 @@ impl Machine {
             node.members = members;
         }
         if !work.told.is_empty() {
-            Completion::tell_all(work.told, &context.outside);
+            Completion::respond_all(work.told, &context.outside);
             let now = self.clock.at(context.now);
             let callers = &mut node.callers;
             for step in callers.check_results(context, &node.shared, &self.disk, now) {

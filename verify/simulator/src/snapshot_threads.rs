@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use biglock::node::{
-    Applier, ApplyResult, FrozenSnapshot, Job, OpenSnapshots, Pieces, try_read_entries,
+    Applier, ApplyResult, Chunks, FrozenSnapshot, Job, OpenSnapshots, try_read_entries,
 };
 use biglock::raft::{EntriesToRead, IncomingChunk, OutgoingChunk, Raft, StepContext};
 use biglock::{Position, SnapshotStore, StorageError, Stored};
@@ -128,11 +128,11 @@ impl Machine {
             return false;
         }
         node.woken.transfer = false;
-        if !node.shared.has_pieces() {
+        if !node.shared.has_chunks() {
             return false;
         }
-        let chunks = self.section(context, |shared, _| shared.take_pieces());
-        let Pieces {
+        let chunks = self.section(context, |shared, _| shared.take_chunks());
+        let Chunks {
             to_send,
             to_store,
             to_read,
@@ -204,7 +204,7 @@ impl Machine {
                     node.files.transfers.clear();
                 }
                 self.report(context, Thread::Transfer, move |shared, now| {
-                    shared.finish_piece(now, &so_far, bytes.len(), written);
+                    shared.chunk_written(now, &so_far, bytes.len(), written);
                     shared.take_work()
                 });
             }
@@ -235,7 +235,7 @@ impl Machine {
             return Some("snapshot");
         }
         let done = node.files.transfers.is_empty();
-        (idle(Thread::Transfer) && done && node.shared.has_pieces()).then_some("transfer")
+        (idle(Thread::Transfer) && done && node.shared.has_chunks()).then_some("transfer")
     }
 
     fn later(&self, context: &mut Context, event: NodeEvent) {

@@ -16,7 +16,7 @@ const CUTS: usize = 16;
 pub(super) struct Files(BTreeMap<PathBuf, Option<Vec<u8>>>);
 
 impl Files {
-    /// Reads a folder. A thread of the state may change it, so this looks for two equal readings.
+    /// Reads a folder. A thread of the state may change it, so this needs two equal readings.
     pub(super) fn read(folder: &Path) -> io::Result<Files> {
         let mut files = Files::default();
         for _ in 0..100 {

@@ -94,7 +94,7 @@ impl NodeThreads {
     }
 
     /// Blocks until this condition holds, or `timeout` has passed on the clock of the node. `found`
-    /// tells the two apart by the leadership at the end.
+    /// distinguishes the two by the leadership at the end.
     pub(super) fn await_within(
         &self,
         outside: &mut Outside,

@@ -165,16 +165,16 @@ impl DiskWatch {
 
     /// The transfer thread begins this many accesses, one after the other. The first ones read this
     /// many bytes.
-    pub(crate) fn accesses_begin(&mut self, now: Time, many: usize, bytes: usize) {
-        self.accesses = (many > 0).then_some((Access::new(now, bytes as u64), many));
+    pub(crate) fn accesses_begin(&mut self, now: Time, count: usize, bytes: usize) {
+        self.accesses = (count > 0).then_some((Access::new(now, bytes as u64), count));
     }
 
     pub(crate) fn accesses_end(&mut self, now: Time, ended: usize) {
-        if let Some((access, many)) = self.accesses {
+        if let Some((access, count)) = self.accesses {
             if access.hangs_at() <= now {
                 self.last_slow = (now, now.since(access.began));
             }
-            self.accesses_begin(now, many.saturating_sub(ended), 0);
+            self.accesses_begin(now, count.saturating_sub(ended), 0);
             self.update(now);
         }
     }

@@ -152,7 +152,7 @@ impl EventFinder {
             (_, RoleKind::PreCandidate | RoleKind::Candidate) => {}
             (was, RoleKind::Follower) => {
                 let why = match raft.role() {
-                    Role::Follower(following) => following.gave_up,
+                    Role::Follower(follower) => follower.gave_up,
                     _ => None,
                 };
                 report(Event::StepsDown(was, why));

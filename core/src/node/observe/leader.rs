@@ -71,10 +71,10 @@ impl NoLeader {
         let campaigns_in = campaigns.unwrap_or(now).since(now);
         match raft.role() {
             Role::Leader(_) => None,
-            Role::Follower(following) if following.leader.is_some() => None,
+            Role::Follower(follower) if follower.leader.is_some() => None,
             _ if raft.is_removed() => Some(NoLeader::Removed),
             Role::Follower(_) if campaigns.is_none() => Some(NoLeader::NotAVoter),
-            Role::Follower(following) => Some(match following.gave_up {
+            Role::Follower(follower) => Some(match follower.gave_up {
                 Some(GaveUp::NoQuorum) => NoLeader::LostQuorum { campaigns_in },
                 Some(GaveUp::StuckDisk) => NoLeader::StuckDisk,
                 Some(GaveUp::Removed) | None => NoLeader::Waiting { campaigns_in },
@@ -234,7 +234,7 @@ impl LeaderLoss {
                     LeaderLoss::HigherTerm(from)
                 }
             }
-            (None, Role::Follower(following)) => match following.gave_up {
+            (None, Role::Follower(follower)) => match follower.gave_up {
                 Some(GaveUp::NoQuorum) => LeaderLoss::NoQuorum,
                 Some(GaveUp::StuckDisk) => LeaderLoss::StuckDisk,
                 Some(GaveUp::Removed) => LeaderLoss::Removed,

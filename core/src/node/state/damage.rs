@@ -50,9 +50,9 @@ impl NodeState {
     }
 
     /// Reports that the reads of this many chunks have ended, with or without success.
-    pub fn finish_chunks(&mut self, now: Time, many: usize) {
+    pub fn finish_chunks(&mut self, now: Time, count: usize) {
         self.now = now;
-        self.measures.disk.accesses_end(now, many);
+        self.measures.disk.accesses_end(now, count);
     }
 
     /// Reports that a chunk of the snapshot that ends at `last` could not be read.

@@ -100,9 +100,9 @@ impl NodeState {
             to_read: self.raft.take_entries_to_read(),
             sending: self.raft.snapshots_sent(),
         };
-        let many = chunks.to_send.len() + chunks.to_store.len() + chunks.to_read.len();
+        let count = chunks.to_send.len() + chunks.to_store.len() + chunks.to_read.len();
         let bytes = chunks.to_send.iter().map(|chunk| chunk.length).sum();
-        self.measures.disk.accesses_begin(self.now, many, bytes);
+        self.measures.disk.accesses_begin(self.now, count, bytes);
         chunks
     }
 

@@ -34,12 +34,14 @@ fn a_broken_state_is_found_once() {
     let mut outside = Outside::claim("test");
     let broken = catch_unwind(AssertUnwindSafe(|| {
         let mut outside = Outside::claim("vandal");
-        monitor.enter(&mut outside, "break it", |shared| {
-            shared.raft = invalid;
+        monitor.enter(&mut outside, "break it", |state| {
+            state.raft = invalid;
         });
     }));
     assert!(broken.is_err());
-    let why = monitor.enter(&mut outside, "look", |shared| shared.stopped().cloned());
+    let why = monitor.enter(&mut outside, "read the reason", |state| {
+        state.stopped().cloned()
+    });
     assert!(matches!(
         why,
         Some(Stopped::Broken {
@@ -71,18 +73,18 @@ fn from_leader(body: Body) -> Message {
 
 /// Node 1 of three, which follows node 2.
 fn follower() -> NodeState {
-    let mut shared = one_of_three();
+    let mut state = one_of_three();
     let heartbeat = Body::AppendEntries {
         prev: Position::default(),
         entries: Default::default(),
         commit: 0,
         beat: HeartbeatRound::default(),
     };
-    shared.receive(Time::ZERO, from_leader(heartbeat));
-    let (storage, write) = shared.take_work().write.expect("a new term");
-    shared.finish_write(Time::ZERO, storage, write.id, Ok(()));
-    assert!(shared.take_work().write.is_none());
-    shared
+    state.receive(Time::ZERO, from_leader(heartbeat));
+    let (storage, write) = state.take_work().write.expect("a new term");
+    state.finish_write(Time::ZERO, storage, write.id, Ok(()));
+    assert!(state.take_work().write.is_none());
+    state
 }
 
 /// The number of the read for which this node asks its leader.
@@ -112,46 +114,45 @@ fn entries(sizes: &[usize], commit: u64) -> Body {
 /// A thread that wakes without work would wake again at once, in a loop.
 #[test]
 fn the_disk_thread_has_work_only_with_a_batch_and_the_storage() {
-    let mut shared = follower();
-    assert!(!shared.has_write(), "all is written");
-    shared.receive(Time::ZERO, from_leader(entries(&[1], 0)));
-    assert!(shared.has_write());
-    let (storage, write) = shared.take_write().expect("an entry");
-    assert!(!shared.has_write(), "the disk is out");
-    shared.finish_write(Time::ZERO, storage, write.id, Ok(()));
-    assert!(!shared.has_write(), "all is written");
-    shared.receive(Time::ZERO, from_leader(entries(&[1, 1], 0)));
-    shared.stop(Stopped::Shutdown);
-    assert!(!shared.has_write(), "it has stopped");
+    let mut state = follower();
+    assert!(!state.has_write(), "all is written");
+    state.receive(Time::ZERO, from_leader(entries(&[1], 0)));
+    assert!(state.has_write());
+    let (storage, write) = state.take_write().expect("an entry");
+    assert!(!state.has_write(), "the disk is out");
+    state.finish_write(Time::ZERO, storage, write.id, Ok(()));
+    assert!(!state.has_write(), "all is written");
+    state.receive(Time::ZERO, from_leader(entries(&[1, 1], 0)));
+    state.stop(Stopped::Shutdown);
+    assert!(!state.has_write(), "it has stopped");
 }
 
 /// Work that a section gives to no thread would be done late or never.
 #[test]
 fn forgotten_work_panics_when_the_section_ends() {
-    let error =
-        |shared: &NodeState, before: &Digest| shared.check(before).err().unwrap_or_default();
-    let mut shared = one_of_three();
-    let before = shared.digest();
-    assert_eq!(error(&shared, &before), "");
-    shared.receive(Time::ZERO, from_leader(entries(&[], 0)));
-    assert!(error(&shared, &before).starts_with("term or vote must be written"));
+    let error = |state: &NodeState, before: &Digest| state.check(before).err().unwrap_or_default();
+    let mut state = one_of_three();
+    let before = state.digest();
+    assert_eq!(error(&state, &before), "");
+    state.receive(Time::ZERO, from_leader(entries(&[], 0)));
+    assert!(error(&state, &before).starts_with("term or vote must be written"));
 
-    let mut shared = follower();
-    let before = shared.digest();
-    shared.receive(Time::ZERO, from_leader(entries(&[1], 0)));
-    assert!(error(&shared, &before).starts_with("a batch must be written"));
-    let (storage, write) = shared.take_write().expect("an entry");
-    assert_eq!(error(&shared, &before), "", "a thread has the storage");
-    shared.finish_write(Time::ZERO, storage, write.id, Ok(()));
-    assert_eq!(error(&shared, &before), "");
-    shared.receive(Time::ZERO, from_leader(entries(&[1], 1)));
-    assert!(error(&shared, &before).starts_with("entries must be applied"));
+    let mut state = follower();
+    let before = state.digest();
+    state.receive(Time::ZERO, from_leader(entries(&[1], 0)));
+    assert!(error(&state, &before).starts_with("a batch must be written"));
+    let (storage, write) = state.take_write().expect("an entry");
+    assert_eq!(error(&state, &before), "", "a thread has the storage");
+    state.finish_write(Time::ZERO, storage, write.id, Ok(()));
+    assert_eq!(error(&state, &before), "");
+    state.receive(Time::ZERO, from_leader(entries(&[1], 1)));
+    assert!(error(&state, &before).starts_with("entries must be applied"));
     // Work that takes time waits for the apply thread.
-    shared.want_snapshot(Responder::call(|_, _| {})).unwrap();
-    assert_eq!(error(&shared, &before), "");
-    shared.stop(Stopped::Shutdown);
+    state.want_snapshot(Responder::call(|_, _| {})).unwrap();
+    assert_eq!(error(&state, &before), "");
+    state.stop(Stopped::Shutdown);
     assert_eq!(
-        error(&shared, &before),
+        error(&state, &before),
         "",
         "a node that has stopped does nothing more"
     );
@@ -160,41 +161,41 @@ fn forgotten_work_panics_when_the_section_ends() {
 /// A stopped node returns no work either.
 #[test]
 fn a_stopped_node_returns_no_work() {
-    let mut shared = follower();
-    shared.receive(Time::ZERO, from_leader(entries(&[1], 0)));
-    let (storage, write) = shared.take_write().expect("an entry");
-    shared.finish_write(Time::ZERO, storage, write.id, Ok(()));
-    shared.receive(Time::ZERO, from_leader(entries(&[1, 1], 1)));
-    shared.stop(Stopped::Shutdown);
-    assert!(!shared.has_job() && !shared.has_write());
-    let work = shared.take_work();
+    let mut state = follower();
+    state.receive(Time::ZERO, from_leader(entries(&[1], 0)));
+    let (storage, write) = state.take_write().expect("an entry");
+    state.finish_write(Time::ZERO, storage, write.id, Ok(()));
+    state.receive(Time::ZERO, from_leader(entries(&[1, 1], 1)));
+    state.stop(Stopped::Shutdown);
+    assert!(!state.has_job() && !state.has_write());
+    let work = state.take_work();
     assert!(work.job.is_none() && work.write.is_none() && work.messages.is_empty());
 }
 
 /// One line in the log for each change, whichever section made it.
 #[test]
 fn each_change_of_the_leadership_is_returned_once() {
-    let mut shared = one_of_three();
-    assert_eq!(shared.take_messages().news, None, "nothing has changed");
+    let mut state = one_of_three();
+    assert_eq!(state.take_messages().news, None, "nothing has changed");
     let heartbeat = from_leader(entries(&[], 0));
-    shared.receive(Time::ZERO, heartbeat);
+    state.receive(Time::ZERO, heartbeat);
     let term = Term(1);
     let leader = Some(NodeId(2));
-    let news = Some((1, Leadership { term, leader }));
-    assert_eq!(shared.take_messages().news, news);
-    assert_eq!(shared.take_messages().news, None);
+    let change = Some((1, Leadership { term, leader }));
+    assert_eq!(state.take_messages().news, change);
+    assert_eq!(state.take_messages().news, None);
 }
 
 /// Committed entries are applied together, up to a limit that keeps replies fast.
 #[test]
 fn many_small_entries_are_applied_at_once_and_few_large_ones() {
     for (sizes, together) in [(vec![10; 1000], 1000), (vec![100 << 10; 4], 2)] {
-        let mut shared = follower();
+        let mut state = follower();
         let all = sizes.len() as u64;
-        shared.receive(Time::ZERO, from_leader(entries(&sizes, all)));
-        let (storage, write) = shared.take_write().expect("entries");
-        shared.finish_write(Time::ZERO, storage, write.id, Ok(()));
-        let Some((_, Job::Apply { first, entries })) = shared.take_job() else {
+        state.receive(Time::ZERO, from_leader(entries(&sizes, all)));
+        let (storage, write) = state.take_write().expect("entries");
+        state.finish_write(Time::ZERO, storage, write.id, Ok(()));
+        let Some((_, Job::Apply { first, entries })) = state.take_job() else {
             panic!("{all} are committed");
         };
         assert_eq!((first, entries.len()), (1, together));
@@ -204,46 +205,46 @@ fn many_small_entries_are_applied_at_once_and_few_large_ones() {
 /// A lost question is repeated after a heartbeat interval, and not before.
 #[test]
 fn an_unanswered_read_is_repeated_when_that_is_due() {
-    let mut shared = follower();
-    shared.read(Time::ZERO, Responder::call(|_, _| {})).unwrap();
-    let first = asked(&shared.take_work().messages);
-    let due = shared.upkeep_due().expect("it is looked after");
-    let heartbeat = shared.raft.settings().heartbeat;
+    let mut state = follower();
+    state.read(Time::ZERO, Responder::call(|_, _| {})).unwrap();
+    let first = asked(&state.take_work().messages);
+    let due = state.upkeep_due().expect("a timer is set");
+    let heartbeat = state.raft.settings().heartbeat;
     assert_eq!(due, Time::ZERO + heartbeat);
-    shared.upkeep(Time::ZERO + heartbeat / 2);
-    assert!(shared.take_work().messages.is_empty());
-    shared.upkeep(due);
-    assert_eq!(asked(&shared.take_work().messages), first);
+    state.upkeep(Time::ZERO + heartbeat / 2);
+    assert!(state.take_work().messages.is_empty());
+    state.upkeep(due);
+    assert_eq!(asked(&state.take_work().messages), first);
 }
 
 /// Values of a caller are dropped without the lock, because their drop may run any code (rule 4).
 #[test]
 fn a_refused_caller_is_dropped_without_the_lock() {
     use std::sync::Arc;
-    let mut shared = one_of_three();
+    let mut state = one_of_three();
     let one = Arc::new(());
     let call = |one: &Arc<()>| {
         let one = one.clone();
         Responder::call(move |_, _| drop(one))
     };
     let command = |caller| [(Payload::Noop, caller)];
-    let (_, refused) = shared.propose(Time::ZERO, command(call(&one)));
+    let (_, refused) = state.propose(Time::ZERO, command(call(&one)));
     assert!(refused.is_err(), "there is no leader");
     let add = Change::Promote(NodeId(2));
-    assert!(shared.change_members(Time::ZERO, &add, call(&one)).is_err());
-    shared.stop(Stopped::Shutdown);
+    assert!(state.change_members(Time::ZERO, &add, call(&one)).is_err());
+    state.stop(Stopped::Shutdown);
     let late = one.clone();
     let caller = Responder::call(move |_, _| drop(late));
-    assert!(shared.read(Time::ZERO, caller).is_err());
+    assert!(state.read(Time::ZERO, caller).is_err());
     let late = one.clone();
     let caller = Responder::call(move |_, _| drop(late));
-    assert!(shared.want_snapshot(caller).is_err());
+    assert!(state.want_snapshot(caller).is_err());
     // Elements that are not taken from the iterator stay with its owner.
     let mut proposals = command(call(&one)).into_iter();
-    let (_, refused) = shared.propose(Time::ZERO, &mut proposals);
+    let (_, refused) = state.propose(Time::ZERO, &mut proposals);
     assert!(refused.is_err(), "it has stopped");
     assert_eq!(Arc::strong_count(&one), 6, "all are still there");
-    let results = shared.take_messages().told;
+    let results = state.take_messages().told;
     results
         .into_iter()
         .for_each(|result| result.respond(&Outside::claim("test")));
@@ -263,16 +264,16 @@ fn a_refused_command_is_dropped_without_the_lock() {
             b"command"
         }
     }
-    let mut shared = one_of_three();
+    let mut state = one_of_three();
     let one = Arc::new(());
     let command = Payload::Command(bytes::Bytes::from_owner(Owned {
         _lives: one.clone(),
     }));
     let caller = Responder::call(|_, _| ());
-    let (_, refused) = shared.propose(Time::ZERO, [(command, caller)]);
+    let (_, refused) = state.propose(Time::ZERO, [(command, caller)]);
     assert!(refused.is_err(), "there is no leader");
     assert_eq!(Arc::strong_count(&one), 2, "it is still there");
-    drop(shared.take_messages());
+    drop(state.take_messages());
     assert_eq!(Arc::strong_count(&one), 1);
 }
 
@@ -280,21 +281,21 @@ fn a_refused_command_is_dropped_without_the_lock() {
 /// network is repaired: no call hangs.
 #[test]
 fn a_read_ends_although_its_index_is_never_committed_here() {
-    let mut shared = follower();
+    let mut state = follower();
     let (caller, awaited) = Responder::promise();
-    shared.read(Time::ZERO, caller).unwrap();
-    let (read, index) = (asked(&shared.take_work().messages), Some(7));
+    state.read(Time::ZERO, caller).unwrap();
+    let (read, index) = (asked(&state.take_work().messages), Some(7));
     let answer = from_leader(Body::ReadIndexReply { read, index });
-    shared.receive(Time::ZERO, answer);
-    assert!(shared.take_work().told.is_empty(), "7 is not applied here");
-    assert_eq!(shared.waiting_callers(), 1);
+    state.receive(Time::ZERO, answer);
+    assert!(state.take_work().told.is_empty(), "7 is not applied here");
+    assert_eq!(state.waiting_callers(), 1);
 
-    let due = shared.upkeep_due().expect("it is looked after");
-    shared.upkeep(due);
-    for result in shared.take_work().told {
+    let due = state.upkeep_due().expect("a timer is set");
+    state.upkeep(due);
+    for result in state.take_work().told {
         result.respond(&Outside::claim("test"));
     }
-    assert_eq!(shared.waiting_callers(), 0);
+    assert_eq!(state.waiting_callers(), 0);
     let end = awaited.wait(&Outside::claim("test"));
     assert!(matches!(end, Some(Err(ReadError::NoLeader))), "{end:?}");
 }
@@ -303,22 +304,22 @@ fn a_read_ends_although_its_index_is_never_committed_here() {
 /// one.
 #[test]
 fn reads_at_one_index_have_their_own_timeouts() {
-    let mut shared = follower();
-    let timeout = shared.raft.settings().operation_timeout();
+    let mut state = follower();
+    let timeout = state.raft.settings().operation_timeout();
     for half in 0..10 {
         let now = Time::ZERO + timeout / 2 * half;
-        shared.upkeep(now);
-        let _ = shared.take_work();
-        shared.read(now, Responder::call(|_, _| {})).unwrap();
+        state.upkeep(now);
+        let _ = state.take_work();
+        state.read(now, Responder::call(|_, _| {})).unwrap();
         // The index is never committed here.
-        let (read, index) = (asked(&shared.take_work().messages), Some(7));
-        shared.receive(now, from_leader(Body::ReadIndexReply { read, index }));
-        let _ = shared.take_work();
+        let (read, index) = (asked(&state.take_work().messages), Some(7));
+        state.receive(now, from_leader(Body::ReadIndexReply { read, index }));
+        let _ = state.take_work();
     }
-    let waiting = shared.waiting_callers();
+    let waiting = state.waiting_callers();
     assert!(
         waiting <= 2,
-        "{waiting} wait, one for each half of a timeout"
+        "{waiting} wait, one for each half of the timeout"
     );
 }
 

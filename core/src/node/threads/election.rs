@@ -1,4 +1,4 @@
-//! The election thread.
+//! The election thread. Its two sections call `Raft` through `state/protocol.rs`.
 
 use super::{NodeThreads, WaitOrStop};
 use crate::Outside;

@@ -82,7 +82,7 @@ impl NodeThreads {
         chunks: Vec<OutgoingChunk>,
     ) {
         let guard = StopOnPanic::of(self, outside);
-        let (many, mut messages, mut unreadable) = (chunks.len(), Vec::new(), BTreeMap::new());
+        let (count, mut messages, mut unreadable) = (chunks.len(), Vec::new(), BTreeMap::new());
         for chunk in chunks {
             if let Entry::Vacant(failure) = unreadable.entry(chunk.last) {
                 match open.fill_message(store, chunk) {
@@ -94,7 +94,7 @@ impl NodeThreads {
         guard.disarm();
         // Before they are sent, so that a slow transport is not taken for a hung disk.
         self.run_section(outside, "finish reading pieces", |state, now| {
-            state.finish_chunks(now, many);
+            state.finish_chunks(now, count);
             for (last, error) in unreadable {
                 state.chunk_unreadable(now, last, error);
             }

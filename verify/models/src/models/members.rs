@@ -199,7 +199,7 @@ fn failed_promotion(world: &World) {
             section.upkeep(TOO_LATE);
             section.take_messages()
         });
-        Completion::tell_all(work.told, outside);
+        Completion::respond_all(work.told, outside);
         node.stop(outside, Stopped::Shutdown);
     });
 }

@@ -116,7 +116,7 @@ impl Due {
                 now_if(state.has_write()),
                 now_if(state.has_apply_work()),
                 now_if(state.has_frozen()),
-                now_if(state.has_pieces()),
+                now_if(state.has_chunks()),
             ],
         }
     }

@@ -159,7 +159,7 @@ fn the_proposals_of_a_deposed_leader_do_not_wait() {
     node.win();
     let (caller, _awaited) = Responder::promise();
     let (second_caller, _second_awaited) = Responder::promise();
-    let proposals = [caller, second_caller].map(|tell| (Payload::Command("x".into()), tell));
+    let proposals = [caller, second_caller].map(|caller| (Payload::Command("x".into()), caller));
     assert_eq!(node.state.propose(node.now, proposals).0, 2);
 
     // The next leader commits the no-op and both commands, one with each heartbeat.
