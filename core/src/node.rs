@@ -20,27 +20,31 @@
 //! | `handle/` | outside it | the methods of [`Node`], in the threads of the user |
 //! | `work/` | outside it | what a section hands to its thread: messages, jobs, replies |
 //! | `observe/` | on both sides | status, metrics, log and traces |
+//! | `state_machine.rs`, `transport.rs` | outside it | the traits that a node calls |
 //!
 //! Code outside the lock takes it only for the closure that it passes to `enter` or `run_section`.
 //!
 //! # Reading order
 //!
 //! The page of [`raft`](crate::raft) leads through election, replication and commit as a plain
-//! value. These files run that value. The others can wait.
+//! value. These files run that value. One election takes rows 1 to 6, one command rows 7 to 9.
 //!
-//! | file in `core/src` | shows |
-//! |---|---|
-//! | `lock/monitor.rs` | the lock: `enter` runs a section, `settle` wakes the waiting threads |
-//! | `node/threads.rs` | what the threads share, and the form of a loop, a section and a wait |
-//! | `node/threads/election.rs` | the election timeout, and the count of the votes |
-//! | `node/threads/leader.rs` | heartbeats |
-//! | `node/threads/receive.rs` | one section for each arriving message |
-//! | `node/threads/disk.rs` | one sync for all new entries |
-//! | `node/threads/apply.rs` | committed entries reach the state machine |
-//! | `node/threads/effects.rs` | steps 3 and 4, which all threads share |
+//! | | file in `core/src/node/` | shows |
+//! |---|---|---|
+//! | 1 | `threads/election.rs` | the election timeout, and the count of the votes |
+//! | 2 | `threads.rs` | the form of a loop, a section and a wait, on [`Monitor`] |
+//! | 3 | `state/protocol.rs` | the bodies of these sections, which call `Raft` |
+//! | 4 | `threads/effects.rs` | steps 3 and 4 above, which all threads share |
+//! | 5 | `threads/receive.rs` | one section for each arriving message |
+//! | 6 | `state/wake_ups.rs` | which threads a section wakes |
+//! | 7 | `handle/proposal.rs`, `state/requests.rs` | a caller proposes |
+//! | 8 | `threads/disk.rs`, `state/disk.rs` | one sync for all new entries |
+//! | 9 | `threads/apply.rs`, `state/apply.rs` | committed entries reach the state machine |
+//! | 10 | `threads/leader.rs` | heartbeats |
 //!
-//! The sections of these loops call `Raft` in `state/protocol.rs`, `state/disk.rs` and
-//! `state/apply.rs`. [`locking`](crate::locking) lists each wait and the sections that end it.
+//! [`locking`](crate::locking) lists each wait and the sections that end it.
+//!
+//! [`Monitor`]: crate::lock::Monitor
 
 mod config;
 mod error;

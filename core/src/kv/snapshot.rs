@@ -60,7 +60,8 @@ pub(super) fn read(input: &mut dyn Read) -> Result<Map, RestoreError> {
     let format = read_text(&mut input, MAX_FORMAT).map_err(unreadable)?;
     if format != FORMAT {
         return Err(RestoreError::new(format!(
-            "the snapshot is of the format {format:?} and this store reads {FORMAT:?}: run the version that wrote it"
+            "the snapshot is of the format {format:?} and this store reads {FORMAT:?}: run the \
+             version that wrote it"
         )));
     }
     read_map(&mut input).map_err(unreadable)
@@ -69,7 +70,8 @@ pub(super) fn read(input: &mut dyn Read) -> Result<Map, RestoreError> {
 fn unreadable(why: io::Error) -> RestoreError {
     let message = match why.kind() {
         io::ErrorKind::UnexpectedEof | io::ErrorKind::InvalidData => {
-            "the key-value snapshot is damaged: start the node with an empty storage and a new id, and let the leader send it one"
+            "the key-value snapshot is damaged: start the node with an empty storage and a new \
+             id, and let the leader send it one"
         }
         _ => "the key-value snapshot cannot be read: check the disk",
     };

@@ -94,7 +94,7 @@ pub enum WaitError {
 #[non_exhaustive]
 pub enum ProposeError {
     /// This node is not the leader. Propose the command to the leader.
-    #[error("this node is not the leader{}", .leader.map(|id| format!("; {id} is")).unwrap_or_default())]
+    #[error("this node is not the leader{}", hint(.leader.as_ref()))]
     NotLeader {
         /// The leader, if this node knows it.
         leader: Option<NodeId>,
@@ -122,6 +122,10 @@ pub enum ProposeError {
     /// The node has stopped.
     #[error(transparent)]
     Stopped(#[from] Stopped),
+}
+
+fn hint(leader: Option<&NodeId>) -> String {
+    leader.map_or_else(String::new, |id| format!("; {id} is"))
 }
 
 impl ProposeError {
@@ -182,7 +186,7 @@ impl From<ReadRefused> for ReadError {
 #[non_exhaustive]
 pub enum ConfirmError {
     /// This node is not the leader.
-    #[error("this node is not the leader{}", .leader.map(|id| format!("; {id} is")).unwrap_or_default())]
+    #[error("this node is not the leader{}", hint(.leader.as_ref()))]
     NotLeader {
         /// The leader, if this node knows it.
         leader: Option<NodeId>,

@@ -59,7 +59,10 @@ impl Number for Duration {
 
 /// Declares the fields of [`Metrics`]. The text of each is the documentation and the help.
 macro_rules! metrics {
-    ($(#[doc = $help:literal] $(#[$serde:meta])? $kind:ident $field:ident: $type:ty = $name:literal,)*) => {
+    ($(
+        #[doc = $help:literal] $(#[$serde:meta])?
+        $kind:ident $field:ident: $type:ty = $name:literal,
+    )*) => {
         /// What a node has counted since it started, and its current numbers. All are from the same
         /// moment. The serialized form leaves out those that begin with `disk_`, which a
         /// [`DiskStatus`] has, too.
