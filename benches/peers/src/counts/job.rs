@@ -13,6 +13,7 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
+use biglock_benches::election::ROUND_TIMEOUT;
 use biglock_benches::election::cluster::{Cluster, Setup};
 use biglock_benches::support::nodes::{Store, Wire};
 use biglock_benches::support::stopwatch::pause;
@@ -132,8 +133,9 @@ impl Job {
             cluster.elect();
         }
         for _ in 0..self.rounds {
-            let is_valid = report.round(|| cluster.campaign()).is_some();
-            report.operations.push(is_valid.into());
+            // The timeout is that of Biglock, because the tools slow both.
+            let begin = report.round(|| cluster.campaign(ROUND_TIMEOUT));
+            report.operations.push(begin.is_some().into());
         }
     }
 

@@ -118,7 +118,7 @@ impl Elections {
     /// # Panics
     /// If the nodes do not agree on a leader in time.
     pub fn elect(&mut self) -> Option<Duration> {
-        let begin = self.campaign();
+        let begin = self.campaign(CAMPAIGN_TIMEOUT);
         let known = self.progress.known.iter();
         let mut known: Vec<Moment> = known.map(|at| Moment(at.load(Ordering::Acquire))).collect();
         known.sort_unstable();
@@ -127,11 +127,11 @@ impl Elections {
     }
 
     /// The election of [`elect`](Elections::elect) alone, until all nodes know the leader. Returns
-    /// when it began.
-    pub(crate) fn campaign(&mut self) -> Option<Moment> {
+    /// when it began, or `None` if it was repeated after `timeout`.
+    pub(crate) fn campaign(&mut self, mut timeout: Duration) -> Option<Moment> {
         self.candidate = (self.candidate + 1) % self.members.len();
         let first = now();
-        let (mut begin, mut timeout) = (first, CAMPAIGN_TIMEOUT);
+        let mut begin = first;
         while !self.attempt(begin, timeout) {
             assert!(
                 now().since(first) < REPLY_TIMEOUT,
