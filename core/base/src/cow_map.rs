@@ -44,6 +44,7 @@ enum Node<K, V> {
 }
 
 impl<K, V> CowMap<K, V> {
+    #[allow(clippy::len_without_is_empty, reason = "no caller needs it")]
     pub fn len(&self) -> usize {
         self.len
     }
