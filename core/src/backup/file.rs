@@ -14,7 +14,8 @@ use super::format::{BackupInfo, Blocks};
 const BYTES_PER_SYNC: usize = 1 << 20;
 
 /// Checks a backup, and writes it to a new file that only its owner can read. The file gets its
-/// name when it is complete and durable. Until then its name ends in `.partial`.
+/// name when it is complete and durable. Until then its name ends in `.partial`. On a file system
+/// without links, an empty file reserves the name just before the rename.
 ///
 /// # Errors
 /// If the input cannot be read or is damaged, or the file exists or cannot be written. No file is
