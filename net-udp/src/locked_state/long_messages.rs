@@ -3,7 +3,7 @@
 //! Entries that follow a long message wait for it, because the follower needs them in order.
 //! Heartbeats, votes and replies do not: they leave as datagrams of their own.
 //!
-//! Only this layer sends lost data again. The leader does that if the reply to a *loss probe* shows
+//! Only this layer sends lost data again. The leader does that if the reply to a *loss check* shows
 //! a gap, so a queue drops the probes for data that it still has.
 //!
 //! The source address of a request may be forged. So until a client has answered a handshake, it
@@ -384,7 +384,7 @@ impl Queue {
     }
 
     /// Adds a message, unless the earlier ones contain the same. The leader repeats what it
-    /// believes to be lost, but this queue repeats it anyway. A loss probe contains nothing.
+    /// believes to be lost, but this queue repeats it anyway. A loss check contains nothing.
     fn add(&mut self, message: Message, discarded: &mut Discarded) {
         let all = || self.current.iter().chain(&self.waiting);
         if all().any(|earlier| earlier.term < message.term) {

@@ -13,7 +13,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use biglock::lock::{Guarded, Look, Monitor, Outside};
+use biglock::lock::{Guarded, Monitor, Outside, WaitState};
 use biglock::{Node, ProposeError, SessionReply, SessionRequest, Undecided};
 
 pub use vault::{Command, Receipt, Vault};
@@ -180,11 +180,11 @@ impl Account {
         self.known.enter(outside, "wait for money", |section| {
             section.wait_until((), "money", |known, _| {
                 if known.balance >= amount {
-                    Look::Ready(true)
+                    WaitState::Ready(true)
                 } else if known.closed {
-                    Look::Ready(false)
+                    WaitState::Ready(false)
                 } else {
-                    Look::NotBefore(None)
+                    WaitState::NotBefore(None)
                 }
             })
         })

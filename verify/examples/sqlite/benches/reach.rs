@@ -19,10 +19,10 @@ use rusqlite::Connection;
 const IN_FLIGHT: usize = 256;
 const MIB: usize = 1 << 20;
 const LARGE_NOTE: usize = 16 << 10;
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 fn main() -> Result<(), BoxError> {
-    let filter = std::env::args().skip(1).find(|it| !it.starts_with('-'));
+    let filter = std::env::args().skip(1).find(|word| !word.starts_with('-'));
     let runs = |name| filter.as_deref().is_none_or(|filter| filter == name);
     if runs("throughput") {
         throughput()?;
@@ -49,7 +49,7 @@ fn open(folder: &Path) -> Result<Notes, BoxError> {
 
 /// Adds notes of this length as long as `more` holds for their count, and returns that count.
 fn add(node: &Node, length: usize, more: impl Fn(usize) -> bool) -> Result<usize, BoxError> {
-    node.wait_for_leader(PATIENCE)?;
+    node.wait_for_leader(TIMEOUT)?;
     let (text, mut waiting, mut count) = (Bytes::from(vec![b'x'; length]), VecDeque::new(), 0);
     loop {
         while waiting.len() < IN_FLIGHT && more(count) {
@@ -89,7 +89,7 @@ fn rate<M: StateMachine + 'static>(
     for _ in 0..5 {
         let folder = tempfile::tempdir()?;
         let node = start(folder.path(), state(folder.path())?)?;
-        node.wait_for_leader(PATIENCE)?;
+        node.wait_for_leader(TIMEOUT)?;
         let began = Instant::now();
         let count = add(&node, 100, |_| began.elapsed().as_secs() < 1)?;
         rates.push(count as f64 / began.elapsed().as_secs_f64());
@@ -131,7 +131,7 @@ fn restarts(folder: &Path, mebibytes: usize) -> Result<(), BoxError> {
             let began = Instant::now();
             node = start(folder, open(folder)?)?;
             let started = began.elapsed();
-            node.wait_for_leader(PATIENCE)?;
+            node.wait_for_leader(TIMEOUT)?;
             node.read_barrier()?;
             times.push((began.elapsed(), started));
         }
@@ -158,7 +158,7 @@ fn catch_up(folder: &Path) -> Result<(), BoxError> {
     let count: i64 = str::from_utf8(&client.call("the last note")?)?.parse()?;
     let reader = Reader::open(&empty.path().join("notes.sqlite"))?;
     while reader.count()? < count {
-        assert!(began.elapsed() < PATIENCE, "node 2 does not catch up");
+        assert!(began.elapsed() < TIMEOUT, "node 2 does not catch up");
         std::thread::sleep(Duration::from_millis(50));
     }
     println!("a new node has caught up after {:.1?}", began.elapsed());

@@ -61,7 +61,10 @@ fn kills_lose_and_double_nothing() {
     drop(replies);
 
     let mut told = BTreeMap::new();
-    for (number, text) in clients.into_iter().flat_map(|it| it.join().unwrap()) {
+    for (number, text) in clients
+        .into_iter()
+        .flat_map(|client| client.join().unwrap())
+    {
         assert_eq!(told.insert(number, text), None, "two notes are {number}");
     }
     for id in 1..=3 {

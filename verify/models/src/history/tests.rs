@@ -428,7 +428,7 @@ fn a_lost_message_ends_in_a_cross_and_a_repeated_one_arrives_again() {
 }
 
 #[test]
-fn who_polls_does_not_fill_the_picture() {
+fn who_polls_does_not_fill_the_diagram() {
     let poll = |node| {
         let poll = || "poll".to_string();
         [

@@ -91,7 +91,7 @@ mod tests {
     };
 
     #[test]
-    fn the_picture_has_the_cause_and_the_message_once_and_no_set_up() {
+    fn the_diagram_has_the_cause_and_the_message_once_and_no_set_up() {
         let run = |seed| {
             let mut cluster = Cluster::new(seed, 3);
             cluster
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn the_picture_has_the_actions_of_the_test_and_what_followed() {
+    fn the_diagram_has_the_actions_of_the_test_and_what_followed() {
         let failure = attempt(&FAILS, 1).unwrap_err();
         let diagram = failure.diagram().expect("the test had servers");
         let mut rest = diagram.as_str();

@@ -11,13 +11,13 @@ use super::kv::{check, stop_clients};
 use crate::{LinkFaults, Plan, Sim};
 
 /// The maximum size of unapplied entries and of a message, in bytes.
-const MOST: usize = 4000;
+const MAX_UNAPPLIED: usize = 4000;
 const MESSAGE: usize = 1000;
 
 /// A cluster with clients that write without pauses.
 fn busy(seed: u64, nodes: u64) -> Cluster {
     let mut cluster = Cluster::with(seed, nodes, |settings| {
-        settings.max_unapplied = MOST;
+        settings.max_unapplied = MAX_UNAPPLIED;
         settings.max_payload = MESSAGE;
         settings.snapshot_every = 20_000;
         settings.keep_entries = 500;
@@ -57,10 +57,10 @@ pub fn a_follower_is_full(seed: u64) {
     for _ in 0..200 {
         cluster.sim.run_for(Duration::from_millis(50));
         let bytes = unapplied(&cluster.sim, slow);
-        full += u32::from(bytes > MOST);
+        full += u32::from(bytes > MAX_UNAPPLIED);
         // The uncommitted proposals that a leader may have, and one message.
         assert!(
-            bytes <= 2 * (MOST + MESSAGE),
+            bytes <= 2 * (MAX_UNAPPLIED + MESSAGE),
             "{bytes} bytes wait to be applied"
         );
     }
@@ -86,7 +86,7 @@ pub fn all_are_slow(seed: u64) {
             for id in cluster.ids() {
                 let bytes = unapplied(&cluster.sim, id);
                 assert!(
-                    bytes <= 2 * (MOST + MESSAGE),
+                    bytes <= 2 * (MAX_UNAPPLIED + MESSAGE),
                     "{bytes} bytes wait to be applied"
                 );
             }

@@ -11,7 +11,7 @@ use signal_hook::iterator::Signals;
 use crate::arguments::{Arguments, HELP};
 use crate::programs::{self, Test};
 use crate::progress::Progress;
-use crate::runs::{self, Ended, News};
+use crate::runs::{self, Ended, Event};
 
 /// Runs the program with the arguments of this process.
 pub fn main() -> ExitCode {
@@ -35,10 +35,10 @@ fn run(arguments: &Arguments) -> Result<ExitCode, String> {
     for test in &tests {
         println!("  {}", test.name);
     }
-    let (sender, news) = channel();
+    let (sender, events) = channel();
     listen(sender.clone())?;
     let mut progress = Progress::new(arguments.runs * tests.len() as u64);
-    let ended = runs::repeat(&tests, arguments.runs, (sender, news), |passed| {
+    let ended = runs::repeat(&tests, arguments.runs, (sender, events), |passed| {
         progress.show(passed)
     })?;
     progress.clear();
@@ -88,12 +88,12 @@ fn keep(test: &Test, run: u64, output: &[u8]) -> io::Result<PathBuf> {
 }
 
 /// Reports the signals that end this program.
-fn listen(news: Sender<News>) -> Result<(), String> {
+fn listen(events: Sender<Event>) -> Result<(), String> {
     let failed = |why| format!("cannot install the signal handlers: {why}");
     let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP, SIGQUIT]).map_err(failed)?;
     let forward = move || {
         for signal in signals.forever() {
-            let _ = news.send(News::Interrupted(signal));
+            let _ = events.send(Event::Interrupted(signal));
         }
     };
     let thread = thread::Builder::new().name("signals".into()).spawn(forward);

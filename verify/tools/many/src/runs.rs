@@ -12,7 +12,7 @@ use crate::processes::Processes;
 use crate::programs::Test;
 
 /// What the threads report.
-pub enum News {
+pub enum Event {
     /// A run of this test has passed.
     Passed(usize),
     /// A run of this test has failed: its number, and its output.
@@ -50,7 +50,7 @@ pub enum Ended {
     },
 }
 
-/// How long to wait for news before the progress is shown again.
+/// How long to wait for an event before the progress is shown again.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Runs each test `runs` times, until one fails or a signal arrives. Calls `show` with the number
@@ -61,7 +61,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub fn repeat(
     tests: &[Test],
     runs: u64,
-    (sender, news): (Sender<News>, Receiver<News>),
+    (sender, events): (Sender<Event>, Receiver<Event>),
     mut show: impl FnMut(u64),
 ) -> Result<Ended, String> {
     let outputs = Folder::new()?;
@@ -78,13 +78,13 @@ pub fn repeat(
             // Each test runs once before the first one runs again.
             let test = usize::try_from(number % tests.len() as u64).unwrap_or(0);
             let run = number / tests.len() as u64 + 1;
-            let news = match run_once(&processes, &tests[test], run, &output) {
+            let event = match run_once(&processes, &tests[test], run, &output) {
                 Ok(None) => return,
-                Ok(Some(true)) => News::Passed(test),
-                Ok(Some(false)) => News::Failed(test, run, fs::read(&output).unwrap_or_default()),
-                Err(why) => News::Error(format!("{} cannot run: {why}", tests[test].name)),
+                Ok(Some(true)) => Event::Passed(test),
+                Ok(Some(false)) => Event::Failed(test, run, fs::read(&output).unwrap_or_default()),
+                Err(why) => Event::Error(format!("{} cannot run: {why}", tests[test].name)),
             };
-            let _ = sender.send(news);
+            let _ = sender.send(event);
         }
     };
     thread::scope(|scope| {
@@ -103,20 +103,20 @@ pub fn repeat(
             if many == all {
                 return Ok(Ended::Passed(many));
             }
-            let ended = match news.recv_timeout(PAUSE) {
+            let ended = match events.recv_timeout(PAUSE) {
                 Err(_) => continue,
-                Ok(News::Passed(test)) => {
+                Ok(Event::Passed(test)) => {
                     passed[test] += 1;
                     continue;
                 }
-                Ok(News::Failed(test, run, output)) => Ok(Ended::Failed {
+                Ok(Event::Failed(test, run, output)) => Ok(Ended::Failed {
                     test,
                     run,
                     passed: passed[test],
                     output,
                 }),
-                Ok(News::Error(why)) => Err(why),
-                Ok(News::Interrupted(signal)) => {
+                Ok(Event::Error(why)) => Err(why),
+                Ok(Event::Interrupted(signal)) => {
                     let running = processes.kill();
                     Ok(Ended::Interrupted {
                         signal,

@@ -290,7 +290,7 @@ fn the_wrong_key_is_named_and_no_other_is_shown() {
 
 /// A hundred writes and a thousand reads lead to about a dozen rows.
 #[test]
-fn the_picture_is_small() {
+fn the_diagram_is_small() {
     let mut story = Story::default();
     let long = "a long value of which the beginning and the end must do";
     for round in 0..100 {
@@ -314,7 +314,7 @@ fn the_picture_is_small() {
 
 /// The write may be long ago.
 #[test]
-fn the_picture_has_the_write_that_was_seen() {
+fn the_diagram_has_the_write_that_was_seen() {
     let mut story = Story::default();
     story.run(put("old"), Reply::Done);
     for _ in 0..100 {

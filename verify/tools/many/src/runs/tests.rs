@@ -61,10 +61,10 @@ fn all_runs_pass_or_the_first_failure_is_reported() {
 #[test]
 fn a_signal_kills_the_tests_that_run() {
     let tests = [helper("helper_that_never_ends")];
-    let (sender, news) = channel();
+    let (sender, events) = channel();
     let signals = sender.clone();
-    let interrupt = move |_| drop(signals.send(News::Interrupted(2)));
-    let ended = repeat(&tests, 1000, (sender, news), interrupt).unwrap();
+    let interrupt = move |_| drop(signals.send(Event::Interrupted(2)));
+    let ended = repeat(&tests, 1000, (sender, events), interrupt).unwrap();
     let Ended::Interrupted {
         signal: 2,
         passed: 0,
