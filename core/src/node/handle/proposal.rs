@@ -119,7 +119,7 @@ impl Node {
     /// # let (config, storage) = (Config::new(1, [1]), MemoryStorage::new());
     /// # let node = Node::start(config, storage, network.transport(1), store.clone())?;
     /// # node.wait_for_leader(Duration::from_secs(10))?;
-    /// let open = SessionRequest::Open { timeout: Duration::from_secs(60) };
+    /// let open = SessionRequest::Open { patience: Duration::from_secs(60) };
     /// let SessionReply::Opened { session } = node.call(open)?.wait()? else {
     ///     panic!("the reply to `Open` is `Opened`");
     /// };
