@@ -34,8 +34,22 @@ const UNSTABLE_TRAITS: [&str; 2] = ["::Freeze for", "::UnsafeUnpin for"];
 
 const ACCEPTED: &str = include_str!("../accepted.txt");
 
-/// The current name for each former name of a type.
-type Renames = BTreeMap<String, String>;
+/// The crates of the libraries. All others belong to `biglock-verify`.
+const LIBRARIES: [&str; 6] = [
+    "biglock",
+    "biglock_base",
+    "biglock_lock",
+    "biglock_raft",
+    "biglock_storage",
+    "biglock_udp",
+];
+
+/// The current name for each former name of a type. Libraries and checks may have had the same one.
+#[derive(Default)]
+struct Renames {
+    libraries: BTreeMap<String, String>,
+    checks: BTreeMap<String, String>,
+}
 
 #[derive(Default)]
 struct Interface {
@@ -73,9 +87,13 @@ impl Interface {
         // `public-api` reads only files.
         let scratch = folder.join("linked.json");
         for name in ["biglock", "biglock_udp"] {
-            interface.add_crate(&link::link(&folder.join("shipped"), name)?, &scratch)?;
+            let library = link::link(&folder.join("shipped"), name)?;
+            interface.renames.libraries.extend(renames_in(&library));
+            interface.add_crate(&library, &scratch)?;
         }
         let mut verify = link::link(&folder.join("checked"), "biglock_verify")?;
+        let Renames { libraries, checks } = &mut interface.renames;
+        checks.extend(renames_in(&verify).filter(|(old, new)| libraries.get(old) != Some(new)));
         link::keep_only(&mut verify, &USER_MODULES);
         interface.add_crate(&verify, &scratch)?;
         Ok(interface)
@@ -99,15 +117,6 @@ impl Interface {
             }
             self.lines.push(line);
         }
-        for item in docs.index.values() {
-            if let ItemEnum::Use(import) = &item.inner
-                && import.name.starts_with(char::is_uppercase)
-                && let Some(current) = import.source.rsplit("::").next()
-                && current != import.name
-            {
-                self.renames.insert(import.name.clone(), current.into());
-            }
-        }
         Ok(())
     }
 
@@ -128,6 +137,20 @@ impl Interface {
         }
         lines
     }
+}
+
+/// Each type that is imported under another name: that name, and its own.
+fn renames_in(docs: &Crate) -> impl Iterator<Item = (String, String)> {
+    let renames = docs.index.values().filter_map(|item| {
+        let ItemEnum::Use(import) = &item.inner else {
+            return None;
+        };
+        let current = import.source.rsplit("::").next()?;
+        (import.name.starts_with(char::is_uppercase) && current != import.name)
+            .then(|| (import.name.clone(), current.to_owned()))
+    });
+    // The index has a random order.
+    BTreeSet::from_iter(renames).into_iter()
 }
 
 /// The line of the implementation implies such a method.
@@ -207,6 +230,10 @@ fn canonical(word: &str, renames: &Renames) -> String {
         return word.into();
     }
     let mut segments = without_modules(word);
+    let renames = match word.split_once("::") {
+        Some((first, _)) if LIBRARIES.contains(&first) => &renames.libraries,
+        _ => &renames.checks,
+    };
     if let Some(current) = renames.get(segments[0]) {
         segments[0] = current;
     }
