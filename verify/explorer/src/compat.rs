@@ -17,7 +17,7 @@ pub mod known {
 }
 
 #[deprecated(note = "renamed to `explore::canonical_name`")]
-pub mod recording {
+pub mod tape {
     pub use crate::canonical_name::*;
     pub type Tape = Recording;
 }
