@@ -3,6 +3,27 @@
 //! What is not among the bounds has none: every message may be lost, late, repeated or overtaken,
 //! and a timeout may pass at any moment, within as many campaigns. But what is late for its
 //! receiver's term arrives only where a row has `noise` (requests) or `late_answers` (answers).
+//!
+//! To keep the number of states small, the search simplifies:
+//! - Some rules depend on how long ago a node was in contact with a leader or a majority. The
+//!   search assumes "recently" or "long ago", whichever permits the next event. `orders-leases*`
+//!   have one clock with up to three moments; a node keeps its settings in a restart there.
+//! - All pre-votes of a node have the same number, so a late reply counts. That permits more than a
+//!   real node does, and the properties must hold nevertheless.
+//! - A reply is dropped if the term or role of its receiver has changed since the request, except
+//!   in `orders-late-answers*`. Refused votes and requests of earlier terms are lost, except in the
+//!   elections and `orders-pre-vote`.
+//! - A write is durable immediately, except on slow nodes, in two of the elections, and in
+//!   `orders-late-answers-crashes` and `orders-replication-slow-disk`. In a crash, an unfinished
+//!   write was either done or not.
+//! - Except on slow nodes, a committed entry is applied immediately. `orders-sessions` has one
+//!   client with one request.
+//! - States that differ only in the numbers of the nodes count as equal.
+//!
+//! The configurations of `shipped` run nodes with identities, snapshots in files and (except
+//! `orders-slow-follower`) entries that are read from the disk. In some, only one or two nodes take
+//! steps after the opening. On a *slow* node, any event may fall between the start and the end of a
+//! write, of applying, of saving a snapshot, and of reading or storing the data of a transfer.
 
 mod shipped;
 

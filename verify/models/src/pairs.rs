@@ -3,6 +3,30 @@
 //! `calls` and `events` have the operations, and `states` the starting states. `race` runs a pair
 //! in every interleaving. Each call checks its own promise, and `aftermath` checks what must hold
 //! after every pair.
+//!
+//! After every pair:
+//! - Every call ends. Only a snapshot and a backup wait for a hung disk, and a wait without a
+//!   timeout for its goal.
+//! - A call succeeds unless the state or the other operation gives a reason.
+//! - A healthy majority commits, and no refused or lost command is committed.
+//! - A refused or failed command of an operator leaves the term as it is.
+//! - A node reports, or stops for, only the faults that were injected.
+//! - A node resumes on its bookmarks with the state that the log gives.
+//!
+//! | model | pairs |
+//! |---|---|
+//! | `pairs-STATE` | the main calls with each other and themselves, and with each event |
+//! | `pairs-STATE-forms` | the remaining calls, and their other forms |
+//! | `pairs-STATE-events` | two events |
+//! | `*-progress`, `*-commands` | one operation begins at every step of another |
+//! | `pairs-stalled-reads` | snapshots replace the file that a thread will read |
+//! | `pairs-udp-late-copies` | requests of an earlier client, in one order of threads |
+//! | `pairs-udp-*` | each kind of request beside each thread of the transport |
+//! | `pairs-table` | none; it fails if a public call has no row |
+//!
+//! Some pairs are omitted. Two calls that both need the leader are not paired on another node,
+//! which refuses both. Only six states have a `-progress` model, and only `lease` has `-commands`.
+//! These leave out the longest operations, such as a blocking call on a leader.
 
 mod aftermath;
 mod caller;

@@ -3,6 +3,12 @@
 //! `calls` reads the calls of one file, and `sites` selects those that lock, wait or join. The
 //! models report the places that they reach. A reported place that is no site shows a gap in the
 //! scanner, and fails too.
+//!
+//! The sites are the calls of `Monitor::enter`, `wait_checked` and `wait_until`, and of the
+//! facade's `lock`, `wait`, `wait_soon` and `join`. If such a call is in a macro definition or in a
+//! function with `#[track_caller]`, the callers are the sites, and a call of such a wrapper is one
+//! site even if the wrapper contains several. The scanner knows no types, so a wrapper needs a name
+//! that no other function in its scope has.
 
 mod calls;
 mod methods;
