@@ -31,8 +31,8 @@ and the disk needs no time. A node writes its changes to disk before it sends me
 on them.
 
 Section numbers refer to the [extended Raft paper](https://raft.github.io/raft.pdf). Not shown are
-the fields that serve reads and leases. [The architecture](../ARCHITECTURE.md#one-election) names
-the threads and the functions that take these steps.
+the fields that serve reads and leases. [The last section](#threads-and-locks) names the threads
+that take these steps, and [the architecture](../ARCHITECTURE.md#reading-order) their functions.
 
 `core/tests/transcript.rs` generates this page and fails if the protocol behaves differently.
 ";
@@ -69,6 +69,31 @@ A client sends a command to the leader. The leader appends it to its log and rep
 majority has stored it, the leader commits and applies it, and can answer the client. The followers
 apply it when the next heartbeat brings the commit index.
 ";
+
+/// The end of the page. The transcript has no threads, so it does not check this text.
+const THREADS: &str = r#"
+## Threads and locks
+
+In a running node, each step is a critical section under the node's one lock; the table quotes the
+names that diagrams show. A *receiver* is a thread of the transport that passes a message to the
+node. Every thread sends and writes between its sections, without the lock.
+
+| thread | section | step |
+|---|---|---|
+| election | "campaign" | wakes at the deadline, queues PreVote, and keeps a `Ballot` that names this campaign |
+| receiver | "handle a message" | starts the election on the deciding pre-vote; without pre-vote, "campaign" does |
+| the same | "finish a write" | reports term and vote as durable, so the node's own vote counts |
+| a voter's receiver | "handle a message", "finish a write" | grants the vote, writes it, then replies |
+| receiver | "handle a message" | counts a vote; the deciding one wakes the election thread |
+| election | "count the votes" | checks the ballot again, becomes the leader, and queues the first entry |
+
+The leader thread sends the later heartbeats. Here the vote requests wait for the write, because the
+log is empty; in later elections they [usually leave before it](design.md#elections).
+
+Anything can happen between two sections. A later term makes the ballot void. A voter that crashes
+has either stored its vote or not sent it. A repeated vote counts once, and a vote of another term
+not at all. The models `votes-*`, `campaign-*` and `durable-*` run these cases in every order.
+"#;
 
 /// The state of a node that the transcript shows.
 #[derive(Clone, PartialEq)]
@@ -299,7 +324,7 @@ fn transcript() -> String {
         let applied = |server: &Server| command.is_some_and(|at| server.raft.applied() >= at);
         if run.servers.iter().all(applied) {
             run.text += "\nAll nodes have applied the command.\n";
-            return run.text;
+            return run.text + THREADS;
         }
     }
     panic!("no end after 200 steps:\n{}", run.text);
