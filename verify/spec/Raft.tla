@@ -1,8 +1,8 @@
 -------------------------------- MODULE Raft --------------------------------
 (***************************************************************************)
 (* Raft on one page, as in the paper (Ongaro and Ousterhout, extended      *)
-(* version of 2014; "dissertation" is Ongaro's). Written from the paper,   *)
-(* not from the code. README.md describes how the two are compared.        *)
+(* version of 2014; "dissertation" is Ongaro's). Timeout adds the early    *)
+(* vote request of Biglock. README.md describes how the code is compared.  *)
 (*                                                                         *)
 (* There are no messages. A message can only contain what its sender had   *)
 (* on its disk at some time (Timeout has the one exception). So all such   *)
