@@ -131,10 +131,10 @@ mod manual {
     struct Guide;
     #[doc = include_str!("../../docs/leadership.md")]
     struct Leadership;
+    #[doc = include_str!("../../docs/state-machines.md")]
+    struct StateMachines;
     #[doc = include_str!("../../docs/storage-and-transport.md")]
     struct StorageAndTransport;
-    #[doc = include_str!("../../docs/typed-commands.md")]
-    struct TypedCommands;
 }
 
 /// For the models of `cargo verify`, and for the program.
