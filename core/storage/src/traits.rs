@@ -52,7 +52,7 @@ use super::error::StorageError;
 /// # Ok::<(), StorageError>(())
 /// ```
 pub trait Storage: Send {
-    /// Returns the contents. Called once, before any other method.
+    /// Returns the contents. Called once, before the first write.
     ///
     /// # Errors
     /// If they cannot be read. The node does not start.
