@@ -10,12 +10,11 @@
 //! | [`Transport`] | sends messages, and may lose some | [`LocalNetwork`] | `UdpTransport` |
 //! | [`StateMachine`] | applies commands, takes snapshots | [`kv::KvStore`] | yours |
 //!
-//! `UdpTransport` is in the package `biglock-udp`.
+//! Then call [`Node::propose`] on the leader, and [`Node::read_barrier`] before a read on any node.
 //!
-//! [`Node`] has the methods that a program calls. The page of each trait has an example, and links
-//! the types that an implementation needs. With [`typed`], the state and its commands are serde
-//! types, and the compiler checks each call. [`contract`] tests a storage, a transport or a state
-//! on disk of your own.
+//! The page of each trait has an example, and links the types that an implementation needs.
+//! With [`typed`], the state and its commands are serde types, and the compiler checks each call.
+//! [`contract`] tests a storage, a transport or a state on disk of your own.
 //!
 //! This page lists what most programs need. The errors and the parts of a status are in [`node`].
 //! The common types of [`node`], [`raft`], [`storage`] and [`transport`] also have a short path,
@@ -23,9 +22,10 @@
 //!
 //! # Reading the source
 //!
-//! 1. [`raft`] introduces the protocol of the paper, and lists its files in reading order.
-//! 2. [`node`] does the same for the threads that run it, and for the state under the lock.
-//! 3. [`locking`] describes which thread waits for what, and which thread wakes it.
+//! This package has the node and its threads, in [`node`]. It re-exports the protocol ([`raft`]),
+//! the [`lock`] and the [`storage`], which are packages of their own and must not use it.
+//! [`locking`] describes which thread waits for what, and which thread wakes it. `ARCHITECTURE.md`
+//! in the repository has the reading order.
 
 #![forbid(unsafe_code)]
 
