@@ -1,4 +1,4 @@
-//! Shared code of Biglock's benchmarks. `docs/benchmarks.md` defines what each one measures.
+//! Shared code of Biglock's benchmarks. `docs/methods.md` defines what each one measures.
 //!
 //! In the folder of a topic, `benchmarks.rs` has the benchmarks of criterion.
 

@@ -25,7 +25,7 @@ impl Extent {
         samples: 300,
     };
 
-    /// The run of the figures in the manual.
+    /// The run of `--full`.
     pub const FULL: Extent = Extent {
         state: 1024 * MIB,
         snapshots: 5,
