@@ -24,27 +24,9 @@
 //!
 //! Code outside the lock takes it only for the closure that it passes to `enter` or `run_section`.
 //!
-//! # Reading order
-//!
-//! The page of [`raft`](crate::raft) leads through election, replication and commit as a plain
-//! value. These files run that value. One election takes rows 1 to 6, one command rows 7 to 9.
-//!
-//! | | file in `core/src/node/` | shows |
-//! |---|---|---|
-//! | 1 | `threads/election.rs` | the election timeout, and the count of the votes |
-//! | 2 | `threads.rs` | the form of a loop, a section and a wait, on [`Monitor`] |
-//! | 3 | `state/protocol.rs` | the bodies of these sections, which call `Raft` |
-//! | 4 | `threads/effects.rs` | steps 3 and 4 above, which all threads share |
-//! | 5 | `threads/receive.rs` | one section for each arriving message |
-//! | 6 | `state/wake_ups.rs` | which threads a section wakes |
-//! | 7 | `handle/proposal.rs`, `state/requests.rs` | a caller proposes |
-//! | 8 | `threads/disk.rs`, `state/disk.rs` | one sync for all new entries |
-//! | 9 | `threads/apply.rs`, `state/apply.rs` | committed entries reach the state machine |
-//! | 10 | `threads/leader.rs` | heartbeats |
-//!
-//! [`locking`](crate::locking) lists each wait and the sections that end it.
-//!
-//! [`Monitor`]: crate::lock::Monitor
+//! [`locking`](crate::locking) has the rules of the lock, each wait, and the sections that end it.
+//! `ARCHITECTURE.md` in the repository has the reading order, which follows an election and a
+//! command through the node and the protocol.
 
 mod config;
 mod error;

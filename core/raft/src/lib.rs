@@ -48,30 +48,31 @@
 //! **Clients.** [`Sessions`] let a repeated command run only once. A [read](Raft::read) needs no
 //! entry: the leader confirms with a round of heartbeats that it still leads.
 //!
-//! # Reading the source
+//! # The source
 //!
-//! The folder `paper/` has these rules, and can be read alone. One election takes rows 1 to 6, one
-//! command rows 7 to 11.
+//! The folder `paper/` has these rules, and can be read alone. `ARCHITECTURE.md` in the repository
+//! has the reading order, which follows an election and a command through the protocol and the
+//! node.
 //!
-//! | | file | content |
-//! |---|---|---|
-//! | 1 | `primitives.rs`, `message.rs`, `entry.rs` | terms and votes; messages; entries |
-//! | 2 | `paper/state.rs`, `paper/role.rs` | [`Raft`] (figure 2), [`Raft::receive`]; the roles |
-//! | 3 | `paper/election.rs` | the election timeout, the tally of the votes |
-//! | 4 | `paper/election/candidate.rs` | a candidate asks for votes, and counts them |
-//! | 5 | `paper/election/voter.rs` | a voter grants or refuses |
-//! | 6 | `paper/durability.rs` | which write a message waits for |
-//! | 7 | `paper/replication/proposal.rs` | the leader appends |
-//! | 8 | `paper/replication.rs`, `paper/replication/leader.rs` | it tracks followers, and sends |
-//! | 9 | `paper/replication/follower.rs` | a follower appends |
-//! | 10 | `paper/replication/commit.rs` | the leader commits |
-//! | 11 | `paper/replication/heartbeat.rs` | it repeats lost messages, or steps down |
-//! | 12 | `paper/replication/stalls.rs` | it also steps down if disks hang |
-//! | 13 | `paper/election/transfer.rs` | it hands over to another node |
-//! | 14 | `paper/membership.rs`, `paper/membership/` | section 6 |
-//! | 15 | `paper/snapshot.rs`, `paper/snapshot/` | section 7 |
-//! | 16 | `paper/client/` | section 8: reads and sessions |
-//! | 17 | `paper/log.rs`, `paper/log/` | the log in memory |
+//! | file | content |
+//! |---|---|
+//! | `primitives.rs`, `message.rs`, `entry.rs` | terms and votes; messages; entries |
+//! | `paper/state.rs`, `paper/role.rs` | [`Raft`] (figure 2), [`Raft::receive`]; the roles |
+//! | `paper/log.rs`, `paper/log/` | the log in memory |
+//! | `paper/durability.rs` | which write a message waits for |
+//! | `paper/election.rs` | the election timeout, the tally of the votes |
+//! | `paper/election/candidate.rs` | a candidate asks for votes, and counts them |
+//! | `paper/election/voter.rs` | a voter grants or refuses |
+//! | `paper/election/transfer.rs` | a leader hands over to another node |
+//! | `paper/replication/proposal.rs` | the leader appends |
+//! | `paper/replication.rs`, `paper/replication/leader.rs` | it tracks followers, and sends |
+//! | `paper/replication/follower.rs` | a follower appends |
+//! | `paper/replication/commit.rs` | the leader commits |
+//! | `paper/replication/heartbeat.rs` | it repeats lost messages, or steps down |
+//! | `paper/replication/stalls.rs` | it also steps down if disks hang |
+//! | `paper/membership.rs`, `paper/membership/` | section 6 |
+//! | `paper/snapshot.rs`, `paper/snapshot/` | section 7 |
+//! | `paper/client/` | section 8: reads and sessions |
 //!
 //! The folder `extensions/` has what Biglock adds. The rules above reach it only through the
 //! functions of `extensions/events.rs`, at no more than 20 calls. `extensions.rs` has its state.
