@@ -24,7 +24,7 @@ faults *ARGS:
     cargo build -p biglock-udp --bin biglock
     cargo run -p biglock-faults -- "$@"
 
-# Replace the nodes of an earlier COMMIT one by one, while clients write.
+# Replace the nodes of an earlier COMMIT one by one, while clients write. Needs Linux.
 upgrade COMMIT="fea88e8" *ARGS:
     verify/faults/upgrade {{ quote(COMMIT) }} "${@:2}"
 
@@ -36,7 +36,7 @@ bench *ARGS:
 soak MINUTES="60" *ARGS:
     cargo run --release -p biglock-verify --example soak -- --minutes {{ quote(MINUTES) }} "${@:2}"
 
-# Run the tests whose name contains FILTER N times each, on all cores, until one fails: `cargo many`.
+# Run the tests with FILTER in their names N times each, until one fails. Needs a Unix.
 many N FILTER *ARGS:
     cargo many "$@"
 
@@ -52,7 +52,8 @@ tsan *TESTS:
 look *DIR:
     verify/tools/browser/check "$@"
 
-# Fail if the tests miss a change of the core. Takes hours; needs cargo-mutants and cargo-nextest.
+# All changes take hours. FILE limits them to one file, `--sample 100 --seed 1` to a random sample.
+# Fail if the tests miss a change of the core. Needs cargo-mutants and cargo-nextest.
 mutants *ARGS:
     verify/tools/mutants/check "$@"
 
@@ -63,6 +64,18 @@ lint:
 # Run what must pass before a change is merged, or before a release: `just ci release`.
 ci *ARGS:
     .ci/run "$@"
+
+# Check that programs written against the earlier releases still compile.
+interface:
+    .ci/interface
+
+# Build and run the examples outside the checkout, from the packages and from git.
+installable:
+    .ci/installable
+
+# Compile for Windows, for macOS and with the stated Rust: `just systems windows`.
+systems *ARGS:
+    .ci/run systems "$@"
 
 # Retired recipes. Each runs its replacement after a note, so that old scripts work.
 

@@ -2,6 +2,32 @@
 //!
 //! A model whose name starts with `wider-` has more nodes, replies or crash points than the others
 //! of its file. These stay, because the smallest check that can find a bug should find it.
+//!
+//! # Rules for the body of a model
+//!
+//! | topic | rule |
+//! |---|---|
+//! | determinism | no clock, no random numbers, no map with random order |
+//! | loops | each must end: stop the node, or run a fixed number of turns |
+//! | choices | `World::choose` starts a search for each option; threads must not decide |
+//! | time | `Monitor::tick` moves the clock; `Monitor::disturb` wakes without a reason |
+//! | crashes | a thread; `crashes: true` makes accesses to disk and network visible to loom |
+//! | messages | report what nodes outside the model send with `World::assume_sent` |
+//! | the start | a thread first takes a lock; models of start and shutdown use `Start::Free` |
+//! | the end | `World::finally` runs when the last thread has ended |
+//! | broadcasts | with the mutex held, or the search takes several times the executions |
+//! | loom | use `checker::{explore, stop_exploring, Mutex}`, not those of loom |
+//! | size | at most 4 threads besides the main one; if possible, under a million executions |
+//!
+//! The number of executions is about (all sections)! / (product of each thread's sections)!, times
+//! the choices. `NodeSpec::instant` saves the disk and apply threads. A model with a single thread
+//! enumerates inputs or faults, and the output counts it apart.
+//!
+//! The constant at the top of each file has the `topic` and the most common `rules` of its models.
+//! `cargo verify` refuses to run if a check has no rule or an unknown one.
+//!
+//! A program for `cargo verify course` is one file with its `LESSONS`, readable without knowledge
+//! of Biglock. Each good lesson names its twin: the same program without the line that it teaches.
 
 mod campaign;
 mod cluster;

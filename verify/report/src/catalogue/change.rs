@@ -1,5 +1,16 @@
 //! Applies the diff of a known bug wherever its removed lines are. Each edit has a place of its
 //! own. The paths and line numbers of the diff are only for readers.
+//!
+//! An edit is a run of changed lines. Its place may be in any Rust file or manifest under `core`,
+//! `net-udp` and `verify`, except tests and examples. Comments, indentation and the wrapping of
+//! lines play no part.
+//!
+//! | the removed lines are | result |
+//! |---|---|
+//! | in one place | the edit applies there, whatever the context |
+//! | in several places | the place with the most context wins; a tie is an error that lists them |
+//! | nowhere | an error: make the mistake in the present source, and copy the new diff |
+//! | none (an insertion) | the context decides; at least half of its lines must be near the place |
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
