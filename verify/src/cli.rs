@@ -26,6 +26,8 @@ mod course_summary;
 mod jobs;
 #[cfg(biglock_loom)]
 mod labs;
+#[cfg(test)]
+mod pages;
 #[cfg(any(biglock_loom, test))]
 mod retired;
 #[cfg(biglock_loom)]

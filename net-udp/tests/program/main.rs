@@ -15,6 +15,7 @@ mod lost_leader;
 mod members;
 mod metrics;
 mod node;
+mod pages;
 mod process;
 mod recover;
 mod scripts;

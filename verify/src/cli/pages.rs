@@ -1,0 +1,107 @@
+//! Tests the commands of `cargo verify` on the Markdown pages.
+
+use std::ffi::OsString;
+
+use biglock_pages::{Command, Findings, Page, is_placeholder, read, root};
+use biglock_simulator::lab;
+use biglock_verify_report::catalogue::{self, Bug};
+use biglock_verify_report::options::Options;
+use clap::Parser;
+use clap::error::ErrorKind;
+
+use super::arguments::Arguments;
+use super::retired;
+use super::task::{Selection, Task};
+
+/// Values for the placeholders that the parser would reject.
+const SAMPLES: [(&str, &str); 3] = [("N", "2"), ("S", "1"), ("FROM-TO", "1-2")];
+
+/// The names that a command can select.
+struct Names {
+    /// The stored counts of all searches. Only the checked build has the models themselves.
+    counts: String,
+    bugs: Vec<Bug>,
+}
+
+impl Names {
+    fn read() -> Names {
+        Names {
+            counts: read("verify/data/models.golden") + &read("verify/data/orders.golden"),
+            bugs: catalogue::read(&root()).expect("the known bugs"),
+        }
+    }
+
+    /// Whether the name in `options` selects something in this task.
+    fn has(&self, task: &Task, options: &Options, name: &str) -> bool {
+        let searches = |prefix| {
+            let mut names = self.counts.lines().flat_map(|line| line.split(' ').next());
+            names.any(|name| name.starts_with(prefix) && options.want(name))
+        };
+        let mut bugs = self.bugs.iter();
+        match task {
+            Task::Search { selection, .. } => match selection {
+                Selection::Course => searches("course-"),
+                Selection::Orders { .. } => searches("orders-"),
+                _ => searches(""),
+            },
+            Task::Labs(_) => lab::ALL.iter().any(|test| options.want(test.name)),
+            Task::Bugs { .. } | Task::Redraw => {
+                let is_id = |id| bugs.clone().any(|bug| bug.id == id);
+                name.split(',').all(is_id) || bugs.any(|bug| options.want_bug(&bug.id, &bug.title))
+            }
+            Task::Trace(_) | Task::Compare { .. } | Task::Audit => true,
+        }
+    }
+
+    /// Parses the arguments as the program does, and runs nothing.
+    fn check(&self, arguments: Vec<String>) -> Result<(), String> {
+        let mut words = vec![OsString::from("verify")];
+        words.extend(arguments.into_iter().map(OsString::from));
+        if let Some(replacement) = retired::replacement(&words).map_err(|why| why.to_string())? {
+            words = replacement.words;
+        }
+        let (task, options) = match Arguments::try_parse_from(words) {
+            Ok(arguments) => arguments.task()?,
+            Err(why) if why.kind() == ErrorKind::DisplayHelp => return Ok(()),
+            Err(why) => return Err(why.to_string()),
+        };
+        match options.filter.as_deref() {
+            Some(name) if !is_placeholder(name) && !self.has(&task, &options, name) => {
+                Err(format!("nothing is called {name}"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+#[test]
+fn cargo_verify_accepts_its_commands_on_the_pages() {
+    let names = Names::read();
+    let check = |command: &Command| {
+        let mut calls = ["cargo verify", "just verify"].into_iter();
+        let arguments = calls.find_map(|call| command.arguments(call, &SAMPLES))?;
+        Some(names.check(arguments))
+    };
+    Findings::of_commands(&biglock_pages::all(), check).assert_none(30);
+    let wrong = "`cargo verify NAME --exact` `cargo verify bugs K2,B1` `cargo verify trace`\n\
+                 `cargo verify --absent`\n\
+                 `cargo verify labs --show`\n\
+                 `cargo verify votes --exact`\n\
+                 `cargo verify course votes-3`\n\
+                 `cargo verify orders bank`\n\
+                 `cargo verify labs votes-3`\n\
+                 `cargo verify bugs K2,K0`\n\
+                 ```sh\n\
+                 just verify trace\n\
+                 ```";
+    Findings::of_commands(&[Page::parse("example", wrong)], check).assert_faults(&[
+        (2, "unexpected argument"),
+        (3, "does not support --show"),
+        (4, "nothing is called votes"),
+        (5, "nothing is called votes-3"),
+        (6, "nothing is called bank"),
+        (7, "nothing is called votes-3"),
+        (8, "nothing is called K2,K0"),
+        (10, "not provided"),
+    ]);
+}

@@ -1,0 +1,102 @@
+//! The parts of one page that tests check.
+
+use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
+
+use crate::command::{Command, Shell};
+
+/// The languages of fenced blocks that contain commands.
+const SHELLS: [&str; 3] = ["sh", "bash", "shell"];
+
+/// A piece of a page.
+#[derive(Debug)]
+pub struct Mention {
+    /// The line on which it begins, from 1.
+    pub line: usize,
+    /// Its text.
+    pub text: String,
+}
+
+/// A Markdown page.
+#[derive(Debug, Default)]
+pub struct Page {
+    /// Its path from the root.
+    pub path: String,
+    /// The anchors of its headings.
+    pub anchors: Vec<String>,
+    /// The targets of its links and pictures.
+    pub links: Vec<Mention>,
+    /// What stands in backticks.
+    pub code: Vec<Mention>,
+    /// The commands in its shell blocks, and all text in backticks as if it were a command.
+    pub commands: Vec<Command>,
+}
+
+impl Page {
+    /// Parses the text of a page.
+    ///
+    /// # Panics
+    /// If a shell block has a quote that does not end.
+    pub fn parse(path: &str, text: &str) -> Page {
+        let mut page = Page {
+            path: path.into(),
+            ..Page::default()
+        };
+        let mut shell = Shell::default();
+        // The text since the start of the latest heading or fenced block.
+        let mut content = String::new();
+        let mut is_shell = false;
+        for (event, range) in Parser::new_ext(text, Options::ENABLE_TABLES).into_offset_iter() {
+            let line = || 1 + text[..range.start].matches('\n').count();
+            let mention = |text: &str| Mention {
+                line: line(),
+                text: text.into(),
+            };
+            match event {
+                Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
+                    page.links.push(mention(&dest_url));
+                }
+                Event::Code(code) => {
+                    content += &code;
+                    page.code.push(mention(&code));
+                    page.commands.extend(shell.inline(line(), &code));
+                }
+                Event::Text(text) => content += &text,
+                Event::Start(Tag::Heading { .. }) => content.clear(),
+                Event::End(TagEnd::Heading(_)) => page.add_anchor(&content),
+                Event::Start(Tag::CodeBlock(kind)) => {
+                    content.clear();
+                    is_shell =
+                        matches!(kind, CodeBlockKind::Fenced(name) if SHELLS.contains(&&*name));
+                }
+                Event::End(TagEnd::CodeBlock) if is_shell => {
+                    match shell.block(line() + 1, &content) {
+                        Ok(commands) => page.commands.extend(commands),
+                        Err(line) => panic!("{path}:{line}: a quote does not end"),
+                    }
+                }
+                _ => {}
+            }
+        }
+        page
+    }
+
+    /// A repeated heading gets a number.
+    fn add_anchor(&mut self, heading: &str) {
+        let first = anchor(heading);
+        let mut name = first.clone();
+        for repetition in 1.. {
+            if !self.anchors.contains(&name) {
+                break;
+            }
+            name = format!("{first}-{repetition}");
+        }
+        self.anchors.push(name);
+    }
+}
+
+/// The anchor of a heading: in lower case, without punctuation, with `-` for a space.
+pub(crate) fn anchor(heading: &str) -> String {
+    let mut title = heading.to_lowercase();
+    title.retain(|c| c.is_alphanumeric() || " -_".contains(c));
+    title.replace(' ', "-")
+}

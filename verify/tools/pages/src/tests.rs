@@ -1,0 +1,83 @@
+//! Each check runs on the repository, and on an example with faults that it must find.
+
+mod commands;
+mod links;
+
+use crate::{Findings, Page, read};
+
+fn example(text: &str) -> [Page; 1] {
+    [Page::parse("docs/example.md", text)]
+}
+
+#[test]
+fn shell_text_is_split_into_commands() {
+    let [page] = example(
+        "`X=1 a 'b c'` and `it's`\n\
+         1. A list:\n\n   \
+            ```sh\n   \
+            to=1=x  # d\n   \
+            time e $to \\\n     \
+              $unknown >f 2> g | target/debug/h < i && j; k\n   \
+            3) taskset -c 0 l ;;\n   \
+            ```\n\
+         ```text\nm\n```\n",
+    );
+    let commands = page.commands.iter();
+    let found = commands.map(|command| format!("{} {}", command.line, command.words.join(",")));
+    let expected = ["1 a,b c", "6 e,1=x,$unknown", "6 h", "6 j", "6 k", "8 l"];
+    assert_eq!(Vec::from_iter(found), expected);
+}
+
+#[test]
+fn placeholders_are_replaced_or_left_out() {
+    let [page] = example("`a b [NAME] ID=ADDR [--c N] FILE... ...`");
+    let arguments = |prefix| page.commands[0].arguments(prefix, &[("ID", "1"), ("ADDR", "x")]);
+    assert_eq!(arguments("a b").unwrap(), ["1=x", "FILE"]);
+    assert_eq!(arguments("a c"), None);
+}
+
+#[test]
+#[should_panic(expected = "docs/example.md:2: a quote does not end")]
+fn a_block_that_the_shell_would_reject_fails() {
+    example("```sh\ncargo verify --draw \"a leader\n```");
+}
+
+#[test]
+#[should_panic(expected = "only 0 items were checked")]
+fn a_check_that_finds_nothing_fails() {
+    Findings::default().assert_none(1);
+}
+
+#[test]
+#[should_panic(expected = "docs/example.md:2: `a b`: wrong")]
+fn a_fault_has_its_page_its_line_and_its_cause() {
+    Findings::of_commands(&example("\n`a b`"), |_| Some(Err("wrong".into()))).assert_none(1);
+}
+
+/// Whether the parts of `excerpt` between lines of `...` are whole lines of `text`, in this order.
+fn is_excerpt(excerpt: &str, mut text: &str) -> bool {
+    excerpt.split("...\n").all(|part| {
+        let found = text.split_once(&format!("\n{part}"));
+        found.map(|(before, _)| text = &text[before.len() + part.len()..]) == Some(())
+    })
+}
+
+#[test]
+fn the_readme_shows_a_stored_diagram() {
+    let readme = read("README.md");
+    let (_, section) = readme.split_once("`cargo verify bugs ").expect("a bug");
+    let (id, _) = section.split_once(' ').expect("its id");
+    let (_, block) = section.split_once("```text\n").expect("its diagram");
+    let (diagram, _) = block.split_once("```").expect("the end of the diagram");
+    let prefix = format!("verify/bugs/{id}-");
+    let mut pages = crate::all().into_iter().map(|page| page.path);
+    let path = pages.find(|path| path.starts_with(&prefix)).expect(id);
+    let stored = read(&path);
+    assert!(diagram.lines().count() > 5);
+    assert!(
+        is_excerpt(diagram, &stored),
+        "copy the diagram in README.md from {path}; a line of `...` stands for omitted lines"
+    );
+    assert!(!is_excerpt(&diagram.replacen("node", "nod", 1), &stored));
+    assert!(!is_excerpt(&diagram.replacen("...\n", "", 1), &stored));
+}

@@ -1,0 +1,223 @@
+//! Commands of cargo and `just`, scripts, and the arguments of the benchmark `situation`.
+
+use std::process;
+
+use biglock_benches::situation::arguments::Arguments;
+use clap::Parser;
+use clap::error::ErrorKind;
+use serde_json::Value;
+
+use super::example;
+use crate::{Command, Findings, all, is_placeholder, paths, read, root};
+
+/// The subcommands of cargo and of its plug-ins that a page may use, besides the aliases.
+const SUBCOMMANDS: [&str; 17] = [
+    "add", "bench", "build", "check", "clean", "clippy", "doc", "fmt", "install", "mutants", "new",
+    "nextest", "publish", "run", "test", "tree", "update",
+];
+
+/// The flags of cargo that name a target. Without `--`, each is the kind of that target.
+const TARGETS: [&str; 4] = ["--bench", "--bin", "--example", "--test"];
+
+/// A workspace of the repository.
+struct Workspace {
+    /// Its path from the root.
+    folder: String,
+    /// As `cargo metadata` describes them.
+    packages: Vec<Value>,
+    aliases: Vec<String>,
+}
+
+fn workspaces() -> Vec<Workspace> {
+    let paths = paths();
+    let workspace = |manifest: &String| {
+        let folder = manifest.strip_suffix("Cargo.toml")?;
+        let table: toml::Table = read(manifest).parse().expect(manifest);
+        table.get("workspace")?;
+        let config = format!("{folder}.cargo/config.toml");
+        let config = paths.contains(&config).then(|| read(&config));
+        let config: toml::Table = config.unwrap_or_default().parse().expect(folder);
+        let aliases = config.get("alias").and_then(toml::Value::as_table);
+        Some(Workspace {
+            folder: folder.trim_end_matches('/').into(),
+            packages: packages(manifest),
+            aliases: Vec::from_iter(aliases.into_iter().flat_map(toml::Table::keys).cloned()),
+        })
+    };
+    paths.iter().filter_map(workspace).collect()
+}
+
+fn packages(manifest: &str) -> Vec<Value> {
+    let output = process::Command::new(env!("CARGO"))
+        .args(["metadata", "--no-deps", "--offline", "--format-version=1"])
+        .arg("--manifest-path")
+        .arg(root().join(manifest))
+        .output()
+        .expect("cargo starts");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{manifest}: {errors}");
+    let metadata: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    metadata["packages"].as_array().expect("packages").clone()
+}
+
+/// Whether a workspace has the alias, the packages and the targets that these arguments name.
+fn check_in(workspace: &Workspace, arguments: &[String]) -> Result<(), String> {
+    let is_known = |name: &&String| {
+        let is_flag = name.starts_with(['-', '+']);
+        is_flag || SUBCOMMANDS.contains(&name.as_str()) || workspace.aliases.contains(name)
+    };
+    if let Some(name) = arguments.first().filter(|name| !is_known(name)) {
+        return Err(format!("cargo has no subcommand or alias {name}"));
+    }
+    let own = arguments.iter().take_while(|word| *word != "--");
+    let own: Vec<&str> = own.flat_map(|word| word.splitn(2, '=')).collect();
+    let values = |flag: &'static str| {
+        let pairs = own.windows(2).filter(move |pair| pair[0] == flag);
+        let values = pairs.map(|pair| pair[1]);
+        values.filter(|value| !is_placeholder(value) && *value != "*")
+    };
+    let mut packages = Vec::new();
+    for name in values("-p").chain(values("--package")) {
+        let found = workspace.packages.iter().find(|one| one["name"] == name);
+        packages.push(found.ok_or(format!("there is no package {name}"))?);
+    }
+    if packages.is_empty() {
+        packages.extend(&workspace.packages);
+    }
+    let targets = packages.iter().filter_map(|one| one["targets"].as_array());
+    for flag in TARGETS {
+        for name in values(flag) {
+            let is_it = |target: &Value| target["name"] == name && target["kind"][0] == flag[2..];
+            if !targets.clone().flatten().any(is_it) {
+                return Err(format!("there is no target {flag} {name}"));
+            }
+        }
+    }
+    match values("--path").find(|path| !root().join(&workspace.folder).join(path).is_dir()) {
+        Some(path) => Err(format!("there is no folder {path}")),
+        None => Ok(()),
+    }
+}
+
+/// A block runs in the folder of its `cd`. Otherwise the text may name any workspace.
+fn cargo(workspaces: &[Workspace], command: &Command) -> Option<Result<(), String>> {
+    let arguments = command.arguments("cargo", &[])?;
+    let folder = command.folder.as_deref();
+    let here = workspaces.iter().find(|one| Some(&*one.folder) == folder);
+    let main = workspaces.iter().find(|one| one.folder.is_empty());
+    let result = check_in(here.or(main).expect("a workspace"), &arguments);
+    let mut others = workspaces.iter().filter(|_| here.is_none());
+    let fits_another = others.any(|other| check_in(other, &arguments).is_ok());
+    Some(if fits_another { Ok(()) } else { result })
+}
+
+#[test]
+fn cargo_has_the_aliases_packages_and_targets_on_the_pages() {
+    let workspaces = workspaces();
+    let check = |command: &Command| cargo(&workspaces, command);
+    Findings::of_commands(&all(), check).assert_none(50);
+    let wrong = example(
+        "`cargo verify` `cargo bench --bench counts` `cargo bench --bench NAME -- --test a`\n\
+         `cargo absent`\n\
+         `cargo test -p absent`\n\
+         `cargo test -p biglock-udp --test paper`\n\
+         `cargo run --example=absent`\n\
+         `cargo run --bin hops`\n\
+         `cargo install --path absent`\n\
+         `cd benches/peers && cargo bench --bench hops`",
+    );
+    Findings::of_commands(&wrong, check).assert_faults(&[
+        (2, "alias absent"),
+        (3, "package absent"),
+        (4, "--test paper"),
+        (5, "--example absent"),
+        (6, "--bin hops"),
+        (7, "folder absent"),
+        (8, "--bench hops"),
+    ]);
+}
+
+fn recipe(justfile: &str, command: &Command) -> Option<Result<(), String>> {
+    let arguments = command.arguments("just", &[])?;
+    let name = arguments.first()?;
+    if name.starts_with('-') || is_placeholder(name) {
+        return None;
+    }
+    let headers = justfile.lines().filter(|line| !line.starts_with("set "));
+    let mut names = headers.filter_map(|line| line.split([' ', ':']).next());
+    let found = names.find(|recipe| recipe == name);
+    Some(found.map(drop).ok_or("there is no such recipe".into()))
+}
+
+#[test]
+fn just_has_the_recipes_on_the_pages() {
+    let justfile = read("justfile");
+    let check = |command: &Command| recipe(&justfile, command);
+    Findings::of_commands(&all(), check).assert_none(5);
+    let wrong = example("`just lint` `just soak 60` `just --list`\n`just soa`\n`just cargo`");
+    Findings::of_commands(&wrong, check).assert_faults(&[(2, "recipe"), (3, "recipe")]);
+}
+
+/// A program in a folder of the repository must exist. The head of `.ci/run` lists its modes.
+fn script(paths: &[String], command: &Command) -> Option<Result<(), String>> {
+    let program = &command.words[0];
+    let (folder, _) = program.split_once('/')?;
+    let is_script = folder == ".ci" || !command.is_inline && paths.iter().any(|p| p == folder);
+    if !is_script || program.ends_with('/') {
+        return None;
+    }
+    if !paths.contains(program) {
+        return Some(Err("there is no such script".into()));
+    }
+    let arguments = command.arguments(".ci/run", &[]).unwrap_or_default();
+    Some(match arguments.first() {
+        Some(mode) if !read(program).contains(&format!("#   .ci/run {mode} ")) => {
+            Err(format!(".ci/run has no mode {mode}"))
+        }
+        _ => Ok(()),
+    })
+}
+
+#[test]
+fn the_scripts_on_the_pages_exist() {
+    let paths = paths();
+    let check = |command: &Command| script(&paths, command);
+    Findings::of_commands(&all(), check).assert_none(3);
+    let wrong = example("`.ci/run lint`\n`.ci/absent`\n`.ci/run lin`\n```sh\nverify/absent\n```");
+    let faults = [(2, "no such script"), (3, "mode"), (5, "no such script")];
+    Findings::of_commands(&wrong, check).assert_faults(&faults);
+}
+
+fn situation(command: &Command) -> Option<Result<(), String>> {
+    let samples = [("N", "5"), ("MS", "100"), ("PERCENT", "1")];
+    let mut words = command.arguments("cargo bench --bench situation --", &samples)?;
+    words.insert(0, "situation".into());
+    // That program is not built here.
+    if let Some(at) = words.iter().position(|word| word == "--program")
+        && let Some(program) = words.get_mut(at + 1)
+    {
+        *program = env!("CARGO").into();
+    }
+    Some(match Arguments::try_parse_from(words) {
+        Ok(arguments) => arguments.scenario().map(drop),
+        Err(why) if why.kind() == ErrorKind::DisplayHelp => Ok(()),
+        Err(why) => Err(why.to_string()),
+    })
+}
+
+#[test]
+fn situation_accepts_its_arguments_on_the_pages() {
+    Findings::of_commands(&all(), situation).assert_none(1);
+    let wrong = example(
+        "```sh\n\
+         cargo bench --bench situation -- --help\n\
+         cargo bench --bench situation -- --program target/release/biglock\n\
+         cargo bench --bench situation -- --round-trip 20\n\
+         cargo bench --bench situation -- --nodes 2\n\
+         cargo bench --bench situation -- --nodes\n\
+         ```\n\
+         `cargo bench --bench situation -- --nodes`",
+    );
+    let faults = [(4, "unexpected"), (5, "give 3"), (6, "value is required")];
+    Findings::of_commands(&wrong, situation).assert_faults(&faults);
+}

@@ -1,0 +1,208 @@
+//! Links, anchors and paths.
+
+use std::path::Path;
+
+use super::example;
+use crate::page::anchor;
+use crate::{Findings, Mention, Page, all, paths, read};
+
+/// The pages that also name former paths.
+const HISTORY: [&str; 2] = ["CHANGELOG.md", "docs/upgrading.md"];
+
+/// The links that are not to the web.
+fn relative_links(page: &Page) -> impl Iterator<Item = &Mention> {
+    page.links.iter().filter(|link| !link.text.contains("://"))
+}
+
+/// The path from the root to which a link on this page leads, and its anchor.
+fn target<'a>(page: &str, link: &'a str) -> (String, &'a str) {
+    let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+    let mut parts: Vec<&str> = page.split('/').collect();
+    if !file.is_empty() {
+        parts.pop();
+    }
+    for part in file.split('/') {
+        match part {
+            "" | "." => {}
+            ".." if parts.last().is_some_and(|last| *last != "..") => drop(parts.pop()),
+            _ => parts.push(part),
+        }
+    }
+    (parts.join("/"), anchor)
+}
+
+fn has_anchor(page: &Page, anchor: &str) -> bool {
+    anchor.is_empty() || page.anchors.iter().any(|name| name == anchor)
+}
+
+/// Compares names, because the file systems of Windows and macOS ignore their case.
+fn links(pages: &[Page]) -> Findings {
+    let (paths, mut findings) = (paths(), Findings::default());
+    for page in pages {
+        for link in relative_links(page) {
+            let (path, anchor) = target(&page.path, &link.text);
+            let result = match pages.iter().find(|page| page.path == path) {
+                Some(page) if has_anchor(page, anchor) => Ok(()),
+                None if !paths.contains(&path) => Err(format!("there is no file {path}")),
+                None if anchor.is_empty() => Ok(()),
+                _ => Err(format!("{path} has no heading #{anchor}")),
+            };
+            findings.add(&page.path, link.line, &link.text, result);
+        }
+    }
+    findings
+}
+
+#[test]
+fn every_link_on_the_pages_leads_somewhere() {
+    links(&all()).assert_none(100);
+    let wrong = example(
+        "# The `Lock`, again\n# The lock again\n\
+         [a](#the-lock-again) [a](#the-lock-again-1) [a](../core/) [a](https://a) `[a](a)`\n\
+         [a](#the-lock)\n\
+         ![a](../readme.md)\n\
+         [a](../../README.md)\n\
+         [a][b]\n\n[b]: ../Cargo.toml#b",
+    );
+    links(&wrong).assert_faults(&[
+        (4, "no heading #the-lock"),
+        (5, "no file readme.md"),
+        (6, "no file ../README.md"),
+        (7, "no heading #b"),
+    ]);
+}
+
+fn pages_without_a_link(pages: &[Page], readme: &Page) -> Findings {
+    let mut findings = Findings::default();
+    for page in pages.iter().filter(|page| page.path.starts_with("docs/")) {
+        let mut links = relative_links(readme);
+        let found = links.find(|link| target(&readme.path, &link.text).0 == page.path);
+        let result = found.map(drop).ok_or("README.md has no link to it".into());
+        findings.add(&page.path, 1, &page.path, result);
+    }
+    findings
+}
+
+#[test]
+fn the_readme_has_links_to_all_pages_of_the_manual() {
+    let readme = Page::parse("README.md", &read("README.md"));
+    pages_without_a_link(&all(), &readme).assert_none(10);
+    pages_without_a_link(&example(""), &readme).assert_faults(&[(1, "no link")]);
+}
+
+/// A package is read outside the repository, where relative links lead nowhere.
+#[test]
+fn the_readme_of_a_package_links_to_no_file() {
+    for path in ["core/README.md", "net-udp/README.md"] {
+        let page = Page::parse(path, &read(path));
+        let link = relative_links(&page).find(|link| !link.text.starts_with('#'));
+        assert!(link.is_none(), "{path}: {link:?}: write it in backticks");
+    }
+}
+
+fn is_in_a_path(c: char) -> bool {
+    c.is_ascii_alphanumeric() || "_-./".contains(c)
+}
+
+/// Whether this word names a Rust file, a page, a folder with a final `/`, or whatever begins with
+/// a folder of the root. Patterns, absolute paths and build results do not count.
+fn is_source_path(word: &str, paths: &[String]) -> bool {
+    let first = word.split_once('/').map(|(first, _)| first);
+    let in_root = first.is_some_and(|first| paths.iter().any(|path| path == first));
+    let extension = Path::new(word).extension();
+    let is_source = extension.is_some_and(|extension| extension == "rs" || extension == "md");
+    word.chars().all(is_in_a_path)
+        && !matches!(first, Some("" | "." | ".."))
+        && !word.split('/').any(|part| part == "target")
+        && (is_source || in_root || word.ends_with('/'))
+}
+
+/// A page may leave out the first folders of a path.
+fn paths_in_backticks(pages: &[Page]) -> Findings {
+    let (paths, mut findings) = (paths(), Findings::default());
+    for page in pages.iter().filter(|page| !HISTORY.contains(&&*page.path)) {
+        for code in &page.code {
+            let words = code.text.split_whitespace();
+            let words = words.filter_map(|word| word.split([':', '#']).next());
+            for word in words.filter(|word| is_source_path(word, &paths)) {
+                let found = paths.iter().find(|path| Path::new(path).ends_with(word));
+                let result = found.map(drop).ok_or("there is no such path".into());
+                findings.add(&page.path, code.line, word, result);
+            }
+        }
+    }
+    findings
+}
+
+#[test]
+fn every_path_on_the_pages_exists() {
+    paths_in_backticks(&all()).assert_none(100);
+    let wrong = example(
+        "`src/lib.rs:7` `core/` b.rs `target/z/` `*.rs` `a / b` `/tmp/a/`\n\
+         `absent.rs`\n`cat core/absent`\n`absent/`\n`absent.md#a`",
+    );
+    paths_in_backticks(&wrong).assert_faults(&[2, 3, 4, 5].map(|line| (line, "no such path")));
+}
+
+/// Checks the pages that a source file names: alone, with an anchor, or with a heading in quotes
+/// as in `"Heading" in page` and `page, "Heading"`.
+fn check_named_pages(file: &str, source: &str, pages: &[Page], findings: &mut Findings) {
+    for (line, text) in (1..).zip(source.lines()) {
+        let text = text.replace("\\\"", "\"");
+        for (at, _) in text.match_indices(".md") {
+            let before = text[..at].trim_end_matches(is_in_a_path);
+            let (name, after) = text[before.len()..].split_at(at + 3 - before.len());
+            // A pattern, or a name that the program composes.
+            if name == ".md" || before.ends_with('}') || after.starts_with(char::is_alphabetic) {
+                continue;
+            }
+            let name = name.trim_start_matches(['.', '/']);
+            let heading = named_heading(before, after).map(anchor).unwrap_or_default();
+            let named = |page: &&Page| Path::new(&page.path).ends_with(name);
+            let result = match Vec::from_iter(pages.iter().filter(named)) {
+                pages if pages.is_empty() => Err("there is no such page".into()),
+                pages if pages.iter().any(|page| has_anchor(page, &heading)) => Ok(()),
+                _ => Err(format!("it has no heading #{heading}")),
+            };
+            findings.add(file, line, name, result);
+        }
+    }
+}
+
+fn named_heading<'a>(before: &'a str, after: &'a str) -> Option<&'a str> {
+    if let Some(rest) = after.strip_prefix('#') {
+        return rest
+            .split(|c: char| !c.is_alphanumeric() && c != '-')
+            .next();
+    }
+    if let Some(rest) = after.trim_start_matches('`').strip_prefix(", \"") {
+        return Some(rest.split_once('"')?.0);
+    }
+    let rest = before.trim_end_matches('`').strip_suffix("\" in ")?;
+    Some(rest.rsplit_once('"')?.1)
+}
+
+#[test]
+fn what_the_source_names_is_on_the_pages() {
+    let (pages, mut findings) = (all(), Findings::default());
+    for path in paths() {
+        let is_source = [".rs", ".toml", ".json"]
+            .iter()
+            .any(|end| path.ends_with(end));
+        // Unit tests invent pages.
+        let invents = path.ends_with("/tests.rs") || path.contains("/src/tests/");
+        if is_source && !invents {
+            check_named_pages(&path, &read(&path), &pages, &mut findings);
+        }
+    }
+    findings.assert_none(20);
+
+    let wrong = "\"../docs/example.md#a-b\", \"A b\" in `example.md`, `*.md`, \"{id}-x.md\"\n\
+                 docs/absent.md\n\
+                 docs/example.md#c.\n\
+                 \"see \\\"C\\\" in docs/example.md\"\n\
+                 `docs/example.md`, \"C\"";
+    let mut findings = Findings::default();
+    check_named_pages("a.rs", wrong, &example("# A b"), &mut findings);
+    findings.assert_faults(&[(2, "no such page"), (3, "#c"), (4, "#c"), (5, "#c")]);
+}
