@@ -44,6 +44,7 @@ impl Add<Duration> for Time {
     type Output = Time;
 
     /// Saturates at [`Time::NEVER`].
+    #[inline]
     fn add(self, by: Duration) -> Time {
         let nanos = u64::try_from(by.as_nanos()).unwrap_or(u64::MAX);
         Time(self.0.saturating_add(nanos))

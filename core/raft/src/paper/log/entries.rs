@@ -135,7 +135,9 @@ impl<'de> Deserialize<'de> for Entries {
             }
 
             fn visit_seq<A: SeqAccess<'de>>(self, mut all: A) -> Result<Entries, A::Error> {
-                let mut entries = Vec::new();
+                // Most messages have few entries, and a list of the right length need not shrink.
+                let announced = all.size_hint().unwrap_or(0);
+                let mut entries = Vec::with_capacity(announced.min(4));
                 while let Some(entry) = all.next_element()? {
                     entries.push(entry);
                 }
