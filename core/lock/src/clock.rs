@@ -20,8 +20,7 @@ enum Source {
 /// suspended must not take its lease for valid.
 #[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
 mod machine {
-    use std::time::Duration;
-
+    use biglock_base::Time;
     use rustix::time::{ClockId, clock_gettime};
 
     pub(super) const COUNTS_SUSPENSION: bool = true;
@@ -33,7 +32,7 @@ mod machine {
     const CLOCK: ClockId = ClockId::Monotonic;
 
     #[derive(Clone, Debug)]
-    pub(super) struct Start(Duration);
+    pub(super) struct Start(u64);
 
     impl Start {
         pub(super) fn now() -> Start {
@@ -41,23 +40,26 @@ mod machine {
         }
 
         #[inline]
-        pub(super) fn elapsed(&self) -> Duration {
-            since_boot().saturating_sub(self.0)
+        pub(super) fn elapsed(&self) -> Time {
+            Time::from_nanos(since_boot().saturating_sub(self.0))
         }
     }
 
+    /// In nanoseconds.
     #[inline]
-    fn since_boot() -> Duration {
+    fn since_boot() -> u64 {
         let now = clock_gettime(CLOCK);
-        // Both are positive, and the second one is below a billion.
-        Duration::new(now.tv_sec as u64, now.tv_nsec as u32)
+        // Both are positive, and the sum fits for 584 years.
+        now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
     }
 }
 
 /// Other systems do not guarantee to count the time in which the machine was suspended.
 #[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
 mod machine {
-    use std::time::{Duration, Instant};
+    use std::time::Instant;
+
+    use biglock_base::Time;
 
     pub(super) const COUNTS_SUSPENSION: bool = false;
 
@@ -74,8 +76,8 @@ mod machine {
         }
 
         #[inline]
-        pub(super) fn elapsed(&self) -> Duration {
-            self.0.elapsed()
+        pub(super) fn elapsed(&self) -> Time {
+            Time::ZERO + self.0.elapsed()
         }
     }
 }
@@ -96,7 +98,7 @@ impl Clock {
     #[inline]
     pub fn now(&self) -> Time {
         match &self.0 {
-            Source::Monotonic(start) => Time::ZERO + start.elapsed(),
+            Source::Monotonic(start) => start.elapsed(),
             // Set and read under the monitor's lock, which orders both. So the checker need not see
             // it.
             Source::Manual(nanos) => Time::from_nanos(nanos.load(Ordering::Relaxed)),

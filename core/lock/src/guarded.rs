@@ -19,6 +19,13 @@ pub trait Guarded {
     /// The observable part of the current state.
     fn digest(&self) -> Self::Digest;
 
+    /// A place for the digest from the end of a section. The next section then begins with that
+    /// one, and computes none.
+    #[doc(hidden)]
+    fn digest_cache(&mut self) -> Option<&mut Option<Self::Digest>> {
+        None
+    }
+
     /// Whether such a waiter can observe the difference between two unequal digests. If so, the
     /// monitor broadcasts to its kind. Returning `true` without need costs a wake-up; returning
     /// `false` by mistake loses one. The default is `true`.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use biglock_base::Time;
 
+use super::outside::Thread;
 use super::sync::{self, Board, CHECKED, Condvar, Mutex, MutexGuard};
 use super::{
     Activity, Clock, Guarded, Observer, Outside, Step, ThreadActivity, WaitState, opaque_debug,
@@ -32,13 +33,20 @@ struct Held<S: Guarded> {
     asleep: Vec<Sleeper<S>>,
 }
 
+impl<S: Guarded> Held<S> {
+    /// The digest with which a thread begins when it has taken the lock.
+    fn first_digest(&mut self) -> S::Digest {
+        let cached = self.state.digest_cache().and_then(Option::take);
+        cached.unwrap_or_else(|| self.state.digest())
+    }
+}
+
 /// A copy of a sleeping thread's predicate, which other threads can evaluate.
 type Predicate<S> = Box<dyn Fn(&S, Time) -> bool + Send + Sync>;
 
 struct Sleeper<S: Guarded> {
     kind: S::Audience,
-    thread: &'static str,
-    token: u64,
+    thread: Thread,
     /// The time at which the thread wakes without a broadcast.
     until: Time,
     what: &'static str,
@@ -123,21 +131,19 @@ impl<S: Guarded> Monitor<S> {
         name: &'static str,
         body: &mut dyn FnMut(&mut Section<'_, S>),
     ) {
-        let (thread, token) = (outside.thread, outside.token);
-        self.board.set(thread, token, Activity::WantsLock(name));
-        let place = Location::caller();
-        self.observe(thread, name, place, Step::Wants, None);
-        let guard = self.guarded.lock();
-        self.board.set(thread, token, Activity::Inside(name));
+        let (thread, place) = (outside.thread, Location::caller());
+        self.observe(thread.name, name, place, Step::Wants, None);
+        self.board.wants(thread, name, &self.guarded);
+        let mut guard = self.guarded.lock();
+        self.board.enters(thread, name);
         let mut section = Section {
             now: self.clock.now(),
-            before: guard.state.digest(),
+            before: guard.first_digest(),
             guard,
             monitor: self,
             name,
             place,
             thread,
-            token,
         };
         // Not a drop guard: loom cannot switch threads while one of them unwinds.
         let ended = catch_unwind(AssertUnwindSafe(|| {
@@ -151,8 +157,7 @@ impl<S: Guarded> Monitor<S> {
             section.give_up();
             resume_unwind(panic);
         }
-        drop(section);
-        self.publish_outside(outside, name);
+        self.board.leaves();
     }
 
     /// Shows in [`threads`](Monitor::threads) that this thread waits for `what` while `wait` runs:
@@ -164,21 +169,10 @@ impl<S: Guarded> Monitor<S> {
         (name, what): (&'static str, &'static str),
         wait: impl FnOnce() -> R,
     ) -> R {
-        let (thread, token) = (outside.thread, outside.token);
-        self.board.set(thread, token, Activity::WaitsFor(what));
+        self.board.set(outside.thread, Activity::WaitsFor(what));
         let result = wait();
-        self.publish_outside(outside, name);
+        self.board.set(outside.thread, Activity::OutsideAfter(name));
         result
-    }
-
-    fn publish_outside(&self, outside: &Outside, section: &'static str) {
-        let (thread, token) = (outside.thread, outside.token);
-        if outside.lasting {
-            self.board
-                .set(thread, token, Activity::OutsideAfter(section));
-        } else {
-            self.board.clear(token);
-        }
     }
 
     /// Moves a manual clock forward to `to`, and wakes the threads whose time has come, as a timer
@@ -256,8 +250,7 @@ pub struct Section<'a, S: Guarded> {
     now: Time,
     name: &'static str,
     place: &'static Location<'static>,
-    thread: &'static str,
-    token: u64,
+    thread: Thread,
 }
 
 opaque_debug!(Section<'_, S> where S: Guarded);
@@ -272,7 +265,7 @@ impl<S: Guarded> Section<'_, S> {
     #[doc(hidden)]
     pub fn handles(&self, input: &dyn Any) {
         if CHECKED && let Some(observer) = &self.monitor.observer {
-            observer.handles(self.thread, input);
+            observer.handles(self.thread.name, input);
         }
     }
 
@@ -328,18 +321,18 @@ impl<S: Guarded> Section<'_, S> {
             };
             self.settle();
             self.observe(Step::Waits(what));
-            self.publish(Activity::WaitsFor(what));
-            let (thread, token) = (self.thread, self.token);
-            let until = by.unwrap_or(Time::NEVER);
-            let alarm = self.guard.state.alarm(kind).unwrap_or(Time::NEVER);
-            assert!(
-                !CHECKED || until <= alarm,
-                "a thread that waits for {what} until {until:?} would sleep past {alarm:?}"
-            );
+            let (thread, until) = (self.thread, by.unwrap_or(Time::NEVER));
+            monitor.board.set(thread, Activity::WaitsFor(what));
+            if CHECKED {
+                let alarm = self.guard.state.alarm(kind).unwrap_or(Time::NEVER);
+                assert!(
+                    until <= alarm,
+                    "a thread that waits for {what} until {until:?} would sleep past {alarm:?}"
+                );
+            }
             self.guard.asleep.push(Sleeper {
                 kind,
                 thread,
-                token,
                 until,
                 what,
                 predicate: copy(),
@@ -351,10 +344,12 @@ impl<S: Guarded> Section<'_, S> {
             } else {
                 changed.wait(&mut self.guard, timeout)
             }
-            self.guard.asleep.retain(|sleeper| sleeper.token != token);
-            self.publish(Activity::Inside(self.name));
+            self.guard
+                .asleep
+                .retain(|sleeper| sleeper.thread.token != thread.token);
+            monitor.board.enters(thread, self.name);
             self.now = monitor.clock.now();
-            self.before = self.guard.state.digest();
+            self.before = self.guard.first_digest();
             self.observe(Step::Woke);
         }
     }
@@ -365,7 +360,7 @@ impl<S: Guarded> Section<'_, S> {
         if let Err(broken) = self.guard.state.check(&self.before) {
             panic!(
                 "invariant broken: {broken} (thread {}, which held the lock to {})",
-                self.thread, self.name
+                self.thread.name, self.name
             );
         }
         let now = self.guard.state.digest();
@@ -381,17 +376,27 @@ impl<S: Guarded> Section<'_, S> {
                 broadcast = true;
             }
         }
+        if let Some(cache) = self.guard.state.digest_cache() {
+            *cache = Some(now);
+        }
         broadcast
     }
 
     /// Ends a section that has panicked. It does not call the observer, which may be the cause.
     fn give_up(mut self) {
+        self.guard.state.digest_cache().map(Option::take);
         self.guard.state.give_up(self.name);
         self.guard.asleep.clear();
         let changed = self.monitor.changed.iter();
         changed.for_each(|(_, condvar)| condvar.notify_all());
-        self.monitor.board.clear(self.token);
-        sync::report_step(None, self.thread, self.name, self.place, Step::Left(true));
+        self.monitor.board.clear(self.thread);
+        sync::report_step(
+            None,
+            self.thread.name,
+            self.name,
+            self.place,
+            Step::Left(true),
+        );
     }
 
     /// Checks, before the lock is released, that no wake-up is lost.
@@ -405,15 +410,16 @@ impl<S: Guarded> Section<'_, S> {
                 !sleeper.misses_its_event(state, self.now),
                 "lost wake-up: {} still waits for {} when its predicate is true (thread {}, which \
                  held the lock to {})",
-                sleeper.thread,
+                sleeper.thread.name,
                 sleeper.what,
-                self.thread,
+                self.thread.name,
                 self.name
             );
         }
     }
 
     /// Whether a waiter of this kind would sleep past its alarm.
+    #[inline(never)]
     fn oversleeps(&self, kind: S::Audience) -> bool {
         let Held { state, asleep } = &*self.guard;
         let mut sleepers = asleep.iter().filter(|sleeper| sleeper.kind == kind);
@@ -421,25 +427,23 @@ impl<S: Guarded> Section<'_, S> {
     }
 
     /// Broadcasts to the waiters of this kind.
+    #[inline(never)]
     fn wake(&mut self, kind: S::Audience) {
-        let (monitor, thread, name, place) = (self.monitor, self.thread, self.name, self.place);
+        let (monitor, thread, name, place) =
+            (self.monitor, self.thread.name, self.name, self.place);
         monitor.condvar(kind).notify_all();
         self.guard.asleep.retain(|sleeper| {
             if sleeper.kind == kind {
-                monitor.observe(thread, name, place, Step::Wakes(sleeper.thread), None);
+                monitor.observe(thread, name, place, Step::Wakes(sleeper.thread.name), None);
             }
             sleeper.kind != kind
         });
     }
 
-    fn publish(&self, activity: Activity) {
-        self.monitor.board.set(self.thread, self.token, activity);
-    }
-
     fn observe(&self, step: Step) {
         let state = Some(&self.guard.state);
         self.monitor
-            .observe(self.thread, self.name, self.place, step, state);
+            .observe(self.thread.name, self.name, self.place, step, state);
     }
 }
 

@@ -125,11 +125,23 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// [`Monitor::enter`]: super::Monitor::enter
 #[derive(Debug)]
 pub struct Outside {
-    pub(super) thread: &'static str,
-    pub(super) token: u64,
-    pub(super) lasting: bool,
+    pub(super) thread: Thread,
     /// A permission belongs to one thread.
     not_send: PhantomData<*const ()>,
+}
+
+/// The owner of a permission.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Thread {
+    pub(crate) name: &'static str,
+    /// Distinguishes threads of the same name.
+    pub(crate) token: u64,
+    /// Whether the activity board shows the thread between its sections, too.
+    #[cfg_attr(
+        biglock_loom,
+        expect(dead_code, reason = "the checked build has no board")
+    )]
+    pub(crate) is_lasting: bool,
 }
 
 impl Outside {
@@ -153,23 +165,31 @@ impl Outside {
     #[doc(hidden)]
     #[inline]
     pub fn again(&self) -> Outside {
-        Outside::new(self.thread, false)
+        Outside {
+            thread: Thread {
+                is_lasting: false,
+                ..self.thread
+            },
+            not_send: PhantomData,
+        }
     }
 
     #[inline]
-    fn new(thread: &'static str, lasting: bool) -> Outside {
-        // Distinguishes threads of the same name on the activity board. Nothing else depends on it.
+    fn new(name: &'static str, is_lasting: bool) -> Outside {
         static NEXT: AtomicU64 = AtomicU64::new(0);
+        let token = NEXT.fetch_add(1, Ordering::Relaxed);
         Outside {
-            thread,
-            token: NEXT.fetch_add(1, Ordering::Relaxed),
-            lasting,
+            thread: Thread {
+                name,
+                token,
+                is_lasting,
+            },
             not_send: PhantomData,
         }
     }
 
     /// The name of the thread.
     pub fn thread(&self) -> &'static str {
-        self.thread
+        self.thread.name
     }
 }

@@ -1,10 +1,12 @@
 //! A short spin before a thread sleeps.
 //!
-//! To wake a sleeping thread takes 5 to 50 microseconds. In a cluster on one machine or on a fast
-//! network, that is longer than most steps of a commit. So a thread that expects its next event
-//! soon polls for it first, and yields the processor in between.
+//! In a cluster on one machine or on a fast network, to wake a thread on an idle processor takes
+//! longer than most steps of a commit. So a thread that expects its next event soon polls for it
+//! first, and yields the processor in between. That gains nothing unless a processor is idle: no
+//! thread spins if the process has only one, or while other work keeps them busy.
 
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
@@ -12,95 +14,106 @@ use biglock_base::Time;
 
 use super::Clock;
 
-/// How often a thread polls. On an idle processor this takes about 60 microseconds.
+/// How often a thread polls at most, and for how long.
 const MAX_POLLS: u32 = 150;
-
-/// For how long a thread spins at most, if other threads run in between.
 const MAX_SPIN: Duration = Duration::from_micros(100);
 
 /// How many threads of the process may spin at the same time. So a thousand callers that
 /// wait do not keep the processors busy.
 const MAX_THREADS: u32 = 8;
 
-/// If other threads had the processor for longer than this, they need it.
-const BUSY: Duration = Duration::from_micros(200);
+/// A yield that takes longer than this is a stall: other work has had the processor.
+const STALL: Duration = Duration::from_micros(200);
 
-/// For how many waits no thread spins after the processor was busy once, and after it
-/// was busy several times in a row.
-const MIN_PAUSE: u32 = 16;
-const MAX_PAUSE: u32 = 1024;
+/// For how long no thread spins after one stall, and after several in a row.
+const MIN_PAUSE: Duration = Duration::from_micros(500);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+/// Two stalls are in a row if there are fewer spins than this between them.
+const IN_A_ROW: u32 = 32;
+
+/// The clock of all spins. `None` if the process has only one processor.
+static CLOCK: LazyLock<Option<Clock>> = LazyLock::new(|| {
+    let has_one = thread::available_parallelism().is_ok_and(|count| count.get() == 1);
+    (!has_one).then(Clock::monotonic)
+});
 
 /// The number of threads that spin now.
 static SPINNING: AtomicU32 = AtomicU32::new(0);
 
 static BACKOFF: Backoff = Backoff::new();
 
-/// Suspends spinning while the processor is busy: a thread that sleeps gets a busy processor sooner
-/// than one that has just yielded it. An idle machine also stalls now and then, so the pause starts
-/// short. An update that is lost in a race only changes the length of one pause.
+/// Suspends spinning while the processors are busy: a thread that sleeps gets one back at once,
+/// and a thread that yields loses a whole time slice. An idle machine also stalls now and then, so
+/// the pause starts short. An update that is lost in a race only changes the length of one pause.
 struct Backoff {
-    /// The number of the next waits for which no thread spins.
-    to_skip: AtomicU32,
-    /// The length of the latest pause, minus the undisturbed waits since then.
-    pause: AtomicU32,
+    /// The end and the length of the latest pause, in nanoseconds.
+    end: AtomicU64,
+    length: AtomicU64,
+    /// The number of spins until a stall is no longer in a row with the latest one.
+    spins_left: AtomicU32,
 }
 
 impl Backoff {
     const fn new() -> Backoff {
         Backoff {
-            to_skip: AtomicU32::new(0),
-            pause: AtomicU32::new(0),
+            end: AtomicU64::new(0),
+            length: AtomicU64::new(0),
+            spins_left: AtomicU32::new(0),
         }
     }
 
-    /// Counts a wait. Returns whether it may spin.
-    #[inline]
-    fn permits_spin(&self) -> bool {
-        let count_down = |number: &AtomicU32| {
-            let less = number.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1));
-            less.is_ok()
+    /// Returns whether a thread may spin now, and counts that spin.
+    fn permits_spin(&self, now: Time) -> bool {
+        let permits = now.as_nanos() >= self.end.load(Relaxed);
+        if permits {
+            let count_down = |left: u32| left.checked_sub(1);
+            let _ = self.spins_left.fetch_update(Relaxed, Relaxed, count_down);
+        }
+        permits
+    }
+
+    /// Begins a pause, unless another thread has already noticed this stall.
+    fn stalled(&self, began: Time, now: Time) {
+        if began.as_nanos() < self.end.load(Relaxed) {
+            return;
+        }
+        let length = match self.spins_left.swap(IN_A_ROW, Relaxed) {
+            0 => MIN_PAUSE,
+            _ => Duration::from_nanos(8 * self.length.load(Relaxed)).clamp(MIN_PAUSE, MAX_PAUSE),
         };
-        if count_down(&self.to_skip) {
-            return false;
-        }
-        count_down(&self.pause);
-        true
-    }
-
-    /// Begins a pause, unless another thread has already noticed the same stall.
-    fn processor_was_busy(&self) {
-        if self.to_skip.load(Relaxed) == 0 {
-            let pause = (self.pause.load(Relaxed) * 8).clamp(MIN_PAUSE, MAX_PAUSE);
-            self.pause.store(pause, Relaxed);
-            self.to_skip.store(pause, Relaxed);
-        }
+        self.length.store(length.as_nanos() as u64, Relaxed);
+        self.end.store((now + length).as_nanos(), Relaxed);
     }
 }
 
-/// Polls for an event at least once, and for a moment if the processor is not busy. Returns `None`
-/// if the event has not happened yet. The caller then sleeps until it has.
+/// Polls for an event at least once, and for a moment if a processor is idle. Returns `None` if
+/// the event has not happened yet. The caller then sleeps until it has.
 pub fn spin_wait<T>(mut event: impl FnMut() -> Option<T>) -> Option<T> {
     let mut found = event();
-    if found.is_none() && BACKOFF.permits_spin() {
+    if found.is_none()
+        && let Some(clock) = &*CLOCK
+        && let began = clock.now()
+        && BACKOFF.permits_spin(began)
+    {
         if SPINNING.fetch_add(1, Relaxed) < MAX_THREADS {
-            found = spin(&mut event);
+            found = spin(clock, began, &mut event);
         }
         SPINNING.fetch_sub(1, Relaxed);
     }
     found
 }
 
-fn spin<T>(event: &mut impl FnMut() -> Option<T>) -> Option<T> {
-    let clock = Clock::monotonic();
-    let mut before = Time::ZERO;
+fn spin<T>(clock: &Clock, began: Time, event: &mut impl FnMut() -> Option<T>) -> Option<T> {
+    let mut before = began;
     for _ in 0..MAX_POLLS {
         thread::yield_now();
         let now = clock.now();
-        if now.since(before) > BUSY {
-            BACKOFF.processor_was_busy();
+        if now.since(before) > STALL {
+            BACKOFF.stalled(before, now);
         }
         let found = event();
-        if found.is_some() || now > Time::ZERO + MAX_SPIN {
+        if found.is_some() || now.since(began) > MAX_SPIN {
             return found;
         }
         before = now;
@@ -128,20 +141,24 @@ mod tests {
         assert!((1..=MAX_POLLS + 1).contains(&polls), "{polls}");
     }
 
-    /// The number of waits that are skipped after a stall which two threads notice.
-    fn pause_after_stall(backoff: &Backoff) -> u32 {
-        backoff.processor_was_busy();
-        backoff.processor_was_busy();
-        let waits = (0..=MAX_PAUSE).find(|_| backoff.permits_spin());
-        waits.expect("the pause ends")
+    /// The pause after a stall which two threads notice, in microseconds. `now` is then its end.
+    fn pause_after_stall(backoff: &Backoff, now: &mut Time) -> u128 {
+        let (began, ended) = (*now, *now + 2 * STALL);
+        backoff.stalled(began, ended);
+        backoff.stalled(began, ended + STALL);
+        *now = ended;
+        while !backoff.permits_spin(*now) {
+            *now = *now + MIN_PAUSE;
+        }
+        now.since(ended).as_micros()
     }
 
     #[test]
     fn pauses_grow_on_a_busy_processor_and_shrink_on_an_idle_one() {
-        let backoff = Backoff::new();
-        let pauses = [(); 5].map(|()| pause_after_stall(&backoff));
-        assert_eq!(pauses, [16, 120, 952, 1024, 1024]);
-        assert!((0..MAX_PAUSE).all(|_| backoff.permits_spin()));
-        assert_eq!(pause_after_stall(&backoff), MIN_PAUSE);
+        let (backoff, mut now) = (Backoff::new(), Time::ZERO);
+        let pauses = [(); 6].map(|()| pause_after_stall(&backoff, &mut now));
+        assert_eq!(pauses, [500, 4000, 32_000, 256_000, 1_000_000, 1_000_000]);
+        assert!((0..IN_A_ROW).all(|_| backoff.permits_spin(now)));
+        assert_eq!(pause_after_stall(&backoff, &mut now), 500);
     }
 }

@@ -59,9 +59,6 @@ mod condvar {
 
     use super::imp::{AtomicU32, MutexGuard, Sleepers, spin_wait, spins};
 
-    /// About a microsecond or two: the time from a broadcast until the end of its section.
-    const RELEASE_SPINS: u32 = 60;
-
     /// A condition variable. It only broadcasts; `Section::wait_until` adds the predicate.
     #[derive(Default)]
     pub struct Condvar {
@@ -96,14 +93,8 @@ mod condvar {
             }
             let before = self.broadcasts.load(Relaxed);
             let happened = || self.broadcasts.load(Relaxed) != before;
-            let mutex = MutexGuard::mutex(guard);
             MutexGuard::unlocked(guard, || {
                 spin_wait(|| happened().then_some(()));
-                // The broadcasting thread is about to release the lock. A thread that requests it
-                // earlier would yield its processor.
-                for _ in (0..RELEASE_SPINS).take_while(|_| mutex.is_locked()) {
-                    std::hint::spin_loop();
-                }
             });
             // The lock is held again, so no broadcast can come between this check and the sleep.
             if !happened() {
@@ -130,8 +121,9 @@ mod shipped {
     pub(super) use parking_lot::Condvar as Sleepers;
     pub use parking_lot::{Mutex, MutexGuard};
 
+    pub(crate) use super::board::Board;
+    use crate::Step;
     pub(super) use crate::spin_wait;
-    use crate::{Activity, Step, ThreadActivity};
 
     /// Whether a thread that expects a broadcast soon spins before it sleeps.
     #[inline]
@@ -189,43 +181,10 @@ mod shipped {
         });
         texts.collect()
     }
-
-    /// The activity of each thread, for `biglock::Node::threads`. The board has its own lock, so
-    /// that it can be read while a thread holds the big one. It is held for one access, and no
-    /// other lock is taken meanwhile. No logic reads it. Every section writes to it; there are few
-    /// threads, so a linear search is fastest.
-    pub(crate) struct Board(Mutex<Vec<(u64, ThreadActivity)>>);
-
-    impl Board {
-        pub(crate) fn new() -> Board {
-            Board(Mutex::new(Vec::new()))
-        }
-
-        #[inline]
-        pub(crate) fn set(&self, thread: &'static str, token: u64, activity: Activity) {
-            let mut board = self.0.lock();
-            match board.iter_mut().find(|(of, _)| *of == token) {
-                Some((_, known)) => known.activity = activity,
-                None => board.push((token, ThreadActivity { thread, activity })),
-            }
-        }
-
-        #[inline]
-        pub(crate) fn clear(&self, token: u64) {
-            let mut board = self.0.lock();
-            if let Some(at) = board.iter().position(|(of, _)| *of == token) {
-                board.swap_remove(at);
-            }
-        }
-
-        pub(crate) fn read(&self) -> Vec<ThreadActivity> {
-            let mut board = self.0.lock().clone();
-            board.sort_by_key(|(token, known)| (known.thread, *token));
-            board.into_iter().map(|(_, known)| known).collect()
-        }
-    }
 }
 
+#[cfg(not(biglock_loom))]
+mod board;
 #[cfg(biglock_loom)]
 mod parking;
 #[cfg(biglock_loom)]

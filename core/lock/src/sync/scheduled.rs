@@ -10,6 +10,7 @@ use std::time::Duration;
 use loom::{sync as checked, thread};
 
 use super::parking::{Holding, MutexId, Parked};
+use crate::outside::Thread;
 use crate::{Activity, Step, ThreadActivity};
 
 /// In words. Loom's default is 32 kB, which an assertion that formats a message overflows.
@@ -154,18 +155,9 @@ impl<T> Mutex<T> {
     fn acquire(&self) -> Held<'_, T> {
         (self.0.lock().expect(POISONED), self.1.hold())
     }
-
-    /// The answer only delays a request for the lock, and the checker explores every delay.
-    pub(super) fn is_locked(&self) -> bool {
-        false
-    }
 }
 
-impl<'a, T> MutexGuard<'a, T> {
-    pub(super) fn mutex(guard: &Self) -> &'a Mutex<T> {
-        guard.1
-    }
-
+impl<T> MutexGuard<'_, T> {
     pub(super) fn unlocked<R>(guard: &mut Self, body: impl FnOnce() -> R) -> R {
         guard.0 = None;
         let result = body();
@@ -270,9 +262,15 @@ impl Board {
         Board
     }
 
-    pub(crate) fn set(&self, _: &'static str, _: u64, _: Activity) {}
+    pub(crate) fn wants<T>(&self, _: Thread, _: &'static str, _: &Mutex<T>) {}
 
-    pub(crate) fn clear(&self, _: u64) {}
+    pub(crate) fn enters(&self, _: Thread, _: &'static str) {}
+
+    pub(crate) fn leaves(&self) {}
+
+    pub(crate) fn set(&self, _: Thread, _: Activity) {}
+
+    pub(crate) fn clear(&self, _: Thread) {}
 
     pub(crate) fn read(&self) -> Vec<ThreadActivity> {
         Vec::new()
