@@ -29,6 +29,7 @@ use self::disk::Disk;
 use self::pending::PendingRequests;
 use self::protocol::Campaign;
 use self::snapshots::Taking;
+use self::wake_ups::Digest;
 use self::watches::Watches;
 use super::observe::measures::Measures;
 use super::{Completion, Leadership, StateMachine, Stopped};
@@ -62,6 +63,8 @@ pub struct NodeState {
     watches: Watches,
     /// What the node measures and logs about itself.
     measures: Measures,
+    /// The monitor keeps its digest here between two sections.
+    digest: Option<Digest>,
 }
 
 opaque_debug!(NodeState);
@@ -86,6 +89,7 @@ impl NodeState {
             pending: PendingRequests::default(),
             watches: Watches::default(),
             measures: Measures::new(&raft),
+            digest: None,
             raft,
         }
     }

@@ -109,7 +109,7 @@ impl NodeThreads {
             section.take_work_into(&mut work);
             result
         });
-        self.run_effects(outside, work);
+        self.run_effects_in_place(outside, &mut work);
         result
     }
 }

@@ -132,7 +132,7 @@ impl Measures {
         if (raft.term(), raft.leader()) != (old.hard_state.term, old.leader) {
             self.leadership_changed(raft, now, (&old, raised), work);
         }
-        self.reported.add_changes(raft, now, work);
+        self.reported.add_changes(raft, now, old.commit, work);
     }
 
     /// In place of [`section_ends`](Measures::section_ends), once the node has stopped.
@@ -185,15 +185,20 @@ impl Measures {
 
 impl Reported {
     /// Adds to `work` what is new about the timeouts, the members and the other data folders.
-    fn add_changes(&mut self, raft: &Raft, now: Time, work: &mut Work) {
+    /// `commit` is the commit index at the last call.
+    fn add_changes(&mut self, raft: &Raft, now: Time, commit: u64, work: &mut Work) {
         let was_lengthened = replace(&mut self.lengthened, raft.has_lengthened_timeouts());
         if self.lengthened && !was_lengthened {
             work.events.slow_elections = Some(raft.settings().election_timeout_min);
         }
 
         let index = raft.members_since();
-        let term = raft.log().term_at(index).unwrap_or_default();
-        let entry = Some(Position { term, index });
+        // No other entry replaces a committed one.
+        let is_same = |known: &Position| known.index == index && index <= commit;
+        let entry = self.members.filter(is_same).or_else(|| {
+            let term = raft.log().term_at(index).unwrap_or_default();
+            Some(Position { term, index })
+        });
         if replace(&mut self.members, entry) != entry {
             self.members_changes += 1;
             work.members = Some((self.members_changes, raft.members().clone()));

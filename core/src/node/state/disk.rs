@@ -43,7 +43,7 @@ impl NodeState {
     pub fn take_disk_work(&mut self, now: Time) -> Work {
         self.now = now;
         let mut work = self.take_messages();
-        work.write = self.take_write();
+        work.write = work.write.or_else(|| self.take_write());
         work
     }
 

@@ -205,7 +205,11 @@ impl PendingRequests {
 
     /// When the next read fails whose index is not applicable: the leader is unreachable then, or
     /// the disk hangs. Other reads wait only for this node's state machine.
+    #[inline]
     pub(super) fn blocked_reads_end(&self, applicable: u64) -> Option<Time> {
+        if self.ready.is_empty() {
+            return self.confirmations.deadline(applicable);
+        }
         let blocked = self.ready.range(applicable + 1..);
         // All wait equally long, so the first one is given up first.
         let first = blocked.filter_map(|(_, caller)| Some(caller.first()?.0));

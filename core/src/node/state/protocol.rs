@@ -77,7 +77,8 @@ impl NodeState {
             self.pending.abandon_at(),
             self.pending.blocked_reads_end(self.applicable()),
         ];
-        all.iter().flatten().min().copied()
+        let earlier = |first: Time, due: Option<Time>| first.min(due.unwrap_or(Time::NEVER));
+        Some(all.into_iter().fold(Time::NEVER, earlier)).filter(|due| *due < Time::NEVER)
     }
 
     /// When the first heartbeats would be due if this node won its next election at once. An idle

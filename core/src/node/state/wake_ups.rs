@@ -1,19 +1,19 @@
 //! Which threads a critical section wakes, and the invariants that it checks at its end.
 //!
-//! The monitor takes a [`Digest`] of the state at the start and at the end of each section. It
-//! wakes the threads of each [`WaiterKind`] that could see a difference.
+//! The monitor takes a [`Digest`] of the state at the end of each section, and compares it with the
+//! one before. It wakes the threads of each [`WaiterKind`] that could see a difference.
 
 use super::NodeState;
 use super::protocol::Campaign;
 use crate::Time;
 use crate::lock::{Guarded, sync};
 use crate::node::{Leadership, Stopped};
-use crate::raft::{Before, Role, Verdict};
+use crate::raft::{Before, Verdict};
 
 /// The kinds of waiting threads. Each waits for one kind of change.
 ///
-/// With a single condition variable, each new term woke all loops of every voter before it could
-/// answer: 70 futex calls per election instead of 24, and 15 us more.
+/// With a single condition variable, each new term would wake all threads of a voter before it
+/// could answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaiterKind {
     /// The election thread.
@@ -90,7 +90,11 @@ impl Guarded for NodeState {
         }
     }
 
-    #[inline]
+    fn digest_cache(&mut self) -> Option<&mut Option<Digest>> {
+        Some(&mut self.digest)
+    }
+
+    #[inline(always)]
     fn alarm(&self, waiter: WaiterKind) -> Option<Time> {
         match waiter {
             WaiterKind::Election => self.raft.next_check(),
@@ -106,14 +110,9 @@ impl Guarded for NodeState {
     }
 
     fn is_due_soon(&self, waiter: WaiterKind) -> bool {
-        match waiter {
-            // The votes follow the requests within a round trip. A pre-vote is too early.
-            WaiterKind::Election => matches!(self.raft.role(), Role::Candidate { .. }),
-            // A caller often proposes its next command as soon as it has a reply. With an instant
-            // storage, that command is committed some microseconds later.
-            WaiterKind::Apply => self.disk.is_instant && self.raft.role().leading().is_some(),
-            _ => false,
-        }
+        // A caller often proposes its next command as soon as it has a reply. With an instant
+        // storage, that command is committed some microseconds later.
+        waiter == WaiterKind::Apply && self.disk.is_instant && self.raft.role().leading().is_some()
     }
 
     #[inline]

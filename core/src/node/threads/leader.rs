@@ -8,8 +8,8 @@ use crate::node::{Stopped, WaiterKind::Leader};
 impl NodeThreads {
     /// The **leader thread**: sends heartbeats while this node is the leader. On any node it also
     /// repeats unanswered reads, gives up requests that wait too long, and asks whether a silent
-    /// leader has crashed. It never writes, so a slow disk delays no heartbeat. Returns when the
-    /// node stops.
+    /// leader has crashed. It never waits for a disk, so a slow one delays no heartbeat. Returns
+    /// when the node stops.
     #[doc(hidden)]
     pub fn leader_loop(&self, outside: &mut Outside) {
         self.run_loop(outside, |outside| self.leader_turn(outside));
