@@ -13,7 +13,7 @@
 //! ```no_run
 //! use std::collections::BTreeMap;
 //! use biglock::kv::KvStore;
-//! use biglock::{Config, MemoryStorage, Node, NodeId};
+//! use biglock::{Config, DiskStorage, Node, NodeId};
 //! use biglock_udp::{ClientConfig, KvClient, UdpConfig, UdpTransport, kv_reader};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -25,7 +25,8 @@
 //! ]);
 //! let store = KvStore::new();
 //! let transport = UdpTransport::bind(config)?.with_reader(kv_reader(store.clone()));
-//! let node = Node::start(Config::new(1, [1, 2, 3]), MemoryStorage::new(), transport, store)?;
+//! let storage = DiskStorage::open("data/1", 1)?;
+//! let node = Node::start(Config::new(1, [1, 2, 3]), storage, transport, store)?;
 //! println!("{}", node.status());
 //!
 //! // A client, on another machine:
@@ -46,6 +47,10 @@
 //! process](UdpConfig::check_processes). A lookup of a host name or of the key file has a thread
 //! while it runs, and so has a backup. They share their state under one lock, with the same
 //! [rules](biglock::locking) as those of a node.
+//!
+//! A shutdown waits for the receiver, the sender, the checks and a backup, but for no answer to a
+//! check. A lookup holds neither the socket nor the node. Without `check_processes` there is no TCP
+//! port, and no thread for it or for the checks.
 //!
 //! # Guarantees and limits
 //! UDP may lose, delay, duplicate and reorder datagrams. Raft tolerates that, so a message that

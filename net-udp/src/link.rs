@@ -13,13 +13,14 @@ use biglock::codec::TooLong;
 use biglock::lock::{Monitor, Section};
 use biglock::raft::Body;
 use biglock::{Message, NodeId, Outside, Time};
+use smallvec::SmallVec;
 
 use crate::authentication::{self, Keys};
 use crate::codec::{Frame, MAX_DATAGRAM, Part, size_of};
 use crate::compat::log_targets::TRANSPORT as LOG;
 use crate::fragment::{LOOPBACK_DATAGRAM, Source};
-use crate::locked_state::TransportState;
 use crate::locked_state::long_messages::Packets;
+use crate::locked_state::{Destination, TransportState};
 use crate::peers::Sending;
 use crate::socket::{Datagrams, own_address, with_buffer};
 use counters::LiveCounters;
@@ -53,10 +54,14 @@ impl Link {
         name: &'static str,
         body: impl FnOnce(&mut Section<'_, TransportState>) -> R,
     ) -> R {
-        let (result, _discarded) = self.monitor.enter(outside, name, |state| {
-            (body(state), std::mem::take(&mut state.long.discarded))
-        });
-        result
+        let mut _discarded = None;
+        self.monitor.enter(outside, name, |state| {
+            let result = body(state);
+            if !state.long.discarded.is_empty() {
+                _discarded = Some(std::mem::take(&mut state.long.discarded));
+            }
+            result
+        })
     }
 
     pub(crate) fn now(&self) -> Time {
@@ -96,24 +101,42 @@ impl Link {
         self.send(outside, datagram.map_err(io::Error::other)?, to)
     }
 
+    /// Sends messages to their nodes. One section finds all of these.
+    pub(crate) fn send_messages(&self, outside: &mut Outside, messages: &[Message]) {
+        let mut receivers = SmallVec::<[_; 4]>::new();
+        self.enter(outside, "find the nodes", |state| {
+            let now = state.now();
+            for (first, Message { to, .. }) in messages.iter().enumerate() {
+                if receivers.iter().all(|(known, _, _)| known != to) {
+                    let rest = &messages[first..];
+                    receivers.push((*to, rest, state.destination(now, *to, rest)));
+                }
+            }
+        });
+        with_buffer(self.max_datagram, |buffer| {
+            for (to, messages, destination) in &mut receivers {
+                self.send_to_node(outside, buffer, (*to, destination.as_mut()), messages);
+            }
+        });
+    }
+
     /// Sends those of the messages that are addressed to `to`, in as few datagrams as possible.
-    pub(crate) fn send_messages(
+    fn send_to_node(
         &self,
         outside: &mut Outside,
         buffer: &mut [u8],
-        to: NodeId,
+        (to, destination): (NodeId, Option<&mut Destination>),
         messages: &[Message],
     ) {
         let mine = || messages.iter().filter(|message| message.to == to);
-        let route = self.enter(outside, "find a node", |state| {
-            let now = state.now();
-            let sending = state.sending_to(now, to);
-            let address = state.addresses.find(to)?;
-            let addresses = (address, state.addresses.unknown_source(to));
-            let is_old = state.old_nodes.contains(now, to);
-            Some((sending, addresses, is_old, state.long.backlog(to, mine())))
-        });
-        let Some((sending, (address, unknown), is_old, mut backlog)) = route else {
+        let Some(&mut Destination {
+            address,
+            unknown,
+            sending,
+            is_old,
+            ref mut backlog,
+        }) = destination
+        else {
             mine().for_each(|message| self.not_sent(message, &"no known address of the receiver"));
             return;
         };
@@ -212,6 +235,7 @@ impl Link {
         }
     }
 
+    #[cold]
     pub(crate) fn not_sent(&self, message: &Message, why: &dyn std::fmt::Display) {
         self.counts.not_sent.add(1);
         tracing::debug!(target: LOG, node = self.id.0, %message, %why, "not sent");

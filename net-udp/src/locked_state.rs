@@ -17,13 +17,13 @@ use std::sync::Arc;
 use biglock::lock::sync::{CHECKED, JoinHandle};
 use biglock::lock::{Guarded, opaque_debug};
 use biglock::raft::ProcessCheck;
-use biglock::{NodeId, Time};
+use biglock::{Message, NodeId, Time};
 
 use crate::authentication::Tickets;
 use crate::compat::old_nodes::OldNodes;
 use crate::peers::{Addresses, Contacts, Sending};
 use backup::OpenBackup;
-use long_messages::LongMessages;
+use long_messages::{Backlog, LongMessages};
 use lookups::Lookups;
 use requests::{RequestId, Requests};
 
@@ -51,6 +51,17 @@ pub struct TransportState {
     pub(crate) process_check: Option<(SocketAddr, ProcessCheck)>,
     pub(crate) requests: Requests,
     pub(crate) backup: Option<OpenBackup>,
+}
+
+/// Where and how to send the messages for a node.
+pub(crate) struct Destination {
+    pub(crate) address: SocketAddr,
+    /// Another address from which a message with the number of the node came.
+    pub(crate) unknown: Option<SocketAddr>,
+    pub(crate) sending: Sending,
+    /// Whether the node receives only whole messages.
+    pub(crate) is_old: bool,
+    pub(crate) backlog: Backlog,
 }
 
 /// The threads that wait.
@@ -93,23 +104,35 @@ impl TransportState {
         self.contacts.retain(|id| self.addresses.is_listed(id));
     }
 
-    /// Records that there are messages for a node, and returns whether to send them.
-    pub(crate) fn sending_to(&mut self, now: Time, id: NodeId) -> Sending {
-        if !self.addresses.is_listed(id) {
-            return Sending::Allowed;
+    /// Records that some of these messages are for a node, and returns where to send them.
+    pub(crate) fn destination(
+        &mut self,
+        now: Time,
+        id: NodeId,
+        messages: &[Message],
+    ) -> Option<Destination> {
+        let mut sending = Sending::Allowed;
+        if self.addresses.is_listed(id) {
+            sending = self.contacts.sending_to(now, id);
+            self.resolve_if_silent(now, id);
         }
-        let sending = self.contacts.sending_to(now, id);
-        self.resolve_if_silent(now, id);
-        sending
+        let mine = messages.iter().filter(|message| message.to == id);
+        Some(Destination {
+            address: self.addresses.find(id)?,
+            unknown: self.addresses.unknown_source(id),
+            sending,
+            is_old: self.old_nodes.contains(now, id),
+            backlog: self.long.backlog(id, mine),
+        })
     }
 
     /// Records a message of a node.
     pub(crate) fn received_from(&mut self, now: Time, id: NodeId, from: SocketAddr) {
-        self.addresses.received_from(id, from);
-        if self.addresses.is_listed(id) {
-            let is_expected = self.addresses.current(id) == Some(from);
+        if let Some(is_expected) = self.addresses.received_from(id, from) {
             self.contacts.received_from(now, id, from, is_expected);
-            self.resolve_if_silent(now, id);
+            if !is_expected {
+                self.resolve_if_silent(now, id);
+            }
         }
     }
 

@@ -37,9 +37,9 @@ pub(crate) struct Addresses {
     /// new address, it listens on this one.
     former: BTreeMap<NodeId, NodeAddress>,
     /// The addresses of each node without repetitions: in the log, in the configuration, and before
-    /// it moved. It follows from the fields above, and each datagram needs it.
+    /// it moved. It follows from the fields above.
     merged: BTreeMap<NodeId, Vec<NodeAddress>>,
-    /// The IP addresses of these.
+    /// The IP addresses of these, for the same nodes.
     routes: BTreeMap<NodeId, Route>,
     /// Source addresses, ordered by the latest message. If there are too many, the oldest is
     /// removed.
@@ -82,10 +82,11 @@ impl Addresses {
 
     /// The address to send to now.
     pub(crate) fn find(&mut self, id: NodeId) -> Option<SocketAddr> {
-        if let Some(route) = self.routes.get_mut(&id) {
+        let in_use = self.routes.get_mut(&id).and_then(|route| {
             route.tried((MAX_UNANSWERED_AT_FIRST, MAX_UNANSWERED));
-        }
-        self.current(id)
+            route.current()
+        });
+        in_use.or_else(|| self.source(id))
     }
 
     /// The address of a member in the log. The members include this node.
@@ -176,23 +177,32 @@ impl Addresses {
         self.routes.retain(|id, _| self.merged.contains_key(id));
         for (id, all) in &self.merged {
             let ips = all.iter().flat_map(|at| self.hosts.ips(at));
-            self.routes.entry(*id).or_default().set(ips);
+            let route = self.routes.entry(*id).or_default();
+            route.set(ips);
+            route.has_fixed_ip = all.iter().any(|at| at.ip().is_some());
         }
     }
 
-    /// Records the source address of a message.
-    pub(crate) fn received_from(&mut self, id: NodeId, from: SocketAddr) {
-        let is_named = self.routes.get_mut(&id).is_some_and(|route| {
-            route.answered(from);
-            route.contains(from)
-        });
-        if self.addresses(id).any(|at| at.ip().is_some()) {
+    /// Records the source address of a message. If the node [is listed](Addresses::is_listed),
+    /// returns whether that is the address in use.
+    pub(crate) fn received_from(&mut self, id: NodeId, from: SocketAddr) -> Option<bool> {
+        let Some(route) = self.routes.get_mut(&id) else {
+            self.add_source(id, from);
+            return None;
+        };
+        let is_named = route.answered(from);
+        if !route.has_fixed_ip {
+            self.add_source(id, from);
+        } else if !is_named {
             let has_room = self.unknown_sources.len() < MAX_SOURCES;
-            if !is_named && (has_room || self.unknown_sources.contains_key(&id)) {
+            if has_room || self.unknown_sources.contains_key(&id) {
                 self.unknown_sources.insert(id, from);
             }
-            return;
         }
+        Some(is_named || self.current(id) == Some(from))
+    }
+
+    fn add_source(&mut self, id: NodeId, from: SocketAddr) {
         if self.sources.back() == Some(&(id, from)) {
             return;
         }
@@ -209,7 +219,7 @@ impl Addresses {
 
     /// Whether the node is configured or a member, and has an address there.
     pub(crate) fn is_listed(&self, id: NodeId) -> bool {
-        self.merged.contains_key(&id)
+        self.routes.contains_key(&id)
     }
 
     /// The host names of a node.

@@ -17,6 +17,8 @@ pub(crate) struct Route {
     unanswered: u32,
     /// Whether the node has answered at any time.
     is_proven: bool,
+    /// Whether one of the addresses is not that of a host name.
+    pub(super) has_fixed_ip: bool,
 }
 
 impl Route {
@@ -37,15 +39,16 @@ impl Route {
 
     /// The address in use.
     pub(crate) fn current(&self) -> Option<SocketAddr> {
-        self.chosen.or(self.all.first().copied())
+        self.chosen.or_else(|| self.all.first().copied())
     }
 
     /// Records a message of the node. If its source is none of the addresses, as behind a NAT, it
-    /// confirms the one in use.
-    pub(crate) fn answered(&mut self, from: SocketAddr) {
-        let source = Some(from).filter(|from| self.contains(*from));
-        self.chosen = source.or(self.current());
+    /// confirms the one in use. Returns whether it is one of them.
+    pub(crate) fn answered(&mut self, from: SocketAddr) -> bool {
         (self.unanswered, self.is_proven) = (0, true);
+        let is_known = self.chosen == Some(from) || self.contains(from);
+        self.chosen = if is_known { Some(from) } else { self.current() };
+        is_known
     }
 
     /// Records a try. After too many without an answer, the next address is in use. The first limit

@@ -22,7 +22,7 @@ use crate::link::system::{OperatingSystem, System};
 use crate::locked_state::TransportState;
 use crate::peers::{Addresses, NodeAddress};
 use crate::server::Reader;
-use crate::socket::{Datagrams, with_buffer};
+use crate::socket::Datagrams;
 
 /// A node's connection to the network: one UDP socket. Any thread can send, and the thread
 /// "receiver" receives. The thread "sender" sends the messages that do not fit into a datagram. The
@@ -200,15 +200,7 @@ impl Transport for UdpTransport {
     }
 
     fn send(&self, outside: &Outside, messages: &[Message]) {
-        let (link, outside) = (&self.link, &mut outside.again());
-        with_buffer(link.max_datagram, |buffer| {
-            for (i, Message { to, .. }) in messages.iter().enumerate() {
-                // At the first message to a node, send all messages to that node, in their order.
-                if messages[..i].iter().all(|before| before.to != *to) {
-                    link.send_messages(outside, buffer, *to, &messages[i..]);
-                }
-            }
-        });
+        self.link.send_messages(&mut outside.again(), messages);
     }
 
     fn max_payload(&self) -> usize {

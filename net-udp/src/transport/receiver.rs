@@ -1,6 +1,9 @@
 //! The receiver thread. It also processes what it receives, as far as the node does not use other
 //! threads.
 
+mod messages;
+#[cfg(test)]
+mod tests;
 mod wrong_keys;
 
 use std::io;
@@ -10,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use biglock::lock::{Section, WaitState, opaque_debug};
-use biglock::raft::Body;
 use biglock::{Inbox, Message, NodeId, Outside, Time};
 
 use crate::authentication::{self, RENEW, Refused};
@@ -27,11 +29,11 @@ use wrong_keys::{Mismatch, WrongKeys};
 const MAX_INCOMPLETE: usize = 64 << 20;
 
 /// The maximum number of datagrams that are processed before the clients' commands are proposed
-/// together. With 16 clients or more, this doubles their throughput.
+/// together.
 const MAX_BATCH: usize = 64;
 
 /// Datagrams that follow each other within this time make the receiver spin for the next one for a
-/// moment before it sleeps. Waking a thread takes up to half of it.
+/// moment before it sleeps.
 const SOON: Duration = Duration::from_micros(100);
 
 /// The number of datagrams that the receiver sends after an ack. The sender sends the others, so
@@ -55,10 +57,11 @@ pub struct Receiver {
     /// Incomplete long messages of nodes and of clients.
     from_nodes: Reassembler,
     from_clients: Reassembler,
-    /// Whether the latest datagram belongs to an election, so that another one follows soon.
-    election: bool,
     /// Whether the latest datagram came soon after the one before.
     soon: bool,
+    /// Whether this turn has received something that may share its work with further datagrams: a
+    /// request of a client, a part of a long message, or entries beside others in flight.
+    expects_more: bool,
     /// The number of errors of the socket in sequence.
     failures: u32,
     /// When the other nodes get new tickets.
@@ -81,8 +84,8 @@ impl Receiver {
             bytes: 0,
             from_nodes: Reassembler::new(MAX_INCOMPLETE, random as u32),
             from_clients: Reassembler::new(MAX_INCOMPLETE, (random >> 32) as u32),
-            election: false,
             soon: false,
+            expects_more: false,
             failures: 0,
             renewal: Time::ZERO,
             contradicted: false,
@@ -96,16 +99,21 @@ impl Receiver {
         let mut buffer = std::mem::take(&mut self.buffer);
         let begin = self.link.now();
         self.renew_tickets(outside, begin);
-        let soon = std::mem::take(&mut self.election) || self.soon;
-        let received = self.link.socket.receive(&mut buffer, soon);
+        let received = self.link.socket.receive(&mut buffer, self.soon);
         self.soon = self.link.now().since(begin) < SOON;
         let result = match received {
             Ok(first) => {
                 self.failures = 0;
-                let result = self.drain(outside, &mut buffer, first);
-                self.send_acks(outside);
+                self.expects_more = false;
+                let mut result = self.admit(outside, &mut buffer, first);
+                // The first message does not wait for a check for more datagrams.
                 self.deliver_entries(outside);
-                self.server.propose(outside);
+                if self.expects_more {
+                    result = result.and_then(|()| self.drain(outside, &mut buffer));
+                    self.send_acks(outside);
+                    self.deliver_entries(outside);
+                    self.server.propose(outside);
+                }
                 result
             }
             Err(error) => self.pause(outside, &error),
@@ -122,6 +130,7 @@ impl Receiver {
 
     /// Handles a timeout or an error. A socket that fails permanently must not use a whole core, so
     /// this pauses increasingly long.
+    #[cold]
     fn pause(&mut self, outside: &mut Outside, error: &io::Error) -> Result<(), Stopping> {
         let mut pause = Duration::ZERO;
         if !is_timeout(error) && error.kind() != Interrupted {
@@ -167,15 +176,7 @@ impl Receiver {
     /// Processes the datagrams that have already arrived, up to a limit, without waiting for more.
     /// Commands of clients that arrive together share a critical section, a disk write and a
     /// message. So do messages with log entries, and their reply.
-    fn drain(
-        &mut self,
-        outside: &mut Outside,
-        buffer: &mut [u8],
-        first: Received,
-    ) -> Result<(), Stopping> {
-        self.admit(outside, buffer, first)?;
-        // Do not delay the first message by checking for more datagrams: usually there are none.
-        self.deliver_entries(outside);
+    fn drain(&mut self, outside: &mut Outside, buffer: &mut [u8]) -> Result<(), Stopping> {
         for _ in 0..MAX_BATCH {
             let Some(next) = self.link.socket.receive_now(buffer) else {
                 break;
@@ -188,8 +189,30 @@ impl Receiver {
         Ok(())
     }
 
-    /// Authenticates one datagram if there are keys, and processes it.
+    /// Processes one datagram.
     fn admit(
+        &mut self,
+        outside: &mut Outside,
+        buffer: &mut [u8],
+        (length, from, own): Received,
+    ) -> Result<(), Stopping> {
+        if self.link.keys.is_none()
+            && let Some(mut messages) = codec::decode_messages(&buffer[..length], self.link.cluster)
+            && let Ok(first) = self.first_message((messages.from, messages.to), &mut messages)
+        {
+            // Most datagrams need no other section of the transport.
+            self.record_source(outside, (first.from, from), own)?;
+            self.bytes += length;
+            let handled = self.deliver(outside, first, messages);
+            handled.unwrap_or_else(|why| self.count_invalid(why, from));
+            return Ok(());
+        }
+        self.authenticate(outside, buffer, (length, from, own))
+    }
+
+    /// Authenticates a datagram if there are keys, and processes it.
+    #[inline(never)]
+    fn authenticate(
         &mut self,
         outside: &mut Outside,
         buffer: &mut [u8],
@@ -248,10 +271,13 @@ impl Receiver {
             Ok(Some((sender, to, part))) => self.take_part(outside, (sender, from), to, &part),
             Err(why) => Err(why),
         };
-        if let Err(why) = handled {
-            self.link.counts.invalid(why).add(1);
-            tracing::debug!(node = self.link.id.0, %from, %why, "dropped a datagram");
-        }
+        handled.unwrap_or_else(|why| self.count_invalid(why, from));
+    }
+
+    #[cold]
+    fn count_invalid(&self, why: Invalid, from: SocketAddr) {
+        self.link.counts.invalid(why).add(1);
+        tracing::debug!(node = self.link.id.0, %from, %why, "dropped a datagram");
     }
 
     /// Processes a datagram with whole messages.
@@ -269,9 +295,10 @@ impl Receiver {
             self.deliver_entries(outside);
             let long_reply = codec::accepts_long_reply(datagram);
             self.server.handle(outside, request, from, long_reply);
+            self.expects_more = true;
         } else if let Request::Messages(messages) = codec::decode_request(datagram, cluster)? {
             self.bytes += datagram.len();
-            self.deliver(outside, (messages.from, from), messages.to, messages)?;
+            self.deliver_from(outside, (messages.from, from), messages.to, messages)?;
         } else {
             // A status request. The report includes the effect of the entries.
             self.deliver_entries(outside);
@@ -288,6 +315,7 @@ impl Receiver {
         to: NodeId,
         part: &Part<'_>,
     ) -> Result<(), Invalid> {
+        self.expects_more = true;
         let link = &*self.link;
         if from.0 == link.id {
             return Err(Invalid::Stranger);
@@ -335,7 +363,7 @@ impl Receiver {
         self.send_acks(outside);
         match codec::decode_content(content, from.0, to)? {
             Content::Messages(messages) => {
-                self.deliver(outside, from, to, messages.into_iter().map(Ok))?;
+                self.deliver_from(outside, from, to, messages.into_iter().map(Ok))?;
             }
             Content::Request(request) if from.0 == NO_NODE => {
                 self.deliver_entries(outside);
@@ -353,103 +381,6 @@ impl Receiver {
             reassembler.send_acks(|to, ack| self.link.send_part(outside, ack, to));
         }
     }
-
-    /// Passes the messages of a datagram to the node in their order, up to the first invalid one.
-    /// Messages with log entries are collected until
-    /// [`deliver_entries`](Receiver::deliver_entries), or until a message without entries.
-    fn deliver(
-        &mut self,
-        outside: &mut Outside,
-        (sender, from): Source,
-        to: NodeId,
-        messages: impl Iterator<Item = Result<Message, Invalid>>,
-    ) -> Result<(), Invalid> {
-        let me = self.link.id;
-        // "Servers process incoming RPC requests without consulting their current configurations"
-        // (section 6). So any sender is accepted, except ids that no other node can have.
-        if sender == me || sender == NO_NODE {
-            return Err(Invalid::Stranger);
-        }
-        if to != me {
-            return Err(Invalid::Misaddressed);
-        }
-        for (position, message) in messages.enumerate() {
-            let message = message?;
-            if !biglock::term_is_possible(message.term) {
-                return Err(Invalid::Malformed);
-            }
-            // Only after a valid message.
-            if position == 0 {
-                self.link.enter(outside, "record a source", |state| {
-                    let now = state.now();
-                    state.received_from(now, sender, from);
-                });
-            }
-            tracing::trace!(node = me.0, from = sender.0, %message, "received");
-            self.election = is_of_election(&message);
-            match message.body.request() {
-                Body::AppendEntries { entries, .. } if !entries.is_empty() => {
-                    self.entries.push(message);
-                }
-                _ => {
-                    self.deliver_entries(outside);
-                    self.hand_over(outside, [message]);
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn deliver_entries(&mut self, outside: &mut Outside) {
-        self.bytes = 0;
-        if !self.entries.is_empty() {
-            let entries = std::mem::take(&mut self.entries);
-            self.hand_over(outside, entries);
-        }
-    }
-
-    /// Passes messages to the node. Without keys, their sender is not proven, and the node drops
-    /// those that no correct node can have sent.
-    fn hand_over(
-        &mut self,
-        outside: &mut Outside,
-        messages: impl IntoIterator<Item = Message, IntoIter: ExactSizeIterator>,
-    ) {
-        let (link, messages) = (&*self.link, messages.into_iter());
-        let all = messages.len() as u64;
-        let mut dropped = 0;
-        if link.keys.is_some() {
-            self.inbox.deliver_all(outside, messages.collect());
-        } else {
-            let (many, why) = self.inbox.deliver_unproven(outside, messages);
-            dropped = many as u64;
-            if let Some(why) = why {
-                tracing::debug!(node = link.id.0, why, "dropped a contradictory message");
-                if !std::mem::replace(&mut self.contradicted, true) {
-                    tracing::warn!(
-                        node = link.id.0,
-                        why,
-                        "dropped a message that no correct node can have sent: it was altered, or \
-                         the data of two clusters is mixed"
-                    );
-                }
-            }
-        }
-        link.counts.delivered.add(all - dropped);
-        link.counts.invalid(Invalid::Malformed).add(dropped);
-    }
 }
 
 opaque_debug!(Receiver);
-
-/// Whether another message of an election follows soon: after a pre-vote the vote, and after a vote
-/// the first message of the leader.
-fn is_of_election(message: &Message) -> bool {
-    matches!(
-        message.body.request(),
-        Body::PreVote { .. }
-            | Body::PreVoteReply { .. }
-            | Body::RequestVote { .. }
-            | Body::VoteReply { .. }
-    )
-}
