@@ -7,7 +7,6 @@ pub mod suggestion;
 use std::fs;
 use std::io::Write;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use arguments::Arguments;
@@ -15,7 +14,7 @@ use results::Results;
 
 use crate::failover::rounds::Rounds;
 use crate::failover::scenario::{Samples, Scenario};
-use crate::support::processes::spawn;
+use crate::support::load::occupy_processors;
 
 /// Measures a situation, and writes the plot and the JSON. Returns the text for the user. Data
 /// folders are under `scratch`, and `progress` gets a line for each step.
@@ -76,14 +75,4 @@ fn measure(
         ));
     }
     Ok(rounds.samples().clone())
-}
-
-/// Starts threads that spin until the result is dropped.
-fn occupy_processors(threads: usize) -> Arc<()> {
-    let load = Arc::new(());
-    for _ in 0..threads {
-        let load = Arc::downgrade(&load);
-        spawn("busy", move || while load.strong_count() > 0 {});
-    }
-    load
 }

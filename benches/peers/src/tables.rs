@@ -1,8 +1,9 @@
 //! The tables that compare the times of Biglock with those of other libraries.
 
 use std::path::Path;
+use std::thread::available_parallelism;
 
-use biglock_benches::support::load::{Load, Ticks};
+use biglock_benches::support::load::{Load, Ticks, occupy_processors};
 use biglock_benches::support::nodes::Store;
 use biglock_benches::support::statistics::Turns;
 use biglock_benches::support::table::{Table, micros, number, ratio};
@@ -56,7 +57,10 @@ pub fn beside_raft_rs(scratch: &Path) {
     }
     let begin = Ticks::now();
     let table = Table::new("", 31).numbers(["raft-rs", "Biglock", "ratio", "turns"], 8);
-    let rows = [elections(&table, scratch), commits(&table)].concat();
+    let mut rows = elections(&table, scratch);
+    rows.extend(commits(&table, 0));
+    // These turns disagree by design, so they do not count for the note.
+    commits(&table, available_parallelism().map_or(1, usize::from));
     print!("{}", Load::since(begin).note(&rows));
 }
 
@@ -85,7 +89,8 @@ fn elections(table: &Table, scratch: &Path) -> Vec<Turns> {
     rows
 }
 
-fn commits(table: &Table) -> Vec<Turns> {
+/// Measures beside this many busy threads.
+fn commits(table: &Table, busy: usize) -> Vec<Turns> {
     let wires: [(&str, Start, Start); 2] = [
         (
             "threads",
@@ -99,9 +104,18 @@ fn commits(table: &Table) -> Vec<Turns> {
         ),
     ];
     let (count, mut rows) = (sample_count(TURNS), Vec::new());
-    println!("\nCOMMITS, one in flight, 3 nodes in memory; per second, medians of {count} turns");
+    // Between threads, raft-rs then yields a whole time slice for each commit.
+    let wires = &wires[usize::from(busy > 0)..];
+    if busy == 0 {
+        println!(
+            "\nCOMMITS, one in flight, 3 nodes in memory; per second, medians of {count} turns"
+        );
+    } else {
+        println!("\nCOMMITS as above, beside a busy thread for each core ({busy})");
+    }
+    let _load = occupy_processors(busy);
     println!("{}", table.heading());
-    for (wire, peer, biglock) in wires {
+    for &(wire, peer, biglock) in wires {
         let mut comparison = Comparison::new(peer, biglock, 1);
         for _ in 0..count {
             comparison.commit(COMMANDS);

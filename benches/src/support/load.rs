@@ -1,7 +1,9 @@
-//! Whether the machine was too busy for the figures of a run.
+//! Other work beside a run: whether the machine was too busy for its figures, and busy threads.
 
 use std::fs;
+use std::sync::Arc;
 
+use super::processes::spawn;
 use super::statistics::Turns;
 
 /// The limit for [`Load::stolen`].
@@ -12,6 +14,16 @@ const MAX_OTHERS: f64 = 0.2;
 
 /// Fewer ticks than this give no reliable shares. Each processor has 100 a second.
 const MIN_TICKS: u64 = 100;
+
+/// Starts threads that spin until the result is dropped.
+pub fn occupy_processors(threads: usize) -> Arc<()> {
+    let load = Arc::new(());
+    for _ in 0..threads {
+        let load = Arc::downgrade(&load);
+        spawn("busy", move || while load.strong_count() > 0 {});
+    }
+    load
+}
 
 /// Processor time since the start of the machine, in the ticks of Linux.
 #[derive(Clone, Copy, Debug, Default)]
