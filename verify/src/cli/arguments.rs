@@ -25,7 +25,7 @@ use super::task::{Selection, Task, parse_programs, parse_seeds};
 pub(super) struct Arguments {
     /// Run every check whose name contains this, the larger ones included.
     name: Option<String>,
-    /// Also run the larger models and explorations: about 18 minutes of processor time.
+    /// Also run the larger models and explorations, which takes many times as long.
     #[arg(long)]
     all: bool,
     /// Also run the searches whose names end in `-deep`: a night.

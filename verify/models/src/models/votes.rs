@@ -131,7 +131,7 @@ fn votes_5(world: &World) {
     expect_leader(world, granted >= 2);
     world.receive(&node, "receiver 2", [a]);
     world.receive(&node, "receiver 3", [b]);
-    // A model has at most four threads, and a real node has only one receiver.
+    // loom has room for four threads besides the main one, and a real node has only one receiver.
     world.receive(&node, "receiver 4 5", [c, d]);
     world.count_votes(&node, ballot);
 }
