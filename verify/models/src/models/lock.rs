@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use biglock::lock::sync::set_spinning;
 use biglock::lock::{Guarded, Monitor, Section, WaitState, promise};
-use biglock::{NodeId, Outside, Time};
+use biglock::{Outside, Time};
 
 use super::replies::block_on;
 use crate::harness::{Model, Topic};
-use crate::world::{NodeSpec, World, finish_election};
+use crate::world::{NodeSpec, World};
 
 const LOCK: Model = Model::about(Topic::Lock, &["wake-up"]);
 
@@ -55,11 +55,11 @@ pub const MODELS: &[Model] = &[
         ..LOCK
     },
     Model {
-        name: "lock-spinning-votes",
-        property: "a candidate that spins before it sleeps notices the deciding vote at any moment",
+        name: "lock-spinning-apply",
+        property: "a leader's apply thread, which spins first, notices a commit at any moment",
         threads: 3,
-        goals: &["votes", "a leader"],
-        body: spinning_votes,
+        goals: &["committed entries"],
+        body: spinning_apply,
         ..LOCK
     },
     Model {
@@ -224,15 +224,15 @@ fn timers(world: &World) {
     });
 }
 
-fn spinning_votes(world: &World) {
+fn spinning_apply(world: &World) {
     set_spinning(true);
-    let (node, ballot) = world.candidate(NodeSpec::new(1, 5));
-    let votes = [2, 3].map(|voter| world.vote(voter, 1, 1));
-    world.receive(&node, "receiver", votes);
+    let node = world.leader(NodeSpec::new(1, 3).instant_disk(), 1);
+    let replies = [2, 3].map(|follower| world.acknowledged(follower, 1, 1, 1));
+    world.receive(&node, "receiver", replies);
     world.disturb(&node, 1);
-    world.thread_with(&node, "election", |world, node, outside| {
-        finish_election(node, outside, ballot);
-        assert_eq!(world.leader_of(1), Some(NodeId(1)), "a majority has voted");
+    world.thread_with(&node, "apply", |_, node, outside| {
+        node.apply_turn(outside).expect("it runs");
+        assert_eq!(node.status(outside).applied_index, 1, "the first entry");
     });
 }
 
