@@ -137,10 +137,7 @@ pub(crate) struct Thread {
     /// Distinguishes threads of the same name.
     pub(crate) token: u64,
     /// Whether the activity board shows the thread between its sections, too.
-    #[cfg_attr(
-        biglock_loom,
-        expect(dead_code, reason = "the checked build has no board")
-    )]
+    #[allow(dead_code, reason = "the checked build has no board")]
     pub(crate) is_lasting: bool,
 }
 

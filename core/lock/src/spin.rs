@@ -32,7 +32,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// Two stalls are in a row if there are fewer spins than this between them.
 const IN_A_ROW: u32 = 32;
 
-/// The clock of all spins. `None` if the process has only one processor.
+/// The clock of all spins. `None` if the first thread that waits may use only one processor.
 static CLOCK: LazyLock<Option<Clock>> = LazyLock::new(|| {
     let has_one = thread::available_parallelism().is_ok_and(|count| count.get() == 1);
     (!has_one).then(Clock::monotonic)

@@ -7,7 +7,7 @@
 //! `try_lock`, no `notify_one` and no park. The checked build has a second way to wait, with which
 //! loom repeats fewer executions: see `sync/parking.rs`.
 //!
-//! The facade has one atomic: the counter of broadcasts on which `Condvar::wait_soon` spins. The
+//! Logic reads one atomic: the counter of broadcasts on which `Condvar::wait_soon` spins. The
 //! checked build replaces it with a mutex, because loom misses some orders of atomic operations. So
 //! the models check the protocol of the spin, but not the memory order of the shipped counter.
 //!

@@ -25,7 +25,8 @@ impl Board {
         }
     }
 
-    /// Shows that a thread wants `lock`, if another thread holds it now.
+    /// Shows that a thread wants `lock`, if another thread holds it now. A thread that loses a race
+    /// for a free lock is not shown; the winner is.
     #[inline]
     pub(crate) fn wants<T>(&self, thread: Thread, section: &'static str, lock: &Mutex<T>) {
         if lock.is_locked() {

@@ -273,7 +273,7 @@ fn the_page_has_the_results_by_rule_and_what_was_not_checked() {
         "Started, but not exhausted: votes-stale.",
         "Exhausted only within the bounds",
         "Weak memory.",
-        "Panics in a critical section",
+        "Panics at arbitrary places",
         "It wakes the thread that has waited longest",
         "Loom has room for five, the main thread included",
     ] {
