@@ -144,7 +144,7 @@ impl Datagrams for Socket {
     }
 
     fn receive(&self, buffer: &mut [u8], soon: bool) -> io::Result<Received> {
-        // A poll before the first yield would usually fail, and one is made even without a spin.
+        // The first poll comes even if no spin follows. Then the blocking call replaces it.
         let mut is_first = true;
         let poll = || {
             if std::mem::take(&mut is_first) {

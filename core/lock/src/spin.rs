@@ -105,18 +105,17 @@ pub fn spin_wait<T>(mut event: impl FnMut() -> Option<T>) -> Option<T> {
 }
 
 fn spin<T>(clock: &Clock, began: Time, event: &mut impl FnMut() -> Option<T>) -> Option<T> {
-    let mut before = began;
+    let mut now = began;
     for _ in 0..MAX_POLLS {
-        thread::yield_now();
-        let now = clock.now();
-        if now.since(before) > STALL {
-            BACKOFF.stalled(before, now);
-        }
         let found = event();
         if found.is_some() || now.since(began) > MAX_SPIN {
             return found;
         }
-        before = now;
+        thread::yield_now();
+        let before = std::mem::replace(&mut now, clock.now());
+        if now.since(before) > STALL {
+            BACKOFF.stalled(before, now);
+        }
     }
     None
 }

@@ -57,7 +57,7 @@ pub struct Receiver {
     /// Incomplete long messages of nodes and of clients.
     from_nodes: Reassembler,
     from_clients: Reassembler,
-    /// Whether the latest datagram came soon after the one before.
+    /// Whether the latest datagram came soon after the one before, or belongs to an election.
     soon: bool,
     /// Whether this turn has received something that may share its work with further datagrams: a
     /// request of a client, a part of a long message, or entries beside others in flight.

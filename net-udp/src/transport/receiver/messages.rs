@@ -74,6 +74,7 @@ impl Receiver {
     ) -> Result<(), Invalid> {
         loop {
             tracing::trace!(target: LOG, node = message.to.0, from = message.from.0, %message, "received");
+            self.soon |= is_of_election(&message);
             match message.body.request() {
                 Body::AppendEntries {
                     prev,
@@ -151,4 +152,16 @@ fn with_possible_term(message: Message) -> Result<Message, Invalid> {
     } else {
         Err(Invalid::Malformed)
     }
+}
+
+/// Whether another message of an election follows soon: after a pre-vote the vote, and after a vote
+/// the first message of the leader.
+fn is_of_election(message: &Message) -> bool {
+    matches!(
+        message.body.request(),
+        Body::PreVote { .. }
+            | Body::PreVoteReply { .. }
+            | Body::RequestVote { .. }
+            | Body::VoteReply { .. }
+    )
 }
