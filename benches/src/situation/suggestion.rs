@@ -23,7 +23,7 @@ pub fn suggest(scenario: &Scenario, samples: &Samples) -> Suggestion {
     let network = scenario.network;
     // A write and an election both take two round trips and one sync.
     let expected = (2 * network.longest_round_trip() + scenario.sync).as_secs_f64() * 1e3;
-    let election = expected.max(median(&samples.writes).unwrap_or_default() / 1e6);
+    let write = median(&samples.writes).unwrap_or_default() / 1e6;
     let delay = samples.stall as f64 / 1e6 + network.jitter.as_secs_f64() * 1e3;
     let heartbeats = (ALL_LOST.ln() / network.loss.ln()).ceil().max(HEARTBEATS);
     let too_short = match samples.needless_elections {
@@ -36,9 +36,10 @@ pub fn suggest(scenario: &Scenario, samples: &Samples) -> Suggestion {
             "50 ms, because a short run misses the rare stalls of a machine",
         ),
         (
-            3.0 * election,
+            3.0 * expected,
             "three times the round trips and the sync of an election",
         ),
+        (3.0 * write, "three times the median write"),
         (
             3.0 * delay,
             "three times the longest stall of this machine and the jitter",
