@@ -18,7 +18,7 @@ use biglock_verify_report::workers::{Run, WorkerMessage};
 const PARTS: [&str; 5] = ["Cargo.toml", "Cargo.lock", "core", "net-udp", "verify"];
 
 /// The cargo setting of the checked build, as in the aliases of `.cargo/config.toml`.
-const CHECKED: &str = "build.rustflags=['--cfg','biglock_loom']";
+const CHECKED: &str = "target.'cfg(all())'.rustflags=['--cfg','biglock_loom']";
 
 /// A copy of the source tree with a target folder. Both are reused for the next bug, so cargo
 /// compiles only what a bug changes.
