@@ -6,6 +6,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use biglock_base::Time;
 
+use super::sync::model_time;
+
 /// The source of a node's time: the monotonic clock of the machine, or a clock that a test sets.
 #[derive(Clone, Debug)]
 pub struct Clock(Source);
@@ -14,6 +16,8 @@ pub struct Clock(Source);
 enum Source {
     Monotonic(machine::Start),
     Manual(Arc<AtomicU64>),
+    /// Under the model checker, in place of the machine's clock: the model's time at the start.
+    Model(Time),
 }
 
 /// The clock of the machine, including the time in which it was suspended. A leader that was
@@ -85,7 +89,8 @@ mod machine {
 impl Clock {
     /// The monotonic clock of the machine, starting at [`Time::ZERO`] now.
     pub fn monotonic() -> Clock {
-        Clock(Source::Monotonic(machine::Start::now()))
+        let machine = || Source::Monotonic(machine::Start::now());
+        Clock(model_time::now().map_or_else(machine, Source::Model))
     }
 
     /// A clock that stays at [`Time::ZERO`] until [`Monitor::tick`](super::Monitor::tick) moves it,
@@ -102,6 +107,7 @@ impl Clock {
             // Set and read under the monitor's lock, which orders both. So the checker need not see
             // it.
             Source::Manual(nanos) => Time::from_nanos(nanos.load(Ordering::Relaxed)),
+            Source::Model(start) => Time::ZERO + model_time::now().unwrap_or(*start).since(*start),
         }
     }
 
@@ -113,7 +119,13 @@ impl Clock {
 
     /// Whether this is a manual clock.
     pub fn is_manual(&self) -> bool {
-        matches!(self.0, Source::Manual(_))
+        !matches!(self.0, Source::Monotonic(_))
+    }
+
+    /// Whether a timeout ends a call even if no thread moves this clock.
+    #[doc(hidden)]
+    pub fn has_timers(&self) -> bool {
+        !matches!(self.0, Source::Manual(_)) || model_time::ends_all_waits()
     }
 
     /// The wall-clock time. It may jump, but is about the same on all machines and after a restart.
@@ -129,6 +141,7 @@ impl Clock {
             Source::Manual(nanos) => {
                 nanos.fetch_max(to.as_nanos(), Ordering::Relaxed);
             }
+            Source::Model(start) => model_time::advance(*start + to.since(Time::ZERO)),
         }
     }
 
@@ -137,8 +150,8 @@ impl Clock {
     #[inline]
     pub(super) fn timeout(&self, by: Option<Time>) -> Option<Duration> {
         match (&self.0, by) {
-            (Source::Monotonic(_), Some(by)) if by != Time::NEVER => Some(by.since(self.now())),
-            _ => None,
+            (Source::Manual(_), _) | (_, None | Some(Time::NEVER)) => None,
+            (_, Some(by)) => Some(by.since(self.now())),
         }
     }
 }

@@ -21,6 +21,8 @@ use self::shipped as imp;
 
 pub use super::observer::{Activity, ThreadActivity};
 pub(crate) use imp::{Board, report_step};
+#[cfg(not(biglock_loom))]
+pub(crate) use shipped::model_time;
 // For the transport, whose threads the checker schedules too.
 #[doc(hidden)]
 pub use imp::{JoinHandle, spawn};
@@ -31,6 +33,9 @@ pub use {
     imp::{Mutex, MutexGuard},
 };
 // The harness and the tests of the checker use the facade directly. No program links such a build.
+#[cfg(biglock_loom)]
+#[doc(hidden)]
+pub use parking::without_switch;
 #[cfg(biglock_loom)]
 pub use {
     imp::{Operation, OperationHook, locks_taken, set_operation_hook, set_spinning},
@@ -131,6 +136,21 @@ mod shipped {
         true
     }
 
+    /// Only a model has a time of its own.
+    pub(crate) mod model_time {
+        use biglock_base::Time;
+
+        pub(crate) fn now() -> Option<Time> {
+            None
+        }
+
+        pub(crate) fn advance(_: Time) {}
+
+        pub(crate) fn ends_all_waits() -> bool {
+            false
+        }
+    }
+
     /// Only the checker records steps.
     #[inline(always)]
     pub(crate) fn report_step(
@@ -185,6 +205,9 @@ mod shipped {
 
 #[cfg(not(biglock_loom))]
 mod board;
+#[cfg(biglock_loom)]
+#[doc(hidden)]
+pub mod model_time;
 #[cfg(biglock_loom)]
 mod parking;
 #[cfg(biglock_loom)]

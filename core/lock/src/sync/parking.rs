@@ -22,8 +22,10 @@ pub type LockHook = fn(u64, ThreadId);
 std::thread_local! {
     static PARKS: Cell<bool> = const { Cell::new(false) };
     static EXPLORES: Cell<bool> = const { Cell::new(true) };
+    static IS_ATOMIC: Cell<bool> = const { Cell::new(false) };
     static UNGUARDED: Cell<bool> = const { Cell::new(false) };
     static MUTEXES: Cell<u64> = const { Cell::new(0) };
+    static FIRST_MUTEX: Cell<u64> = const { Cell::new(0) };
     static HOLDERS: RefCell<Vec<(MutexId, ThreadId)>> = const { RefCell::new(Vec::new()) };
     static HOOK: Cell<Option<LockHook>> = const { Cell::new(None) };
 }
@@ -33,6 +35,7 @@ pub fn begin_execution() {
     PARKS.set(false);
     EXPLORES.set(true);
     UNGUARDED.set(false);
+    FIRST_MUTEX.set(MUTEXES.get());
     HOLDERS.with_borrow_mut(Vec::clear);
 }
 
@@ -66,6 +69,19 @@ pub fn is_exploring() -> bool {
     EXPLORES.get()
 }
 
+/// Runs `body`, which must not block, as part of the thread's current step. If it conflicts with
+/// another thread, loom backtracks to the last switch that it explores: the one to this thread.
+pub fn without_switch<R>(body: impl FnOnce() -> R) -> R {
+    if !is_exploring() || IS_ATOMIC.replace(true) {
+        return body();
+    }
+    loom::stop_exploring();
+    let result = body();
+    loom::explore();
+    IS_ATOMIC.set(false);
+    result
+}
+
 /// Installs the function that records the order of locks.
 pub fn set_lock_hook(hook: Option<LockHook>) {
     HOOK.set(hook);
@@ -78,6 +94,14 @@ pub(super) struct MutexId(u64);
 impl MutexId {
     pub(super) fn new() -> MutexId {
         MutexId(MUTEXES.replace(MUTEXES.get() + 1))
+    }
+
+    /// Its position among the mutexes that this execution has created.
+    #[track_caller]
+    pub(super) fn position(self) -> u64 {
+        self.0.checked_sub(FIRST_MUTEX.get()).expect(
+            "executions differ: this lock is left from an earlier one, in a static or thread-local",
+        )
     }
 
     /// Records that the current thread holds the mutex until it drops the result.
@@ -134,15 +158,11 @@ impl Parked {
         // Loom switches no threads at a release, so no broadcast comes before the park.
         drop(guard);
         thread::park();
-        if !(is_exploring() && mutex.is_free()) {
-            return lock();
+        if mutex.is_free() {
+            without_switch(lock)
+        } else {
+            lock()
         }
-        // The lock does not block, so no other thread runs here. If another thread competes for the
-        // mutex, loom backtracks to the last switch that it explores: the one to this thread.
-        loom::stop_exploring();
-        let guard = lock();
-        loom::explore();
-        guard
     }
 
     /// Wakes all threads that wait.

@@ -4,11 +4,12 @@ use std::cell::Cell;
 use std::io;
 use std::ops::{Deref, DerefMut};
 use std::panic::Location;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use loom::{sync as checked, thread};
 
+use super::model_time;
 use super::parking::{Holding, MutexId, Parked};
 use crate::outside::Thread;
 use crate::{Activity, Step, ThreadActivity};
@@ -51,6 +52,12 @@ pub enum Operation {
         /// The step.
         step: Step,
     },
+    /// After `Lock`: the position of that mutex among those of this execution.
+    Requests(u64),
+    /// After `Wait`, if that has a timeout: it has released the mutex.
+    Timer,
+    /// Its wait has ended without a broadcast.
+    Timeout,
 }
 
 /// Installs the hook of the test harness.
@@ -147,6 +154,7 @@ impl<T> Mutex<T> {
     #[track_caller]
     pub fn lock(&self) -> MutexGuard<'_, T> {
         report(Location::caller(), Operation::Lock);
+        report(Location::caller(), Operation::Requests(self.1.position()));
         let held = self.acquire();
         TAKEN.set(TAKEN.get() + 1);
         MutexGuard(Some(held), self)
@@ -179,8 +187,8 @@ impl<T> DerefMut for MutexGuard<'_, T> {
     }
 }
 
-/// A condition variable that the checker schedules.
-pub(super) struct Sleepers(Kind);
+/// A condition variable that the checker schedules, and the number of its broadcasts.
+pub(super) struct Sleepers(Kind, AtomicU64);
 
 enum Kind {
     Looms(checked::Condvar),
@@ -190,7 +198,8 @@ enum Kind {
 impl Default for Sleepers {
     fn default() -> Sleepers {
         let looms = || Kind::Looms(checked::Condvar::new());
-        Sleepers(Parked::if_selected().map_or_else(looms, Kind::Parked))
+        let kind = Parked::if_selected().map_or_else(looms, Kind::Parked);
+        Sleepers(kind, AtomicU64::new(0))
     }
 }
 
@@ -210,12 +219,24 @@ impl Sleepers {
         report(Location::caller(), Operation::Resume);
     }
 
-    pub(super) fn wait_for<T>(&self, _: &mut MutexGuard<'_, T>, _: Duration) {
-        panic!("a model has a manual clock: a thread that broadcasts replaces the timer");
+    /// A timeout can pass at any moment, so the thread only releases the mutex and requests it
+    /// again. If no broadcast has come in between, the time has passed.
+    #[track_caller]
+    pub(super) fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Duration) {
+        let (place, broadcasts) = (Location::caller(), self.1.load(Ordering::Relaxed));
+        let end = model_time::now().expect("only a model has timeouts") + timeout;
+        report(place, Operation::Wait);
+        MutexGuard::unlocked(guard, || report(place, Operation::Timer));
+        if broadcasts == self.1.load(Ordering::Relaxed) {
+            model_time::advance(end);
+            report(place, Operation::Timeout);
+        }
+        report(place, Operation::Resume);
     }
 
     /// Wakes all threads that wait.
     pub(super) fn notify_all(&self) {
+        self.1.fetch_add(1, Ordering::Relaxed);
         match &self.0 {
             Kind::Looms(condvar) => condvar.notify_all(),
             Kind::Parked(parked) => parked.notify_all(),

@@ -104,7 +104,7 @@ impl NodeThreads {
     ) -> Result<Leadership, WaitError> {
         let cell = self.watch_for(outside, condition, timeout);
         // A transport that blocks delays the leader thread, but must not delay the timeout.
-        let timeout = timeout.filter(|_| !self.monitor.clock().is_manual());
+        let timeout = timeout.filter(|_| self.monitor.clock().has_timers());
         let seen = self.await_cell(outside, condition, || match timeout {
             Some(timeout) => cell.wait_for(outside, timeout).ok(),
             None => Some(cell.wait(outside)),
