@@ -1,7 +1,8 @@
 //! The checks behind `cargo verify`, and the simulator.
 //!
 //! To test a state machine of your own, begin at [`simulator::ServiceTest`]. With
-//! `default-features = false`, this package has only the simulator and the specification.
+//! `default-features = false`, this package has only the simulator and the specification. The
+//! feature `user-checks` adds the module `user_checks`.
 //!
 //! `cargo verify` builds this package with `--cfg biglock_loom`, in a separate target folder.
 //! Without that cfg there is no model checker. The explorer, the simulator, the specification, the
@@ -32,7 +33,7 @@ pub mod cli;
 mod compat;
 #[cfg(test)]
 mod tests;
-#[cfg(all(feature = "checks", biglock_loom))]
+#[cfg(all(feature = "user-checks", biglock_loom))]
 pub mod user_checks;
 
 /// Models of the node's own threads, and the harness that runs them through every interleaving.

@@ -14,8 +14,8 @@
 //! every [`Guarded`](biglock::lock::Guarded) value hold. The state machine gets the committed
 //! commands, once and in order. The specification of Raft allows each step of the node.
 //!
-//! **Explored** is the order in which threads get a lock: of the node, of each monitor, and of each
-//! caller's reply cell. **Not explored** are std's locks, atomics and channels: loom does not see
+//! **Explored** is every sequence in which threads get the locks: of the node, of each monitor, and
+//! of each caller's reply cell. A wait with a timeout may time out at any moment. **Not explored** are std's locks, atomics and channels: loom does not see
 //! them, so no other thread runs between two of their operations, and a thread that waits for one
 //! waits for ever. Also not explored are threads that the program spawns itself, more than four
 //! threads, real time, disks, networks, and nodes other than the leader.
@@ -36,13 +36,23 @@ use biglock_verify_report::html::Scope;
 use biglock_verify_report::options::Options;
 use biglock_verify_report::report::check_writable::try_to_write;
 use biglock_verify_report::report::failures::{self, Outcome};
-use biglock_verify_report::report::{ModelRow, layout, many, model_table, summary};
+use biglock_verify_report::report::{ModelRow, layout, many, model_table, notes, summary};
 use biglock_verify_report::workers::Run;
 use biglock_verify_report::workers::batch::{Batch, Planned};
 use biglock_verify_report::workers::search_runner::print_diagrams;
 use clap::Parser;
 
 use self::counts::Counts;
+
+/// Part of every verdict.
+const LIMITS: &str = "Not searched: races on the locks, atomics and channels of std, other orders \
+    of a hash map, real time, and threads that the program spawns. The threads of a check switch \
+    only where they request or wait on a monitor or a node, and share their thread-locals.";
+
+/// Part of every failure.
+const FALSE_ALARMS: &str = "A right program can fail, too: the threads of a check share their \
+    thread-locals, statics keep their values between executions, and a wait on a lock or channel \
+    of std never ends.";
 
 /// One check: what runs, which goals must be reached, and what must hold.
 pub struct Check {
@@ -101,6 +111,9 @@ impl Check {
 struct Args {
     #[command(flatten)]
     options: Options,
+    /// Print what each execution prints, not only what a failed one does.
+    #[arg(long, alias = "no-capture")]
+    nocapture: bool,
     /// Run one check in this process. Only for this program itself.
     #[arg(long, hide = true, value_name = "CHECK")]
     child: Option<String>,
@@ -124,7 +137,7 @@ pub fn main(checks: &'static [Check], golden: &str) -> ExitCode {
     if let Some(name) = &args.child {
         return child(checks, name, args.reaching.as_deref());
     }
-    let ran = are_usable(checks).and_then(|()| run(checks, Path::new(golden), &args.options));
+    let ran = are_usable(checks).and_then(|()| run(checks, Path::new(golden), &args));
     match ran {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
@@ -170,6 +183,7 @@ fn child(checks: &'static [Check], name: &str, goal: Option<&str>) -> ExitCode {
         return ExitCode::from(2);
     };
     let chosen = CHOSEN.get_or_init(|| check);
+    in_process::select_users_check();
     match goal {
         Some(goal) => in_process::draw(&chosen.model, goal),
         None => in_process::run(&chosen.model),
@@ -177,7 +191,8 @@ fn child(checks: &'static [Check], name: &str, goal: Option<&str>) -> ExitCode {
     ExitCode::SUCCESS
 }
 
-fn run(checks: &'static [Check], golden: &Path, options: &Options) -> Result<bool, String> {
+fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, String> {
+    let options = &args.options;
     let wanted = |check: &&Check| options.want(check.model.name);
     let chosen: Vec<&'static Check> = checks.iter().filter(wanted).collect();
     let names: Vec<&str> = chosen.iter().map(|check| check.model.name).collect();
@@ -207,7 +222,8 @@ fn run(checks: &'static [Check], golden: &Path, options: &Options) -> Result<boo
     }
     let report = options.begin_report(&command)?;
     let planned = chosen.iter().map(|Check { model, finds, .. }| {
-        Planned::new(model.row("threads"), Run::of(&program, model.name), *finds)
+        let run = Run::of(&program, model.name).echoes(args.nocapture);
+        Planned::new(model.row("threads"), run, *finds)
     });
     let mut outcomes = Batch::default().run(&planned.collect::<Vec<_>>(), options.at_once());
     let mut rows: Vec<ModelRow> = outcomes.iter().map(Outcome::row_with_places).collect();
@@ -241,9 +257,12 @@ fn run(checks: &'static [Check], golden: &Path, options: &Options) -> Result<boo
     for (outcome, row) in outcomes.iter_mut().zip(&rows) {
         outcome.row = row.clone();
     }
-    let repeat =
-        |row: &ModelRow| format!("To repeat it, use the options\n    {} --exact", row.name);
+    let repeat = |row: &ModelRow| {
+        let command = layout::command(&format!("cargo interleave {} --exact", row.name));
+        format!("To repeat it:\n{command}")
+    };
     if let Some(text) = failures::text(&outcomes, true, repeat) {
+        layout::print(FALSE_ALARMS);
         layout::print_unwrapped(&text);
     }
     if !gone.is_empty() {
@@ -299,6 +318,10 @@ fn print(rows: &[ModelRow], show: bool) {
     if !broken.is_empty() {
         let failures = many(broken.len() as u64, "expected failure");
         println!("{failures} found.");
+    }
+    layout::print(LIMITS);
+    for note in notes::of_this_process() {
+        layout::print(&note);
     }
 }
 

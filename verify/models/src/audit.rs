@@ -4,7 +4,8 @@
 //! `core/lock/src/sync.rs`. Therefore random small programs run both under loom, with these
 //! primitives, and in a [brute-force search](brute_force), which shares no code with loom and omits
 //! nothing. Both must reach the same final states: the guarded values, what each thread read, and
-//! which threads wait for ever. Loom must report a deadlock exactly if there is one.
+//! which threads wait for ever. Loom must report a deadlock exactly if there is one. With all locks
+//! in one order, as in a user's check, both must also pass through the same states.
 //!
 //! | module | content |
 //! |---|---|
@@ -32,6 +33,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use biglock_verify_report::report::{ModelRow, Size, thousands};
+use biglock_verify_report::workers::process::loom_variables;
 use serde::{Deserialize, Serialize};
 
 use self::brute_force::Rules;
@@ -99,17 +101,20 @@ const MISSES: Check = Check {
     ..AGREES
 };
 
+/// The comparison in which loom does not order all locks.
+const UNORDERED: &str = "checker-unordered-locks";
+
 /// All comparisons: one that must agree, and those that must not.
 pub const CHECKS: &[Check] = &[
     Check {
         name: "checker-agrees",
-        property: "loom finds the same final states and deadlocks as a brute-force search, in each of 1,000 random programs",
+        property: "loom finds the same observed states, final states and deadlocks as a brute-force search, in each of 1,000 random programs",
         size: Size::Larger,
         ..AGREES
     },
     Check {
         name: "checker-agrees-small",
-        property: "loom finds the same final states and deadlocks as a brute-force search, in each of 100 random programs",
+        property: "loom finds the same observed states, final states and deadlocks as a brute-force search, in each of 100 random programs",
         programs: 100,
         ..AGREES
     },
@@ -136,6 +141,13 @@ pub const CHECKS: &[Check] = &[
         property: "broken: threads continue before exploring begins, and the comparison finds what is missed",
         gate: Barrier::Open,
         ..MISSES
+    },
+    Check {
+        name: UNORDERED,
+        property: "broken: sections of different locks run in one order, and the comparison finds a state that an invariant misses",
+        size: Size::Larger,
+        finds: Some("observed by brute force alone"),
+        ..AGREES
     },
     Check {
         name: "checker-no-exclusion",
@@ -213,6 +225,7 @@ pub const GOALS: &[&str] = &[
     "several mutexes and a wait without repeats",
     "a join",
     "a gate",
+    "states that span several mutexes",
 ];
 
 /// Compares these programs of this seed until one differs. `progress` receives the number of
@@ -302,7 +315,7 @@ impl Compared {
             .iter()
             .map(|(goal, times)| format!("  {:>6} have {goal}\n", thousands(*times)));
         format!(
-            "{} programs, {} interleavings, {} executions under loom: the same final states and deadlocks.\n{}",
+            "{} programs, {} interleavings, {} executions under loom: the same observed states, final states and deadlocks.\n{}",
             thousands(self.programs),
             thousands(self.interleavings),
             thousands(self.executions),
@@ -334,10 +347,8 @@ impl Worker {
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         // The worker's panic hook reports loom's panic.
         command.stderr(Stdio::null());
-        for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("LOOM_") {
-                command.env_remove(name);
-            }
+        for name in loom_variables() {
+            command.env_remove(name);
         }
         let mut child = command.spawn()?;
         let (input, output) = (child.stdin.take(), child.stdout.take());

@@ -7,6 +7,8 @@ pub use biglock::lock::sync::{explore, stop_exploring};
 use loom::thread;
 pub use loom::{sync::MutexGuard, thread::yield_now};
 
+use crate::harness::mode;
+use crate::harness::repetition::{self, Action};
 use crate::lock_order;
 
 /// A mutex with which a fake makes its accesses visible to loom. It is part of the order of locks,
@@ -37,19 +39,20 @@ impl<T: Default> Default for Mutex<T> {
     }
 }
 
-/// Words, not bytes. Large enough for a failing assertion.
-const STACK: usize = 0x8000;
-
 /// Starts a thread that is never joined.
 pub fn spawn(name: &'static str, body: impl FnOnce() + Send + 'static) {
-    let thread = thread::Builder::new().name(name.into()).stack_size(STACK);
-    thread.spawn(body).expect("loom gives threads");
+    let thread = thread::Builder::new().name(name.into());
+    let spawned = thread.stack_size(mode::stack()).spawn(|| {
+        body();
+        repetition::record(Action::Ends);
+    });
+    spawned.expect("loom gives threads");
 }
 
 /// Runs `body` in the current thread of loom, on a stack as large as that of a spawned thread. The
 /// main thread has 32 kB, which is too little to start a node, and loom has no setting for it.
 pub fn on_large_stack(body: impl FnOnce() + Send + 'static) {
-    let mut inner = generator::Gn::<()>::new_opt(STACK, body);
+    let mut inner = generator::Gn::<()>::new_opt(mode::stack(), body);
     loop {
         inner.resume();
         if inner.is_done() {

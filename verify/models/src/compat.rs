@@ -1,5 +1,6 @@
 //! The names of earlier releases.
 
+#[cfg(feature = "own")]
 #[doc(hidden)]
 impl crate::audit::program::Program {
     pub fn fits_the_gate(&self) -> bool {

@@ -17,10 +17,14 @@
 //! - **Each order once.** Threads use the facade's wait without repeats. If a model broadcasts
 //!   without the mutex, the harness discards that search and repeats it on loom's `Condvar`.
 //! - **No bound.** The harness sets every field of loom's builder that limits a search, so no
-//!   environment variable can.
+//!   environment variable can. A model that stops its search early states where.
 
+pub(crate) mod conflicts;
 mod exhaust;
+pub(crate) mod mode;
 mod operations;
+pub(crate) mod repetition;
+mod timers;
 pub(crate) mod waits;
 
 use biglock::NodeId;
@@ -42,6 +46,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use self::conflicts::Conflict;
+use self::repetition::Action;
 use crate::history::Event;
 use crate::world::{Machine, World};
 use crate::{checker, lock_order};
@@ -119,6 +125,8 @@ struct Search {
     until: Option<Until>,
     executions: AtomicU64,
     goals: Mutex<Goals>,
+    /// What was not searched, each with the number of executions that it concerns.
+    limits: Mutex<Goals>,
     choices: Mutex<Choices>,
 }
 
@@ -193,6 +201,7 @@ pub struct Run {
     hook: OnceLock<EventHook>,
     nodes: Mutex<BTreeMap<NodeId, Arc<NodeThreads>>>,
     machines: Mutex<BTreeMap<NodeId, Machine>>,
+    conflicts: Mutex<BTreeMap<(&'static str, NodeId), Arc<Conflict>>>,
     locks: Mutex<Vec<Arc<dyn BarrierLock>>>,
     threads: Mutex<Vec<(&'static str, Body)>>,
     check: Mutex<Option<Check>>,
@@ -225,7 +234,7 @@ impl Choices {
         let (digit, of) = self.digits[which];
         assert_eq!(
             of, options,
-            "choices are made in the same order in every execution"
+            "executions differ in the number of options of a choice"
         );
         digit
     }
@@ -255,6 +264,12 @@ pub fn current() -> Option<(u64, Vec<Event>, Goals)> {
     Some((executions, events, goals))
 }
 
+/// What the current search has left out so far, each with the number of executions that it concerns.
+pub(crate) fn limits() -> Goals {
+    let current = locked(&CURRENT).clone();
+    current.map_or_else(Goals::new, |(search, _)| locked(&search.limits).clone())
+}
+
 /// One execution.
 fn execute(model: &'static Model, search: &Arc<Search>) {
     let run = Arc::new(Run {
@@ -264,6 +279,7 @@ fn execute(model: &'static Model, search: &Arc<Search>) {
         hook: OnceLock::new(),
         nodes: Mutex::default(),
         machines: Mutex::default(),
+        conflicts: Mutex::default(),
         locks: Mutex::default(),
         threads: Mutex::default(),
         check: Mutex::default(),
@@ -344,6 +360,7 @@ fn release(run: &Arc<Run>, threads: Vec<(&'static str, Body)>) {
 impl Run {
     /// Records that a goal was reached.
     pub fn reached(&self, goal: &'static str) {
+        repetition::record(Action::Reaches(goal));
         *locked(&self.search.goals).entry(goal).or_default() += 1;
         if self
             .search
@@ -353,6 +370,23 @@ impl Run {
         {
             self.is_wanted.store(true, Ordering::Relaxed);
         }
+    }
+
+    /// The rest of this execution runs in one order. `limit` tells the reader of the verdict where
+    /// the search stops.
+    pub(crate) fn stop_early(&self, limit: &'static str) {
+        self.record_limit(limit);
+        checker::stop_exploring();
+    }
+
+    /// Records what the search leaves out in this execution.
+    pub(crate) fn record_limit(&self, limit: &'static str) {
+        *locked(&self.search.limits).entry(limit).or_default() += 1;
+    }
+
+    /// The conflict that stands for this data of a node.
+    pub(crate) fn conflict(&self, data: (&'static str, NodeId)) -> Arc<Conflict> {
+        locked(&self.conflicts).entry(data).or_default().clone()
     }
 
     /// Chooses one of `options`.

@@ -8,13 +8,20 @@ use std::time::Duration;
 use biglock_verify_report::diagram;
 use biglock_verify_report::report::places::Places;
 use biglock_verify_report::workers::process::{send_places, stall_limit, stall_message};
-use biglock_verify_report::workers::{WorkerMessage, send};
+use biglock_verify_report::workers::{WorkerMessage, output, send};
 
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 
-use crate::harness::{self, Found, Model, Until};
+use crate::harness::repetition::{DIFFER, REMEDY};
+use crate::harness::{self, Found, Model, Until, mode};
 use crate::history::{Event, of_threads};
 use crate::{lock_order, places};
+
+/// From now on, this process searches the check of a user.
+#[doc(hidden)]
+pub fn select_users_check() {
+    mode::select_users();
+}
 
 /// Runs the model and reports the result. If an execution fails, this function does not return.
 pub fn run(model: &'static Model) {
@@ -90,6 +97,8 @@ fn found(found: Found) {
     let mut reached = Places::default();
     reached.reached = places().reached;
     reached.threads = Some(lock_order::take_max_threads());
+    let limits = harness::limits().into_iter();
+    reached.limits = limits.map(|(limit, times)| (limit.into(), times)).collect();
     send_places(&reached);
     send(&WorkerMessage::Found {
         executions: found.executions,
@@ -101,17 +110,11 @@ fn found(found: Found) {
 
 /// Reports an execution that panics, and ends the process.
 fn report_failures(model: &'static Model) {
+    output::mark_executions();
     // Install the hook only once: loom's coroutines wrap it in a hook of their own, which hides how
     // they end a thread.
     std::panic::set_hook(Box::new(move |info| {
-        let message = panic_message(info.payload());
-        // Loom's message names its own thread numbers, and the location in loom's source does not
-        // help.
-        let message = if message.starts_with("deadlock") {
-            diagram::DEADLOCK
-        } else {
-            message
-        };
+        let message = explained(panic_message(info.payload()));
         // Source files of this workspace have a relative path. Locations in dependencies do not
         // help.
         let place = info
@@ -123,6 +126,26 @@ fn report_failures(model: &'static Model) {
         let goals = model.goal_counts(&goals);
         broke(executions, goals, events, format!("{message}{place}"));
     }));
+}
+
+/// Replaces the messages of loom, which name its internals and not the cause.
+fn explained(message: &str) -> String {
+    let has = |part: &str| message.contains(part);
+    if message.starts_with("deadlock; threads") {
+        diagram::DEADLOCK.into()
+    } else if has("Is the model fully deterministic?") {
+        format!("{DIFFER}. {REMEDY}")
+    } else if has("Model exceeded maximum number of branches") {
+        "an execution does not end: a thread polls, or repeats a wait after each timeout, and no \
+         other thread ends its loop"
+            .into()
+    } else if has("cannot access Loom execution state") {
+        "a thread that the program has spawned uses a monitor or a node: pass its body to \
+         `Scenario::thread`"
+            .into()
+    } else {
+        message.into()
+    }
 }
 
 /// The text of a panic, from its payload.

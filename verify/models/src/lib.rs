@@ -13,12 +13,21 @@
 //! | [`history`] | what happened in one execution, and its diagram |
 
 #![forbid(unsafe_code)]
+#![cfg_attr(
+    not(feature = "own"),
+    allow(
+        dead_code,
+        unused_imports,
+        reason = "only our own models use some parts of the harness"
+    )
+)]
 
+#[cfg(feature = "own")]
 pub mod audit;
 #[cfg(biglock_loom)]
 mod checker;
 mod compat;
-#[cfg(biglock_loom)]
+#[cfg(all(biglock_loom, feature = "own"))]
 pub mod course;
 /// The lesson that needs no model checker: its examples are tests of the documentation.
 #[cfg(not(biglock_loom))]
@@ -32,9 +41,9 @@ pub mod history;
 pub mod in_process;
 #[cfg(biglock_loom)]
 mod lock_order;
-#[cfg(biglock_loom)]
+#[cfg(all(biglock_loom, feature = "own"))]
 pub mod models;
-#[cfg(biglock_loom)]
+#[cfg(all(biglock_loom, feature = "own"))]
 mod pairs;
 #[cfg(biglock_loom)]
 mod places;

@@ -9,6 +9,9 @@ use std::collections::BTreeMap;
 use biglock::lock::sync;
 use loom::thread::{self, ThreadId};
 
+use crate::harness::conflicts;
+use crate::harness::repetition::{self, Action};
+
 /// One acquisition: the number of its thread, and how many that thread has made before.
 type Acquisition = (u8, u32);
 
@@ -77,6 +80,8 @@ pub(super) fn begin_final_check() {
 
 /// Records that the current thread, which is `thread`, has taken this mutex.
 pub(super) fn taken(mutex: u64, thread: ThreadId) {
+    conflicts::taken();
+    repetition::record(Action::Takes);
     RECORD.with_borrow_mut(|record| {
         match (sync::is_exploring(), record.phase) {
             (true, Phase::SetUp) => record.phase = Phase::Race,
@@ -137,7 +142,7 @@ impl Recording {
 
 /// The number and the name of the current thread. A `ThreadId` differs in each execution. Only its
 /// text shows the number, which counts the threads in the order of their start.
-fn current_thread() -> (u8, String) {
+pub(crate) fn current_thread() -> (u8, String) {
     let thread = thread::current();
     let id = format!("{:?}", thread.id());
     let number = id.trim_matches(|c: char| !c.is_ascii_digit()).parse();

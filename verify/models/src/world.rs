@@ -3,11 +3,13 @@
 //!
 //! The nodes are the shipped [`NodeThreads`]. Everything around them is simulated. Its bookkeeping
 //! is behind locks of std, which loom does not see. No thread ever waits for these locks, because
-//! loom runs one thread at a time. So the bookkeeping adds no interleavings and hides none.
+//! loom runs one thread at a time. Where a rule reads that bookkeeping across locks, `evidence`
+//! makes loom run both orders.
 
 mod cluster;
 mod committed;
 mod copies;
+mod evidence;
 mod facts;
 mod fakes;
 mod samples;

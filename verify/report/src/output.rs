@@ -2,4 +2,5 @@
 
 pub mod check_writable;
 pub mod layout;
+pub mod notes;
 pub mod words;

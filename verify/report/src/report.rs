@@ -2,9 +2,9 @@
 
 pub use crate::diagram;
 pub use crate::output::check_writable;
-#[doc(hidden)]
-pub use crate::output::layout;
 pub use crate::output::words::{many, that_hold, that_were_found, thousands};
+#[doc(hidden)]
+pub use crate::output::{layout, notes};
 pub use crate::table::{BugRow, Failure, Golden, ModelRow, PASSES, ROW, Searched};
 #[doc(hidden)]
 pub use crate::table::{Declared, Size, Topic, failures, places, summary};

@@ -2,6 +2,8 @@
 
 #[doc(hidden)]
 pub mod batch;
+#[doc(hidden)]
+pub mod output;
 pub mod pool;
 pub mod process;
 pub mod search_runner;

@@ -91,6 +91,9 @@ pub(super) struct SearchFlags {
     /// Run the cheapest checks first, and stop at the first failure.
     #[arg(long, global = true)]
     pub(super) fail_fast: bool,
+    /// Print what each execution prints, not only what a failed one does.
+    #[arg(long, global = true, hide_short_help = true)]
+    pub(super) nocapture: bool,
     /// Give each execution new stacks: slower, with the same result.
     #[arg(long, global = true, hide = true)]
     pub(super) fresh_stacks: bool,
@@ -109,6 +112,9 @@ impl SearchFlags {
             SearchFlags {
                 fail_fast: true, ..
             } if !searches => ("--fail-fast", "searches"),
+            SearchFlags {
+                nocapture: true, ..
+            } if !searches => ("--nocapture", "searches"),
             _ => return Ok(()),
         };
         Err(format!("{flag} works only in a run of {needs}: remove it"))

@@ -10,7 +10,7 @@ use biglock_verify_report::options::Options;
 use biglock_verify_report::report::failures::{self, Outcome};
 use biglock_verify_report::report::rules::{self, Rule};
 use biglock_verify_report::report::{
-    Declared, ModelRow, Size, Topic, layout, many, model_table, summary,
+    Declared, ModelRow, Size, Topic, layout, many, model_table, notes, summary,
 };
 use biglock_verify_report::workers::Run;
 use biglock_verify_report::workers::batch::{Batch, Planned};
@@ -69,7 +69,10 @@ pub(super) fn run(
         return Ok(true);
     }
     let program = std::env::current_exe().map_err(|e| e.to_string())?;
-    let run = |name: &str| Run::of(&program, name).fresh_stacks(flags.fresh_stacks);
+    let run = |name: &str| {
+        let run = Run::of(&program, name).fresh_stacks(flags.fresh_stacks);
+        run.echoes(flags.nocapture)
+    };
     if let Some(goal) = &options.draw {
         let drawn: Vec<Drawn> = jobs.iter().filter_map(|job| job.drawn.clone()).collect();
         let run = |name: &str| run(name).threads(options.at_once());
@@ -224,8 +227,10 @@ impl Call<'_> {
             _ => layout::print_unwrapped(&model_table(rows)),
         }
         let mut verdict = summary::verdict(rows, !by_topic);
+        verdict.extend(generated_pairs(rows));
         verdict.extend(audit::agree(&rows.iter().collect::<Vec<_>>()).filter(|_| !by_topic));
         verdict.extend(audit::waits::agree(rows));
+        verdict.extend(notes::of_this_process());
         layout::print(&format!("\n{}", verdict.join("\n")));
     }
 
@@ -261,6 +266,14 @@ impl Call<'_> {
         print_report(report, diagrams.map(|row| row.name.clone()));
         Ok(())
     }
+}
+
+/// How many of the generated models of pairs ran. `None` if none did.
+fn generated_pairs(rows: &[ModelRow]) -> Option<String> {
+    let all = Vec::from_iter(JOBS.iter().filter(|job| job.declared.topic == Topic::Pairs));
+    let has_run = |job: &&&Job| rows.iter().any(|row| row.name == job.row.name);
+    let ran = all.iter().filter(has_run).count();
+    (ran > 0).then(|| format!("{ran} of the {} generated models of pairs ran.", all.len()))
 }
 
 /// No model has the name that was asked for.

@@ -7,6 +7,8 @@
 #[cfg(biglock_loom)]
 mod misused;
 #[cfg(biglock_loom)]
+mod ordinary;
+#[cfg(biglock_loom)]
 mod output;
 
 #[cfg(not(biglock_loom))]
@@ -78,10 +80,12 @@ mod trials {
             trial("the default set finds every bug that a model finds", bugs),
         ];
         trials.extend(crate::output::trials());
-        let (status, judged, wrong) = ran("judged", Path::new(""), &["--list"]);
-        assert_eq!(status, Some(0), "the list itself is refused: {wrong}");
-        for name in names(&judged) {
-            trials.push(Trial::test(name.clone(), move || is_judged(&name)));
+        for list in ["judged", "ordinary"] {
+            let (status, judged, wrong) = ran(list, Path::new(""), &["--list"]);
+            assert_eq!(status, Some(0), "the list itself is refused: {wrong}");
+            for name in names(&judged) {
+                trials.push(Trial::test(name.clone(), move || is_judged(list, &name)));
+            }
         }
         libtest_mimic::run(&args, trials).exit_code()
     }
@@ -121,10 +125,10 @@ mod trials {
     }
 
     /// The check passes, or fails with the expected message.
-    fn is_judged(name: &str) -> Tried {
+    fn is_judged(list: &str, name: &str) -> Tried {
         let folder = tempfile::tempdir()?;
         let golden = folder.path().join("golden");
-        match ran("judged", &golden, &[name, "--exact", "--bless"]) {
+        match ran(list, &golden, &[name, "--exact", "--bless"]) {
             (Some(0), ..) => Ok(()),
             (code, out, err) => Err(format!("{code:?}\n{out}{err}").into()),
         }

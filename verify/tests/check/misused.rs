@@ -24,6 +24,8 @@ pub fn run(list: &str) -> ExitCode {
         "sound" => SOUND,
         "alone" => ALONE,
         "judged" => JUDGED,
+        "ordinary" => crate::ordinary::JUDGED,
+        "printed" => crate::ordinary::PRINTED,
         _ => panic!("there is no list {list}"),
     };
     check(checks, &std::env::var("GOLDEN").unwrap_or_default())
@@ -340,7 +342,7 @@ const JUDGED: &[Check] = &[
 ];
 
 /// What a monitor guards here.
-struct Sum(u64);
+pub struct Sum(pub u64);
 
 impl Guarded for Sum {
     type Digest = u64;
@@ -359,7 +361,7 @@ impl Guarded for Sum {
 }
 
 /// A state machine that takes time.
-struct Slow;
+pub struct Slow;
 
 impl StateMachine for Slow {
     fn apply(&mut self, _: Applied, _: &[u8]) -> Bytes {

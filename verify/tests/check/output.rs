@@ -7,7 +7,7 @@ use libtest_mimic::Trial;
 const HEADING: &str = "# counted by biglock-verify ";
 
 pub fn trials() -> impl Iterator<Item = Trial> {
-    let all: [(&str, fn()); 8] = [
+    let all: [(&str, fn()); 10] = [
         ("subcommands fit 80 columns", subcommands),
         ("the course lists a program once", course),
         ("coverage names the models of a site", coverage),
@@ -16,6 +16,8 @@ pub fn trials() -> impl Iterator<Item = Trial> {
         ("a changed count fails a user's check", changed_count),
         ("a count of another release is a note", former_count),
         ("one thread is counted apart", one_thread),
+        ("a verdict names its limits", limits),
+        ("a failure has the output of its execution", output),
     ];
     all.into_iter().map(|(name, test)| {
         Trial::test(format!("output: {name}"), move || {
@@ -107,7 +109,7 @@ fn deadlock() {
             "deadlock",
         ],
     );
-    assert!(out.ends_with("waits --exact\n"), "{out}");
+    assert!(out.ends_with("cargo interleave waits --exact\n"), "{out}");
 }
 
 fn hang() {
@@ -149,4 +151,49 @@ fn one_thread() {
     let out = run(check.env("GOLDEN", golden.path()).arg("--bless"), 0);
     assert_in_order(&out, &["(1 thread)", "1 of 1 one-thread check holds"]);
     assert!(!out.contains("every interleaving"), "{out}");
+}
+
+fn limits() {
+    let golden = tempfile::NamedTempFile::new().unwrap();
+    for (name, status, parts) in [
+        (
+            "polls",
+            0,
+            [
+                "in the searched part",
+                "three timeouts",
+                "LOOM_LOG is ignored",
+            ],
+        ),
+        (
+            "scripted",
+            0,
+            ["in the searched part", "`pass_time`", "Not searched"],
+        ),
+        (
+            "recursion",
+            1,
+            ["thread-locals", "FAILED: recursion", "8 MB"],
+        ),
+    ] {
+        let mut check = user_check("printed", name);
+        check.env("GOLDEN", golden.path()).env("LOOM_LOG", "1");
+        let out = run(check.arg("--bless"), status);
+        assert_in_order(&out, &parts);
+        assert!(!out.contains("every interleaving") || status == 1, "{out}");
+        assert!(!out.contains("Not checked"), "{out}");
+    }
+}
+
+fn output() {
+    let mut check = user_check("printed", "prints");
+    let out = run(&mut check, 1);
+    assert_in_order(&out, &["Output:", "bob is first", "FAILED"]);
+    assert_eq!(out.matches("the order is wrong").count(), 1, "{out}");
+    assert!(!out.contains("ann is first"), "{out}");
+    let all = check.arg("--nocapture").output().unwrap().stdout;
+    assert_in_order(
+        &String::from_utf8_lossy(&all),
+        &["ann is first", "bob is first"],
+    );
 }

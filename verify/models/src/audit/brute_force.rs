@@ -46,6 +46,15 @@ impl Explored {
 
 /// Runs `program` in every way.
 pub fn explore(program: &Program, rules: Rules) -> Explored {
+    explore_and_observe(program, rules).0
+}
+
+/// The same, with the guarded numbers of each state in which no mutex is held. An invariant over
+/// several locks can observe these.
+pub(super) fn explore_and_observe(
+    program: &Program,
+    rules: Rules,
+) -> (Explored, BTreeSet<Vec<u8>>) {
     let mut search = Search {
         program,
         rules,
@@ -65,11 +74,14 @@ pub fn explore(program: &Program, rules: Rules) -> Explored {
             .collect(),
     };
     let interleavings = search.from(first);
-    Explored {
+    let explored = Explored {
         outcomes: search.outcomes,
         states: search.seen.len() as u64,
         interleavings,
-    }
+    };
+    let is_unlocked = |state: &State| state.owners.iter().all(Option::is_none);
+    let unlocked = search.seen.into_keys().filter(is_unlocked);
+    (explored, unlocked.map(|state| state.values).collect())
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]

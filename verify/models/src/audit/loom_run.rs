@@ -11,6 +11,9 @@
 //! which is a shortcut and must not lose a final state. Threads wait as in a model: without
 //! repeats, or on loom's `Condvar` after a broadcast without the mutex. The large comparison also
 //! searches each program with a condition variable on loom's `Condvar` alone.
+//!
+//! A program with several mutexes is searched once more with all locks in one order. Unless a thread
+//! holds two of them, it must show an **observer** every state in which none is held.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,9 +25,9 @@ use biglock::lock::sync::{Condvar, Mutex, MutexGuard, explore, spawn, stop_explo
 
 use super::brute_force::{self, Explored};
 use super::program::{Op, Outcome, Program};
-use super::{Barrier, CHECKS, Check, Verdict};
-use crate::harness::exhaust;
+use super::{Barrier, CHECKS, Check, UNORDERED, Verdict};
 use crate::harness::waits::{self, Wait};
+use crate::harness::{conflicts, exhaust};
 use crate::in_process::panic_message;
 
 /// How often the reaper yields before it concludes that no thread can run. Four threads have at
@@ -47,6 +50,9 @@ struct Searched {
     expected: Arc<Explored>,
     /// Whether a deadlock is expected.
     to_the_deadlock: bool,
+    orders_all_locks: bool,
+    /// The guarded numbers whenever no mutex was held.
+    observed: Arc<Plain<BTreeSet<Vec<u8>>>>,
     /// Whether the harness has repeated a search on loom's `Condvar`.
     fell_back: Arc<AtomicBool>,
     executions: Arc<AtomicU64>,
@@ -101,12 +107,15 @@ fn send(verdict: &Verdict) {
 }
 
 fn judge(program: Arc<Program>, check: &Check) -> Verdict {
-    let expected = Arc::new(brute_force::explore(&program, check.rules));
+    let (expected, observable) = brute_force::explore_and_observe(&program, check.rules);
+    let expected = Arc::new(expected);
     let can_stick = expected.can_stick();
     let mut searched = Searched {
         program,
         expected,
         to_the_deadlock: false,
+        orders_all_locks: false,
+        observed: Arc::default(),
         fell_back: Arc::default(),
         executions: Arc::default(),
         outcomes: Arc::default(),
@@ -122,7 +131,13 @@ fn judge(program: Arc<Program>, check: &Check) -> Verdict {
         waits.push(Wait::LoomsCondvar);
     }
     let both = |wait| ways.iter().map(move |&way| (way, wait));
-    for (way, wait) in waits.into_iter().flat_map(both) {
+    let mut searches = Vec::from_iter(waits.into_iter().flat_map(both).map(|how| (how, false)));
+    // The other comparisons are wrong in other ways.
+    if searched.program.mutexes > 1 && (check.finds.is_none() || check.name == UNORDERED) {
+        searches.push(((ways[ways.len() - 1], Wait::WithoutRepeats), true));
+    }
+    for ((way, wait), observes) in searches {
+        searched.orders_all_locks = observes && check.name != UNORDERED;
         let is_complete = search(&searched, check.bound, (way, wait), can_stick);
         verdict = searched.verdict();
         verdict.difference = if is_complete {
@@ -130,6 +145,10 @@ fn judge(program: Arc<Program>, check: &Check) -> Verdict {
         } else {
             Some("loom did not complete its search".into())
         };
+        if observes && verdict.difference.is_none() && !nests(&searched.program) {
+            verdict.has.push("states that span several mutexes".into());
+            verdict.difference = observers_differ(&locked(&searched.observed), &observable);
+        }
         if verdict.difference.is_some() {
             break;
         }
@@ -190,6 +209,24 @@ fn differ(loom: &BTreeSet<Outcome>, brute: &BTreeSet<Outcome>) -> Option<String>
     let text = list(brute.difference(loom).collect(), "by brute force")
         + &list(loom.difference(brute).collect(), "under loom");
     (!text.is_empty()).then(|| text.trim_end().into())
+}
+
+fn observers_differ(loom: &BTreeSet<Vec<u8>>, brute: &BTreeSet<Vec<u8>>) -> Option<String> {
+    let values = loom.symmetric_difference(brute).next()?;
+    let by = if brute.contains(values) {
+        "by brute force"
+    } else {
+        "under loom"
+    };
+    Some(format!("observed {by} alone: the values {values:?}"))
+}
+
+/// Whether a thread requests a mutex while it holds one. Loom does not switch between two releases.
+fn nests(program: &Program) -> bool {
+    program.threads.iter().any(|thread| {
+        let locks = (thread.iter()).filter(|op| matches!(op, Op::Lock(_) | Op::Unlock(_)));
+        locks.step_by(2).any(|op| matches!(op, Op::Unlock(_)))
+    })
 }
 
 impl Searched {
@@ -294,6 +331,7 @@ fn search(
     let once = || {
         let before = searched.executions.load(Ordering::Relaxed);
         locked(&searched.outcomes).clear();
+        *locked(&searched.observed) = [vec![0; searched.program.mutexes.into()]].into();
         let completed = complete(searched, bound, way, reaps);
         completed == Some(searched.executions.load(Ordering::Relaxed) - before)
     };
@@ -309,6 +347,7 @@ fn complete(searched: &Searched, bound: Option<usize>, way: Way, reaps: bool) ->
     exhaust(bound, move || {
         searched.executions.fetch_add(1, Ordering::Relaxed);
         waits::begin_execution();
+        conflicts::order_all_locks(searched.orders_all_locks);
         let run = Arc::new(Run::new(&searched));
         match (way, reaps) {
             (Way::Free, false) => run.begin(0),
@@ -336,6 +375,7 @@ struct Run {
     condvars: Vec<&'static Condvar>,
     progress: Arc<Plain<Progress>>,
     outcomes: Arc<Plain<BTreeSet<Outcome>>>,
+    observed: Arc<Plain<BTreeSet<Vec<u8>>>>,
     unended: AtomicUsize,
     running: AtomicUsize,
     is_reaped: AtomicBool,
@@ -361,6 +401,7 @@ impl Run {
                 .collect(),
             progress: searched.progress.clone(),
             outcomes: searched.outcomes.clone(),
+            observed: searched.observed.clone(),
             unended: AtomicUsize::new(threads),
             running: AtomicUsize::new(1),
             is_reaped: AtomicBool::new(false),
@@ -398,7 +439,7 @@ impl Run {
                     self.alive()?;
                     hold(m, guard);
                 }
-                Op::Unlock(m) => drop(take_guard(m)),
+                Op::Unlock(m) => drop(self.observe_and_take(m)),
                 Op::Read(m) => {
                     read = self.with(m, |value| *value);
                     locked(&self.progress).seen[t].push(read);
@@ -441,12 +482,21 @@ impl Run {
 
     fn wait(&self, condvar: u8) -> Option<()> {
         let mutex = self.program.condvars[usize::from(condvar)];
-        let mut guard = take_guard(mutex);
+        let mut guard = self.observe_and_take(mutex);
         self.condvars[usize::from(condvar)].wait(&mut guard, None);
         self.alive()?;
         hold(mutex, guard);
         locked(&self.progress).steps += 1;
         Some(())
+    }
+
+    /// The guard of a mutex that is about to be released.
+    fn observe_and_take(&self, mutex: u8) -> MutexGuard<'static, u8> {
+        let guard = HELD.with_borrow_mut(|held| held[usize::from(mutex)].take());
+        if HELD.with_borrow(|held| held.iter().all(Option::is_none)) {
+            locked(&self.observed).insert(locked(&self.progress).values.clone());
+        }
+        guard.expect("it is held")
     }
 
     fn guarded_by(&self, condvar: u8) -> u8 {
@@ -519,11 +569,6 @@ impl Run {
 
 fn hold(mutex: u8, guard: MutexGuard<'static, u8>) {
     HELD.with_borrow_mut(|held| held[usize::from(mutex)] = Some(guard));
-}
-
-fn take_guard(mutex: u8) -> MutexGuard<'static, u8> {
-    let held = HELD.with_borrow_mut(|held| held[usize::from(mutex)].take());
-    held.expect("it is held")
 }
 
 fn locked<T>(mutex: &Plain<T>) -> PlainGuard<'_, T> {

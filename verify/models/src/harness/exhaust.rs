@@ -5,12 +5,13 @@ use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use biglock_verify_report::workers::output::mark_execution;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 use tracing::subscriber::Interest;
 
 use super::waits::{self, Wait};
-use super::{Model, Search, Until, execute, locked};
+use super::{Model, Search, Until, execute, locked, mode};
 use crate::checker;
 
 /// More thread switches than any execution has. Loom panics beyond this number, so it does not
@@ -109,10 +110,19 @@ impl Combinations {
     /// number of executions that ran.
     pub(crate) fn search(&self, wait: Wait) -> bool {
         let (before, goals) = (self.executions(), locked(&self.search.goals).clone());
+        let limits = locked(&self.search.limits).clone();
         let discard = || {
             self.search.executions.store(before, Ordering::Relaxed);
-            *locked(&self.search.goals) = goals;
+            locked(&self.search.goals).clone_from(&goals);
+            locked(&self.search.limits).clone_from(&limits);
         };
+        let rehearse = || {
+            mode::rehearse(|| {
+                self.complete();
+                discard();
+            });
+        };
+        waits::soundly(Wait::LoomsCondvar, rehearse, || ());
         let completed = waits::soundly(wait, || self.complete(), discard);
         completed == Some(self.executions() - before)
     }
@@ -142,6 +152,10 @@ impl Combinations {
             if execution.is_multiple_of(2048) {
                 progress(execution);
             }
+            if mode::rehearses() {
+                loom::skip_branch();
+            }
+            mark_execution(mode::is_users());
             waits::begin_execution();
             let search = search.clone();
             checker::on_large_stack(move || execute(model, &search));

@@ -9,7 +9,8 @@ use biglock::lock::Step;
 use biglock::lock::sync::{self, Operation};
 use biglock_verify_report::diagram::FIRST_MONITOR;
 
-use super::{Run, locked, waits};
+use super::repetition::{self, Action};
+use super::{Run, locked, mode, timers, waits};
 use crate::history::Event;
 use crate::places::{self, Place};
 
@@ -20,6 +21,9 @@ const FIRST_INNER_MONITOR: u64 = FIRST_MONITOR + 100;
 /// How the type names of the guarded values of the shipped source start.
 const SHIPPED: [&str; 3] = ["biglock::", "biglock_storage::", "biglock_udp::"];
 
+/// The section in which a thread moves a clock.
+const TICK: &str = "let time pass";
+
 thread_local! {
     static RUN: RefCell<Weak<Run>> = const { RefCell::new(Weak::new()) };
 }
@@ -28,6 +32,8 @@ thread_local! {
 pub(super) fn begin(run: &Arc<Run>) {
     RUN.set(Arc::downgrade(run));
     places::begin_execution();
+    timers::begin_execution();
+    mode::begin_execution(run);
     sync::set_spinning(false);
     sync::set_operation_hook(Some(on_operation));
 }
@@ -36,7 +42,13 @@ fn on_operation(place: Place, operation: Operation) {
     let Some(run) = RUN.with_borrow(Weak::upgrade) else {
         return;
     };
+    if let Some(action) = Action::of(place, operation) {
+        repetition::record(action);
+    }
     match operation {
+        Operation::Requests(_) => return,
+        Operation::Timer => return timers::started(&run),
+        Operation::Timeout => return timers::passed(),
         Operation::Section { thread, .. } if run.is_barrier(thread) => return,
         Operation::Section {
             unobserved: Some((address, state)),
@@ -44,8 +56,24 @@ fn on_operation(place: Place, operation: Operation) {
             section,
             step,
         } if SHIPPED.iter().any(|prefix| state.starts_with(prefix)) => {
+            match step {
+                Step::Wants => {
+                    places::assert_unlocked("takes a second lock");
+                    run.arrived();
+                }
+                Step::Waits(what) => run.reached_by_threads(what),
+                _ => {}
+            }
             run.inner_step((address, state), thread, section, step);
         }
+        // Invariants hold for the monitors that a user's program creates itself, too.
+        Operation::Section {
+            unobserved: Some(monitor),
+            thread,
+            section,
+            step,
+        } if mode::is_users() => run.inner_step(monitor, thread, section, step),
+        Operation::Section { section: TICK, .. } if run.has_started() => mode::clock_moves(),
         Operation::Join => places::assert_unlocked("joins another one"),
         Operation::Resume => waits::resumed(),
         _ => {}
@@ -55,7 +83,7 @@ fn on_operation(place: Place, operation: Operation) {
 }
 
 impl Run {
-    /// Records a step in the monitor of a storage or a transport, which has no observer.
+    /// Records a step in a monitor without an observer, such as that of a storage or a transport.
     fn inner_step(
         &self,
         (address, state): (usize, &'static str),
@@ -63,14 +91,6 @@ impl Run {
         section: &'static str,
         step: Step,
     ) {
-        match step {
-            Step::Wants => {
-                places::assert_unlocked("takes a second lock");
-                self.arrived();
-            }
-            Step::Waits(what) => self.reached_by_threads(what),
-            _ => {}
-        }
         let mut known = locked(&self.inner_monitors);
         let number = known.iter().position(|other| *other == address);
         let number = number.unwrap_or_else(|| {

@@ -7,6 +7,7 @@ use std::cell::Cell;
 
 use biglock::lock::sync;
 
+use super::{conflicts, repetition};
 use crate::lock_order;
 
 /// How the threads of a search wait.
@@ -44,6 +45,7 @@ pub(crate) fn soundly<R>(wait: Wait, search: impl Fn() -> R, discard: impl FnOnc
     let run = |wait| {
         WAIT.set(wait);
         IS_UNSOUND.set(false);
+        repetition::begin_search();
         let result = search();
         let is_unsound = is_unsound();
         // A later search on this thread may not use this harness.
@@ -68,7 +70,9 @@ pub(crate) fn begin_execution() {
     }
     sync::begin_execution();
     sync::set_parking(WAIT.get() != Wait::LoomsCondvar);
+    conflicts::order_all_locks(false);
     lock_order::begin_execution();
+    repetition::begin_execution();
 }
 
 /// The current thread continues after a wait.

@@ -16,10 +16,13 @@ use crate::{checker, places};
 /// The name of a thread, and its code.
 pub(crate) type Racer = (&'static str, Box<dyn FnOnce() + Send>);
 
+const LIMIT: &str = "the search stops when each racing thread has ended or sleeps";
+
 struct Race {
     /// The threads that have neither ended nor slept.
     running: Mutex<Vec<ThreadId>>,
     main: Thread,
+    world: World,
 }
 
 impl Race {
@@ -28,7 +31,7 @@ impl Race {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         let own = thread::current().id();
         if running.extract_if(.., |id| *id == own).count() > 0 && running.is_empty() {
-            checker::stop_exploring();
+            self.world.run.stop_early(LIMIT);
             self.main.unpark();
         }
     }
@@ -40,6 +43,7 @@ pub(crate) fn run(world: &World, locks: &[&dyn BarrierLock], racers: [Racer; 2])
     let race = Arc::new(Race {
         running: Mutex::default(),
         main: thread::current(),
+        world: world.clone(),
     });
     let start = |(name, body): Racer| {
         let (race, taken) = (race.clone(), locks_taken());

@@ -13,6 +13,7 @@ use biglock_spec::snapshot_files::SnapshotFiles;
 use biglock_spec::state_disk::StateDisk;
 use bytes::Bytes;
 
+use super::evidence::Claims;
 use crate::harness::Run;
 
 /// What happened, across all nodes.
@@ -21,6 +22,7 @@ pub(super) struct Facts {
     /// The votes that were sent.
     pub(super) votes: BTreeMap<(Term, NodeId), NodeId>,
     pub(super) roles: BTreeMap<NodeId, RoleKind>,
+    pub(super) claims: BTreeMap<NodeId, Claims>,
     /// The content of each disk.
     pub(super) disks: BTreeMap<NodeId, Stored>,
     /// The first entry that each disk keeps although its snapshot covers it.

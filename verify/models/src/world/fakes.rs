@@ -62,6 +62,7 @@ impl Observer<NodeState> for Watch {
         if let Some(state) = state
             && facts.alive(self.node, self.boot)
         {
+            self.world.order_claims(&mut facts, &state.raft);
             facts.observe(run, self.node, state);
         }
     }
@@ -97,7 +98,8 @@ impl Storage for ModelDisk {
 
     fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
         places::assert_unlocked("writes to the disk");
-        let _machine = self.machine.lock();
+        let machine = self.machine.lock();
+        self.world.order_write(self.node, machine.is_some());
         let mut facts = self.world.facts();
         if !facts.alive(self.node, self.boot) {
             return Err(StorageError::new("the machine has crashed"));

@@ -3,12 +3,12 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use biglock::lock::{Guarded, Monitor, Observer, Outside, Step};
-use biglock::{Applied, Bookmark, BoxError, Clock, NodeId, RestoreError, StateMachine};
+use biglock::{Applied, Bookmark, BoxError, NodeId, RestoreError, StateMachine};
 use biglock_verify_report::diagram::FIRST_MONITOR;
 use bytes::Bytes;
 
 use super::World;
-use crate::harness::{BARRIER, BarrierLock, Run};
+use crate::harness::{BARRIER, BarrierLock, Run, mode};
 use crate::history::Event;
 
 impl World {
@@ -43,7 +43,7 @@ impl World {
             seen: Mutex::new(show(&state)),
             show,
         };
-        let monitor = Monitor::with_clock(state, Clock::manual()).observed_by(Arc::new(watch));
+        let monitor = Monitor::with_clock(state, mode::clock()).observed_by(Arc::new(watch));
         let monitor = Arc::new(monitor);
         self.run.register_lock(monitor.clone());
         monitor

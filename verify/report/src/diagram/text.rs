@@ -29,6 +29,19 @@ impl Diagram {
         layout::wrap(&self.lines(true, layout::width()).join("\n")) + "\n"
     }
 
+    /// The same for a text that has the message below it. It ends with the plain sentence only if
+    /// that adds something.
+    pub(crate) fn screen_text_without_message(&self) -> String {
+        let (mut lines, ending) = (self.lines(true, layout::width()), self.ending());
+        let sentence = lines.pop_if(|_| !ending.sentence.is_empty());
+        lines.truncate(lines.len() - ending.message.len());
+        let words = |text: &str| text.split_whitespace().collect::<String>();
+        let first = self.broken.lines().next().unwrap_or_default();
+        let repeats = words(first).contains(&words(&ending.sentence));
+        lines.extend(sentence.filter(|_| !repeats));
+        layout::wrap(&lines.join("\n"))
+    }
+
     /// Whether the diagram or its message has this text. Checks quote such a part. Locks without
     /// names had no name in the diagram, so the quote may lack the names.
     pub fn says(&self, part: &str) -> bool {

@@ -128,7 +128,7 @@ pub(super) fn unchecked(rows: &[ModelRow], scope: &Scope) -> Markup {
                 li { strong.wrong { "Started, but not exhausted: " (linked(&short)) ". " } "Each row states the reason." }
             }
             @if !bounded.is_empty() {
-                li { "Exhausted only within the bounds in their rows, because the number of states has no limit: " (linked(&bounded)) "." }
+                li { "Exhausted only within the bounds and limits in their rows: " (linked(&bounded)) "." }
             }
             @if !scope.rules.is_empty() {
                 li {

@@ -18,8 +18,10 @@ pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
     let (checkers, whole): (Vec<&ModelRow>, Vec<&ModelRow>) =
         whole.partition(|row| row.level == "checker");
     let (models, explored): (Vec<_>, Vec<_>) = whole.into_iter().partition(is_model);
+    let (limited, complete): (Vec<&ModelRow>, Vec<&ModelRow>) =
+        models.iter().partition(|row| row.has_limits());
     let (one, several): (Vec<&ModelRow>, Vec<&ModelRow>) =
-        models.iter().partition(|row| row.has_one_thread());
+        complete.iter().partition(|row| row.has_one_thread());
     let found: Vec<&ModelRow> = rows.iter().filter(|row| row.found.is_some()).collect();
     let failed: Vec<&ModelRow> = rows.iter().filter(|row| !row.passed()).collect();
     let body = html! {
@@ -43,6 +45,11 @@ pub fn of_models(rows: &[ModelRow], scope: &Scope) -> String {
                 code { (scope.golden) } "."
             }
             (model_table(&several))
+        }
+        @if !limited.is_empty() {
+            h2 { "Models that were searched in part" }
+            p { "Each row states what its search leaves out. The rest ran in every interleaving." }
+            (model_table(&limited))
         }
         @if !one.is_empty() {
             h2 { "Models with one thread" }
@@ -125,7 +132,7 @@ fn lead(rows: &[ModelRow], models: &[&ModelRow], explored: &[&ModelRow], scope: 
             @if !scope.gone.is_empty() {
                 strong.wrong { "Models that no longer exist, but still have an expected count: " (scope.gone.join(", ")) ". " }
             }
-            @if whole && !models.is_empty() {
+            @if whole && !models.is_empty() && !models.iter().any(|row| row.has_limits()) {
                 "Every model of threads that ran was exhausted without bounds. "
             }
             @if whole && !explored.is_empty() {
@@ -195,7 +202,8 @@ fn model_row(row: &ModelRow, sizes: &str, unit: &str) -> Markup {
             td.name { @if row.passed() { (row.name) } @else { a href={ "#" (row.name) } { (row.name) } } }
             td.property {
                 (row.property)
-                @if !bounds.is_empty() { div.bounds { "at most: " (bounds.join(", ")) } }
+                @if row.has_limits() { @for limit in row.bounds.keys() { div.bounds { (limit) } } }
+                @else if !bounds.is_empty() { div.bounds { "at most: " (bounds.join(", ")) } }
                 @if !row.goals.is_empty() {
                     div.goals { "reached: "
                         @for (nth, (goal, times)) in row.goals.iter().enumerate() {
@@ -220,6 +228,7 @@ fn model_row(row: &ModelRow, sizes: &str, unit: &str) -> Markup {
 fn verdict(row: &ModelRow) -> Markup {
     html! {
         @match (row.passed(), row.exhausted) {
+            (true, true) if row.has_limits() => span { "in part" },
             (true, true) => span.good { "yes" },
             (false, true) => span.wrong { "yes, but failed" },
             (_, false) => span.wrong { "no" },

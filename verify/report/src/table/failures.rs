@@ -95,7 +95,11 @@ pub fn text(
         failed.truncate(1);
     }
     for (Outcome { row, places }, failure) in failed.into_iter().rev() {
-        parts.push(diagram_text(failure).trim_matches('\n').into());
+        let diagram = match &failure.drawing {
+            Some(drawing) => drawing.screen_text_without_message(),
+            None => diagram_text(failure),
+        };
+        parts.push(diagram.trim_matches('\n').into());
         parts.push(places.text());
         let (name, property, message) = (&row.name, &row.property, failure.message.trim());
         let verdict = wrap(&format!("FAILED: {name}\nProperty: {property}\n{message}"));

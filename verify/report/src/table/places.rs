@@ -1,11 +1,15 @@
 //! Places in the source at which the threads of a model took locks and waited.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::panic::Location;
 
 use serde::{Deserialize, Serialize};
 
 use crate::output::layout::{indented, wrap};
+
+/// A failure shows so many lines of its output.
+const OUTPUT_LINES: usize = 100;
 
 /// A place in the source. Lines and columns start at 1.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -44,10 +48,16 @@ pub struct Places {
     /// After a complete search: the largest number of threads that took a lock in one execution,
     /// without its set-up and its final check.
     pub threads: Option<usize>,
+    /// After a search: what it has left out, each with the number of executions that it concerns.
+    #[serde(default)]
+    pub limits: BTreeMap<String, u64>,
+    /// What the failed execution has printed. The parent process adds it.
+    #[serde(skip)]
+    pub output: String,
 }
 
 impl Places {
-    /// The sections and waits of the failed execution, each once.
+    /// The sections and waits of the failed execution, each once, and its output.
     pub(crate) fn text(&self) -> String {
         let mut lines = Vec::new();
         for (thread, section, place) in self.sections.iter().rev() {
@@ -62,6 +72,15 @@ impl Places {
         lines.reverse();
         for (thread, place) in &self.blocked {
             lines.push(wrap(&format!("Still waiting: {thread}, at {place}")));
+        }
+        let output = Vec::from_iter(self.output.trim().lines());
+        if !output.is_empty() {
+            let omitted = output.len().saturating_sub(OUTPUT_LINES);
+            lines.push(match omitted {
+                0 => "\nOutput:".into(),
+                _ => format!("\nOutput, without its first {omitted} lines (see --nocapture):"),
+            });
+            lines.extend(output[omitted..].iter().map(|line| format!("    {line}")));
         }
         lines.join("\n")
     }

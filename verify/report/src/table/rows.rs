@@ -25,7 +25,8 @@ pub struct ModelRow {
     pub property: String,
     /// How many threads or nodes run at once.
     pub sizes: String,
-    /// The bounds of the search. Empty for threads, which are searched without bounds.
+    /// The bounds of the search. For threads: what the search has left out, each with the number of
+    /// executions that it concerns; empty after a search of every interleaving.
     pub bounds: BTreeMap<String, u64>,
     /// The number of executions or of distinct states.
     #[serde(flatten)]
@@ -133,6 +134,10 @@ impl ModelRow {
 
     /// The size of the model and the bounds.
     pub(super) fn size(&self) -> String {
+        if self.has_limits() {
+            let limits = self.bounds.keys().map(|limit| format!("; {limit}"));
+            return self.sizes.clone() + &limits.collect::<String>();
+        }
         let bounds = self
             .bounds
             .iter()
@@ -159,6 +164,11 @@ impl ModelRow {
     #[doc(hidden)]
     pub fn is_search(&self) -> bool {
         !self.is_sample() && self.level != "coverage"
+    }
+
+    /// Whether it is a model whose search has left out some interleavings. Its bounds name them.
+    pub(crate) fn has_limits(&self) -> bool {
+        matches!(&self.level[..], "threads" | "course") && !self.bounds.is_empty()
     }
 
     /// Whether it is a model with one thread, which has inputs or faults but no interleavings.

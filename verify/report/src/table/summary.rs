@@ -25,6 +25,7 @@ pub fn topic_table(rows: &[ModelRow], checks: &[Declared]) -> String {
             1.. => format!("{failed} FAILED"),
             0 if first.is_sample() => "sampled".into(),
             0 if rows.iter().any(|row| row.found.is_some()) => "as expected".into(),
+            0 if rows.iter().any(|row| row.has_limits()) => "in part".into(),
             0 => "exhausted".into(),
         };
         let seconds: f64 = rows.iter().map(|row| row.seconds).sum();
@@ -51,17 +52,25 @@ fn sentence(rows: &[&ModelRow], what: &str, how: &str, unit: &str, end: &str) ->
     (!rows.is_empty()).then(|| format!("{passed} of {all} {how}: {size}{end}."))
 }
 
-/// One sentence for the rows with several threads, which ends with `end`, and one for those with
-/// one thread. `what` names a row.
+/// One sentence for the complete searches with several threads, which ends with `end`, one for
+/// those with one thread, and one for the others, with their limits. `what` names a row.
 pub fn of_threads(rows: &[&ModelRow], what: &str, end: &str) -> Vec<String> {
+    let (limited, whole): (Vec<&ModelRow>, Vec<&ModelRow>) =
+        rows.iter().partition(|row| row.has_limits());
     let (one, several): (Vec<&ModelRow>, Vec<&ModelRow>) =
-        rows.iter().partition(|row| row.has_one_thread());
+        whole.iter().partition(|row| row.has_one_thread());
+    let mut limits: BTreeMap<&str, u64> = BTreeMap::new();
+    for limit in limited.iter().flat_map(|row| row.bounds.keys()) {
+        *limits.entry(limit).or_default() += 1;
+    }
     let single = format!("one-thread {what}");
     let sentences = [
         sentence(&several, what, "in every interleaving", "execution", end),
         sentence(&one, &single, "in every listed case", "execution", ""),
+        sentence(&limited, what, "in the searched part", "execution", ""),
     ];
-    sentences.into_iter().flatten().collect()
+    let limits = (limits.into_iter()).map(|(limit, rows)| format!("    In {rows}, {limit}."));
+    sentences.into_iter().flatten().chain(limits).collect()
 }
 
 /// The sentences for the models and for the explorations. With `all_kinds`, also for the others.
@@ -172,6 +181,29 @@ mod tests {
         ];
         assert_eq!(verdict(&rows, false), expected);
         assert_eq!(verdict(&rows[..1], false), expected[1..]);
+    }
+
+    #[test]
+    fn a_search_that_stops_early_is_counted_apart_with_its_limit() {
+        let mut rows = ["pairs-a", "pairs-b", "votes"].map(|name| row(name, "threads"));
+        for row in &mut rows[..2] {
+            row.bounds.insert("the search stops at a sleep".into(), 7);
+        }
+        let expected = [
+            "1 of 1 model holds in every interleaving: 50,000 executions, no bound.",
+            "2 of 2 models hold in the searched part: 100,000 executions.",
+            "    In 2, the search stops at a sleep.",
+        ];
+        assert_eq!(verdict(&rows, false), expected);
+        let page = crate::html::of_models(&rows, &Default::default());
+        assert!(page.contains(expected[1]) && !page.contains("without bounds"));
+        for text in [
+            page,
+            model_table(&rows),
+            serde_json::json!(rows).to_string(),
+        ] {
+            assert!(text.contains("stops at a sleep"), "{text}");
+        }
     }
 
     #[test]

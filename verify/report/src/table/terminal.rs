@@ -16,6 +16,7 @@ pub fn model_table(rows: &[ModelRow]) -> String {
             (Some(_), _) => verdict_cell("FAILED", false),
             (None, _) if row.found.is_some() => verdict_cell("found", true),
             (None, _) if row.is_sample() => verdict_cell("sampled", true),
+            (None, true) if row.has_limits() => verdict_cell("in part", true),
             (None, true) => verdict_cell("yes", true),
             (None, false) => verdict_cell("no", false),
         };

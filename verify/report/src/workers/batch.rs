@@ -41,11 +41,13 @@ impl Planned {
             progress(count);
         };
         let blank = self.row.clone();
-        let (ended, places) = match self.run.watch(progress, stop, stall_limit()) {
+        let (ended, mut places) = match self.run.watch(progress, stop, stall_limit()) {
             Ok(ended) => ended?,
             Err(e) => return Some(row_of(blank, Err(e)).into()),
         };
         let mut row = if blank.is_sample() {
+            // The error output is its diagram.
+            places.output.clear();
             sampled(blank, ended, done.get())
         } else {
             row_of(blank, Ok(ended))
@@ -54,6 +56,7 @@ impl Planned {
             // What ran replaces what the model declares.
             row.sizes = many(threads.max(1) as u64, "thread");
         }
+        row.bounds.append(&mut places.limits);
         if let Some(part) = self.finds {
             row.expect(part);
         }

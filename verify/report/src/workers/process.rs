@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, unbounded};
 use serde::{Deserialize, Serialize};
 
+use super::output::LastExecution;
 use crate::diagram::Diagram;
 use crate::table::places::Places;
 
@@ -98,6 +99,7 @@ pub struct Ended {
 pub struct Run {
     program: PathBuf,
     args: Vec<String>,
+    echoes: bool,
 }
 
 impl Run {
@@ -106,6 +108,7 @@ impl Run {
         Run {
             program: program.into(),
             args: vec!["--child".into(), name.into()],
+            echoes: false,
         }
     }
 
@@ -133,6 +136,12 @@ impl Run {
         }
     }
 
+    /// Sets whether the output of all executions is printed while the search runs.
+    #[doc(hidden)]
+    pub fn echoes(self, echoes: bool) -> Run {
+        Run { echoes, ..self }
+    }
+
     /// Runs the simulated test of this name, with these seeds.
     #[doc(hidden)]
     pub fn seeds(self, from: u64, to: u64) -> Run {
@@ -145,12 +154,13 @@ impl Run {
         Run {
             program: "sh".into(),
             args: vec!["-c".into(), script.into()],
+            echoes: false,
         }
     }
 
     /// Runs the process to its end, or until it has reported no progress for some minutes.
     ///
-    /// It removes loom's environment variables, because they could limit the search.
+    /// It removes [loom's environment variables](loom_variables).
     ///
     /// # Errors
     /// If the process cannot be started.
@@ -178,7 +188,9 @@ impl Run {
         let (stdout, stderr) = (lines(child.stdout.take())?, lines(child.stderr.take())?);
         let limit = limit.saturating_add(limit.min(GRACE));
         let (mut message, mut places, mut silent) = (None, Places::default(), Duration::ZERO);
+        let [mut printed, mut errors] = [(); 2].map(|()| LastExecution::new(self.echoes));
         while message.is_none() && silent <= limit && !stop.load(Ordering::Relaxed) {
+            stderr.try_iter().for_each(|line| errors.add(&line));
             match stdout.recv_timeout(TICK) {
                 Ok(line) => match serde_json::from_str(&line) {
                     Ok(WorkerMessage::Progress(count)) => {
@@ -186,7 +198,11 @@ impl Run {
                         progress(count);
                     }
                     Ok(result) => message = Some(result),
-                    Err(_) => places = serde_json::from_str(&line).unwrap_or(places),
+                    Err(_) => match serde_json::from_str(&line) {
+                        Ok(sent) => places = sent,
+                        Err(_) if line.is_empty() => {}
+                        Err(_) => printed.add(&line),
+                    },
                 },
                 Err(RecvTimeoutError::Timeout) => silent += TICK,
                 Err(RecvTimeoutError::Disconnected) => break,
@@ -199,8 +215,13 @@ impl Run {
         if message.is_none() && stop.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        let stderr = std::iter::from_fn(|| stderr.recv_timeout(DRAIN).ok());
-        let mut stderr: String = stderr.map(|line| line + "\n").collect();
+        std::iter::from_fn(|| stderr.recv_timeout(DRAIN).ok()).for_each(|line| errors.add(&line));
+        let mut stderr = errors.text;
+        if matches!(message, Some(WorkerMessage::Broke { .. })) {
+            places.output = printed.text + &stderr;
+        } else if message.is_none() {
+            places.output = printed.text;
+        }
         if silent > limit {
             stderr += &stall_message(limit);
         } else if message.is_none() {
@@ -221,13 +242,17 @@ impl Run {
         let mut command = Command::new(&self.program);
         command.args(&self.args).stdin(Stdio::null());
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("LOOM_") {
-                command.env_remove(name);
-            }
+        for name in loom_variables() {
+            command.env_remove(name);
         }
         command
     }
+}
+
+/// The variables of loom that are set. No search gets them, because they could limit it.
+pub fn loom_variables() -> Vec<String> {
+    let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
+    names.filter(|name| name.starts_with("LOOM_")).collect()
 }
 
 /// The lines of a pipe, which a thread reads until the pipe is closed.
@@ -258,8 +283,13 @@ fn send_line(message: &impl Serialize) {
         Ok(line) => line,
         Err(e) => format!("{e}"),
     };
-    // The parent process is gone, so nothing is left to do.
-    if writeln!(out, "{line}").and_then(|()| out.flush()).is_err() && !out.is_terminal() {
+    // The code under test may have begun a line. If the parent process is gone, nothing is left to
+    // do.
+    if writeln!(out, "\n{line}")
+        .and_then(|()| out.flush())
+        .is_err()
+        && !out.is_terminal()
+    {
         std::process::exit(1);
     }
 }

@@ -29,6 +29,7 @@ pub(super) fn finished_line(row: &ModelRow) -> String {
         (false, _) => "FAILED",
         (true, Some(_)) => "found",
         (true, None) if row.is_sample() => "sampled",
+        (true, None) if row.has_limits() => "searched in part",
         (true, None) => "exhausted",
     };
     let (count, unit) = (thousands(row.searched.count()), row.counted_unit());
@@ -73,6 +74,10 @@ pub fn row_of(mut row: ModelRow, ended: std::io::Result<Ended>) -> ModelRow {
                         drawing: Some(diagram),
                     });
                 }
+                _ if ended.stderr.contains("has overflowed its stack") => row.fail(
+                    "a thread has overflowed its stack, which has 8 MB in a user's check and 256 kB \
+                     in a model: end the recursion, or keep large values on the heap",
+                ),
                 _ => row.fail(format!(
                     "the process of this search ended without a result:\n{}",
                     ended.stderr

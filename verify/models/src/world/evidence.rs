@@ -1,0 +1,58 @@
+//! Orders the steps that the specification judges against each other.
+//!
+//! The specification reads across locks: a node's claim that data is durable needs a write, and an
+//! election or a commit needs steps of other nodes. If nothing orders the two, loom could run only
+//! the harmless order. So they conflict. Steps that a lock already orders add no execution.
+
+use biglock::lock::sync::is_exploring;
+use biglock::raft::{Raft, RoleKind};
+use biglock::{HardState, NodeId, Position};
+
+use super::World;
+use super::facts::Facts;
+
+/// What the specification records of a node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Claims {
+    in_memory: (HardState, Position),
+    /// These need a write.
+    durable: (Option<HardState>, u64),
+    /// These need steps of other nodes: whether it leads, and its commit index.
+    decided: (bool, u64),
+}
+
+impl World {
+    /// Called in each section of a node.
+    pub(super) fn order_claims(&self, facts: &mut Facts, raft: &Raft) {
+        let (node, hard_state) = (raft.id(), raft.hard_state());
+        let durable = raft.is_hard_state_durable().then_some(hard_state);
+        let now = Claims {
+            in_memory: (hard_state, raft.log().last()),
+            durable: (durable, raft.durable_log()),
+            decided: (raft.role().kind() == RoleKind::Leader, raft.commit()),
+        };
+        let before = facts.claims.insert(node, now).unwrap_or(now);
+        if before == now || !is_exploring() {
+            return;
+        }
+        if durable.is_some() && durable != before.durable.0 || now.durable.1 > before.durable.1 {
+            self.run.conflict(("disk", node)).touch();
+        }
+        let decides = now.decided.0 && !before.decided.0 || now.decided.1 > before.decided.1;
+        for &other in facts.claims.keys().filter(|_| facts.claims.len() > 1) {
+            if other == node || decides {
+                self.run.conflict(("claims", other)).touch();
+            }
+        }
+    }
+
+    /// Called before each write. It is a step of its own, so a section can come just before it.
+    pub(super) fn order_write(&self, node: NodeId, has_begun_step: bool) {
+        let disk = self.run.conflict(("disk", node));
+        if has_begun_step {
+            disk.touch();
+        } else {
+            disk.begin_step();
+        }
+    }
+}

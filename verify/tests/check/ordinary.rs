@@ -1,0 +1,143 @@
+//! Checks of ordinary programs: several monitors, timeouts, assertions and hash maps.
+
+use std::collections::HashSet;
+use std::hint::black_box;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use biglock::lock::{Monitor, WaitState};
+use biglock::{Outside, Time};
+use biglock_verify::user_checks::{Check, Scenario, Setup};
+
+use crate::misused::{Slow, Sum};
+
+/// Each passes: it holds, or fails as it declares.
+pub const JUDGED: &[Check] = &[
+    Check::new("two-monitors", "", 2, |s| workers(s, || sum(s))).finds("both are busy"),
+    Check::new("own-monitors", "", 2, |s| {
+        workers(s, || Monitor::new(Sum(0)).into())
+    })
+    .finds("both are busy"),
+    Check::new("assertion", "", 2, |s| {
+        both(s, |n| debug_assert!(n < 2, "two"))
+    })
+    .finds("two"),
+    Check::new("overflow", "", 2, |s| both(s, |n| _ = black_box(1 - n))).finds("overflow"),
+    Check::new("hash-order", "", 2, hash_order).finds("executions differ"),
+    Check::new("large-frame", "", 2, |s| {
+        both(s, |_| _ = black_box([0u8; 1 << 20]))
+    }),
+    Check::new("deadline", "", 2, |s| waits(s, None, false)).reaches(&["in time", "too late"]),
+    Check::new("reply", "", 2, reply).reaches(&["in time", "too late"]),
+    Check::new("leadership", "", 1, |scenario| {
+        let node = scenario.leader(Setup::default(), ());
+        scenario.thread("ann", move |_| {
+            let seen = node.wait_for_leader(SECOND).unwrap();
+            assert!(node.wait_for_change(seen, Some(SECOND)).is_err());
+        });
+    }),
+];
+
+/// The tests read their output.
+pub const PRINTED: &[Check] = &[
+    Check::new("polls", "", 2, |s| waits(s, None, true)),
+    Check::new("scripted", "", 2, |s| {
+        waits(s, Some(Time::from_millis(1)), false)
+    }),
+    Check::new("recursion", "", 2, |s| {
+        both(s, |_| _ = black_box([0u8; 9 << 20]))
+    }),
+    Check::new("prints", "", 2, |scenario| {
+        let sum = sum(scenario);
+        for (name, more) in [("ann", 1), ("bob", 2)] {
+            let sum = sum.clone();
+            scenario.thread(name, move |outside| {
+                if sum.enter(outside, "add", |sum| std::mem::replace(&mut sum.0, more)) == 0 {
+                    print!("{name} is first");
+                    assert!(name == "ann", "the order is wrong");
+                }
+            });
+        }
+    }),
+];
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn sum(scenario: &Scenario) -> Arc<Monitor<Sum>> {
+    scenario.monitor(Sum(0), |sum| sum.0.to_string())
+}
+
+fn add(sum: &Monitor<Sum>, outside: &mut Outside) -> u64 {
+    sum.enter(outside, "add", |sum| {
+        sum.0 += 1;
+        sum.0
+    })
+}
+
+fn both(scenario: &Scenario, then: fn(u64)) {
+    let sum = sum(scenario);
+    for name in ["ann", "bob"] {
+        let sum = sum.clone();
+        scenario.thread(name, move |outside| then(add(&sum, outside)));
+    }
+}
+
+fn workers(scenario: &Scenario, monitor: impl Fn() -> Arc<Monitor<Sum>>) {
+    let busy = Arc::new(AtomicU64::new(0));
+    for name in ["ann", "bob"] {
+        let (start, own, busy) = (sum(scenario), monitor(), busy.clone());
+        scenario.thread(name, move |outside| {
+            add(&start, outside);
+            own.enter(outside, "begin", |_| busy.fetch_add(1, Relaxed));
+            own.enter(outside, "end", |_| busy.fetch_sub(1, Relaxed));
+        });
+    }
+    scenario.invariant(move || assert!(busy.load(Relaxed) < 2, "both are busy"));
+}
+
+fn hash_order(scenario: &Scenario) {
+    let sums = [(); 8].map(|()| sum(scenario));
+    for name in ["ann", "bob"] {
+        let any = HashSet::<usize>::from_iter(0..8).into_iter().next();
+        let sum = sums[any.unwrap()].clone();
+        scenario.thread(name, move |outside| _ = add(&sum, outside));
+    }
+}
+
+/// Ann waits a second for Bob, once or until he has come. He may move the clock before.
+fn waits(scenario: &Scenario, moves_to: Option<Time>, repeats: bool) {
+    let (there, sum) = (scenario.clone(), sum(scenario));
+    let other = sum.clone();
+    scenario.thread("bob", move |outside| {
+        moves_to.inspect(|&to| there.pass_time(outside, to));
+        add(&other, outside);
+    });
+    let there = scenario.clone();
+    scenario.thread("ann", move |outside| {
+        let mut has_come = || {
+            sum.enter(outside, "wait", |section| {
+                let end = section.now() + SECOND;
+                section.wait_until((), "bob", |sum, now| match sum.0 {
+                    0 if now < end => WaitState::NotBefore(Some(end)),
+                    sum => WaitState::Ready(sum > 0),
+                })
+            })
+        };
+        while !has_come() {
+            assert!(moves_to.is_none(), "a second has passed");
+            if !repeats {
+                return there.reached("too late");
+            }
+        }
+        there.reached("in time");
+    });
+}
+
+fn reply(scenario: &Scenario) {
+    let (there, node) = (scenario.clone(), scenario.leader(Setup::default(), Slow));
+    scenario.thread("ann", move |_| {
+        let reply = node.propose("x").unwrap().wait_for(SECOND);
+        there.reached(reply.map_or("too late", |_| "in time"));
+    });
+}
