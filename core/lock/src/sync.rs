@@ -35,7 +35,7 @@ pub use {
 // The harness and the tests of the checker use the facade directly. No program links such a build.
 #[cfg(biglock_loom)]
 #[doc(hidden)]
-pub use parking::without_switch;
+pub use {imp::sleepers_woken, parking::without_switch};
 #[cfg(biglock_loom)]
 pub use {
     imp::{Operation, OperationHook, locks_taken, set_operation_hook, set_spinning},

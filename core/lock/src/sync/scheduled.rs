@@ -22,6 +22,7 @@ const POISONED: &str = "a panic ends the whole execution";
 // All threads of an execution are coroutines on one thread of the system.
 std::thread_local! {
     static TAKEN: Cell<u64> = const { Cell::new(0) };
+    static WOKEN: Cell<u64> = const { Cell::new(0) };
     static SPINS: Cell<bool> = const { Cell::new(false) };
     static HOOK: Cell<Option<OperationHook>> = const { Cell::new(None) };
 }
@@ -93,6 +94,12 @@ pub(crate) fn report_step(
 /// starts its threads on a lock checks with it that they take no other lock before.
 pub fn locks_taken() -> u64 {
     TAKEN.get()
+}
+
+/// The number of waits without a timeout that a broadcast has ended so far, in this execution and
+/// in earlier ones. Their threads may not have run yet.
+pub fn sleepers_woken() -> u64 {
+    WOKEN.get()
 }
 
 /// Lets `Condvar::wait_soon` spin as it does when shipped. Call it before a condition variable is
@@ -187,8 +194,12 @@ impl<T> DerefMut for MutexGuard<'_, T> {
     }
 }
 
-/// A condition variable that the checker schedules, and the number of its broadcasts.
-pub(super) struct Sleepers(Kind, AtomicU64);
+/// A condition variable that the checker schedules.
+pub(super) struct Sleepers {
+    kind: Kind,
+    broadcasts: AtomicU64,
+    asleep: AtomicU64,
+}
 
 enum Kind {
     Looms(checked::Condvar),
@@ -198,8 +209,11 @@ enum Kind {
 impl Default for Sleepers {
     fn default() -> Sleepers {
         let looms = || Kind::Looms(checked::Condvar::new());
-        let kind = Parked::if_selected().map_or_else(looms, Kind::Parked);
-        Sleepers(kind, AtomicU64::new(0))
+        Sleepers {
+            kind: Parked::if_selected().map_or_else(looms, Kind::Parked),
+            broadcasts: AtomicU64::new(0),
+            asleep: AtomicU64::new(0),
+        }
     }
 }
 
@@ -209,7 +223,8 @@ impl Sleepers {
         report(Location::caller(), Operation::Wait);
         let held = guard.0.take().expect("held when a wait begins");
         let mutex = guard.1;
-        guard.0 = Some(match &self.0 {
+        self.asleep.fetch_add(1, Ordering::Relaxed);
+        guard.0 = Some(match &self.kind {
             Kind::Looms(condvar) => {
                 drop(held.1);
                 (condvar.wait(held.0).expect(POISONED), mutex.1.hold())
@@ -223,11 +238,11 @@ impl Sleepers {
     /// again. If no broadcast has come in between, the time has passed.
     #[track_caller]
     pub(super) fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Duration) {
-        let (place, broadcasts) = (Location::caller(), self.1.load(Ordering::Relaxed));
+        let (place, broadcasts) = (Location::caller(), self.broadcasts.load(Ordering::Relaxed));
         let end = model_time::now().expect("only a model has timeouts") + timeout;
         report(place, Operation::Wait);
         MutexGuard::unlocked(guard, || report(place, Operation::Timer));
-        if broadcasts == self.1.load(Ordering::Relaxed) {
+        if broadcasts == self.broadcasts.load(Ordering::Relaxed) {
             model_time::advance(end);
             report(place, Operation::Timeout);
         }
@@ -236,11 +251,12 @@ impl Sleepers {
 
     /// Wakes all threads that wait.
     pub(super) fn notify_all(&self) {
-        self.1.fetch_add(1, Ordering::Relaxed);
-        match &self.0 {
+        self.broadcasts.fetch_add(1, Ordering::Relaxed);
+        match &self.kind {
             Kind::Looms(condvar) => condvar.notify_all(),
             Kind::Parked(parked) => parked.notify_all(),
         }
+        WOKEN.set(WOKEN.get() + self.asleep.swap(0, Ordering::Relaxed));
     }
 }
 
