@@ -444,6 +444,11 @@ impl Run {
         self.open.store(true, Ordering::Relaxed);
     }
 
+    /// From now on, the fakes and the waits reach no goals.
+    pub(crate) fn close(&self) {
+        self.open.store(false, Ordering::Relaxed);
+    }
+
     /// Whether the model's threads have started.
     pub fn has_started(&self) -> bool {
         self.open.load(Ordering::Relaxed)
