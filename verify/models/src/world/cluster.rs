@@ -129,9 +129,11 @@ pub(crate) struct Cluster {
     pub(crate) withheld: Option<(NodeId, Vec<Message>)>,
     /// A node whose messages, in both directions, overtake all others.
     pub(crate) nearest: Option<NodeId>,
-    /// Whether other threads of the model sleep, and continue between the steps of this one. Only
-    /// while loom does not explore.
+    /// Whether other threads of the model sleep, and continue between the steps of this one. While
+    /// loom explores, that needs `before_sleepers`.
     pub(crate) has_sleepers: bool,
+    /// Runs before the sleepers continue. It may race them with the step that has woken them.
+    pub(crate) before_sleepers: Option<Box<dyn FnMut() + Send>>,
     /// The number of nodes that have founded the cluster.
     pub(crate) founders: u64,
     due: Vec<Due>,
@@ -158,6 +160,7 @@ impl Cluster {
             withheld: None,
             nearest: None,
             has_sleepers: false,
+            before_sleepers: None,
             founders,
             in_transit: Vec::new(),
             reports: Vec::new(),
@@ -233,8 +236,9 @@ impl Cluster {
     }
 
     /// Lets the woken sleepers continue, and takes the work and the messages of all nodes. It takes
-    /// no lock, so it is only for the time in which loom does not explore.
+    /// no lock, so no other thread may race with it.
     pub(crate) fn refresh(&mut self) {
+        self.before_sleepers.iter_mut().for_each(|run| run());
         if self.has_sleepers {
             checker::yield_now();
         }
@@ -438,7 +442,26 @@ impl Cluster {
             .propose(&self.member(1).threads, outside, command);
     }
 
-    /// Runs `script` as a thread of the model, and `check` after all threads have ended.
+    /// Shuts all nodes down and starts them on their disks. They must then commit and apply again.
+    fn check_restart(&mut self) {
+        checker::stop_exploring();
+        self.world.run.close();
+        let ids = 1..=self.members.len() as u64;
+        for id in ids.clone() {
+            let _any_reason = self.member(id).node.shutdown();
+        }
+        self.world.mend();
+        ids.for_each(|id| self.restart(id));
+        let before = self.world.commit_index();
+        let goes_on = self.pass_until(|cluster| {
+            let mut members = cluster.members.iter();
+            members.all(|member| member.host.view().applied > before)
+        });
+        assert!(goes_on, "a restarted cluster does not continue");
+    }
+
+    /// Runs `script` as a thread of the model, and `check` after all threads have ended. Then the
+    /// cluster must survive a restart.
     pub(crate) fn run(
         self,
         script: impl FnOnce(&mut Cluster) + Send + 'static,
@@ -455,6 +478,7 @@ impl Cluster {
             let mut cluster = last.lock().expect("the script has ended");
             cluster.apart = None;
             check(&mut cluster);
+            cluster.check_restart();
         });
     }
 }
