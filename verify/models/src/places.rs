@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::panic::Location;
 
 use biglock::lock::Step;
-use biglock::lock::sync::Operation;
+use biglock::lock::sync::{Operation, is_exploring};
 use loom::thread::{self, Thread, ThreadId};
 
 /// A place in the source: that of the name of the called function.
@@ -22,6 +22,16 @@ pub(crate) struct Requested {
     pub(crate) place: Place,
 }
 
+/// The end of a wait.
+#[derive(Clone, Copy)]
+pub(crate) struct WakeUp {
+    thread: ThreadId,
+    /// Whether loom explored at that time.
+    pub(crate) is_raced: bool,
+    /// Whether the thread requested a critical section before its next wake-up.
+    pub(crate) has_step: bool,
+}
+
 #[derive(Default)]
 struct Record {
     /// By address, which is faster to compare than a path. It outlives the execution.
@@ -31,6 +41,7 @@ struct Record {
     holders: Vec<(ThreadId, &'static str)>,
     /// The threads that sleep or join another one.
     blocked: Vec<(Thread, Place)>,
+    wake_ups: Vec<WakeUp>,
 }
 
 // All threads of an execution are coroutines on one thread of the system.
@@ -46,6 +57,7 @@ pub(super) fn begin_execution() {
         record.sections.clear();
         record.holders.clear();
         record.blocked.clear();
+        record.wake_ups.clear();
     });
 }
 
@@ -59,9 +71,10 @@ pub(crate) fn sleeps() {
     ON_SLEEP.with_borrow(|then| then.iter().for_each(|then| then()));
 }
 
-/// Records an operation of the current thread. It counts as reached if the checker `explores`: the
-/// set-up and the final check of a model run in one order only.
-pub(super) fn record(place: Place, operation: Operation, explores: bool) {
+/// Records an operation of the current thread. It counts as reached only while loom explores, and
+/// only if it `is_in_race`: the set-up and the final check of a model run in one order.
+pub(super) fn record(place: Place, operation: Operation, is_in_race: bool) {
+    let is_raced = is_in_race && is_exploring();
     if matches!(operation, Operation::Wait | Operation::Join) {
         sleeps();
     }
@@ -72,11 +85,16 @@ pub(super) fn record(place: Place, operation: Operation, explores: bool) {
             step,
             ..
         } => match step {
-            Step::Wants => record.sections.push(Requested {
-                thread,
-                section,
-                place,
-            }),
+            Step::Wants => {
+                record.sections.push(Requested {
+                    thread,
+                    section,
+                    place,
+                });
+                let is_own = |woke: &&mut WakeUp| woke.thread == thread::current().id();
+                let latest = record.wake_ups.iter_mut().rfind(is_own);
+                latest.into_iter().for_each(|woke| woke.has_step = true);
+            }
             Step::Entered | Step::Woke => record.holders.push((thread::current().id(), section)),
             Step::Left(_) | Step::Waits(_) => record.release(),
             _ => {}
@@ -86,14 +104,26 @@ pub(super) fn record(place: Place, operation: Operation, explores: bool) {
             if operation == Operation::Resume {
                 let id = thread::current().id();
                 record.blocked.retain(|(thread, _)| thread.id() != id);
+                record.wake_ups.push(WakeUp {
+                    thread: id,
+                    is_raced,
+                    has_step: false,
+                });
             }
-            if explores {
+            if is_raced {
                 record
                     .reached
                     .insert(std::ptr::from_ref(place).addr(), place);
             }
         }
     });
+}
+
+/// The wake-ups of the current thread so far.
+pub(crate) fn wake_ups() -> Vec<WakeUp> {
+    let mut all = RECORD.with_borrow(|record| record.wake_ups.clone());
+    all.retain(|woke| woke.thread == thread::current().id());
+    all
 }
 
 impl Record {
