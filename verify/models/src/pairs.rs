@@ -1,17 +1,18 @@
 //! Generated models: each pair of operations runs concurrently on one node, in each starting state.
 //!
 //! `calls` and `events` have the operations, and `states` the starting states. `race` runs a pair
-//! in every interleaving. Each call checks its own promise, and `aftermath` checks what must hold
-//! after every pair.
+//! in every interleaving until its threads sleep, and `wake_ups` from there on. Each call checks
+//! its own promise, and `aftermath` checks what must hold after every pair.
 //!
-//! After every pair:
+//! After every pair the following holds. Goals show that the case of each line arises.
 //! - Every call ends. Only a snapshot and a backup wait for a hung disk, and a wait without a
 //!   timeout for its goal.
 //! - A call succeeds unless the state or the other operation gives a reason.
 //! - A healthy majority commits, and no refused or lost command is committed.
 //! - A refused or failed command of an operator leaves the term as it is.
 //! - A node reports, or stops for, only the faults that were injected.
-//! - A node resumes on its bookmarks with the state that the log gives.
+//! - The node restarts with its term, vote and log. It resumes on its bookmarks with the state that
+//!   the log gives.
 //!
 //! | model | pairs |
 //! |---|---|
@@ -19,6 +20,9 @@
 //! | `pairs-STATE-forms` | the remaining calls, and their other forms |
 //! | `pairs-STATE-events` | two events |
 //! | `*-progress`, `*-commands` | one operation begins at every step of another |
+//! | `pairs-wake-ups` | each call wakes beside itself; basic ones with steps also beside events |
+//! | `*-sleepers` | two different calls wake, of which one has steps after its wait |
+//! | `*-woken` | an event or a call begins at the wake-up of a call with such steps |
 //! | `pairs-stalled-reads` | snapshots replace the file that a thread will read |
 //! | `pairs-udp-late-copies` | requests of an earlier client, in one order of threads |
 //! | `pairs-udp-*` | each kind of request beside each thread of the transport |
@@ -26,7 +30,8 @@
 //!
 //! Some pairs are omitted. Two calls that both need the leader are not paired on another node,
 //! which refuses both. Only six states have a `-progress` model, and only `lease` has `-commands`.
-//! These leave out the longest operations, such as a blocking call on a leader.
+//! These leave out the longest operations, such as a blocking call on a leader. Wake-ups are raced
+//! in five states, none of them with a hung disk.
 
 mod aftermath;
 mod caller;
@@ -39,12 +44,14 @@ pub(super) mod race;
 mod reads;
 mod scene;
 mod states;
+mod wake_ups;
 
 use std::path::Path;
+use std::sync::LazyLock;
 
 use biglock_verify_report::coverage::public_methods;
 
-use self::calls::CALLS;
+use self::calls::{CALLS, Call};
 use self::pair::Part;
 use crate::harness::{Model, Size, Start, Topic};
 use crate::world::World;
@@ -69,17 +76,22 @@ macro_rules! model {
     };
 }
 
-/// The three models that together have all pairs of a state, with the size of each.
+/// The three models that together have all pairs of a state, with the size of each. The goals
+/// after `+` need a call.
 #[rustfmt::skip]
 macro_rules! state {
     ($name:literal, $state:ident, [$calls:ident, $forms:ident, $events:ident], $text:literal,
-        $goals:expr) => {[
+        [$($goal:expr),*] $(+ [$($more:expr),*])?) => {[
         model!(concat!("pairs-", $name), $state, Calls, $calls,
-            concat!("a call keeps its promise beside any operation on ", $text), $goals),
+            concat!("a call keeps its promise beside any operation on ", $text),
+            [$($goal,)* $($($more,)*)? "a call succeeds", "a call fails",
+                "a call outlasts its race", "a stop ends a wait", "a commit during a fault",
+                "a command is refused or lost"]),
         model!(concat!("pairs-", $name, "-forms"), $state, OtherCalls, $forms,
-            concat!("all other calls, blocking and async, keep their promises on ", $text), $goals),
+            concat!("all other calls, blocking and async, keep their promises on ", $text),
+            [$($goal,)* $($($more,)*)? "a call succeeds", "a call fails"]),
         model!(concat!("pairs-", $name, "-events"), $state, Events, $events,
-            concat!("any two events may happen at once on ", $text), $goals),
+            concat!("any two events may happen at once on ", $text), [$($goal),*]),
     ]};
 }
 
@@ -91,10 +103,25 @@ macro_rules! progress {
     };
 }
 
+/// The two models that race the wake-ups of different operations in a state.
+#[rustfmt::skip]
+macro_rules! wake_ups {
+    ($name:literal, $state:ident, $size:ident, $text:literal, $goal:literal) => {[
+        model!(concat!("pairs-", $name, "-sleepers"), $state, Sleepers, $size,
+            concat!("two calls may wake in any order on ", $text), [$goal]),
+        model!(concat!("pairs-", $name, "-woken"), $state, Woken, $size,
+            concat!("any operation may come between the steps after a wait on ", $text),
+            [$goal, "stop"]),
+    ]};
+}
+
+const HANGS: &str = "a call ends although the disk hangs";
+
 #[rustfmt::skip]
 const STATES: &[[Model; 3]] = &[
     state!("leader", LEADER, [Default, Larger, Default], "a leader with a learner",
-        ["AppendReply", "ReadIndex", "PreVote", "RequestVote", "Introduction", "leader turn"]),
+        ["AppendReply", "ReadIndex", "PreVote", "RequestVote", "Introduction", "leader turn"]
+        + ["a failed command keeps the term", "a node stops for a fault"]),
     state!("sole-voter", SOLE_VOTER, [Default, Larger, Larger], "the only voter",
         ["disk turn", "apply turn"]),
     state!("new-leader", NEW_LEADER, [Default, Larger, Larger], "a leader before its first commit",
@@ -123,13 +150,13 @@ const STATES: &[[Model; 3]] = &[
     state!("orphan", ORPHAN, [Default, Larger, Default], "a follower of a crashed leader",
         ["end of a process"]),
     state!("hung-write", HUNG_WRITE, [Larger, Larger, Larger], "a leader whose write hangs",
-        ["AppendReply"]),
+        ["AppendReply"] + [HANGS]),
     state!("on-disk", STATE_ON_DISK, [Default, Larger, Larger], "a leader with a state on disk",
-        ["apply turn"]),
+        ["apply turn", "a node resumes on its bookmarks"]),
     state!("hung-on-disk", HUNG_STATE_ON_DISK, [Default, Larger, Larger],
-        "a leader with a state on disk whose log hangs", ["AppendReply"]),
+        "a leader with a state on disk whose log hangs", ["AppendReply"] + [HANGS]),
     state!("hung-follower", HUNG_FOLLOWER, [Default, Larger, Larger],
-        "a follower with a state on disk whose log hangs", ["AppendEntries"]),
+        "a follower with a state on disk whose log hangs", ["AppendEntries"] + [HANGS]),
 ];
 
 #[rustfmt::skip]
@@ -143,6 +170,36 @@ const PROGRESS: &[Model] = &[
     progress!("installing", INSTALLING, Default, "a follower that needs a snapshot"),
     progress!("restoring", RESTORING, Larger, "a state on disk that gets a snapshot"),
 ];
+
+#[rustfmt::skip]
+const AFTER_WAITS: &[[Model; 2]] = &[
+    wake_ups!("new-leader", NEW_LEADER, Larger, "a leader before its first commit",
+        "move_member after a wait"),
+    wake_ups!("leader", LEADER, Larger, "a leader with a learner",
+        "shutdown after a wait"),
+    wake_ups!("new-learner", NEW_LEARNER, Larger, "a leader with an empty learner",
+        "promote after a wait"),
+    wake_ups!("lagging", LAGGING, Default, "a lagging follower",
+        "backup after a wait"),
+];
+
+/// It has a goal for each form of each call that can sleep.
+static WAKE_UPS: LazyLock<Model> = LazyLock::new(|| {
+    let goals = |call: &'static Call| {
+        let forms = call.forms.iter().filter(|_| call.can_sleep);
+        forms.map(|blocks| call.after_wait[usize::from(*blocks)])
+    };
+    Model {
+        name: "pairs-wake-ups",
+        property: "each call keeps its promise after a wait, beside an event or another caller",
+        goals: Vec::from_iter(CALLS.iter().flat_map(goals)).leak(),
+        body: |world| {
+            let state = world.choose([&states::NEW_LEADER, &states::LEADER, &states::CANDIDATE]);
+            pair::run(world, state, Part::WakeUps);
+        },
+        ..PAIRS
+    }
+});
 
 const STALLED_READS: Model = Model {
     name: "pairs-stalled-reads",
@@ -175,7 +232,8 @@ const TABLE: Model = Model {
 /// All models of pairs.
 pub(super) fn all() -> impl Iterator<Item = &'static Model> {
     let pairs = STATES.iter().flatten().chain(PROGRESS);
-    [&TABLE, &STALLED_READS].into_iter().chain(pairs)
+    let pairs = pairs.chain(AFTER_WAITS.iter().flatten());
+    [&TABLE, &STALLED_READS, &WAKE_UPS].into_iter().chain(pairs)
 }
 
 fn compare_with_source(world: &World) {

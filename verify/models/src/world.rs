@@ -46,7 +46,7 @@ pub(crate) use self::setup::{
     await_snapshot, finish_election, miss_heartbeat, run_election, run_loop,
 };
 pub(crate) use self::started::{Failure, HEARTBEAT, Host, Moment, THREADS};
-pub(crate) use self::task::Task;
+pub(crate) use self::task::{Task, block_on};
 use self::user_code::JudgedMachine;
 use crate::checker;
 use crate::harness::Run;

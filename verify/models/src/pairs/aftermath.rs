@@ -69,7 +69,6 @@ pub(super) fn check(
     sides: &[Side; 2],
     before: &Before,
 ) {
-    cluster.follow_clock(scene.member.id);
     let mut after = Aftermath {
         cluster,
         scene,
@@ -92,9 +91,7 @@ pub(super) fn check(
     after.no_trouble_remains();
     after.stop_ends_waits();
     after.log_agrees_with_results(before);
-    if state.is_on_disk() {
-        after.bookmarks_follow_from_the_log();
-    }
+    after.node_restarts();
 }
 
 impl Aftermath<'_> {
@@ -140,6 +137,7 @@ impl Aftermath<'_> {
     }
 
     fn take_turns(&mut self) {
+        self.cluster.follow_clock(self.scene.member.id);
         self.cluster.has_sleepers = self.sides.iter().any(|side| side.task.is_blocked());
         self.cluster.refresh();
         self.cluster.work_until(|_| false);
@@ -153,8 +151,20 @@ impl Aftermath<'_> {
             Ends::WithDisk
         };
         for side in self.sides.iter().filter(|side| side.ends <= limit) {
+            if !side.task.has_ended() {
+                let is_hung = self.scene.member.host.is_hung();
+                self.reached_if(true, "a call outlasts its race");
+                self.reached_if(is_hung, "a call ends although the disk hangs");
+            }
             let failure = format!("the call {} never ends", side.name);
             self.run_until(&failure, |_| side.task.has_ended());
+        }
+    }
+
+    /// Shows that a property was not true only because its case never arose.
+    fn reached_if(&self, has_arisen: bool, goal: &'static str) {
+        if has_arisen {
+            self.scene.world.reached(goal);
         }
     }
 
@@ -178,6 +188,7 @@ impl Aftermath<'_> {
             has_majority || has_fault || self.state.effect == Effect::Fault,
             "a change that was not forced leaves the cluster without a healthy majority"
         );
+        self.reached_if(has_majority && has_fault, "a commit during a fault");
         if has_majority {
             self.commit();
         }
@@ -217,7 +228,10 @@ impl Aftermath<'_> {
         match member.node.shutdown() {
             Ok(()) if self.scene.record().is_stopped => {}
             Err(Stopped::Storage(_) | Stopped::StateMachineFailed(_))
-                if member.host.has_failed() => {}
+                if member.host.has_failed() =>
+            {
+                world.reached("a node stops for a fault")
+            }
             other => panic!("a node stops for a fault that has not happened: {other:?}"),
         }
         self.calls_end_with_the_node();
@@ -254,8 +268,14 @@ impl Aftermath<'_> {
     }
 
     fn leader_keeps_its_term(&self, before: &Before) {
+        let may_lose_term = self.scene.record().may_lose_term;
+        let has_tried = (self.sides.iter()).any(|side| side.effect == Effect::Leadership);
+        self.reached_if(
+            has_tried && !may_lose_term,
+            "a failed command keeps the term",
+        );
         assert!(
-            self.scene.record().may_lose_term || latest_term(&self.cluster) == before.term,
+            may_lose_term || latest_term(&self.cluster) == before.term,
             "the leader has lost its term without a fault and without a successful command"
         );
     }
@@ -293,6 +313,8 @@ impl Aftermath<'_> {
     /// A stop ends the waits without a timeout, and the threads that sleep.
     fn stop_ends_waits(&mut self) {
         self.scene.record().is_over = true;
+        let waits = self.sides.iter().any(|side| !side.task.has_ended());
+        self.reached_if(waits, "a stop ends a wait");
         let _checked_before = self.scene.member.node.shutdown();
         self.calls_end_with_the_node();
     }
@@ -310,6 +332,8 @@ impl Aftermath<'_> {
                 _ => {}
             }
         }
+        let has_refusal = !record.never_committed.is_empty();
+        self.reached_if(has_refusal, "a command is refused or lost");
         let (reported, undecided) = record.changes;
         assert!(
             (reported..=reported + undecided).contains(&changes),
@@ -317,15 +341,25 @@ impl Aftermath<'_> {
         );
     }
 
-    /// The node restarts on its bookmarks and takes a snapshot. Its disk compares that with the
-    /// sessions, the registry and the state that the committed entries give.
-    fn bookmarks_follow_from_the_log(&mut self) {
+    /// The idle node is shut down, and starts again with its term, its vote and its log. With a
+    /// state on disk, it resumes on its bookmarks and takes a snapshot. Its disk compares that with
+    /// the sessions, the registry and the state that the committed entries give.
+    fn node_restarts(&mut self) {
         let id = self.scene.member.id;
         let _checked_before = self.cluster.member(id).node.shutdown();
-        let applied = self.cluster.member(id).host.view().applied;
+        let before = self.cluster.member(id).host.view();
         self.cluster.restart(id);
         let Member { node, host, .. } = self.cluster.member(id);
-        assert_eq!(host.view().applied, applied, "a node resumes at its state");
+        let (view, applied) = (host.view(), before.applied);
+        assert!(
+            (view.hard_state, view.last) == (before.hard_state, before.last),
+            "an idle node loses its term, its vote or entries in a restart"
+        );
+        if !self.state.is_on_disk() {
+            return;
+        }
+        self.reached_if(true, "a node resumes on its bookmarks");
+        assert_eq!(view.applied, applied, "a node resumes at its state");
         drop(node.snapshot_async());
         self.work();
         let stored = self.scene.world.disk(id).snapshot;

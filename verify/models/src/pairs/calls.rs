@@ -20,6 +20,9 @@ pub(super) struct Call {
     pub(super) needs_leader: bool,
     pub(super) effect: Effect,
     pub(super) ends: Ends,
+    pub(super) can_sleep: bool,
+    /// The goals that its async and its blocking form were raced after a wait.
+    pub(super) after_wait: [&'static str; 2],
     /// Whether it continues with another critical section after a wait.
     pub(super) has_steps: bool,
     /// `None` for a basic call, which every starting state pairs with all others.
@@ -55,6 +58,10 @@ macro_rules! row {
         Call {
             name: stringify!($name),
             methods: &$methods,
+            after_wait: [
+                concat!(stringify!($name), " after a wait, async"),
+                concat!(stringify!($name), " after a wait"),
+            ],
             make: |caller| Box::pin($module::$name(caller)),
             $($field: $value,)*
             ..$base
@@ -71,6 +78,8 @@ const ANY: Call = Call {
     needs_leader: false,
     effect: Effect::Nothing,
     ends: Ends::Always,
+    can_sleep: true,
+    after_wait: [""; 2],
     has_steps: false,
     topic: None,
 };
@@ -123,14 +132,14 @@ pub(super) const CALLS: &[Call] = &[
     row!(reads::read_barrier, ["read_barrier", "read_barrier_async", "read"], ANY),
     row!(reads::confirm_leadership, ["confirm_leadership", "confirm_leadership_async"], LED),
     row!(reads::snapshot, ["snapshot", "snapshot_async"], ANY, ends: Ends::WithDisk),
-    row!(reads::backup, ["backup"], ANY, forms: &[true], ends: Ends::WithDisk),
+    row!(reads::backup, ["backup"], ANY, forms: &[true], ends: Ends::WithDisk, has_steps: true),
     row!(reads::wait_for_applied, ["wait_for_applied", "wait_for_applied_async"], WAIT),
     row!(reads::wait_for_leader, ["wait_for_leader", "wait_for_leader_async"], WAIT,
         topic: VARIANT),
     row!(reads::wait_for_change, ["wait_for_change", "wait_for_change_async"], WAIT),
     row!(reads::wait_until_stopped, ["wait_until_stopped", "wait_until_stopped_async"], WAIT,
         topic: VARIANT),
-    row!(reads::reports, REPORTS, WAIT, topic: VARIANT),
+    row!(reads::reports, REPORTS, WAIT, topic: VARIANT, can_sleep: false),
     row!(operators::add_learner, CHANGE_MEMBERS, CHANGE, topic: VARIANT),
     row!(operators::promote, CHANGE_MEMBERS, CHANGE),
     row!(operators::demote, CHANGE_MEMBERS, CHANGE, topic: VARIANT),
@@ -142,5 +151,6 @@ pub(super) const CALLS: &[Call] = &[
     row!(operators::transfer, ["transfer_leadership", "transfer_leadership_async"], LEAVE),
     row!(operators::force_transfer,
         ["force_transfer_leadership", "force_transfer_leadership_async"], LEAVE),
-    row!(operators::shutdown, ["shutdown"], LED, forms: &[true], effect: Effect::Fault),
+    row!(operators::shutdown, ["shutdown"], LED, forms: &[true], effect: Effect::Fault,
+        has_steps: true),
 ];

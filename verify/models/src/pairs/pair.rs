@@ -10,7 +10,9 @@ use super::events::{EVENTS, Event, Kind, Ready};
 use super::race::{self, Racer};
 use super::scene::{Effect, Scene};
 use super::states::State;
-use crate::world::{Cluster, Task, World};
+use super::wake_ups;
+use crate::places;
+use crate::world::{Cluster, Task, World, block_on};
 
 /// The events that every form of every call meets in the default run.
 const ENDINGS: [&str; 2] = ["stop", "partition"];
@@ -33,6 +35,13 @@ pub(super) enum Part {
     /// A turn or a call that uses the disk, beside such a call or a stop. Their reads of the log
     /// and of snapshots stall until later snapshots have replaced the files.
     StalledReads,
+    /// The wake-ups of two sleeping callers of the same call, in each form. And the events of
+    /// `Woken` beside the basic calls, in their blocking form.
+    WakeUps,
+    /// The wake-ups of two different calls, of which one has steps after its wait.
+    Sleepers,
+    /// A call with such steps wakes, and a message, a timer, a fault or a call begins beside it.
+    Woken,
 }
 
 #[derive(Clone, Copy)]
@@ -115,6 +124,24 @@ impl Operation {
         matches!(self, Operation::Call(call, _) if call.needs_leader)
     }
 
+    fn has_steps(self) -> bool {
+        matches!(self, Operation::Call(call, _) if call.has_steps)
+    }
+
+    fn blocks(self) -> bool {
+        matches!(self, Operation::Call(_, true))
+    }
+
+    fn can_sleep(self, state: &State) -> bool {
+        let has_role = state.leads || !self.needs_leader();
+        matches!(self, Operation::Call(call, _) if call.can_sleep && has_role)
+    }
+
+    fn is_turn(self) -> bool {
+        let is_turn = |kind| matches!(kind, Kind::Turn(_) | Kind::Sleep(_));
+        matches!(self, Operation::Event(event) if is_turn(event.kind))
+    }
+
     fn is_act(self) -> bool {
         matches!(self, Operation::Event(event) if matches!(event.kind, Kind::Act(_)))
     }
@@ -128,6 +155,13 @@ impl Part {
             Part::Calls | Part::OtherCalls => all.collect(),
             Part::Events => Operation::events().collect(),
             Part::StalledReads => all.filter(|op| op.uses_disk()).collect(),
+            // The main thread takes the turns in these three.
+            Part::WakeUps => {
+                let suits = |op: &Operation| op.is_event() || op.can_sleep(state);
+                all.filter(|op| suits(op) && !op.is_turn()).collect()
+            }
+            Part::Sleepers => all.filter(|op| op.can_sleep(state)).collect(),
+            Part::Woken => (all.filter(|op| op.is_usual(state) && !op.is_turn())).collect(),
             Part::Progress | Part::Commands => {
                 (all.filter(|op| op.is_usual(state) && op.begins_work())).collect()
             }
@@ -160,13 +194,28 @@ impl Part {
                 let stop = Operation::events().filter(|op| op.name() == "stop");
                 calls.filter(|op| op.uses_disk()).chain(stop).collect()
             }
+            Part::WakeUps if first.is_event() => {
+                let mut woken = Part::Woken.seconds(state, first);
+                woken
+                    .retain(|op| matches!(op, Operation::Call(call, true) if call.topic.is_none()));
+                woken
+            }
+            Part::WakeUps => vec![first],
+            Part::Sleepers => {
+                let suits = |op: &Operation| op.can_sleep(state) && op.blocks() == first.blocks();
+                let others = calls.skip(1).filter(suits);
+                (others.filter(|op| first.has_steps() || op.has_steps())).collect()
+            }
+            Part::Woken => {
+                let sleepers = Operation::calls().filter(|op| op.can_sleep(state));
+                sleepers.filter(|op| op.has_steps()).collect()
+            }
             Part::Progress | Part::Commands => {
                 // Two calls with several steps, or a blocking one on a leader, would multiply the
                 // orders of a whole round. They meet in the other parts.
-                let is_long = |op: &Operation| match (first, *op) {
-                    (_, Operation::Call(_, true)) => state.leads,
-                    (Operation::Call(a, _), Operation::Call(b, _)) => a.has_steps && b.has_steps,
-                    _ => false,
+                let is_long = |op: &Operation| match op.blocks() {
+                    true => state.leads,
+                    false => first.has_steps() && op.has_steps(),
                 };
                 let is_command = |op: &Operation| !op.is_event() && op.effect() != Effect::Nothing;
                 let acts = Operation::events().filter(|op| op.is_act());
@@ -215,14 +264,23 @@ pub(super) fn run(world: &World, state: &'static State, part: Part) {
     }
     world.run.forget();
 
+    let is_late = part == Part::Woken || first.is_event();
+    let races_wake_ups = matches!(part, Part::WakeUps | Part::Sleepers | Part::Woken);
     let setting = |other: Operation| Setting {
         scene: scene.clone(),
         leads: state.leads,
+        races_wake_ups,
         effect: effect.max(other.effect()),
     };
     let (first, mut first_racer) = side(first, first_ready, false, setting(second));
     let (second, second_racer) = side(second, second_ready, true, setting(first.1));
     let (sides, before) = ([first.0, second.0], Before::of(&cluster));
+    if races_wake_ups {
+        let mut sleepers = vec![first_racer, second_racer];
+        let late = is_late.then(|| sleepers.remove(0));
+        cluster.before_sleepers = Some(wake_ups::begin(world, sleepers, late));
+        return aftermath::check(cluster, (&scene, state), &sides, &before);
+    }
     let shared = Arc::new(Mutex::new(Some(cluster)));
     if matches!(part, Part::Progress | Part::Commands) {
         let (begin, shared) = (first_racer.1, shared.clone());
@@ -265,6 +323,7 @@ fn end_without_a_pair(mut cluster: Cluster, scene: &Scene) {
 struct Setting {
     scene: Arc<Scene>,
     leads: bool,
+    races_wake_ups: bool,
     /// Of the state and of the other operation.
     effect: Effect,
 }
@@ -320,7 +379,22 @@ fn side(
 /// Makes a call, which must succeed unless something beside it is a reason to fail.
 async fn make(call: &'static Call, is_second: bool, blocks: bool, setting: Setting) {
     let caller = Caller::new(&setting.scene, is_second, blocks);
-    let outcome = (call.make)(&caller).await;
+    let outcome = if setting.races_wake_ups {
+        let outcome = block_on((call.make)(&caller));
+        for woke in places::wake_ups() {
+            assert!(
+                call.has_steps || !woke.has_step,
+                "the call {} locks the node after a wait: set `has_steps` in its row",
+                call.name
+            );
+            if woke.is_raced && woke.has_step == call.has_steps {
+                (setting.scene.world).reached(call.after_wait[usize::from(blocks)]);
+            }
+        }
+        outcome
+    } else {
+        (call.make)(&caller).await
+    };
     let moves = call.effect == Effect::Leadership && outcome.is_ok();
     setting.scene.record().may_lose_term |= moves || call.effect == Effect::Fault;
     match outcome {

@@ -1,8 +1,34 @@
-//! An executor that polls in the waker, so a task sees its result at the earliest moment.
+//! Two executors. A [`Task`] polls in the waker, so it sees its result at the earliest moment.
+//! [`block_on`] polls in a thread that sleeps in between, so the task can also be late.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Wake};
+use std::task::{Context, Poll, Wake};
+
+use biglock::lock::{Outside, Promise, promise};
+
+/// Polls `future` in the current thread until it ends.
+pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
+    let mut future = pin!(future);
+    loop {
+        let (alarm, woken) = promise();
+        let waker = Arc::new(Alarm(Mutex::new(Some(alarm)))).into();
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(result) => return result,
+            Poll::Pending => woken.wait(&Outside::caller()),
+        };
+    }
+}
+
+struct Alarm(Mutex<Option<Promise<()>>>);
+
+impl Wake for Alarm {
+    fn wake(self: Arc<Self>) {
+        let alarm = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        // That ends the wait.
+        drop(alarm);
+    }
+}
 
 /// The code of a task.
 type Body = Pin<Box<dyn Future<Output = ()> + Send>>;

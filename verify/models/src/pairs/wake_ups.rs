@@ -1,0 +1,104 @@
+//! Races what sleeping callers do when they wake.
+//!
+//! The callers begin one after the other, and sleep. The main thread then runs the cluster. While
+//! it is the only thread that runs, that has one order, even if loom explores. The first step of it
+//! that wakes a caller races with all that the woken callers do, until each has ended or sleeps
+//! again. A choice lets any number of wake-ups pass before, so each has a search of its own.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use biglock::lock::sync::{is_exploring, sleepers_woken};
+use loom::thread::{self, Thread};
+
+use super::race::Racer;
+use crate::world::World;
+use crate::{checker, places};
+
+/// The threads beside the main one.
+#[derive(Clone, Default)]
+struct Threads(Arc<Mutex<Counts>>);
+
+#[derive(Default)]
+struct Counts {
+    started: u64,
+    ended: u64,
+    /// The waits that have begun. It starts at the value of `sleepers_woken`.
+    slept: u64,
+    /// Set while it is parked.
+    main: Option<Thread>,
+}
+
+impl Counts {
+    fn is_quiet(&self) -> bool {
+        self.started + sleepers_woken() == self.ended + self.slept
+    }
+}
+
+impl Threads {
+    fn counts(&self) -> MutexGuard<'_, Counts> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The current thread ends or sleeps.
+    fn rest(&self, count: fn(&mut Counts)) {
+        let mut counts = self.counts();
+        count(&mut counts);
+        if counts.is_quiet() {
+            counts.main.take().iter().for_each(Thread::unpark);
+        }
+    }
+
+    /// Starts this thread, and parks the main one until all others have ended or sleep.
+    fn run(&self, new: Option<Racer>) {
+        if let Some((name, body)) = new {
+            self.counts().started += 1;
+            let threads = self.clone();
+            checker::spawn(name, move || {
+                body();
+                threads.rest(|counts| counts.ended += 1);
+            });
+        }
+        if !self.counts().is_quiet() {
+            self.counts().main = Some(thread::current());
+            thread::park();
+        }
+    }
+}
+
+/// Starts the `sleepers`. The `late` thread starts with the race. The main thread must call the
+/// result after each of its steps.
+pub(super) fn begin(
+    world: &World,
+    sleepers: Vec<Racer>,
+    mut late: Option<Racer>,
+) -> Box<dyn FnMut() + Send> {
+    let (world, threads) = (world.clone(), Threads::default());
+    threads.counts().slept = sleepers_woken();
+    let sleeper = threads.clone();
+    places::on_sleep(move || sleeper.rest(|counts| counts.slept += 1));
+    (sleepers.into_iter()).for_each(|racer| threads.run(Some(racer)));
+    let (mut seen, mut is_over) = (None, false);
+    let mut after_step = move || {
+        if is_over || seen == Some(sleepers_woken()) {
+            return;
+        }
+        if is_exploring() {
+            threads.run(late.take());
+            checker::stop_exploring();
+            world.run.end_race();
+            is_over = true;
+            return;
+        }
+        threads.run(None);
+        seen = Some(sleepers_woken());
+        let started = threads.counts().started;
+        is_over = started == threads.counts().ended;
+        if is_over {
+            threads.run(late.take());
+        } else if world.choose([true, false]) {
+            world.explore();
+        }
+    };
+    after_step();
+    Box::new(after_step)
+}
