@@ -213,9 +213,9 @@ impl Part {
             Part::Progress | Part::Commands => {
                 // Two calls with several steps, or a blocking one on a leader, would multiply the
                 // orders of a whole round. They meet in the other parts.
-                let is_long = |op: &Operation| match op.blocks() {
-                    true => state.leads,
-                    false => first.has_steps() && op.has_steps(),
+                let is_long = |op: &Operation| {
+                    let have_steps = first.has_steps() && op.has_steps();
+                    if op.blocks() { state.leads } else { have_steps }
                 };
                 let is_command = |op: &Operation| !op.is_event() && op.effect() != Effect::Nothing;
                 let acts = Operation::events().filter(|op| op.is_act());
