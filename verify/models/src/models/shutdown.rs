@@ -119,34 +119,48 @@ pub const TWO_CALLERS: &[Model] = &[
 
 pub const WIDER: &[Model] = &[Model {
     name: "wider-shutdown-asked",
-    property: "shutdown of a leader with an open proposal or read joins all threads, and the caller learns of it",
-    size: Size::Larger,
+    property: "shutdown of a leader ends its proposal or read, joins all threads, and closes the storage",
     threads: 5,
     goals: &[
         "stopped while it waited",
         "a read ended",
         "something to write",
+        "restarts with the proposal",
+        "restarts without the proposal",
     ],
     start: Start::Free,
     body: join_leader,
     ..SHUTDOWN
 }];
 
+/// Shuts node 1 down. While its handle lives, another node starts on the same disk. Returns the
+/// last index of that one.
+fn shut_down_and_restart(world: &World, node: &Node) -> u64 {
+    assert!(node.shutdown().is_ok());
+    world.closed(1);
+    let released = world.released();
+    assert!(
+        released.contains(&"storage"),
+        "the storage is still open when shutdown returns"
+    );
+    let why = "a receiving thread may write until the transport has stopped";
+    assert_eq!(released, ["transport", "storage"], "{why}");
+    let next = world.restart(NodeSpec::new(1, 3));
+    next.status(&mut Outside::caller()).last_log.index
+}
+
 fn join_follower(world: &World) {
     let node = Node::run(world.node(NodeSpec::new(1, 3))).expect("the model gives threads");
     world.settle();
     world.explore();
-    assert!(node.shutdown().is_ok());
-    world.closed(1);
-    let why = "a receiving thread may write until the transport has stopped";
-    assert_eq!(world.released(), ["transport", "storage"], "{why}");
+    shut_down_and_restart(world, &node);
 }
 
 /// All threads of a leader, and a caller that sends a request and then shuts down the node.
 fn join_leader(world: &World) {
     let threads = world.settled_leader();
     let node = Node::run(threads.clone()).expect("the model gives threads");
-    let proposes = world.choose([true, false]);
+    let (proposes, before) = (world.choose([true, false]), world.disk(1).log.last().index);
     world.settle();
     world.explore();
     let outside = &mut Outside::claim("caller");
@@ -158,9 +172,13 @@ fn join_leader(world: &World) {
         threads.read(outside, reader).is_ok()
     };
     assert!(is_accepted, "it leads");
-    assert!(node.shutdown().is_ok());
-    world.closed(1);
+    let last = shut_down_and_restart(world, &node);
     if proposes {
+        world.reached(if last > before {
+            "restarts with the proposal"
+        } else {
+            "restarts without the proposal"
+        });
         let result = reply.wait(outside).expect("every proposal is decided");
         world.decided("a", &result);
     } else {
