@@ -162,7 +162,7 @@ pub const MODELS: &[Model] = &[
         name: "storage-presence",
         property: "a segment that the storage itself replaces is not taken for a deleted one",
         threads: 2,
-        goals: &["the files are there"],
+        goals: &["the files are there", "a segment is recycled"],
         body: races::presence,
         ..STORAGE
     },

@@ -50,8 +50,32 @@ fn race(world: &World, driver: Driver, steps: &'static [Step]) {
             driver.check_readers();
         }
         driver.check_durable();
-        driver.run(&[Close]);
+        continue_after_race(&mut driver);
     });
+}
+
+/// A wrong prepared or recycled file does no damage until a segment uses it. So the storage begins
+/// two further segments, and is opened again.
+fn continue_after_race(driver: &mut Driver) {
+    driver.folder.world.run.close();
+    driver.folder.disk.limit(None);
+    if driver.open.is_none() {
+        driver.run(&[Reopen]);
+    }
+    let segments = |driver: &Driver| driver.folder.list("log-", ".biglock").len();
+    let (before, sizes) = (segments(driver), driver.layout.sizes());
+    let full = Append(1, sizes.long.min(sizes.longest_spare) as usize);
+    for _ in 0..3 {
+        if segments(driver) < before + 2 {
+            driver.run(&[full, Jobs]);
+            checker::yield_now();
+        }
+    }
+    assert!(
+        segments(driver) >= before + 2,
+        "a full segment has no successor"
+    );
+    driver.run(&[Reopen, Close]);
 }
 
 /// The disk thread, and the thread that the storage starts itself.
