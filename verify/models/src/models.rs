@@ -110,5 +110,9 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         reading::WIDER,
     ];
     let (topics, last) = (topics.into_iter().flatten(), last.into_iter().flatten());
-    topics.chain(pairs::all()).chain(last)
+    let all = topics.chain(pairs::all()).chain(last);
+    all.inspect(|model| {
+        let why = "has no goal that shows that the case of its property arises";
+        assert!(!model.goals.is_empty(), "the model {} {why}", model.name);
+    })
 }

@@ -24,7 +24,7 @@ pub const MODELS: &[Model] = &[
         name: "started-failures",
         property: "any failed write, and any panic of storage, transport or state machine, stops the node and ends its calls",
         threads: 1,
-        goals: &["stopped", "all calls were tried"],
+        goals: &["an error", "a panic", "all calls were tried"],
         body: failures,
         ..STARTED
     },
@@ -120,10 +120,8 @@ fn failures(world: &World) {
             "a task still waits on a failed node"
         );
         match (failure, member.node.shutdown()) {
-            (Failure::Error, Err(Stopped::Storage(_)))
-            | (Failure::Panic, Err(Stopped::Panicked { .. })) => {
-                there.reached("stopped");
-            }
+            (Failure::Error, Err(Stopped::Storage(_))) => there.reached("an error"),
+            (Failure::Panic, Err(Stopped::Panicked { .. })) => there.reached("a panic"),
             (_, other) => panic!("after {failure:?} the node reports {other:?}"),
         }
     };

@@ -31,7 +31,11 @@ pub const MODELS: &[Model] = &[
         property: "a follower gets the entries that the leader has only on disk, whatever happens during the read",
         rules: &["wake-up", "ends"],
         threads: 2,
-        goals: &["pieces of a snapshot", "reads the log"],
+        goals: &[
+            "pieces of a snapshot",
+            "reads the log",
+            "a leader steps down",
+        ],
         body: log_reader,
         ..STARTED
     },

@@ -25,6 +25,7 @@ pub const MODELS: &[Model] = &[
         name: "started-handles",
         property: "a proposal outlasts a timeout, and a refused command ends a batch",
         threads: 1,
+        goals: &["a reply after a timeout"],
         body: |world| Cluster::led(world, 2).run(handles, |_| ()),
         ..STARTED
     },
@@ -32,6 +33,7 @@ pub const MODELS: &[Model] = &[
         name: "started-abandoned",
         property: "dropped futures do not accumulate, and the others still get their results",
         threads: 1,
+        goals: &["entry", "change", "learner"],
         body: abandoned,
         ..STARTED
     },
@@ -87,6 +89,7 @@ fn handles(cluster: &mut Cluster) {
     for (proposal, length) in proposals.expect("no reply yet").into_iter().zip(lengths) {
         let reply = proposal.wait_for(now).expect("it is applied");
         assert_eq!(reply.expect("it succeeds").len(), length, "the reply");
+        cluster.world.reached("a reply after a timeout");
     }
     assert_eq!(cluster.world.ran(1, "x"), 0, "a refused command runs");
 
@@ -140,6 +143,7 @@ fn abandoned(world: &World) {
         }
         node.shutdown().expect("it ran");
         assert_eq!(poll(kept.as_mut()), Poll::Ready(()), "a task is lost");
+        cluster.world.reached(kind);
     };
     let mut cluster = Cluster::led(world, 2);
     cluster.add_learner();

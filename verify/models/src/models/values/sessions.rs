@@ -31,6 +31,7 @@ pub const MODELS: &[Model] = &[
     Model {
         name: "values-session-count",
         property: "above the limit of their number, and only there, the idlest session ends",
+        goals: &["the idlest one ends"],
         body: count,
         ..SEQUENTIAL
     },
@@ -267,5 +268,6 @@ fn count(world: &World) {
             replica.handle(1, &open(1000));
             assert_eq!(replica.open_among(1..=5), expected, "the open sessions");
         }
+        world.reached("the idlest one ends");
     }
 }

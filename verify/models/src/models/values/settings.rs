@@ -34,6 +34,7 @@ pub const MODELS: &[Model] = &[
         name: "values-members",
         property: "exactly the documented changes of the members are valid, and change one node",
         rules: &["section-6"],
+        goals: &["valid", "invalid"],
         body: members,
         ..SEQUENTIAL
     },
@@ -41,6 +42,7 @@ pub const MODELS: &[Model] = &[
         name: "values-transfer",
         property: "only a forced transfer begins if its target is silent or far behind",
         rules: &["transfer"],
+        goals: &["begins", "begins only if forced"],
         body: transfer,
         ..SEQUENTIAL
     },
@@ -174,6 +176,7 @@ fn members(world: &World) {
             let others = others.map(|(id, member)| (id, member.clone()));
             let expected = is_valid.then(|| others.chain(new.map(|new| (id, new))).collect());
             assert_eq!(result.ok(), expected, "a change of {id} in {old}");
+            world.reached(if is_valid { "valid" } else { "invalid" });
         };
         let (learner, moved) = (member(false, &address), member(votes, &address));
         let may_move = is_member && fits && length > 0;
@@ -212,7 +215,11 @@ fn transfer(world: &World) {
         }
     }
     let ([mut leader, _], to) = (nodes, NodeId(2));
-    let check = |leader: &Raft, millis, expected| {
+    let check = |leader: &Raft, millis, expected: Result<(), _>| {
+        world.reached(match expected {
+            Ok(()) => "begins",
+            Err(_) => "begins only if forced",
+        });
         assert_eq!(leader.clone().transfer(at(millis), to), expected);
         assert_eq!(leader.clone().force_transfer(at(millis), to), Ok(()));
     };

@@ -18,6 +18,7 @@ pub const MODELS: &[Model] = &[
         name: "values-store",
         property: "the store and its frozen states equal an ordinary map as it grows and shrinks",
         rules: &["section-7"],
+        goals: &["has all keys", "is empty again"],
         body: grows_and_shrinks,
         ..SEQUENTIAL
     },
@@ -106,7 +107,13 @@ fn grows_and_shrinks(world: &World) {
         commands.rotate_left(first_command(key));
         commands
     });
+    if compared.0.len() == KEYS {
+        world.reached("has all keys");
+    }
     compared.visit(shrinkage, |key| vec![Command::delete(key); 2]);
+    if compared.0.is_empty() {
+        world.reached("is empty again");
+    }
     let reply = compared.0.apply(Applied::at(1, Time::ZERO), b"no command");
     assert_eq!(Reply::decode(&reply), Ok(Reply::Malformed));
 }
