@@ -14,6 +14,8 @@ use super::race::Racer;
 use crate::world::World;
 use crate::{checker, places};
 
+const LIMIT: &str = "the search runs from one wake-up until its callers have ended or sleep";
+
 /// The threads beside the main one.
 #[derive(Clone, Default)]
 struct Threads(Arc<Mutex<Counts>>);
@@ -84,7 +86,7 @@ pub(super) fn begin(
         }
         if is_exploring() {
             threads.run(late.take());
-            checker::stop_exploring();
+            world.run.stop_early(LIMIT);
             world.run.end_race();
             is_over = true;
             return;
