@@ -151,9 +151,11 @@ impl Raft {
         if self.campaign_running() != Some(campaign) {
             return Some(Verdict::Superseded);
         }
+        // No time counts before the next check, because a driver sleeps until then.
+        let is_due = self.next_check().is_some_and(|due| due <= now);
         self.standing()
-            .or_else(|| (now >= self.deadline).then_some(Verdict::TimedOut))
-            .or_else(|| (now >= self.ask_again_at()).then_some(Verdict::AskAgain))
+            .or_else(|| (is_due && now >= self.deadline).then_some(Verdict::TimedOut))
+            .or_else(|| is_due.then_some(Verdict::AskAgain))
     }
 
     /// Whether the campaign is won or lost by the votes so far. `None` while both are possible.
@@ -178,7 +180,8 @@ impl Raft {
     }
 
     /// The next time at which the campaign needs attention without a new message: the election
-    /// deadline, or the earlier time to repeat the requests. `None` for a leader.
+    /// deadline, or the earlier time to repeat the requests. `None` for a leader, and for a node
+    /// that may not campaign.
     #[inline]
     pub fn next_check(&self) -> Option<Time> {
         let deadline = self.election_deadline()?;

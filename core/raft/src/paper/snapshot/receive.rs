@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::paper::snapshot::Snapshots;
 use crate::paper::state::LogChange;
 use crate::{
-    Body, Chunk, HeartbeatRound, Log, NodeId, PartialSnapshot, Position, Raft, Snapshot,
+    Body, Chunk, HeartbeatRound, Log, NodeId, PartialSnapshot, Position, Raft, Role, Snapshot,
     SnapshotHead, StepContext, Term,
 };
 
@@ -147,6 +147,10 @@ impl Raft {
     /// "If existing log entry has same index and term as snapshot's last included entry, retain log
     /// entries following it and reply; else discard the entire log" (figure 13).
     fn install(&mut self, snapshot: Snapshot) {
+        // A pre-vote may have begun during the write. It was for the former log and members.
+        if self.role.tally().is_some() {
+            self.role = Role::Follower(Default::default());
+        }
         let last = snapshot.last;
         if self.log.contains(last) {
             self.compact_to(last.index);
