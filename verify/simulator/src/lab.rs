@@ -281,7 +281,7 @@ pub fn run(test: &Test) {
     log::print_log();
     for seed in super::chosen_seeds(1..=test.seeds) {
         if let Err(failure) = attempt(test, seed) {
-            failure.print(&how_to_repeat(test.name, seed));
+            failure.print(&how_to_repeat(failure.name, failure.seed));
             resume_unwind(failure.panic);
         }
     }

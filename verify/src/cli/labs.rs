@@ -124,7 +124,7 @@ pub fn run(options: &Options, seeds: RangeInclusive<u64>) -> Result<bool, String
             let (name, seed) = (first.name, first.seed);
             let repeat =
                 layout::command(&format!("cargo verify labs {name} --exact --seeds {seed}"));
-            let (list, failed) = (list_failures(&tests, &ran), ran.failures.len());
+            let (list, failed) = (list_failures(&ran), ran.failures.len());
             format!("{list}FAILED: {runs} passed, {failed} did not. To repeat the first:\n{repeat}")
         }
         None if !ran.passed() => format!("FAILED: {runs} passed, and pairs are missing."),
@@ -137,8 +137,8 @@ pub fn run(options: &Options, seeds: RangeInclusive<u64>) -> Result<bool, String
 }
 
 /// A line for each test that has failed, with its seeds.
-fn list_failures(tests: &[&Test], ran: &Ran) -> String {
-    let line = |test: &&Test| {
+fn list_failures(ran: &Ran) -> String {
+    let line = |test: &Test| {
         let seeds: Vec<String> = ran.seeds_of(test).iter().map(u64::to_string).collect();
         let (word, rest) = match seeds.len() {
             0 => return None,
@@ -149,5 +149,5 @@ fn list_failures(tests: &[&Test], ran: &Ran) -> String {
         let (name, seeds) = (test.name, seeds.join(", "));
         Some(format!("{name} failed with {word} {seeds}{rest}\n"))
     };
-    tests.iter().filter_map(line).collect()
+    ALL.iter().filter_map(line).collect()
 }

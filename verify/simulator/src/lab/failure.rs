@@ -2,7 +2,7 @@
 
 use std::any::Any;
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use biglock_spec::panics;
 
@@ -12,8 +12,8 @@ use crate::recording::{Recording, take_left};
 
 /// The failure of a test with a seed.
 pub(super) struct Failure {
-    name: &'static str,
-    seed: u64,
+    pub(super) name: &'static str,
+    pub(super) seed: u64,
     /// Its message.
     pub(super) message: String,
     /// The place of the panic in the source, unless the panic has printed it.
@@ -31,18 +31,29 @@ pub(super) fn silence_panics() {
 
 /// Runs a test once.
 pub(super) fn attempt(test: &Test, seed: u64) -> Result<(), Box<Failure>> {
+    catch(test.name, seed, test.run)
+}
+
+/// Runs the test `name` within another one. A failure keeps this name and seed.
+pub(super) fn run_as<T>(name: &'static str, seed: u64, run: impl FnOnce(u64) -> T) -> T {
+    catch(name, seed, run).unwrap_or_else(|failure| resume_unwind(failure))
+}
+
+fn catch<T>(name: &'static str, seed: u64, run: impl FnOnce(u64) -> T) -> Result<T, Box<Failure>> {
     // What an earlier test left, if it caught a panic itself.
     drop(take_left());
-    catch_unwind(AssertUnwindSafe(|| (test.run)(seed))).map_err(|panic| {
+    let of_this_test = |panic: Box<dyn Any + Send>| {
         Box::new(Failure {
-            name: test.name,
+            name,
             seed,
             message: panics::message(&*panic).into(),
             place: panics::take_place(),
             panic,
             recording: take_left(),
         })
-    })
+    };
+    let result = catch_unwind(AssertUnwindSafe(|| run(seed)));
+    result.map_err(|panic| panic.downcast().unwrap_or_else(of_this_test))
 }
 
 impl Failure {

@@ -131,11 +131,14 @@ pub fn run_until(
                 ended();
                 continue;
             };
-            let (name, mut ran) = (test.name, lock());
+            // It may be the failure of another test, which this one has run.
+            let (name, seed, mut ran) = (failure.name, failure.seed, lock());
+            let known = ran.seeds_of(&Test { name, ..*test });
             match until {
+                _ if known.contains(&seed) => continue,
                 Until::FirstFailure if !ran.failures.is_empty() => break,
                 Until::FirstFailure => failure.print(&how_to_repeat(name, seed)),
-                Until::AllHaveFailed if ran.seeds_of(test).is_empty() => failure.print(""),
+                Until::AllHaveFailed if known.is_empty() => failure.print(""),
                 Until::AllHaveFailed => eprint!("{}", failure.line()),
             }
             let message = failure.message;
@@ -226,6 +229,19 @@ mod tests {
         assert_eq!((ran.passed(), passed.into_inner()), (false, 99));
         let endless = run_until(&[&always], 1..=u64::MAX, 1, until, || true, || ());
         assert_eq!(endless.failures.len(), MAX_FAILURES);
+    }
+
+    #[test]
+    fn a_failure_within_other_tests_is_reported_once_with_its_own_seed() {
+        let outer = Test {
+            name: "outer",
+            run: |_| super::super::failure::run_as(NOT_SEVEN.name, 7, NOT_SEVEN.run),
+            seeds: 1,
+        };
+        let (tests, until) = ([&outer, &NOT_SEVEN], Until::AllHaveFailed);
+        let ran = run_until(&tests, 5..=9, 1, until, || true, || ());
+        let failures: Vec<String> = ran.failures.iter().map(Failed::to_string).collect();
+        assert_eq!(failures, ["not_seven failed with seed 7: it is 7"]);
     }
 
     #[test]

@@ -50,6 +50,7 @@ pub use self::schedules::{
 };
 use self::setup::Shared;
 use super::coverage::Coverage;
+use super::failure::run_as;
 use crate::goals::Goals;
 use crate::machine::Machine;
 use crate::{Sim, between};
@@ -127,20 +128,21 @@ pub fn a_faulty_minority(seed: u64) {
 }
 
 /// The swarm tests reach all goals with as many seeds as the default sample has, up to this one.
+/// A run that fails is reported as its own test, with its own seed.
 pub fn goals_are_reached(seed: u64) {
     use Focus::*;
     let mut reached = Goals::default();
     for seed in (0..SEEDS).map(|less| seed.wrapping_sub(less)) {
-        for focus in [
-            Snapshots,
-            Replacements,
-            Leases,
-            StatesOnDisk,
-            TwoClusters,
-            Schedules,
+        for (name, focus) in [
+            ("swarm::snapshots", Snapshots),
+            ("swarm::replacements", Replacements),
+            ("swarm::leases", Leases),
+            ("swarm::states_on_disk", StatesOnDisk),
+            ("swarm::two_clusters", TwoClusters),
+            ("swarm::safety_holds_under_random_schedules", Schedules),
         ] {
             let known = recent_goals().get(&(seed, focus)).copied();
-            reached.add(known.unwrap_or_else(|| run(seed, focus)));
+            reached.add(known.unwrap_or_else(|| run_as(name, seed, |seed| run(seed, focus))));
             if reached.missing().is_empty() {
                 return;
             }
