@@ -7,8 +7,8 @@ use std::time::Duration;
 use biglock::lock::Guarded;
 use biglock::node::{NodeState, Responder, WaiterKind};
 use biglock::raft::{
-    AppendResult, Ballot, Body, Change, Chunk, HeartbeatRound, Members, Position, Raft, Refusal,
-    Role, SnapshotHead, StepContext, Term, VoteResult,
+    AppendResult, Ballot, Body, Change, Chunk, HeartbeatRound, Members, Payload, Position, Raft,
+    Refusal, Role, SnapshotHead, StepContext, Term, Verdict, VoteResult,
 };
 use biglock::{Applied, MemoryStorage, NodeId, Outside, RestoreError, StateMachine, Stopped, Time};
 use biglock_doubles::cluster::{command, entries, message, settings};
@@ -278,4 +278,89 @@ fn others_act(shared: &mut NodeState, now: Time, random: &mut fastrand::Rng) {
         _ if random.u32(..5) == 0 => shared.stop(Stopped::Shutdown),
         _ => {}
     }
+}
+
+/// Node 1 of three, which has received this from its leader.
+fn follower_after(body: Body) -> NodeState {
+    let mut settings = settings(1, 3);
+    settings.pre_vote = true;
+    let (now, random) = (Time::ZERO, 0);
+    let mut raft = Raft::new(StepContext { now, random }, settings, Default::default());
+    raft.store_snapshots(0, None);
+    let mut state = NodeState::new(raft, Box::new(MemoryStorage::new()), Box::new(Slow), 0);
+    state.receive(now, message(2, 1, 1, body));
+    state
+}
+
+/// A pre-candidate that still writes a snapshot with these voters, its ballot, and the time.
+fn pre_candidate_with_snapshot(voters: [u64; 3]) -> (NodeState, Ballot, Time) {
+    let (term, index) = (Term(1), 5);
+    let last = Position { term, index };
+    let head = SnapshotHead {
+        last,
+        time: Time::ZERO,
+        members: Members::voting(voters.map(NodeId)),
+        length: 1,
+    };
+    let chunk = Chunk {
+        last,
+        head: Some(head),
+        offset: 0,
+        bytes: vec![0].into(),
+    };
+    let beat = HeartbeatRound::default();
+    let mut state = follower_after(Body::InstallSnapshot { chunk, beat });
+    let now = state.raft.election_deadline().unwrap();
+    let ballot = state.campaign(now);
+    (state, ballot, now)
+}
+
+fn finish_snapshot(state: &mut NodeState, now: Time) {
+    let chunk = state.take_chunks().to_store.remove(0);
+    state.chunk_written(now, &chunk.so_far, chunk.bytes.len(), Ok(()));
+}
+
+#[test]
+fn a_snapshot_that_removes_a_pre_candidate_wakes_the_election_thread() {
+    let (mut state, ballot, now) = pre_candidate_with_snapshot([2, 3, 4]);
+    let before = state.digest();
+    finish_snapshot(&mut state, now);
+    assert_eq!(state.alarm(WaiterKind::Election), None);
+    assert!(
+        NodeState::concerns(WaiterKind::Election, &before, &state.digest()),
+        "the election thread waits for votes without an alarm"
+    );
+    assert_eq!(state.verdict(&ballot, now), Some(Verdict::Superseded));
+}
+
+/// Without its ballot, the election thread sleeps until the deadline.
+#[test]
+fn the_members_of_a_snapshot_do_not_reopen_a_lost_pre_vote() {
+    let (mut state, ballot, now) = pre_candidate_with_snapshot([1, 4, 5]);
+    let attempt = ballot.campaign().1.unwrap();
+    let answer = VoteResult::Refused(Refusal::LogBehind);
+    for from in [2, 3] {
+        let refusal = Body::PreVoteReply { attempt, answer };
+        state.receive(now, message(from, 1, 1, refusal));
+    }
+    assert!(state.count_votes(now, ballot).is_none());
+    finish_snapshot(&mut state, now);
+    let deadline = state.raft.election_deadline();
+    assert_eq!(state.alarm(WaiterKind::Election), deadline);
+}
+
+/// Whatever takes the right to campaign from a node, its alarm and its predicate agree.
+#[test]
+fn without_an_alarm_no_time_decides_a_campaign() {
+    let mut removal = entries(&[1]);
+    removal[0].payload = Payload::Members(Members::voting([2, 3, 4].map(NodeId)));
+    let mut state = follower_after(Body::AppendEntries {
+        prev: Position::default(),
+        entries: removal.into(),
+        commit: 1,
+        beat: HeartbeatRound::default(),
+    });
+    let ballot = state.campaign(Time::ZERO);
+    assert_eq!(state.alarm(WaiterKind::Election), None);
+    assert_eq!(state.verdict(&ballot, Time::NEVER), None);
 }

@@ -7,8 +7,7 @@ use crate::lock::{Guarded, Monitor};
 use crate::node::WaiterKind::Election;
 use crate::node::{Digest, Job, ReadError, Responder};
 use crate::raft::{
-    Body, Change, Chunk, Entries, HeartbeatRound, Members, NodeId, Payload, Position, Refusal,
-    RoleKind, SnapshotHead, Term, Verdict, VoteResult,
+    Body, Change, HeartbeatRound, NodeId, Payload, Position, RoleKind, Term, Verdict, VoteResult,
 };
 use crate::{Config, Entry, MemoryStorage, Message, Outside, Stored};
 
@@ -354,88 +353,6 @@ fn a_won_pre_vote_does_not_wake_the_election_thread() {
     state.receive(now, from_leader(Body::VoteReply { answer }));
     assert!(wakes(&state));
     assert_eq!(state.verdict(&ballot, now), Some(Verdict::Won));
-}
-
-/// Node 1 as a pre-candidate that still writes a snapshot with these voters. Returns the ballot,
-/// and the section that reports the write.
-fn pre_candidate_with_snapshot(voters: [u64; 3]) -> (NodeState, Ballot, impl Fn(&mut NodeState)) {
-    let mut state = follower();
-    state.raft.store_snapshots(0, None);
-    let (term, index) = (Term(1), 5);
-    let last = Position { term, index };
-    let head = SnapshotHead {
-        last,
-        time: Time::ZERO,
-        members: Members::voting(voters.map(NodeId)),
-        length: 1,
-    };
-    let chunk = Chunk {
-        last,
-        head: Some(head),
-        offset: 0,
-        bytes: vec![0].into(),
-    };
-    let beat = HeartbeatRound::default();
-    state.receive(
-        Time::ZERO,
-        from_leader(Body::InstallSnapshot { chunk, beat }),
-    );
-    let chunk = state.take_chunks().to_store.remove(0);
-    let now = state.raft.election_deadline().unwrap();
-    let ballot = state.campaign(now);
-    (state, ballot, move |state: &mut NodeState| {
-        state.chunk_written(now, &chunk.so_far, 1, Ok(()));
-    })
-}
-
-#[test]
-fn a_snapshot_that_removes_a_pre_candidate_wakes_the_election_thread() {
-    let (mut state, ballot, finish_write) = pre_candidate_with_snapshot([2, 3, 4]);
-    let before = state.digest();
-    finish_write(&mut state);
-    assert_eq!(state.alarm(Election), None);
-    assert!(
-        NodeState::concerns(Election, &before, &state.digest()),
-        "the election thread waits for votes without an alarm"
-    );
-    let verdict = state.verdict(&ballot, Time::ZERO);
-    assert_eq!(verdict, Some(Verdict::Superseded));
-}
-
-/// Without its ballot, the election thread sleeps until the deadline.
-#[test]
-fn the_members_of_a_snapshot_do_not_reopen_a_lost_pre_vote() {
-    let (mut state, ballot, finish_write) = pre_candidate_with_snapshot([1, 4, 5]);
-    let attempt = ballot.campaign().1.unwrap();
-    let answer = VoteResult::Refused(Refusal::LogBehind);
-    for from in [2, 3].map(NodeId) {
-        let refusal = from_leader(Body::PreVoteReply { attempt, answer });
-        state.receive(state.now, Message { from, ..refusal });
-    }
-    assert!(state.count_votes(state.now, ballot).is_none());
-    finish_write(&mut state);
-    assert_eq!(state.alarm(Election), state.raft.election_deadline());
-}
-
-/// Whatever takes the right to campaign from a node, its alarm and its predicate agree.
-#[test]
-fn without_an_alarm_no_time_decides_a_campaign() {
-    let mut state = follower();
-    let members = Members::voting([2, 3, 4].map(NodeId));
-    let removal = Body::AppendEntries {
-        prev: Position::default(),
-        entries: Entries::from(vec![Entry {
-            term: Term(1),
-            time: Time::ZERO,
-            payload: Payload::Members(members),
-        }]),
-        commit: 1,
-        beat: HeartbeatRound::default(),
-    };
-    state.receive(Time::ZERO, from_leader(removal));
-    let ballot = state.campaign(Time::ZERO);
-    assert_eq!(state.alarm(Election), None);
-    assert_eq!(state.verdict(&ballot, Time::NEVER), None);
 }
 
 #[test]
