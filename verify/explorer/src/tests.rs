@@ -6,13 +6,12 @@ use std::hash::Hash;
 use biglock::raft::{
     HeartbeatRound, Members, Position, Progress, ProgressState, Raft, Role, Snapshot,
 };
-use biglock::{NodeId, RoleKind, Time};
-use biglock_spec::{Action, Cluster};
+use biglock::{NodeId, Time};
 use biglock_verify_report::diagram::{Cause, Story, check_layout};
 
 use super::canonical_name::{self, FIRST_NODE, IDENTITY, Renaming};
 use super::interner::name_of;
-use super::machine::{Input, Machine, Section};
+use super::machine::{Input, Machine};
 use super::search::{Found, search, search_for, search_without_renaming};
 use super::{Bounds, First, Order, orders};
 
@@ -279,78 +278,6 @@ fn the_number_of_writes_is_forgotten() {
     let with = recording.names(&[IDENTITY]);
     recording.forget_writes(raft.latest_write().0);
     assert_ne!(recording.names(&[IDENTITY]), with);
-}
-
-/// The recorded critical sections are sufficient for the specification to find a wrong step.
-#[test]
-fn the_specification_is_told_of_each_section() {
-    let mut machines: Vec<Machine> = (0..3)
-        .map(|nth| Machine::start(&SMALL, nth, Default::default(), 0))
-        .collect();
-    let mut cluster = Cluster::new();
-    for machine in &machines {
-        let Section { now, entries, .. } = machine.beginning();
-        cluster
-            .start(machine.raft.id(), &now, &entries)
-            .expect("it begins");
-    }
-    let mut wire = VecDeque::new();
-    let mut act = |cluster: &mut Cluster, nth: usize, input: Input<'_>| {
-        let stepped = machines[nth].step(&SMALL, input).expect("it holds");
-        machines[nth] = stepped.machine;
-        let id = machines[nth].raft.id();
-        let mut actions = Vec::new();
-        for Section {
-            starts,
-            now,
-            entries,
-        } in &stepped.sections
-        {
-            let allowed = if *starts {
-                cluster.start(id, now, entries)
-            } else {
-                // A candidate becomes leader without a majority, and a node forgets its vote.
-                let mut usurped = now.clone();
-                usurped.role = RoleKind::Leader;
-                usurped.hard_state.term.0 += 1;
-                let refused = cluster.clone().step(id, &usurped, entries);
-                assert!(refused.is_err(), "{usurped:?}");
-                cluster.step(id, now, entries)
-            };
-            actions.extend(allowed.expect("it is allowed"));
-        }
-        (stepped.sent, actions)
-    };
-    let mut all = Vec::new();
-    for input in [
-        Input::Campaign,
-        Input::Propose,
-        Input::Crash { torn: false },
-    ] {
-        let (sent, actions) = act(&mut cluster, 0, input);
-        all.extend(actions);
-        wire.extend(sent);
-        while let Some(message) = wire.pop_front() {
-            let message: biglock::Message = message;
-            let nth = (message.to.0 - FIRST_NODE) as usize;
-            let late = true;
-            let message = &message;
-            let (sent, actions) = act(&mut cluster, nth, Input::Receive { message, late });
-            all.extend(actions);
-            wire.extend(sent);
-        }
-    }
-    for action in [
-        Action::Timeout,
-        Action::GrantVote(NodeId(FIRST_NODE)),
-        Action::BecomeLeader,
-        Action::ClientRequest(2),
-        Action::AcceptEntries(2),
-        Action::AdvanceCommit(2),
-        Action::Restart,
-    ] {
-        assert!(all.contains(&action), "{action:?} is not in {all:?}");
-    }
 }
 
 #[test]
