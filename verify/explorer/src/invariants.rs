@@ -66,6 +66,27 @@ pub const GOALS: &[&str] = &[
     "a vote arrives before the candidate's own is durable",
     "a node stands again in a term that it lost in a crash",
     "a successor passes its turn",
+    "a leader is elected after a commit",
+    "a request of an earlier term arrives",
+    "a leader that gave up is asked for its vote in that term",
+    "a node restarts from a snapshot",
+    "a node restarts with a part of a snapshot",
+    "a snapshot arrives in pieces",
+    "a snapshot replaces a longer log with an uncommitted change of the members",
+    "a snapshot changes the members",
+    "a node campaigns with the members of its snapshot",
+    "two nodes have different uncommitted changes of the members",
+    "a node without its data folder is asked for its vote",
+    "a learner becomes a voter",
+    "a transfer is given up",
+    "a transfer succeeds",
+    "the vote request of a transfer arrives after its election",
+    "a request is sent again to a later leader",
+    "a request is not run again after a snapshot",
+    "an entry is acknowledged that the leader still writes",
+    "a leader with leases gets a reply of a node without",
+    "a read is answered by a lease",
+    "a snapshot is installed during a pre-vote",
 ];
 
 /// If this message is a reply: the role in which its receiver sent the request.
@@ -147,7 +168,7 @@ impl Transition<'_> {
     /// reached.
     ///
     /// # Errors The broken rule.
-    pub fn judge(&self) -> Result<(Option<History>, u64), String> {
+    pub fn judge(&self) -> Result<(Option<History>, u128), String> {
         let mut history = None;
         let mut reached = 0;
         self.count(&mut history);
@@ -160,7 +181,7 @@ impl Transition<'_> {
 
     /// Checks that no majority could elect another leader while a lease is valid. Returns the goals
     /// that were reached.
-    pub(super) fn leases(&self, setup: &Setup) -> Result<u64, String> {
+    pub(super) fn leases(&self, setup: &Setup) -> Result<u128, String> {
         let time = |node: &NodeSummary| node.machine.time(Some(setup));
         let (now, mut reached) = (time(self.new), 0);
         let all = self
@@ -224,7 +245,7 @@ impl Transition<'_> {
     }
 
     /// Detects goals that a new message reaches.
-    fn note_messages(&self, reached: &mut u64) {
+    fn note_messages(&self, reached: &mut u128) {
         for &number in self.fresh {
             let summary = (self.told)(number);
             *reached |= match summary.message.body.request() {
@@ -288,7 +309,7 @@ impl Transition<'_> {
 
     /// Checks that reads are linearizable: they include everything that was committed when they
     /// began.
-    fn read(&self, history: &mut Option<History>, reached: &mut u64) -> Result<(), String> {
+    fn read(&self, history: &mut Option<History>, reached: &mut u128) -> Result<(), String> {
         let node = self.id();
         if let Event::Crash(_) = self.action.event
             && !self.history.reads.is_empty()
@@ -318,6 +339,10 @@ impl Transition<'_> {
             if let Some(index) = index {
                 check_read(node, index, read.since)?;
                 *reached |= bit("a read is answered");
+                if self.outcome.read == Some(id) && self.new.machine.raft.settings().lease.is_some()
+                {
+                    *reached |= bit("a read is answered by a lease");
+                }
                 if !self.new.leads {
                     *reached |= bit("a read is answered by another node");
                 }
@@ -327,11 +352,21 @@ impl Transition<'_> {
     }
 
     /// Detects goals that involve several nodes.
-    fn notice(&self, reached: &mut u64) {
+    fn notice(&self, reached: &mut u128) {
         let new = self.new;
         let rival = |other: &&&NodeSummary| other.lost && other.term == new.term;
         if new.lost && self.others.iter().any(|other| rival(&other)) {
             *reached |= bit("a split vote");
+        }
+        if new.leads && !self.old.leads && !self.history.committed.is_empty() {
+            *reached |= bit("a leader is elected after a commit");
+        }
+        if self.outcome.reached & bit("the members change") != 0 {
+            let changes = |raft: &Raft| raft.members_since() > raft.commit();
+            let mut others = self.others.iter().map(|other| &other.machine.raft);
+            if others.any(|raft| changes(raft) && raft.members() != new.machine.raft.members()) {
+                *reached |= bit("two nodes have different uncommitted changes of the members");
+            }
         }
         if self.outcome.reached & bit("an uncommitted entry is truncated") != 0 {
             let majority = self.others.len().div_ceil(2) + 1;

@@ -8,7 +8,7 @@ mod work;
 
 use biglock::node::{Mark, Recorder, TracedState};
 use biglock::raft::{
-    Ballot, Body, Change, Checkpoint, Entry, HardState, Members, NodeId, Payload, Position, Raft,
+    Ballot, Body, Change, Checkpoint, HardState, Members, NodeId, Payload, Position, Raft,
     ReadAnswer, Role, Settings, Snapshot, SnapshotHead, StepContext, Term, Verdict, VoteResult,
     Write,
 };
@@ -221,6 +221,9 @@ impl Machine {
         let read = input(&mut step)?;
         step.settle()?;
         step.compare(self, received.map(|message| message.body.request()));
+        if let Some(message) = received {
+            step.note_arrival(message);
+        }
         let raft = &step.machine.raft;
         uses_latest_members(raft)
             .and_then(|()| is_on_disk(raft, &step.machine.disk))
@@ -287,6 +290,12 @@ impl Machine {
         let mut reached = vec!["a crash"];
         if self.leads() && uncommitted {
             reached.push("a leader crashes with an uncommitted tail");
+        }
+        if machine.raft.snapshot().is_some() {
+            reached.push("a node restarts from a snapshot");
+        }
+        if machine.raft.snapshot_received().is_some() {
+            reached.push("a node restarts with a part of a snapshot");
         }
         if torn {
             reached.push("a node crashes between a write and its report");
@@ -449,14 +458,18 @@ impl Step<'_> {
                 }
             }
             Input::Call => {
-                let sent = |entry: &Entry| entry.payload == replica::call();
-                let again = self.machine.raft.log().iter().any(|(_, entry)| sent(entry));
+                let mut log = self.old.log().iter().map(|(_, entry)| entry);
+                let first = log.find(|entry| entry.payload == replica::call());
                 if self
                     .section(|raft| raft.propose(at(now), replica::call()))?
                     .is_ok()
-                    && again
+                    && let Some(first) = first
                 {
                     self.reached.push("a request is sent again");
+                    if first.term < self.old.term() {
+                        self.reached
+                            .push("a request is sent again to a later leader");
+                    }
                 }
             }
             Input::Written => {
@@ -574,6 +587,10 @@ impl Step<'_> {
         let before = self.machine.raft.before();
         if self.machine.apply()? {
             self.reached.push("a request is not run again");
+            if self.machine.raft.log().before().index > replica::SESSION {
+                self.reached
+                    .push("a request is not run again after a snapshot");
+            }
         }
         self.machine.raft.check_transition(&before)?;
         self.checkpoint.advance(&self.machine.raft)

@@ -78,6 +78,7 @@ static SMALL: LazyLock<Vec<Order>> = LazyLock::new(|| {
         smaller("orders-snapshots-small", |order| {
             order.small_messages = true;
             order.property = "a snapshot in several messages replaces any log";
+            order.goals = &[CONFLICT, "a snapshot arrives in pieces"];
             order.bounds.campaigns = 1;
             order.bounds.terms = 5;
             order.bounds.beats = 0;
@@ -89,6 +90,11 @@ static SMALL: LazyLock<Vec<Order>> = LazyLock::new(|| {
         smaller("orders-snapshots-files-small", |order| {
             order.small_messages = true;
             order.property = "a snapshot in a file, which arrives in pieces, replaces any log, and a crash loses nothing";
+            order.goals = &[
+                CONFLICT,
+                "a node restarts from a snapshot",
+                "a node restarts with a part of a snapshot",
+            ];
             order.bounds.campaigns = 1;
             order.bounds.terms = 5;
             order.bounds.beats = 0;
@@ -106,6 +112,8 @@ static SMALL: LazyLock<Vec<Order>> = LazyLock::new(|| {
             order.bounds.beats = 0;
         }),
         smaller("orders-transfer-small", |order| {
+            order.property = "a transfer of the leadership loses nothing";
+            order.goals = &["a command is proposed", "a transfer succeeds"];
             order.bounds.give_ups = 0;
         }),
         smaller("orders-reads-small", |order| {
@@ -161,6 +169,8 @@ const ONE: &[First] = &[Noop(1)];
 /// And has opened a session.
 const OPEN: &[First] = &[Noop(1), Session(1)];
 
+const CONFLICT: &str = "a snapshot is installed over a conflicting log";
+
 const fn node(nth: u64) -> NodeId {
     NodeId(FIRST_NODE + nth)
 }
@@ -189,6 +199,35 @@ const DURABLE_REPLICATION: &[&str] = &[
     "section-5-3",
 ];
 const LATE_ANSWERS: &[&str] = &["figure-3-election", "figure-3-completeness", "section-5-1"];
+
+const SNAPSHOTS: Order = Order {
+    name: "orders-snapshots",
+    property: "a snapshot replaces any log, and a crash loses nothing",
+    rules: &["figure-3-matching", "figure-3-machine", "section-7"],
+    size: Size::Larger,
+    bounds: terms(2).campaigns(2).beats(1).crashes(1).snapshots(1),
+    goals: &[
+        "a snapshot is taken",
+        "a snapshot is installed",
+        "a snapshot is installed over a conflicting log",
+        "a node restarts from a snapshot",
+    ],
+    ..Order::of(3)
+};
+
+const REPLICATION_WITH_CRASHES: Order = Order {
+    name: "orders-replication-crashes",
+    property: "diverged logs become equal again, with nodes that crash and restart",
+    rules: DURABLE_REPLICATION,
+    bounds: terms(2).campaigns(2).proposals(1).crashes(2),
+    goals: &[
+        "a crash",
+        "a leader crashes with an uncommitted tail",
+        "an entry is committed",
+        "an uncommitted entry is truncated",
+    ],
+    ..Order::of(3)
+};
 
 static ORDERS: &[Order] = &[
     Order {
@@ -219,6 +258,8 @@ static ORDERS: &[Order] = &[
             "a split vote",
             "a vote is refused",
             "a leader crashes with an uncommitted tail",
+            "a leader is elected after a commit",
+            "a request of an earlier term arrives",
         ],
         ..Order::of(3)
     },
@@ -236,6 +277,7 @@ static ORDERS: &[Order] = &[
             "a vote is refused",
             "a pre-vote is refused",
             "a leader gives up",
+            "a leader that gave up is asked for its vote in that term",
         ],
         ..Order::of(3)
     },
@@ -288,30 +330,10 @@ static ORDERS: &[Order] = &[
     Order {
         name: "orders-snapshots-files",
         property: "a snapshot in a file replaces any log, and a crash loses nothing",
-        rules: &["figure-3-matching", "figure-3-machine", "section-7"],
-        size: Size::Larger,
-        bounds: terms(2).campaigns(2).beats(1).crashes(1).snapshots(1),
         snapshot_files: true,
-        goals: &[
-            "a snapshot is taken",
-            "a snapshot is installed",
-            "a snapshot is installed over a conflicting log",
-        ],
-        ..Order::of(3)
+        ..SNAPSHOTS
     },
-    Order {
-        name: "orders-snapshots",
-        property: "a snapshot replaces any log, and a crash loses nothing",
-        rules: &["figure-3-matching", "figure-3-machine", "section-7"],
-        size: Size::Larger,
-        bounds: terms(2).campaigns(2).beats(1).crashes(1).snapshots(1),
-        goals: &[
-            "a snapshot is taken",
-            "a snapshot is installed",
-            "a snapshot is installed over a conflicting log",
-        ],
-        ..Order::of(3)
-    },
+    SNAPSHOTS,
     Order {
         name: "orders-membership",
         property: "two leaders that each remove a node from the same four never have disjoint majorities",
@@ -325,6 +347,7 @@ static ORDERS: &[Order] = &[
             "the members change",
             "a change of the members is rolled back",
             "a member is gone",
+            "two nodes have different uncommitted changes of the members",
         ],
         ..Order::of(4)
     },
@@ -341,8 +364,25 @@ static ORDERS: &[Order] = &[
             ONE,
         ],
         committed: 1,
-        goals: &["a snapshot is taken", "a snapshot is installed"],
+        goals: &[
+            "a snapshot is taken",
+            "a snapshot is installed",
+            "a snapshot changes the members",
+            "a node campaigns with the members of its snapshot",
+        ],
         ..Order::of(4)
+    },
+    Order {
+        name: "orders-uncommitted-changes",
+        property: "a node uses the members that its snapshot and log give, also if a snapshot replaces an uncommitted change",
+        rules: &["section-6", "section-7"],
+        bounds: terms(2).campaigns(1).beats(1).snapshots(1),
+        // Node 1 has appended the removal of node 2, and no other node has that entry. The next
+        // leader commits it, or takes a snapshot that ends before it.
+        start: &[&[Noop(1), Noop(1), Without(1, 1)], ONE, ONE],
+        committed: 1,
+        goals: &["a snapshot replaces a longer log with an uncommitted change of the members"],
+        ..Order::of(3)
     },
     Order {
         name: "orders-lost-folder",
@@ -358,6 +398,7 @@ static ORDERS: &[Order] = &[
             "a command is proposed",
             "an entry is committed",
             "a vote is refused",
+            "a node without its data folder is asked for its vote",
         ],
         ..Order::of(3)
     },
@@ -373,7 +414,11 @@ static ORDERS: &[Order] = &[
             let add = Change::AddLearner { id, address };
             vec![add, Change::Promote(id), Change::Remove(node(0))]
         },
-        goals: &["the members change", "a member is gone"],
+        goals: &[
+            "the members change",
+            "a member is gone",
+            "a learner becomes a voter",
+        ],
         ..Order::of(3)
     },
     Order {
@@ -387,6 +432,8 @@ static ORDERS: &[Order] = &[
             "a transfer begins",
             "a node receives a request to campaign",
             "a leader of a later term",
+            "a transfer succeeds",
+            "a transfer is given up",
         ],
         ..Order::of(3)
     },
@@ -409,7 +456,7 @@ static ORDERS: &[Order] = &[
     },
     Order {
         name: "orders-sessions",
-        property: "a repeated request runs once, also with a new leader or after a snapshot",
+        property: "a repeated request runs once, also after a snapshot",
         rules: &["section-7", "section-8-once"],
         size: Size::Larger,
         bounds: terms(2).campaigns(2).calls(2).crashes(1).snapshots(1),
@@ -420,8 +467,22 @@ static ORDERS: &[Order] = &[
             "a request is not run again",
             "a snapshot is taken",
             "a snapshot is installed",
+            "a request is not run again after a snapshot",
         ],
         ..Order::of(3)
+    },
+    Order {
+        name: "orders-repeated-request",
+        property: "a request that is repeated at a later leader runs once",
+        rules: &["section-8-once"],
+        bounds: terms(3).campaigns(2).calls(2),
+        start: &[OPEN, OPEN],
+        committed: 2,
+        goals: &[
+            "a request is sent again to a later leader",
+            "a request is not run again",
+        ],
+        ..Order::of(2)
     },
     Order {
         name: "orders-late-answers",
@@ -453,19 +514,7 @@ static ORDERS: &[Order] = &[
         ],
         ..Order::of(3)
     },
-    Order {
-        name: "orders-replication-crashes",
-        property: "diverged logs become equal again, with nodes that crash and restart",
-        rules: DURABLE_REPLICATION,
-        bounds: terms(2).campaigns(2).proposals(1).crashes(2),
-        goals: &[
-            "a crash",
-            "a leader crashes with an uncommitted tail",
-            "an entry is committed",
-            "an uncommitted entry is truncated",
-        ],
-        ..Order::of(3)
-    },
+    REPLICATION_WITH_CRASHES,
     Order {
         name: "orders-replication-slow-disk",
         property: "entries count where they are durable, not where they are only in memory",
@@ -477,6 +526,7 @@ static ORDERS: &[Order] = &[
             "a command is proposed",
             "an entry is committed",
             "an uncommitted entry is truncated",
+            "an entry is acknowledged that the leader still writes",
         ],
         ..Order::of(3)
     },
@@ -494,6 +544,7 @@ static ORDERS: &[Order] = &[
             "the members change",
             "a change of the members is rolled back",
             "a member is gone",
+            "two nodes have different uncommitted changes of the members",
         ],
         ..Order::of(4)
     },
@@ -512,6 +563,8 @@ static ORDERS: &[Order] = &[
             "a snapshot is taken",
             "a snapshot is installed",
             "a crash",
+            "a snapshot changes the members",
+            "a node restarts from a snapshot",
         ],
         ..Order::of(3)
     },
@@ -545,13 +598,7 @@ static ORDERS: &[Order] = &[
         rules: REPLICATION,
         size: Size::Larger,
         bounds: terms(3).campaigns(3).proposals(1).crashes(1),
-        goals: &[
-            "a crash",
-            "a leader crashes with an uncommitted tail",
-            "an entry is committed",
-            "an uncommitted entry is truncated",
-        ],
-        ..Order::of(3)
+        ..REPLICATION_WITH_CRASHES
     },
     Order {
         name: "orders-elections-of-3-deep",

@@ -1,6 +1,7 @@
 //! The goals that one step of a node reaches.
 
-use biglock::raft::{Body, Raft, Role, RoleKind};
+use biglock::Message;
+use biglock::raft::{AppendResult, Body, Raft, Role, RoleKind};
 
 use super::{Machine, Step};
 
@@ -16,6 +17,9 @@ impl Step<'_> {
             reached.push("a leader");
             if is.term().0 > 1 {
                 reached.push("a leader of a later term");
+            }
+            if matches!(was.role(), Role::Candidate { handed_over, .. } if *handed_over) {
+                reached.push("a transfer succeeds");
             }
         }
         if matches!(is.role(), Role::Candidate { tally, .. } if !tally.granted.is_empty())
@@ -62,15 +66,74 @@ impl Step<'_> {
                 reached.push("a snapshot is installed and a tail stays");
             }
         }
-        let gave_up = |raft: &Raft| match raft.role() {
-            Role::Follower(following) => following.gave_up,
-            _ => None,
-        };
-        if old.leads() && gave_up(is).is_some() {
+        // The last chunk may have arrived in an earlier step.
+        if let Some(last) = head(is).filter(|last| last.index > was.commit()) {
+            if !was.log().contains(last) && was.members_since() > last.index {
+                reached.push(
+                    "a snapshot replaces a longer log with an uncommitted change of the members",
+                );
+            }
+            if was.members() != is.members() {
+                reached.push("a snapshot changes the members");
+            }
+            if was.role().kind() == RoleKind::PreCandidate && received.is_none() {
+                reached.push("a snapshot is installed during a pre-vote");
+            }
+        }
+        if is.snapshot_received().is_some_and(|part| part.received > 0) {
+            reached.push("a snapshot arrives in pieces");
+        }
+        if is.campaign_running().is_some()
+            && is.members_since() > 0
+            && head(is).is_some_and(|last| last.index == is.members_since())
+        {
+            reached.push("a node campaigns with the members of its snapshot");
+        }
+        if was.members().learners().any(|id| is.members().votes(id)) {
+            reached.push("a learner becomes a voter");
+        }
+        if was.transferring_to().is_some() && is.transferring_to().is_none() && new.leads() {
+            reached.push("a transfer is given up");
+        }
+        if old.leads() && has_given_up(is) {
             reached.push("a leader gives up");
         }
         if is.commit() > was.commit() && old.leads() {
             reached.push("an entry is committed");
         }
     }
+
+    /// Records the goals that the arrival of this message reaches, whatever its effect is.
+    pub(super) fn note_arrival(&mut self, message: &Message) {
+        let (was, reached) = (self.old, &mut self.reached);
+        match *message.body.request() {
+            Body::RequestVote { .. } | Body::AppendEntries { .. } if message.term < was.term() => {
+                reached.push("a request of an earlier term arrives");
+            }
+            Body::RequestVote { handed_over, .. } if message.term == was.term() => {
+                if has_given_up(was) {
+                    reached.push("a leader that gave up is asked for its vote in that term");
+                }
+                if handed_over && was.leader().is_some() {
+                    reached.push("the vote request of a transfer arrives after its election");
+                }
+            }
+            Body::RequestVote { .. } if self.order.lost_folder == Some(self.machine.nth()) => {
+                reached.push("a node without its data folder is asked for its vote");
+            }
+            Body::AppendReply { beat, answer } if message.term == was.term() => {
+                if matches!(answer, AppendResult::Matched(index) if index > was.durable_log()) {
+                    reached.push("an entry is acknowledged that the leader still writes");
+                }
+                if was.settings().lease.is_some() && !beat.grants_lease() {
+                    reached.push("a leader with leases gets a reply of a node without");
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+fn has_given_up(raft: &Raft) -> bool {
+    matches!(raft.role(), Role::Follower(following) if following.gave_up.is_some())
 }

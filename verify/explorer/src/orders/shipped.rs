@@ -31,6 +31,7 @@ const BASE: Setup = Setup {
 };
 
 const ALL: Move = Exchange(&[0, 1, 2, 3]);
+const WITHOUT_FIRST: Move = Exchange(&[1, 2]);
 const WITHOUT_THIRD: Move = Exchange(&[0, 1, 3]);
 
 /// The first node is elected without the vote of the third, and registers all data folders.
@@ -116,7 +117,11 @@ pub(super) static SETUPS: &[Setup] = &[
             rules: &["pre-vote"],
             bounds: terms(2).campaigns(2),
             noise: true,
-            goals: &["a successor passes its turn", "a leader of a later term"],
+            goals: &[
+                "a successor passes its turn",
+                "a node receives a request to campaign",
+                "a leader of a later term",
+            ],
             ..THREE
         },
         opening: &[FOUND, COMMIT, &[Lose]],
@@ -154,6 +159,7 @@ pub(super) static SETUPS: &[Setup] = &[
                 "a lease expires",
                 "a crash",
                 "a read is answered",
+                "a leader with leases gets a reply of a node without",
             ],
             ..THREE
         },
@@ -174,6 +180,7 @@ pub(super) static SETUPS: &[Setup] = &[
                 "a leader is taken for ended",
                 "a read is answered",
                 "a stale leader is asked to read",
+                "a read is answered by a lease",
             ],
             ..THREE
         },
@@ -187,7 +194,12 @@ pub(super) static SETUPS: &[Setup] = &[
             property: "a transfer ends the old lease, and its late requests end no promise to the new leader",
             rules: &["section-8-reads"],
             bounds: terms(2).campaigns(1).beats(1),
-            goals: &["a lease is valid", "a leader of a later term"],
+            goals: &[
+                "a lease is valid",
+                "a leader of a later term",
+                "a transfer succeeds",
+                "the vote request of a transfer arrives after its election",
+            ],
             ..THREE
         },
         opening: &[FOUND, &[On(0, Transfer(1))]],
@@ -261,6 +273,37 @@ pub(super) static SETUPS: &[Setup] = &[
         absent: &[1, 3],
         disturbed: &[2],
         slow: &[2],
+        ..BASE
+    },
+    Setup {
+        order: Order {
+            name: "orders-uncommitted-changes-slow",
+            property: "a deposed leader drops its change of the members with its log, also if it campaigns or crashes while it stores the snapshot",
+            rules: &["section-6", "section-7"],
+            bounds: terms(3).campaigns(1).crashes(1),
+            changes: || vec![Change::Remove(node(2))],
+            goals: &[
+                "a snapshot replaces a longer log with an uncommitted change of the members",
+                "a snapshot is installed during a pre-vote",
+            ],
+            ..THREE
+        },
+        // The first node is cut off with two commands and the change. The second succeeds it.
+        opening: &[
+            FOUND,
+            &[
+                On(0, Propose),
+                On(0, Propose),
+                On(0, Event::Change(0)),
+                Lose,
+            ],
+            &[On(1, Campaign), WITHOUT_FIRST, On(1, Snapshot)],
+            &[On(1, Propose), WITHOUT_FIRST, On(1, Snapshot), Lose],
+            &[On(1, Beat), WITHOUT_FIRST],
+        ],
+        absent: &[2],
+        disturbed: &[0],
+        slow: &[0],
         ..BASE
     },
     Setup {
