@@ -1,4 +1,4 @@
-//! One small history for each way to be right or wrong.
+//! Small histories with a known verdict. `slow` covers the other histories of this size.
 
 use super::*;
 
@@ -81,54 +81,6 @@ fn a_stale_read_is_wrong() {
 }
 
 #[test]
-fn a_lost_write_is_wrong() {
-    let mut story = Story::default();
-    story.run(append("a"), Reply::Done);
-    story.run(append("b"), Reply::Done);
-    story.get("a");
-    story.is_wrong();
-
-    let mut story = Story::default();
-    story.run(put("a"), Reply::Done);
-    story.run(Command::get("k"), Reply::Value(None));
-    story.is_wrong();
-}
-
-#[test]
-fn a_value_from_nowhere_is_wrong() {
-    let mut story = Story::default();
-    story.run(put("a"), Reply::Done);
-    story.get("b");
-    story.is_wrong();
-}
-
-#[test]
-fn a_value_that_comes_back_is_wrong() {
-    let mut story = Story::default();
-    story.run(put("a"), Reply::Done);
-    story.run(Command::delete("k"), Reply::Done);
-    story.get("a");
-    story.is_wrong();
-}
-
-#[test]
-fn appends_in_an_order_that_time_forbids_are_wrong() {
-    let mut story = Story::default();
-    story.run(append("a"), Reply::Done);
-    story.run(append("b"), Reply::Done);
-    story.get("ba");
-    story.is_wrong();
-}
-
-#[test]
-fn a_double_append_is_wrong() {
-    let mut story = Story::default();
-    story.run(append("a"), Reply::Done);
-    story.get("aa");
-    story.is_wrong();
-}
-
-#[test]
 fn a_compare_and_swap_that_succeeded_twice_is_wrong() {
     let swaps = |second: Reply| {
         let mut story = Story::default();
@@ -145,30 +97,12 @@ fn a_compare_and_swap_that_succeeded_twice_is_wrong() {
 }
 
 #[test]
-fn a_compare_and_swap_that_failed_without_a_reason_is_wrong() {
-    let mut story = Story::default();
-    story.run(put("old"), Reply::Done);
-    story.run(swap(value("old"), "new"), Reply::Mismatch(value("old")));
-    story.is_wrong();
-}
-
-#[test]
 fn a_reply_to_another_question_is_wrong() {
     for reply in [Reply::Malformed, Reply::Value(None), Reply::Mismatch(None)] {
         let mut story = Story::default();
         story.run(put("a"), reply);
         story.is_wrong();
     }
-}
-
-#[test]
-fn an_unknown_write_may_never_happen() {
-    let mut story = Story::default();
-    story.run(put("a"), Reply::Done);
-    let unknown = story.begin(put("b"));
-    story.history.unknown(unknown);
-    story.get("a");
-    story.is_right();
 }
 
 /// The effect may come long after the client gave up, or without a record that it did.
@@ -189,15 +123,6 @@ fn an_unknown_write_may_take_effect_late() {
         story.get("acb");
         story.is_right();
     }
-}
-
-#[test]
-fn an_unknown_write_may_not_take_effect_before_it_was_asked_for() {
-    let mut story = Story::default();
-    story.get("a");
-    let unknown = story.begin(put("a"));
-    story.history.unknown(unknown);
-    story.is_wrong();
 }
 
 #[test]
