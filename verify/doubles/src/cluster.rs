@@ -316,10 +316,7 @@ impl Cluster {
 
     /// Delivers all messages, including those sent in response, until the wire is empty.
     pub fn deliver_all(&mut self) {
-        while !self.wire.is_empty() {
-            let message = self.wire.remove(0);
-            self.step(message.to.0, |server, now| server.receive(now, message));
-        }
+        self.deliver_without(&[]);
     }
 
     /// Delivers only the vote requests of this candidate and the replies. It becomes leader, but no

@@ -92,6 +92,17 @@ impl Three {
         });
         assert_eq!(leads, [Action::BecomeLeader, Action::ClientRequest(1)]);
     }
+
+    /// Node 3 leads term 2 with the assumed vote of this node, and has another first entry.
+    fn succeeded(&mut self, voter: u64) {
+        self.step(3, &[], vote(1, None));
+        self.step(3, &[], stand(3, 2));
+        self.cluster.assume_vote(Term(2), NodeId(voter), NodeId(3));
+        self.step(3, &[at(2, 1)], |now| {
+            now.role = RoleKind::Leader;
+            now.log = vec![at(2, 1)];
+        });
+    }
 }
 
 pub(super) fn stand(id: u64, term: u64) -> impl FnOnce(&mut TracedState) {
@@ -213,13 +224,7 @@ fn only_entries_that_conflict_are_deleted() {
         now.log = vec![at(1, 1)]
     });
     // The leader of term 2 has neither entry.
-    three.step(3, &[], vote(1, None));
-    three.step(3, &[], stand(3, 2));
-    three.cluster.assume_vote(Term(2), NodeId(2), NodeId(3));
-    three.step(3, &[at(2, 1)], |now| {
-        now.role = RoleKind::Leader;
-        now.log = vec![at(2, 1)];
-    });
+    three.succeeded(2);
     let accepts = three.step(2, &[at(2, 1)], |now| {
         vote(2, None)(now);
         now.hard_state_durable = false;
@@ -237,13 +242,7 @@ fn a_commit_is_learned_no_further_than_proved() {
     let mut three = Three::new();
     three.elected();
     // Node 3 led term 2 and appended an entry that no other node has.
-    three.step(3, &[], vote(1, None));
-    three.step(3, &[], stand(3, 2));
-    three.cluster.assume_vote(Term(2), NodeId(2), NodeId(3));
-    three.step(3, &[at(2, 1)], |now| {
-        now.role = RoleKind::Leader;
-        now.log = vec![at(2, 1)];
-    });
+    three.succeeded(2);
     // Node 1 leads term 3 and commits its entry.
     three.step(1, &[], |now| {
         vote(2, None)(now);
@@ -393,13 +392,7 @@ fn a_follower_acknowledges_what_equals_the_log_of_the_leader() {
     let first = message(2, 1, 1, matched(1));
     send(&three.cluster, &first).expect("the entry is durable");
     // Node 3 leads term 2 with another first entry. Node 2 keeps its own until it receives that.
-    three.step(3, &[], vote(1, None));
-    three.step(3, &[], stand(3, 2));
-    three.cluster.assume_vote(Term(2), NodeId(1), NodeId(3));
-    three.step(3, &[at(2, 1)], |now| {
-        now.role = RoleKind::Leader;
-        now.log = vec![at(2, 1)];
-    });
+    three.succeeded(1);
     three.step(2, &[], vote(2, None));
     unsendable(
         &three.cluster,

@@ -95,7 +95,7 @@ pub fn figure_8(seed: u64) {
             up -= 1;
         }
         if up < 3 {
-            let id = any(&mut cluster);
+            let id = cluster.any();
             if !cluster.sim.is_up(id) {
                 cluster.sim.start(id);
                 up += 1;
@@ -144,7 +144,7 @@ pub fn figure_8_unreliable(seed: u64) {
             up -= 1;
         }
         if up < 3 {
-            let id = any(&mut cluster);
+            let id = cluster.any();
             if !cluster.is_connected(id) {
                 cluster.connect(id);
                 up += 1;
@@ -171,18 +171,18 @@ fn churn(mut cluster: Cluster) {
     let mut clients: Vec<Proposer> = (0..3).map(Proposer::new).collect();
     for _ in 0..20 {
         if chance(&mut cluster, 20) {
-            let id = any(&mut cluster);
+            let id = cluster.any();
             cluster.disconnect(id);
         }
         if chance(&mut cluster, 50) {
-            let id = any(&mut cluster);
+            let id = cluster.any();
             if !cluster.sim.is_up(id) {
                 cluster.sim.start(id);
             }
             cluster.connect(id);
         }
         if chance(&mut cluster, 20) {
-            let id = any(&mut cluster);
+            let id = cluster.any();
             cluster.sim.crash(id);
         }
         // A little less time than a leader needs to stabilise.
@@ -276,9 +276,4 @@ fn pause(cluster: &mut Cluster) {
 
 fn chance(cluster: &mut Cluster, percent: u64) -> bool {
     cluster.sim.random().u64(..100) < percent
-}
-
-fn any(cluster: &mut Cluster) -> NodeId {
-    let ids = cluster.ids();
-    ids[cluster.sim.random().usize(..ids.len())]
 }

@@ -11,60 +11,34 @@ const LARGEST: usize = 4000;
 
 /// Snapshots without faults.
 pub fn snapshot_basic(seed: u64) {
-    snapshots(seed, Trouble::default());
+    snapshots(seed, &[]);
 }
 
 /// Disconnected followers get snapshots.
 pub fn snapshot_install(seed: u64) {
-    snapshots(
-        seed,
-        Trouble {
-            disconnect: true,
-            ..Trouble::default()
-        },
-    );
+    snapshots(seed, &[Trouble::Disconnect]);
 }
 
 /// The same in the unreliable network.
 pub fn snapshot_install_unreliable(seed: u64) {
-    snapshots(
-        seed,
-        Trouble {
-            disconnect: true,
-            unreliable: true,
-            ..Trouble::default()
-        },
-    );
+    snapshots(seed, &[Trouble::Disconnect, Trouble::Unreliable]);
 }
 
 /// Crashed followers get snapshots.
 pub fn snapshot_install_crash(seed: u64) {
-    snapshots(
-        seed,
-        Trouble {
-            crash: true,
-            ..Trouble::default()
-        },
-    );
+    snapshots(seed, &[Trouble::Crash]);
 }
 
 /// The same in the unreliable network.
 pub fn snapshot_install_un_crash(seed: u64) {
-    snapshots(
-        seed,
-        Trouble {
-            crash: true,
-            unreliable: true,
-            ..Trouble::default()
-        },
-    );
+    snapshots(seed, &[Trouble::Crash, Trouble::Unreliable]);
 }
 
-#[derive(Clone, Copy, Default)]
-struct Trouble {
-    disconnect: bool,
-    crash: bool,
-    unreliable: bool,
+#[derive(PartialEq)]
+enum Trouble {
+    Disconnect,
+    Crash,
+    Unreliable,
 }
 
 /// A cluster that compacts its logs often.
@@ -75,14 +49,11 @@ fn compacting(seed: u64, nodes: u64) -> Cluster {
     }))
 }
 
-fn snapshots(seed: u64, trouble: Trouble) {
-    let Trouble {
-        disconnect,
-        crash,
-        unreliable,
-    } = trouble;
+fn snapshots(seed: u64, troubles: &[Trouble]) {
+    let disconnect = troubles.contains(&Trouble::Disconnect);
+    let crash = troubles.contains(&Trouble::Crash);
     let mut cluster = compacting(seed, 3);
-    if unreliable {
+    if troubles.contains(&Trouble::Unreliable) {
         cluster.sim.network().weather = LinkFaults::unreliable();
     }
     cluster.agree(3, true);
