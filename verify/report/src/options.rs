@@ -11,7 +11,7 @@ use crate::suggestions::nothing_is_called;
 use crate::workers;
 
 /// Models that no longer exist, each with those that replace it.
-const REPLACED: [(&str, &[&str]); 8] = [
+const REPLACED: [(&str, &[&str]); 9] = [
     ("lock-spinning-votes", &["lock-spinning-apply"]),
     (
         "started-commands",
@@ -24,6 +24,7 @@ const REPLACED: [(&str, &[&str]); 8] = [
         &["pairs-leader", "pairs-lease-commands"],
     ),
     ("started-member-changes", &["pairs-follower-down"]),
+    ("udp-slow-paths", &["udp-window"]),
     ("udp-backup", &["pairs-udp-backup"]),
     ("started-catch-up", &["pairs-sending", "pairs-installing"]),
 ];
