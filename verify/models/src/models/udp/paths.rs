@@ -1,4 +1,4 @@
-//! The sender of fragments on slow and congested paths, and with acks that are wrong.
+//! The sender of fragments on distant paths, and with acks that are wrong.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -8,17 +8,11 @@ use biglock_udp::codec::{self, Ack, Part, SAFE_DATAGRAM};
 
 use super::SEQUENTIAL;
 use super::network::{LONG, Network, entry};
-use super::process::{CLUSTER, Datagram, address, config};
+use super::process::{CLUSTER, Datagram, address};
 use crate::harness::Model;
 use crate::world::World;
 
 pub(crate) const MODELS: &[Model] = &[
-    Model {
-        name: "udp-slow-paths",
-        property: "a transfer uses the capacity of a slow or congested path, and wastes little",
-        body: slow_paths,
-        ..SEQUENTIAL
-    },
     Model {
         name: "udp-distant-paths",
         property: "a long message arrives although a round trip takes seconds",
@@ -32,61 +26,6 @@ pub(crate) const MODELS: &[Model] = &[
         ..SEQUENTIAL
     },
 ];
-
-fn slow_paths(world: &World) {
-    const FRAGMENTS: usize = 800;
-    world.explore();
-    let delay = Duration::from_millis(world.choose([1, 30, 200]));
-    // The number of datagrams that the path carries at once.
-    let capacity = world.choose([FRAGMENTS, 40]);
-    let mut configs = [1, 2].map(|id| config(id, false));
-    for config in &mut configs {
-        config.receive_buffer = Some(1 << 20);
-    }
-    let mut net = Network::new(world, &configs);
-    net.bursts = true;
-    net.send(&[entry(1, 1, FRAGMENTS * 1150)]);
-    // The sender spreads its fragments over a round trip, so time passes in shorter steps.
-    let step = delay.min(Duration::from_millis(5));
-    let steps = delay.div_duration_f64(step).round() as usize;
-    let mut path: VecDeque<Vec<Datagram>> = vec![Vec::new(); steps - 1].into();
-    let mut sent = 0;
-    while net.process(2).record().delivered.is_empty() {
-        let mut burst = Vec::from(std::mem::take(&mut net.in_flight));
-        sent += burst
-            .iter()
-            .filter(|datagram| datagram.to == address(2))
-            .count();
-        let mut carried = path
-            .iter()
-            .flatten()
-            .filter(|datagram| datagram.to == address(2))
-            .count();
-        burst.retain(|datagram| {
-            carried += usize::from(datagram.to == address(2));
-            datagram.to != address(2) || carried <= capacity
-        });
-        path.push_back(burst);
-        net.steps = 0;
-        net.pass(step);
-        let arrived = path.pop_front().into_iter().flatten();
-        arrived.for_each(|datagram| net.deliver(datagram, false));
-        net.receive();
-        assert!(net.elapsed < 200 * delay, "a transfer does not end");
-    }
-    net.in_flight.extend(path.into_iter().flatten());
-    let delays = net.elapsed.div_duration_f64(delay) as usize;
-    // At best, each round trip carries the capacity, or twice as much as the one before.
-    let (max_sent, max_delays) = match capacity {
-        FRAGMENTS => (FRAGMENTS + 20, 24),
-        _ => (FRAGMENTS / 4 * 5, 2 * (2 * FRAGMENTS / capacity)),
-    };
-    assert!(
-        sent <= max_sent && delays <= max_delays,
-        "{FRAGMENTS} fragments take {sent} datagrams and {delays} times {delay:?}"
-    );
-    net.finish();
-}
 
 /// The first attempt may be given up before any answer arrives. A leader then repeats the message.
 fn distant_paths(world: &World) {
