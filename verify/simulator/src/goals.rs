@@ -51,6 +51,7 @@ goals! {
     ReadGivenUp,
     RefusedVote,
     Replacement,
+    SessionExpired,
     SnapshotInPieces,
     SnapshotInstalled,
     SnapshotOnRequest,

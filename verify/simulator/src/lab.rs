@@ -11,13 +11,8 @@
 //! | [`kv`] | a fault-tolerant key-value service |
 //! | [`disk_faults`], [`network_faults`], [`mixed_faults`] | faults that the course omits |
 //! | [`degraded`] | service while disks are damaged or hang |
-//! | [`lagging`] | slow state machines |
-//! | [`liveness`] | nodes that could keep others from leading |
-//! | [`members`] | changes of members, learners, transfers |
 //! | [`narrow_links`] | links with a rate and a queue |
-//! | [`reads`] | linearizable reads without a log entry |
 //! | [`succession`] | how soon the next leader follows, with the default settings |
-//! | [`fencing`] | confirmations of the leadership |
 //! | [`swarm`] | nodes with all features, random settings and random faults |
 //!
 //! Each test is a function of a seed. `cargo test -p biglock-verify --test lab` always runs the
@@ -30,21 +25,17 @@ mod coverage;
 pub mod degraded;
 pub mod disk_faults;
 mod failure;
-pub mod fencing;
 pub mod kv;
 pub mod lab_2a;
 pub mod lab_2b;
 pub mod lab_2c;
 pub mod lab_2d;
-pub mod lagging;
-pub mod liveness;
 mod load;
 mod log;
-pub mod members;
 pub mod mixed_faults;
 pub mod narrow_links;
 pub mod network_faults;
-pub mod reads;
+mod retired;
 pub mod rsm;
 mod sample;
 pub mod seeds;
@@ -54,6 +45,8 @@ pub mod swarm;
 use std::panic::resume_unwind;
 
 use failure::attempt;
+#[doc(hidden)]
+pub use retired::{RETIRED, fencing, lagging, liveness, members, reads};
 pub use sample::default_sample;
 
 /// The tests of faults under the names that users and bug pages filter by: `holes::...`.
@@ -151,28 +144,12 @@ macro_rules! lab_suite {
             }
             holes {
                 every_message_twice 2,
-                crashes_in_the_middle_of_writes 2,
                 the_leaders_disk_stalls 3,
-                a_followers_disk_stalls 2,
-                disks_stall 2,
-                slow_disks 2,
                 snapshots_in_many_pieces 3,
-                a_write_fails 2,
                 only_acks_are_lost 2,
-                one_way_cuts 2,
-                a_deaf_leader_gives_up 2,
-                a_deaf_follower_disturbs_nobody 2,
                 every_size 2,
-                one_and_two 1,
-                even_sizes 1,
-                shut_down_in_every_state 2,
-                no_call_hangs 3,
                 split_votes 1,
-                clocks_drift 2,
-                instant_disks 2,
-                sessions_expire 1,
                 sessions_outlive_leaders 2,
-                everything_at_once 3,
                 a_seed_replays 1,
             }
             degraded {
@@ -185,56 +162,20 @@ macro_rules! lab_suite {
                 hung_disks_are_reported 1,
                 guards_count_nodes_that_write 1,
             }
-            lagging {
-                a_follower_is_full 2,
-                all_are_slow 2,
-            }
-            liveness {
-                a_busy_disk_is_not_stuck 2,
-                a_deaf_candidate_keeps_nobody_quiet 2,
-                a_candidate_that_is_behind_keeps_nobody_quiet 2,
-            }
-            members {
-                grow_and_shrink 2,
-                changes_among_faults 3,
-                the_leader_removes_itself 3,
-                a_removed_server_disturbs_nobody 2,
-                learners_decide_nothing 2,
-                transfer 2,
-                transfer_among_faults 2,
-                proposals_around_a_transfer 2,
-                a_transfer_to_nobody_is_given_up 2,
-                one_change_at_a_time 2,
-                two_leaders_begin_a_change 3,
-            }
             narrow_links {
                 a_snapshot_is_sent_once 3,
                 a_short_queue_loses_chunks 2,
                 clients_are_served 1,
             }
-            reads {
-                read_index 2,
-                read_index_unreliable 2,
-                lease 2,
-                lease_unreliable 2,
-                a_leader_that_is_cut_off 1,
-                followers_under_partition 2,
-                reads_write_nothing 2,
-            }
             succession {
                 a_silent_leader_is_replaced_at_the_shortest_timeout 6,
                 a_successor_that_is_behind_passes_its_turn 4,
                 any_follower_of_an_ended_leader_starts_the_election 6,
-                clients_depose_no_leader 2,
                 leases_cause_no_split_vote 6,
                 a_removed_leader_hands_over 4,
                 an_election_takes_one_sync 2,
                 elections_end_with_slow_disks 3,
                 elections_end_with_long_round_trips 3,
-            }
-            fencing {
-                deposed_leaders 2,
-                no_token_by_lease 1,
             }
             swarm {
                 any_faults 3,
@@ -268,8 +209,10 @@ macro_rules! list {
 
 lab_suite!(list);
 
-/// Finds a test by its name.
+/// Finds a test by its name, or by that of a retired test which it replaces.
 pub fn find(name: &str) -> Option<&'static Test> {
+    let retired = RETIRED.iter().find(|(former, _)| *former == name);
+    let name = retired.map_or(name, |(_, now)| now);
     ALL.iter().find(|test| test.name == name)
 }
 

@@ -17,6 +17,7 @@ use biglock_verify_report::workers::{Run, WorkerMessage, send};
 
 use super::context::print_list;
 use super::counts::SEED_COST;
+use super::retired::replaces_selected;
 
 /// The simulations of the default run: one process of `program` for each test.
 pub(super) fn default_sample(program: &Path) -> impl Iterator<Item = Planned> {
@@ -63,9 +64,15 @@ pub(super) fn run_child(name: &str, seeds: RangeInclusive<u64>) -> ExitCode {
     ExitCode::SUCCESS
 }
 
+/// The selected tests. A retired name selects its replacement, after a note.
+fn select(options: &Options) -> Vec<&'static Test> {
+    let is_selected = |test: &&Test| options.want(test.name) || replaces_selected(options, test);
+    ALL.iter().filter(is_selected).collect()
+}
+
 /// Runs every selected test with each seed, and lists those that fail.
 pub fn run(options: &Options, seeds: RangeInclusive<u64>) -> Result<bool, String> {
-    let tests: Vec<&Test> = ALL.iter().filter(|test| options.want(test.name)).collect();
+    let tests = select(options);
     if tests.is_empty() {
         let all: Vec<&str> = ALL.iter().map(|test| test.name).collect();
         let why = options.nothing(&all);

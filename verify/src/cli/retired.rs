@@ -4,6 +4,9 @@ use std::ffi::OsString;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use biglock_simulator::lab::{RETIRED, Test};
+use biglock_verify_report::options::Options;
+use biglock_verify_report::report::layout;
 use clap::{Args, Parser, value_parser};
 
 use super::task::{Task, parse_programs, parse_seeds};
@@ -178,6 +181,17 @@ fn measure(given: &[OsString]) -> Replacement {
     Replacement { words, why }
 }
 
+/// Whether the options select a retired test that this one replaces. If so, prints a note.
+pub(super) fn replaces_selected(options: &Options, test: &Test) -> bool {
+    let mut replaced = RETIRED.iter().filter(|(_, now)| *now == test.name);
+    let selected = replaced.find(|(former, _)| options.want(former));
+    if let Some((former, now)) = selected {
+        let note = format!("note: {former} is retired. Running {now}.");
+        eprintln!("{}", layout::wrap(&note));
+    }
+    selected.is_some()
+}
+
 #[cfg(test)]
 mod tests {
     use biglock_simulator::lab;
@@ -235,6 +249,13 @@ mod tests {
         );
         assert_runs("bugs --measure", "verify bugs --also");
         assert_runs("--bugs --measure --bless", "verify --bugs --bless");
+    }
+
+    #[test]
+    fn the_name_of_a_retired_test_finds_its_replacement() {
+        for (former, now) in RETIRED {
+            assert_eq!(lab::find(former).map(|test| test.name), Some(*now));
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Repeated messages, lost acknowledgements, and links that work in one direction only.
+//! Repeated messages, and lost acknowledgements.
 
 use std::time::Duration;
 
@@ -6,6 +6,7 @@ use biglock::kv::Command;
 
 use super::cluster::{BUDGET, Cluster};
 use super::load::{busy, conclude};
+pub use super::retired::network_faults::*;
 use crate::{LinkFaults, Plan, Sim};
 
 /// Every message arrives twice, and the second copy may arrive after later messages. This includes
@@ -87,63 +88,5 @@ pub fn only_acks_are_lost(seed: u64) {
         let go_on = |sim: &Sim| sim.last_committed() > committed;
         assert!(cluster.sim.run_until(5 * BUDGET, go_on));
     }
-    conclude(cluster);
-}
-
-/// Links that work in one direction only.
-pub fn one_way_cuts(seed: u64) {
-    let mut cluster = busy(seed, 5, 4);
-    for _ in 0..25 {
-        let ids = cluster.ids();
-        for &from in &ids {
-            for &to in &ids {
-                if from != to {
-                    match cluster.sim.random().u8(..10) {
-                        0..3 => cluster.sim.network().cut(from, to),
-                        _ => cluster.sim.network().mend(from, to),
-                    }
-                }
-            }
-        }
-        cluster.sleep_up_to(1500);
-    }
-    conclude(cluster);
-}
-
-/// A leader that can send but not receive gives up, and the others elect a new one.
-pub fn a_deaf_leader_gives_up(seed: u64) {
-    let mut cluster = busy(seed, 3, 2);
-    let leader = cluster.check_one_leader();
-    for many in 1..3 {
-        let other = cluster.after(leader, many);
-        cluster.sim.network().cut(other, leader);
-    }
-    let replaced = |sim: &Sim| sim.leader().is_some_and(|id| id != leader);
-    assert!(cluster.sim.run_until(5 * BUDGET, replaced));
-    let committed = cluster.sim.last_committed();
-    let go_on = |sim: &Sim| sim.last_committed() > committed + 5;
-    assert!(cluster.sim.run_until(5 * BUDGET, go_on));
-    conclude(cluster);
-}
-
-/// A follower that can send but not receive does not disturb the cluster, because of pre-vote and
-/// check-quorum.
-pub fn a_deaf_follower_disturbs_nobody(seed: u64) {
-    let mut cluster = busy(seed, 3, 2);
-    let leader = cluster.check_one_leader();
-    let term = cluster.sim.term(leader);
-    let deaf = cluster.after(leader, 1);
-    for id in cluster.ids() {
-        if id != deaf {
-            cluster.sim.network().cut(id, deaf);
-        }
-    }
-    cluster.sleep(5 * BUDGET);
-    assert_eq!(cluster.sim.leader(), Some(leader));
-    assert_eq!(cluster.sim.term(leader), term);
-    cluster.connect_all();
-    cluster.sleep(2 * BUDGET);
-    assert_eq!(cluster.sim.leader(), Some(leader), "it comes back quietly");
-    assert_eq!(cluster.sim.term(leader), term);
     conclude(cluster);
 }

@@ -14,15 +14,12 @@ const SEEDS: &[(&str, u64)] = &[
     ("swarm::two_clusters", 20),
     ("swarm::a_faulty_minority", 50),
     ("swarm::safety_holds_under_random_schedules", 10),
-    ("liveness::", 2),
     ("holes::the_leaders_disk_stalls", 3),
     ("holes::snapshots_in_many_pieces", 3),
     // The swarm tests check the same in less time.
     ("swarm::goals_are_reached", 0),
     ("kv::", 0),
     ("lab_2c::", 0),
-    ("reads::lease", 0),
-    ("reads::read_index", 0),
 ];
 
 /// The tests of the default run, each with its fixed seeds. Most of the time goes to the swarm

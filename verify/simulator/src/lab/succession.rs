@@ -7,6 +7,7 @@ use biglock::{NodeId, Term};
 
 use super::cluster::{BUDGET, Cluster};
 use super::kv::anything;
+pub use super::retired::succession::*;
 use crate::{DiskFaults, Sim};
 
 const MILLI: Duration = Duration::from_millis(1);
@@ -138,19 +139,6 @@ pub fn any_follower_of_an_ended_leader_starts_the_election(seed: u64) {
     let follower = led.cluster.after(led.leader, 1 + (seed / 2 % 2) as usize);
     led.cluster.sim.check_leader(follower);
     led.expect_successor(2 * ELECTION);
-}
-
-/// Clients claim all the time that the leader is missing, and it is not.
-pub fn clients_depose_no_leader(seed: u64) {
-    let mut led = Led::new(seed, true, None);
-    for _ in 0..500 {
-        for follower in led.cluster.ids() {
-            led.cluster.sim.check_leader(follower);
-        }
-        led.cluster.sleep(MILLI);
-    }
-    assert_eq!(led.cluster.leader(), Some(led.leader));
-    assert_eq!(led.cluster.sim.term(led.leader), led.term);
 }
 
 /// All followers know that the leader has ended, and their promises end at the same time.

@@ -51,7 +51,7 @@ pub use self::schedules::{
 use self::setup::Shared;
 use super::coverage::Coverage;
 use super::failure::run_as;
-use crate::goals::Goals;
+use crate::goals::{Goals, Reached};
 use crate::machine::Machine;
 use crate::{Sim, between};
 
@@ -226,6 +226,10 @@ impl Swarm {
     /// Ends the faults, and checks the recovered cluster. Returns the goals that the run reached.
     fn finish(mut self) -> Goals {
         let leader = self.recover();
+        let has_expired = self.sim.sessions_expired() > 0;
+        self.sim
+            .context
+            .reaches(Reached::SessionExpired, has_expired);
         // The checks crash and shut down nodes, and no check follows on that.
         let occurrences = self.sim.context.occurrences.take();
         self.check_service(leader);

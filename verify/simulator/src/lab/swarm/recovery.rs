@@ -158,7 +158,9 @@ impl Swarm {
         self.check_idle_cluster(&members);
         self.commit_everywhere(leader);
         for id in members.ids() {
+            let committed = self.sim.last_committed();
             self.succeed(id, "a read", Call::Read);
+            assert_eq!(self.sim.last_committed(), committed, "a read adds an entry");
             // Each snapshot is compared with the state that follows from the log.
             self.succeed(id, "a snapshot", Call::Snapshot);
         }
