@@ -45,14 +45,16 @@ use clap::Parser;
 use self::counts::Counts;
 
 /// Part of every verdict.
-const LIMITS: &str = "Not searched: races on the locks, atomics and channels of std, other orders \
-    of a hash map, real time, and threads that the program spawns. The threads of a check switch \
-    only where they request or wait on a monitor or a node, and share their thread-locals.";
+const LIMITS: &str = "Not searched in any check:
+  - races on the locks, atomics and channels of std, and spawned threads
+  - switches of threads, except at a request for a lock and at a wait
+  - other orders of a hash map, and separate thread-locals for each thread
+  - time that passes without a timeout or `pass_time`
+  - timeouts of a call that its own thread completes: see `Setup::slow_disk`";
 
-/// Part of every failure.
-const FALSE_ALARMS: &str = "A right program can fail, too: the threads of a check share their \
-    thread-locals, statics keep their values between executions, and a wait on a lock or channel \
-    of std never ends.";
+/// Part of each failure in a package with thread-locals.
+const THREAD_LOCALS: &str = "Note: the cause may be `thread_local!`. All threads and executions \
+    of a check share one value of it.";
 
 /// One check: what runs, which goals must be reached, and what must hold.
 pub struct Check {
@@ -230,6 +232,7 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
     let all_ran = options.filter.is_none() && rows.len() == checks.len();
     let compared = compare(&mut rows, golden, options.bless, all_ran);
     print(&rows, options.show);
+    failures::print_skipped(chosen.len() - rows.len());
     let Compared { gone, new, note } = compared?;
     if let Some(note) = note {
         layout::print(&note);
@@ -259,10 +262,16 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
     }
     let repeat = |row: &ModelRow| {
         let command = layout::command(&format!("cargo interleave {} --exact", row.name));
-        format!("To repeat it:\n{command}")
+        let text = format!("To repeat it:\n{command}");
+        if ["src", "tests"]
+            .iter()
+            .any(|folder| has_thread_local(Path::new(folder)))
+        {
+            return format!("{}\n{text}", layout::wrap(THREAD_LOCALS));
+        }
+        text
     };
     if let Some(text) = failures::text(&outcomes, true, repeat) {
-        layout::print(FALSE_ALARMS);
         layout::print_unwrapped(&text);
     }
     if !gone.is_empty() {
@@ -272,6 +281,16 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
         ));
     }
     Ok(new.is_empty() && rows.iter().all(ModelRow::passed))
+}
+
+/// Whether the source at this path declares a thread-local. Cargo runs a test in its package.
+fn has_thread_local(path: &Path) -> bool {
+    match fs::read_dir(path) {
+        Ok(entries) => entries
+            .flatten()
+            .any(|entry| has_thread_local(&entry.path())),
+        Err(_) => fs::read_to_string(path).is_ok_and(|text| text.contains("thread_local!")),
+    }
 }
 
 /// The names in which the checks and the expected counts differ.

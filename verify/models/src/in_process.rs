@@ -136,8 +136,8 @@ fn explained(message: &str) -> String {
     } else if has("Is the model fully deterministic?") {
         format!("{DIFFER}. {REMEDY}")
     } else if has("Model exceeded maximum number of branches") {
-        "an execution does not end: a thread polls, or repeats a wait after each timeout, and no \
-         other thread ends its loop"
+        "an execution has too many steps: a thread repeats a wait after each timeout for ever, or \
+         polls without a wait. No other thread runs while one polls: use `wait_until`"
             .into()
     } else if has("cannot access Loom execution state") {
         "a thread that the program has spawned uses a monitor or a node: pass its body to \

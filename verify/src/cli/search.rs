@@ -141,11 +141,7 @@ impl Call<'_> {
         let coverage = coverage.filter(|_| all_hold || self.flags.coverage);
         let coverage = coverage.map(|coverage| self.cover(coverage, &outcomes, all_hold));
         self.print_results(&rows);
-        let skipped = (small.len() + large.len() - rows.len()) as u64;
-        if skipped > 0 {
-            let skipped = many(skipped, "check");
-            layout::print(&format!("Stopped at a failure: {skipped} did not finish."));
-        }
+        failures::print_skipped(small.len() + large.len() - rows.len());
         let note = counts::compare(&rows, options.bless)?;
         if let Some(row) = coverage {
             layout::print(&format!("Coverage: {}.", row.sizes));

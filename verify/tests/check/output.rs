@@ -170,11 +170,7 @@ fn limits() {
             0,
             ["in the searched part", "`pass_time`", "Not searched"],
         ),
-        (
-            "recursion",
-            1,
-            ["thread-locals", "FAILED: recursion", "8 MB"],
-        ),
+        ("recursion", 1, ["FAILED: recursion", "8 MB", "To repeat"]),
     ] {
         let mut check = user_check("printed", name);
         check.env("GOLDEN", golden.path()).env("LOOM_LOG", "1");

@@ -48,6 +48,14 @@ pub fn verify_command(row: &ModelRow) -> String {
     format!("To repeat it:\n{command}")
 }
 
+/// Prints the number of checks that an early end of the run has left out, if there are any.
+pub fn print_skipped(checks: usize) {
+    if checks > 0 {
+        let checks = many(checks as u64, "check");
+        layout::print(&format!("Stopped at a failure: {checks} did not finish."));
+    }
+}
+
 /// The diagram, fitted to the screen.
 pub(crate) fn diagram_text(failure: &Failure) -> String {
     match &failure.drawing {

@@ -42,7 +42,8 @@ pub fn stall_limit() -> Duration {
 #[doc(hidden)]
 pub fn stall_message(limit: Duration) -> String {
     let seconds = limit.as_secs();
-    format!("{NO_PROGRESS} for {seconds} s (BIGLOCK_STALL_SECONDS sets this limit)")
+    let cause = "A wait on a lock or channel of std never ends in a check: use a Monitor.";
+    format!("{NO_PROGRESS} for {seconds} s (BIGLOCK_STALL_SECONDS sets this limit). {cause}")
 }
 
 /// One line from a process that runs a search.
