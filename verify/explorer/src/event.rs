@@ -14,7 +14,7 @@ pub struct Outcome {
     /// The read that it starts.
     pub read: Option<u64>,
     /// The goals that it reaches: bit `n` for the n-th of [`GOALS`].
-    pub reached: u128,
+    pub reached: u64,
     /// Its critical sections.
     pub sections: Vec<u32>,
     /// The property that it breaks.
@@ -133,7 +133,7 @@ impl Event {
 ///
 /// # Panics
 /// If the goal is not in [`GOALS`].
-pub fn bit(goal: &str) -> u128 {
+pub fn bit(goal: &str) -> u64 {
     let nth = GOALS.iter().position(|&known| known == goal);
     1 << nth.unwrap_or_else(|| panic!("\"{goal}\" is no goal"))
 }

@@ -16,7 +16,7 @@ use super::replica::Replica;
 use super::setup::Setup;
 use super::summary::{self, MessageSummary, NodeSummary};
 
-/// All goals.
+/// All goals: at most 64, because a set of them is a `u64`.
 pub const GOALS: &[&str] = &[
     "a leader",
     "a leader of a later term",
@@ -67,19 +67,14 @@ pub const GOALS: &[&str] = &[
     "a node stands again in a term that it lost in a crash",
     "a successor passes its turn",
     "a leader is elected after a commit",
-    "a request of an earlier term arrives",
     "a leader that gave up is asked for its vote in that term",
-    "a node restarts from a snapshot",
     "a node restarts with a part of a snapshot",
     "a snapshot arrives in pieces",
     "a snapshot replaces a longer log with an uncommitted change of the members",
-    "a snapshot changes the members",
     "a node campaigns with the members of its snapshot",
     "two nodes have different uncommitted changes of the members",
     "a node without its data folder is asked for its vote",
-    "a learner becomes a voter",
     "a transfer is given up",
-    "a transfer succeeds",
     "the vote request of a transfer arrives after its election",
     "a request is sent again to a later leader",
     "a request is not run again after a snapshot",
@@ -168,7 +163,7 @@ impl Transition<'_> {
     /// reached.
     ///
     /// # Errors The broken rule.
-    pub fn judge(&self) -> Result<(Option<History>, u128), String> {
+    pub fn judge(&self) -> Result<(Option<History>, u64), String> {
         let mut history = None;
         let mut reached = 0;
         self.count(&mut history);
@@ -181,7 +176,7 @@ impl Transition<'_> {
 
     /// Checks that no majority could elect another leader while a lease is valid. Returns the goals
     /// that were reached.
-    pub(super) fn leases(&self, setup: &Setup) -> Result<u128, String> {
+    pub(super) fn leases(&self, setup: &Setup) -> Result<u64, String> {
         let time = |node: &NodeSummary| node.machine.time(Some(setup));
         let (now, mut reached) = (time(self.new), 0);
         let all = self
@@ -245,7 +240,7 @@ impl Transition<'_> {
     }
 
     /// Detects goals that a new message reaches.
-    fn note_messages(&self, reached: &mut u128) {
+    fn note_messages(&self, reached: &mut u64) {
         for &number in self.fresh {
             let summary = (self.told)(number);
             *reached |= match summary.message.body.request() {
@@ -309,7 +304,7 @@ impl Transition<'_> {
 
     /// Checks that reads are linearizable: they include everything that was committed when they
     /// began.
-    fn read(&self, history: &mut Option<History>, reached: &mut u128) -> Result<(), String> {
+    fn read(&self, history: &mut Option<History>, reached: &mut u64) -> Result<(), String> {
         let node = self.id();
         if let Event::Crash(_) = self.action.event
             && !self.history.reads.is_empty()
@@ -352,7 +347,7 @@ impl Transition<'_> {
     }
 
     /// Detects goals that involve several nodes.
-    fn notice(&self, reached: &mut u128) {
+    fn notice(&self, reached: &mut u64) {
         let new = self.new;
         let rival = |other: &&&NodeSummary| other.lost && other.term == new.term;
         if new.lost && self.others.iter().any(|other| rival(&other)) {

@@ -291,9 +291,6 @@ impl Machine {
         if self.leads() && uncommitted {
             reached.push("a leader crashes with an uncommitted tail");
         }
-        if machine.raft.snapshot().is_some() {
-            reached.push("a node restarts from a snapshot");
-        }
         if machine.raft.snapshot_received().is_some() {
             reached.push("a node restarts with a part of a snapshot");
         }

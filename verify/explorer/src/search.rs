@@ -564,7 +564,7 @@ impl Cache<'_> {
         state: &State,
         action: Action,
         wire: &mut Wire,
-    ) -> Result<(Option<Next>, u128), String> {
+    ) -> Result<(Option<Next>, u64), String> {
         let node = state.nodes[usize::from(action.node)];
         let number = self.step(node, action.event);
         let outcome = self.outcome(number);

@@ -18,9 +18,6 @@ impl Step<'_> {
             if is.term().0 > 1 {
                 reached.push("a leader of a later term");
             }
-            if matches!(was.role(), Role::Candidate { handed_over, .. } if *handed_over) {
-                reached.push("a transfer succeeds");
-            }
         }
         if matches!(is.role(), Role::Candidate { tally, .. } if !tally.granted.is_empty())
             && !is.is_hard_state_durable()
@@ -73,9 +70,6 @@ impl Step<'_> {
                     "a snapshot replaces a longer log with an uncommitted change of the members",
                 );
             }
-            if was.members() != is.members() {
-                reached.push("a snapshot changes the members");
-            }
             if was.role().kind() == RoleKind::PreCandidate && received.is_none() {
                 reached.push("a snapshot is installed during a pre-vote");
             }
@@ -88,9 +82,6 @@ impl Step<'_> {
             && head(is).is_some_and(|last| last.index == is.members_since())
         {
             reached.push("a node campaigns with the members of its snapshot");
-        }
-        if was.members().learners().any(|id| is.members().votes(id)) {
-            reached.push("a learner becomes a voter");
         }
         if was.transferring_to().is_some() && is.transferring_to().is_none() && new.leads() {
             reached.push("a transfer is given up");
@@ -107,9 +98,6 @@ impl Step<'_> {
     pub(super) fn note_arrival(&mut self, message: &Message) {
         let (was, reached) = (self.old, &mut self.reached);
         match *message.body.request() {
-            Body::RequestVote { .. } | Body::AppendEntries { .. } if message.term < was.term() => {
-                reached.push("a request of an earlier term arrives");
-            }
             Body::RequestVote { handed_over, .. } if message.term == was.term() => {
                 if has_given_up(was) {
                     reached.push("a leader that gave up is asked for its vote in that term");

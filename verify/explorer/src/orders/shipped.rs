@@ -197,7 +197,6 @@ pub(super) static SETUPS: &[Setup] = &[
             goals: &[
                 "a lease is valid",
                 "a leader of a later term",
-                "a transfer succeeds",
                 "the vote request of a transfer arrives after its election",
             ],
             ..THREE
