@@ -117,7 +117,7 @@ impl Clock {
         self.is_manual() || machine::COUNTS_SUSPENSION
     }
 
-    /// Whether this is a manual clock.
+    /// Whether this is a manual clock. Under the model checker, every clock is.
     pub fn is_manual(&self) -> bool {
         !matches!(self.0, Source::Monotonic(_))
     }

@@ -5,7 +5,7 @@
 //! possible order. The facade offers a mutex, a condition variable that waits and broadcasts, and
 //! threads that are spawned and joined. This is the part of loom that was validated. There is no
 //! `try_lock`, no `notify_one` and no park. The checked build has a second way to wait, with which
-//! loom repeats fewer executions: see `sync/parking.rs`.
+//! loom repeats fewer executions: see `sync/parking.rs`. Its timeouts follow `sync/model_time.rs`.
 //!
 //! Logic reads one atomic: the counter of broadcasts on which `Condvar::wait_soon` spins. The
 //! checked build replaces it with a mutex, because loom misses some orders of atomic operations. So

@@ -1,13 +1,13 @@
 //! The nodes, monitors and threads of a check.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
+use std::sync::{Arc, Mutex, TryLockError};
 
 use biglock::lock::{Guarded, Monitor, Step};
 use biglock::node::NodeThreads;
 use biglock::{Node, NodeId, Outside, StateMachine, Stopped, Time};
 
-use crate::harness::BARRIER;
+use crate::harness::{BARRIER, locked};
 use crate::history::Event;
 use crate::world::{NodeSpec, Wire, World, request};
 
@@ -209,9 +209,10 @@ impl Scenario {
         Arc::new(Node::over(engine))
     }
 
-    /// Creates a monitor of the program, as `Monitor::new` does in production. Its clock stays at
-    /// zero until a thread calls [`pass_time`](Scenario::pass_time). `show` describes the guarded
-    /// data in a few words, for the diagram.
+    /// Creates a monitor of the program, as `Monitor::new` does in production. Its clock starts at
+    /// zero, and advances when a wait times out. If the check calls
+    /// [`pass_time`](Scenario::pass_time), only that advances it. `show` describes the guarded data
+    /// in a few words, for the diagram.
     ///
     /// Each thread must start by requesting such a monitor or a node. All threads wait there until
     /// every thread has started.
@@ -363,8 +364,4 @@ fn in_its_lane(mut event: Event, names: &[&'static str], asleep: &mut Vec<&'stat
         }
     }
     event
-}
-
-fn locked<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -19,7 +19,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex as Plain, MutexGuard as PlainGuard, PoisonError};
+use std::sync::{Arc, Mutex as Plain};
 
 use biglock::lock::sync::{Condvar, Mutex, MutexGuard, explore, spawn, stop_exploring};
 
@@ -27,7 +27,7 @@ use super::brute_force::{self, Explored};
 use super::program::{Op, Outcome, Program};
 use super::{Barrier, CHECKS, Check, UNORDERED, Verdict};
 use crate::harness::waits::{self, Wait};
-use crate::harness::{conflicts, exhaust};
+use crate::harness::{conflicts, exhaust, locked};
 use crate::in_process::panic_message;
 
 /// How often the reaper yields before it concludes that no thread can run. Four threads have at
@@ -569,8 +569,4 @@ impl Run {
 
 fn hold(mutex: u8, guard: MutexGuard<'static, u8>) {
     HELD.with_borrow_mut(|held| held[usize::from(mutex)] = Some(guard));
-}
-
-fn locked<T>(mutex: &Plain<T>) -> PlainGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
