@@ -271,7 +271,7 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
         }
         text
     };
-    if let Some(text) = failures::text(&outcomes, true, repeat) {
+    if let Some(text) = failures::users_text(&outcomes, repeat) {
         layout::print_unwrapped(&text);
     }
     if !gone.is_empty() {

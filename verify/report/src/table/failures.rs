@@ -2,7 +2,7 @@
 
 use super::places::Places;
 use super::{Failure, ModelRow};
-use crate::diagram::Story;
+use crate::diagram::{Diagram, Story};
 use crate::output::layout::{self, indented, wrap};
 use crate::output::words::many;
 
@@ -83,6 +83,20 @@ pub fn text(
     all_in_full: bool,
     repeat: fn(&ModelRow) -> String,
 ) -> Option<String> {
+    text_with(outcomes, all_in_full, repeat, Diagram::screen_text)
+}
+
+/// All failures in full, each with its message only once: not at the end of its diagram.
+pub fn users_text(outcomes: &[Outcome], repeat: fn(&ModelRow) -> String) -> Option<String> {
+    text_with(outcomes, true, repeat, Diagram::screen_text_without_message)
+}
+
+fn text_with(
+    outcomes: &[Outcome],
+    all_in_full: bool,
+    repeat: fn(&ModelRow) -> String,
+    draw: fn(&Diagram) -> String,
+) -> Option<String> {
     let failed = outcomes
         .iter()
         .filter_map(|outcome| Some((outcome, outcome.row.failure.as_ref()?)));
@@ -103,10 +117,7 @@ pub fn text(
         failed.truncate(1);
     }
     for (Outcome { row, places }, failure) in failed.into_iter().rev() {
-        let diagram = match &failure.drawing {
-            Some(drawing) => drawing.screen_text_without_message(),
-            None => diagram_text(failure),
-        };
+        let diagram = (failure.drawing.as_ref()).map_or_else(|| diagram_text(failure), draw);
         parts.push(diagram.trim_matches('\n').into());
         parts.push(places.text());
         let (name, property, message) = (&row.name, &row.property, failure.message.trim());
@@ -120,7 +131,7 @@ pub fn text(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::diagram::{Act, DEADLOCK, Diagram, Row};
+    use crate::diagram::{Act, DEADLOCK, Row};
     use crate::table::places::Place;
 
     fn holds(name: &str) -> Outcome {
