@@ -50,6 +50,7 @@ const LIMITS: &str = "Not searched in any check:
   - switches of threads, except at a request for a lock and at a wait
   - other orders of a hash map, and separate thread-locals for each thread
   - time that passes without a timeout or `pass_time`
+  - a lost wake-up that a timeout ends, unless the wait is `wait_checked`
   - timeouts of a call that its own thread completes: see `Setup::slow_disk`";
 
 /// Part of each failure in a package with thread-locals.
@@ -120,6 +121,9 @@ struct Args {
     #[arg(long, hide = true, value_name = "CHECK")]
     child: Option<String>,
     /// Only for this program itself.
+    #[arg(long, hide = true, requires = "child")]
+    scripted: bool,
+    /// Only for this program itself.
     #[arg(long, hide = true, value_name = "GOAL", requires = "child")]
     reaching: Option<String>,
     /// Only for this program itself.
@@ -137,6 +141,7 @@ struct Args {
 pub fn main(checks: &'static [Check], golden: &str) -> ExitCode {
     let args = Args::parse();
     if let Some(name) = &args.child {
+        in_process::select_users_check(args.scripted);
         return child(checks, name, args.reaching.as_deref());
     }
     let ran = are_usable(checks).and_then(|()| run(checks, Path::new(golden), &args));
@@ -185,7 +190,6 @@ fn child(checks: &'static [Check], name: &str, goal: Option<&str>) -> ExitCode {
         return ExitCode::from(2);
     };
     let chosen = CHOSEN.get_or_init(|| check);
-    in_process::select_users_check();
     match goal {
         Some(goal) => in_process::draw(&chosen.model, goal),
         None => in_process::run(&chosen.model),
@@ -219,12 +223,12 @@ fn run(checks: &'static [Check], golden: &Path, args: &Args) -> Result<bool, Str
     let program = std::env::current_exe().map_err(|e| e.to_string())?;
     if let Some(goal) = &options.draw {
         let drawn: Vec<Drawn> = chosen.iter().map(|check| check.model.drawn()).collect();
-        let run = |name: &str| Run::of(&program, name);
+        let run = |name: &str| Run::of_user(&program, name);
         return goal_diagrams::draw(&drawn, goal, options, &command, run);
     }
     let report = options.begin_report(&command)?;
     let planned = chosen.iter().map(|Check { model, finds, .. }| {
-        let run = Run::of(&program, model.name).echoes(args.nocapture);
+        let run = Run::of_user(&program, model.name).echoes(args.nocapture);
         Planned::new(model.row("threads"), run, *finds)
     });
     let mut outcomes = Batch::default().run(&planned.collect::<Vec<_>>(), options.at_once());

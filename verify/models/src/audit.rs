@@ -146,7 +146,7 @@ pub const CHECKS: &[Check] = &[
         name: UNORDERED,
         property: "broken: sections of different locks run in one order, and the comparison finds a state that an invariant misses",
         size: Size::Larger,
-        finds: Some("observed by brute force alone"),
+        finds: Some("by brute force alone: an invariant observes"),
         ..AGREES
     },
     Check {

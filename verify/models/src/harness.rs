@@ -24,7 +24,7 @@ mod exhaust;
 pub(crate) mod mode;
 mod operations;
 pub(crate) mod repetition;
-mod timers;
+pub(crate) mod timers;
 pub(crate) mod waits;
 
 use biglock::NodeId;

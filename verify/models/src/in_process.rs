@@ -13,15 +13,12 @@ use biglock_verify_report::workers::{WorkerMessage, output, send};
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 
 use crate::harness::repetition::{DIFFER, REMEDY};
-use crate::harness::{self, Found, Model, Until, mode};
+use crate::harness::{self, Found, Model, Until, mode, timers};
 use crate::history::{Event, of_threads};
 use crate::{lock_order, places};
 
-/// From now on, this process searches the check of a user.
 #[doc(hidden)]
-pub fn select_users_check() {
-    mode::select_users();
-}
+pub use mode::select_users_check;
 
 /// Runs the model and reports the result. If an execution fails, this function does not return.
 pub fn run(model: &'static Model) {
@@ -87,6 +84,7 @@ fn places() -> Places {
     let section = |r: places::Requested| (r.thread.into(), r.section.into(), r.place.into());
     let blocked = places::blocked().into_iter();
     let mut places = Places::default();
+    (places.moves_clocks, places.has_timeout) = (mode::MOVES_CLOCKS.get(), timers::has_passed());
     places.reached = places::reached().into_iter().map(Into::into).collect();
     places.sections = places::sections().into_iter().map(section).collect();
     places.blocked = blocked.map(|(thread, at)| (thread, at.into())).collect();
@@ -94,8 +92,8 @@ fn places() -> Places {
 }
 
 fn found(found: Found) {
-    let mut reached = Places::default();
-    reached.reached = places().reached;
+    let mut reached = places();
+    (reached.sections, reached.blocked, reached.has_timeout) = Default::default();
     reached.threads = Some(lock_order::take_max_threads());
     let limits = harness::limits().into_iter();
     reached.limits = limits.map(|(limit, times)| (limit.into(), times)).collect();

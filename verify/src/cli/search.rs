@@ -281,8 +281,9 @@ fn no_model(options: &Options) -> String {
              `cargo verify {deep}`"
         );
     }
-    if let Some(test) = lab::ALL.iter().find(|test| options.want(test.name)) {
-        let name = test.name;
+    let labs = lab::ALL.iter().map(|test| test.name);
+    let mut labs = labs.chain(lab::RETIRED.iter().map(|(former, _)| *former));
+    if let Some(name) = labs.find(|name| options.want(name)) {
         return format!("{name} is a test of the lab suite: `cargo verify labs {name}` runs it.");
     }
     let bugs = catalogue::read(root()).unwrap_or_default();

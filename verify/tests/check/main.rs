@@ -36,37 +36,21 @@ mod trials {
 
     type Tried = Result<(), Failed>;
 
+    /// Lists with a wrong name or number of threads, each with a part of its message.
+    const REFUSED: [(&str, &str); 7] = [
+        ("twice", "name twice: give each check a unique name"),
+        ("spaced", "\"two words\" is not a valid name"),
+        ("path", "\"a/b\" is not a valid name"),
+        ("nameless", "\"\" is not a valid name"),
+        ("option", "\"--list\" is not a valid name"),
+        ("threadless", "has 0 threads: the number must be from 1"),
+        ("crowd", "crowd has 5 threads: the number must be from 1"),
+    ];
+
     pub fn run() -> ExitCode {
         let args = Arguments::from_args();
         let trial = |name: &str, run: fn() -> Tried| Trial::test(name, run);
         let mut trials = vec![
-            trial("two checks of one name are refused", || {
-                refused(
-                    "twice",
-                    "two checks have the name twice: give each check a unique name",
-                )
-            }),
-            trial("a name with a space is refused", || {
-                refused("spaced", "\"two words\" is not a valid name")
-            }),
-            trial("a name that is a path is refused", || {
-                refused("path", "\"a/b\" is not a valid name")
-            }),
-            trial("no name is refused", || {
-                refused("nameless", "\"\" is not a valid name")
-            }),
-            trial("a name that is an option is refused", || {
-                refused("option", "\"--list\" is not a valid name")
-            }),
-            trial("no thread is refused", || {
-                refused(
-                    "threadless",
-                    "threadless has 0 threads: the number must be from 1",
-                )
-            }),
-            trial("five threads are refused", || {
-                refused("crowd", "crowd has 5 threads: the number must be from 1")
-            }),
             trial(
                 "counts of checks that are gone fail, and the rows are written",
                 gone,
@@ -79,6 +63,11 @@ mod trials {
             trial("each good lesson has a wrong or wasteful twin", twins),
             trial("the default set finds every bug that a model finds", bugs),
         ];
+        trials.extend(REFUSED.map(|(list, says)| {
+            Trial::test(format!("the list {list} is refused"), move || {
+                refused(list, says)
+            })
+        }));
         trials.extend(crate::output::trials());
         for list in ["judged", "ordinary"] {
             let (status, judged, wrong) = ran(list, Path::new(""), &["--list"]);

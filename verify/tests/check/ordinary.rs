@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use biglock::lock::{Monitor, WaitState};
+use biglock::lock::{Monitor, WaitState, promise};
 use biglock::{Outside, Time};
 use biglock_verify::user_checks::{Check, Scenario, Setup};
 
@@ -14,9 +14,9 @@ use crate::misused::{Slow, Sum};
 
 /// Each passes: it holds, or fails as it declares.
 pub const JUDGED: &[Check] = &[
-    Check::new("two-monitors", "", 2, |s| workers(s, || sum(s))).finds("both are busy"),
+    Check::new("two-monitors", "", 2, |s| workers(s, || sum(s), 0)).finds("both are busy"),
     Check::new("own-monitors", "", 2, |s| {
-        workers(s, || Monitor::new(Sum(0)).into())
+        workers(s, || Monitor::new(Sum(0)).into(), 0)
     })
     .finds("both are busy"),
     Check::new("assertion", "", 2, |s| {
@@ -28,7 +28,12 @@ pub const JUDGED: &[Check] = &[
     Check::new("large-frame", "", 2, |s| {
         both(s, |_| _ = black_box([0u8; 1 << 20]))
     }),
-    Check::new("deadline", "", 2, |s| waits(s, None, false)).reaches(&["in time", "too late"]),
+    Check::new("deadline", "", 2, |s| waits(s, None, false))
+        .reaches(&["in time", "too late", "both"]),
+    Check::new("before-the-stop", "", 2, |scenario| {
+        workers(scenario, || sum(scenario), 4)
+    })
+    .finds("both are busy"),
     Check::new("reply", "", 2, reply).reaches(&["in time", "too late"]),
     Check::new("leadership", "", 1, |scenario| {
         let node = scenario.leader(Setup::default(), ());
@@ -83,14 +88,17 @@ fn both(scenario: &Scenario, then: fn(u64)) {
     }
 }
 
-fn workers(scenario: &Scenario, monitor: impl Fn() -> Arc<Monitor<Sum>>) {
+fn workers(scenario: &Scenario, monitor: impl Fn() -> Arc<Monitor<Sum>>, timeouts: usize) {
     let busy = Arc::new(AtomicU64::new(0));
-    for name in ["ann", "bob"] {
+    for (name, timeouts) in [("ann", timeouts), ("bob", 0)] {
         let (start, own, busy) = (sum(scenario), monitor(), busy.clone());
         scenario.thread(name, move |outside| {
             add(&start, outside);
             own.enter(outside, "begin", |_| busy.fetch_add(1, Relaxed));
             own.enter(outside, "end", |_| busy.fetch_sub(1, Relaxed));
+            for (_open, reply) in (0..timeouts).map(|_| promise::<()>()) {
+                assert!(reply.wait_for(outside, SECOND).is_err());
+            }
         });
     }
     scenario.invariant(move || assert!(busy.load(Relaxed) < 2, "both are busy"));
@@ -120,6 +128,10 @@ fn waits(scenario: &Scenario, moves_to: Option<Time>, repeats: bool) {
                 let end = section.now() + SECOND;
                 section.wait_until((), "bob", |sum, now| match sum.0 {
                     0 if now < end => WaitState::NotBefore(Some(end)),
+                    1 if now >= end => {
+                        there.reached("both");
+                        WaitState::Ready(true)
+                    }
                     sum => WaitState::Ready(sum > 0),
                 })
             })

@@ -60,8 +60,9 @@ pub fn explore() {
 
 /// Lets loom run one interleaving from here on.
 pub fn stop_exploring() {
-    EXPLORES.set(false);
-    loom::stop_exploring();
+    if EXPLORES.replace(false) {
+        loom::stop_exploring();
+    }
 }
 
 /// Whether loom searches every interleaving at this point.

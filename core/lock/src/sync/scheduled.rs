@@ -235,7 +235,8 @@ impl Sleepers {
     }
 
     /// A timeout can pass at any moment, so the thread only releases the mutex and requests it
-    /// again. If no broadcast has come in between, the time has passed.
+    /// again. If no broadcast has come in between, the time has passed. Other threads may still get
+    /// the mutex first, so the thread can find both its event and its deadline.
     #[track_caller]
     pub(super) fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Duration) {
         let (place, broadcasts) = (Location::caller(), self.broadcasts.load(Ordering::Relaxed));
@@ -244,7 +245,7 @@ impl Sleepers {
         MutexGuard::unlocked(guard, || report(place, Operation::Timer));
         if broadcasts == self.broadcasts.load(Ordering::Relaxed) {
             model_time::advance(end);
-            report(place, Operation::Timeout);
+            MutexGuard::unlocked(guard, || report(place, Operation::Timeout));
         }
         report(place, Operation::Resume);
     }

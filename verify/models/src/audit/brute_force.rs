@@ -51,10 +51,7 @@ pub fn explore(program: &Program, rules: Rules) -> Explored {
 
 /// The same, with the guarded numbers of each state in which no mutex is held. An invariant over
 /// several locks can observe these.
-pub(super) fn explore_and_observe(
-    program: &Program,
-    rules: Rules,
-) -> (Explored, BTreeSet<Vec<u8>>) {
+pub(super) fn explore_and_observe(program: &Program, rules: Rules) -> (Explored, BTreeSet<String>) {
     let mut search = Search {
         program,
         rules,
@@ -81,7 +78,11 @@ pub(super) fn explore_and_observe(
     };
     let is_unlocked = |state: &State| state.owners.iter().all(Option::is_none);
     let unlocked = search.seen.into_keys().filter(is_unlocked);
-    (explored, unlocked.map(|state| state.values).collect())
+    (explored, unlocked.map(|s| observation(&s.values)).collect())
+}
+
+pub(super) fn observation(values: &[u8]) -> String {
+    format!("an invariant observes {values:?}")
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -17,13 +17,14 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::io::{BufRead, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex as Plain};
 
 use biglock::lock::sync::{Condvar, Mutex, MutexGuard, explore, spawn, stop_exploring};
 
-use super::brute_force::{self, Explored};
+use super::brute_force::{self, Explored, observation};
 use super::program::{Op, Outcome, Program};
 use super::{Barrier, CHECKS, Check, UNORDERED, Verdict};
 use crate::harness::waits::{self, Wait};
@@ -52,7 +53,7 @@ struct Searched {
     to_the_deadlock: bool,
     orders_all_locks: bool,
     /// The guarded numbers whenever no mutex was held.
-    observed: Arc<Plain<BTreeSet<Vec<u8>>>>,
+    observed: Arc<Plain<BTreeSet<String>>>,
     /// Whether the harness has repeated a search on loom's `Condvar`.
     fell_back: Arc<AtomicBool>,
     executions: Arc<AtomicU64>,
@@ -147,7 +148,7 @@ fn judge(program: Arc<Program>, check: &Check) -> Verdict {
         };
         if observes && verdict.difference.is_none() && !nests(&searched.program) {
             verdict.has.push("states that span several mutexes".into());
-            verdict.difference = observers_differ(&locked(&searched.observed), &observable);
+            verdict.difference = differ(&locked(&searched.observed), &observable);
         }
         if verdict.difference.is_some() {
             break;
@@ -194,8 +195,8 @@ fn broke(message: &str) -> Verdict {
     verdict
 }
 
-fn differ(loom: &BTreeSet<Outcome>, brute: &BTreeSet<Outcome>) -> Option<String> {
-    let list = |ends: Vec<&Outcome>, where_: &str| {
+fn differ<T: Ord + Display>(loom: &BTreeSet<T>, brute: &BTreeSet<T>) -> Option<String> {
+    let list = |ends: Vec<&T>, where_: &str| {
         let shown = ends
             .iter()
             .take(5)
@@ -209,16 +210,6 @@ fn differ(loom: &BTreeSet<Outcome>, brute: &BTreeSet<Outcome>) -> Option<String>
     let text = list(brute.difference(loom).collect(), "by brute force")
         + &list(loom.difference(brute).collect(), "under loom");
     (!text.is_empty()).then(|| text.trim_end().into())
-}
-
-fn observers_differ(loom: &BTreeSet<Vec<u8>>, brute: &BTreeSet<Vec<u8>>) -> Option<String> {
-    let values = loom.symmetric_difference(brute).next()?;
-    let by = if brute.contains(values) {
-        "by brute force"
-    } else {
-        "under loom"
-    };
-    Some(format!("observed {by} alone: the values {values:?}"))
 }
 
 /// Whether a thread requests a mutex while it holds one. Loom does not switch between two releases.
@@ -331,7 +322,8 @@ fn search(
     let once = || {
         let before = searched.executions.load(Ordering::Relaxed);
         locked(&searched.outcomes).clear();
-        *locked(&searched.observed) = [vec![0; searched.program.mutexes.into()]].into();
+        *locked(&searched.observed) =
+            [observation(&vec![0; searched.program.mutexes.into()])].into();
         let completed = complete(searched, bound, way, reaps);
         completed == Some(searched.executions.load(Ordering::Relaxed) - before)
     };
@@ -375,7 +367,7 @@ struct Run {
     condvars: Vec<&'static Condvar>,
     progress: Arc<Plain<Progress>>,
     outcomes: Arc<Plain<BTreeSet<Outcome>>>,
-    observed: Arc<Plain<BTreeSet<Vec<u8>>>>,
+    observed: Arc<Plain<BTreeSet<String>>>,
     unended: AtomicUsize,
     running: AtomicUsize,
     is_reaped: AtomicBool,
@@ -494,7 +486,7 @@ impl Run {
     fn observe_and_take(&self, mutex: u8) -> MutexGuard<'static, u8> {
         let guard = HELD.with_borrow_mut(|held| held[usize::from(mutex)].take());
         if HELD.with_borrow(|held| held.iter().all(Option::is_none)) {
-            locked(&self.observed).insert(locked(&self.progress).values.clone());
+            locked(&self.observed).insert(observation(&locked(&self.progress).values));
         }
         guard.expect("it is held")
     }

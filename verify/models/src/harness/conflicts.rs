@@ -18,9 +18,10 @@ impl Default for Conflict {
 }
 
 impl Conflict {
-    /// The current step of this thread uses the data.
+    /// The current step of this thread uses the data. That counts even after a search has stopped:
+    /// loom must learn that this thread could have run earlier.
     pub(crate) fn touch(&self) {
-        sync::without_switch(|| self.begin_step());
+        sync::without_switch(|| drop(self.0.lock()));
     }
 
     /// The thread begins a new step, which uses the data. Other threads may run first.

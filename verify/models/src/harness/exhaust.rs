@@ -18,6 +18,10 @@ use crate::checker;
 /// limit a search. It counts them in 16 bits.
 const MAX_BRANCHES: usize = 60_000;
 
+/// How often the first execution of a user's check runs before the search. A small search could
+/// miss a difference between executions. One that half of them have is now missed once in 30,000.
+const REHEARSALS: usize = 16;
+
 /// What a search found.
 #[derive(Clone, Debug)]
 pub struct Found {
@@ -117,13 +121,15 @@ impl Combinations {
             locked(&self.search.limits).clone_from(&limits);
         };
         let rehearse = || {
-            mode::rehearse(|| {
-                self.complete();
+            for _ in 0..REHEARSALS {
+                self.complete(false);
                 discard();
-            });
+            }
         };
-        waits::soundly(Wait::LoomsCondvar, rehearse, || ());
-        let completed = waits::soundly(wait, || self.complete(), discard);
+        if mode::is_users() {
+            waits::soundly(Wait::LoomsCondvar, rehearse, || ());
+        }
+        let completed = waits::soundly(wait, || self.complete(true), discard);
         completed == Some(self.executions() - before)
     }
 
@@ -143,16 +149,16 @@ impl Combinations {
         self.search.executions.load(Ordering::Relaxed)
     }
 
-    /// Runs one search. Returns the number of iterations that loom reports as completed, if it
-    /// does.
-    fn complete(&self) -> Option<u64> {
+    /// Runs one search, or only its first execution. Returns the number of iterations that loom
+    /// reports as completed, if it does.
+    fn complete(&self, explores: bool) -> Option<u64> {
         let (model, search, progress) = (self.model, self.search.clone(), self.progress.clone());
         exhaust(self.preemption_bound, move || {
             let execution = search.executions.fetch_add(1, Ordering::Relaxed) + 1;
             if execution.is_multiple_of(2048) {
                 progress(execution);
             }
-            if mode::rehearses() {
+            if !explores {
                 loom::skip_branch();
             }
             mark_execution(mode::is_users());

@@ -3,39 +3,41 @@
 //! The harness cannot know what a user's code shares outside its monitors, or what it needs. So
 //! loom runs every sequence of its sections, on large stacks, and its deadlines pass by themselves.
 //!
-//! Before the search, the harness *rehearses* one execution several times, with timeouts as late as
-//! possible. That shows differences between executions which a small search would miss, and whether
-//! the check moves the clocks itself.
+//! A check that moves the clocks itself is *scripted*: no other deadline may pass. That shows only
+//! while it runs, so the parent process then repeats the search in that mode.
 
 use std::cell::Cell;
 
 use biglock::Clock;
 use biglock::lock::sync::model_time;
 
-use super::{Run, conflicts, timers};
-
-/// A difference that half of all executions have is missed once in 30,000 runs.
-const REHEARSALS: usize = 16;
+use super::{Run, conflicts};
 
 /// In words: 8 MB, as a main thread has on Linux, and enough for a failing assertion.
 const STACKS: (usize, usize) = (0x10_0000, 0x8000);
 
 const SCRIPTED: &str = "the deadlines of monitors and of the node pass only by `pass_time`";
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Own,
+    Users,
+    Scripted,
+}
+
 // All threads of an execution are coroutines on one thread of the system.
 thread_local! {
-    static IS_USERS: Cell<bool> = const { Cell::new(false) };
-    static REHEARSES: Cell<bool> = const { Cell::new(false) };
-    static MOVES_CLOCKS: Cell<bool> = const { Cell::new(false) };
+    static MODE: Cell<Mode> = const { Cell::new(Mode::Own) };
+    pub(crate) static MOVES_CLOCKS: Cell<bool> = const { Cell::new(false) };
 }
 
 /// From now on, this thread searches the check of a user.
-pub(crate) fn select_users() {
-    IS_USERS.set(true);
+pub fn select_users_check(is_scripted: bool) {
+    MODE.set([Mode::Users, Mode::Scripted][usize::from(is_scripted)]);
 }
 
 pub(crate) fn is_users() -> bool {
-    IS_USERS.get()
+    MODE.get() != Mode::Own
 }
 
 /// The size of a thread's stack, in words.
@@ -43,42 +45,24 @@ pub(crate) fn stack() -> usize {
     if is_users() { STACKS.0 } else { STACKS.1 }
 }
 
-/// Calls `execute`, which runs one execution, for each rehearsal.
-pub(super) fn rehearse(execute: impl Fn()) {
-    MOVES_CLOCKS.set(false);
-    REHEARSES.set(true);
-    (0..if is_users() { REHEARSALS } else { 0 }).for_each(|_| execute());
-    REHEARSES.set(false);
-}
-
-pub(super) fn rehearses() -> bool {
-    REHEARSES.get()
-}
-
-/// A thread moves a clock. If it did not need a timeout for that, the check controls the time.
+/// A thread moves a clock.
 pub(super) fn clock_moves() {
-    if rehearses() && !timers::has_passed() {
-        MOVES_CLOCKS.set(true);
-    }
-}
-
-fn deadlines_pass() -> bool {
-    is_users() && (rehearses() || !MOVES_CLOCKS.get())
+    MOVES_CLOCKS.set(true);
+    assert!(MODE.get() != Mode::Users, "the check is scripted");
 }
 
 /// The clock of a monitor that the model creates.
 pub(crate) fn clock() -> Clock {
-    if deadlines_pass() {
-        Clock::monotonic()
-    } else {
-        Clock::manual()
+    match MODE.get() {
+        Mode::Users => Clock::monotonic(),
+        Mode::Own | Mode::Scripted => Clock::manual(),
     }
 }
 
 pub(super) fn begin_execution(run: &Run) {
-    model_time::begin(deadlines_pass());
+    model_time::begin(MODE.get() == Mode::Users);
     conflicts::order_all_locks(is_users());
-    if is_users() && !deadlines_pass() {
+    if MODE.get() == Mode::Scripted {
         run.record_limit(SCRIPTED);
     }
 }

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use biglock::lock::sync;
 use loom::thread::{self, ThreadId};
 
-use super::{Run, mode};
+use super::Run;
 use crate::checker;
 
 /// The search covers so many timeouts of each thread in one execution. [`LIMIT`] names the number.
@@ -23,7 +23,7 @@ thread_local! {
 }
 
 pub(super) fn begin_execution() {
-    TIMEOUTS.with_borrow_mut(Vec::clear);
+    TIMEOUTS.take();
 }
 
 /// The current thread begins a wait with a timeout.
@@ -33,7 +33,7 @@ pub(super) fn started(run: &Run) {
     if own >= EXPLORED && sync::is_exploring() {
         run.stop_early(LIMIT);
     }
-    if !sync::is_exploring() || mode::rehearses() {
+    if !sync::is_exploring() {
         (0..PATIENCE).for_each(|_| checker::yield_now());
     }
 }
@@ -44,6 +44,6 @@ pub(super) fn passed() {
 }
 
 /// Whether a wait of this execution has timed out.
-pub(super) fn has_passed() -> bool {
+pub(crate) fn has_passed() -> bool {
     TIMEOUTS.with_borrow(|all| !all.is_empty())
 }

@@ -51,6 +51,12 @@ pub struct Places {
     /// After a search: what it has left out, each with the number of executions that it concerns.
     #[serde(default)]
     pub limits: BTreeMap<String, u64>,
+    /// Whether a thread has moved a clock in any execution.
+    #[serde(default)]
+    pub moves_clocks: bool,
+    /// Whether a wait of the failed execution has timed out.
+    #[serde(default)]
+    pub has_timeout: bool,
     /// What the failed execution has printed. The parent process adds it.
     #[serde(skip)]
     pub output: String,

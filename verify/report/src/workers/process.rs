@@ -101,6 +101,7 @@ pub struct Run {
     program: PathBuf,
     args: Vec<String>,
     echoes: bool,
+    is_users: bool,
 }
 
 impl Run {
@@ -110,6 +111,7 @@ impl Run {
             program: program.into(),
             args: vec!["--child".into(), name.into()],
             echoes: false,
+            is_users: false,
         }
     }
 
@@ -143,6 +145,15 @@ impl Run {
         Run { echoes, ..self }
     }
 
+    /// Runs a user's check. If that moves its clocks, it runs again with `--scripted`.
+    #[doc(hidden)]
+    pub fn of_user(program: &Path, name: &str) -> Run {
+        Run {
+            is_users: true,
+            ..Run::of(program, name)
+        }
+    }
+
     /// Runs the simulated test of this name, with these seeds.
     #[doc(hidden)]
     pub fn seeds(self, from: u64, to: u64) -> Run {
@@ -152,10 +163,10 @@ impl Run {
     /// A shell script in place of a check.
     #[cfg(all(test, unix))]
     pub(super) fn script(script: &str) -> Run {
+        let args = vec!["-c".into(), script.into()];
         Run {
-            program: "sh".into(),
-            args: vec!["-c".into(), script.into()],
-            echoes: false,
+            args,
+            ..Run::of(Path::new("sh"), "")
         }
     }
 
@@ -227,6 +238,17 @@ impl Run {
             stderr += &stall_message(limit);
         } else if message.is_none() {
             stderr += &status.to_string();
+        }
+        // A timeout may have failed the check before any of its threads moved a clock.
+        if self.is_users && (places.moves_clocks || places.has_timeout) {
+            let again = Run {
+                is_users: false,
+                ..self.clone().with(&["--scripted"])
+            };
+            let again = again.watch(progress, stop, stall_limit())?;
+            if places.moves_clocks || again.as_ref().is_some_and(|again| again.1.moves_clocks) {
+                return Ok(again);
+            }
         }
         let took = start.elapsed();
         Ok(Some((
