@@ -15,10 +15,11 @@
 //! commands, once and in order. The specification of Raft allows each step of the node.
 //!
 //! **Explored** is every sequence in which threads get the locks: of the node, of each monitor, and
-//! of each caller's reply cell. A wait with a timeout may time out at any moment. **Not explored** are std's locks, atomics and channels: loom does not see
-//! them, so no other thread runs between two of their operations, and a thread that waits for one
-//! waits for ever. Also not explored are threads that the program spawns itself, more than four
-//! threads, real time, disks, networks, and nodes other than the leader.
+//! of each caller's reply cell. A wait with a timeout may time out at any moment. **Not explored**
+//! are std's locks, atomics and channels: loom does not see them, so no other thread runs between
+//! two of their operations, and a thread that waits for one waits for ever. Also not explored are
+//! threads that the program spawns itself, more than four threads, real time, disks, networks, and
+//! nodes other than the leader.
 
 mod counts;
 

@@ -264,7 +264,7 @@ pub fn current() -> Option<(u64, Vec<Event>, Goals)> {
     Some((executions, events, goals))
 }
 
-/// What the current search has left out so far, each with the number of executions that it concerns.
+/// What the current search has left out, each with the number of executions that it concerns.
 pub(crate) fn limits() -> Goals {
     let current = locked(&CURRENT).clone();
     current.map_or_else(Goals::new, |(search, _)| locked(&search.limits).clone())

@@ -17,7 +17,7 @@
 //! | the end | `World::finally` runs when the last thread has ended |
 //! | broadcasts | with the mutex held, or the search takes several times the executions |
 //! | early end | `Run::stop_early` states where the search stops, for the verdict |
-//! | data across locks | steps that a property compares must use one `harness::conflicts::Conflict` |
+//! | data across locks | steps that a property compares must use one `Conflict` of the harness |
 //! | loom | use `checker::{explore, stop_exploring, Mutex}`, not those of loom |
 //! | size | at most 4 threads besides the main one; if possible, under a million executions |
 //!

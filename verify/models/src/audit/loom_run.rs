@@ -12,8 +12,8 @@
 //! repeats, or on loom's `Condvar` after a broadcast without the mutex. The large comparison also
 //! searches each program with a condition variable on loom's `Condvar` alone.
 //!
-//! A program with several mutexes is searched once more with all locks in one order. Unless a thread
-//! holds two of them, it must show an **observer** every state in which none is held.
+//! A program with several mutexes is searched once more with all locks in one order. Unless a
+//! thread holds two of them, it must show an **observer** every state in which none is held.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

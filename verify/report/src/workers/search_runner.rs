@@ -75,8 +75,8 @@ pub fn row_of(mut row: ModelRow, ended: std::io::Result<Ended>) -> ModelRow {
                     });
                 }
                 _ if ended.stderr.contains("has overflowed its stack") => row.fail(
-                    "a thread has overflowed its stack, which has 8 MB in a user's check and 256 kB \
-                     in a model: end the recursion, or keep large values on the heap",
+                    "a thread has overflowed its stack, which has 8 MB in a user's check and 256 \
+                     kB in a model: end the recursion, or keep large values on the heap",
                 ),
                 _ => row.fail(format!(
                     "the process of this search ended without a result:\n{}",
