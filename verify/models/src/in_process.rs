@@ -133,9 +133,9 @@ fn explained(message: &str) -> String {
         diagram::DEADLOCK.into()
     } else if has("Is the model fully deterministic?") {
         format!("{DIFFER}. {REMEDY}")
-    } else if has("Model exceeded maximum number of branches") {
-        "an execution has too many steps: a thread repeats a wait after each timeout for ever, or \
-         polls without a wait. No other thread runs while one polls: use `wait_until`"
+    } else if has("Model exceeded maximum number of branches") && mode::is_users() {
+        "Model exceeded maximum number of branches: a thread repeats a wait after each timeout for \
+         ever, or polls without a wait. No other thread runs while one polls: use `wait_until`"
             .into()
     } else if has("cannot access Loom execution state") {
         "a thread that the program has spawned uses a monitor or a node: pass its body to \
