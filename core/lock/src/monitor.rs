@@ -132,8 +132,8 @@ impl<S: Guarded> Monitor<S> {
         body: &mut dyn FnMut(&mut Section<'_, S>),
     ) {
         let (thread, place) = (outside.thread, Location::caller());
-        self.observe(thread.name, name, place, Step::Wants, None);
         self.board.wants(thread, name, &self.guarded);
+        self.observe(thread.name, name, place, Step::Wants, None);
         let mut guard = self.guarded.lock();
         self.board.enters(thread, name);
         let mut section = Section {
