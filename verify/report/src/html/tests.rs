@@ -25,6 +25,7 @@ fn row(name: &str, exhausted: bool) -> ModelRow {
 
 fn order(name: &str, exhausted: bool) -> ModelRow {
     ModelRow {
+        level: "messages".into(),
         sizes: "3 nodes".into(),
         bounds: [("crashes".to_string(), 2)].into(),
         searched: Searched::States {

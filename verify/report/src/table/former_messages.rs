@@ -5,7 +5,7 @@ use crate::diagram::DEADLOCK;
 
 /// The present text of each message, and the former one. `{}` is a value.
 #[rustfmt::skip]
-const REWORDED: [(&str, &str); 15] = [
+const REWORDED: [(&str, &str); 14] = [
     (
         DEADLOCK,
         "deadlock: whoever is left waits, and nobody can end it",
@@ -68,10 +68,6 @@ const REWORDED: [(&str, &str); 15] = [
     (
         "a thread that waits for {} until {} would sleep past {}",
         "who waits for {} until {} would sleep past {}",
-    ),
-    (
-        "a model has a manual clock: a thread that broadcasts replaces the timer",
-        "a model has a manual clock: under a checker, time is one more thread that broadcasts",
     ),
     (
         "no caller got the result of {}",
@@ -156,7 +152,6 @@ mod tests {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let files = [
             "core/lock/src/monitor.rs",
-            "core/lock/src/sync/scheduled.rs",
             "verify/report/src/diagram/data.rs",
             "verify/models/src/harness.rs",
             "verify/models/src/world.rs",
