@@ -250,7 +250,7 @@ fn a_reply_without_an_address_counts_if_the_member_has_an_earlier_release() {
         let mut answer = cluster.inject(3, 2, probe.term.0, probe.body).remove(0);
         assert_eq!((cluster.term(3), cluster.leader(3)), (1, Some(1)));
         if is_earlier {
-            answer.body = answer.body.request().clone();
+            answer.body = answer.body.inner().clone();
         }
         cluster.inject(2, 3, answer.term.0, answer.body);
         assert_eq!(cluster.role(2) == RoleKind::Leader, is_earlier);

@@ -44,7 +44,7 @@ pub fn messages_content(messages: &[Message]) -> Vec<u8> {
 
 /// The maximum encoded length of a message, except for a long list of members.
 pub(crate) fn size_of(message: &Message) -> usize {
-    128 + match message.body.request() {
+    128 + match message.body.inner() {
         Body::AppendEntries { entries, .. } => entries.iter().map(biglock::Entry::size).sum(),
         Body::InstallSnapshot { chunk, .. } => {
             let head = chunk.head.as_ref();

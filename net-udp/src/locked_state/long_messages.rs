@@ -113,7 +113,7 @@ impl Backlog {
         let round = heartbeat_round(message);
         let is_first = round > self.round;
         self.round = self.round.max(round);
-        match message.body.request() {
+        match message.body.inner() {
             Body::AppendEntries { prev, .. } if round.is_some() => {
                 !is_first && self.before.is_some_and(|before| before < prev.index)
             }
@@ -428,7 +428,7 @@ impl Queue {
 
 /// The round of an AppendEntries without entries.
 fn heartbeat_round(message: &Message) -> Option<Round> {
-    match message.body.request() {
+    match message.body.inner() {
         Body::AppendEntries { entries, beat, .. } if entries.is_empty() => {
             Some((message.term, beat.round))
         }
@@ -438,7 +438,7 @@ fn heartbeat_round(message: &Message) -> Option<Round> {
 
 /// The index before the first entry of a message, and that of the last.
 fn entries(message: &Message) -> Option<(u64, u64)> {
-    match message.body.request() {
+    match message.body.inner() {
         Body::AppendEntries { prev, entries, .. } => {
             Some((prev.index, prev.index + entries.len() as u64))
         }
@@ -449,11 +449,11 @@ fn entries(message: &Message) -> Option<(u64, u64)> {
 /// Whether earlier messages of the same term contain all entries of this one, or the same part of
 /// the same snapshot.
 fn contains<'a>(mut earlier: impl Iterator<Item = &'a Message>, message: &Message) -> bool {
-    if let Body::InstallSnapshot { chunk, .. } = message.body.request() {
+    if let Body::InstallSnapshot { chunk, .. } = message.body.inner() {
         if chunk.bytes.is_empty() && chunk.head.is_none() {
             return true;
         }
-        return earlier.any(|earlier| match earlier.body.request() {
+        return earlier.any(|earlier| match earlier.body.inner() {
             Body::InstallSnapshot { chunk: other, .. } => {
                 (other.last, other.offset) == (chunk.last, chunk.offset)
                     && other.bytes.len() >= chunk.bytes.len()

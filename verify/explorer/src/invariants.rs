@@ -86,7 +86,7 @@ pub const GOALS: &[&str] = &[
 
 /// If this message is a reply: the role in which its receiver sent the request.
 pub fn asked_as(message: &Message) -> Option<RoleKind> {
-    match message.body.request() {
+    match message.body.inner() {
         Body::PreVoteReply { .. } => Some(RoleKind::PreCandidate),
         Body::VoteReply { .. } => Some(RoleKind::Candidate),
         Body::AppendReply { .. } | Body::SnapshotReply { .. } => Some(RoleKind::Leader),
@@ -243,7 +243,7 @@ impl Transition<'_> {
     fn note_messages(&self, reached: &mut u64) {
         for &number in self.fresh {
             let summary = (self.told)(number);
-            *reached |= match summary.message.body.request() {
+            *reached |= match summary.message.body.inner() {
                 Body::VoteReply { .. } if summary.refuses => bit("a vote is refused"),
                 Body::PreVoteReply { .. } if summary.refuses => bit("a pre-vote is refused"),
                 Body::TimeoutNow => bit("a node receives a request to campaign"),

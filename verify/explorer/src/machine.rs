@@ -220,7 +220,7 @@ impl Machine {
         };
         let read = input(&mut step)?;
         step.settle()?;
-        step.compare(self, received.map(|message| message.body.request()));
+        step.compare(self, received.map(|message| message.body.inner()));
         if let Some(message) = received {
             step.note_arrival(message);
         }
@@ -346,7 +346,7 @@ impl Machine {
 
 /// The candidate to which this message grants a vote.
 pub fn vote(message: &Message) -> Option<NodeId> {
-    match message.body.request() {
+    match message.body.inner() {
         Body::RequestVote { .. } => Some(message.from),
         Body::VoteReply {
             answer: VoteResult::Granted,

@@ -46,7 +46,7 @@ impl SnapshotDisk {
         let data = self.complete.get(&outgoing.last);
         let data = data.ok_or("a snapshot that is sent was deleted")?;
         let begin = outgoing.offset as usize;
-        if let Body::InstallSnapshot { chunk, .. } = message.body.request_mut() {
+        if let Body::InstallSnapshot { chunk, .. } = message.body.inner_mut() {
             chunk.bytes = data.slice(begin..begin + outgoing.length);
         }
         Ok(message)

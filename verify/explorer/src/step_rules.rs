@@ -33,7 +33,7 @@ pub(super) fn received(old: &Raft, new: &Raft, now: Time, message: &Message) -> 
 
 fn check_effect(old: &Raft, new: &Raft, now: Time, message: &Message) -> Result<(), String> {
     let votes = new.hard_state().voted_for.is_some() && new.hard_state() != old.hard_state();
-    match message.body.request() {
+    match message.body.inner() {
         // These have a meaning in every term.
         Body::ReadIndex { .. }
         | Body::Introduction(_)
@@ -84,7 +84,7 @@ fn resets_timeout(raft: &Raft, now: Time) -> Result<(), String> {
 
 /// A leader learns no more from a reply than it contains.
 fn counts_reply(old: &Raft, new: &Raft, reply: &Message) -> Result<(), String> {
-    let (round, matched) = match *reply.body.request() {
+    let (round, matched) = match *reply.body.inner() {
         Body::AppendReply {
             beat,
             answer: AppendResult::Matched(index),
@@ -110,7 +110,7 @@ pub(super) fn replied(
     request: &Message,
     reply: &Message,
 ) -> Result<(), String> {
-    match (request.body.request(), reply.body.request()) {
+    match (request.body.inner(), reply.body.inner()) {
         (
             Body::PreVote { last, .. },
             Body::PreVoteReply {
@@ -129,7 +129,7 @@ pub(super) fn replied(
 
 /// Checks a message that leaves.
 pub(super) fn sent(raft: &Raft, now: Time, message: &Message) -> Result<(), String> {
-    match message.body.request() {
+    match message.body.inner() {
         Body::AppendReply {
             beat,
             answer: AppendResult::Stale,

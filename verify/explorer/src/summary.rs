@@ -131,13 +131,13 @@ impl MessageSummary {
         MessageSummary {
             to: (message.to.0 - FIRST_NODE) as usize,
             asks_for_vote: matches!(
-                message.body.request(),
+                message.body.inner(),
                 Body::PreVote { .. } | Body::RequestVote { .. }
             ),
-            asks_to_read: matches!(message.body.request(), Body::ReadIndex { .. }),
+            asks_to_read: matches!(message.body.inner(), Body::ReadIndex { .. }),
             vote: machine::vote(&message),
             answers: invariants::asked_as(&message),
-            refuses: match *message.body.request() {
+            refuses: match *message.body.inner() {
                 Body::PreVoteReply { answer, .. } | Body::VoteReply { answer } => {
                     answer != VoteResult::Granted
                 }
@@ -161,7 +161,7 @@ impl MessageSummary {
                 passed || term == receiver.durable.min(receiver.term) && receiver.role != asked_as
             }
             // A reply to a read does not depend on the role of its receiver.
-            None if matches!(self.message.body.request(), Body::ReadIndexReply { .. }) => {
+            None if matches!(self.message.body.inner(), Body::ReadIndexReply { .. }) => {
                 passed && !order.late_answers
             }
             None => passed && !order.noise && !self.registers(receiver),

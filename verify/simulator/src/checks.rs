@@ -303,7 +303,7 @@ pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
     }
     let before = (node.raft.election_deadline(), node.raft.hard_state());
     // A reply of another attempt may show the release of its sender, and free a reply that waited.
-    let may_win = match (node.raft.campaign_running(), message.body.request()) {
+    let may_win = match (node.raft.campaign_running(), message.body.inner()) {
         (Some((own, Some(running))), Body::PreVoteReply { attempt, .. }) => {
             term == own || *attempt != running
         }

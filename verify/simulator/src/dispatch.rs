@@ -48,8 +48,7 @@ impl Sim {
                     }
                     if machine.node.is_some() {
                         context.recording.received(context.now, &message);
-                        let is_chunk =
-                            matches!(message.body.request(), Body::InstallSnapshot { .. });
+                        let is_chunk = matches!(message.body.inner(), Body::InstallSnapshot { .. });
                         context.note(Ingredient::SnapshotTransfer, is_chunk);
                     }
                     machine.receive(context, message);

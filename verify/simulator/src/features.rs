@@ -51,7 +51,7 @@ impl Features {
         let limit = self
             .long_messages
             .map_or(settings.max_payload, |long| long.max_payload);
-        let size = match message.body.request() {
+        let size = match message.body.inner() {
             Body::AppendEntries { entries, .. } if entries.len() > 1 => {
                 entries.iter().map(Entry::size).sum()
             }
@@ -62,8 +62,8 @@ impl Features {
             size <= limit,
             "{message} has {size} bytes, and the transport carries {limit}"
         );
-        if !self.addresses_replies && is_reply(message.body.request()) {
-            message.body = message.body.request().clone();
+        if !self.addresses_replies && is_reply(message.body.inner()) {
+            message.body = message.body.inner().clone();
         }
         message
     }

@@ -27,7 +27,7 @@ impl ForeignNode {
     pub(super) fn receive(&mut self, context: &mut Context, message: Message) {
         // These answer requests of the node that ran here before. `Sim::receive_foreign` checks the
         // replies of another cluster.
-        if is_reply(message.body.request()) && !matches!(message.body, Body::Introduction(_)) {
+        if is_reply(message.body.inner()) && !matches!(message.body, Body::Introduction(_)) {
             return;
         }
         let raft = &mut self.0;

@@ -15,7 +15,7 @@ use super::{Context, Sim, altered};
 /// Whether to look ahead after this message. Of the frequent kinds, only some are chosen.
 pub(super) fn is_due(context: &Context, message: &Message) -> bool {
     let is_frequent = matches!(
-        message.body.request(),
+        message.body.inner(),
         Body::AppendEntries { .. }
             | Body::AppendReply {
                 answer: AppendResult::Matched(_),
@@ -40,7 +40,7 @@ impl Sim {
                 altered::check_earlier_reads(receiver, at);
             }
         }
-        if is_reply(message.body.request()) {
+        if is_reply(message.body.inner()) {
             self.check_lease(message.to)
         } else {
             self.check_wrong_folder(message)
@@ -122,7 +122,7 @@ impl Sim {
         self.context.checks.has_foreign_nodes = true;
 
         let introduces = matches!(message.body, Body::Introduction(_));
-        let replies = is_reply(message.body.request());
+        let replies = is_reply(message.body.inner());
         let runs = machine.node.is_some();
         self.context
             .reaches(Reached::ForeignReply, runs && replies && !introduces);

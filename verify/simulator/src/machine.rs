@@ -574,7 +574,7 @@ impl RunningNode {
 }
 
 fn has_entries(message: &Message) -> bool {
-    matches!(message.body.request(), Body::AppendEntries { entries, .. } if !entries.is_empty())
+    matches!(message.body.inner(), Body::AppendEntries { entries, .. } if !entries.is_empty())
 }
 
 /// The store as a state machine, with or without delays.

@@ -173,7 +173,7 @@ impl Network {
 
     /// Sends a message. Returns the times at which it arrives.
     pub(super) fn carry(&mut self, random: &mut Rng, now: Time, message: &Message) -> Vec<Time> {
-        let body = message.body.request();
+        let body = message.body.inner();
         let reply = is_reply(body);
         self.traffic.messages += 1;
         self.traffic.requests += u64::from(!reply);

@@ -131,7 +131,7 @@ impl Recording {
             target: LOG_TARGET, at = %Seconds(at), node = to.0, term = term.0,
             message = %format_args!("receives from {from}: {message}")
         );
-        let what = match body.request() {
+        let what = match body.inner() {
             Body::RequestVote { .. } => Received::VoteRequest,
             Body::VoteReply { answer } => Received::Vote(*answer),
             Body::AppendEntries { entries, .. } if entries.is_empty() => Received::Heartbeat,

@@ -14,7 +14,7 @@ impl Cluster {
     pub fn assume(&mut self, message: &Message) {
         let Message { from, term, .. } = *message;
         self.terms.insert(term);
-        match message.body.request() {
+        match message.body.inner() {
             Body::RequestVote { last, .. } => {
                 self.requests.insert((term, from), *last);
             }

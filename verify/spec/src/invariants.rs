@@ -106,7 +106,7 @@ impl Invariants {
     /// Checks a message that leaves a node. `stored` is the term on the disk of that node.
     pub fn check_send(&mut self, message: &Message, stored: Term) {
         enforce(self.cluster.send(message, stored));
-        match *message.body.request() {
+        match *message.body.inner() {
             // This number asks for the version of a member, which the reply has as its index.
             Body::ReadIndex { read: u64::MAX } => {}
             Body::ReadIndex { read } => {
@@ -220,7 +220,7 @@ pub fn check_election_timer(
     raft: &Raft,
     message: &Message,
 ) -> Result<(), String> {
-    let may_reset = match message.body.request() {
+    let may_reset = match message.body.inner() {
         Body::AppendEntries { .. } | Body::InstallSnapshot { .. } | Body::TimeoutNow => true,
         Body::RequestVote { .. } => {
             raft.hard_state() != hard_state && raft.hard_state().voted_for == Some(message.from)

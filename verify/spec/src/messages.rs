@@ -20,7 +20,7 @@ impl Cluster {
         self.check_recipient(message)?;
         let refuse = |why: String| Err(refused(from, why));
         // The action `Timeout` allows some requests before their term is durable.
-        if let Body::RequestVote { last, .. } = message.body.request()
+        if let Body::RequestVote { last, .. } = message.body.inner()
             && self.requests.get(&(term, from)) == Some(last)
         {
             return Ok(());
@@ -31,7 +31,7 @@ impl Cluster {
             ));
         }
         let vote = self.votes.get(&(term, from)).copied();
-        match message.body.request() {
+        match message.body.inner() {
             Body::RequestVote { .. } if vote != Some(from) => refuse(format!(
                 "asks for votes in {term} without a durable vote for itself in it (5.2, figure 2)"
             )),

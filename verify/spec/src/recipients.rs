@@ -28,7 +28,7 @@ impl Cluster {
             .elections
             .get(&term)
             .and_then(|election| election.leader);
-        let (may_receive, rule) = match message.body.request() {
+        let (may_receive, rule) = match message.body.inner() {
             _ if to == from => (false, "no node sends to itself"),
             Body::PreVote { .. } | Body::RequestVote { .. } => (
                 members.get(&to) == Some(&true),

@@ -175,7 +175,7 @@ impl EventFinder {
 
     /// The event of sending this message, if it answers a vote request for the first time.
     pub fn answer(&mut self, message: &Message) -> Option<Event> {
-        let event = match message.body.request() {
+        let event = match message.body.inner() {
             Body::PreVoteReply { answer, .. } => Event::AnswersPreVote(message.to, *answer),
             Body::VoteReply {
                 answer: VoteResult::Refused(why),

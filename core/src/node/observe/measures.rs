@@ -72,7 +72,7 @@ impl Measures {
     pub(crate) fn receives(&mut self, raft: &Raft, message: &Message) {
         self.counts.messages_received += 1;
         if message.term > raft.term() {
-            let (from, body) = (message.from, message.body.request());
+            let (from, body) = (message.from, message.body.inner());
             let asked = matches!(body, Body::RequestVote { handed_over, .. } if *handed_over);
             let transferred = asked || raft.transferring_to() == Some(from);
             self.raised = Some(RaisedBy { from, transferred });

@@ -174,7 +174,7 @@ impl OpenSnapshots {
     ) -> Result<Message, StorageError> {
         let bytes = self.read(store, &chunk)?;
         let mut message = chunk.message;
-        if let Body::InstallSnapshot { chunk, .. } = message.body.request_mut() {
+        if let Body::InstallSnapshot { chunk, .. } = message.body.inner_mut() {
             chunk.bytes = bytes;
         }
         Ok(message)

@@ -75,7 +75,7 @@ impl Receiver {
         loop {
             tracing::trace!(target: LOG, node = message.to.0, from = message.from.0, %message, "received");
             self.soon |= is_of_election(&message);
-            match message.body.request() {
+            match message.body.inner() {
                 Body::AppendEntries {
                     prev,
                     entries,
@@ -158,7 +158,7 @@ fn with_possible_term(message: Message) -> Result<Message, Invalid> {
 /// the first message of the leader.
 fn is_of_election(message: &Message) -> bool {
     matches!(
-        message.body.request(),
+        message.body.inner(),
         Body::PreVote { .. }
             | Body::PreVoteReply { .. }
             | Body::RequestVote { .. }

@@ -97,7 +97,7 @@ impl Step<'_> {
     /// Records the goals that the arrival of this message reaches, whatever its effect is.
     pub(super) fn note_arrival(&mut self, message: &Message) {
         let (was, reached) = (self.old, &mut self.reached);
-        match *message.body.request() {
+        match *message.body.inner() {
             Body::RequestVote { handed_over, .. } if message.term == was.term() => {
                 if has_given_up(was) {
                     reached.push("a leader that gave up is asked for its vote in that term");

@@ -124,7 +124,7 @@ impl Facts {
         );
         let stored = self.disks[&from].hard_state.term;
         self.invariants.check_send(message, stored);
-        match body.request() {
+        match body.inner() {
             Body::PreVote { attempt, .. } => {
                 self.attempts.insert(from, *attempt);
             }
