@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use biglock_base::Time;
 
-use crate::{Body, NodeId, PartialSnapshot, Raft};
+use crate::{Ballot, Body, NodeId, PartialSnapshot, Raft, Verdict};
 
 #[doc(hidden)]
 pub use crate::{
@@ -32,6 +32,12 @@ impl Body {
 
 #[doc(hidden)]
 impl Raft {
+    pub fn follow_pre_vote(&mut self, at: At) -> Option<Ballot> {
+        let (_, attempt) = self.campaign_running()?;
+        let is_won = attempt.is_some() && self.standing() == Some(Verdict::Won);
+        (is_won && at.now < self.deadline).then(|| self.start_election(at))
+    }
+
     pub fn next_look(&self) -> Option<Time> {
         self.next_check()
     }

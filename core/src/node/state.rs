@@ -27,14 +27,13 @@ pub(super) mod watches;
 use self::apply::Apply;
 use self::disk::Disk;
 use self::pending::PendingRequests;
-use self::protocol::Campaign;
 use self::snapshots::Taking;
 use self::wake_ups::Digest;
 use self::watches::Watches;
 use super::observe::measures::Measures;
 use super::{Completion, Leadership, StateMachine, Stopped};
 use crate::lock::opaque_debug;
-use crate::raft::{Ballot, ProcessCheck, Raft, StepContext};
+use crate::raft::{ProcessCheck, Raft, StepContext};
 use crate::{Storage, Time};
 
 /// Everything that a node's threads share behind the one lock.
@@ -46,9 +45,6 @@ pub struct NodeState {
     /// The time at which the current section took the lock.
     now: Time,
     random: fastrand::Rng,
-    /// The ballot of an election that a receiving thread has started, until the election thread
-    /// takes it, and the pre-vote that led to it.
-    next_ballot: Option<(Ballot, Campaign)>,
     /// The question about the leader's process that is due.
     process_check: Option<ProcessCheck>,
     /// The storage, which one thread at a time borrows.
@@ -81,7 +77,6 @@ impl NodeState {
             stopped: None,
             now: Time::ZERO,
             random: fastrand::Rng::with_seed(seed),
-            next_ballot: None,
             process_check: None,
             disk: Disk::new(storage),
             apply: Apply::new(machine),

@@ -1,65 +1,34 @@
 //! The sections that drive the protocol: messages, elections and heartbeats.
 
 use super::NodeState;
-use crate::raft::{Ballot, ProcessCheck, Term, Verdict};
+use crate::raft::{Ballot, ProcessCheck, Verdict};
 use crate::{Message, Time};
 
-/// Identifies a campaign: its term, and the attempt if it is a pre-vote.
-pub(super) type Campaign = (Term, Option<u64>);
-
 impl NodeState {
-    /// Handles a message. If it wins a pre-vote, the election begins without another thread.
+    /// Handles a message.
     pub fn receive(&mut self, now: Time, message: Message) {
         if self.stopped.is_none() {
             let at = self.at(now);
             self.measures.receives(&self.raft, &message);
-            let was_open = self.raft.standing().is_none();
             self.raft.receive(at, message);
-            if let Some(pre_vote) = self.raft.campaign_running().filter(|_| was_open)
-                && let Some(ballot) = self.raft.follow_pre_vote(at)
-            {
-                self.next_ballot = Some((ballot, pre_vote));
-            }
         }
     }
 
     /// Starts an election, because the election deadline has passed.
     pub fn campaign(&mut self, now: Time) -> Ballot {
         let at = self.at(now);
-        self.next_ballot = None;
         self.raft.campaign(at)
     }
 
-    /// What to do about the campaign of this ballot, or about the election with which a receiver
-    /// has continued it. `None` while it waits for votes.
+    /// What to do about the campaign of this ballot. `None` while it waits for votes.
     pub fn verdict(&self, ballot: &Ballot, now: Time) -> Option<Verdict> {
-        self.verdict_of(ballot.campaign(), now)
-    }
-
-    /// The same for a predicate, which cannot hold the ballot.
-    pub(crate) fn verdict_of(&self, campaign: Campaign, now: Time) -> Option<Verdict> {
-        let campaign = match &self.next_ballot {
-            Some((ballot, pre_vote)) if *pre_vote == campaign => ballot.campaign(),
-            _ => campaign,
-        };
-        self.raft.verdict_of(campaign, now)
-    }
-
-    /// The running campaign. An election that a receiver has started counts as its pre-vote, whose
-    /// ballot the election thread still holds.
-    pub(super) fn awaited_campaign(&self) -> Option<Campaign> {
-        let running = self.raft.campaign_running()?;
-        match &self.next_ballot {
-            Some((ballot, pre_vote)) if ballot.campaign() == running => Some(*pre_vote),
-            _ => Some(running),
-        }
+        self.raft.verdict(ballot, now)
     }
 
     /// Continues an election. Rule 5: the lock was free since the last section, so nothing is
     /// assumed. Spending the ballot checks everything again.
     pub fn count_votes(&mut self, now: Time, ballot: Ballot) -> Option<Ballot> {
         let at = self.at(now);
-        let ballot = self.next_ballot.take().map_or(ballot, |(next, _)| next);
         self.raft.count_votes(at, ballot)
     }
 

@@ -331,27 +331,29 @@ fn an_overdue_election_sets_no_timer_for_heartbeats() {
     assert_eq!(state.earliest_heartbeat(first), None);
 }
 
-/// The wake-up would come before the vote requests leave, and delay them.
 #[test]
-fn a_won_pre_vote_does_not_wake_the_election_thread() {
+fn each_deciding_vote_wakes_the_election_thread() {
     let mut state = one_of_three();
     let now = state.raft.election_deadline().unwrap();
     let ballot = state.campaign(now);
     let (term, attempt) = ballot.campaign();
     let (attempt, answer) = (attempt.unwrap(), VoteResult::Granted);
     let before = state.digest();
-    let wakes = |state: &NodeState| NodeState::concerns(Election, &before, &state.digest());
+    let wakes = |before, state: &NodeState| NodeState::concerns(Election, &before, &state.digest());
 
     let granted = from_leader(Body::PreVoteReply { attempt, answer });
     state.receive(now, Message { term, ..granted });
+    assert!(wakes(before, &state));
+    let ballot = state.count_votes(now, ballot).expect("the election");
+    let before = state.digest();
     let (storage, write) = state.take_write().unwrap();
     state.finish_write(now, storage, write.id, Ok(()));
-    assert!(!wakes(&state));
+    assert!(!wakes(before.clone(), &state));
     assert_eq!(state.raft.role().kind(), RoleKind::Candidate);
     assert_eq!(state.verdict(&ballot, now), None);
 
     state.receive(now, from_leader(Body::VoteReply { answer }));
-    assert!(wakes(&state));
+    assert!(wakes(before, &state));
     assert_eq!(state.verdict(&ballot, now), Some(Verdict::Won));
 }
 
@@ -373,6 +375,7 @@ fn a_leader_with_a_full_backlog_probes_the_target_of_a_transfer() {
     let (term, attempt) = (ballot.campaign().0, ballot.campaign().1.unwrap());
     let granted = from_leader(Body::PreVoteReply { attempt, answer });
     state.receive(now, Message { term, ..granted });
+    let ballot = state.count_votes(now, ballot).expect("the election");
     let (storage, write) = state.take_write().unwrap();
     state.finish_write(now, storage, write.id, Ok(()));
     state.receive(now, from_leader(Body::VoteReply { answer }));

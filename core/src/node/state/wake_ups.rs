@@ -4,11 +4,10 @@
 //! one before. It wakes the threads of each [`WaiterKind`] that could see a difference.
 
 use super::NodeState;
-use super::protocol::Campaign;
 use crate::Time;
 use crate::lock::{Guarded, sync};
 use crate::node::{Leadership, Stopped};
-use crate::raft::{Before, Verdict};
+use crate::raft::{Before, Term, Verdict};
 
 /// The kinds of waiting threads. Each waits for one kind of change.
 ///
@@ -55,8 +54,8 @@ pub struct Digest {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct ElectionDigest {
-    /// The running campaign. The step from a won pre-vote to its election is no change.
-    campaign: Option<Campaign>,
+    /// The running campaign: its term, and the attempt if it is a pre-vote.
+    campaign: Option<(Term, Option<u64>)>,
     /// Its result, once it is decided. Single votes are not part of the digest.
     standing: Option<Verdict>,
 }
@@ -78,7 +77,7 @@ impl Guarded for NodeState {
         Digest {
             before: self.raft.before(),
             election: ElectionDigest {
-                campaign: self.awaited_campaign(),
+                campaign: self.raft.campaign_running(),
                 standing: self.raft.standing(),
             },
             to_write: self.has_write(),

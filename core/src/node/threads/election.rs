@@ -61,7 +61,7 @@ fn await_deadline(section: &mut Section<'_, NodeState>) -> Result<(), Stopped> {
 fn await_decision(section: &mut Section<'_, NodeState>, ballot: &Ballot) -> Result<(), Stopped> {
     let campaign = ballot.campaign();
     section.wait_or_stop(Election, "votes", move |state, now| {
-        let verdict = state.verdict_of(campaign, now);
+        let verdict = state.raft.verdict_of(campaign, now);
         WaitState::ready_if(verdict.is_some(), state.raft.next_check())
     })
 }

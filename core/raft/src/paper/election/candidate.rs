@@ -95,7 +95,7 @@ impl Raft {
     /// Starts an election: "to begin an election, a follower increments its current term and
     /// transitions to candidate state. It then votes for itself and issues RequestVote RPCs" (5.2).
     /// This is one critical section, so that no other thread sees an intermediate state.
-    fn start_election(&mut self, at: StepContext) -> Ballot {
+    pub(crate) fn start_election(&mut self, at: StepContext) -> Ballot {
         let asks_early = self.log_only_grows();
         let term = Term(self.term().0.checked_add(1).expect("terms do not overflow"));
         self.set_hard_state(HardState {
@@ -130,14 +130,6 @@ impl Raft {
     fn log_only_grows(&self) -> bool {
         let last = self.log.last();
         self.is_durable() && last.index > 0 && last.term == self.term()
-    }
-
-    /// Starts the election if a pre-vote has just been won, and returns its ballot. The ballot of
-    /// the pre-vote is void then. After the deadline, no thread may wait with that ballot any more.
-    #[doc(hidden)]
-    pub fn follow_pre_vote(&mut self, at: StepContext) -> Option<Ballot> {
-        let is_running = matches!(self.role, Role::PreCandidate { .. }) && at.now < self.deadline;
-        (is_running && self.standing() == Some(Verdict::Won)).then(|| self.start_election(at))
     }
 
     /// What to do about the campaign of this ballot at time `now`. `None` while it waits for votes.
