@@ -19,8 +19,7 @@ pub trait Guarded {
     /// The observable part of the current state.
     fn digest(&self) -> Self::Digest;
 
-    /// A place for the digest from the end of a section. The next section then begins with that
-    /// one, and computes none.
+    /// Exists for implementations of release 0.3.1. No monitor calls it.
     #[doc(hidden)]
     fn digest_cache(&mut self) -> Option<&mut Option<Self::Digest>> {
         None

@@ -28,7 +28,6 @@ use self::apply::Apply;
 use self::disk::Disk;
 use self::pending::PendingRequests;
 use self::snapshots::Taking;
-use self::wake_ups::Digest;
 use self::watches::Watches;
 use super::observe::measures::Measures;
 use super::{Completion, Leadership, StateMachine, Stopped};
@@ -59,8 +58,6 @@ pub struct NodeState {
     watches: Watches,
     /// What the node measures and logs about itself.
     measures: Measures,
-    /// The monitor keeps its digest here between two sections.
-    digest: Option<Digest>,
 }
 
 opaque_debug!(NodeState);
@@ -84,7 +81,6 @@ impl NodeState {
             pending: PendingRequests::default(),
             watches: Watches::default(),
             measures: Measures::new(&raft),
-            digest: None,
             raft,
         }
     }

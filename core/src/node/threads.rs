@@ -14,7 +14,7 @@ pub(super) mod transfer;
 
 use std::sync::Arc;
 
-use super::{NodeState, Stopped, WaiterKind, Work};
+use super::{NodeState, Stopped, WaiterKind};
 use crate::lock::sync::Mutex;
 use crate::lock::{Monitor, Section, WaitState, opaque_debug};
 use crate::{LogReader, NodeId, Outside, SnapshotStore, ThreadActivity, Time, Transport};
@@ -103,13 +103,11 @@ impl NodeThreads {
         name: &'static str,
         body: impl FnOnce(&mut Section<'_, NodeState>, Time) -> R,
     ) -> R {
-        let mut work = Work::default();
-        let result = self.monitor.enter(outside, name, |section| {
+        let (result, work) = self.monitor.enter(outside, name, |section| {
             let result = body(section, section.now());
-            section.take_work_into(&mut work);
-            result
+            (result, section.take_work())
         });
-        self.run_effects_in_place(outside, &mut work);
+        self.run_effects(outside, work);
         result
     }
 }

@@ -189,30 +189,8 @@ impl Receiver {
         Ok(())
     }
 
-    /// Processes one datagram.
-    fn admit(
-        &mut self,
-        outside: &mut Outside,
-        buffer: &mut [u8],
-        (length, from, own): Received,
-    ) -> Result<(), Stopping> {
-        if self.link.keys.is_none()
-            && let Some(mut messages) = codec::decode_messages(&buffer[..length], self.link.cluster)
-            && let Ok(first) = self.first_message((messages.from, messages.to), &mut messages)
-        {
-            // Most datagrams need no other section of the transport.
-            self.record_source(outside, (first.from, from), own)?;
-            self.bytes += length;
-            let handled = self.deliver(outside, first, messages);
-            handled.unwrap_or_else(|why| self.count_invalid(why, from));
-            return Ok(());
-        }
-        self.authenticate(outside, buffer, (length, from, own))
-    }
-
     /// Authenticates a datagram if there are keys, and processes it.
-    #[inline(never)]
-    fn authenticate(
+    fn admit(
         &mut self,
         outside: &mut Outside,
         buffer: &mut [u8],

@@ -75,9 +75,6 @@ const MIN_RUN_LEN: usize = 8;
 /// A run of this size, in bytes, gets no further entries. The memory of a run is freed as a whole.
 const MAX_RUN_BYTES: usize = 1 << 20;
 
-/// So many of the last runs are searched one by one.
-const RECENT_RUNS: usize = 4;
-
 impl Log {
     /// Creates an empty log.
     pub fn new() -> Log {
@@ -175,14 +172,8 @@ impl Log {
     /// The run that contains the entry at `index`, or that would contain it if it were longer.
     /// `None` for an index before the first entry in memory.
     fn run_of(&self, index: u64) -> Option<usize> {
-        // Most calls ask for one of the last runs, and a log may have a run for each entry.
-        let mut recent = (0..self.runs.len()).rev().take(RECENT_RUNS);
-        let recent = recent.find(|&run| self.runs[run].first <= index);
-        recent.or_else(|| {
-            self.runs
-                .partition_point(|run| run.first <= index)
-                .checked_sub(1)
-        })
+        let later = self.runs.partition_point(|run| run.first <= index);
+        later.checked_sub(1)
     }
 
     /// The term of the entry at `index`, if it is known: the entry is in memory, or is the last one

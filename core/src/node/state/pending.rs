@@ -111,10 +111,6 @@ impl PendingRequests {
         self.has_snapshot_request() || !self.taken.is_empty()
     }
 
-    pub(super) fn has_results(&self) -> bool {
-        !self.results.is_empty()
-    }
-
     pub(super) fn take_results(&mut self) -> Vec<Completion> {
         take(&mut self.results)
     }

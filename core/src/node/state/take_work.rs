@@ -1,7 +1,4 @@
 //! The end of a critical section: collects the work that it leaves for its thread.
-//!
-//! Every section ends here, and most leave little. So each part first checks whether it has
-//! anything to do, and the frequent sections fill a [`Work`] in place: it is too large to move.
 
 use super::NodeState;
 use crate::node::Work;
@@ -12,8 +9,13 @@ impl NodeState {
     /// term and vote, which are urgent, or anything if the storage is instant. If another thread
     /// holds the storage, it picks up the pending writes when it returns it.
     pub fn take_work(&mut self) -> Work {
-        let mut work = Work::default();
-        self.take_work_into(&mut work);
+        let mut work = self.take_messages();
+        if work.write.is_none() && !self.raft.is_hard_state_durable() {
+            work.write = self.take_write();
+        }
+        if self.apply.is_instant && !self.needs_apply_thread() {
+            work.job = self.take_entries();
+        }
         work
     }
 
@@ -21,43 +23,27 @@ impl NodeState {
     /// as the leader thread: the disk must not delay a heartbeat.
     pub fn take_messages(&mut self) -> Work {
         let mut work = Work::default();
-        self.take_messages_into(&mut work);
-        // A heartbeat may append an entry, and an instant storage has no disk thread.
-        if self.disk.is_instant && self.has_write() {
-            work.write = self.take_write();
-        }
-        work
-    }
-
-    /// As [`take_work`](NodeState::take_work). `work` must be empty, except for a job, which stays.
-    pub(crate) fn take_work_into(&mut self, work: &mut Work) {
-        self.take_messages_into(work);
-        if self.has_write() && (self.disk.is_instant || !self.raft.is_hard_state_durable()) {
-            work.write = self.take_write();
-        }
-        let applies = self.apply.is_instant && self.has_entries() && !self.needs_apply_thread();
-        if applies && work.job.is_none() {
-            work.job = self.take_entries();
-        }
-    }
-
-    fn take_messages_into(&mut self, work: &mut Work) {
         self.stop_without_data();
         self.collect_answers();
-        if self.pending.has_results() {
-            if !self.apply.instant_calls && self.stopped.is_none() {
-                self.pending.leave_calls();
-            }
-            work.told = self.pending.take_results();
+        if !self.apply.instant_calls && self.stopped.is_none() {
+            self.pending.leave_calls();
         }
+        work.told = self.pending.take_results();
         if let Some(why) = &self.stopped {
-            return self.measures.log_stop(&self.raft, why, &mut work.events);
+            self.measures.log_stop(&self.raft, why, &mut work.events);
+            return work;
         }
         work.messages = self.raft.take_messages();
         work.process_check = self.process_check.take();
         work.discarded = self.raft.take_discarded();
         let (raft, taking) = (&self.raft, self.takes_snapshot());
-        self.measures.section_ends(raft, self.now, taking, work);
+        self.measures
+            .section_ends(raft, self.now, taking, &mut work);
+        // A heartbeat may append an entry, and an instant storage has no disk thread.
+        if self.disk.is_instant && self.has_write() {
+            work.write = self.take_write();
+        }
+        work
     }
 
     fn collect_answers(&mut self) {

@@ -13,44 +13,36 @@ impl NodeThreads {
     /// writes and applies. Returning the storage or the state machine can produce more work, which
     /// this method does too.
     pub(crate) fn run_effects(&self, outside: &mut Outside, mut work: Work) {
-        self.run_effects_in_place(outside, &mut work);
-    }
-
-    /// The same without a copy of the work.
-    pub(super) fn run_effects_in_place(&self, outside: &mut Outside, work: &mut Work) {
         let guard = StopOnPanic::of(self, outside);
         loop {
             // A caller that waits for a change may hold a lock that the log or the transport needs.
-            if work.told.iter().any(Completion::ends_a_watch) {
-                let watches = work.told.extract_if(.., |result| result.ends_a_watch());
-                watches.for_each(|result| result.respond(outside));
-            }
-            if work.has_changes() {
-                self.report_changes(outside, work);
-            }
+            let watches = work.told.extract_if(.., |result| result.ends_a_watch());
+            watches.for_each(|result| result.respond(outside));
+            self.report_changes(outside, &mut work);
             if !work.messages.is_empty() {
                 self.transport.send(outside, &take(&mut work.messages));
             }
             if let Some(check) = work.process_check.take() {
                 self.transport.check_process(outside, check);
             }
-            if !work.told.is_empty() {
-                Completion::respond_all(take(&mut work.told), outside);
-            }
+            Completion::respond_all(take(&mut work.told), outside);
             work.discarded.clear();
             if let Some((mut storage, write)) = work.write.take() {
                 let result = storage.write(outside, write.batch);
-                self.monitor.enter(outside, "finish a write", |section| {
+                let job = work.job;
+                work = self.monitor.enter(outside, "finish a write", |section| {
                     let now = section.now();
                     section.finish_write(now, storage, write.id, result);
-                    section.take_work_into(work);
+                    section.take_work()
                 });
+                // While this thread has the state machine, no section returns another job.
+                work.job = work.job.or(job);
             } else if let Some((mut applier, job)) = work.job.take() {
                 let done = self.run_job(outside, &mut applier, job);
-                self.monitor.enter(outside, "finish applying", |section| {
+                work = self.monitor.enter(outside, "finish applying", |section| {
                     let now = section.now();
                     section.finish_job(now, applier, done);
-                    section.take_work_into(work);
+                    section.take_work()
                 });
             } else {
                 break;
@@ -60,7 +52,6 @@ impl NodeThreads {
     }
 
     /// Takes the changes of the node from `work`, and passes them to the log and the transport.
-    #[inline(never)]
     fn report_changes(&self, outside: &Outside, work: &mut Work) {
         if let Some((change, leadership)) = work.news.take() {
             log_leadership(outside, self.id, change, leadership);

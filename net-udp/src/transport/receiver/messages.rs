@@ -1,36 +1,24 @@
 //! Passes the messages of other nodes from the receiver to the node.
 
-use std::net::IpAddr;
-
 use biglock::raft::Body;
 use biglock::{Message, NodeId, Outside};
 
-use super::{Receiver, Stopping};
+use super::Receiver;
 use crate::codec::{Invalid, NO_NODE};
 use crate::compat::log_targets::RECEIVER as LOG;
 use crate::fragment::Source;
 
 impl Receiver {
-    /// Passes the messages of a datagram or of a long message to the node.
+    /// Passes the messages of a datagram or of a long message to the node in their order, up to the
+    /// first invalid one. Messages with log entries are collected until
+    /// [`deliver_entries`](Receiver::deliver_entries), or until a message without entries.
     pub(super) fn deliver_from(
         &mut self,
         outside: &mut Outside,
-        source: Source,
+        (sender, from): Source,
         to: NodeId,
         mut messages: impl Iterator<Item = Result<Message, Invalid>>,
     ) -> Result<(), Invalid> {
-        let first = self.first_message((source.0, to), &mut messages)?;
-        // The admission of the next datagram ends the thread.
-        let _ = self.record_source(outside, source, None);
-        self.deliver(outside, first, messages)
-    }
-
-    /// Takes the first of the messages from one node to another, if they are for this node.
-    pub(super) fn first_message(
-        &self,
-        (sender, to): (NodeId, NodeId),
-        messages: &mut impl Iterator<Item = Result<Message, Invalid>>,
-    ) -> Result<Message, Invalid> {
         let me = self.link.id;
         // "Servers process incoming RPC requests without consulting their current configurations"
         // (section 6). So any sender is accepted, except ids that no other node can have.
@@ -40,38 +28,11 @@ impl Receiver {
         if to != me {
             return Err(Invalid::Misaddressed);
         }
-        with_possible_term(messages.next().unwrap_or(Err(Invalid::Truncated))?)
-    }
-
-    /// Records the source of a valid message, and the own address to which it was sent.
-    pub(super) fn record_source(
-        &self,
-        outside: &mut Outside,
-        (sender, from): Source,
-        own: Option<IpAddr>,
-    ) -> Result<(), Stopping> {
+        let mut message = with_possible_term(messages.next().unwrap_or(Err(Invalid::Truncated))?)?;
         self.link.enter(outside, "record a source", |state| {
-            if state.stopping {
-                return Err(Stopping);
-            }
-            if let Some(own) = own {
-                state.set_reply_address(from, own);
-            }
             let now = state.now();
             state.received_from(now, sender, from);
-            Ok(())
-        })
-    }
-
-    /// Passes messages to the node in their order, up to the first invalid one. Messages with log
-    /// entries are collected until [`deliver_entries`](Receiver::deliver_entries), or until a
-    /// message without entries.
-    pub(super) fn deliver(
-        &mut self,
-        outside: &mut Outside,
-        mut message: Message,
-        mut others: impl Iterator<Item = Result<Message, Invalid>>,
-    ) -> Result<(), Invalid> {
+        });
         loop {
             tracing::trace!(target: LOG, node = message.to.0, from = message.from.0, %message, "received");
             self.soon |= is_of_election(&message);
@@ -91,7 +52,7 @@ impl Receiver {
                     self.hand_over(outside, [message]);
                 }
             }
-            match others.next() {
+            match messages.next() {
                 Some(next) => message = with_possible_term(next?)?,
                 None => return Ok(()),
             }
