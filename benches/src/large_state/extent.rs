@@ -19,7 +19,6 @@ impl Extent {
     /// A short run, to compare two versions of the source.
     pub const SHORT: Extent = Extent {
         state: 100 * MIB,
-        // The first ones take longer, because their files are new.
         snapshots: 7,
         log_limits: 3,
         samples: 300,

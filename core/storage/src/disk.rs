@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `log-N.biglock` | a [segment](log::segment) of the log: everything written from write N on |
 //! | `log.next` | the next segment, [prepared](log::segment::Spare) while the log is busy |
-//! | `*.old` | a file that is no longer needed, and will be [recycled](space::recycling) |
+//! | `*.old` | a file that is no longer needed, and will be [freed](space::old_files) |
 //! | `snapshot-I-T.biglock` | a [snapshot] up to the entry with index I and term T |
 //! | `identity.biglock` | the [identity] of the folder and of its cluster |
 //! | `biglock.writes` | the [numbers](log::write_numbers) of the last begun and durable writes |

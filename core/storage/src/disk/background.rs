@@ -1,14 +1,12 @@
-//! The thread of a storage, from its start to its end: it prepares the next segment, and recycles
-//! or frees old files.
+//! The thread of a storage, from its start to its end: it prepares the next segment, and frees
+//! old files.
 //!
 //! A file system can need longer than an election timeout to delete a gigabyte. The thread that
 //! writes the log must not wait for that, because votes wait for that thread. A large file is freed
 //! in many jobs, so the next segment does not wait for it either.
 
-use std::time::Duration;
 use std::{io, mem};
 
-use biglock_base::Time;
 use biglock_lock::WaitState;
 use biglock_lock::sync::{JoinHandle, spawn};
 
@@ -16,13 +14,9 @@ use super::log::segment::{self, Prepared, Spare};
 use super::shared::{DiskState, Retired, Shared, WaiterKind};
 use super::snapshot::format;
 use super::space::large_files::{self, Shrinking};
+use super::space::old_files;
 use super::space::pace::Growth;
-use super::space::recycled_files::{Kind, RecycledFile};
-use super::space::recycling;
 use crate::StorageError;
-
-/// While there are old files, the thread checks so often whether the log is idle.
-const IDLE_CHECK: Duration = Duration::from_millis(250);
 
 /// The last segment has room for half of the next one. It must not be full before that is prepared.
 const GROWTH: Growth = Growth { min: 0, divisor: 2 };
@@ -33,8 +27,8 @@ enum Job {
     Prepare(u64),
     /// Free the next part of a file that has no name any more.
     Shrink,
-    /// Free a part of an old file.
-    Free(RecycledFile),
+    /// Remove the name of an old file.
+    Unlink(String),
 }
 
 /// Starts the thread.
@@ -61,13 +55,13 @@ pub(super) fn close(shared: &Shared, thread: Option<JoinHandle>) {
         (log, state.spare.take(), state.receiving.take())
     }));
     // The next process deletes those that are left.
-    let _ = recycling::delete_all(&*shared.folder);
+    let _ = old_files::delete_all(&*shared.folder);
 }
 
 /// Runs jobs until the storage closes. Unless it `waits`, it also returns when no job is due.
 pub(super) fn run(shared: &Shared, waits: bool) {
-    let mut unlinked: Vec<Shrinking> = Vec::new();
-    while let Some(job) = next_job(shared, !unlinked.is_empty(), waits) {
+    let mut unlinked = None;
+    while let Some(job) = next_job(shared, unlinked.is_some(), waits) {
         if let Err(error) = run_job(shared, job, &mut unlinked) {
             large_files::report(&*shared.folder, &error);
         }
@@ -76,66 +70,47 @@ pub(super) fn run(shared: &Shared, waits: bool) {
 
 fn next_job(shared: &Shared, is_shrinking: bool, waits: bool) -> Option<Job> {
     shared.enter("take a job of the storage", |section| {
-        loop {
-            let now = section.now();
-            let job = take_job(section, now, is_shrinking);
-            section.has_job = job.is_some();
-            if job.is_some() || section.closed || !waits {
-                return job;
-            }
-            // Only this thread adds old files.
-            let check = (!section.recycled.is_empty()).then(|| now + IDLE_CHECK);
-            let due = move |state: &DiskState, now| {
-                let is_time = check.is_some_and(|at| at <= now);
-                WaitState::ready_if(state.closed || state.has_request() || is_time, check)
+        section.has_job = false;
+        if waits && !is_shrinking {
+            let due = |state: &DiskState, _| {
+                WaitState::ready_if(state.closed || state.has_request(), None)
             };
             section.wait_checked(WaiterKind::Background, "a job of the storage", due);
         }
+        let job = take_job(section, is_shrinking);
+        section.has_job = job.is_some();
+        job
     })
 }
 
-fn take_job(state: &mut DiskState, now: Time, is_shrinking: bool) -> Option<Job> {
+fn take_job(state: &mut DiskState, is_shrinking: bool) -> Option<Job> {
+    let shrink = is_shrinking.then_some(Job::Shrink);
     if state.log_lacks_room {
         // This frees a file at once now. The thread that writes the log deletes all others.
-        return is_shrinking.then_some(Job::Shrink);
+        return shrink;
     }
-    // Freeing is a whole snapshot behind. It comes first, or a busy log could fill the disk.
-    if is_shrinking && state.retired.is_some() {
-        return Some(Job::Shrink);
+    // If freeing is a whole snapshot behind, it comes first, or a busy log could fill the disk.
+    if state.retired.is_none() && (state.closed || state.spare.requested().is_some()) {
+        let length = state.spare.requested().filter(|_| !state.closed);
+        return length.map(Job::Prepare);
     }
-    if let Some(retired) = state.retired.take() {
-        return Some(Job::Retire(retired));
-    }
-    if state.closed {
-        return None;
-    }
-    match state.spare.requested() {
-        Some(length) => Some(Job::Prepare(length)),
-        None if is_shrinking => Some(Job::Shrink),
-        None => {
-            let rate = state.load.rate_at(now);
-            state.recycled.take_unneeded(rate).map(Job::Free)
-        }
-    }
+    let unread = state.old.first_unread();
+    let free = shrink.or_else(|| unread.map(|at| Job::Unlink(state.old.names.remove(at))));
+    free.or_else(|| state.retired.take().map(Job::Retire))
 }
 
-fn run_job(shared: &Shared, job: Job, unlinked: &mut Vec<Shrinking>) -> io::Result<()> {
+fn run_job(shared: &Shared, job: Job, unlinked: &mut Option<Shrinking>) -> io::Result<()> {
     match job {
         Job::Retire(retired) => {
-            // A reader that has one of the segments open finds the old records, or none with the
-            // former salt. Then it fails, as if it had come later.
+            // A reader that has one of the segments open finds the old records, or none. Then it
+            // fails, as if it had come later.
             let mut names = retired.segments;
             names.extend(format::complete_before(&*shared.folder, retired.before)?);
-            for surplus in recycling::keep(shared, names)? {
-                unlinked.extend(large_files::unlink(shared, &surplus)?);
-            }
+            old_files::retire(shared, names)?;
         }
         Job::Prepare(length) => prepare_spare(shared, length),
-        Job::Shrink => {
-            let rest = unlinked.pop().and_then(|file| file.free_part(shared));
-            unlinked.extend(rest);
-        }
-        Job::Free(old) => recycling::free_part(shared, old)?,
+        Job::Shrink => *unlinked = unlinked.take().and_then(|file| file.free_part(shared)),
+        Job::Unlink(name) => *unlinked = large_files::unlink(shared, &name)?,
     }
     Ok(())
 }
@@ -157,13 +132,9 @@ fn prepare_spare(shared: &Shared, length: u64) {
 }
 
 fn create_spare(shared: &Shared, length: u64) -> io::Result<Prepared> {
-    let mut file = recycling::recycle_or_create(shared, Kind::Segment, segment::SPARE)?;
+    let mut file = shared.folder.create(segment::SPARE)?;
     let mut pacer = shared.pacer();
     pacer.growth = GROWTH;
-    let used = large_files::extend(shared, &mut *file, length, &mut pacer)?;
-    Ok(Prepared {
-        file,
-        length: length.max(used),
-        was_used: used > 0,
-    })
+    large_files::extend(shared, &mut *file, length, &mut pacer)?;
+    Ok(Prepared { file, length })
 }

@@ -18,7 +18,7 @@ use super::sizes::Sizes;
 use super::snapshot::format;
 use super::snapshot::store::Snapshots;
 use super::space::shortage::with_room;
-use super::space::{large_files, recycling};
+use super::space::{large_files, old_files};
 use super::storage::{DiskStorage, take_unneeded};
 use crate::{StorageError, compat};
 
@@ -178,16 +178,15 @@ fn continue_log(
     }
 }
 
-/// Deletes or recycles the unfinished and old files of an earlier process: among them these
+/// Deletes the unfinished and old files of an earlier process: among them these
 /// `segments`, and all snapshots but the `latest`.
 fn delete_leftovers(shared: &Shared, segments: Vec<String>, latest: Position) {
     let folder = &*shared.folder;
     let _ = folder.remove(segment::UNFINISHED);
     let _ = folder.remove(segment::SPARE);
-    let remove = |name: &String| large_files::remove(shared, name);
     let results = [
-        recycling::delete_all(folder),
-        recycling::keep(shared, segments).and_then(|surplus| surplus.iter().try_for_each(remove)),
+        old_files::delete_all(folder),
+        old_files::retire(shared, segments),
         Snapshots::new(shared).delete_others(latest),
     ];
     for error in results.into_iter().filter_map(Result::err) {

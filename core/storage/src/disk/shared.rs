@@ -6,7 +6,7 @@
 //!
 //! | thread | waits for | woken by |
 //! |---|---|---|
-//! | the [background](super::background) thread | a job | a write, closing, its timer |
+//! | the [background](super::background) thread | a job | a write, the end of a reader, closing |
 //! | one with a large file | the end of a [pause](Shared::run_paced) | closing, no room, timer |
 //! | the one that closes the storage | the end of all [changes](Shared::change) | the last change |
 //! | the one that writes the log | the same, and the end of the job | the last change, the job |
@@ -22,8 +22,8 @@ use super::log::index::{Index, Place};
 use super::log::segment::{Prepared, Spare};
 use super::sizes::Sizes;
 use super::snapshot::blocks::Receiving;
-use super::space::pace::{Load, Pacer};
-use super::space::recycled_files::RecycledFiles;
+use super::space::old_files::OldFiles;
+use super::space::pace::Pacer;
 
 /// The state that the threads of a storage share.
 #[derive(Debug, Default)]
@@ -37,10 +37,11 @@ pub struct DiskState {
     pub(super) last_segment: u64,
     /// Whether a record could not be read since the last write began.
     pub(super) has_damage: bool,
-    pub(super) load: Load,
+    /// The bytes that were written to the log so far.
+    pub(super) log_bytes: u64,
     pub(super) spare: Spare,
     pub(super) retired: Option<Retired>,
-    pub(super) recycled: RecycledFiles,
+    pub(super) old: OldFiles,
     pub(super) receiving: Option<Receiving>,
     /// The number of [changes](Shared::change) in progress.
     changes: usize,
@@ -81,9 +82,10 @@ pub struct Digest {
 }
 
 impl DiskState {
-    /// Whether a write has left work for the background thread.
+    /// Whether there is a job for the background thread.
     pub(super) fn has_request(&self) -> bool {
-        (self.retired.is_some() || self.spare.requested().is_some()) && !self.log_lacks_room
+        let frees = self.retired.is_some() || self.old.first_unread().is_some();
+        (frees || self.spare.requested().is_some()) && !self.log_lacks_room
     }
 
     /// Whether no thread changes files, except for the one that writes the log.
@@ -217,7 +219,7 @@ impl Shared {
             let ended =
                 |state: &DiskState, _| WaitState::ready_if(state.is_quiet() || state.closed, None);
             section.wait_checked(WaiterKind::Closing, "the end of other work on files", ended);
-            section.recycled.clear();
+            section.old.names.clear();
             (section.spare.take(), section.retired.take())
         });
         let priority = Priority(self.clone());
@@ -226,7 +228,7 @@ impl Shared {
 
     /// The bytes that were written to the log so far.
     pub(super) fn log_bytes(&self) -> u64 {
-        self.enter("measure the log", |state| state.load.bytes)
+        self.enter("measure the log", |state| state.log_bytes)
     }
 
     /// The pacer for a large file whose first part begins now.
@@ -247,7 +249,7 @@ impl Shared {
         let begin = self.monitor.clock().now();
         part()?;
         self.enter("leave the disk to the log", |section| {
-            if !pacer.pauses_after(bytes, section.load.bytes) {
+            if !pacer.pauses_after(bytes, section.log_bytes) {
                 return section.check_room();
             }
             let end = section.now() + section.now().since(begin) * pacer.pause;

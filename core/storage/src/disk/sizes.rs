@@ -15,11 +15,11 @@ pub struct Sizes {
     pub shortest_spare: u64,
     /// The longest file that is prepared.
     pub longest_spare: u64,
-    /// A longer old segment is freed, not recycled.
+    /// No effect. Models of earlier releases set it.
     pub longest_recycled: u64,
     /// So much of a file is freed at once.
     pub freed: u64,
-    /// The same while the log is idle.
+    /// No effect, as `longest_recycled`.
     pub freed_when_idle: u64,
     /// A snapshot must leave this much room for the log, or its own length if that is less.
     pub headroom: u64,

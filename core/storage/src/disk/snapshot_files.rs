@@ -16,7 +16,7 @@ use super::shared::{DiskState, Shared};
 use super::sizes::Sizes;
 use super::snapshot::format;
 use super::snapshot::store::Snapshots;
-use super::space::{large_files, recycling, shortage};
+use super::space::{large_files, old_files, shortage};
 use crate::{LogReader, SnapshotStore, Storage, StorageError};
 
 /// Adds the snapshot files of [`DiskStorage`](crate::DiskStorage) to a storage of your own.
@@ -76,8 +76,7 @@ impl<S: Storage> WithSnapshotFiles<S> {
                 "it is the folder of a `DiskStorage`; give the snapshots a folder of their own";
             return Err(refused(&folder.path(""), why));
         }
-        // Before the thread could overwrite one of them.
-        if let Err(error) = recycling::delete_all(&*folder) {
+        if let Err(error) = old_files::delete_all(&*folder) {
             large_files::report(&*folder, &error);
         }
         let shared = Shared::new(folder, sizes, clock);
@@ -151,7 +150,7 @@ impl<S: Storage> Storage for WithSnapshotFiles<S> {
         }
         let named = batch.snapshot.as_ref().map(|snapshot| snapshot.last);
         let entries = batch.log.iter().flat_map(|suffix| &suffix.entries);
-        let bytes = entries.map(Entry::size).sum();
+        let bytes: usize = entries.map(Entry::size).sum();
         match self.storage.write(outside, batch.clone()) {
             Err(error) if error.is_refusal() => {
                 let _priority = shortage::make_room(&self.shared);
@@ -161,8 +160,7 @@ impl<S: Storage> Storage for WithSnapshotFiles<S> {
         }
         self.shared.enter("record a write of the log", |state| {
             // While the log is busy, the writer of a snapshot pauses for it.
-            let now = state.now();
-            state.load.add(now, bytes);
+            state.log_bytes += bytes as u64;
             if let Some(last) = named {
                 state.retired.get_or_insert_default().before = last;
             }

@@ -1,7 +1,6 @@
-//! Reuses and frees disk space without delaying the syncs of the log.
+//! Frees disk space without delaying the syncs of the log.
 
 pub(super) mod large_files;
+pub(super) mod old_files;
 pub(super) mod pace;
-pub(super) mod recycled_files;
-pub(super) mod recycling;
 pub(super) mod shortage;

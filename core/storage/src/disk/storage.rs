@@ -123,8 +123,7 @@ impl DiskStorage {
         let is_long = self.segment.end > self.limit();
         let is_full = is_long || !self.segment.has_room(&self.buffer);
         let (prepared, is_requested, has_damage) = self.shared.enter("begin a record", |state| {
-            let now = state.now();
-            state.load.add(now, self.buffer.len());
+            state.log_bytes += self.buffer.len() as u64;
             let prepared = if is_full { state.spare.take() } else { None };
             let has_damage = mem::take(&mut state.has_damage);
             (prepared, state.spare.requested().is_some(), has_damage)
@@ -149,7 +148,7 @@ impl DiskStorage {
             self.segment = next;
             offset
         } else {
-            let offset = with_room(&self.shared, || self.segment.put(&mut self.buffer))?;
+            let offset = with_room(&self.shared, || self.segment.put(&self.buffer))?;
             self.segment.sync()?;
             offset
         };
@@ -169,7 +168,7 @@ impl DiskStorage {
         with_room(&self.shared, || {
             let mut next = Segment::begin(&*self.shared.folder, prepared.take(), &self.state)?;
             next.encode(&mut self.buffer, number, change);
-            let offset = next.put(&mut self.buffer)?;
+            let offset = next.put(&self.buffer)?;
             Ok((next, offset))
         })
     }

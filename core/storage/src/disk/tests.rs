@@ -6,8 +6,8 @@ mod failures;
 mod fake_disk;
 mod full_disk;
 mod numbers;
+mod old_files;
 mod pace;
-mod recycling;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,8 +46,7 @@ pub(crate) fn shared(folder: impl Folder + 'static) -> Shared {
 }
 
 fn log_written(shared: &Shared, bytes: usize) {
-    let now = shared.monitor.clock().now();
-    shared.enter("write", |state| state.load.add(now, bytes));
+    shared.enter("write", |state| state.log_bytes += bytes as u64);
 }
 
 fn pass_time(shared: &Shared) {
@@ -74,8 +73,8 @@ const SHORT: Segments = Segments {
     prepared: false,
 };
 
-/// Old segments become new ones.
-const OVERWRITTEN: Segments = Segments {
+/// Short segments in prepared files.
+const PREPARED: Segments = Segments {
     prepared: true,
     ..SHORT
 };
@@ -84,7 +83,7 @@ const OVERWRITTEN: Segments = Segments {
 const ALL_SEGMENTS: [Segments; 5] = [
     Segments { long: 0, ..SHORT },
     SHORT,
-    OVERWRITTEN,
+    PREPARED,
     ONE,
     Segments {
         prepared: true,

@@ -25,8 +25,8 @@ pub const MODELS: &[Model] = &[
         name: "storage-workloads",
         property: "after any three operations, the storage returns what was written and keeps no file without need",
         goals: &[
-            "a segment is recycled",
-            "a snapshot is recycled",
+            "a segment is freed",
+            "a snapshot is freed",
             "a transfer is resumed",
         ],
         body: faults::workloads,
@@ -62,8 +62,8 @@ pub const MODELS: &[Model] = &[
         property: "open readers get what was written, in any order of opening and dropping",
         goals: &[
             "several readers stay",
-            "a segment is recycled",
-            "a snapshot is recycled",
+            "a segment is freed",
+            "a snapshot is freed",
         ],
         body: faults::open_readers,
         ..SEQUENTIAL
@@ -94,13 +94,13 @@ pub const MODELS: &[Model] = &[
     },
     Model {
         name: "storage-background",
-        property: "the storage thread prepares, recycles and frees files, and no write waits for it or is lost",
+        property: "the storage thread prepares and frees files, and no write waits for it or is lost",
         threads: 1,
         goals: &[
             "a job of the storage",
             "the end of a pause for the log",
-            "a segment is recycled",
-            "a snapshot is recycled",
+            "a segment is freed",
+            "a snapshot is freed",
         ],
         body: races::background,
         ..STORAGE
@@ -112,8 +112,8 @@ pub const MODELS: &[Model] = &[
         goals: &[
             "a reader succeeds",
             "a reader is too late",
-            "a segment is recycled",
-            "a snapshot is recycled",
+            "a segment is freed",
+            "a snapshot is freed",
         ],
         body: races::readers,
         ..STORAGE
@@ -162,7 +162,7 @@ pub const MODELS: &[Model] = &[
         name: "storage-presence",
         property: "a segment that the storage itself replaces is not taken for a deleted one",
         threads: 2,
-        goals: &["the files are there", "a segment is recycled"],
+        goals: &["the files are there", "a segment is freed"],
         body: races::presence,
         ..STORAGE
     },

@@ -88,11 +88,11 @@ impl Segment {
         prepared: Option<Prepared>,
         state: &State,
     ) -> io::Result<Segment> {
-        let (file, length, was_used, unfinished) = match prepared {
-            Some(spare) => (spare.file, spare.length, spare.was_used, SPARE),
-            None => (folder.create(UNFINISHED)?, 0, false, UNFINISHED),
+        let (file, length, unfinished) = match prepared {
+            Some(spare) => (spare.file, spare.length, SPARE),
+            None => (folder.create(UNFINISHED)?, 0, UNFINISHED),
         };
-        let salt = folder.random()? as u32 & !1 | u32::from(was_used);
+        let salt = folder.random()? as u32 & !1;
         let mut bytes = MAGIC.to_vec();
         bytes.push(VERSION);
         bytes.extend(salt.to_be_bytes());
@@ -106,7 +106,7 @@ impl Segment {
             length,
             unfinished,
         };
-        segment.put(&mut bytes)?;
+        segment.put(&bytes)?;
         Ok(segment)
     }
 
@@ -121,7 +121,7 @@ impl Segment {
         let (offset, mut buffer) = (segment.end, Vec::new());
         for (number, change) in (segment.first..).zip(changes) {
             segment.encode(&mut buffer, number, change);
-            segment.put(&mut buffer)?;
+            segment.put(&buffer)?;
         }
         segment.finish(folder)?;
         Ok((segment, offset))
@@ -151,26 +151,11 @@ impl Segment {
         record::append(buffer, self.salt, number, change);
     }
 
-    /// The zeros to write behind a record that ends at `end`. If it begins a page with old content,
-    /// they complete that page. Otherwise the system would have to read it first.
-    fn padding(&self, end: u64) -> usize {
-        let begins_page = self.end.div_ceil(PAGE) * PAGE < end;
-        if was_used(self.salt) && begins_page && end < self.length {
-            (end.next_multiple_of(PAGE).min(self.length) - end) as usize
-        } else {
-            0
-        }
-    }
-
     /// Writes a record. It is durable after the next [`sync`](Segment::sync). Returns its offset.
     /// After an error, another call overwrites what this one has written.
-    pub(crate) fn put(&mut self, record: &mut Vec<u8>) -> io::Result<u64> {
-        let (offset, size) = (self.end, record.len());
-        let end = offset + size as u64;
-        record.resize(size + self.padding(end), 0);
-        let written = self.file.write_at(offset, record);
-        record.truncate(size);
-        written?;
+    pub(crate) fn put(&mut self, record: &[u8]) -> io::Result<u64> {
+        let (offset, end) = (self.end, self.end + record.len() as u64);
+        self.file.write_at(offset, record)?;
         if end > self.length {
             self.length = self.grow(end)?;
         }
@@ -265,8 +250,8 @@ pub(crate) fn read_start(
     })
 }
 
-/// Whether the file of a segment with this salt was another segment before. Then anything but
-/// zeros behind the last record is no sign of a crash.
+/// Whether the file of a segment with this salt was another segment before, as releases up to 0.3.1
+/// used files again. Then anything but zeros behind the last record is no sign of a crash.
 pub(crate) fn was_used(salt: u32) -> bool {
     salt % 2 == 1
 }
@@ -291,15 +276,13 @@ pub(crate) const SPARE: &str = "log.next";
 pub(crate) struct Prepared {
     pub(crate) file: Box<dyn File>,
     pub(crate) length: u64,
-    /// Whether it contains an old segment. Otherwise it contains zeros.
-    pub(crate) was_used: bool,
 }
 
 /// The state of the file for the next segment, which a thread prepares while the log is busy.
 ///
 /// To make a file longer, a sync has to wait for the journal of the file system. That takes long
-/// while a snapshot is written. So the next segment gets the file of an old one. If there is none,
-/// a new file is filled with zeros, which are durable before it is needed.
+/// while a snapshot is written. So the next segment gets a file that is filled with zeros, which
+/// are durable before it is needed.
 #[derive(Debug, Default)]
 pub(crate) enum Spare {
     #[default]

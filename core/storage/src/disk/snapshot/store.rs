@@ -15,8 +15,7 @@ use crate::disk::files::File;
 use crate::disk::log::segment;
 use crate::disk::shared::{ChangeGuard, Shared};
 use crate::disk::space::large_files;
-use crate::disk::space::recycled_files::Kind;
-use crate::disk::space::recycling::{self, ReadGuard};
+use crate::disk::space::old_files::ReadGuard;
 use crate::error::means_no_room;
 use crate::{SnapshotData, SnapshotStore, StorageError};
 
@@ -130,7 +129,6 @@ impl Snapshots {
             let headroom = length.min(shared.sizes.headroom);
             large_files::extend(shared, &mut *file, end + headroom, &mut data.pacer)?;
         }
-        // A recycled file may have old bytes behind the data, too.
         large_files::shorten(shared, file, end)
     }
 
@@ -146,12 +144,10 @@ impl Snapshots {
     /// Removes a failed file. After a failed sync, the cache may have bytes that the disk does
     /// not have, and the next sync succeeds. So no later start may continue the file.
     ///
-    /// After a lack of room the node continues. So the file is freed in parts, and the old files
-    /// make room for the next attempt.
+    /// After a lack of room the node continues. So the file is freed in parts.
     fn discard(&self, name: &str, why: &io::Error) {
         if means_no_room(why) {
             let _ = large_files::remove(&self.shared, name);
-            let _ = recycling::free_all(&self.shared);
         } else {
             let _ = self.shared.folder.remove(name);
         }
@@ -165,8 +161,7 @@ impl Snapshots {
     ) -> io::Result<u64> {
         let shared = &self.shared;
         let changing = shared.change()?;
-        let file = recycling::recycle_or_create(shared, Kind::Snapshot, name)?;
-        let blocks = self.write_head(file, head)?;
+        let blocks = self.write_head(shared.folder.create(name)?, head)?;
         let shortages = changing.shortages;
         drop(changing);
         let mut data = Unfinished::new(blocks, 0, shared.pacer(), shortages);
@@ -190,7 +185,6 @@ impl Snapshots {
         new: &PartialSnapshot,
     ) -> io::Result<Receiving> {
         self.delete(|name| partial_position(name).is_some())?;
-        // No recycled file: its blocks must be those of this snapshot, also after a crash.
         let blocks = self.write_head(self.shared.folder.create(name)?, &new.head)?;
         Ok(Receiving {
             term: new.term,

@@ -8,7 +8,7 @@ use super::blocks::{BlockFile, Unfinished};
 use crate::StorageError;
 use crate::disk::error::{damaged, unreadable};
 use crate::disk::shared::Shared;
-use crate::disk::space::recycling::ReadGuard;
+use crate::disk::space::old_files::ReadGuard;
 
 /// Returns no byte before its checksum was verified.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(super) struct Reader {
     /// The length of the data.
     length: u64,
     position: u64,
-    /// Keeps the file from being recycled.
+    /// Keeps the file from being freed.
     _guard: ReadGuard,
     /// The last block that was read, and its number.
     block: Vec<u8>,

@@ -48,7 +48,7 @@ pub(crate) fn unlink(shared: &Shared, name: &str) -> io::Result<Option<Shrinking
         return Ok(None);
     };
     let left = file.length().unwrap_or(0);
-    let is_read = || shared.enter("check for readers", |state| state.recycled.is_read(name));
+    let is_read = || shared.enter("check for readers", |state| state.old.is_read(name));
     // A copy of the folder may consist of hard links to its files.
     if left <= shared.sizes.freed || is_read() || file.names() > 0 {
         return Ok(None);
@@ -97,13 +97,13 @@ pub(crate) fn report(folder: &dyn Folder, error: &io::Error) {
 /// So many zeros are written at once, and are durable before the next ones.
 static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
 
-/// Appends zeros to a file that is shorter than `length`. Returns its former length.
+/// Appends zeros to a file that is shorter than `length`.
 pub(crate) fn extend(
     shared: &Shared,
     file: &mut dyn File,
     length: u64,
     pacer: &mut Pacer,
-) -> io::Result<u64> {
+) -> io::Result<()> {
     let used = file.length()?;
     file.seek(SeekFrom::Start(used))?;
     for offset in (used..length).step_by(ZEROS.len()) {
@@ -113,5 +113,5 @@ pub(crate) fn extend(
             file.sync()
         })?;
     }
-    Ok(used)
+    Ok(())
 }

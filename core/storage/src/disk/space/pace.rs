@@ -8,10 +8,6 @@
 //! written, the node keeps both the old and the new value of all that changes, and the log that the
 //! snapshot will replace.
 
-use std::time::Duration;
-
-use biglock_base::Time;
-
 /// The bytes by which the log may grow before there is no more time for pauses.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Growth {
@@ -26,36 +22,8 @@ pub(crate) const GROWTH: Growth = Growth {
     divisor: 8,
 };
 
-/// Writes of so long ago hardly count for the current rate of the log.
-const RECENT: Duration = Duration::from_millis(100);
-
-/// How much is written to the log.
-#[derive(Debug, Default)]
-pub(crate) struct Load {
-    /// The bytes so far.
-    pub(crate) bytes: u64,
-    /// The bytes a second after the last write, and the time of that.
-    rate: f64,
-    written: Time,
-}
-
-impl Load {
-    /// Records a write of so many bytes.
-    pub(crate) fn add(&mut self, now: Time, bytes: usize) {
-        self.bytes += bytes as u64;
-        self.rate = self.rate_at(now) + bytes as f64 / RECENT.as_secs_f64();
-        self.written = now;
-    }
-
-    /// The recent bytes a second. The rate decreases by the same factor in each period.
-    pub(crate) fn rate_at(&self, now: Time) -> f64 {
-        let periods = now.since(self.written).div_duration_f64(RECENT);
-        self.rate * (-periods).exp()
-    }
-}
-
-/// Decides on the pauses between the parts of one large file. `log_bytes` is always the current
-/// [`Load::bytes`].
+/// Decides on the pauses between the parts of one large file. `log_bytes` is always the length
+/// of all writes to the log so far.
 #[derive(Debug)]
 pub(crate) struct Pacer {
     /// What the log had before the first part, and before the current one.

@@ -10,8 +10,7 @@
 
 use std::io;
 
-use super::recycled_files::Kind;
-use super::recycling;
+use super::old_files;
 use crate::disk::files::Folder;
 use crate::disk::log::segment;
 use crate::disk::shared::{Priority, Shared};
@@ -45,14 +44,13 @@ pub(crate) fn make_room(shared: &Shared) -> Priority {
     for name in segments.chain([segment::SPARE]) {
         let _ = folder.remove(name);
     }
-    let is_replaced = |name: &str| recycling::is_old(name) && Kind::of(name) == Kind::Snapshot;
     let mut snapshots = folder.names().unwrap_or_default();
-    snapshots.retain(|name| format::is_unfinished(name) || is_replaced(name));
+    snapshots.retain(|name| format::is_unfinished(name) || old_files::is_old_snapshot(name));
     snapshots.extend(format::complete_before(folder, retired.before).unwrap_or_default());
     for name in &snapshots {
         let _ = delete_open(folder, name);
     }
-    let _ = recycling::delete_all(folder);
+    let _ = old_files::delete_all(folder);
     priority
 }
 

@@ -117,7 +117,7 @@ fn after_a_crash_no_overwritten_file_counts() {
     let mut all = Outcomes::default();
     let life = cycles();
     let before = life.len() * 3 / 5;
-    crash_during(life, before, OVERWRITTEN, &mut all);
+    crash_during(life, before, PREPARED, &mut all);
     assert!(all.absent > 100 && all.complete > 100, "{all:?}");
 }
 
@@ -127,7 +127,7 @@ fn after_a_crash_no_overwritten_file_counts() {
 fn an_old_record_in_the_place_of_the_next_one_does_not_count() {
     const PAGE: u64 = 4096;
     let disk = FakeDisk::default();
-    let mut storage = open_with(&disk, OVERWRITTEN).unwrap();
+    let mut storage = open_with(&disk, PREPARED).unwrap();
     // Each snapshot ends a segment.
     storage.shared.sizes.long = LONG;
     storage.shared.sizes.long_after_snapshot = 0;

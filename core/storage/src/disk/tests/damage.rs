@@ -164,16 +164,15 @@ fn damage_before_the_end_is_no_interrupted_write() {
 }
 
 /// A power failure reverts the numbers of the writes. Nothing shows whether a damaged last write
-/// was acknowledged, in a new file or in a recycled one.
+/// was acknowledged, in a growing file or in a prepared one.
 #[test]
 fn a_dropped_write_is_reported_as_possibly_acknowledged() {
-    for segments in [ONE, OVERWRITTEN] {
+    for segments in [ONE, PREPARED] {
         let (disk, mut storage) = lived(segments, 1);
         for batch in cycles() {
             storage.write(&outside(), batch).unwrap();
         }
         storage.write(&outside(), vote(8)).unwrap();
-        assert_eq!(segment::was_used(storage.segment.salt), segments.prepared);
         let disk = FakeDisk::new(disk.state().crashed(|_, _| false));
         let name = segment::name(storage.segment.first);
         let mut content = disk.content(&name);

@@ -11,7 +11,7 @@ use biglock_doubles::disk::State;
 use super::faults::{Crash, LIFE, OPERATIONS, choose, describe, go_on, list_crashes};
 use super::folder::ModelFolder;
 use super::reference::{Reference, check_data, snapshot};
-use super::workload::Step::{Append, Close, Idle, Jobs, Put, Reopen, Vote};
+use super::workload::Step::{Append, Close, Jobs, Put, Reopen, Vote};
 use super::workload::{Driver, Layout, save};
 use crate::checker;
 use crate::world::{World, at};
@@ -20,7 +20,7 @@ use crate::world::{World, at};
 /// storage thread retires the old one.
 pub fn replaced(world: &World) {
     let folder = ModelFolder::new(world, State::default());
-    let (files, sizes) = (Arc::new(folder.clone()), Layout::Recycled.sizes());
+    let (files, sizes) = (Arc::new(folder.clone()), Layout::Prepared.sizes());
     let storage = WithSnapshotFiles::open_in(MemoryStorage::new(), files, sizes, Clock::manual());
     let mut storage = storage.expect("the folder is sound");
     let store = storage.snapshot_store().expect("it has one");
@@ -69,7 +69,7 @@ pub fn workloads(world: &World) {
     for _ in 0..operations {
         steps.extend(*choose(world, OPERATIONS));
     }
-    steps.extend([Idle, Jobs]);
+    steps.extend([Jobs]);
     let mut driver = Driver::empty(world, Layout::OtherLog);
     driver.run(&steps[..known]);
     describe(world, format!("after {known} steps: {:?}", &steps[known..]));

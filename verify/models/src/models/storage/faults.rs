@@ -14,7 +14,7 @@ use super::workload::Step::{self, *};
 use super::workload::{CHUNK, Driver, Layout, NODE, receive, save};
 use crate::world::{World, at};
 
-const LAYOUTS: [Layout; 3] = [Layout::Recycled, Layout::Filled, Layout::Created];
+const LAYOUTS: [Layout; 3] = [Layout::Prepared, Layout::Filled, Layout::Created];
 
 /// The life of a storage, in chapters.
 #[rustfmt::skip]
@@ -23,7 +23,7 @@ pub const LIFE: &[&[Step]] = &[
     &[Jobs, Save(1, 1700), Append(1, 20), Compact(2), Jobs, Append(3, 300), Replace(1, 0), Jobs],
     &[Save(0, 1600), Compact(0), Jobs, Append(2, 1100), Jobs, Append(2, 300), Vote, Append(1, 20)],
     &[Save(2, 300), Compact(0), Jobs, Append(2, 900), Jobs, Append(1, 600), Register, Receive(300)],
-    &[Vote, Abandon, Receive(1300), Reopen, Install, Append(1, 20), Put(0), Idle, Jobs, Vote],
+    &[Vote, Abandon, Receive(1300), Reopen, Install, Append(1, 20), Put(0), Jobs, Vote],
 ];
 
 /// The operations of which [`workloads`] runs all sequences.
@@ -56,7 +56,7 @@ pub fn workloads(world: &World) {
         (world.choose(LAYOUTS), life, 1)
     } else {
         (
-            world.choose([Layout::Recycled, Layout::Created]),
+            world.choose([Layout::Prepared, Layout::Created]),
             vec![Reopen, Put(1600), Append(3, 150), Jobs],
             3,
         )
@@ -65,7 +65,7 @@ pub fn workloads(world: &World) {
     for _ in 0..operations {
         steps.extend(*choose(world, OPERATIONS));
     }
-    steps.extend([Idle, Jobs]);
+    steps.extend([Jobs]);
     world.explore();
     let mut driver = Driver::empty(world, layout);
     driver.run(&steps[..known]);
@@ -88,7 +88,7 @@ pub fn workloads(world: &World) {
                 "a restart loses a partial snapshot"
             );
         }
-        if !matches!(step, Idle | Save(..) | Receive(_)) {
+        if !matches!(step, Save(..) | Receive(_)) {
             driver.check_readers();
         }
     }
@@ -101,10 +101,10 @@ pub fn workloads(world: &World) {
 /// Up to four readers are opened and dropped in every order, between snapshots and idle times.
 pub fn open_readers(world: &World) {
     const SNAPSHOT: &[Step] = &[Append(2, 500), Save(0, 1600), Compact(1), Jobs];
-    const IDLE: &[Step] = &[Idle, Jobs];
+    const JOBS: &[Step] = &[Jobs];
     let (mut operations, mut held) = (vec![vec![Hold]], 1);
     for _ in 0..4 {
-        let mut possible = vec![SNAPSHOT.to_vec(), IDLE.to_vec()];
+        let mut possible = vec![SNAPSHOT.to_vec(), JOBS.to_vec()];
         possible.extend((held < 4).then(|| vec![Hold]));
         possible.extend((0..held).map(|place| vec![Release(place)]));
         let next = world.choose(possible);
@@ -115,11 +115,11 @@ pub fn open_readers(world: &World) {
         }
         operations.push(next);
     }
-    // The file of the last reader is overwritten or freed.
-    let last = world.choose([SNAPSHOT, IDLE]);
+    // The file of the last reader is freed.
+    let last = world.choose([SNAPSHOT, JOBS]);
     operations.extend([SNAPSHOT, last].map(<[Step]>::to_vec));
     world.explore();
-    let mut driver = Driver::empty(world, Layout::Recycled);
+    let mut driver = Driver::empty(world, Layout::Prepared);
     driver.run(&[Reopen, Put(1600), Jobs]);
     describe(world, format!("{operations:?}"));
     for operation in &operations {
@@ -132,7 +132,7 @@ pub fn open_readers(world: &World) {
         world.reached("several readers stay");
     }
     driver.run(&[Release(0); 4]);
-    driver.run(IDLE);
+    driver.run(JOBS);
     driver.check_freed();
 }
 
@@ -415,7 +415,7 @@ fn image(world: &World, layout: Layout) -> Image {
 pub fn damage(world: &World) {
     static IMAGES: OnceLock<[Image; 2]> = OnceLock::new();
     let images = IMAGES
-        .get_or_init(|| [Layout::Recycled, Layout::Created].map(|layout| image(world, layout)));
+        .get_or_init(|| [Layout::Prepared, Layout::Created].map(|layout| image(world, layout)));
     let image = choose(world, images);
     let mut driver = Driver::new(
         world,
@@ -497,11 +497,7 @@ pub fn damage(world: &World) {
     );
     let is_silent =
         driver.expected.writes < image.expected.writes && !driver.opened().storage.has_dropped();
-    // In a recycled file, a damaged header looks like old content.
-    assert!(
-        !is_silent || matches!(image.layout, Layout::Recycled),
-        "a write is dropped without a report"
-    );
+    assert!(!is_silent, "a write is dropped without a report");
     world.reached("damage is harmless");
     go_on(&mut driver);
 }

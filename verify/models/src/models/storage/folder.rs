@@ -184,15 +184,6 @@ impl Folder for ModelFolder {
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.change(&naming(&[from, to]))?;
         self.controls().has_new_identity |= to == IDENTITY;
-        if from.ends_with(".old") {
-            self.world
-                .run
-                .reached_by_threads(if from.starts_with("log") {
-                    "a segment is recycled"
-                } else {
-                    "a snapshot is recycled"
-                });
-        }
         self.disk.rename(from, to)?;
         if to.starts_with("log-") && to.ends_with(".biglock") {
             let seal = self.disk.content(to).into_iter().take(16).collect();
@@ -206,6 +197,15 @@ impl Folder for ModelFolder {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.change(&naming(&[name]))?;
+        if name.ends_with(".old") {
+            self.world
+                .run
+                .reached_by_threads(if name.starts_with("log") {
+                    "a segment is freed"
+                } else {
+                    "a snapshot is freed"
+                });
+        }
         self.disk.remove(name)
     }
 

@@ -54,7 +54,7 @@ fn race(world: &World, driver: Driver, steps: &'static [Step]) {
     });
 }
 
-/// A wrong prepared or recycled file does no damage until a segment uses it. So the storage begins
+/// A wrong prepared file does no damage until a segment uses it. So the storage begins
 /// two further segments, and is opened again.
 fn continue_after_race(driver: &mut Driver) {
     driver.folder.world.run.close();
@@ -83,13 +83,13 @@ pub fn background(world: &World) {
     const FULL: Step = Append(1, 900);
     // The steps that leave work for the storage thread, and those that race with it.
     let cases: [(Layout, &[Step], &[Step]); 7] = [
-        (Layout::Recycled, &[], &[FULL, FULL, Vote]),
-        (Layout::Recycled, &[Put(20)], &[FULL]),
+        (Layout::Prepared, &[], &[FULL, FULL, Vote]),
+        (Layout::Prepared, &[Put(20)], &[FULL]),
         (Layout::Created, &[Put(20), Save(0, 20)], &[Compact(0)]),
-        (Layout::Filled, &[Put(20), Idle], &[Save(0, 10)]),
-        (Layout::Recycled, &[FULL], &[FULL, FULL]),
+        (Layout::Filled, &[Put(20)], &[Save(0, 10)]),
+        (Layout::Prepared, &[FULL], &[FULL, FULL]),
         (Layout::Created, &[Put(20)], &[Close]),
-        (Layout::Recycled, &[FULL], &[Vote, Idle, Close]),
+        (Layout::Prepared, &[FULL], &[Vote, Idle, Close]),
     ];
     let (layout, before, steps) = world.choose(cases);
     let mut driver = used(world, layout);
@@ -108,7 +108,7 @@ pub fn background(world: &World) {
 
 /// A reader, and a disk thread that also does the background work.
 pub fn readers(world: &World) {
-    let mut driver = used(world, Layout::Recycled);
+    let mut driver = used(world, Layout::Prepared);
     driver.run(&[Append(1, 20), Save(0, 20)]);
     let (expected, there) = (driver.expected.clone(), world.clone());
     let outcome = move |succeeds| {
@@ -154,7 +154,7 @@ pub fn readers(world: &World) {
         .expect("it was written");
     let cases: [(&[Step], &[Step]); 3] = [
         (&[Put(20)], &[Jobs, Save(0, 20)]),
-        (&[Put(20)], &[Idle, Jobs]),
+        (&[Put(20)], &[Jobs]),
         (&[Put(20), Put(20)], &[Jobs]),
     ];
     let (before, steps) = world.choose(cases);
@@ -236,9 +236,9 @@ pub fn room_of_snapshot(world: &World) {
 
 /// The disk has room for the next segment, or for a write of the log.
 pub fn room_of_spare(world: &World) {
-    let mut driver = used(world, Layout::Recycled);
+    let mut driver = used(world, Layout::Prepared);
     // It uses up the prepared file.
-    driver.run(&[Idle, Jobs, Append(1, 900), Append(1, 20)]);
+    driver.run(&[Jobs, Append(1, 900), Append(1, 20)]);
     let storage = driver.storage().disk().expect("it is one");
     storage.start_thread().expect("loom gives threads");
     checker::yield_now();
@@ -248,7 +248,7 @@ pub fn room_of_spare(world: &World) {
 
 /// The files are checked while the storage begins a segment, retires the one before, or closes.
 pub fn presence(world: &World) {
-    let driver = used(world, Layout::Recycled);
+    let driver = used(world, Layout::Prepared);
     let cases: [&[Step]; 2] = [&[Append(1, 900), Put(20), Jobs], &[Close]];
     let steps = world.choose(cases);
     let (store, there) = (driver.opened().store.clone(), world.clone());

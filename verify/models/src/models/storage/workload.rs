@@ -26,11 +26,11 @@ const RECEIVED: usize = 6 * CHUNK;
 /// How the storage gets its segments.
 #[derive(Clone, Copy, Debug)]
 pub enum Layout {
-    /// They are short, and get prepared files and those of old segments.
-    Recycled,
+    /// They are short, and get prepared files.
+    Prepared,
     /// The same, but they are used until the file is full.
     Filled,
-    /// They are short, each is a new file, and old ones are freed.
+    /// They are short, and each is a new file.
     Created,
     /// The same, and a snapshot must leave room.
     Tight,
@@ -41,15 +41,14 @@ pub enum Layout {
 impl Layout {
     pub fn sizes(self) -> Sizes {
         let mut sizes = Sizes::default();
-        (sizes.long, sizes.shortest_spare, sizes.longest_recycled) = match self {
-            Layout::Recycled | Layout::OtherLog => (900, 4096, 8192),
-            Layout::Filled => (20_000, 4096, 20_000),
-            Layout::Created | Layout::Tight => (900, u64::MAX, 0),
+        (sizes.long, sizes.shortest_spare) = match self {
+            Layout::Prepared | Layout::OtherLog => (900, 4096),
+            Layout::Filled => (20_000, 4096),
+            Layout::Created | Layout::Tight => (900, u64::MAX),
         };
         sizes.long_after_snapshot = sizes.long / 8;
         sizes.longest_spare = 4096;
         sizes.freed = 1500;
-        sizes.freed_when_idle = 1500;
         if !matches!(self, Layout::Tight) {
             sizes.headroom = 0;
         }
