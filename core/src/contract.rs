@@ -2,7 +2,7 @@
 //!
 //! | for | call |
 //! |---|---|
-//! | a [`Storage`](crate::Storage) | [`check_storage`] |
+//! | a [`Storage`](crate::Storage) | [`check_storage`], and perhaps [`check_large_indexes`] |
 //! | a [`Transport`](crate::Transport) | [`check_transport`] |
 //! | a [state on disk](crate::StateMachine#a-state-on-disk) | [`check_state_on_disk`] |
 //!
@@ -18,6 +18,6 @@ mod transport;
 mod violation;
 
 pub use state::check_state_on_disk;
-pub use storage::check_storage;
+pub use storage::{check_large_indexes, check_storage};
 pub use transport::check_transport;
 pub use violation::Violation;

@@ -6,19 +6,11 @@ use std::io::{self, Read, Write};
 use super::error::BackupError;
 use super::format::{BackupInfo, Blocks, Head};
 use crate::node::{encode_sessions, read_sessions};
-use crate::raft::{ClusterId, Registry, RegistryAt, Sessions, StateVersion};
+use crate::raft::{ClusterId, Registry, RegistryAt, Sessions, StateVersion, StorageId};
 use crate::{
     Batch, HardState, Members, NodeId, Outside, Position, Snapshot, SnapshotHead, Storage,
     StorageError, Term,
 };
-
-/// A new cluster skips at least this many indexes. The number of a session is an index, and the
-/// former cluster has not appended that many entries since the backup.
-const LEAST_GAP: u64 = 1 << 40;
-
-/// It skips up to this many more, at random, so that two restores of one backup have different
-/// sessions, too. After thirty restores, an index is still exact as a floating-point number.
-const RANDOM_GAP: u64 = 1 << 48;
 
 /// The choices of [`restore_with`].
 #[derive(Clone, Debug, Default)]
@@ -37,12 +29,12 @@ pub struct RestoreOptions {
 /// They may have any numbers.
 ///
 /// The new cluster has no [sessions](crate::Node::call), and never gives out the number of a former
-/// one: its log continues at a random index far above that of the backup. So a client of the former
-/// cluster gets [`Expired`](crate::SessionReply::Expired), and never the reply of another client.
+/// one: it adds a random offset to its numbers. So a client of the former cluster gets
+/// [`Expired`](crate::SessionReply::Expired), and never the reply of another client.
 ///
-/// If the storage has an [identity](Storage::identity), the cluster gets a new one, so its nodes
-/// and those of the former cluster refuse each other. This function calls [`Storage::load`], so a
-/// storage that can be loaded only once must be opened again for the node.
+/// The cluster gets a new identity, so its nodes and those of the former cluster refuse each other.
+/// This function calls [`Storage::load`], so a storage that can be loaded only once must be opened
+/// again for the node.
 ///
 /// # Errors
 /// If the backup cannot be read or is damaged, or the storage is not empty or fails. The storage
@@ -79,30 +71,29 @@ pub fn restore_with(
     let above = options.above_term;
     crate::check_next_term(above).map_err(BackupError::Invalid)?;
     let mut data = Data::of(Blocks::open(input)?);
-    let start = after_gap(data.blocks.head, options.random)?;
-    let restored = write_storage(&mut data, storage, id.into(), start, above);
+    let random = options
+        .random
+        .map_or_else(getrandom::u64, Ok)
+        .map_err(|why| StorageError::new(format!("the system provides no random number: {why}")))?;
+    let cluster = ClusterId::recovered(StorageId(random));
+    let restored = write_storage(&mut data, storage, (cluster, id.into()), above);
     match data.failure {
         Some(cause) => Err(cause),
         None => restored.map(|()| data.blocks.head.info()),
     }
 }
 
-/// The head with which the new cluster begins.
-fn after_gap(mut head: Head, random: Option<u64>) -> Result<Head, BackupError> {
-    let random = random
-        .map_or_else(getrandom::u64, Ok)
-        .map_err(|why| StorageError::new(format!("the system provides no random number: {why}")))?;
-    head.last.index += LEAST_GAP + random % RANDOM_GAP;
-    head.check().map(|()| head)
-}
-
 fn write_storage(
     data: &mut Data<impl Read>,
     storage: &mut (impl Storage + ?Sized),
-    id: NodeId,
-    Head { last, time, .. }: Head,
+    (cluster, id): (ClusterId, NodeId),
     above: Term,
 ) -> Result<(), BackupError> {
+    // The new identity takes an index. So no state on disk of the former cluster continues here.
+    let mut start = data.blocks.head;
+    start.last.index += 1;
+    start.check()?;
+    let Head { last, time, .. } = start;
     let outside = Outside::caller();
     let store = storage.snapshot_store();
     let stored = storage.load(&outside)?;
@@ -110,11 +101,9 @@ fn write_storage(
     if stored.founders.is_some() || stored.hard_state != HardState::default() || has_entries {
         return Err(BackupError::NotEmpty);
     }
-    let registry = storage.identity(&outside)?.map(|identity| {
-        let cluster = ClusterId(identity.folder.0);
-        let folders = BTreeMap::from([(id, Some(identity.folder))]);
-        (last.index, Registry { cluster, folders })
-    });
+    let folder = storage.identity(&outside)?.map(|identity| identity.folder);
+    let folders = BTreeMap::from([(id, folder)]);
+    let registry = (last.index, Registry { cluster, folders });
     let sessions = replace_sessions(data, registry.clone())?;
     let mut write = |output: &mut dyn Write| {
         output.write_all(&sessions)?;
@@ -144,23 +133,17 @@ fn write_storage(
             members: head.members,
             data: in_memory.into(),
         });
-    (batch.snapshot_length, batch.registry) = (length, registry);
+    (batch.snapshot_length, batch.registry) = (length, folder.and(Some(registry)));
     Ok(storage.write(&outside, batch)?)
 }
 
 /// Reads the beginning of the snapshot, and returns that of the new cluster: no sessions, and its
 /// own identity. So a node that joins receives nothing about the former members.
-fn replace_sessions(
-    data: &mut dyn Read,
-    registry: Option<RegistryAt>,
-) -> Result<Vec<u8>, BackupError> {
+fn replace_sessions(data: &mut dyn Read, registry: RegistryAt) -> Result<Vec<u8>, BackupError> {
     let sessions = read_sessions(data).map_err(|why| BackupError::Invalid(why.to_string()))?;
-    let version = match registry {
-        Some(_) => sessions.version().max(StateVersion::REGISTRY),
-        None => sessions.version(),
-    };
+    let version = sessions.version().max(StateVersion::REGISTRY);
     let none = Sessions::default().with_version(version);
-    Ok(encode_sessions(&none.with_registry(registry)))
+    Ok(encode_sessions(&none.with_registry(Some(registry))))
 }
 
 /// The data of the snapshot in a backup. It keeps the cause of a failure, which its readers would

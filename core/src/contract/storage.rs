@@ -41,7 +41,7 @@ const RUNS: &str = "the check can start a thread";
 /// `open` opens the same storage each time, which must be empty at first. The check writes votes,
 /// entries of all kinds, truncations and snapshots, alone and together. Between them, it drops the
 /// storage, opens it again, and compares what it loads. Each run makes the same calls. They include
-/// a snapshot four billion entries beyond the log, and a log of over 100,000 entries and 20 MiB.
+/// a log of over 100,000 entries and 20 MiB. [`check_large_indexes`] adds large indexes.
 ///
 /// At last it calls `open` before it drops the storage, to find writes that happen only on drop. If
 /// a lock makes that call fail, panic or wait, the check leaves this step out. A storage with a
@@ -60,8 +60,28 @@ const RUNS: &str = "the check can start a thread";
 /// # Errors
 /// The first rule that the storage breaks.
 pub fn check_storage<S: Storage + 'static>(
-    mut open: impl FnMut() -> Result<S, StorageError>,
+    open: impl FnMut() -> Result<S, StorageError>,
 ) -> Result<(), Violation> {
+    check_with(open, LARGE_STEPS)
+}
+
+/// As [`check_storage`], with snapshots beyond index 2^32 and 2^56 in place of the long log.
+///
+/// A storage needs this if its cluster may ever have four billion entries, or continues one that
+/// release 0.3.1 has restored. It must delete entries by range then, or this check does not end.
+///
+/// # Errors
+/// The first rule that the storage breaks.
+pub fn check_large_indexes<S: Storage + 'static>(
+    open: impl FnMut() -> Result<S, StorageError>,
+) -> Result<(), Violation> {
+    check_with(open, LARGE_INDEXES)
+}
+
+fn check_with<S: Storage + 'static>(
+    mut open: impl FnMut() -> Result<S, StorageError>,
+    large_steps: &[(&'static str, &str, Step)],
+) -> Checked {
     let mut open = || Ok(Box::new(open()?) as Box<dyn Storage>);
     let mut check = Check {
         open: &mut open,
@@ -80,7 +100,7 @@ pub fn check_storage<S: Storage + 'static>(
     for (name, step) in STEPS {
         check.run(name, *step)?;
     }
-    for (rule, name, step) in LARGE_STEPS {
+    for (rule, name, step) in large_steps {
         check.run(name, *step).map_err(|why| why.because_of(rule))?;
     }
     check.crash()
@@ -150,6 +170,17 @@ const LARGE_STEPS: &[(&str, &str, Step)] = &[
         check.write(Batch::new(HardState { term, voted_for }))?;
         check.append(KINDS)
     }),
+    (WHOLE, "1,100 writes", |check| {
+        (0..1100).try_for_each(|_| check.append_commands(1, 8))
+    }),
+    (WHOLE, "110,000 entries, and 20 of 1 MiB", |check| {
+        (0..11).try_for_each(|_| check.append_commands(10_000, 8))?;
+        (0..4).try_for_each(|_| check.append_commands(5, 1 << 20))
+    }),
+];
+
+/// Steps whose indexes a storage cannot visit one by one.
+const LARGE_INDEXES: &[(&str, &str, Step)] = &[
     (WIDTH, "entries on both sides of index 2^32", |check| {
         check.install((1 << 32) - KINDS, 2 * KINDS)
     }),
@@ -162,16 +193,8 @@ const LARGE_STEPS: &[(&str, &str, Step)] = &[
             check.register()
         },
     ),
-    // A restored backup begins up to 2^48 further on.
     (WIDTH, "entries on both sides of index 2^56", |check| {
         check.install((1 << 56) - KINDS, 2 * KINDS)
-    }),
-    (WHOLE, "1,100 writes", |check| {
-        (0..1100).try_for_each(|_| check.append_commands(1, 8))
-    }),
-    (WHOLE, "110,000 entries, and 20 of 1 MiB", |check| {
-        (0..11).try_for_each(|_| check.append_commands(10_000, 8))?;
-        (0..4).try_for_each(|_| check.append_commands(5, 1 << 20))
     }),
 ];
 

@@ -6,7 +6,7 @@ use std::io::{self, BufWriter, Cursor, Write};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use biglock::contract::{Violation, check_storage};
+use biglock::contract::{Violation, check_large_indexes, check_storage};
 use biglock::raft::{Identity, PartialSnapshot, StorageId};
 use biglock::{
     Batch, DiskStorage, Entries, Entry, LogReader, MemoryStorage, Outside, Payload, Position,
@@ -25,6 +25,7 @@ fn the_storages_of_the_library_pass() {
     );
     check_storage(|| Ok(memory[0].clone())).unwrap();
     check_storage(|| DiskStorage::open(folder.path().join("disk"), 1)).unwrap();
+    check_large_indexes(|| DiskStorage::open(folder.path().join("large"), 1)).unwrap();
     let files = folder.path().join("files");
     check_storage(|| WithSnapshotFiles::open(memory[1].clone(), &files)).unwrap();
 }
@@ -252,7 +253,9 @@ impl LogReader for Faulty {
 
 fn check(fault: Fault) -> Result<(), Violation> {
     let storage = Faulty(fault, Arc::default());
-    check_storage(|| Ok(storage.clone()))
+    check_storage(|| Ok(storage.clone()))?;
+    let storage = Faulty(fault, Arc::default());
+    check_large_indexes(|| Ok(storage.clone()))
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod cluster;
 mod contents;
 mod contract;
 mod damage;
+mod dense_indexes;
 mod identity;
 mod log_reader;
 mod running;

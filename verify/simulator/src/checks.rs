@@ -29,6 +29,8 @@ pub(super) struct Checks {
     replies: BTreeMap<u64, (Term, Reply)>,
     /// The command that has run for each session and sequence number.
     commands: BTreeMap<(u64, u64), Bytes>,
+    /// What a restored cluster adds to the numbers of its sessions.
+    session_offset: u64,
     configurations: Configurations,
     /// The sessions, if the test stays below their limits.
     pub(super) sessions: Option<SessionModel>,
@@ -66,6 +68,9 @@ impl Checks {
         let mut configurations = Configurations::default();
         let (Position { term, index }, time) = (start.last, start.time);
         let members = Payload::Members(start.members.clone());
+        let random = registry
+            .as_ref()
+            .map(|(_, registry)| registry.cluster.0 >> 32);
         let registry = registry.map(|(_, registry)| Payload::Registry(registry.into()));
         for payload in [members].into_iter().chain(registry) {
             let entry = Entry {
@@ -79,6 +84,7 @@ impl Checks {
         invariants.committed = Reference::after(start);
         Checks {
             invariants,
+            session_offset: random.map_or(0, |random| (random + 1) << 20),
             configurations,
             sessions: self.sessions.as_ref().map(|_| SessionModel::default()),
             looks_ahead: self.looks_ahead,
@@ -184,7 +190,7 @@ impl Checks {
                 && let Some(entry) = self.invariants.committed.entry(index)
                 && !self.replies.contains_key(&index)
             {
-                sessions.check(index, entry, &reply.1);
+                sessions.check((index, self.session_offset), entry, &reply.1);
             }
             if let Reply::Session(SessionReply::Done(_)) = reply.1
                 && let Some(Payload::Session(request)) =
@@ -196,7 +202,9 @@ impl Checks {
                     ..
                 } = (**request).clone()
             {
-                self.commands.entry((session, sequence)).or_insert(command);
+                self.commands
+                    .entry((session + self.session_offset, sequence))
+                    .or_insert(command);
             }
             let known = self.replies.entry(index).or_insert_with(|| reply.clone());
             assert!(

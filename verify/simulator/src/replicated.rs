@@ -109,8 +109,8 @@ struct Session {
 }
 
 impl SessionModel {
-    /// Checks the reply to the next entry.
-    pub(super) fn check(&mut self, index: u64, entry: &Entry, reply: &Reply) {
+    /// Checks the reply to the next entry. Clients know a session by its index plus the offset.
+    pub(super) fn check(&mut self, (index, offset): (u64, u64), entry: &Entry, reply: &Reply) {
         let (Payload::Session(request), Reply::Session(reply)) = (&entry.payload, reply) else {
             return;
         };
@@ -120,7 +120,10 @@ impl SessionModel {
             SessionRequest::Open { patience } => {
                 let new = self.0.entry(index).or_default();
                 (new.used, new.timeout) = (entry.time, patience);
-                *reply == SessionReply::Opened { session: index }
+                *reply
+                    == SessionReply::Opened {
+                        session: index + offset,
+                    }
             }
             SessionRequest::Close { session } => match self.0.remove(&session) {
                 Some(_) => *reply == SessionReply::Closed,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use biglock::backup::{self, Backup, RestoreOptions};
 use biglock::kv::KvStore;
 use biglock::node::{Applier, ApplyResult, Job};
-use biglock::raft::{Identity, Members, Snapshot};
+use biglock::raft::{Identity, Members, RegistryAt, Snapshot};
 use biglock::{
     Batch, NodeId, Outside, SnapshotStore, StateMachine, Storage, StorageError, Stored, Term,
 };
@@ -37,10 +37,11 @@ impl Sim {
         if let Some(files) = disk.files() {
             start.data = files.data(start.last).expect("the snapshot has a file");
         }
-        let mut state = self.state_of(backup);
+        let (mut state, _) = self.state_of(backup);
+        let (mut restored, registry) = self.state_of(&start);
         assert!(
-            self.state_of(&start).snapshot() == state.snapshot(),
-            "a restored cluster has another state than its backup"
+            restored.snapshot() == state.snapshot() && start.last.index == index + 1,
+            "a restored cluster has another state than its backup, or skips indexes"
         );
         assert!(
             stored.hard_state.term >= above.max(backup.last.term),
@@ -51,7 +52,6 @@ impl Sim {
             machine.settings.members = Members::voting((id == first).then_some(id));
         }
         let context = &mut self.context;
-        let registry = stored.identity.and_then(|identity| identity.registry);
         context.checks = context.checks.after_restore(start, registry);
         // Requests may still arrive. A reply would belong to the history that has ended.
         (context.planned).retain(|_, event| !matches!(event, Event::Answer(..)));
@@ -59,11 +59,12 @@ impl Sim {
         context.note(Ingredient::Restore, true);
     }
 
-    fn state_of(&self, snapshot: &Snapshot) -> KvStore {
+    fn state_of(&self, snapshot: &Snapshot) -> (KvStore, Option<RegistryAt>) {
         let (store, job) = (KvStore::new(), Job::Restore(snapshot.clone()));
-        let result = Applier::new(store.clone()).run(&self.context.outside, job);
+        let mut applier = Applier::new(store.clone());
+        let result = applier.run(&self.context.outside, job);
         assert!(matches!(result, ApplyResult::Restored(_)), "{result:?}");
-        store
+        (store, applier.registry().cloned())
     }
 }
 

@@ -12,7 +12,7 @@
 //! | `Parameters::max_payload`, `max_command` | upgrade | all members receive long messages |
 //! | `Parameters::first_round` | lease | the node starts |
 //! | `Sessions::ends_idlest` | upgrade | the state has the rules of release 0.1.0 |
-//! | `Sessions::offset` | identity | the cluster was recovered |
+//! | `Sessions::offset` | identity | the cluster was recovered or restored |
 
 use std::time::Duration;
 
@@ -112,10 +112,11 @@ pub(crate) fn term_or_vote_changed(raft: &mut Raft, old: HardState) {
     }
 }
 
-/// Whether a voter may campaign. Usually it may, but its number may still mean a former member.
+/// Whether a voter may campaign. Usually it may, but its number may still mean a former member, or
+/// it may not know its cluster yet.
 #[inline]
 pub(crate) fn may_campaign(raft: &Raft) -> bool {
-    !raft.may_replace_member()
+    !raft.may_replace_member() && !raft.may_lack_registry()
 }
 
 /// The election deadline has passed. Returns whether the campaign needs a pre-vote, which is

@@ -47,7 +47,8 @@ impl ClusterId {
     /// The lower half of the number of a recovered cluster.
     const RECOVERED: u32 = 0x7265_636f;
 
-    /// The number of a cluster that continues the log of a lost one in this folder.
+    /// The number of a cluster that continues the log or a backup of a lost one. Only 32 bits of
+    /// `folder` count, so any random number serves.
     #[doc(hidden)]
     pub fn recovered(folder: StorageId) -> ClusterId {
         ClusterId((folder.0 << 32) | u64::from(ClusterId::RECOVERED))
@@ -292,6 +293,12 @@ impl Raft {
         }
         (known.committed, known.logged) = (rebuilt.committed, rebuilt.logged);
         self.bind_folder();
+    }
+
+    /// Whether the only registry of this node may be in a snapshot that it has not restored. As a
+    /// leader it could not [read the numbers of sessions](Raft::remove_session_offset).
+    pub(super) fn may_lack_registry(&self) -> bool {
+        self.registry().is_none() && !self.knows_registry()
     }
 
     /// Whether this node has joined, and its number in the log may still mean a former member with

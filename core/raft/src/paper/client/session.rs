@@ -20,7 +20,7 @@ use crate::extensions::events::SessionExtensions;
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum SessionRequest {
     /// Opens a session. The reply has its number: the index of this entry, plus a constant in a
-    /// cluster that `biglock recover` has begun.
+    /// cluster that a restore or `biglock recover` has begun.
     Open {
         /// How long the session may be idle before it expires, in log time.
         patience: Duration,
