@@ -86,7 +86,7 @@ impl Stored {
     /// none, the configured members define the majority. Therefore the first configuration is
     /// stored permanently. Otherwise a node that restarts with only itself as a member could elect
     /// itself in a term that the other nodes share, and commit entries that they never receive.
-    /// `named` may also name the current members, even if this node has missed the change to them.
+    /// `named` may also name the current members, even if a node with an identity has missed them.
     /// The result is the same then, so `named` never decides the majority.
     ///
     /// # Errors
@@ -110,12 +110,15 @@ impl Stored {
         }
     }
 
-    /// Whether the others can have changed the members to `named` without this node. It must have
-    /// been part of a cluster, in which the others were a majority before and after the change.
+    /// Whether the others can have changed the members to `named` without this node. They must have
+    /// been a majority before and after the change. Only a stored registry binds the node to its
+    /// cluster: without one, it would take the founders of a new cluster for its own members.
     fn may_have_missed(&self, founders: &Members, named: &Members) -> bool {
         let known = self.members().unwrap_or(founders);
         let could_be_absent = known.len() > 2 || known.learners().next().is_some();
-        self.log.last() != Position::default() && could_be_absent && named.len() > 2
+        let identity = self.identity.as_ref();
+        let is_bound = identity.is_some_and(|identity| identity.registry.is_some());
+        is_bound && could_be_absent && named.len() > 2
     }
 
     /// The latest members in the log or the snapshot. `None` if they never changed.

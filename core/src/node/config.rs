@@ -33,9 +33,9 @@ pub struct Config {
     /// The nodes that form a new cluster, this one included: 1 to 9 nodes, the same list on every
     /// node. The storage keeps the list. Once the log contains a change of the members
     /// ([`Node::change_members`](crate::Node::change_members)), the log counts. A later start may
-    /// name the current members, also if this node has missed the change. A list that cannot be
-    /// such a one is refused: [`OtherMembers`](crate::raft::OtherMembers). Empty for a node that
-    /// [joins](Config::joining) an existing cluster.
+    /// name the current members, with an [identity](crate::Storage::identity) also if this node has
+    /// missed the change. Other lists are refused: [`OtherMembers`](crate::raft::OtherMembers).
+    /// Empty for a node that [joins](Config::joining) an existing cluster.
     pub members: BTreeSet<NodeId>,
     /// The shortest time without a leader after which a node starts an election. Default: 150 ms.
     pub election_timeout_min: Duration,

@@ -1,10 +1,12 @@
 //! The members with which a node starts for the first time and later.
 
 use biglock::kv::KvStore;
-use biglock::raft::{Entry, Member, Members, Payload, Snapshot};
+use biglock::raft::{
+    ClusterId, Entry, Identity, Member, Members, Payload, Registry, Snapshot, StorageId,
+};
 use biglock::{
-    Batch, Config, HardState, LocalNetwork, NodeId, Outside, Position, StartError, Storage, Stored,
-    Term, Time,
+    Batch, Config, HardState, LocalNetwork, NodeId, Outside, Position, StartError, Storage,
+    StorageError, Stored, Term, Time,
 };
 use biglock_doubles::HookedStorage;
 use biglock_doubles::SharedStorage;
@@ -134,6 +136,34 @@ fn the_current_members_are_accepted() {
     assert_eq!(founders, Some(Members::voting([1, 2, 3].map(NodeId))));
 }
 
+/// A storage that its cluster has registered.
+struct Bound(SharedStorage);
+
+impl Storage for Bound {
+    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+        self.0.load(outside)
+    }
+
+    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
+        self.0.write(outside, batch)
+    }
+
+    fn identity(&mut self, _: &Outside) -> Result<Option<Identity>, StorageError> {
+        let (folder, cluster) = (StorageId(7), ClusterId(7));
+        let folders = [(NodeId(1), Some(folder))].into();
+        let registry = Some((1, Registry { cluster, folders }));
+        Ok(Some(Identity { folder, registry }))
+    }
+}
+
+/// Whether the storage accepts this list once it is bound to its cluster.
+fn accepts(disk: &SharedStorage, members: &[u64]) -> bool {
+    let identity = Bound(disk.clone()).identity(&Outside::claim("test"));
+    let stored = stored(disk).with_identity(identity.unwrap());
+    let members = Members::voting(members.iter().copied().map(NodeId));
+    stored.founded_by(&members).is_ok()
+}
+
 /// Members were added, removed or replaced while the node was down.
 #[test]
 fn a_node_that_missed_a_change_starts_and_keeps_its_members() {
@@ -141,16 +171,23 @@ fn a_node_that_missed_a_change_starts_and_keeps_its_members() {
     start(&disk, Config::new(1, [1, 2, 3])).expect("a new one");
     log(&disk, [(1, true), (2, true), (3, true), (4, true)]);
     let known = stored(&disk).members().expect("in the log").clone();
+    // Nothing binds this storage to its cluster, so the others may be founders of a new one.
+    let why = start(&disk, Config::new(1, [1, 5, 6])).expect_err("it has no registry");
+    assert!(why.contains("configure the members it first"), "{why}");
     for members in [vec![1, 2, 3, 4, 5], vec![1, 2, 4], vec![1, 5, 6]] {
         let (config, transport) = (Config::new(1, members), LocalNetwork::new().transport(1));
-        let node = start_node(config, disk.clone(), transport, KvStore::new()).expect("it starts");
+        let node =
+            start_node(config, Bound(disk.clone()), transport, KvStore::new()).expect("it starts");
         assert!(node.status().members.into_iter().eq(known.ids()));
         node.shutdown().expect("it stops");
         let founders = stored(&disk).founders;
         assert_eq!(founders, Some(Members::voting([1, 2, 3].map(NodeId))));
     }
-    start(&disk, Config::new(1, [1])).expect_err("no change leads there without this node");
-    start(&disk, Config::joining(1)).expect_err("it is a founder");
+    assert!(
+        !accepts(&disk, &[1]),
+        "no change leads there without this node"
+    );
+    assert!(!accepts(&disk, &[]), "it is a founder");
 }
 
 /// A longer list does not make a cluster grow.
@@ -160,7 +197,7 @@ fn a_node_that_every_majority_needs_cannot_have_missed_a_change() {
         let disk = SharedStorage::default();
         start(&disk, Config::new(1, [1, 2])).expect("a new one");
         log(&disk, (1..=count).map(|id| (id, true)));
-        start(&disk, Config::new(1, [1, 2, 3])).expect_err("it would have the change");
+        assert!(!accepts(&disk, &[1, 2, 3]), "it would have the change");
     }
 }
 

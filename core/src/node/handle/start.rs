@@ -92,6 +92,15 @@ impl Node {
             let why = "the log that it loads does not begin where its snapshot ends";
             return Err(StorageError::new(why).into());
         }
+        if stored.founders.is_none() {
+            // Before the node sends its first message.
+            let founders = stored.founded_by(&settings.members)?;
+            storage.write(
+                &outside,
+                Batch::new(stored.hard_state).with_founders(founders),
+            )?;
+        }
+        stored.identity = storage.identity(&outside)?;
         let founders = stored.founded_by(&settings.members)?;
         let configured = std::mem::replace(&mut settings.members, founders);
         let known = stored.members().unwrap_or(&settings.members);
@@ -103,12 +112,6 @@ impl Node {
                  count: correct it, unless the members were changed while this node was down"
             );
         }
-        if stored.founders.is_none() {
-            // Before the node sends its first message.
-            let first = Batch::new(stored.hard_state).with_founders(settings.members.clone());
-            storage.write(&outside, first)?;
-        }
-        stored.identity = storage.identity(&outside)?;
         let mut random = fastrand::Rng::with_seed(config.seed.map_or_else(system_random, Ok)?);
         let at = StepContext {
             now: config.clock.now(),
