@@ -70,7 +70,7 @@ pub enum Stopped {
     /// the cause and start the node again: it continues with that batch.
     #[error("the node stopped because its state machine {0}")]
     StateMachineFailed(#[source] StateMachineError),
-    /// A requested snapshot found no room. **The node still runs**, and tries again later. Only
+    /// A requested snapshot found no room. **The node still runs.** Only
     /// [`Node::snapshot`](crate::Node::snapshot) returns this.
     #[error("the node abandoned the snapshot, and continues: {0}")]
     SnapshotAbandoned(StorageError),

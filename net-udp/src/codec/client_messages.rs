@@ -187,8 +187,8 @@ pub enum Refused {
     /// of a node without a leader instead.
     #[error("the node was removed from the cluster")]
     Removed,
-    /// The node has no room for the snapshot. It continues, and tries again later. Clients of
-    /// release 0.3.0 and before get no answer instead.
+    /// The node has no room for the snapshot. It continues. Clients of release 0.3.0 and before
+    /// get no answer instead.
     #[error("{why}")]
     NoRoom {
         /// The file, the cause and the remedy.

@@ -94,8 +94,8 @@ fn log_disk(NodeId(node): NodeId, event: &DiskEvent) {
         ),
         DiskEvent::Replaced => "a new snapshot has replaced the damaged data".into(),
         DiskEvent::LacksRoom(problem) => format!(
-            "no room for a snapshot: {problem}; this node continues and tries again later: free or \
-             enlarge the disk before the log fills it"
+            "no room for a snapshot: {problem}; this node continues, and tries again when one is \
+             due: free or enlarge the disk before the log fills it"
         ),
         DiskEvent::HasRoom => "the disk has room for snapshots again".into(),
         DiskEvent::FollowerStalls(id) => format!(

@@ -139,7 +139,7 @@ impl NodeState {
 
     fn is_snapshot_due(&self) -> bool {
         let wanted = self.pending.has_snapshot_request() || self.raft.wants_snapshot();
-        (wanted || self.owes_snapshot()) && !self.takes_snapshot() && !self.raft.pauses_snapshots()
+        wanted && !self.takes_snapshot() && !self.raft.pauses_snapshots()
     }
 
     pub(super) fn has_entries(&self) -> bool {
@@ -215,6 +215,7 @@ impl NodeState {
                 self.begin_apply_pause(now);
             }
             ApplyResult::Taken(snapshot) => {
+                self.disk.shortage.was_due = self.raft.wants_snapshot();
                 self.keep_covered_entries(snapshot.last);
                 self.raft.compact(snapshot);
             }

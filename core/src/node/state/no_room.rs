@@ -1,4 +1,5 @@
-//! Snapshots that find no room. The node abandons them, serves on, and tries again after a pause.
+//! Snapshots that find no room. The node abandons them, serves on, and takes none during a pause.
+//! After it, only a long log or a new request leads to another attempt.
 //!
 //! A snapshot in a file changes nothing until it is complete. One inside a write has already
 //! replaced its entries in memory. So the node repeats that write with the entries in its place. It
@@ -20,6 +21,8 @@ const MAX_DOUBLINGS: u32 = 4;
 pub(super) struct Shortage {
     /// How many snapshots in a row have found none.
     failures: u32,
+    /// Whether the latest snapshot in memory was due, and not only requested.
+    pub(super) was_due: bool,
     /// When the latest of them failed, and when the pause after it ends.
     pause: Option<(Time, Time)>,
     /// The end of this node's snapshot for the next write, and the covered entries that no write
@@ -53,22 +56,15 @@ impl NodeState {
         self.resume_snapshots();
     }
 
-    /// Whether an abandoned snapshot is still to be made up for.
-    pub(super) fn owes_snapshot(&self) -> bool {
-        let (raft, shortage) = (&self.raft, &self.disk.shortage);
-        let is_behind = || raft.snapshot().map_or(0, |latest| latest.last.index) < raft.applied();
-        let is_stored = || !raft.has_unwritten_snapshot() && shortage.attempt.is_none();
-        shortage.failures > 0 && is_behind() && is_stored() && raft.knows_members()
-    }
-
     /// When the pause ends. A caller shortens it, because its operator may have made room.
     pub(super) fn snapshot_pause_end(&self) -> Option<Time> {
         let (began, end) = self.disk.shortage.pause?;
-        Some(if self.pending.awaits_snapshots() {
-            began + self.raft.settings().election_timeout_max
-        } else {
-            end
-        })
+        if self.pending.awaits_snapshots() {
+            return Some(began + self.raft.settings().election_timeout_max);
+        }
+        // The end of the pause writes a snapshot again that is only in memory, so it needs a reason.
+        let is_due = self.disk.shortage.was_due || self.raft.wants_snapshot() || self.holds_write();
+        (is_due || !self.raft.has_unstored_snapshot()).then_some(end)
     }
 
     /// Ends the pause if its time is over.

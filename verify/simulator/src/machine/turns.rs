@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use biglock::lock::Guarded;
-use biglock::node::{NodeState, WaiterKind};
+use biglock::node::{Job, NodeState, WaiterKind};
 use biglock::raft::Ballot;
 use biglock::{Stopped, Time};
 
@@ -156,7 +156,13 @@ impl Machine {
         if !node.shared.has_apply_work() {
             return false;
         }
+        let has_reason = node.shared.raft.wants_snapshot() || node.shared.waiting_callers() > 0;
         let (work, job) = self.section(context, |shared, _| shared.take_apply_work());
+        assert!(
+            has_reason || !matches!(job, Some((_, Job::Snapshot { .. } | Job::Freeze(_)))),
+            "{} takes a snapshot that is neither due nor requested",
+            self.id
+        );
         self.carry_out_now(context, Thread::Apply, work);
         let time = self.apply_time();
         let node = self.node.as_mut().expect("a node that runs");

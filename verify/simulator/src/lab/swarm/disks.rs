@@ -89,17 +89,15 @@ impl Swarm {
             && (latest > Some(node.raft.commit()) || node.holds_write())
     }
 
-    /// Waits until each node has made up for its abandoned snapshots, without a request.
+    /// Waits until each node takes the snapshots that its log needs, without a request.
     pub(super) fn expect_snapshots(&mut self) {
         // The longest pause, and an attempt.
         self.expect(TIMEOUT * 70, "snapshots do not resume", |sim| {
             let mut running = sim.machines.values().flat_map(|machine| &machine.node);
             running.all(|node| {
                 let raft = &node.shared.raft;
-                let covered = raft.snapshot().map_or(0, |snapshot| snapshot.last.index);
-                let is_due = covered < raft.applied() && raft.knows_members();
-                let owes = is_due && node.shared.metrics().disk_lacks_room > 0;
-                !raft.pauses_snapshots() && !owes
+                let is_due = raft.wants_snapshot() || node.shared.holds_write();
+                !raft.pauses_snapshots() || (raft.has_unstored_snapshot() && !is_due)
             })
         });
     }
