@@ -72,10 +72,16 @@ impl Settings {
         self.max_payload.saturating_sub(Entry::OVERHEAD + 48)
     }
 
-    /// How long to wait without success before an operation is given up: a read, or a write to the
-    /// disk.
+    /// How long to wait without success before an operation that needs no disk is given up.
     #[doc(hidden)]
     pub fn operation_timeout(&self) -> Duration {
         self.election_timeout_max.saturating_mul(3)
+    }
+
+    /// How long a write may take, and how long its callers wait. That is longer than the slowest
+    /// write with which an election still ends, so equally slow disks cost no leader its term.
+    #[doc(hidden)]
+    pub fn write_timeout(&self) -> Duration {
+        self.election_timeout_max.saturating_mul(10)
     }
 }

@@ -64,7 +64,7 @@ use crate::{StorageError, Time};
 ///
 /// The exception is a snapshot that finds no room: its error is, or is caused by, an [`io::Error`]
 /// of the kind `StorageFull`, `QuotaExceeded` or `FileTooLarge`. The node abandons that snapshot,
-/// and tries again later. So such a failure must leave the state as it was, and no file behind.
+/// and continues. So such a failure must leave the state as it was, and no file behind.
 ///
 /// # A state on disk
 ///

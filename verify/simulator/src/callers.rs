@@ -105,9 +105,10 @@ impl Default for Callers {
     }
 }
 
-/// The "few election timeouts" after which a node gives up a call.
+/// When a node has given up a call. A read waits for three timeouts for its index, and then for ten
+/// like a write.
 fn longest_wait(raft: &Raft) -> Duration {
-    raft.settings().election_timeout_max * 8
+    raft.settings().election_timeout_max * 15
 }
 
 impl Machine {

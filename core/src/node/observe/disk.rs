@@ -180,8 +180,9 @@ impl DiskWatch {
     }
 
     /// From when on the present access of the transfer thread counts as hung.
-    pub(crate) fn access_hangs_at(&self) -> Option<Time> {
-        self.accesses.map(|(access, _)| access.hangs_at())
+    pub(crate) fn access_hangs_at(&self) -> Time {
+        self.accesses
+            .map_or(Time::NEVER, |(access, _)| access.hangs_at())
     }
 
     pub(crate) fn read_failed(&mut self) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::NodeState;
 use crate::node::Stopped;
-use crate::raft::{Entries, EntriesToRead, GaveUp, Position, StepContext};
+use crate::raft::{Entries, EntriesToRead, Position};
 use crate::{StorageError, Time};
 
 /// A disk that needs more replacements than this, each within [`DAMAGE_MEMORY`] of the one before,
@@ -23,8 +23,6 @@ pub(super) struct Damage {
     replacements: u32,
     /// When it was found last.
     found_at: Time,
-    /// When this node last tried to transfer its leadership because a read hangs.
-    hung_read_seen: Time,
 }
 
 impl NodeState {
@@ -88,23 +86,6 @@ impl NodeState {
             let at = self.at(now);
             self.raft.transfer_to_any(at);
             self.disk.damage.lost_data = Some(error.into_loss());
-        }
-    }
-
-    /// The upkeep of a leader whose followers wait for data that it cannot read. If its read hangs,
-    /// another node must lead. It tries that again only after a while, because a transfer delays
-    /// proposals.
-    pub(super) fn unblock_followers(&mut self, at: StepContext) {
-        self.raft.hasten_replacement(at);
-        let timeout = self.raft.settings().operation_timeout();
-        if let Some(hangs) = self.measures.disk.access_hangs_at()
-            && hangs.max(self.disk.damage.hung_read_seen) + timeout <= at.now
-        {
-            self.disk.damage.hung_read_seen = at.now;
-            if !self.raft.transfer_to_any(at) {
-                self.raft
-                    .give_way_to_blocked_followers(at, GaveUp::StuckDisk);
-            }
         }
     }
 

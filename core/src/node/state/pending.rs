@@ -36,7 +36,7 @@ pub(super) struct PendingRequests {
     /// When undecided proposals are given up: some time after this node stopped being the leader,
     /// or after its applicable index advanced for the last time.
     abandon_at: Option<Time>,
-    /// How long they had waited when that time was last [prolonged](PendingRequests::prolong).
+    /// By how much that time was [prolonged](PendingRequests::prolong).
     prolonged: Duration,
     /// The [applicable](super::NodeState::applicable) index at the last call of `update_timeout`.
     applicable: u64,
@@ -274,12 +274,12 @@ impl PendingRequests {
         self.abandon_at
     }
 
-    /// The proposals have waited for `timeout` once more. Repeats that wait, unless they have had
-    /// the time that they need.
-    pub(super) fn prolong(&mut self, now: Time, timeout: Duration, needed: Duration) {
-        self.prolonged = self.prolonged.saturating_add(timeout);
-        if self.prolonged < needed {
-            self.abandon_at = Some(now + timeout);
+    /// Lets the proposals wait for another second, unless they have had the time that their size
+    /// needs.
+    pub(super) fn prolong(&mut self, now: Time, needed: Duration) {
+        self.prolonged += Duration::from_secs(1);
+        if self.prolonged <= needed {
+            self.abandon_at = Some(now + Duration::from_secs(1));
         }
     }
 

@@ -67,14 +67,16 @@ impl NodeState {
         if self.raft.retry_due().is_some_and(|due| due <= now) {
             self.raft.retry(at);
         }
-        self.unblock_followers(at);
+        self.raft.hasten_replacement(at);
+        if self.measures.disk.access_hangs_at() + self.raft.settings().operation_timeout() <= now {
+            self.raft.disk_hangs(at);
+        }
         self.end_snapshot_pause(now);
         self.measures.disk.check(&self.raft, now);
         if self.pending.abandon_at().is_some_and(|at| at <= now) {
             // Its caller would propose a long command again while the first copy is on its way.
             let needed = self.raft.time_for_longest_entry(self.applicable());
-            let timeout = self.raft.settings().operation_timeout();
-            self.pending.prolong(now, timeout, needed);
+            self.pending.prolong(now, needed);
         }
         self.pending.abandon(self.applicable(), now);
         self.pending.give_up_blocked_reads(self.applicable(), now);

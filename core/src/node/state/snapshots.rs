@@ -91,6 +91,11 @@ impl NodeState {
 
     /// Takes the chunks that are due, for the transfer thread.
     pub fn take_chunks(&mut self) -> Chunks {
+        self.take_accesses(self.now, false)
+    }
+
+    /// The same, with a check of the files as the last access if the thread `checks` them.
+    pub(crate) fn take_accesses(&mut self, now: Time, checks: bool) -> Chunks {
         let mut to_send = self.raft.take_chunks_to_send();
         to_send.retain(|chunk| !self.raft.is_damaged(chunk.last));
         self.measures.counts.messages_sent += to_send.len() as u64;
@@ -102,7 +107,9 @@ impl NodeState {
         };
         let count = chunks.to_send.len() + chunks.to_store.len() + chunks.to_read.len();
         let bytes = chunks.to_send.iter().map(|chunk| chunk.length).sum();
-        self.measures.disk.accesses_begin(self.now, count, bytes);
+        self.measures
+            .disk
+            .accesses_begin(now, count + usize::from(checks), bytes);
         chunks
     }
 

@@ -51,7 +51,7 @@ impl NodeState {
             self.apply.commit_in_durable_term = self.raft.commit();
         }
         let applied = self.raft.applied();
-        let deadline = self.now + self.raft.settings().operation_timeout();
+        let deadline = self.now + self.raft.settings().write_timeout();
         for answer in self.raft.take_reads() {
             self.pending.read_answered(answer, applied, deadline);
         }

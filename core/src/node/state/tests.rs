@@ -305,7 +305,7 @@ fn a_read_ends_although_its_index_is_never_committed_here() {
 #[test]
 fn reads_at_one_index_have_their_own_timeouts() {
     let mut state = follower();
-    let timeout = state.raft.settings().operation_timeout();
+    let timeout = state.raft.settings().write_timeout();
     for half in 0..10 {
         let now = Time::ZERO + timeout / 2 * half;
         state.upkeep(now);

@@ -47,8 +47,8 @@ impl NodeThreads {
                 let closes = has_files && !state.sends_snapshots();
                 WaitState::ready_if(state.has_chunks() || closes || check <= now, Some(check))
             })?;
-            let now = section.now();
-            Ok((section.take_chunks(), Some(now).filter(|now| check <= *now)))
+            let (now, checks) = (section.now(), check <= section.now());
+            Ok((section.take_accesses(now, checks), checks.then_some(now)))
         })?;
         let Some(store) = self.snapshots.as_deref() else {
             return Ok(());
@@ -122,11 +122,10 @@ impl NodeThreads {
         let guard = StopOnPanic::of(self, outside);
         let checked = store.check_files();
         guard.disarm();
-        if let Err(error) = checked {
-            self.run_section(outside, "report lost files", |state, now| {
-                state.data_lost(now, error);
-            });
-        }
+        self.run_section(outside, "finish a check of the files", |state, now| {
+            state.finish_chunks(now, 1);
+            checked.unwrap_or_else(|error| state.data_lost(now, error));
+        });
     }
 
     /// Writes a received chunk, and reports the result. Returns whether the write succeeded.

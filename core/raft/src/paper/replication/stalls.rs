@@ -13,10 +13,6 @@ use biglock_base::Time;
 
 use crate::{GaveUp, LeaderState, NodeId, ProgressState, Raft, StepContext};
 
-/// A member may stall for this many of the longest election timeouts. That is longer than the
-/// slowest write with which an election still ends, so equally slow disks cost no leader its term.
-const STALL_TIMEOUTS: u32 = 10;
-
 /// The slowest disk and the slowest link that count as working, in bytes per millisecond.
 const DISK_RATE: u64 = 10_000;
 
@@ -74,8 +70,8 @@ impl Raft {
         stall.map_or(Duration::ZERO, |stall| now.since(stall.since))
     }
 
-    /// How long the slowest disk and link need for the longest entry after this index. All
-    /// followers share the link. Zero unless this node leads.
+    /// How long the slowest disk needs for the entries after this index, and the slowest link for
+    /// the longest of them. All followers share the link. Zero unless this node leads.
     pub fn time_for_longest_entry(&self, after: u64) -> Duration {
         let Some(leading) = self.role.leading() else {
             return Duration::ZERO;
@@ -83,7 +79,8 @@ impl Raft {
         let sizes = self.log.iter_from(after + 1).map(|(_, entry)| entry.size());
         let bytes = sizes.max().unwrap_or(0) as u64;
         let copies = leading.followers.len() as u64;
-        Duration::from_millis(bytes / DISK_RATE + copies * bytes / LINK_RATE)
+        let all = self.log.bytes_between(after, self.log.last().index) as u64;
+        Duration::from_millis(all / DISK_RATE + copies * bytes / LINK_RATE)
     }
 
     /// Why this leader gives way because members do not write. It stays if another leader could do
@@ -93,17 +90,31 @@ impl Raft {
         let leading = leading.filter(|leading| !leading.stalls.is_empty())?;
         let (me, members) = (self.id(), self.members());
         let writes = |&id: &NodeId| now < self.stall_deadline(leading, id);
+        if !writes(&me) {
+            return self.is_dispensable().then_some(GaveUp::StuckDisk);
+        }
         // Silent voters may write, and another leader may reach them.
         let writers = || members.voters().filter(writes);
         if writers().count() < members.majority() {
             return None;
         }
-        if !writes(&me) {
-            return Some(GaveUp::StuckDisk);
-        }
         let reached = || writers().filter(|&id| self.replies(id, now));
         let lacks_quorum = self.settings.check_quorum && reached().count() < members.majority();
         (lacks_quorum && reached().any(|id| id != me)).then_some(GaveUp::NoQuorum)
+    }
+
+    /// The rule for a leader whose disk hangs: it gives way if the other voters are a majority.
+    /// Their stalls do not count then, because they may only wait for data from that disk.
+    fn is_dispensable(&self) -> bool {
+        let others = self.members().voters().filter(|&id| id != self.id());
+        others.count() >= self.members().majority()
+    }
+
+    /// Applies that rule to an access that is no write of the log, and which only the node sees.
+    pub fn disk_hangs(&mut self, at: StepContext) {
+        if self.role.leading().is_some() && self.is_dispensable() {
+            self.step_down(at, GaveUp::StuckDisk);
+        }
     }
 
     /// Steps down unless a majority works without the followers that wait for data which this
@@ -127,8 +138,7 @@ impl Raft {
         let Some(stall) = leading.stalls.get(&id) else {
             return Time::NEVER;
         };
-        let timeout = self.settings.election_timeout_max;
-        let mut deadline = stall.since + timeout.saturating_mul(STALL_TIMEOUTS);
+        let mut deadline = stall.since + self.settings.write_timeout();
         let follower = leading.followers.get(&id);
         let millis = match follower.map(|follower| (follower, &follower.sending)) {
             Some((_, ProgressState::Snapshot { acked, sent, .. })) => {
