@@ -4,6 +4,7 @@
 #![allow(missing_docs, reason = "the documentation is at the current name")]
 
 pub(crate) mod fields;
+pub(crate) mod panics;
 
 use crate::node::{Chunks, Completion, NodeState, NodeThreads};
 use crate::raft::PartialSnapshot;

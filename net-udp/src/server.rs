@@ -111,7 +111,9 @@ impl Server {
             _ if is_full => Err(Outcome::Busy),
             AnyAsk::Session(request) => return self.batch.push((request, open)),
             AnyAsk::Read(question) => match self.reader.clone() {
-                Some(read) => self.read(outside, &open, move || Outcome::Value(read(&question))),
+                Some(read) => self.read(outside, &open, move || {
+                    outcomes::read(|| read(&question), long_reply)
+                }),
                 None => Err(Outcome::Refused(Refused::NoReads)),
             },
             AnyAsk::Members => {

@@ -15,6 +15,7 @@ mod monitor;
 mod observer;
 mod oneshot;
 mod outside;
+mod panics;
 mod spin;
 #[doc(hidden)]
 pub mod sync;
@@ -33,6 +34,7 @@ pub use sync::find_deadlocks;
 #[doc(hidden)]
 pub use {
     observer::{Observer, Step},
+    panics::catch_panic,
     spin::spin_wait,
 };
 

@@ -1,9 +1,10 @@
 //! The result of a failed check.
 
 use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use thiserror::Error;
+
+use crate::lock::catch_panic;
 
 /// A rule of the contract that an implementation has broken. `Debug` prints the same text as
 /// `Display`, so `unwrap` gives a readable message.
@@ -65,12 +66,8 @@ pub(super) fn failed<E: fmt::Display>(rule: &'static str) -> impl Fn(E) -> Viola
 
 /// Turns a panic into a violation. [`Stored`](crate::Stored) panics at entries that are no log.
 pub(super) fn without_panic<T>(part: impl FnOnce() -> Checked<T>) -> Checked<T> {
-    catch_unwind(AssertUnwindSafe(part)).unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or(panic.downcast_ref::<&str>().copied());
-        let observed = format!("a call panicked: {}", text.unwrap_or("no message"));
-        Err(Violation::new("no call panics", observed))
-    })
+    let broken = |text| Violation::new("no call panics", format!("a call panicked: {text}"));
+    catch_panic(part).map_err(broken)?
 }
 
 /// The beginning of a value, which may contain megabytes.

@@ -5,6 +5,7 @@ use std::io;
 use thiserror::Error;
 
 use super::{ConfigError, Leadership, RestoreError, ResumeError, StateMachineError};
+use crate::compat::panics;
 use crate::raft::{
     ChangeRefused, NodeId, OtherMembers, ProposalRefused, ReadRefused, TransferRefused,
 };
@@ -50,9 +51,9 @@ pub enum Stopped {
     #[error("the node stopped because its state machine could not read a snapshot: {0}")]
     StateMachine(RestoreError),
     /// Code that the node called without the lock panicked: the storage, the transport, the state
-    /// machine, or the subscriber of the log. The panic message is on standard error. What was
-    /// written or sent is unknown, so the node retries nothing.
-    #[error("the node stopped because thread {thread} panicked outside the lock")]
+    /// machine, or the subscriber of the log. What was written, sent or applied is unknown, so the
+    /// node retries nothing. For a state machine, the text has the entry and the panic's message.
+    #[error("the node stopped because thread {thread} panicked {}", panics::cause(.thread))]
     Panicked {
         /// The thread that panicked.
         thread: &'static str,

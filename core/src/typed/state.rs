@@ -11,7 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::encoding::{Command, TypedError, apply, decode};
-use crate::lock::opaque_debug;
+use crate::lock::{catch_panic, opaque_debug};
 use crate::{Applied, RestoreError, StateMachine, codec};
 
 /// A replicated state whose snapshot is its encoded value. [`Typed`] makes it a [`StateMachine`].
@@ -129,17 +129,21 @@ pub trait Queryable: State {
     /// What it returns for a query.
     type Answer: Serialize + DeserializeOwned;
 
-    /// Answers a query. Commands wait until it returns.
+    /// Answers a query. Commands wait until it returns. A panic fails only this query.
     fn query(&self, query: Self::Query) -> Self::Answer;
 }
 
 impl<S: Queryable> Typed<S> {
-    /// Answers the bytes of a query, for the reader of a transport. For other bytes it returns an
-    /// error, which [`decode_answer`] reports.
+    /// Answers the bytes of a query, for the reader of a transport. For other bytes, or if the query
+    /// panics, it returns an error, which [`decode_answer`] reports.
     pub fn answer(&self, query: &[u8]) -> Bytes {
         let answer = match decode(query) {
-            Ok(query) => codec::try_encode(&(ANSWERED, self.read(|state| state.query(query))))
-                .map_err(|why| format!("the node cannot encode the answer: {why}")),
+            Ok(query) => catch_panic(|| self.read(|state| state.query(query)))
+                .map_err(|why| format!("the query panicked: {why}"))
+                .and_then(|answer| {
+                    codec::try_encode(&(ANSWERED, answer))
+                        .map_err(|why| format!("the node cannot encode the answer: {why}"))
+                }),
             Err(why) => Err(format!("the node cannot decode the query: {why}")),
         };
         let failed = |why: String| [&[FAILED], why.as_bytes()].concat();

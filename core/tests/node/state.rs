@@ -70,6 +70,7 @@ fn a_state_machine_that_panics_stops_the_node() {
             matches!(why, Stopped::Panicked { thread: "apply" }),
             "{why}"
         );
+        assert!(why.to_string().contains("panicked at entry 2: "), "{why}");
     }
     let before = bench.node.status().term;
     bench.deliver(3, 9, request_vote());
@@ -79,6 +80,23 @@ fn a_state_machine_that_panics_stops_the_node() {
         "nothing is decided any more"
     );
     assert!(matches!(bench.shutdown(), Err(Stopped::Panicked { .. })));
+}
+
+#[test]
+fn a_callback_that_panics_costs_no_other_caller_its_reply() {
+    let bench = leader_of_three(MemoryStorage::new(), ());
+    let node = &bench.node;
+    node.propose_then("x", |_, _| panic!("a mistake")).unwrap();
+    let next = node.propose("y").unwrap();
+    let (sender, outcomes) = std::sync::mpsc::channel();
+    node.propose_then("z", move |_, outcome| sender.send(outcome).unwrap())
+        .unwrap();
+    bench.deliver(2, 1, matched(4));
+    ends("wait", move || next.wait()).unwrap();
+    ends("the callback", move || outcomes.recv())
+        .unwrap()
+        .unwrap();
+    bench.shutdown().unwrap();
 }
 
 /// A storage with a snapshot of this state up to entry 3, and one entry after it.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::config::ClientConfig;
 use super::error::ClientError;
 use super::retry::{Requester, Target};
-use crate::codec::{AnyAsk, MemberInfo, Outcome};
+use crate::codec::{AnyAsk, MemberInfo, Outcome, Refused};
 
 /// The members of a cluster.
 pub(super) type MemberList = BTreeMap<NodeId, MemberInfo>;
@@ -171,12 +171,13 @@ impl Client {
     /// [reader](crate::UdpTransport::with_reader) of the node interprets the question.
     ///
     /// # Errors
-    /// If there is no answer in time, or the node has no reader.
+    /// If there is no answer in time, or the node has no reader, or that panics.
     pub fn read(&mut self, question: impl Into<Bytes>) -> Result<Bytes, ClientError> {
         let until = self.until();
         let ask = AnyAsk::Read(question.into());
         match self.requester.request(ask, Target::Any, until)? {
             Outcome::Value(answer) => Ok(answer),
+            Outcome::Refused(Refused::Address { why }) => Err(ClientError::ReaderPanicked(why)),
             other => Err(ClientError::of(other)),
         }
     }

@@ -100,6 +100,9 @@ pub enum ClientError {
     /// The node that answered runs a release without this feature. Nothing was changed.
     #[error("a node runs an earlier release, which does not know {0}: upgrade every node")]
     Unsupported(&'static str),
+    /// The reader of the node panicked. The node serves on, and no other node was asked.
+    #[error("{0}")]
+    ReaderPanicked(String),
     /// The node could not take or continue a backup.
     #[error("{node} cannot send the backup: {why}")]
     Backup {

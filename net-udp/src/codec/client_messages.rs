@@ -167,7 +167,7 @@ pub enum Refused {
     #[error("the learner does not reply: start it, check the network, or force the promotion")]
     Silent,
     /// The address of the new member cannot be valid. Clients of release 0.1.0 get no answer
-    /// instead.
+    /// instead. As the answer to a read, it is a [panic](crate::ClientError::ReaderPanicked).
     #[error("{why}")]
     Address {
         /// What is wrong, and how to correct it.

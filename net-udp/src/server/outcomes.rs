@@ -1,8 +1,9 @@
 //! The outcome that a client gets for each refusal of the node.
 
+use biglock::lock::catch_panic;
 use biglock::node::SnapshotTaken;
 use biglock::raft::{ChangeRefused, ProposalRefused, TransferRefused};
-use biglock::{NodeId, ProposeError, ReadError, Stopped, TransferError};
+use biglock::{Bytes, NodeId, ProposeError, ReadError, Stopped, TransferError};
 
 use crate::codec::{Outcome, Refused};
 
@@ -19,6 +20,19 @@ pub(super) fn propose_failed(why: &ProposeError) -> Outcome {
         // This node has stopped, but others may still run.
         ProposeError::Stopped(_) => not_leader(None),
         _ => Outcome::Busy,
+    }
+}
+
+/// Runs a reader. Its panic is a refusal that every client can decode, so that none repeats the
+/// request. A client without long replies is of release 0.1.0, and knows no refusal with a text.
+pub(super) fn read(reader: impl FnOnce() -> Bytes, long_reply: bool) -> Outcome {
+    match catch_panic(reader) {
+        Ok(answer) => Outcome::Value(answer),
+        Err(_) if !long_reply => Outcome::Refused(Refused::NoReads),
+        Err(message) => {
+            let why = format!("the reader of the node panicked: {message:.500}");
+            Outcome::Refused(Refused::Address { why })
+        }
     }
 }
 

@@ -97,7 +97,7 @@ impl UdpTransport {
 
     /// Sets the reader for [reads of clients](crate::Client::read). For each linearizable read,
     /// `reader` receives the client's question, and returns the answer. The threads of the node
-    /// call it, so it must be fast and must not block. If it panics, the node stops. Call this
+    /// call it, so it must be fast and must not block. A panic fails only that read. Call this
     /// before the node starts.
     ///
     /// For a [`KvStore`](biglock::kv::KvStore), use [`kv_reader`](crate::kv_reader).

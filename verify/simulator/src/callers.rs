@@ -22,6 +22,8 @@ pub(super) enum Call {
     Propose(Payload),
     Change(Change),
     Read,
+    /// A read whose query panics.
+    FailingQuery,
     Confirm,
     Snapshot,
     Backup,
@@ -129,6 +131,7 @@ impl Machine {
             committed: context.checks.last_committed(),
             latest_led: context.checks.invariants.latest_led,
             reached: None,
+            panics: false,
         };
         let changes = matches!(call, Call::Change(_));
         let (awaits, now, work) = self.section(context, |node, now| {
@@ -157,12 +160,21 @@ struct Caller {
     /// The latest term that had a leader.
     latest_led: Term,
     reached: Option<Reached>,
+    /// Whether its callback panics, after it has reported the result.
+    panics: bool,
 }
 
 impl Caller {
     fn responder<T: 'static>(&self, kind: fn(T) -> Returned) -> Responder<T> {
         let (number, sender) = (self.number, self.sender.clone());
-        Responder::call(move |_, result| drop(sender.send((number, kind(result)))))
+        let panics = self.panics;
+        Responder::call(move |_, result| {
+            let _ = sender.send((number, kind(result)));
+            if panics {
+                // Without the panic hook, which would report a failure.
+                std::panic::resume_unwind(Box::new("the query fails"));
+            }
+        })
     }
 
     fn call(&mut self, node: &mut NodeState, now: Time, call: Call) -> Option<Awaits> {
@@ -182,6 +194,10 @@ impl Caller {
                 accepted
             }
             Call::Read => return self.read(node, now).map(Awaits::Read),
+            Call::FailingQuery => {
+                self.panics = true;
+                return self.read(node, now).map(Awaits::Read);
+            }
             Call::Confirm => return self.confirm(node, now),
             Call::Backup => return self.read(node, now).map(Awaits::ReadForBackup),
             Call::SnapshotForBackup(committed) => {

@@ -41,7 +41,8 @@ impl Node {
     }
 
     /// Proposes a command, and calls `then` with its outcome. The apply thread runs `then`,
-    /// so the next commands wait for it: keep it short.
+    /// so the next commands wait for it: keep it short, and never wait for the node in it. If it
+    /// panics, the node logs that and continues.
     ///
     /// ```
     /// # use std::time::Duration;

@@ -2,7 +2,8 @@
 
 use super::{NodeThreads, WaitOrStop};
 use crate::Outside;
-use crate::lock::{Section, WaitState};
+use crate::compat::panics::panicked;
+use crate::lock::{Section, WaitState, catch_panic};
 use crate::node::{Applier, ApplyResult, Job, NodeState, Stopped, WaiterKind};
 
 impl NodeThreads {
@@ -31,16 +32,24 @@ impl NodeThreads {
     }
 
     /// Runs a job of the replicated state. A stored snapshot is opened for it.
+    ///
+    /// # Errors
+    /// If the state machine panics. Its state may be incomplete then.
     pub(super) fn run_job(
         &self,
         outside: &Outside,
         applier: &mut Applier,
         job: Job,
-    ) -> ApplyResult {
-        match (job, &self.snapshots) {
-            (Job::RestoreStored(last), Some(store)) => applier.restore_from_store(&**store, last),
+    ) -> Result<ApplyResult, Stopped> {
+        let done = catch_panic(|| match (job, self.snapshots.clone()) {
+            (Job::RestoreStored(last), Some(store)) => applier.restore_from_store(&*store, last),
             (job, _) => applier.run(outside, job),
-        }
+        });
+        done.map_err(|message| {
+            let step = applier.applying.map(|index| format!("at entry {index}"));
+            let step = step.unwrap_or("in a snapshot or its restore".into());
+            panicked(outside.thread(), format!("{step}: {message}"))
+        })
     }
 }
 

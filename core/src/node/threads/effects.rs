@@ -38,7 +38,10 @@ impl NodeThreads {
                 // While this thread has the state machine, no section returns another job.
                 work.job = work.job.or(job);
             } else if let Some((mut applier, job)) = work.job.take() {
-                let done = self.run_job(outside, &mut applier, job);
+                let done = match self.run_job(outside, &mut applier, job) {
+                    Ok(done) => done,
+                    Err(why) => break drop(self.stop(outside, why)),
+                };
                 work = self.monitor.enter(outside, "finish applying", |section| {
                     let now = section.now();
                     section.finish_job(now, applier, done);

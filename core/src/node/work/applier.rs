@@ -30,6 +30,8 @@ pub struct Applier<M = Box<dyn StateMachine>> {
     bookmarks: Option<Box<BookmarkWriter>>,
     /// The index of the snapshot that the latest job could not open. The state is intact then.
     pub(crate) unopened: Option<u64>,
+    /// The entry that is being applied, for the report of a panic.
+    pub(crate) applying: Option<u64>,
 }
 
 /// A job for the replicated state.
@@ -91,6 +93,7 @@ impl<M: StateMachine> Applier<M> {
             sessions: Box::new(Sessions::default().with_version(StateVersion::FIRST)),
             bookmarks: None,
             unopened: None,
+            applying: None,
         }
     }
 
@@ -158,6 +161,7 @@ impl<M: StateMachine> Applier<M> {
     fn apply_batch(&mut self, first: u64, entries: &[Entry]) -> Result<ApplyResult, RestoreError> {
         let mut replies = Vec::with_capacity(entries.len());
         for (index, entry) in (first..).zip(entries) {
+            self.applying = Some(index);
             replies.push((entry.term, self.apply(index, entry)?));
         }
         if let Some(&Entry { term, time, .. }) = entries.last() {
@@ -167,6 +171,7 @@ impl<M: StateMachine> Applier<M> {
                 bookmarks.after_entries((Position { term, index }, time), applied, sessions)
             })?;
         }
+        self.applying = None;
         Ok(ApplyResult::Applied { first, replies })
     }
 

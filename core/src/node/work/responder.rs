@@ -1,7 +1,7 @@
 //! How a result reaches its caller, without the lock.
 
 use crate::Outside;
-use crate::lock::{OneshotReceiver, Promise, opaque_debug, promise};
+use crate::lock::{OneshotReceiver, Promise, catch_panic, opaque_debug, promise};
 use crate::node::{Leadership, ReadError, Reply, Stopped, Undecided};
 use crate::raft::Position;
 
@@ -10,7 +10,7 @@ pub enum Responder<T> {
     /// The caller waits for this promise.
     Promise(Promise<T>),
     /// This function is called without the lock, by the thread that has the result. It must be
-    /// short.
+    /// short. If it panics, the node logs that and continues.
     Call(Then<T>),
 }
 
@@ -34,7 +34,9 @@ impl<T> Responder<T> {
     fn respond(self, outside: &Outside, value: T) {
         match self {
             Responder::Promise(promise) => promise.fulfill(outside, value),
-            Responder::Call(then) => then(outside, value),
+            Responder::Call(then) => catch_panic(|| then(outside, value)).unwrap_or_else(|why| {
+                tracing::error!(target: "biglock::node", "a callback panicked: {why}");
+            }),
         }
     }
 

@@ -4,9 +4,10 @@
 //! end, the cluster must recover and serve every kind of call.
 //!
 //! The draw includes states on disk, backups, hung, full and slow disks, partial partitions, wrong
-//! process checks, replaced and foreign folders, messages of another cluster, and old messages that
-//! arrive after a restart. A call reports the pairs of them that never had an effect in one cluster
-//! within a second. From 3,000 runs on, such a pair is a failure.
+//! process checks, replaced and foreign folders, messages of another cluster, old messages that
+//! arrive after a restart, simple storages, and queries that panic. A call reports the pairs of
+//! faults that never had an effect in one cluster within a second. From 3,000 runs on, such a pair
+//! is a failure.
 //!
 //! Beyond the general properties:
 //! - Copies of the nodes get altered messages. None that passes the validation may stop a node.

@@ -124,6 +124,7 @@ impl Swarm {
             let call = match self.sim.random().u8(..8) {
                 0 => Call::Backup,
                 1 => Call::Confirm,
+                2 => Call::FailingQuery,
                 _ => Call::Read,
             };
             self.call(id, call);

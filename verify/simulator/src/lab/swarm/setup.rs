@@ -15,6 +15,8 @@ use crate::{Disk, DiskFaults, Event, Sim};
 #[derive(Clone, Copy, Default)]
 pub(super) struct Shared {
     pub(super) identities: bool,
+    /// Whether some storages have no identity even if the others have one.
+    simple_storages: bool,
     pub(super) leases: bool,
     pub(super) pre_vote: bool,
     pub(super) process_checks: bool,
@@ -58,9 +60,10 @@ impl Swarm {
         };
         let is_schedule = focus == Focus::Schedules;
         let leases = focus == Focus::Leases || (!is_schedule && swarm.one_in(4));
+        let needs_identities = matches!(focus, Focus::Replacements | Focus::TwoClusters);
         swarm.shared = Shared {
-            identities: matches!(focus, Focus::Replacements | Focus::TwoClusters)
-                || !swarm.one_in(4),
+            identities: needs_identities || !swarm.one_in(4),
+            simple_storages: !needs_identities && swarm.one_in(3),
             leases,
             pre_vote: !swarm.one_in(if is_schedule { 2 } else { 6 }),
             process_checks: !swarm.one_in(3),
@@ -101,6 +104,10 @@ impl Swarm {
             instant: self.one_in(8),
             ..DiskFaults::default()
         });
+        // As the storage in the manual: it has only `load` and `write`.
+        if self.shared.simple_storages && self.one_in(3) {
+            return disk;
+        }
         if !self.one_in(4) {
             disk = disk.with_files();
         }
