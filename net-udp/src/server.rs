@@ -309,13 +309,12 @@ impl Server {
             let encoded = codec::encode_port(buffer, link.cluster, link.id, port);
             (encoded, "probe port")
         } else if codec::asks_for_details(request) {
-            let disk = codec::requested_part(request, status.disk);
-            let (status, metrics) = (status.details, self.inbox.node().metrics(outside));
             let details = Details {
-                status,
-                metrics,
-                disk,
+                status: status.details,
+                metrics: self.inbox.node().metrics(outside),
+                disk: Some(status.disk),
             };
+            let details = codec::requested_parts(request, details);
             let encoded = codec::encode_details(buffer, link.cluster, link.id, &details);
             (encoded, "status details")
         } else {

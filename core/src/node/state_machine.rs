@@ -17,7 +17,8 @@ use crate::{StorageError, Time};
 /// (`Arc<Mutex<..>>`) and call [`Node::read_barrier`](crate::Node::read_barrier) before each read,
 /// as [`kv::KvStore`](crate::kv::KvStore) does.
 ///
-/// If it panics, the node stops.
+/// If it panics, the node stops. If it does not return within a second, the node
+/// [reports](crate::StatusDetails::apply_blocked) that, and its callers wait on.
 ///
 /// ```
 /// use biglock::{Applied, RestoreError, StateMachine};

@@ -13,13 +13,10 @@ use super::report::encode_status_request;
 const FOR_DETAILS: u8 = 1;
 const FOR_PORT: u8 = 2;
 
-/// The first byte of the padding, if the [`DiskStatus`] may follow the details. Earlier releases
-/// ignore it.
-const WITH_DISK: u8 = 1;
-
-/// The second byte of the padding, if the fields about room may follow the [`DiskStatus`]. Its
-/// serialized form lacks them. Release 0.3.0 ignores the byte.
-const WITH_ROOM: u8 = 1;
+/// The padding of the question has a byte for each part that may follow the details: the
+/// [`DiskStatus`], its fields about room, and the time of a blocked state machine. The serialized
+/// forms lack the last two. Each release ignores the bytes that it does not know.
+const WITH_ALL: [u8; 3] = [1; 3];
 
 /// The part of a node's status that is not in its [`Report`](super::Report): the answer to
 /// [`query_details`](crate::query_details).
@@ -46,16 +43,19 @@ pub fn encode_details_request(buffer: &mut [u8; STATUS_DATAGRAM], cluster: u64) 
 /// Encodes the question for details, and for the condition of the disk.
 pub(crate) fn encode_disk_request(buffer: &mut [u8; STATUS_DATAGRAM], cluster: u64) -> &[u8] {
     encode_details_request(buffer, cluster);
-    buffer[HEADER..][..2].copy_from_slice(&[WITH_DISK, WITH_ROOM]);
+    buffer[HEADER..][..3].copy_from_slice(&WITH_ALL);
     buffer
 }
 
-/// The part of the condition of the disk that this request for details asks for.
-pub(crate) fn requested_part(request: &[u8], mut disk: DiskStatus) -> Option<DiskStatus> {
-    if request.get(HEADER + 1) != Some(&WITH_ROOM) {
+/// Removes the parts that this request for details does not ask for.
+pub(crate) fn requested_parts(request: &[u8], mut details: Details) -> Details {
+    let lacks = |part: usize| request.get(HEADER + part) != Some(&WITH_ALL[part]);
+    details.disk.take_if(|_| lacks(0));
+    if let Some(disk) = details.disk.as_mut().filter(|_| lacks(1)) {
         (disk.abandoned_snapshots, disk.lacks_room) = (0, false);
     }
-    (request.get(HEADER) == Some(&WITH_DISK)).then_some(disk)
+    details.status.apply_blocked.take_if(|_| lacks(2));
+    details
 }
 
 /// Whether this status request asks for details.
@@ -73,13 +73,16 @@ pub fn encode_details<'a>(
     from: NodeId,
     details: &Details,
 ) -> Result<&'a [u8], TooLong> {
-    match &details.disk {
-        Some(disk) if disk.abandoned_snapshots > 0 => {
-            let all = (details, disk, disk.abandoned_snapshots, disk.lacks_room);
-            encode(buffer, cluster, from, STATUS_DETAILS, &all)
+    let Some(disk) = &details.disk else {
+        return encode(buffer, cluster, from, STATUS_DETAILS, details);
+    };
+    let with_room = (details, disk, disk.abandoned_snapshots, disk.lacks_room);
+    match details.status.apply_blocked {
+        Some(time) => encode(buffer, cluster, from, STATUS_DETAILS, &(with_room, time)),
+        None if disk.abandoned_snapshots > 0 => {
+            encode(buffer, cluster, from, STATUS_DETAILS, &with_room)
         }
-        Some(disk) => encode(buffer, cluster, from, STATUS_DETAILS, &(details, disk)),
-        None => encode(buffer, cluster, from, STATUS_DETAILS, details),
+        None => encode(buffer, cluster, from, STATUS_DETAILS, &(details, disk)),
     }
 }
 
@@ -100,15 +103,19 @@ pub fn decode_details(bytes: &[u8], cluster: u64) -> Result<Option<Details>, Inv
 
 fn decode_with_disk(payload: &[u8]) -> Result<Details, Invalid> {
     let without_room = decode(payload).map(|(details, disk)| (details, disk, 0, false));
-    let all = without_room.or_else(|_| decode(payload));
-    let (details, mut disk, abandoned, lacks_room): (Details, DiskStatus, u64, bool) =
-        all.map_err(|_| Invalid::Trailing)?;
+    let running = without_room
+        .or_else(|_| decode(payload))
+        .map(|all| (all, None));
+    let all = running.or_else(|_| decode(payload).map(|(all, time)| (all, Some(time))));
+    let ((mut details, mut disk, abandoned, lacks_room), blocked): (
+        (Details, DiskStatus, _, _),
+        _,
+    ) = all.map_err(|_| Invalid::Trailing)?;
     (disk.abandoned_snapshots, disk.lacks_room) = (abandoned, lacks_room);
-    Ok(Details {
-        metrics: details.metrics.with_disk(&disk),
-        disk: Some(disk),
-        ..details
-    })
+    (details.metrics, details.disk) = (details.metrics.with_disk(&disk), Some(disk));
+    details.status.apply_blocked = blocked;
+    details.metrics.apply_blocked = blocked.is_some().into();
+    Ok(details)
 }
 
 /// Decodes the answer, and returns only how many elections the process has won.
@@ -147,6 +154,8 @@ pub(crate) fn decode_port(bytes: &[u8], cluster: u64) -> Result<Option<u16>, Inv
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use serde_json::json;
 
     use super::*;
@@ -197,13 +206,32 @@ mod tests {
         let mut buffer = [0xff; STATUS_DATAGRAM];
         let mut disk = DiskStatus::default();
         (disk.abandoned_snapshots, disk.lacks_room) = (2, true);
-        let part = |request: &[u8]| requested_part(request, disk.clone());
+        let mut details = Details {
+            status: StatusDetails::default(),
+            metrics: Metrics::default(),
+            disk: Some(disk.clone()),
+        };
+        details.status.apply_blocked = Some(Duration::from_secs(2));
+        let parts = |request: &[u8]| {
+            let asked = requested_parts(request, details.clone());
+            let buffer = &mut [0; STATUS_DATAGRAM];
+            let bytes = encode_details(buffer, 1, NodeId(1), &asked).unwrap();
+            let got = decode_details(bytes, 1).unwrap().unwrap();
+            let blocked = got.status.apply_blocked;
+            assert_eq!(got.metrics.apply_blocked == 1, blocked.is_some());
+            (got.disk, blocked)
+        };
         let request = encode_disk_request(&mut buffer, 1);
         assert!(asks_for_details(request));
-        assert_eq!(part(request).as_ref(), Some(&disk));
+        assert_eq!(
+            parts(request),
+            (Some(disk.clone()), details.status.apply_blocked)
+        );
+        buffer[HEADER + 2] = 0;
+        assert_eq!(parts(&buffer), (Some(disk), None));
         buffer[HEADER + 1] = 0;
-        assert_eq!(part(&buffer), Some(DiskStatus::default()));
-        assert_eq!(part(encode_details_request(&mut buffer, 1)), None);
+        assert_eq!(parts(&buffer), (Some(DiskStatus::default()), None));
+        assert_eq!(parts(encode_details_request(&mut buffer, 1)), (None, None));
     }
 
     #[test]

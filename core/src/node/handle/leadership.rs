@@ -35,8 +35,8 @@ impl Node {
     /// to another system, which must refuse a token below the highest one that it has received.
     ///
     /// The call costs one round of heartbeats, which concurrent calls share. It writes nothing to
-    /// the log, and always returns. It never relies on a [lease](crate::Config::lease); other reads
-    /// wait for the round, too, while it is in progress.
+    /// the log, and returns unless the state machine or a callback blocks. It never relies on a
+    /// [lease](crate::Config::lease); other reads wait for the round, too, while it is in progress.
     ///
     /// ```
     /// # use std::time::Duration;

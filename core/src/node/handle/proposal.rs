@@ -213,11 +213,14 @@ impl Proposal {
     }
 
     /// Waits for the outcome, and returns the reply of the state machine. The command is committed
-    /// then, and applied on this node. The wait always ends: if this node is no longer the leader
-    /// and cannot learn the outcome, or is the leader and can commit nothing, it ends after a few
-    /// election timeouts with [`Undecided::Unknown`]. So it does if the state is on disk, and the
-    /// log of this node hangs. A leader also waits for as long as a link of 0.8 Mbit/s needs to
-    /// carry its longest waiting command to all followers.
+    /// then, and applied on this node. If this node cannot learn the outcome, or is the leader and
+    /// commits nothing, the wait ends after ten of the longest election timeouts with
+    /// [`Undecided::Unknown`]. So it does if the state is on disk, and the log of this node hangs.
+    /// A leader also waits for as long as a link of 0.8 Mbit/s needs to carry its longest waiting
+    /// command to all followers.
+    ///
+    /// A committed command waits for the state machine and for callbacks without a limit. If they
+    /// may block, use [`wait_for`](Proposal::wait_for).
     ///
     /// # Errors
     /// If there is no reply. [`Undecided`] distinguishes whether the command was run.

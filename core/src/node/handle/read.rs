@@ -10,8 +10,8 @@ use crate::node::{NodeThreads, ReadError, Responder, Served, WaitCondition, Wait
 impl Node {
     /// Makes a read linearizable (section 8; dissertation, 6.4): when this returns, the state
     /// machine of this node has applied every command that was committed before the call. Works on
-    /// any node. It costs a message to the leader, and writes nothing to the log. It always
-    /// returns.
+    /// any node. It costs a message to the leader, and writes nothing to the log. It returns
+    /// unless the state machine or a callback blocks.
     ///
     /// **It does not show that this node leads**: a deposed leader gets its answer from the next
     /// one. Use [`confirm_leadership`](Node::confirm_leadership) for that.

@@ -99,20 +99,20 @@ pub(crate) enum DiskEvent {
 
 /// An access to the disk that is in progress.
 #[derive(Clone, Copy)]
-struct Access {
-    began: Time,
+pub(crate) struct Access {
+    pub(super) began: Time,
     /// The time that its size needs on a sound disk.
     allowance: Duration,
 }
 
 impl Access {
-    fn new(began: Time, bytes: u64) -> Access {
+    pub(crate) fn new(began: Time, bytes: u64) -> Access {
         // 10 MB per second.
         let allowance = Duration::from_micros(bytes / 10);
         Access { began, allowance }
     }
 
-    fn hangs_at(self) -> Time {
+    pub(super) fn hangs_at(self) -> Time {
         self.began + self.allowance + HUNG
     }
 }

@@ -14,6 +14,9 @@ use crate::raft::{Mismatch, NodeId, Raft, Term};
 /// The log target of these lines. Node and term come first, so that the lines are easy to compare.
 const LOG_TARGET: &str = "biglock::node";
 
+const APPLY_BLOCKED: &str = "the state machine or a callback has not returned for a second, so \
+    commands and reads on this node wait; end what blocks it, or transfer the leadership";
+
 /// The events of one critical section.
 #[derive(Debug, Default)]
 pub struct Events {
@@ -28,6 +31,8 @@ pub struct Events {
     /// Set in the section that stopped the node.
     pub(super) stopped: Option<Box<Stopped>>,
     pub(super) disk: Vec<DiskEvent>,
+    /// Set in the section that found the apply thread blocked, or running again.
+    pub(super) apply_blocked: Option<bool>,
 }
 
 impl Events {
@@ -55,6 +60,14 @@ impl Events {
             );
         }
         let (NodeId(node), Term(term)) = (node, self.term);
+        if let Some(is_blocked) = self.apply_blocked {
+            let message = if is_blocked {
+                APPLY_BLOCKED
+            } else {
+                "the state machine runs again"
+            };
+            tracing::warn!(target: "biglock::apply", node, message = %message);
+        }
         if let Some(timeout) = self.slow_elections {
             let message = format!(
                 "elections keep failing, so this node lengthens its timeouts for now: if a sync \

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::mem::replace;
 use std::time::Duration;
 
+use super::apply::ApplyWatch;
 use super::commit_latency::CommitTimer;
 use super::disk::DiskWatch;
 use super::events::{Event, EventFinder, Observed};
@@ -23,6 +24,7 @@ pub(crate) struct Measures {
     pub(crate) counts: Metrics,
     pub(crate) commits: CommitTimer,
     pub(crate) disk: DiskWatch,
+    pub(crate) apply: ApplyWatch,
     /// The leader that was lost last, and when.
     lost: Option<(Time, LostLeader)>,
     /// The message that raised the term in this section.
@@ -59,6 +61,7 @@ impl Measures {
             counts: Metrics::default(),
             commits: CommitTimer::default(),
             disk: DiskWatch::default(),
+            apply: ApplyWatch::default(),
             lost: None,
             raised: None,
             write_began: Time::ZERO,
@@ -128,6 +131,7 @@ impl Measures {
             events.all.extend(answers);
         }
         events.term = raft.term();
+        events.apply_blocked = self.apply.take_change(now);
         events.disk = self.disk.take_events(raft);
         if (raft.term(), raft.leader()) != (old.hard_state.term, old.leader) {
             self.leadership_changed(raft, now, (&old, raised), work);

@@ -64,8 +64,8 @@ macro_rules! metrics {
         $kind:ident $field:ident: $type:ty = $name:literal,
     )*) => {
         /// What a node has counted since it started, and its current numbers. All are from the same
-        /// moment. The serialized form leaves out those that begin with `disk_`, which a
-        /// [`DiskStatus`] has, too.
+        /// moment. The serialized form leaves out `apply_blocked` and those that begin with `disk_`,
+        /// which the status has, too.
         ///
         /// This prints them in the text format of Prometheus:
         ///
@@ -190,6 +190,9 @@ metrics! {
     /// Snapshots that were abandoned, because they found no room on the disk.
     #[serde(skip)]
     Counter disk_abandoned_snapshots: u64 = "biglock_disk_abandoned_snapshots_total",
+    /// 1 if the state machine or a callback has not returned for more than a second, otherwise 0.
+    #[serde(skip)]
+    Gauge apply_blocked: u64 = "biglock_apply_blocked",
 }
 
 impl Metrics {

@@ -133,6 +133,10 @@ pub struct StatusDetails {
     pub commit_latency: Option<CommitLatency>,
     /// The leader that the node lost last, and the reason.
     pub lost_leader: Option<LostLeader>,
+    /// How long the state machine or a callback has not returned, if that is over a second. A
+    /// snapshot gets another second for each 10 MB. The serialized form does not have it.
+    #[serde(skip)]
+    pub apply_blocked: Option<Duration>,
 }
 
 impl Status {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::NodeState;
 use super::snapshots::Taking;
 use crate::Time;
+use crate::node::observe::disk::Access;
 use crate::node::{Applier, ApplyResult, Job, Resumption, StateMachine, Stopped, Work};
 
 /// The most bytes of entries that are applied in one go, so that their replies are not delayed for
@@ -124,7 +125,18 @@ impl NodeState {
     pub fn take_apply_work(&mut self) -> (Work, Option<(Applier, Job)>) {
         let mut work = self.take_messages();
         work.told.splice(..0, self.pending.take_calls());
-        (work, self.take_job())
+        let job = self.take_job();
+        let bytes = match job {
+            None | Some((_, Job::Apply { .. })) => 0,
+            Some(_) => self.raft.snapshot_bytes(),
+        };
+        self.measures.apply.turn = Some(Access::new(self.now, bytes));
+        (work, job)
+    }
+
+    /// Records that the apply thread has returned from the code of the user.
+    pub fn end_apply_turn(&mut self) {
+        self.measures.apply.turn = None;
     }
 
     /// Whether there is work that takes time with any state machine: restoring or taking a
@@ -195,6 +207,7 @@ impl NodeState {
     /// Returns the replicated state after a job, with its result.
     pub fn finish_job(&mut self, now: Time, mut applier: Applier, done: ApplyResult) {
         self.now = now;
+        self.end_apply_turn();
         let permits_more = self.raft.applied_version(applier.state_version());
         self.raft.applied_registry(applier.registry());
         let wants_later_rules = applier.wants_later_rules() || permits_more;
@@ -248,6 +261,7 @@ impl NodeState {
 
     /// Ends the pause of the apply thread if its time is over.
     pub fn end_apply_pause(&mut self, now: Time) {
+        self.now = now;
         self.apply.pause.end.take_if(|end| *end <= now);
     }
 

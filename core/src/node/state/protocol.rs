@@ -40,6 +40,7 @@ impl NodeState {
             raft.process_check_due(),
             self.watches.due(raft),
             self.measures.disk.due(),
+            self.measures.apply.due(),
             self.snapshot_pause_end(),
             raft.heartbeat_due(),
             raft.retry_due(),

@@ -42,6 +42,7 @@ impl NodeState {
             receiving_snapshot: raft.snapshot_received(),
             commit_latency: None,
             lost_leader: self.measures.lost_leader(now),
+            apply_blocked: self.measures.apply.blocked(now),
         };
         if let Some(why) = self.stopped().map(ToString::to_string) {
             status.transferring_to = None;
@@ -72,6 +73,7 @@ impl NodeState {
             log_bytes: raft.log().bytes() as u64,
             snapshot_bytes: raft.snapshot_bytes(),
             waiting_callers: self.waiting_callers() as u64,
+            apply_blocked: u64::from(self.measures.apply.blocked(self.now).is_some()),
             ..self.measures.counts
         }
         .with_disk(&self.measures.disk.status(raft, self.now))

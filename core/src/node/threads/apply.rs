@@ -22,6 +22,7 @@ impl NodeThreads {
     pub fn apply_turn(&self, outside: &mut Outside) -> Result<(), Stopped> {
         let monitor = &self.monitor;
         let work = monitor.enter(outside, "take what to apply", |section| {
+            section.end_apply_turn();
             await_apply_work(section)?;
             let (mut work, job) = section.take_apply_work();
             work.job = job;

@@ -211,6 +211,7 @@ fn page(report: &Report, details: Option<&Details>) -> String {
     let disk = details.and_then(|details| details.disk.as_ref());
     rows.extend(disk.map(|disk| ("disk", details::disk(disk))));
     let details = details.map(|details| &details.status);
+    rows.extend(details.and_then(details::blocked));
     rows.extend(details.and_then(details::lost_leader));
     rows.extend([
         ("voted for", format!("{} ({vote})", name(voted_for))),

@@ -152,6 +152,7 @@ impl Machine {
             return false;
         }
         node.woken.apply = false;
+        node.shared.end_apply_turn();
         node.shared.end_apply_pause(self.clock.at(context.now));
         if !node.shared.has_apply_work() {
             return false;

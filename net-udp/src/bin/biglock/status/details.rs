@@ -20,6 +20,15 @@ pub fn lost_leader(details: &StatusDetails) -> Option<(&'static str, String)> {
     ))
 }
 
+/// The row about a state machine that does not return.
+pub fn blocked(details: &StatusDetails) -> Option<(&'static str, String)> {
+    let text = format!(
+        "has been blocked for {}: commands and reads wait",
+        time(details.apply_blocked?)
+    );
+    Some(("state machine", text))
+}
+
 /// A line for each problem with a disk. Empty if there is none.
 pub fn disk(disk: &DiskStatus) -> String {
     let delay = time(disk.delay);
