@@ -7,7 +7,7 @@ pub(crate) mod system;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use biglock::codec::TooLong;
 use biglock::lock::{Monitor, Section};
@@ -30,7 +30,8 @@ use system::System;
 pub(crate) struct Link {
     pub(crate) id: NodeId,
     pub(crate) cluster: u64,
-    pub(crate) socket: Arc<dyn Datagrams>,
+    /// The state owns it until the transport stops.
+    pub(crate) socket: Weak<dyn Datagrams>,
     pub(crate) system: Arc<dyn System>,
     pub(crate) keys: Option<Keys>,
     pub(crate) local: SocketAddr,
@@ -64,6 +65,10 @@ impl Link {
         })
     }
 
+    pub(crate) fn socket(&self) -> io::Result<Arc<dyn Datagrams>> {
+        (self.socket.upgrade()).ok_or(io::ErrorKind::NotConnected.into())
+    }
+
     pub(crate) fn now(&self) -> Time {
         self.monitor.clock().now()
     }
@@ -77,14 +82,14 @@ impl Link {
     ) -> io::Result<()> {
         let keys = self.keys.as_ref();
         if keys.is_none() && !self.local.ip().is_unspecified() {
-            return self.socket.send(datagram, to, None);
+            return self.socket()?.send(datagram, to, None);
         }
         let (header, own) = self.enter(outside, "address a datagram", |state| {
             let now = state.now();
             let header = keys.map(|_| state.tickets.outgoing(now, to, datagram));
             (header, state.reply_addresses.get(&to).copied())
         });
-        let send = |bytes: &[u8]| self.socket.send(bytes, to, own);
+        let send = |bytes: &[u8]| self.socket()?.send(bytes, to, own);
         match keys.zip(header) {
             Some((keys, header)) => authentication::seal(keys, header, datagram, send),
             None => send(datagram),
@@ -184,7 +189,9 @@ impl Link {
 
     /// Keeps half of the send buffer for the nodes that answer.
     fn may_send(&self, outside: &mut Outside, to: NodeId, sending: Sending) -> bool {
-        if sending == Sending::IfThereIsRoom && self.socket.is_congested() {
+        if sending == Sending::IfThereIsRoom
+            && self.socket().is_ok_and(|socket| socket.is_congested())
+        {
             self.enter(outside, "throttle a silent node", |state| {
                 let now = state.now();
                 state.contacts.throttle(now, to);
@@ -245,6 +252,8 @@ impl Link {
     /// buffer is full, but then another datagram wakes the receiver; or because of a firewall or a
     /// changed address.
     pub(crate) fn wake_receiver(&self) {
-        let _ = self.socket.send(&[], own_address(self.local), None);
+        let _ = self
+            .socket()
+            .map(|socket| socket.send(&[], own_address(self.local), None));
     }
 }

@@ -22,6 +22,7 @@ use biglock::{Message, NodeId, Time};
 use crate::authentication::Tickets;
 use crate::compat::old_nodes::OldNodes;
 use crate::peers::{Addresses, Contacts, Sending};
+use crate::socket::Datagrams;
 use backup::OpenBackup;
 use long_messages::{Backlog, LongMessages};
 use lookups::Lookups;
@@ -35,6 +36,8 @@ pub struct TransportState {
     /// The handle that was started, and the threads that it has not joined.
     pub(crate) started_by: Option<Arc<()>>,
     pub(crate) threads: Vec<JoinHandle>,
+    /// Closed by the stop, so that no other handle keeps the address.
+    pub(crate) socket: Option<Arc<dyn Datagrams>>,
     pub(crate) stopping: bool,
     /// The section that panicked.
     pub(crate) broken: Option<&'static str>,
@@ -83,6 +86,7 @@ impl TransportState {
         TransportState {
             started_by: None,
             threads: Vec::new(),
+            socket: None,
             stopping: false,
             broken: None,
             addresses,

@@ -305,7 +305,7 @@ impl Server {
         link.counts.status_requests.add(1);
         let status = self.inbox.status(outside);
         let (encoded, what) = if codec::asks_for_port(request) {
-            let port = link.socket.probe_port();
+            let port = link.socket().ok().and_then(|socket| socket.probe_port());
             let encoded = codec::encode_port(buffer, link.cluster, link.id, port);
             (encoded, "probe port")
         } else if codec::asks_for_details(request) {

@@ -85,9 +85,13 @@ impl NodeThreads {
         outside: &mut Outside,
         snapshot: &Snapshot,
     ) -> Result<Backup, BackupError> {
-        let mut data: Box<dyn SnapshotData> = match &self.snapshots {
+        let mut data: Box<dyn SnapshotData> = match self.snapshot_store() {
             Some(store) => self.check_file(outside, store.open(snapshot.last)?)?,
-            None => Box::new(Cursor::new(snapshot.data.clone())),
+            None => {
+                // A shutdown drops the store, and fails this call.
+                self.latest_snapshot(outside, None)?;
+                Box::new(Cursor::new(snapshot.data.clone()))
+            }
         };
         let length = data.seek(SeekFrom::End(0)).map_err(failed_read)?;
         Ok(Backup::new(snapshot.last, snapshot.time, length, data))

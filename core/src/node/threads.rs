@@ -12,7 +12,7 @@ mod snapshot;
 mod stop;
 pub(super) mod transfer;
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, Weak};
 
 use super::{NodeState, Stopped, WaiterKind};
 use crate::lock::sync::Mutex;
@@ -27,14 +27,17 @@ use crate::{LogReader, NodeId, Outside, SnapshotStore, ThreadActivity, Time, Tra
 pub struct NodeThreads {
     pub(super) id: NodeId,
     pub(super) monitor: Monitor<NodeState>,
-    pub(super) transport: Arc<dyn Transport>,
+    /// Owns the transport, the store and the reader until the shutdown. Handles and futures may
+    /// keep this value for longer.
+    owned: std::sync::Mutex<Vec<Box<dyn Send>>>,
+    transport: Weak<dyn Transport>,
     /// The number of the last change of the members that the transport received. Locked while the
     /// transport is called; no thread needs it for anything else.
     members_reported: Mutex<u64>,
     /// The store for snapshots, if the storage has one.
-    pub(crate) snapshots: Option<Arc<dyn SnapshotStore>>,
+    snapshots: Option<Weak<dyn SnapshotStore>>,
     /// The reader for entries that are no longer in memory, if the storage has one.
-    pub(super) log_reader: Option<Arc<dyn LogReader>>,
+    log_reader: Option<Weak<dyn LogReader>>,
 }
 
 opaque_debug!(NodeThreads);
@@ -50,7 +53,8 @@ impl NodeThreads {
         NodeThreads {
             id,
             monitor,
-            transport,
+            transport: Arc::downgrade(&transport),
+            owned: std::sync::Mutex::new(vec![Box::new(transport)]),
             members_reported: Mutex::new(0),
             snapshots: None,
             log_reader: None,
@@ -60,15 +64,30 @@ impl NodeThreads {
     /// Uses this store for snapshots. The raft state must use it, too.
     #[doc(hidden)]
     pub fn with_snapshot_store(mut self, store: Arc<dyn SnapshotStore>) -> NodeThreads {
-        self.snapshots = Some(store);
+        self.snapshots = Some(Arc::downgrade(&store));
+        self.owned().push(Box::new(store));
         self
     }
 
     /// Uses this reader for entries that are no longer in memory. The raft state must use it, too.
     #[doc(hidden)]
     pub fn with_log_reader(mut self, reader: Arc<dyn LogReader>) -> NodeThreads {
-        self.log_reader = Some(reader);
+        self.log_reader = Some(Arc::downgrade(&reader));
+        self.owned().push(Box::new(reader));
         self
+    }
+
+    pub(super) fn owned(&self) -> std::sync::MutexGuard<'_, Vec<Box<dyn Send>>> {
+        self.owned.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Calls the transport, unless the node is shut down.
+    pub(super) fn with_transport<R>(&self, call: impl FnOnce(&dyn Transport) -> R) -> Option<R> {
+        self.transport.upgrade().map(|transport| call(&*transport))
+    }
+
+    pub(crate) fn snapshot_store(&self) -> Option<Arc<dyn SnapshotStore>> {
+        self.snapshots.as_ref()?.upgrade()
     }
 
     /// The monitor: to advance a [manual clock](crate::Clock::manual), and for models.

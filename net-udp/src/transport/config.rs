@@ -182,6 +182,7 @@ impl UdpConfig {
             random,
         };
         let mut state = TransportState::new(addresses, tickets, LongMessages::new(senders));
+        state.socket = Some(socket.clone());
         state.schedule_host_names();
         if self.keys.as_ref().is_some_and(Keys::has_file) {
             state.lookups.0.entry(Subject::KeyFile).or_default().due = clock.now() + Keys::INTERVAL;
@@ -190,7 +191,7 @@ impl UdpConfig {
             id: self.id,
             cluster: self.cluster,
             receive_buffer: socket.receive_buffer(),
-            socket,
+            socket: Arc::downgrade(&socket),
             system,
             keys: self.keys,
             local: self.listen,

@@ -32,7 +32,7 @@ use crate::socket::Datagrams;
 /// A transport serves one node, and can be started once. A clone is another handle to the same
 /// socket. Keep a clone to read the [counters](UdpTransport::counters) after the node has taken the
 /// transport. Stopping a clone has no effect unless that clone was started. The address is released
-/// when the last handle is dropped.
+/// when the transport stops, or when the last handle is dropped.
 ///
 /// To stop the receiver, the socket sends a datagram to itself, which takes effect immediately. If
 /// that is lost (because of a firewall, or because this machine no longer has the address),
@@ -258,15 +258,15 @@ impl Transport for UdpTransport {
 
     fn stop(&self, outside: &Outside) {
         let outside = &mut outside.again();
-        let threads = self.link.enter(outside, "stop the transport", |state| {
+        let (threads, _socket) = self.link.enter(outside, "stop the transport", |state| {
             let started_by = state.started_by.as_ref();
             if !started_by.is_some_and(|handle| Arc::ptr_eq(handle, &self.handle)) {
-                return Vec::new();
+                return (Vec::new(), None);
             }
             state.stopping = true;
             // A thread that stops its own transport cannot join itself. A later call does that.
             let others = state.threads.extract_if(.., |thread| !thread.is_current());
-            others.collect()
+            (Vec::from_iter(others), state.socket.take())
         });
         if !threads.is_empty() {
             self.link.wake_receiver();

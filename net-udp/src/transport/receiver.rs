@@ -99,7 +99,10 @@ impl Receiver {
         let mut buffer = std::mem::take(&mut self.buffer);
         let begin = self.link.now();
         self.renew_tickets(outside, begin);
-        let received = self.link.socket.receive(&mut buffer, self.soon);
+        let received = self
+            .link
+            .socket()
+            .and_then(|socket| socket.receive(&mut buffer, self.soon));
         self.soon = self.link.now().since(begin) < SOON;
         let result = match received {
             Ok(first) => {
@@ -178,7 +181,12 @@ impl Receiver {
     /// message. So do messages with log entries, and their reply.
     fn drain(&mut self, outside: &mut Outside, buffer: &mut [u8]) -> Result<(), Stopping> {
         for _ in 0..MAX_BATCH {
-            let Some(next) = self.link.socket.receive_now(buffer) else {
+            let Some(next) = self
+                .link
+                .socket()
+                .ok()
+                .and_then(|it| it.receive_now(buffer))
+            else {
                 break;
             };
             self.admit(outside, buffer, next)?;
@@ -223,7 +231,7 @@ impl Receiver {
             (None, _) => Ok(Some(&buffer[..length])),
             (Some(_), None) => Err(Refused::Unauthenticated),
             (Some(keys), Some((header, admission))) => {
-                let answer = |sealed: &[u8]| link.socket.send(sealed, from, own);
+                let answer = |sealed: &[u8]| link.socket()?.send(sealed, from, own);
                 let content = admission.open(keys, header, buffer, length, answer);
                 for (datagram, to) in &admission.waiting {
                     let _ = link.send(outside, datagram, *to);

@@ -94,7 +94,8 @@ fn a_socket_that_always_fails_is_counted_and_stops() {
     let no_socket = std::fs::File::open("/dev/null").unwrap();
     let mut socket = Socket::bind("127.0.0.1:0".parse().unwrap()).unwrap();
     socket.udp = std::os::fd::OwnedFd::from(no_socket).into();
-    Arc::get_mut(&mut transport.link).unwrap().socket = Arc::new(socket);
+    let socket: Arc<dyn crate::socket::Datagrams> = Arc::new(socket);
+    Arc::get_mut(&mut transport.link).unwrap().socket = Arc::downgrade(&socket);
     let link = transport.link.clone();
     let node = start(transport);
     while link.counts.snapshot().receive_errors < 4 {

@@ -10,6 +10,10 @@ impl Node {
     /// that the node has acknowledged. It can be called more than once and from several threads:
     /// the first call does the work, the others return at once, perhaps before the first is done.
     ///
+    /// It drops the storage, the transport and the state machine, also if other handles or futures
+    /// of this node exist. So it waits for a state machine that blocks. If a callback calls it, the
+    /// state machine may stay until the last handle is dropped.
+    ///
     /// A leader first transfers its leadership to the first voter that confirms the complete log,
     /// so that the cluster hardly notices. It waits for that until the shortest election timeout
     /// has passed, and a second at most. There is no transfer if no other voter has confirmed an
@@ -57,14 +61,14 @@ impl Node {
                     thread.join();
                 }
             }
-            self.shared.transport.stop(&outside);
-            // Closed here and not when the last handle is dropped, so that the caller can open the
-            // storage again.
+            self.shared.with_transport(|to| to.stop(&outside));
+            // Dropped here and not with the last handle, so that the caller can open them again.
             let monitor = &self.shared.monitor;
-            let storage = monitor.enter(&mut outside, "give the disk back", |state| {
-                state.take_storage()
+            let parts = monitor.enter(&mut outside, "give the disk back", |state| {
+                (state.take_user_state(), state.take_storage())
             });
-            drop(storage);
+            let others = std::mem::take(&mut *self.shared.owned());
+            drop((parts, others));
         }
         match before {
             None | Some(Stopped::Shutdown) => Ok(()),

@@ -154,7 +154,12 @@ impl Node {
             monitor = monitor.observed_by(observer);
         }
         let mut threads = NodeThreads::new(monitor, config.id, Arc::new(transport));
-        (threads.snapshots, threads.log_reader) = (snapshots, log_reader);
+        threads = snapshots
+            .into_iter()
+            .fold(threads, NodeThreads::with_snapshot_store);
+        threads = log_reader
+            .into_iter()
+            .fold(threads, NodeThreads::with_log_reader);
         Ok(Arc::new(threads))
     }
 
@@ -171,11 +176,13 @@ impl Node {
         node.spawn("leader", NodeThreads::leader_loop)?;
         node.spawn("disk", NodeThreads::disk_loop)?;
         node.spawn("apply", NodeThreads::apply_loop)?;
-        if shared.snapshots.is_some() {
+        if shared.snapshot_store().is_some() {
             node.spawn("snapshot", NodeThreads::snapshot_loop)?;
             node.spawn("transfer", NodeThreads::transfer_loop)?;
         }
-        shared.transport.start(Inbox::new(shared.clone()))?;
+        shared
+            .with_transport(|transport| transport.start(Inbox::new(shared.clone())))
+            .transpose()?;
         Ok(node)
     }
 

@@ -248,6 +248,12 @@ impl NodeState {
         }
     }
 
+    /// Takes the state machine and its frozen state from a stopped node.
+    pub(crate) fn take_user_state(&mut self) -> impl Sized + use<> {
+        let frozen = std::mem::replace(&mut self.taking, Taking::Nothing);
+        (frozen, self.apply.applier.take())
+    }
+
     /// Lets the apply thread of a busy follower pause for this time between two jobs, unless a
     /// caller waits. Only time ends a pause, so a node with a manual clock does not call this.
     pub fn allow_apply_pauses(&mut self, length: Duration) {

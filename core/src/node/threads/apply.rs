@@ -42,7 +42,7 @@ impl NodeThreads {
         applier: &mut Applier,
         job: Job,
     ) -> Result<ApplyResult, Stopped> {
-        let done = catch_panic(|| match (job, self.snapshots.clone()) {
+        let done = catch_panic(|| match (job, self.snapshot_store()) {
             (Job::RestoreStored(last), Some(store)) => applier.restore_from_store(&*store, last),
             (job, _) => applier.run(outside, job),
         });

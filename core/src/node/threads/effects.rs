@@ -20,10 +20,10 @@ impl NodeThreads {
             watches.for_each(|result| result.respond(outside));
             self.report_changes(outside, &mut work);
             if !work.messages.is_empty() {
-                self.transport.send(outside, &take(&mut work.messages));
+                self.with_transport(|to| to.send(outside, &take(&mut work.messages)));
             }
             if let Some(check) = work.process_check.take() {
-                self.transport.check_process(outside, check);
+                self.with_transport(|to| to.check_process(outside, check));
             }
             Completion::respond_all(take(&mut work.told), outside);
             work.discarded.clear();
@@ -64,7 +64,7 @@ impl NodeThreads {
             let mut reported = self.members_reported.lock();
             if *reported < change {
                 *reported = change;
-                self.transport.members_changed(outside, &members);
+                self.with_transport(|to| to.members_changed(outside, &members));
             }
         }
         if let Some(removed) = work.removal.take() {

@@ -32,7 +32,7 @@ impl NodeThreads {
             })?;
             Ok(section.take_frozen())
         })?;
-        let (Some(mut frozen), Some(store)) = (frozen, &self.snapshots) else {
+        let (Some(mut frozen), Some(store)) = (frozen, self.snapshot_store()) else {
             return Ok(());
         };
         let guard = StopOnPanic::of(self, outside);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io::SeekFrom;
+use std::sync::Weak;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -50,7 +51,8 @@ impl NodeThreads {
             let (now, checks) = (section.now(), check <= section.now());
             Ok((section.take_accesses(now, checks), checks.then_some(now)))
         })?;
-        let Some(store) = self.snapshots.as_deref() else {
+        let store = self.snapshot_store();
+        let Some(store) = store.as_deref() else {
             return Ok(());
         };
         open.files.retain(|last, _| due.sending.contains(last));
@@ -108,8 +110,8 @@ impl NodeThreads {
 
     fn send_entries_from_disk(&self, outside: &mut Outside, wanted: &EntriesToRead) {
         let guard = StopOnPanic::of(self, outside);
-        let found = match self.log_reader.as_deref() {
-            Some(reader) => try_read_entries(reader, wanted, wanted.max_payload),
+        let found = match self.log_reader.as_ref().and_then(Weak::upgrade) {
+            Some(reader) => try_read_entries(&*reader, wanted, wanted.max_payload),
             None => Err(StorageError::new("it has no reader for the log")),
         };
         guard.disarm();
