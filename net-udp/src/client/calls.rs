@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use super::config::ClientConfig;
 use super::error::ClientError;
+use super::pool::WAITED;
 use super::retry::{Requester, Target};
 use crate::codec::{AnyAsk, MemberInfo, Outcome, Refused};
 
@@ -265,7 +266,7 @@ impl Client {
     }
 
     pub(super) fn until(&self) -> Time {
-        self.requester.now() + self.requester.config.timeout
+        self.requester.now() + self.requester.config.timeout.saturating_sub(WAITED.take())
     }
 }
 

@@ -188,6 +188,8 @@ pub enum LastResponse {
     Undecided(NodeId),
     /// This node was removed from the cluster.
     Removed(NodeId),
+    /// The time was up before the request was sent, as in the queue of a pool.
+    NotSent,
 }
 
 impl fmt::Display for LastResponse {
@@ -206,6 +208,7 @@ impl fmt::Display for LastResponse {
                 "{from} names {leader} as the leader, which does not respond; \
                  check that {leader} runs and can be reached"
             ),
+            LastResponse::NotSent => f.write_str("earlier requests have used up the time"),
             LastResponse::Busy(id) => write!(f, "{id} is busy; try again later"),
             LastResponse::Undecided(id) => write!(
                 f,

@@ -1,20 +1,29 @@
 //! Clients for async code.
 
+use std::cell::Cell;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::thread;
+use std::time::Duration;
 
-use biglock::Outside;
 use biglock::lock::{OneshotReceiver, opaque_debug, promise};
+use biglock::{Clock, Outside};
 use crossbeam_channel::{Receiver, Sender};
 
 use super::error::ClientError;
 
+thread_local! {
+    /// How long the closure that this thread runs has waited for a client. A pool takes clients of
+    /// any type, so it cannot pass that to them. Their first call takes it from its timeout.
+    pub(super) static WAITED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
 /// Several clients that work for any number of tasks. Each client has a thread and one call at a
 /// time; further calls wait for a free client, and not in a thread of their own.
 ///
-/// Clones share the clients. When the last one is dropped, the clients finish the calls that have
-/// begun, and close their sessions.
+/// Clones share the clients. When the last one is dropped, the clients finish the calls that were
+/// not dropped, and close their sessions.
 ///
 /// ```no_run
 /// use biglock::NodeId;
@@ -34,6 +43,9 @@ use super::error::ClientError;
 /// ```
 pub struct ClientPool<C> {
     calls: Sender<Call<C>>,
+    clients: usize,
+    /// Each call that has not ended holds a clone of the inner value.
+    open: Arc<Arc<()>>,
 }
 
 /// A closure that stores its own result.
@@ -49,25 +61,41 @@ impl<C: Send + 'static> ClientPool<C> {
         clients: impl IntoIterator<Item = Result<C, ClientError>>,
     ) -> Result<ClientPool<C>, ClientError> {
         let (calls, waiting) = crossbeam_channel::unbounded();
+        let mut count = 0;
         for client in clients {
+            count += 1;
             let (client, waiting) = (client?, waiting.clone());
             let thread = thread::Builder::new().name("client".into());
             let thread = thread.spawn(move || work(client, &waiting));
             thread.map_err(ClientError::Socket)?;
         }
-        Ok(ClientPool { calls })
+        Ok(ClientPool {
+            calls,
+            clients: count,
+            open: Arc::default(),
+        })
     }
 
-    /// Runs a call on the next free client. It begins even if the future is never polled, and
-    /// continues if the future is dropped.
+    /// Runs a call on the next free client. The time that it waits for one counts for the
+    /// [timeout](crate::ClientConfig::timeout) of its first request.
+    ///
+    /// It begins at once if a client is free, even if the future is never polled. It continues if
+    /// the future is dropped after that. If the future is dropped before, the call does not run.
     pub fn run<T: Send + 'static>(
         &self,
         call: impl FnOnce(&mut C) -> T + Send + 'static,
     ) -> PoolCall<T> {
         let (result, awaited) = promise();
+        let (open, clock) = (Arc::clone(&*self.open), Clock::monotonic());
+        let (has_to_wait, queued) = (Arc::strong_count(&open) - 1 > self.clients, clock.now());
         // Without any client, the call is dropped here, and the future finds that out.
         let _ = self.calls.send(Box::new(move |client, outside| {
-            result.fulfill(outside, call(client));
+            if !(has_to_wait && result.is_abandoned()) {
+                WAITED.set(clock.now().since(queued));
+                let value = call(client);
+                drop(open);
+                result.fulfill(outside, value);
+            }
         }));
         PoolCall(awaited)
     }
@@ -102,6 +130,8 @@ impl<C> Clone for ClientPool<C> {
     fn clone(&self) -> ClientPool<C> {
         ClientPool {
             calls: self.calls.clone(),
+            clients: self.clients,
+            open: self.open.clone(),
         }
     }
 }

@@ -20,7 +20,7 @@ use fastrand::Rng;
 use socket2::SockRef;
 
 use super::config::ClientConfig;
-use super::error::ClientError;
+use super::error::{ClientError, LastResponse};
 use super::fragments::{Arrived, LongRequests};
 pub(super) use super::search::Target;
 use super::search::{RequestInfo, Search, Step, is_final};
@@ -138,6 +138,9 @@ impl Requester {
         target: Target,
         until: Time,
     ) -> Result<Outcome, ClientError> {
+        if until <= self.now() {
+            return Err(self.timed_out(LastResponse::NotSent, false));
+        }
         self.read_key_file();
         let only = match target {
             Target::Only(id) => Some(id),
@@ -201,11 +204,15 @@ impl Requester {
         if target == Target::Any && self.current == first {
             self.current = search.after(first);
         }
-        Err(ClientError::TimedOut {
+        Err(self.timed_out(search.last_response(), writes && pending.sent > 0))
+    }
+
+    fn timed_out(&self, heard: LastResponse, may_have_run: bool) -> ClientError {
+        ClientError::TimedOut {
             timeout: self.config.timeout,
-            heard: search.last_response(),
-            may_have_run: writes && pending.sent > 0,
-        })
+            heard,
+            may_have_run,
+        }
     }
 
     /// Asks the current node for the members, unless it was asked a moment ago or the call itself

@@ -1,11 +1,14 @@
 //! A few clients that work for many tasks.
 
+use std::net::UdpSocket;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::task::{Context, Poll, Wake};
+use std::time::Duration;
 
-use biglock_udp::{ClientError, ClientPool, KvClient};
+use biglock::NodeId;
+use biglock_udp::{ClientConfig, ClientError, ClientPool, KvClient, LastResponse};
 
 use crate::cluster::Cluster;
 use crate::common::TIMEOUT;
@@ -39,20 +42,56 @@ fn four_clients_serve_two_hundred_calls_at_once() {
     let appends: Vec<_> = (0..200)
         .map(|_| pool.run(|client| client.append("visits", "x")))
         .collect();
-    // A dropped future does not cancel its call.
     let pool_too = pool.clone();
     drop(pool);
-    drop(pool_too.run(|client| client.append("visits", "x")));
     for append in appends {
         block_on(append).unwrap();
     }
-    // The calls may overtake each other, so the last one may still run.
-    let length = || {
-        let read = pool_too.run(|client| client.get("visits"));
-        block_on(read).unwrap().map_or(0, |value| value.len())
+    let visits = block_on(pool_too.run(|client| client.get("visits")));
+    assert_eq!(
+        visits.unwrap().unwrap().len(),
+        200,
+        "each one runs exactly once"
+    );
+}
+
+#[test]
+fn a_dropped_call_runs_only_if_it_has_begun() {
+    let pool = ClientPool::start([Ok(Vec::new())]).unwrap();
+    let (release, released) = sync_channel(1);
+    drop(pool.run(move |ran| ran.extend(released.recv_timeout(TIMEOUT))));
+    drop(pool.run(|ran| ran.push("queued")));
+    let last = pool.run(|ran| ran.clone());
+    release.send("begun").unwrap();
+    assert_eq!(block_on(last), ["begun"]);
+}
+
+#[test]
+fn the_wait_for_a_client_counts_for_the_timeout() {
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let mut config = ClientConfig::new(1, [(NodeId(1), silent.local_addr().unwrap())]);
+    config.timeout = Duration::from_millis(20);
+    let pool = ClientPool::start([KvClient::connect(config)]).unwrap();
+    let (release, released) = sync_channel(1);
+    // Only the first request of a closure has waited, so the second one takes a whole timeout.
+    let first = pool.run(move |client| {
+        released.recv_timeout(TIMEOUT).unwrap();
+        [(); 2].map(|()| client.get("key").unwrap_err())
+    });
+    let queued = pool.run(|client| client.put("key", "value").unwrap_err());
+    release.send(()).unwrap();
+    let is_unsent = |error: &ClientError| {
+        matches!(
+            error,
+            ClientError::TimedOut {
+                heard: LastResponse::NotSent,
+                ..
+            }
+        )
     };
-    let reached = (0..10_000).map(|_| length()).find(|length| *length > 200);
-    assert_eq!(reached, Some(201), "each one runs exactly once");
+    assert!(!is_unsent(&block_on(first)[1]));
+    let error = block_on(queued);
+    assert!(is_unsent(&error) && !error.may_have_run(), "{error}");
 }
 
 #[test]
