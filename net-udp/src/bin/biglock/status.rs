@@ -81,11 +81,50 @@ struct Json<'a> {
     #[serde(flatten)]
     report: &'a Report,
     #[serde(skip_serializing_if = "Option::is_none")]
-    details: Option<&'a StatusDetails>,
+    details: Option<DetailsJson<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     metrics: Option<&'a Metrics>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    disk: Option<&'a DiskStatus>,
+    disk: Option<DiskJson<'a>>,
+    refuses: Vec<&'a str>,
+}
+
+/// The details, with the field that their own serialized form lacks.
+#[derive(Serialize)]
+struct DetailsJson<'a> {
+    #[serde(flatten)]
+    details: &'a StatusDetails,
+    apply_blocked_us: Option<u128>,
+}
+
+/// The same for the disk.
+#[derive(Serialize)]
+struct DiskJson<'a> {
+    #[serde(flatten)]
+    disk: &'a DiskStatus,
+    lacks_room: bool,
+    abandoned_snapshots: u64,
+}
+
+impl Json<'_> {
+    fn of<'a>(report: &'a Report, all: Option<&'a Details>) -> Json<'a> {
+        let details = all.map(|all| DetailsJson {
+            details: &all.status,
+            apply_blocked_us: all.status.apply_blocked.map(|time| time.as_micros()),
+        });
+        let disk = all.and_then(|all| all.disk.as_ref()).map(|disk| DiskJson {
+            disk,
+            lacks_room: disk.lacks_room,
+            abandoned_snapshots: disk.abandoned_snapshots,
+        });
+        Json {
+            report,
+            details,
+            metrics: all.map(|all| &all.metrics),
+            disk,
+            refuses: report.mismatches().collect(),
+        }
+    }
 }
 
 /// Queries the node.
@@ -104,12 +143,7 @@ fn print(args: &Args) -> anyhow::Result<ExitCode> {
     }
     let Answers { report, details } = answers?;
     let text = if args.json {
-        serde_json::to_string_pretty(&Json {
-            report: &report,
-            details: details.as_ref().map(|details| &details.status),
-            metrics: details.as_ref().map(|details| &details.metrics),
-            disk: details.as_ref().and_then(|details| details.disk.as_ref()),
-        })?
+        serde_json::to_string_pretty(&Json::of(&report, details.as_ref()))?
     } else if args.metrics {
         let details = details.with_context(|| {
             let id = report.status.id;
