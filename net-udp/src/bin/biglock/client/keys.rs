@@ -1,9 +1,11 @@
 //! `biglock put|get|append|delete|cas`.
 
-use std::io::{self, Write};
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use biglock_udp::{ClientError, Swapped};
 use serde_json::{Value, json};
 
@@ -17,7 +19,11 @@ pub struct Put {
     /// The key
     key: String,
     /// The new value
-    value: String,
+    #[arg(required_unless_present = "value_file")]
+    value: Option<String>,
+    /// Take the value from this file or pipe, byte for byte; `-` is standard input
+    #[arg(long, value_name = "FILE", conflicts_with = "value")]
+    value_file: Option<PathBuf>,
     #[command(flatten)]
     pub(super) cluster: Cluster,
 }
@@ -120,9 +126,31 @@ fn value_in_json(value: &[u8]) -> Value {
     }
 }
 
+/// Reads a value. A pipe or a device may never end, so this stops at the longest command.
+fn read_value(file: &Path) -> anyhow::Result<Vec<u8>> {
+    const LIMIT_MIB: usize = 16;
+    let input: Box<dyn Read> = if file == Path::new("-") {
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(file)?)
+    };
+    let (limit, mut value) = (LIMIT_MIB << 20, Vec::new());
+    input.take(limit as u64 + 1).read_to_end(&mut value)?;
+    ensure!(
+        value.len() <= limit,
+        "it is longer than {LIMIT_MIB} MiB: divide it among several keys"
+    );
+    Ok(value)
+}
+
 /// Runs `biglock put`.
 pub fn put(args: &Put) -> anyhow::Result<ExitCode> {
-    let done = args.cluster.connect()?.put(&args.key, args.value.clone());
+    let value = match &args.value_file {
+        Some(file) => read_value(file)
+            .with_context(|| format!("cannot read the value from {}", file.display()))?,
+        None => args.value.clone().unwrap_or_default().into_bytes(),
+    };
+    let done = args.cluster.connect()?.put(&args.key, value);
     explain(done, "put", &args.key, KEY_AND_VALUE)?;
     changed(&args.cluster, &args.key)
 }
