@@ -1,9 +1,9 @@
 //! The content of a transfer: a long message before it is divided into fragments.
 
-use biglock::codec::{decode_shared, encode_into};
+use biglock::codec::{append, decode_shared};
 use biglock::raft::Body;
 use biglock::{Message, NodeId, Term};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -33,9 +33,9 @@ pub fn messages_content(messages: &[Message]) -> Vec<u8> {
     let mut content = vec![MESSAGES];
     for message in messages {
         let start = content.len();
+        content.reserve(4 + size_of(message));
         content.extend([0; 4]);
-        let value = (message.term, &message.body);
-        append(&mut content, &value, size_of(message));
+        append(&mut content, &(message.term, &message.body));
         let length = (content.len() - start - 4) as u32;
         content[start..start + 4].copy_from_slice(&length.to_be_bytes());
     }
@@ -56,28 +56,16 @@ pub(crate) fn size_of(message: &Message) -> usize {
 
 /// Encodes a request as the content of a transfer. `size` is the length of its command or question.
 pub fn request_content(request: &ClientRequest<impl Serialize>, size: usize) -> Vec<u8> {
-    let mut content = vec![CLIENT_REQUEST];
-    append(&mut content, request, size + 256);
+    let mut content = Vec::with_capacity(size + 256);
+    append(&mut content, &(CLIENT_REQUEST, request));
     content
 }
 
 /// Encodes a reply as the content of a transfer.
 pub fn reply_content(reply: &ClientReply) -> Vec<u8> {
-    let mut content = vec![CLIENT_REPLY];
-    append(&mut content, reply, reply.outcome.size() as usize + 256);
+    let mut content = Vec::with_capacity(reply.outcome.size() as usize + 256);
+    append(&mut content, &(CLIENT_REPLY, reply));
     content
-}
-
-/// Appends the encoded value. Its length is about `size`.
-fn append(content: &mut Vec<u8>, value: &impl Serialize, mut size: usize) {
-    let start = content.len();
-    loop {
-        content.resize(start + size, 0);
-        if let Ok(length) = encode_into(value, &mut content[start..]) {
-            return content.truncate(start + length);
-        }
-        size *= 2;
-    }
 }
 
 /// Decodes the content of a transfer from `from` to `to`. Commands share its memory.
@@ -86,20 +74,15 @@ fn append(content: &mut Vec<u8>, value: &impl Serialize, mut size: usize) {
 /// If it is not exactly one message, or a list of Raft messages.
 pub fn decode_content(content: Vec<u8>, from: NodeId, to: NodeId) -> Result<Content, Invalid> {
     let mut content = Bytes::from(content);
-    if content.is_empty() {
-        return Err(Invalid::Truncated);
-    }
-    let kind = content.split_to(1)[0];
-    match kind {
+    match content.try_get_u8().map_err(|_| Invalid::Truncated)? {
         MESSAGES => {
             let mut messages = Vec::new();
             while !content.is_empty() {
-                let length = content.first_chunk().ok_or(Invalid::Truncated)?;
-                let end = (u32::from_be_bytes(*length) as usize).saturating_add(4);
-                if end > content.len() {
+                let length = content.try_get_u32().map_err(|_| Invalid::Truncated)? as usize;
+                if length > content.len() {
                     return Err(Invalid::Truncated);
                 }
-                let (term, body): (Term, Body) = decode(&content.split_to(end).slice(4..))?;
+                let (term, body): (Term, Body) = decode(&content.split_to(length))?;
                 messages.push(Message {
                     from,
                     to,

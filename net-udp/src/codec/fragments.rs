@@ -2,14 +2,18 @@
 
 use biglock::NodeId;
 use biglock::codec::{TooLong, encode_into};
+use bytes::{Buf, TryGetError};
 use serde::Serialize;
 
 use super::content::MAX_CONTENT;
 use super::header::kind::{ACK, FRAGMENT, HANDSHAKE, HANDSHAKE_REPLY, STATUS_REQUEST};
-use super::header::{HEADER, Invalid, STATUS_DATAGRAM, split, write_header};
+use super::header::{HEADER, Invalid, STATUS_DATAGRAM, encode, split};
 
-/// The bytes before the payload: the header, the receiver, and the length of authentication data.
+/// The bytes before the payload: the header, the receiver, and a reserved byte.
 const BEFORE: usize = HEADER + 8 + 1;
+
+/// The byte after the receiver.
+const RESERVED: u8 = 0;
 
 /// The bytes of a datagram besides those of its fragment.
 pub(crate) const BESIDE_FRAGMENT: usize = BEFORE + 8 + 4 + 4 + 2 + 4;
@@ -137,8 +141,7 @@ impl Part<'_> {
                 (ACK, put(room, fields, bits)?)
             }
         };
-        write_header(before, cluster, from, kind);
-        put(&mut before[HEADER..], to.0, &[0])?;
+        encode(before, cluster, from, kind, &(to.0, RESERVED))?;
         Ok(&buffer[..BEFORE + length])
     }
 
@@ -177,40 +180,15 @@ pub fn decode_part(
     if !is_part {
         return Ok(None);
     }
-    let (from, kind, payload) = split(datagram, cluster)?;
-    let mut fields = Fields(payload);
-    let to = NodeId(u64::from_be_bytes(fields.take()?));
-    if fields.take()? != [0] {
+    let (from, kind, mut rest) = split(datagram, cluster)?;
+    let truncated = |_| Invalid::Truncated;
+    let to = NodeId(rest.try_get_u64().map_err(truncated)?);
+    if rest.try_get_u8().map_err(truncated)? != RESERVED {
         return Err(Invalid::Malformed);
     }
-    let part = match kind {
-        HANDSHAKE | STATUS_REQUEST => Part::Greeting {
-            number: fields.number()?,
-            length: datagram.len() as u32,
-        },
-        HANDSHAKE_REPLY => Part::GreetingReply {
-            number: fields.number()?,
-            length: fields.number()?,
-            buffer: fields.number()?,
-        },
-        FRAGMENT => Part::Piece(Fragment {
-            transfer: u64::from_be_bytes(fields.take()?),
-            number: fields.number()?,
-            total: fields.number()?,
-            size: u16::from_be_bytes(fields.take()?),
-            index: fields.number()?,
-            bytes: fields.0,
-        }),
-        _ => Part::Receipt(Ack {
-            transfer: u64::from_be_bytes(fields.take()?),
-            copy: fields.number()?,
-            latest: fields.number()?,
-            next: fields.number()?,
-            bits: fields.0,
-        }),
-    };
+    let part = read_part(kind, datagram.len(), &mut rest).map_err(truncated)?;
     match &part {
-        Part::GreetingReply { .. } if !fields.0.is_empty() => Err(Invalid::Trailing),
+        Part::GreetingReply { .. } if !rest.is_empty() => Err(Invalid::Trailing),
         Part::Piece(fragment) if fragment.total as usize > MAX_CONTENT => Err(Invalid::Oversized),
         Part::Piece(fragment) if !fragment.is_consistent() => Err(Invalid::Malformed),
         Part::Receipt(ack) if ack.bits.len() > MAX_BITS => Err(Invalid::Trailing),
@@ -218,23 +196,38 @@ pub fn decode_part(
     }
 }
 
+/// Reads the payload of a datagram of this kind and length.
+fn read_part<'a>(kind: u8, length: usize, rest: &mut &'a [u8]) -> Result<Part<'a>, TryGetError> {
+    Ok(match kind {
+        HANDSHAKE | STATUS_REQUEST => Part::Greeting {
+            number: rest.try_get_u32()?,
+            length: length as u32,
+        },
+        HANDSHAKE_REPLY => Part::GreetingReply {
+            number: rest.try_get_u32()?,
+            length: rest.try_get_u32()?,
+            buffer: rest.try_get_u32()?,
+        },
+        FRAGMENT => Part::Piece(Fragment {
+            transfer: rest.try_get_u64()?,
+            number: rest.try_get_u32()?,
+            total: rest.try_get_u32()?,
+            size: rest.try_get_u16()?,
+            index: rest.try_get_u32()?,
+            bytes: rest,
+        }),
+        _ => Part::Receipt(Ack {
+            transfer: rest.try_get_u64()?,
+            copy: rest.try_get_u32()?,
+            latest: rest.try_get_u32()?,
+            next: rest.try_get_u32()?,
+            bits: rest,
+        }),
+    })
+}
+
 /// Whether a status request is a handshake. Otherwise its padding consists of zeros.
 fn is_handshake(request: &[u8]) -> bool {
     let number = request.get(BEFORE..BEFORE + 4);
     request.len() == STATUS_DATAGRAM && number.is_some_and(|number| number != [0; 4])
-}
-
-/// The rest of a payload.
-struct Fields<'a>(&'a [u8]);
-
-impl Fields<'_> {
-    fn take<const N: usize>(&mut self) -> Result<[u8; N], Invalid> {
-        let (field, rest) = self.0.split_first_chunk().ok_or(Invalid::Truncated)?;
-        self.0 = rest;
-        Ok(*field)
-    }
-
-    fn number(&mut self) -> Result<u32, Invalid> {
-        self.take().map(u32::from_be_bytes)
-    }
 }

@@ -86,13 +86,7 @@ impl From<Malformed> for Invalid {
     }
 }
 
-pub(super) fn write_header(buffer: &mut [u8], cluster: u64, from: NodeId, kind: u8) {
-    buffer[0] = VERSION;
-    buffer[1..9].copy_from_slice(&cluster.to_be_bytes());
-    buffer[9..17].copy_from_slice(&from.0.to_be_bytes());
-    buffer[17] = kind;
-}
-
+/// Encodes a datagram: the header, and then the payload.
 pub(super) fn encode<'a>(
     buffer: &'a mut [u8],
     cluster: u64,
@@ -100,12 +94,8 @@ pub(super) fn encode<'a>(
     kind: u8,
     payload: &impl Serialize,
 ) -> Result<&'a [u8], TooLong> {
-    if buffer.len() < HEADER {
-        return Err(TooLong);
-    }
-    write_header(buffer, cluster, from, kind);
-    let length = encode_into(payload, &mut buffer[HEADER..])?;
-    Ok(&buffer[..HEADER + length])
+    let length = encode_into(&(VERSION, cluster, from.0, kind, payload), buffer)?;
+    Ok(&buffer[..length])
 }
 
 /// Validates the header, and returns the sender, the kind and the payload.

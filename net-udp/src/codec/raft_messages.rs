@@ -5,7 +5,7 @@ use biglock::raft::Body;
 use biglock::{Message, NodeId, Term};
 
 use super::header::kind::MESSAGES;
-use super::header::{HEADER, Invalid, decode, decode_together, write_header};
+use super::header::{HEADER, Invalid, decode, decode_together, encode};
 
 /// The bytes before the first message: the header and the receiver's id.
 const BEFORE: usize = HEADER + 8;
@@ -45,11 +45,7 @@ impl<'a> Frame<'a> {
         from: NodeId,
         to: NodeId,
     ) -> Result<Frame<'a>, TooLong> {
-        if buffer.len() < BEFORE {
-            return Err(TooLong);
-        }
-        write_header(buffer, cluster, from, MESSAGES);
-        buffer[HEADER..BEFORE].copy_from_slice(&to.0.to_be_bytes());
+        encode(buffer, cluster, from, MESSAGES, &to.0)?;
         Ok(Frame {
             buffer,
             length: BEFORE,

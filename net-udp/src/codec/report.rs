@@ -8,9 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::counters::Counters;
 use super::header::kind::{STATUS_REPORT, STATUS_REQUEST};
-use super::header::{
-    HEADER, Invalid, NO_NODE, STATUS_DATAGRAM, decode, encode, split, write_header,
-};
+use super::header::{HEADER, Invalid, NO_NODE, STATUS_DATAGRAM, decode, encode, split};
 
 /// The status of a node: the answer to [`query_status`](crate::query_status).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,7 +79,7 @@ impl fmt::Display for Report {
 /// Encodes a status request. Padding makes it as long as the longest answer.
 pub fn encode_status_request(buffer: &mut [u8; STATUS_DATAGRAM], cluster: u64) -> &[u8] {
     buffer.fill(0);
-    write_header(buffer, cluster, NO_NODE, STATUS_REQUEST);
+    encode(buffer, cluster, NO_NODE, STATUS_REQUEST, &()).expect("the header fits");
     buffer
 }
 
