@@ -22,9 +22,8 @@ use biglock::raft::{Change, ChangeRefused, Payload};
 use biglock::{Inbox, NoLeader, NodeId, Outside, ProposeError, SessionRequest, Time};
 use bytes::Bytes;
 
-use crate::codec::leader_query::LeaderQuery;
 use crate::codec::{
-    self, AnyAsk, ClientRequest, Details, Outcome, Refused, Report, STATUS_DATAGRAM,
+    self, AnyAsk, ClientRequest, Details, Outcome, Refused, Report, STATUS_DATAGRAM, leader_query,
 };
 use crate::compat::log_targets::RECEIVER;
 use crate::link::Link;
@@ -79,7 +78,7 @@ impl Server {
     ) {
         self.link.counts.client_requests.add(1);
         let id = (client, xid);
-        let subject = LeaderQuery::from_request(xid, &ask).map(|query| query.0);
+        let subject = leader_query::subject(xid, &ask);
         let (is_full, is_new, has_subject) = self.link.enter(outside, "begin a request", |state| {
             if subject.is_some() {
                 state.long.permit_handshake(from);
@@ -147,7 +146,7 @@ impl Server {
 
     /// Proposes the batch, in one critical section unless a request is refused.
     pub(crate) fn propose(&mut self, outside: &mut Outside) {
-        let mut batch = std::mem::take(&mut self.batch);
+        let batch = std::mem::take(&mut self.batch);
         let mut rest = batch.as_slice();
         while !rest.is_empty() {
             let proposals = rest.iter().map(|(request, open)| {
@@ -169,8 +168,6 @@ impl Server {
             }
             rest = &rest[accepted + refused.len()..];
         }
-        batch.clear();
-        self.batch = batch;
     }
 
     /// Names the leader to a client that misses a reply, unless this node is about to reply.

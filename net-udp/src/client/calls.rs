@@ -243,25 +243,17 @@ impl Client {
         let target = Target::Only(id);
         let mut taken = self.requester.request(AnyAsk::Snapshot, target, until);
         if matches!(taken, Err(ClientError::UnknownServer(_))) {
-            self.find_member(id, until)?;
+            // The client learns the addresses in the list.
+            let (members, _) = self.list(until)?;
+            if !members.contains_key(&id) {
+                let members = members.into_keys().collect();
+                return Err(ClientError::NotAMember { node: id, members });
+            }
             taken = self.requester.request(AnyAsk::Snapshot, target, until);
         }
         match taken? {
             Outcome::Snapshot(last) => Ok(last),
             other => Err(ClientError::of(other)),
-        }
-    }
-
-    /// Takes the address of a member from the list of members.
-    fn find_member(&mut self, id: NodeId, until: Time) -> Result<(), ClientError> {
-        let (members, _) = self.list(until)?;
-        if members.contains_key(&id) {
-            Ok(())
-        } else {
-            Err(ClientError::NotAMember {
-                node: id,
-                members: members.into_keys().collect(),
-            })
         }
     }
 

@@ -27,10 +27,9 @@ use super::search::{RequestInfo, Search, Step, is_final};
 use super::servers::Servers;
 use super::socket::ClientSocket;
 use crate::authentication::Keys;
-use crate::codec::leader_query::{self, LeaderQuery};
 use crate::codec::{
     self, AnyAsk, ClientReply, ClientRequest, MAX_DATAGRAM, MAX_LONG, NO_NODE, Outcome,
-    SAFE_DATAGRAM,
+    SAFE_DATAGRAM, leader_query,
 };
 use crate::compat::old_nodes;
 use crate::peers::NodeAddress;
@@ -108,7 +107,7 @@ impl Requester {
         config.validate().map_err(ClientError::Config)?;
         let number = || random::number().map_err(ClientError::Socket);
         let (socket, local) = open_socket(&config).map_err(ClientError::Socket)?;
-        socket.report_closed_ports();
+        socket.plain.report_closed_ports();
         Ok(Requester {
             keys_read: Time::ZERO,
             client: number()?,
@@ -331,7 +330,7 @@ impl Requester {
                     (pending.sent, pending.to) = (pending.sent + 1, self.address(id));
                 }
                 Step::Query(id) => {
-                    self.send_short(id, &LeaderQuery(self.xid).into_request(self.client))
+                    self.send_short(id, &leader_query::request(self.client, self.xid))
                 }
                 Step::TryOtherAddress(id) => self.servers.on_timeout(id),
             }
@@ -404,7 +403,7 @@ impl Requester {
         from: NodeId,
         reply: ClientReply,
     ) -> Option<Outcome> {
-        let to_query = reply.xid == LeaderQuery(self.xid).xid();
+        let to_query = reply.xid == leader_query::xid(self.xid);
         if !to_query && reply.xid != self.xid || !search.accepts(from) {
             return None;
         }

@@ -149,19 +149,13 @@ impl Search {
 
     /// Whether the time of this request shows how long the cluster usually takes.
     pub(super) fn is_typical(&self) -> bool {
-        let was_refused = matches!(
-            self.state,
-            CopyState::Busy | CopyState::Refused | CopyState::Closed
-        );
-        self.tried.len() == 1 && self.info.long.is_none() && !was_refused
+        self.tried.len() == 1 && self.info.long.is_none() && self.is_open()
     }
 
     /// Replaces the nodes that have an address.
-    pub(super) fn set_nodes(&mut self, nodes: impl Iterator<Item = NodeId> + Clone) {
-        if !nodes.clone().eq(self.nodes.iter().copied()) {
-            self.nodes = nodes.collect();
-            self.named = self.named.filter(|id| self.nodes.contains(id));
-        }
+    pub(super) fn set_nodes(&mut self, nodes: impl Iterator<Item = NodeId>) {
+        self.nodes = nodes.collect();
+        self.named = self.named.filter(|id| self.nodes.contains(id));
     }
 
     /// The latest copy has reached this node, and not the one for which it was meant.
@@ -259,6 +253,7 @@ impl Search {
 
     /// Repeats the request, to the same node or to another one.
     pub(super) fn on_timeout(&mut self, now: Time) {
+        self.hops = 0;
         let (current, state) = (self.current, self.state);
         let is_long = self.info.long.is_some();
         let is_waiting = self.is_open() && (state == CopyState::InProgress || now < self.grace_end);
@@ -276,12 +271,10 @@ impl Search {
             // While no leader is known, queries are enough.
             (Target::Leader, None) if is_long && state == CopyState::Refused => {
                 self.due = now + self.interval(now, SHORTEST);
-                self.hops = 0;
                 return self.query(self.after(self.queried.unwrap_or(current)));
             }
             _ => self.after(current),
         };
-        self.hops = 0;
         if next == current && is_waiting {
             self.state = CopyState::Unknown;
             self.due = now + self.interval(now, self.info.timeout);

@@ -67,7 +67,7 @@ impl Servers {
     }
 
     /// The nodes with a known IP address.
-    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> + Clone {
+    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.routes.keys().copied()
     }
 
@@ -86,18 +86,14 @@ impl Servers {
         clock: &Clock,
         until: Time,
     ) -> Result<NodeId, ClientError> {
-        let found = |servers: &Servers| {
-            servers
-                .nodes()
-                .find(|id| only.is_none_or(|only| only == *id))
-        };
-        if found(self).is_none() {
+        let is_wanted = |id: &NodeId| only.is_none_or(|only| only == *id);
+        if !self.routes.keys().any(is_wanted) {
             self.hurry();
         }
         let mut wait = Duration::ZERO;
         loop {
             self.look_up(clock, wait);
-            if let Some(id) = found(self) {
+            if let Some(id) = self.nodes().find(is_wanted) {
                 return Ok(id);
             }
             let mut names = self.names(only).into_iter();
@@ -164,7 +160,7 @@ impl Servers {
         {
             self.scope = from.scope_id();
         }
-        if self.node_at(from).is_some() {
+        if self.routes.values().any(|route| route.contains(from)) {
             if self.answered.insert(from, id) != Some(id) {
                 self.merge();
             }
@@ -196,14 +192,6 @@ impl Servers {
         let (id, route) = routes.find(|(_, route)| route.current() == Some(address))?;
         route.advance();
         Some(*id)
-    }
-
-    fn node_at(&self, address: SocketAddr) -> Option<NodeId> {
-        let here = self
-            .routes
-            .iter()
-            .find(|(_, route)| route.contains(address));
-        here.map(|(id, _)| *id)
     }
 
     /// Stores the address that a node has named for `id`. If another node has answered there, that

@@ -17,29 +17,9 @@ pub(crate) struct ClientSocket {
     pub(super) clock: Clock,
     keys: Option<Keys>,
     tickets: Tickets,
-    state: SocketState,
-}
-
-#[derive(Default)]
-struct SocketState {
     is_connected: bool,
     /// Whether a call has failed, so that the system may have reports of closed ports.
     has_failed: bool,
-}
-
-impl SocketState {
-    fn send(&mut self, socket: &Socket, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
-        if self.is_connected {
-            // Some systems refuse an address on a connected socket.
-            socket.udp.send(bytes).map(drop)
-        } else {
-            // The error may concern an earlier datagram. This one was not sent then.
-            socket.send(bytes, to, None).or_else(|_| {
-                self.has_failed = true;
-                socket.send(bytes, to, None)
-            })
-        }
-    }
 }
 
 impl ClientSocket {
@@ -49,7 +29,8 @@ impl ClientSocket {
             clock: Clock::monotonic(),
             keys: keys.cloned(),
             tickets: Tickets::new(keys.map_or(Ok(0), |_| random::number())?),
-            state: SocketState::default(),
+            is_connected: false,
+            has_failed: false,
         })
     }
 
@@ -61,7 +42,7 @@ impl ClientSocket {
         keys: Option<&Keys>,
     ) -> io::Result<Self> {
         let mut socket = ClientSocket::bind(from, keys)?;
-        socket.state.is_connected = true;
+        socket.is_connected = true;
         socket.plain.udp.connect(to)?;
         Ok(socket)
     }
@@ -78,27 +59,22 @@ impl ClientSocket {
         Ok(answer.map(<[u8]>::to_vec))
     }
 
-    /// From now on, a datagram to a closed port ends the wait of
-    /// [`receive`](ClientSocket::receive), if the system can report that.
-    pub(super) fn report_closed_ports(&self) {
-        self.plain.report_closed_ports();
-    }
-
     /// An address at which an earlier datagram found no process. Each is returned once.
     pub(super) fn next_closed_port(&mut self) -> Option<SocketAddr> {
-        let closed = self.state.has_failed.then(|| self.plain.next_closed_port());
-        self.state.has_failed = closed.flatten().is_some();
+        let closed = self.has_failed.then(|| self.plain.next_closed_port());
+        self.has_failed = closed.flatten().is_some();
         closed.flatten()
     }
 
-    /// Waits for a datagram. Returns its length and its source.
+    /// Waits for a datagram. Returns its length and its source. The
+    /// [report of a closed port](Socket::report_closed_ports) also ends the wait.
     pub(super) fn receive(
         &mut self,
         buffer: &mut [u8],
         wait: Duration,
     ) -> Option<(usize, SocketAddr)> {
         let received = self.plain.receive_within(buffer, wait);
-        self.state.has_failed |= received.as_ref().is_err_and(|error| !is_timeout(error));
+        self.has_failed |= received.as_ref().is_err_and(|error| !is_timeout(error));
         received.ok().map(|(length, from, _)| (length, from))
     }
 
@@ -109,13 +85,26 @@ impl ClientSocket {
 
     /// Sends a datagram. With keys, it may have to wait for a ticket of its receiver.
     pub(crate) fn send(&mut self, datagram: &[u8], to: SocketAddr) -> io::Result<()> {
-        let Some(keys) = &self.keys else {
-            return self.state.send(&self.plain, datagram, to);
+        let Some(keys) = self.keys.clone() else {
+            return self.send_bytes(datagram, to);
         };
         let header = self.tickets.outgoing(self.clock.now(), to, datagram);
-        authentication::seal(keys, header, datagram, |sealed| {
-            self.state.send(&self.plain, sealed, to)
-        })
+        let send = |sealed: &[u8]| self.send_bytes(sealed, to);
+        authentication::seal(&keys, header, datagram, send)
+    }
+
+    /// Passes these bytes to the system as they are.
+    fn send_bytes(&mut self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
+        if self.is_connected {
+            // Some systems refuse an address on a connected socket.
+            self.plain.udp.send(bytes).map(drop)
+        } else {
+            // The error may concern an earlier datagram. This one was not sent then.
+            self.plain.send(bytes, to, None).or_else(|_| {
+                self.has_failed = true;
+                self.plain.send(bytes, to, None)
+            })
+        }
     }
 
     /// The content of a received datagram of this length. `None` if it only concerned tickets.
@@ -125,15 +114,15 @@ impl ClientSocket {
         length: usize,
         from: SocketAddr,
     ) -> Result<Option<&'b [u8]>, Refused> {
-        let Some(keys) = &self.keys else {
+        let Some(keys) = self.keys.clone() else {
             return Ok(Some(&buffer[..length]));
         };
-        let (header, content) = authentication::check(keys, &buffer[..length])?;
+        let (header, content) = authentication::check(&keys, &buffer[..length])?;
         let admission = self
             .tickets
             .incoming(self.clock.now(), from, header, content);
-        let answer = |sealed: &[u8]| self.state.send(&self.plain, sealed, from);
-        let content = admission.open(keys, header, buffer, length, answer);
+        let answer = |sealed: &[u8]| self.send_bytes(sealed, from);
+        let content = admission.open(&keys, header, buffer, length, answer);
         for (datagram, to) in &admission.waiting {
             let _ = self.send(datagram, *to);
         }

@@ -11,26 +11,21 @@ use super::header::NO_NODE;
 
 const MARK: u64 = 1 << 63;
 
-/// The query about the request with this number.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct LeaderQuery(pub(crate) u64);
+/// The number of the query about the request with the number `subject`.
+pub(crate) fn xid(subject: u64) -> u64 {
+    subject | MARK
+}
 
-impl LeaderQuery {
-    /// The number of the query itself.
-    pub(crate) fn xid(self) -> u64 {
-        self.0 | MARK
-    }
+/// The query of this client about its request with the number `subject`.
+pub(crate) fn request(client: u64, subject: u64) -> ClientRequest<AnyAsk> {
+    let (xid, ask) = (xid(subject), AnyAsk::Transfer(NO_NODE));
+    ClientRequest { client, xid, ask }
+}
 
-    pub(crate) fn into_request(self, client: u64) -> ClientRequest<AnyAsk> {
-        let (xid, ask) = (self.xid(), AnyAsk::Transfer(NO_NODE));
-        ClientRequest { client, xid, ask }
-    }
-
-    /// The query in a request with this number, if it is one.
-    pub(crate) fn from_request(xid: u64, ask: &AnyAsk) -> Option<LeaderQuery> {
-        let is_query = xid & MARK != 0 && *ask == AnyAsk::Transfer(NO_NODE);
-        is_query.then_some(LeaderQuery(xid & !MARK))
-    }
+/// If the request with this number is a query, the number of the request that it asks about.
+pub(crate) fn subject(xid: u64, ask: &AnyAsk) -> Option<u64> {
+    let is_query = xid & MARK != 0 && *ask == AnyAsk::Transfer(NO_NODE);
+    is_query.then_some(xid & !MARK)
 }
 
 /// The answer of this node to a query, as the current release gives it.

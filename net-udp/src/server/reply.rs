@@ -8,8 +8,7 @@ use biglock::{NodeId, Outside};
 use bytes::Bytes;
 
 use super::held::Notice;
-use crate::codec::leader_query::LeaderQuery;
-use crate::codec::{self, ClientReply, MAX_LONG, MemberInfo, Outcome};
+use crate::codec::{self, ClientReply, MAX_LONG, MemberInfo, Outcome, leader_query};
 use crate::compat::log_targets::SERVER;
 use crate::link::Link;
 use crate::locked_state::TransportState;
@@ -109,7 +108,7 @@ pub(super) fn send_notices(
                 id.1
             } else if state.requests.pending.contains(&id) {
                 // This copy may still take effect, so it must not be reported as refused.
-                LeaderQuery(id.1).xid()
+                leader_query::xid(id.1)
             } else {
                 return None;
             };
