@@ -1,6 +1,5 @@
 //! The envelope of an authenticated datagram: the header before it, and the hash after it.
 
-use std::cell::Cell;
 use std::io;
 
 use biglock::node::MIN_PAYLOAD;
@@ -31,11 +30,6 @@ pub(crate) enum Refused {
     Unauthenticated,
     /// It arrived before, or is meant for an earlier run of this process.
     Replayed,
-}
-
-thread_local! {
-    /// A buffer for the next datagram.
-    static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
 impl Admission {
@@ -87,8 +81,7 @@ pub(crate) fn seal(
     } else {
         without_padding(datagram)
     };
-    let mut buffer = BUFFER.take();
-    buffer.clear();
+    let mut buffer = Vec::with_capacity(OVERHEAD + datagram.len().max(NOTHING.len()));
     buffer.extend([SEALED, header.kind as u8]);
     for ticket in [header.from, header.to] {
         buffer.put_u64(ticket.process);
@@ -98,9 +91,7 @@ pub(crate) fn seal(
     content.iter().for_each(|part| buffer.extend(*part));
     let hash = keys.sign(&buffer);
     buffer.extend(hash);
-    let sent = send(&buffer);
-    BUFFER.set(buffer);
-    sent
+    send(&buffer)
 }
 
 /// Whether a datagram looks like an authenticated one, whatever its key is.
@@ -155,12 +146,10 @@ fn with_padding(buffer: &mut [u8], end: usize) -> &[u8] {
     let whole = BEFORE + STATUS_DATAGRAM;
     if end == whole - OVERHEAD
         && is_status_request(&buffer[BEFORE..BEFORE + HEADER])
-        && let Some([last, padding @ ..]) = buffer.get_mut(end - 1..whole)
+        && let Some([last, padding @ .., moved]) = buffer.get_mut(end - 1..whole)
     {
         padding.fill(0);
-        if let Some(end) = padding.last_mut() {
-            std::mem::swap(end, last);
-        }
+        *moved = std::mem::take(last);
         return &buffer[BEFORE..whole];
     }
     &buffer[BEFORE..end]

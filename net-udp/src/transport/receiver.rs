@@ -150,14 +150,9 @@ impl Receiver {
             let until = state.now() + pause;
             let what = "the next attempt to receive";
             state.wait_checked(WaiterKind::Receiver, what, move |state, now| {
-                if state.stopping {
-                    WaitState::Ready(Err(Stopping))
-                } else if until <= now {
-                    WaitState::Ready(Ok(now))
-                } else {
-                    WaitState::NotBefore(Some(until))
-                }
-            })
+                WaitState::ready_if(state.stopping || until <= now, Some(until))
+            });
+            (!state.stopping).then_some(state.now()).ok_or(Stopping)
         })?;
         self.from_nodes.forget_idle(now);
         self.from_clients.forget_idle(now);
@@ -181,12 +176,8 @@ impl Receiver {
     /// message. So do messages with log entries, and their reply.
     fn drain(&mut self, outside: &mut Outside, buffer: &mut [u8]) -> Result<(), Stopping> {
         for _ in 0..MAX_BATCH {
-            let Some(next) = self
-                .link
-                .socket()
-                .ok()
-                .and_then(|it| it.receive_now(buffer))
-            else {
+            let socket = self.link.socket().ok();
+            let Some(next) = socket.and_then(|socket| socket.receive_now(buffer)) else {
                 break;
             };
             self.admit(outside, buffer, next)?;
@@ -257,13 +248,10 @@ impl Receiver {
             Ok(Some((sender, to, part))) => self.take_part(outside, (sender, from), to, &part),
             Err(why) => Err(why),
         };
-        handled.unwrap_or_else(|why| self.count_invalid(why, from));
-    }
-
-    #[cold]
-    fn count_invalid(&self, why: Invalid, from: SocketAddr) {
-        self.link.counts.invalid(why).add(1);
-        tracing::debug!(node = self.link.id.0, %from, %why, "dropped a datagram");
+        if let Err(why) = handled {
+            self.link.counts.invalid(why).add(1);
+            tracing::debug!(node = self.link.id.0, %from, %why, "dropped a datagram");
+        }
     }
 
     /// Processes a datagram with whole messages.

@@ -49,7 +49,7 @@ impl Receiver {
                 }
                 _ => {
                     self.deliver_entries(outside);
-                    self.hand_over(outside, [message]);
+                    self.hand_over(outside, vec![message]);
                 }
             }
             match messages.next() {
@@ -62,32 +62,25 @@ impl Receiver {
     pub(super) fn deliver_entries(&mut self, outside: &mut Outside) {
         self.bytes = 0;
         if !self.entries.is_empty() {
-            let mut entries = std::mem::take(&mut self.entries);
-            self.hand_over(outside, entries.drain(..));
-            self.entries = entries;
+            let entries = std::mem::take(&mut self.entries);
+            self.hand_over(outside, entries);
         }
     }
 
     /// Passes messages to the node. Without keys, their sender is not proven, and the node drops
     /// those that no correct node can have sent.
-    fn hand_over(
-        &mut self,
-        outside: &mut Outside,
-        messages: impl IntoIterator<Item = Message, IntoIter: ExactSizeIterator>,
-    ) {
-        let (link, messages) = (&*self.link, messages.into_iter());
-        let all = messages.len() as u64;
-        let mut dropped = 0;
-        if link.keys.is_some() {
-            self.inbox.deliver_all(outside, messages.collect());
+    fn hand_over(&mut self, outside: &mut Outside, messages: Vec<Message>) {
+        let mut delivered = messages.len();
+        if self.link.keys.is_some() {
+            self.inbox.deliver_all(outside, messages);
         } else {
-            let (many, why) = self.inbox.deliver_unproven(outside, messages);
-            dropped = many as u64;
+            let (dropped, why) = self.inbox.deliver_unproven(outside, messages);
+            delivered -= dropped;
             if let Some(why) = why {
-                self.count_contradictions(dropped, why);
+                self.count_contradictions(dropped as u64, why);
             }
         }
-        self.link.counts.delivered.add(all - dropped);
+        self.link.counts.delivered.add(delivered as u64);
     }
 
     #[cold]
