@@ -248,9 +248,8 @@ impl Incoming {
             if at / 8 >= MAX_BITS {
                 break;
             }
-            if bits.len() <= at / 8 {
-                bits.resize(at / 8 + 1, 0);
-            }
+            // The positions ascend, so this removes nothing.
+            bits.resize(at / 8 + 1, 0);
             bits[at / 8] |= 1 << (at % 8);
         }
         bits

@@ -164,23 +164,17 @@ impl OutgoingMessage {
     }
 
     fn mark_arrived(&mut self, ack: &Ack<&[u8]>) {
-        let before = self.missing;
         let next = (ack.next as usize).min(self.arrived.len());
-        for index in self.first..next {
-            self.missing -= usize::from(!self.arrived[index]);
-            self.arrived[index] = true;
-        }
-        self.first = self.first.max(next);
-        let bytes = ack.bits.iter().enumerate();
-        for (at, byte) in bytes.filter(|(_, byte)| **byte != 0) {
-            for bit in (0..8).filter(|bit| byte & (1 << bit) != 0) {
-                if let Some(arrived) = self.arrived.get_mut(next + 8 * at + bit) {
-                    self.missing -= usize::from(!*arrived);
-                    *arrived = true;
-                }
+        let is_set = |bit: &usize| ack.bits[bit / 8] & (1 << (bit % 8)) != 0;
+        let later = (0..8 * ack.bits.len()).filter(is_set).map(|bit| next + bit);
+        for index in (self.first..next).chain(later) {
+            if self.arrived.get(index) == Some(&false) {
+                self.arrived[index] = true;
+                self.missing -= 1;
+                self.round.arrived += 1;
             }
         }
-        self.round.arrived += before - self.missing;
+        self.first = self.first.max(next);
     }
 
     /// Measures the round trip and restarts the timer, if a later datagram has arrived than before.

@@ -9,7 +9,7 @@
 //! The source address of a request may be forged. So until a client has answered a handshake, it
 //! gets one for each of its requests, and nothing else of a long reply.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::mem::take;
 use std::net::SocketAddr;
 
@@ -86,7 +86,7 @@ struct Queue {
     ready: bool,
     /// The Raft messages that are being sent, and those that wait.
     current: Vec<Message>,
-    waiting: VecDeque<Message>,
+    waiting: Vec<Message>,
     /// The number of the request whose reply is being sent to a client.
     reply: Option<u64>,
     used: Time,
@@ -254,9 +254,7 @@ impl LongMessages {
         let Some(queue) = queue.filter(|queue| !queue.sender.is_known()) else {
             return false;
         };
-        for message in take(&mut queue.current).into_iter().rev() {
-            queue.waiting.push_front(message);
-        }
+        queue.waiting.splice(..0, take(&mut queue.current));
         queue.end_current(&mut self.discarded);
         queue.sender.abandon();
         self.alarm = self.due();
@@ -268,7 +266,7 @@ impl LongMessages {
             return Step::Send(self.packets(now));
         };
         let step = if old_nodes.contains(now, to.id()) {
-            Step::SendWhole(queue.address, take(&mut queue.waiting).into())
+            Step::SendWhole(queue.address, take(&mut queue.waiting))
         } else {
             queue.take_waiting();
             Step::Begin(*to, queue.current.clone())
@@ -351,7 +349,7 @@ impl Queue {
             content: Bytes::new(),
             ready: false,
             current: Vec::new(),
-            waiting: VecDeque::new(),
+            waiting: Vec::new(),
             reply: None,
             used: now,
             round: None,
@@ -379,7 +377,7 @@ impl Queue {
     }
 
     fn clear(&mut self, discarded: &mut Discarded) {
-        self.current.extend(self.waiting.drain(..));
+        self.current.append(&mut self.waiting);
         self.end_current(discarded);
     }
 
@@ -398,23 +396,20 @@ impl Queue {
             let follows = |earlier: &mut Message| {
                 entries(earlier).is_some_and(|(earlier, _)| earlier >= first)
             };
-            let mut waiting = Vec::from(take(&mut self.waiting));
-            discarded.push((waiting.extract_if(.., follows).collect(), Bytes::new()));
-            self.waiting = waiting.into();
+            discarded.push((self.waiting.extract_if(.., follows).collect(), Bytes::new()));
         }
-        self.waiting.push_back(message);
+        self.waiting.push(message);
     }
 
-    /// Moves waiting messages to the current ones, to be sent together.
+    /// Moves waiting messages to the current ones, to be sent together. There must be one.
     fn take_waiting(&mut self) {
         let (mut size, limit) = (0, TOGETHER.min(WINDOWS_TOGETHER * self.sender.window()));
-        while let Some(message) = self.waiting.front() {
+        let fitting = self.waiting.iter().take_while(|message| {
             size += size_of(message);
-            if size > limit && !self.current.is_empty() {
-                break;
-            }
-            self.current.extend(self.waiting.pop_front());
-        }
+            size <= limit
+        });
+        let count = fitting.count().max(1);
+        self.current.extend(self.waiting.drain(..count));
     }
 
     /// Abandons a message whose receiver is silent. Raft and clients repeat what matters.

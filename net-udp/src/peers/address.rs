@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, ToSocketAddrs};
 use std::str::FromStr;
 
 use thiserror::Error;
@@ -89,13 +89,10 @@ impl NodeAddress {
     /// # Errors
     /// If the port is 0, or the IP address is that of no single machine.
     pub fn check_reachable(&self) -> Result<(), InvalidAddress> {
-        let one_machine = match self.0 {
-            Kind::Ip(address) => match address.ip() {
-                IpAddr::V4(ip) => !ip.is_unspecified() && !ip.is_multicast() && !ip.is_broadcast(),
-                IpAddr::V6(ip) => !ip.is_unspecified() && !ip.is_multicast(),
-            },
-            Kind::Name { .. } => true,
-        };
+        let one_machine = self.ip().is_none_or(|address| {
+            let ip = address.ip();
+            !ip.is_unspecified() && !ip.is_multicast() && ip != Ipv4Addr::BROADCAST
+        });
         if one_machine && self.port() != 0 {
             Ok(())
         } else {

@@ -26,6 +26,7 @@ const MAX_UNANSWERED_AT_FIRST: u32 = 2;
 ///
 /// A node may have moved, and not every address is up to date then. A host name may have several IP
 /// addresses, too. So each node has a [`Route`] with all of them.
+#[derive(Default)]
 pub(crate) struct Addresses {
     me: NodeId,
     hosts: Hosts,
@@ -59,14 +60,7 @@ impl Addresses {
         let mut addresses = Addresses {
             me,
             configured: peers.chain(hosts).filter(|(id, _)| *id != me).collect(),
-            hosts: Hosts::default(),
-            members: Members::default(),
-            named: BTreeMap::new(),
-            former: BTreeMap::new(),
-            merged: BTreeMap::new(),
-            routes: BTreeMap::new(),
-            sources: VecDeque::new(),
-            unknown_sources: BTreeMap::new(),
+            ..Addresses::default()
         };
         addresses.merge();
         addresses
@@ -82,11 +76,10 @@ impl Addresses {
 
     /// The address to send to now.
     pub(crate) fn find(&mut self, id: NodeId) -> Option<SocketAddr> {
-        let in_use = self.routes.get_mut(&id).and_then(|route| {
+        if let Some(route) = self.routes.get_mut(&id) {
             route.tried((MAX_UNANSWERED_AT_FIRST, MAX_UNANSWERED));
-            route.current()
-        });
-        in_use.or_else(|| self.source(id))
+        }
+        self.current(id)
     }
 
     /// The address of a member in the log. The members include this node.
@@ -100,7 +93,8 @@ impl Addresses {
     /// The address in use.
     pub(crate) fn current(&self, id: NodeId) -> Option<SocketAddr> {
         let in_use = self.routes.get(&id).and_then(Route::current);
-        in_use.or_else(|| self.source(id))
+        let source = self.sources.iter().find(|(other, _)| *other == id);
+        in_use.or(source.map(|(_, from)| *from))
     }
 
     /// Stores the IP addresses of a host name, and returns whether they have changed.
@@ -203,9 +197,6 @@ impl Addresses {
     }
 
     fn add_source(&mut self, id: NodeId, from: SocketAddr) {
-        if self.sources.back() == Some(&(id, from)) {
-            return;
-        }
         self.sources.retain(|(other, _)| *other != id);
         if self.sources.len() == MAX_SOURCES {
             self.sources.pop_front();
@@ -245,11 +236,6 @@ impl Addresses {
                 }
             }
         }
-    }
-
-    fn source(&self, id: NodeId) -> Option<SocketAddr> {
-        let source = self.sources.iter().find(|(other, _)| *other == id);
-        source.map(|(_, from)| *from)
     }
 
     pub(crate) fn host_names(&self) -> BTreeSet<NodeAddress> {
