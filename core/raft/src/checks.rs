@@ -9,7 +9,7 @@
 macro_rules! require {
     ($holds:expr, $($sentence:tt)+) => {
         if !$holds {
-            return Err($crate::checks::violation(format_args!($($sentence)+)));
+            return Err(format!($($sentence)+));
         }
     };
 }
@@ -18,9 +18,3 @@ pub(crate) mod invariants;
 mod promises;
 pub(crate) mod steps;
 pub(crate) mod validation;
-
-/// The text of an error. Apart from the checks, which every section runs.
-#[cold]
-fn violation(sentence: std::fmt::Arguments<'_>) -> String {
-    sentence.to_string()
-}

@@ -9,9 +9,9 @@
 //! | addressed replies | per member, unless a release check shows release 0.1.0 | this one |
 //!
 //! A reply without an address comes from another cluster, or from a member of an earlier release. A
-//! node that knows its cluster holds such a reply back, and sends the member a [release
-//! check](Termless::ReleaseCheck). Only if the answer has no address either, the member's replies
-//! count without one, until the term ends.
+//! node that knows its cluster holds such a reply back, and sends the member a release check. Only
+//! if the answer has no address either, the member's replies count without one, until the term
+//! ends.
 
 pub(crate) mod long_messages;
 pub(crate) mod state_version;
@@ -19,7 +19,7 @@ pub(crate) mod state_version;
 use std::collections::BTreeMap;
 
 use super::identity::remember;
-use crate::{Body, ClusterId, Introduction, LongMessages, Message, NodeId, Position, Raft, Term};
+use crate::{Body, LongMessages, Message, NodeId, Position, Raft, Term};
 
 /// A question of a leader about the release of a member, or an answer.
 ///
@@ -32,7 +32,7 @@ pub(super) enum UpgradeMessage {
     VersionQuery,
     /// That version. `None` from release 0.1.0.
     VersionReply(Option<u64>),
-    /// Asks the receiver for an [`Introduction`].
+    /// Asks the receiver for an [`Introduction`](crate::Introduction).
     IdentityQuery,
 }
 
@@ -63,16 +63,6 @@ impl UpgradeMessage {
     }
 }
 
-/// A message for a node that may belong to another cluster. It is sent with term 0, because such a
-/// node must not adopt a term of this one.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Termless {
-    Introduction(Introduction),
-    /// Sent as a pre-vote, which every release refuses without a change of its state. The refusal
-    /// repeats the number of the attempt, which is that of this cluster.
-    ReleaseCheck(ClusterId),
-}
-
 /// The state of a node in a cluster whose members may run different releases.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub(super) struct Upgrades {
@@ -93,12 +83,9 @@ impl Upgrades {
 }
 
 impl Raft {
-    pub(super) fn send_termless(&mut self, to: NodeId, message: Termless) {
-        let last = Position::default();
-        let body = match message {
-            Termless::Introduction(introduction) => Body::Introduction(introduction),
-            Termless::ReleaseCheck(ClusterId(attempt)) => Body::PreVote { attempt, last },
-        };
+    /// Sends a message to a node that may belong to another cluster. It has term 0, because such a
+    /// node must not adopt a term of this one.
+    pub(super) fn send_termless(&mut self, to: NodeId, body: Body) {
         self.send_in_term(to, Term(0), body);
     }
 
@@ -119,7 +106,10 @@ impl Raft {
             return held.filter(|held| self.contradiction(held).is_none());
         }
         remember(&mut upgrades.held, from, reply);
-        self.send_termless(from, Termless::ReleaseCheck(cluster));
+        // The release check is a pre-vote, which every release refuses without a change of its
+        // state. The refusal repeats the number of the attempt, which is that of this cluster.
+        let (attempt, last) = (cluster.0, Position::default());
+        self.send_termless(from, Body::PreVote { attempt, last });
         None
     }
 }

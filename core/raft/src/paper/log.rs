@@ -18,8 +18,6 @@ pub struct Log {
     before: Position,
     /// The log time of that entry.
     before_time: Time,
-    /// The position of the last entry. Every section reads it.
-    last: Position,
     /// The entries, in runs that share an allocation. The boundaries between runs have no meaning.
     runs: VecDeque<Run>,
     /// The total size of the entries, in bytes.
@@ -86,7 +84,6 @@ impl Log {
         Log {
             before,
             before_time: time,
-            last: before,
             ..Log::default()
         }
     }
@@ -94,11 +91,6 @@ impl Log {
     /// The position of the last entry.
     #[inline]
     pub fn last(&self) -> Position {
-        debug_assert_eq!(self.last, self.find_last());
-        self.last
-    }
-
-    fn find_last(&self) -> Position {
         let Some(run) = self.runs.back() else {
             return self.before;
         };
@@ -180,8 +172,9 @@ impl Log {
     /// before it. Index 0 has term 0.
     #[inline]
     pub fn term_at(&self, index: u64) -> Option<Term> {
-        if index >= self.last.index {
-            return (index == self.last.index).then_some(self.last.term);
+        let last = self.last();
+        if index >= last.index {
+            return (index == last.index).then_some(last.term);
         }
         if index == self.before.index {
             return Some(self.before.term);
@@ -289,7 +282,6 @@ impl Log {
         let last = self.last();
         let size = check(last.term, &entry);
         self.bytes += size;
-        (self.last.term, self.last.index) = (entry.term, last.index + 1);
         let alone = match self.runs.back_mut() {
             Some(run) if run.bytes < MAX_RUN_BYTES => {
                 let alone = run.entries.push(entry);
@@ -318,14 +310,10 @@ impl Log {
             term = entry.term;
         }
         self.runs.push_back(Run::new(index + 1, entries));
-        self.last = self.find_last();
     }
 
     /// Removes the entry at `index` and all that follow it.
     pub fn truncate_from(&mut self, index: u64) {
-        if index > self.last.index {
-            return;
-        }
         while let Some(run) = self.runs.back_mut()
             && index <= run.last()
         {
@@ -335,14 +323,12 @@ impl Log {
                 self.runs.pop_back();
             }
         }
-        self.last = self.find_last();
     }
 
     /// Replaces the entries up to `last` by a snapshot that ends there.
     pub(crate) fn begin_after(&mut self, last: Position, time: Time) {
         self.compact_to(last.index);
         (self.before, self.before_time) = (last, time);
-        self.last = self.find_last();
     }
 
     /// All entries in memory, in order.

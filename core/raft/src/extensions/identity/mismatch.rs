@@ -7,8 +7,7 @@ use biglock_base::Time;
 use serde::{Deserialize, Serialize};
 
 use super::{Identities, differ};
-use crate::extensions::upgrade::Termless;
-use crate::{ClusterId, MAX_MEMBERS, NodeId, Raft, Registry, StepContext, StorageId};
+use crate::{Body, ClusterId, MAX_MEMBERS, NodeId, Raft, Registry, StepContext, StorageId};
 
 /// What a node reports to another one about itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -162,7 +161,7 @@ impl Raft {
             yours: registry.and_then(|registry| registry.folder(to)),
             asks,
         };
-        self.send_termless(to, Termless::Introduction(own));
+        self.send_termless(to, Body::Introduction(own));
     }
 
     pub(super) fn on_introduction(&mut self, at: StepContext, from: NodeId, theirs: Introduction) {

@@ -139,8 +139,7 @@ impl Members {
 
     /// Whether these nodes include a majority of the voters.
     pub fn are_majority(&self, those: &BTreeSet<NodeId>) -> bool {
-        let needed = self.majority();
-        those.len() >= needed && those.iter().filter(|&&id| self.votes(id)).count() >= needed
+        those.iter().filter(|&&id| self.votes(id)).count() >= self.majority()
     }
 
     /// Returns the members after `change`.

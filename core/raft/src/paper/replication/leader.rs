@@ -50,9 +50,7 @@ impl Raft {
                 ProgressState::Snapshot { .. } => return self.send_chunks(to),
                 _ => {}
             }
-            let probing = matches!(follower.sending, ProgressState::Probing { .. });
-            let may_continue = self.send_append(to, false);
-            if probing || !may_continue {
+            if !self.send_append(to, false) {
                 return;
             }
         }
