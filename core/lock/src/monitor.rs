@@ -407,7 +407,6 @@ impl<S: Guarded> Section<'_, S> {
     }
 
     /// Whether a waiter of this kind would sleep past its alarm.
-    #[inline(never)]
     fn oversleeps(&self, kind: S::Audience) -> bool {
         let Held { state, asleep } = &*self.guard;
         let mut sleepers = asleep.iter().filter(|sleeper| sleeper.kind == kind);
@@ -415,17 +414,13 @@ impl<S: Guarded> Section<'_, S> {
     }
 
     /// Broadcasts to the waiters of this kind.
-    #[inline(never)]
     fn wake(&mut self, kind: S::Audience) {
-        let (monitor, thread, name, place) =
-            (self.monitor, self.thread.name, self.name, self.place);
+        let (monitor, thread) = (self.monitor, self.thread.name);
         monitor.condvar(kind).notify_all();
-        self.guard.asleep.retain(|sleeper| {
-            if sleeper.kind == kind {
-                monitor.observe(thread, name, place, Step::Wakes(sleeper.thread.name), None);
-            }
-            sleeper.kind != kind
-        });
+        for sleeper in self.guard.asleep.extract_if(.., |one| one.kind == kind) {
+            let step = Step::Wakes(sleeper.thread.name);
+            monitor.observe(thread, self.name, self.place, step, None);
+        }
     }
 
     fn observe(&self, step: Step) {

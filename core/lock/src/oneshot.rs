@@ -145,14 +145,10 @@ impl<T> Future for OneshotReceiver<T> {
         // Cloning and dropping a waker runs code of the async program, so the lock is not held.
         let waker = context.waker().clone();
         let mut content = self.0.content.lock();
-        let former = match &*content {
-            Content::Empty { .. } | Content::Polled(_) => {
-                std::mem::replace(&mut *content, Content::Polled(waker))
-            }
-            Content::Filled(_) | Content::Closed => {
-                std::mem::replace(&mut *content, Content::Closed)
-            }
-        };
+        let former = std::mem::replace(&mut *content, Content::Closed);
+        if matches!(former, Content::Empty { .. } | Content::Polled(_)) {
+            *content = Content::Polled(waker);
+        }
         drop(content);
         match former {
             Content::Filled(value) => Poll::Ready(Some(value)),
