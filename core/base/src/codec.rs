@@ -194,22 +194,15 @@ impl<'de> Visitor<'de> for Part {
     fn visit_borrowed_bytes<E>(self, part: &'de [u8]) -> Result<Bytes, E> {
         WHOLE.with_borrow(|whole| {
             let begin = part.as_ptr().addr().wrapping_sub(whole.as_ptr().addr());
-            let within = begin
-                .checked_add(part.len())
-                .filter(|end| *end <= whole.len());
-            Ok(within.map_or_else(
-                || Bytes::copy_from_slice(part),
-                |end| whole.slice(begin..end),
-            ))
+            Ok(match begin.checked_add(part.len()) {
+                Some(end) if end <= whole.len() => whole.slice(begin..end),
+                _ => Bytes::copy_from_slice(part),
+            })
         })
     }
 
     fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Bytes, E> {
         Ok(Bytes::copy_from_slice(bytes))
-    }
-
-    fn visit_byte_buf<E>(self, bytes: Vec<u8>) -> Result<Bytes, E> {
-        Ok(bytes.into())
     }
 
     /// Some formats have no byte strings and use a list.

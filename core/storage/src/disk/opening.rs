@@ -112,7 +112,6 @@ impl DiskStorage {
             dropped,
             identity: None,
             failed: false,
-            buffer: Vec::new(),
             thread: None,
             _locks: Vec::new(),
         })

@@ -22,9 +22,6 @@ use super::{background, identity};
 use crate::error::means_no_room;
 use crate::{LogReader, SnapshotStore, Storage, StorageError};
 
-/// The largest buffer that is kept for the next write, in bytes.
-const MAX_KEPT_BUFFER: usize = 1 << 20;
-
 /// A storage on disk, in a folder of its own. It keeps the term, the vote, the log and the latest
 /// snapshot. What it has written survives a crash of the machine.
 ///
@@ -69,8 +66,6 @@ pub struct DiskStorage {
     pub(super) identity: Option<Identity>,
     /// Whether a write has failed.
     pub(super) failed: bool,
-    /// The record that is being written.
-    pub(super) buffer: Vec<u8>,
     /// The background thread.
     pub(super) thread: Option<JoinHandle>,
     /// Held while the storage is open. The last field, so all other files are closed before.
@@ -119,11 +114,11 @@ impl DiskStorage {
     fn append(&mut self, change: &Change) -> io::Result<u64> {
         let number = self.state.now.writes + 1;
         with_room(&self.shared, || self.numbers.begin(number, change))?;
-        self.segment.encode(&mut self.buffer, number, change);
+        let record = self.segment.encode(number, change);
         let is_long = self.segment.end > self.limit();
-        let is_full = is_long || !self.segment.has_room(&self.buffer);
+        let is_full = is_long || !self.segment.has_room(&record);
         let (prepared, is_requested, has_damage) = self.shared.enter("begin a record", |state| {
-            state.log_bytes += self.buffer.len() as u64;
+            state.log_bytes += record.len() as u64;
             let prepared = if is_full { state.spare.take() } else { None };
             let has_damage = mem::take(&mut state.has_damage);
             (prepared, state.spare.requested().is_some(), has_damage)
@@ -137,7 +132,6 @@ impl DiskStorage {
                 // The last segment may still have room.
                 Err(error) if means_no_room(&error) && !has_damage => {
                     let _ = self.shared.folder.remove(segment::UNFINISHED);
-                    self.segment.encode(&mut self.buffer, number, change);
                 }
                 next => begun = Some(next?),
             }
@@ -148,27 +142,24 @@ impl DiskStorage {
             self.segment = next;
             offset
         } else {
-            let offset = with_room(&self.shared, || self.segment.put(&self.buffer))?;
+            let offset = with_room(&self.shared, || self.segment.put(&record))?;
             self.segment.sync()?;
             offset
         };
-        self.buffer.clear();
-        self.buffer.shrink_to(MAX_KEPT_BUFFER);
         self.numbers.acknowledge(number)?;
         Ok(offset)
     }
 
     /// Begins the next segment with a record, without a sync. Also returns the record's offset.
     fn begin_segment(
-        &mut self,
+        &self,
         mut prepared: Option<Prepared>,
         number: u64,
         change: &Change,
     ) -> io::Result<(Segment, u64)> {
         with_room(&self.shared, || {
             let mut next = Segment::begin(&*self.shared.folder, prepared.take(), &self.state)?;
-            next.encode(&mut self.buffer, number, change);
-            let offset = next.put(&self.buffer)?;
+            let offset = next.put(&next.encode(number, change))?;
             Ok((next, offset))
         })
     }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt::Display;
 use std::io::{BufReader, Read, Seek, SeekFrom};
 
-use biglock_raft::{Entries, Log, NodeId, Position, Snapshot, Stored, Term};
+use biglock_raft::{Log, NodeId, Position, Snapshot, Stored, Suffix, Term};
 use bytes::Bytes;
 
 use super::index::Index;
@@ -170,34 +170,20 @@ impl Recovered {
 /// covers them, because their segment was deleted.
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
-    parts: VecDeque<Part>,
+    /// Each has at least one entry.
+    parts: VecDeque<Suffix>,
 }
 
-#[derive(Debug)]
-struct Part {
-    /// The index of the first entry.
-    first: u64,
-    /// At least one entry.
-    entries: Entries,
-}
-
-impl Part {
-    /// The index after the last entry.
-    fn end(&self) -> u64 {
-        self.first + self.entries.len() as u64
+/// The entries of `part` from `from` on and before `until`, if there are any.
+fn cut(part: Suffix, from: u64, until: u64) -> Option<Suffix> {
+    let end = part.first + part.entries.len() as u64;
+    let (first, until) = (from.max(part.first), until.min(end));
+    if first >= until {
+        return None;
     }
-
-    /// The entries from `from` on and before `until`.
-    fn cut(mut self, from: u64, until: u64) -> Option<Part> {
-        let (from, until) = (from.max(self.first), until.min(self.end()));
-        if from >= until {
-            return None;
-        }
-        let within = |index: u64| (index - self.first) as usize;
-        self.entries = self.entries.part(within(from)..within(until));
-        self.first = from;
-        Some(self)
-    }
+    let within = |index: u64| (index - part.first) as usize;
+    let entries = part.entries.part(within(first)..within(until));
+    Some(Suffix { first, entries })
 }
 
 impl Replayed {
@@ -205,7 +191,7 @@ impl Replayed {
     fn apply(&mut self, change: Change, snapshot: Position) {
         if change.snapshot.is_some() {
             while let Some(part) = self.parts.pop_front() {
-                if let Some(rest) = part.cut(snapshot.index + 1, u64::MAX) {
+                if let Some(rest) = cut(part, snapshot.index + 1, u64::MAX) {
                     self.parts.push_front(rest);
                     break;
                 }
@@ -215,16 +201,12 @@ impl Replayed {
             return;
         };
         while let Some(part) = self.parts.pop_back() {
-            if let Some(rest) = part.cut(0, suffix.first) {
+            if let Some(rest) = cut(part, 0, suffix.first) {
                 self.parts.push_back(rest);
                 break;
             }
         }
-        let new = Part {
-            first: suffix.first,
-            entries: suffix.entries,
-        };
-        self.parts.extend(new.cut(snapshot.index + 1, u64::MAX));
+        self.parts.extend(cut(suffix, snapshot.index + 1, u64::MAX));
     }
 
     /// Appends the entries to `log`, which ends where they should begin, and checks them against

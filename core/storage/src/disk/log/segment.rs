@@ -118,10 +118,9 @@ impl Segment {
         changes: &[Change],
     ) -> io::Result<(Segment, u64)> {
         let mut segment = Segment::begin(folder, None, state)?;
-        let (offset, mut buffer) = (segment.end, Vec::new());
+        let offset = segment.end;
         for (number, change) in (segment.first..).zip(changes) {
-            segment.encode(&mut buffer, number, change);
-            segment.put(&buffer)?;
+            segment.put(&segment.encode(number, change))?;
         }
         segment.finish(folder)?;
         Ok((segment, offset))
@@ -146,9 +145,10 @@ impl Segment {
     }
 
     /// Encodes a record for this segment.
-    pub(crate) fn encode(&self, buffer: &mut Vec<u8>, number: u64, change: &Change) {
-        buffer.clear();
-        record::append(buffer, self.salt, number, change);
+    pub(crate) fn encode(&self, number: u64, change: &Change) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        record::append(&mut bytes, self.salt, number, change);
+        bytes
     }
 
     /// Writes a record. It is durable after the next [`sync`](Segment::sync). Returns its offset.
