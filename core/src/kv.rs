@@ -103,18 +103,6 @@ impl KvStore {
     }
 }
 
-fn set(state: &mut Map, key: &str, value: Option<Bytes>) {
-    match (value, state.get_mut(key)) {
-        (Some(value), Some(old)) => *old = value,
-        (Some(value), None) => {
-            state.insert(key.into(), value);
-        }
-        (None, _) => {
-            state.remove(key);
-        }
-    }
-}
-
 impl fmt::Debug for KvStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let len = self.len();
@@ -133,7 +121,10 @@ impl StateMachine for KvStore {
                 let reply = command.run(&mut value);
                 // Other replies mean that nothing has changed.
                 if reply == Reply::Done {
-                    set(&mut state, command.key(), value);
+                    match value {
+                        Some(value) => state.insert(command.key().into(), value),
+                        None => state.remove(command.key()),
+                    };
                 }
                 reply
             }

@@ -99,10 +99,8 @@ impl Node {
         id: u64,
         address: &str,
     ) -> impl Future<Output = Result<(), ChangeError>> + Send + Unpin + use<> {
-        MemberChange::new(
-            &self.shared,
-            ChangeRequest::Move(NodeId(id), address.into()),
-        )
+        let request = ChangeRequest::Move(NodeId(id), address.into());
+        MemberChange::new(&self.shared, request)
     }
 
     /// As [`transfer_leadership`](Node::transfer_leadership), for async code.

@@ -42,8 +42,7 @@ pub(crate) struct CommitTimer {
     /// The end of the log after the last section.
     last: u64,
     /// The latest measurements. When it is full, the oldest one is replaced.
-    recent: Vec<Duration>,
-    oldest: usize,
+    recent: VecDeque<Duration>,
 }
 
 impl CommitTimer {
@@ -66,16 +65,15 @@ impl CommitTimer {
     }
 
     fn add(&mut self, took: Duration) {
-        if self.recent.len() < RECENT {
-            return self.recent.push(took);
+        if self.recent.len() == RECENT {
+            self.recent.pop_front();
         }
-        self.recent[self.oldest] = took;
-        self.oldest = (self.oldest + 1) % RECENT;
+        self.recent.push_back(took);
     }
 
-    /// The latest measurements, in any order.
+    /// The latest measurements.
     pub(crate) fn recent(&self) -> Vec<Duration> {
-        self.recent.clone()
+        self.recent.clone().into()
     }
 }
 

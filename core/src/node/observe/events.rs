@@ -133,9 +133,6 @@ impl EventFinder {
     /// Reports what has changed since the last call.
     pub fn compare(&mut self, raft: &Raft, mut report: impl FnMut(Event)) {
         let now = Observed::of(raft);
-        if now == self.seen {
-            return;
-        }
         let old = std::mem::replace(&mut self.seen, now);
         let me = raft.id();
         let HardState { term, voted_for } = now.hard_state;

@@ -227,13 +227,8 @@ impl LeaderLoss {
     /// considered crashed before that section.
     pub(super) fn of(raft: &Raft, raised: Option<RaisedBy>, has_ended: bool) -> LeaderLoss {
         match (raised, raft.role()) {
-            (Some(RaisedBy { from, transferred }), _) => {
-                if transferred {
-                    LeaderLoss::Transferred(from)
-                } else {
-                    LeaderLoss::HigherTerm(from)
-                }
-            }
+            (Some(by), _) if by.transferred => LeaderLoss::Transferred(by.from),
+            (Some(by), _) => LeaderLoss::HigherTerm(by.from),
             (None, Role::Follower(follower)) => match follower.gave_up {
                 Some(GaveUp::NoQuorum) => LeaderLoss::NoQuorum,
                 Some(GaveUp::StuckDisk) => LeaderLoss::StuckDisk,

@@ -215,14 +215,9 @@ impl Reported {
         work.removal = (replace(&mut self.removed, removed) != removed).then_some(removed);
 
         if raft.may_have_mismatches() {
-            work.mismatches = self.new_mismatches(raft, now);
+            let known = &mut self.mismatches;
+            let is_new = |found: &_| known.len() < MAX_MISMATCHES && known.insert(*found);
+            work.mismatches = raft.mismatches(now).into_iter().filter(is_new).collect();
         }
-    }
-
-    #[cold]
-    fn new_mismatches(&mut self, raft: &Raft, now: Time) -> Vec<(NodeId, Mismatch)> {
-        let mut all = Vec::from_iter(raft.mismatches(now));
-        all.retain(|new| self.mismatches.len() < MAX_MISMATCHES && self.mismatches.insert(*new));
-        all
     }
 }

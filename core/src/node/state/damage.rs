@@ -91,11 +91,8 @@ impl NodeState {
 
     /// Stops a node that has lost data, unless it still transfers its leadership.
     pub(super) fn stop_without_data(&mut self) {
-        let (raft, damage) = (&self.raft, &mut self.disk.damage);
-        if let Some(error) = damage
-            .lost_data
-            .take_if(|_| raft.transferring_to().is_none())
-        {
+        let is_done = self.raft.transferring_to().is_none();
+        if let Some(error) = self.disk.damage.lost_data.take_if(|_| is_done) {
             self.stop(Stopped::Storage(error));
         }
     }
