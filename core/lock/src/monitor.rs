@@ -407,6 +407,7 @@ impl<S: Guarded> Section<'_, S> {
     }
 
     /// Whether a waiter of this kind would sleep past its alarm.
+    #[inline(never)]
     fn oversleeps(&self, kind: S::Audience) -> bool {
         let Held { state, asleep } = &*self.guard;
         let mut sleepers = asleep.iter().filter(|sleeper| sleeper.kind == kind);
@@ -414,6 +415,7 @@ impl<S: Guarded> Section<'_, S> {
     }
 
     /// Broadcasts to the waiters of this kind.
+    #[inline(never)]
     fn wake(&mut self, kind: S::Audience) {
         let (monitor, thread) = (self.monitor, self.thread.name);
         monitor.condvar(kind).notify_all();

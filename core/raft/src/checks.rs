@@ -9,7 +9,7 @@
 macro_rules! require {
     ($holds:expr, $($sentence:tt)+) => {
         if !$holds {
-            return Err(format!($($sentence)+));
+            return Err($crate::checks::violation(format_args!($($sentence)+)));
         }
     };
 }
@@ -18,3 +18,9 @@ pub(crate) mod invariants;
 mod promises;
 pub(crate) mod steps;
 pub(crate) mod validation;
+
+/// The text of an error. Apart from the checks, which every section runs.
+#[cold]
+fn violation(sentence: std::fmt::Arguments<'_>) -> String {
+    sentence.to_string()
+}

@@ -18,6 +18,8 @@ pub struct Log {
     before: Position,
     /// The log time of that entry.
     before_time: Time,
+    /// The position of the last entry. Every section reads it.
+    last: Position,
     /// The entries, in runs that share an allocation. The boundaries between runs have no meaning.
     runs: VecDeque<Run>,
     /// The total size of the entries, in bytes.
@@ -73,6 +75,9 @@ const MIN_RUN_LEN: usize = 8;
 /// A run of this size, in bytes, gets no further entries. The memory of a run is freed as a whole.
 const MAX_RUN_BYTES: usize = 1 << 20;
 
+/// So many of the last runs are searched one by one.
+const RECENT_RUNS: usize = 4;
+
 impl Log {
     /// Creates an empty log.
     pub fn new() -> Log {
@@ -84,6 +89,7 @@ impl Log {
         Log {
             before,
             before_time: time,
+            last: before,
             ..Log::default()
         }
     }
@@ -91,6 +97,11 @@ impl Log {
     /// The position of the last entry.
     #[inline]
     pub fn last(&self) -> Position {
+        debug_assert_eq!(self.last, self.find_last());
+        self.last
+    }
+
+    fn find_last(&self) -> Position {
         let Some(run) = self.runs.back() else {
             return self.before;
         };
@@ -164,17 +175,22 @@ impl Log {
     /// The run that contains the entry at `index`, or that would contain it if it were longer.
     /// `None` for an index before the first entry in memory.
     fn run_of(&self, index: u64) -> Option<usize> {
-        let later = self.runs.partition_point(|run| run.first <= index);
-        later.checked_sub(1)
+        // Most calls ask for one of the last runs, and a log may have a run for each entry.
+        let mut recent = (0..self.runs.len()).rev().take(RECENT_RUNS);
+        let recent = recent.find(|&run| self.runs[run].first <= index);
+        recent.or_else(|| {
+            self.runs
+                .partition_point(|run| run.first <= index)
+                .checked_sub(1)
+        })
     }
 
     /// The term of the entry at `index`, if it is known: the entry is in memory, or is the last one
     /// before it. Index 0 has term 0.
     #[inline]
     pub fn term_at(&self, index: u64) -> Option<Term> {
-        let last = self.last();
-        if index >= last.index {
-            return (index == last.index).then_some(last.term);
+        if index >= self.last.index {
+            return (index == self.last.index).then_some(self.last.term);
         }
         if index == self.before.index {
             return Some(self.before.term);
@@ -282,6 +298,7 @@ impl Log {
         let last = self.last();
         let size = check(last.term, &entry);
         self.bytes += size;
+        (self.last.term, self.last.index) = (entry.term, last.index + 1);
         let alone = match self.runs.back_mut() {
             Some(run) if run.bytes < MAX_RUN_BYTES => {
                 let alone = run.entries.push(entry);
@@ -310,10 +327,14 @@ impl Log {
             term = entry.term;
         }
         self.runs.push_back(Run::new(index + 1, entries));
+        self.last = self.find_last();
     }
 
     /// Removes the entry at `index` and all that follow it.
     pub fn truncate_from(&mut self, index: u64) {
+        if index > self.last.index {
+            return;
+        }
         while let Some(run) = self.runs.back_mut()
             && index <= run.last()
         {
@@ -323,12 +344,14 @@ impl Log {
                 self.runs.pop_back();
             }
         }
+        self.last = self.find_last();
     }
 
     /// Replaces the entries up to `last` by a snapshot that ends there.
     pub(crate) fn begin_after(&mut self, last: Position, time: Time) {
         self.compact_to(last.index);
         (self.before, self.before_time) = (last, time);
+        self.last = self.find_last();
     }
 
     /// All entries in memory, in order.
