@@ -65,11 +65,12 @@ opaque_debug!(NodeState);
 impl NodeState {
     /// The state of a node that has loaded `raft` from `storage`.
     pub fn new(
-        raft: Raft,
+        mut raft: Raft,
         storage: Box<dyn Storage>,
         machine: Box<dyn StateMachine>,
         seed: u64,
     ) -> NodeState {
+        raft.expect_applied_registry();
         NodeState {
             stopped: None,
             now: Time::ZERO,

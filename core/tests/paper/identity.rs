@@ -668,3 +668,17 @@ fn a_leader_registers_nothing_before_it_has_restored_its_snapshot() {
     let mut entries = cluster.raft(2).log().iter();
     assert!(entries.all(|(_, entry)| !matches!(entry.payload, Payload::Registry(_))));
 }
+
+/// A driver may restore its state by itself, and report only the entries that it applies later.
+#[test]
+fn only_a_driver_that_reports_the_registry_of_a_snapshot_waits_for_it() {
+    let mut cluster = Cluster::of(1);
+    cluster.time_out(1);
+    cluster.propose(1, b"x");
+    cluster.snapshot(1, 10);
+    let stored = cluster.stored(1).clone();
+    let mut raft = Raft::new(START, settings(1, 1), stored);
+    assert!(raft.election_deadline().is_some());
+    raft.expect_applied_registry();
+    assert_eq!(raft.election_deadline(), None);
+}

@@ -225,7 +225,8 @@ impl Raft {
     }
 
     /// The size of the applied entries after the latest snapshot, in memory and on disk, in bytes.
-    pub(super) fn bytes_since_snapshot(&self) -> usize {
+    #[doc(hidden)]
+    pub fn bytes_since_snapshot(&self) -> usize {
         self.memory_since_snapshot() + self.disk_log().map_or(0, |disk| disk.left)
     }
 

@@ -123,7 +123,7 @@ pub(crate) fn may_campaign(raft: &Raft) -> bool {
 /// usually as `configured`.
 pub(crate) fn campaign_due(raft: &mut Raft, now: Time, configured: bool) -> bool {
     // The failure detector may be wrong, so its campaigns begin with a pre-vote.
-    let pre_vote = configured || raft.leader_has_ended();
+    let pre_vote = configured || raft.leader_has_ended() || raft.has_missed_registry();
     raft.record_campaign(now, pre_vote);
     if pre_vote && !raft.handed_over {
         raft.offer_veto(now);

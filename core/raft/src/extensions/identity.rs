@@ -133,6 +133,8 @@ pub(super) struct Identities {
     unwritten: bool,
     /// The registry of the applied state, while a snapshot is restored.
     applied: Option<RegistryAt>,
+    /// Whether the driver reports that registry.
+    is_reported: bool,
     /// The nodes that do not match.
     introduced: BTreeMap<NodeId, Introduced>,
     /// The cluster in the latest request of a node, unless it is the committed one.
@@ -295,10 +297,24 @@ impl Raft {
         self.bind_folder();
     }
 
+    /// Promises a call of [`applied_registry`](Raft::applied_registry) after each restore. Only
+    /// then does this node wait for the restore before it campaigns.
+    #[doc(hidden)]
+    pub fn expect_applied_registry(&mut self) {
+        self.ext.identities.is_reported = true;
+    }
+
     /// Whether the only registry of this node may be in a snapshot that it has not restored. As a
     /// leader it could not [read the numbers of sessions](Raft::remove_session_offset).
     pub(super) fn may_lack_registry(&self) -> bool {
-        self.registry().is_none() && !self.knows_registry()
+        self.ext.identities.is_reported && self.registry().is_none() && !self.knows_registry()
+    }
+
+    /// Whether another node has named a cluster, and this one knows none. Such nodes refuse its
+    /// requests before they look at the term, so its elections would only outrun theirs.
+    pub(super) fn has_missed_registry(&self) -> bool {
+        let identities = &self.ext.identities;
+        identities.named_cluster().is_none() && !identities.asked.is_empty()
     }
 
     /// Whether this node has joined, and its number in the log may still mean a former member with
