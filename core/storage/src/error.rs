@@ -40,7 +40,7 @@ impl StorageError {
     /// The error of a storage that has no room for the data, **has kept nothing of it, and accepts
     /// further calls**. The message names the disk. Never return it after a failed sync of the log.
     ///
-    /// If the data includes a snapshot, the node abandons that, and tries it again later. An error
+    /// If the data includes a snapshot, the node abandons that until the next one is due. An error
     /// of a [`SnapshotStore`](crate::SnapshotStore) has the same effect if it is
     /// [caused by](StorageError::caused_by) an [`io::Error`] for a full disk or an exceeded quota.
     pub fn no_room(message: impl Into<String>) -> StorageError {

@@ -1,15 +1,16 @@
-//! A snapshot that finds no room: the node reports it, serves on, and tries again later.
+//! A snapshot that finds no room: the node reports it, and serves on.
 
 use std::io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use biglock::backup::BackupError;
-use biglock::{DiskStorage, MemoryStorage, Node, Stopped, StorageError, Undecided};
+use biglock::{DiskStorage, LocalNetwork, MemoryStorage, Node, Stopped, StorageError, Undecided};
+use biglock_doubles::watchdog::start_node;
 use biglock_doubles::{HookedStorage, SharedStorage};
 
 use crate::database::{Database, Step};
-use crate::harness::{bench_with, empty_snapshot, ends, only_node, pass_until, tick};
+use crate::harness::{bench_with, config, empty_snapshot, ends, only_node, pass_until, tick};
 
 fn put(node: &Node, command: &'static str) {
     node.propose(command).unwrap().wait().unwrap();
@@ -89,11 +90,14 @@ impl SmallDisk {
 }
 
 #[test]
-fn a_refused_snapshot_inside_a_write_is_tried_again_after_growing_pauses() {
-    let disk = SmallDisk::default();
-    let node = only_node(disk.storage(), &Database::default());
-    put(&node, "before");
-    assert!(abandoned(&node).contains("/data is full"));
+fn a_due_snapshot_inside_a_write_is_tried_again_after_growing_pauses() {
+    let (disk, mut config) = (SmallDisk::default(), config(1, 1));
+    config.snapshot_after_bytes = 4096;
+    let transport = LocalNetwork::new().transport(1);
+    let node = Arc::new(start_node(config, disk.storage(), transport, ()).unwrap());
+    pass_until(&node, 1000, Node::is_leader);
+    node.propose(vec![0; 4096]).unwrap().wait().unwrap();
+    pass_until(&node, 1000, |node| node.status().disk.lacks_room);
     let attempts = |node: &Node| node.metrics().disk_abandoned_snapshots;
 
     // Four election timeouts of 300 ms, and then eight.
@@ -115,6 +119,27 @@ fn a_refused_snapshot_inside_a_write_is_tried_again_after_growing_pauses() {
     disk.has_room.store(true, Ordering::SeqCst);
     pass_until(&node, 4600, |node| node.metrics().disk_lacks_room == 0);
     assert!(disk.contents.stored().snapshot.is_some());
+}
+
+/// Each attempt fills the disk, which other programs may share.
+#[test]
+fn a_failed_request_is_over() {
+    let (disk, folder) = (SmallDisk::default(), tempfile::tempdir().unwrap());
+    let database = Database::default();
+    let with_files = only_node(DiskStorage::open(folder.path(), 1).unwrap(), &database);
+    database.file().failing = Some(Step::WriteFrozen);
+    database.file().kind = Some(StorageFull);
+    for node in [with_files, only_node(disk.storage(), &Database::default())] {
+        abandoned(&node);
+        for minute in 1..5 {
+            tick(&node, minute * 60_000);
+            // Each is a turn of the threads that would take or write the snapshot.
+            ["one", "two"]
+                .into_iter()
+                .for_each(|command| put(&node, command));
+        }
+        assert_eq!(node.metrics().disk_abandoned_snapshots, 1);
+    }
 }
 
 #[test]

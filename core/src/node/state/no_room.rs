@@ -21,8 +21,8 @@ const MAX_DOUBLINGS: u32 = 4;
 pub(super) struct Shortage {
     /// How many snapshots in a row have found none.
     failures: u32,
-    /// Whether the latest snapshot in memory was due, and not only requested.
-    pub(super) was_due: bool,
+    /// The size of the stored entries that only a snapshot in memory covers, in bytes.
+    covered_bytes: usize,
     /// When the latest of them failed, and when the pause after it ends.
     pause: Option<(Time, Time)>,
     /// The end of this node's snapshot for the next write, and the covered entries that no write
@@ -52,6 +52,9 @@ impl NodeState {
     /// Records that a snapshot has found room.
     pub(super) fn snapshot_stored(&mut self) {
         self.disk.shortage.failures = 0;
+        if !self.raft.has_unwritten_snapshot() {
+            self.disk.shortage.covered_bytes = 0;
+        }
         self.measures.disk.snapshot_stored();
         self.resume_snapshots();
     }
@@ -63,7 +66,8 @@ impl NodeState {
             return Some(began + self.raft.settings().election_timeout_max);
         }
         // The end of the pause writes a snapshot again that is only in memory, so it needs a reason.
-        let is_due = self.disk.shortage.was_due || self.raft.wants_snapshot() || self.holds_write();
+        let stored = self.disk.shortage.covered_bytes + self.raft.bytes_since_snapshot();
+        let is_due = stored >= self.raft.settings().snapshot_every || self.holds_write();
         (is_due || !self.raft.has_unstored_snapshot()).then_some(end)
     }
 
@@ -89,6 +93,7 @@ impl NodeState {
         if latest >= Some(last) {
             return;
         }
+        self.disk.shortage.covered_bytes += self.raft.bytes_since_snapshot();
         let mut entries = match self.disk.shortage.covered.take() {
             Some((of, entries)) if Some(of) == latest => entries,
             // The storage lacks a received snapshot, and no entries can replace that.
