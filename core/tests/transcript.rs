@@ -81,7 +81,8 @@ node. Every thread sends and writes between its sections, without the lock.
 | thread | section | step |
 |---|---|---|
 | election | "campaign" | wakes at the deadline, queues PreVote, and keeps a `Ballot` that names this campaign |
-| receiver | "handle a message" | starts the election on the deciding pre-vote; without pre-vote, "campaign" does |
+| receiver | "handle a message" | counts a pre-vote; the deciding one wakes the election thread |
+| election | "count the votes" | checks the ballot, and starts the election; without pre-vote, "campaign" does |
 | the same | "finish a write" | reports term and vote as durable, so the node's own vote counts |
 | a voter's receiver | "handle a message", "finish a write" | grants the vote, writes it, then replies |
 | receiver | "handle a message" | counts a vote; the deciding one wakes the election thread |

@@ -34,8 +34,8 @@ pub struct Config {
     /// node. The storage keeps the list. Once the log contains a change of the members
     /// ([`Node::change_members`](crate::Node::change_members)), the log counts. A later start may
     /// name the current members, with an [identity](crate::Storage::identity) also if this node has
-    /// missed the change. Other lists are refused: [`OtherMembers`](crate::raft::OtherMembers).
-    /// Empty for a node that [joins](Config::joining) an existing cluster.
+    /// missed the change. Lists that it cannot have missed are refused:
+    /// [`OtherMembers`](crate::raft::OtherMembers). Empty for a node that [joins](Config::joining).
     pub members: BTreeSet<NodeId>,
     /// The shortest time without a leader after which a node starts an election. Default: 150 ms.
     pub election_timeout_min: Duration,

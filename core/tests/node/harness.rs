@@ -371,6 +371,24 @@ pub fn bench_of(
     }
 }
 
+/// A leader of three that is put together as by `Node::start`. Its no-op is not committed.
+pub fn assembled_leader(storage: impl Storage + 'static) -> Bench {
+    let mut config = config(1, 3);
+    (config.pre_vote, config.check_quorum) = (false, false);
+    let ((wire, sent), (sender, events)) = (Wire::new(), channel());
+    let observer = Arc::new(EventSender(sender));
+    let threads = Node::assemble(config, storage, wire.clone(), (), Some(observer)).unwrap();
+    watchdog::watch("node 1", &threads, |node| node.monitor().threads());
+    let bench = Bench {
+        node: Arc::new(Node::run(threads).expect("it starts")),
+        wire,
+        sent,
+        events,
+    };
+    bench.elect();
+    bench
+}
+
 /// A bench of three, without pre-vote and check-quorum, whose node leads term 1 and has committed
 /// its no-op.
 pub fn leader_of_three(

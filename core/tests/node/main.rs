@@ -2,6 +2,7 @@
 //! ticks it. Tests wait for events, so nothing sleeps, and nothing depends on the speed of the
 //! machine.
 
+mod blocked;
 mod broken;
 mod clusters;
 mod config;

@@ -31,6 +31,14 @@ fn end(proposal: Proposal) -> Result<Bytes, Undecided> {
     ends("wait for a reply", move || proposal.wait())
 }
 
+/// Sets the clock, and gives up what is due without waiting for the leader thread.
+fn upkeep(bench: &Bench, millis: u64) {
+    bench.tick(millis);
+    let (monitor, outside) = (bench.node.internals().monitor(), &mut Outside::caller());
+    let now = Time::from_millis(millis);
+    monitor.enter(outside, "send heartbeats", |state| state.upkeep(now));
+}
+
 #[test]
 fn a_committed_command_has_the_state_machines_reply() {
     let bench = bench_that_leads();
@@ -183,7 +191,7 @@ fn it_is_unknown_after_a_while_without_a_leader() {
     // A node is in a later term, and sends nothing more.
     bench.deliver(2, 5, Body::ReadIndex { read: 1 });
     let waiting = begin("wait for a reply", move || proposal.wait());
-    bench.tick(1300);
+    bench.tick(3400);
     assert!(matches!(waiting.result(), Err(Undecided::Unknown)));
 }
 
@@ -196,10 +204,21 @@ fn it_is_unknown_after_a_while_in_which_its_leader_commits_nothing() {
     bench.tick(700);
     // A later proposal does not prolong the wait.
     let _later = propose(&bench, b"y");
-    bench.tick(1300);
+    bench.tick(3400);
     assert!(matches!(waiting.result(), Err(Undecided::Unknown)));
     let leader = bench.node.status().leader;
     assert_eq!(leader, Some(NodeId(1)), "it leads on");
+}
+
+/// Writes may take ten election timeouts. A caller that gave up earlier would get no answer from a
+/// cluster of slow disks.
+#[test]
+fn a_command_that_commits_within_the_time_of_a_write_is_answered() {
+    let bench = bench_that_leads();
+    let proposal = propose(&bench, b"x");
+    upkeep(&bench, 3200);
+    bench.deliver(2, 1, matched(2));
+    assert!(end(proposal).is_ok(), "a caller waits as long as a write");
 }
 
 /// The slowest link needs 1.2 s for two copies of this command. A caller that got no outcome
@@ -209,20 +228,15 @@ fn a_long_command_gets_the_time_to_reach_the_followers() {
     for arrives in [true, false] {
         let bench = bench_that_leads();
         let proposal = propose(&bench, &[7; 60_000]);
-        let upkeep = |millis| {
-            bench.tick(millis);
-            let (monitor, outside) = (bench.node.internals().monitor(), &mut Outside::caller());
-            let now = Time::from_millis(millis);
-            monitor.enter(outside, "send heartbeats", |state| state.upkeep(now));
-        };
-        upkeep(1300);
+        upkeep(&bench, 3400);
+        upkeep(&bench, 4400);
         if arrives {
             for id in [2, 3] {
                 bench.deliver(id, 1, matched(2));
             }
             assert!(end(proposal).is_ok());
         } else {
-            bench.tick(2300);
+            bench.tick(4700);
             assert!(matches!(end(proposal), Err(Undecided::Unknown)));
         }
     }
@@ -259,7 +273,7 @@ fn it_is_not_given_up_while_others_are_committed() {
     let mut waiting = propose(&bench, b"0");
     for round in 1..5 {
         // Each round is shorter than the timeout, and all together are much longer.
-        let now = 300 + 500 * round;
+        let now = 300 + 2000 * round;
         bench.tick(now);
         // The thread that sends heartbeats then has also given up what was due.
         let sent = Time::from_millis(now);

@@ -123,10 +123,10 @@ fn for_a_read_that_is_never_committed() {
     let first = read("the first read");
     pass(100..500);
     let second = read("the second read");
-    pass(500..1000);
+    pass(500..3100);
     assert!(matches!(first.result(), Err(ReadError::NoLeader)));
     assert!(!second.has_ended(), "it has time left");
-    pass(1000..1400);
+    pass(3100..3500);
     assert!(matches!(second.result(), Err(ReadError::NoLeader)));
 }
 

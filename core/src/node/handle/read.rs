@@ -30,8 +30,8 @@ impl Node {
     /// ```
     ///
     /// # Errors
-    /// If no leader answers for several election timeouts, the state is on disk and the log hangs
-    /// for that long, too many reads are waiting, or the node stops.
+    /// If no leader answers for several election timeouts, its index is not committed and, for a
+    /// state on disk, durable within ten, too many reads are waiting, or the node stops.
     #[doc(alias = "ReadIndex")]
     #[doc(alias = "ensure_linearizable")]
     pub fn read_barrier(&self) -> Result<(), ReadError> {

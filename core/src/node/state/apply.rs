@@ -207,7 +207,10 @@ impl NodeState {
     /// Returns the replicated state after a job, with its result.
     pub fn finish_job(&mut self, now: Time, mut applier: Applier, done: ApplyResult) {
         self.now = now;
-        self.end_apply_turn();
+        // Any thread runs an instant state machine, perhaps beside a callback that blocks.
+        if !self.apply.is_instant {
+            self.end_apply_turn();
+        }
         let permits_more = self.raft.applied_version(applier.state_version());
         self.raft.applied_registry(applier.registry());
         let wants_later_rules = applier.wants_later_rules() || permits_more;
@@ -228,7 +231,6 @@ impl NodeState {
                 self.begin_apply_pause(now);
             }
             ApplyResult::Taken(snapshot) => {
-                self.disk.shortage.was_due = self.raft.wants_snapshot();
                 self.keep_covered_entries(snapshot.last);
                 self.raft.compact(snapshot);
             }

@@ -274,13 +274,13 @@ impl PendingRequests {
         self.abandon_at
     }
 
-    /// Lets the proposals wait for another second, unless they have had the time that their size
-    /// needs.
+    /// Lets the proposals wait for the time that their size needs, a second at a time: it is zero
+    /// when the leadership ends.
     pub(super) fn prolong(&mut self, now: Time, needed: Duration) {
-        self.prolonged += Duration::from_secs(1);
-        if self.prolonged <= needed {
-            self.abandon_at = Some(now + Duration::from_secs(1));
-        }
+        let rest = needed.saturating_sub(self.prolonged);
+        let step = rest.min(Duration::from_secs(1));
+        self.prolonged += step;
+        self.abandon_at = Some(now + step);
     }
 
     pub(super) fn abandon(&mut self, applicable: u64, now: Time) {

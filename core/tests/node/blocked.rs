@@ -1,0 +1,115 @@
+//! Code of the user that does not return: the node reports it, or lets another node lead.
+
+use std::io::{self, Write};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use biglock::raft::PartialSnapshot;
+use biglock::{
+    Batch, MemoryStorage, Node, Outside, Position, SnapshotData, SnapshotHead, SnapshotStore,
+    Storage, StorageError, Stored,
+};
+
+use crate::harness::{
+    Release, TIMEOUT, assembled_leader, ends, leader_that_applies, matched, pass_until,
+};
+
+fn is_blocked(node: &Node) -> bool {
+    node.metrics().apply_blocked == 1
+}
+
+#[test]
+fn a_blocked_state_machine_is_reported_until_it_returns() {
+    let (bench, proposal, release) = leader_that_applies();
+    assert_eq!(bench.node.status().details.apply_blocked, None);
+    pass_until(&bench.node, 2300, is_blocked);
+    assert!(bench.node.status().details.apply_blocked >= Some(Duration::from_secs(1)));
+    release.send(Release::Done).unwrap();
+    ends("wait", move || proposal.wait()).unwrap();
+    pass_until(&bench.node, 2300, |node| !is_blocked(node));
+}
+
+#[test]
+fn so_is_a_blocked_callback() {
+    let bench = assembled_leader(MemoryStorage::new());
+    let ((began, has_begun), (release, released)) = (channel(), channel::<()>());
+    let callback = move |_: &Outside, _| {
+        began.send(()).unwrap();
+        let _ = released.recv_timeout(TIMEOUT);
+    };
+    bench.node.propose_then("x", callback).unwrap();
+    bench.deliver(2, 1, matched(2));
+    has_begun.recv_timeout(TIMEOUT).unwrap();
+    // Other threads apply entries to a state machine without code. That must not hide the callback.
+    drop(bench.node.propose("y").unwrap());
+    bench.deliver(2, 1, matched(3));
+    pass_until(&bench.node, 300, |node| node.status().applied_index == 3);
+    pass_until(&bench.node, 2300, is_blocked);
+    drop(release);
+    pass_until(&bench.node, 2300, |node| !is_blocked(node));
+}
+
+/// A storage whose check of its files reports its beginning, and then waits.
+#[derive(Clone)]
+struct RemoteFiles(Sender<()>, Arc<Mutex<Receiver<()>>>);
+
+impl Storage for RemoteFiles {
+    fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
+        Ok(Stored::default())
+    }
+
+    fn write(&mut self, _: &Outside, _: Batch) -> Result<(), StorageError> {
+        Ok(())
+    }
+
+    fn snapshot_store(&mut self) -> Option<Arc<dyn SnapshotStore>> {
+        Some(Arc::new(self.clone()))
+    }
+}
+
+impl SnapshotStore for RemoteFiles {
+    fn check_files(&self) -> Result<(), StorageError> {
+        let _ = self.0.send(());
+        let _ = self.1.lock().unwrap().recv_timeout(TIMEOUT);
+        Ok(())
+    }
+
+    fn save(
+        &self,
+        _: &SnapshotHead,
+        _: &mut dyn FnMut(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<u64, StorageError> {
+        unreachable!("no snapshot is due")
+    }
+
+    fn open(&self, _: Position) -> Result<Box<dyn SnapshotData>, StorageError> {
+        unreachable!("there is no snapshot")
+    }
+
+    fn receive(&self, _: &PartialSnapshot, _: &[u8]) -> Result<(), StorageError> {
+        unreachable!("no node sends a snapshot")
+    }
+
+    fn complete(&self, _: &SnapshotHead) -> Result<(), StorageError> {
+        unreachable!("no node sends a snapshot")
+    }
+
+    fn partial(&self) -> Option<PartialSnapshot> {
+        None
+    }
+}
+
+/// The same thread reads for the followers, so they would wait for ever.
+#[test]
+fn an_idle_leader_gives_way_if_the_check_of_its_files_hangs() {
+    let ((began, has_begun), (release, released)) = (channel(), channel());
+    let bench = assembled_leader(RemoteFiles(began, Arc::new(Mutex::new(released))));
+    bench.deliver(2, 1, matched(1));
+    bench.tick(1000);
+    has_begun.recv_timeout(TIMEOUT).unwrap();
+    pass_until(&bench.node, 2500, |node| node.metrics().disk_hung == 1);
+    assert!(bench.node.is_leader());
+    pass_until(&bench.node, 3000, |node| !node.is_leader());
+    drop(release);
+}
