@@ -33,7 +33,7 @@ impl Client {
     /// If the change is invalid or refused, or there is no answer in time.
     pub fn change_members(&mut self, change: Change) -> Result<(), ClientError> {
         let (begun, until) = (self.requester.now(), self.until());
-        let max_wait = self.requester.config.timeout / 2;
+        let max_wait = until.since(begun) / 2;
         loop {
             let result = self.change(change.clone(), AnyAsk::Change, until);
             let waited = self.requester.now().since(begun);

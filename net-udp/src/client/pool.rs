@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::thread;
 use std::time::Duration;
@@ -44,8 +45,17 @@ thread_local! {
 pub struct ClientPool<C> {
     calls: Sender<Call<C>>,
     clients: usize,
-    /// Each call that has not ended holds a clone of the inner value.
-    open: Arc<Arc<()>>,
+    /// The number of calls that have not ended.
+    open: Arc<AtomicUsize>,
+}
+
+/// Counts a call until it is dropped.
+struct Open(Arc<AtomicUsize>);
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+    }
 }
 
 /// A closure that stores its own result.
@@ -86,8 +96,9 @@ impl<C: Send + 'static> ClientPool<C> {
         call: impl FnOnce(&mut C) -> T + Send + 'static,
     ) -> PoolCall<T> {
         let (result, awaited) = promise();
-        let (open, clock) = (Arc::clone(&*self.open), Clock::monotonic());
-        let (has_to_wait, queued) = (Arc::strong_count(&open) - 1 > self.clients, clock.now());
+        let has_to_wait = self.open.fetch_add(1, Ordering::SeqCst) >= self.clients;
+        let (open, clock) = (Open(self.open.clone()), Clock::monotonic());
+        let queued = clock.now();
         // Without any client, the call is dropped here, and the future finds that out.
         let _ = self.calls.send(Box::new(move |client, outside| {
             if !(has_to_wait && result.is_abandoned()) {

@@ -1,9 +1,15 @@
 //! A client and a node with a typed state.
 
+use std::net::UdpSocket;
+use std::sync::Arc;
+
 use biglock::typed::{Command, Queryable, State, Typed, TypedError, TypedNode};
-use biglock::{Applied, Config, MemoryStorage, NodeId};
+use biglock::{
+    Applied, Bytes, Change, Config, DiskStorage, MemoryStorage, Node, NodeId, RestoreError,
+    StateMachine,
+};
 use biglock_doubles::watchdog;
-use biglock_udp::{ClientConfig, TypedClient, TypedClientError, typed_reader};
+use biglock_udp::{ClientConfig, ClientError, TypedClient, TypedClientError, typed_reader};
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::{CLUSTER, bind};
@@ -40,6 +46,7 @@ impl<T: Data> Queryable for List<T> {
     type Answer = Option<T>;
 
     fn query(&self, place: u8) -> Option<T> {
+        assert!(place < u8::MAX, "the last place");
         self.0.get(usize::from(place)).cloned()
     }
 }
@@ -53,6 +60,80 @@ fn start() -> (TypedNode<List<u16>>, ClientConfig) {
     config.timeout = TIMEOUT;
     let node = TypedNode::start(Config::new(1, [1]), MemoryStorage::new(), transport, state);
     (node.unwrap(), config)
+}
+
+#[test]
+fn a_reader_that_panics_fails_only_its_request() {
+    let state = Typed::<List<u16>>::default();
+    let typed = typed_reader(state.clone());
+    let transport = bind(1, loopback()).with_reader(move |question| {
+        assert!(question != b"unknown", "no such name");
+        typed(question)
+    });
+    let config = ClientConfig::new(CLUSTER, [(NodeId(1), transport.local_addr())]);
+    let _node = TypedNode::start(Config::new(1, [1]), MemoryStorage::new(), transport, state);
+    let mut client = TypedClient::<List<u16>>::connect(config).unwrap();
+    assert_eq!(client.call(&Push(7)).unwrap(), 1);
+
+    let error = client.client().read("unknown").unwrap_err();
+    let has_message = error.to_string().ends_with("panicked: no such name");
+    assert!(
+        matches!(error, ClientError::ReaderPanicked(_)) && has_message,
+        "{error}"
+    );
+    let error = client.query(u8::MAX).unwrap_err().to_string();
+    assert!(
+        error.contains("the query panicked: the last place"),
+        "{error}"
+    );
+    assert_eq!(client.call(&Push(8)).unwrap(), 2);
+}
+
+#[test]
+fn a_shutdown_releases_port_folder_and_state_beside_other_handles() {
+    let (folder, transport) = (tempfile::tempdir().unwrap(), bind(1, loopback()));
+    let (address, storage) = (
+        transport.local_addr(),
+        DiskStorage::open(folder.path(), 1).unwrap(),
+    );
+    let (state, reader) = (Held(Arc::default()), Arc::new(()));
+    let (state_lives, reader_lives) = (Arc::downgrade(&state.0), Arc::downgrade(&reader));
+    let (_clone, keeps) = (transport.clone(), move |_: &[u8]| {
+        format!("{reader:?}").into()
+    });
+    let node = Node::start(
+        Config::new(1, [1]),
+        storage,
+        transport.with_reader(keeps),
+        state,
+    );
+    let node = node.unwrap();
+    let _future = node.change_members_async(&Change::Promote(NodeId(2)));
+    node.shutdown().unwrap();
+    assert_eq!(
+        (state_lives.strong_count(), reader_lives.strong_count()),
+        (0, 0)
+    );
+    UdpSocket::bind(address).expect("the port is free");
+    DiskStorage::open(folder.path(), 1).expect("the folder is free");
+    assert!(node.backup().is_err() && !node.is_leader());
+}
+
+/// A state machine whose end can be observed.
+struct Held(Arc<()>);
+
+impl StateMachine for Held {
+    fn apply(&mut self, _: Applied, _: &[u8]) -> Bytes {
+        Bytes::new()
+    }
+
+    fn snapshot(&mut self) -> Bytes {
+        Bytes::new()
+    }
+
+    fn restore(&mut self, _: &[u8]) -> Result<(), RestoreError> {
+        Ok(())
+    }
 }
 
 #[test]

@@ -46,6 +46,37 @@ fn keys_survive_a_crash_of_all_nodes() {
     cluster.expect(&["get", "a"], "3\n");
 }
 
+#[test]
+fn put_takes_its_value_from_a_file_or_a_pipe() {
+    let (cluster, folder) = (Cluster::start(1), tempfile::tempdir().unwrap());
+    let file = folder.path().join("value");
+    let flag = format!("--value-file={}", file.display());
+    cluster
+        .run(&["put", "a", &flag])
+        .failed_with(&["cannot read the value from", "value"]);
+    fs::write(&file, b"\xff\n").unwrap();
+    cluster.expect(&["put", "a", &flag], "");
+    cluster.expect(
+        &["get", "a", "--json"],
+        "{\"key\":\"a\",\"value\":[255,10]}\n",
+    );
+    cluster
+        .run(&["put", "a", "both", &flag])
+        .misused(&["--value-file"]);
+    cluster.run(&["put", "a"]).misused(&["VALUE"]);
+    fs::File::create(&file).unwrap().set_len(1 << 30).unwrap();
+    cluster
+        .run(&["put", "a", &flag])
+        .failed_with(&["longer than 16 MiB"]);
+
+    let servers = format!("--servers={}", cluster.addresses[0]);
+    let mut put = Program::start(&mut biglock(&["put", "a", "--value-file=-", &servers]));
+    put.write_stdin("two\nlines");
+    put.close_stdin();
+    put.ended().succeeded();
+    cluster.expect(&["get", "a"], "two\nlines\n");
+}
+
 /// Until there is a leader, a restarted node does not know which entries are committed.
 #[test]
 fn a_snapshot_right_after_a_start_waits_for_the_state() {

@@ -236,6 +236,13 @@ fn status_prints_the_state_of_a_node() {
     assert_eq!(report["status"]["term"], 1);
     assert!(report["details"]["log_bytes"].as_u64() > Some(0));
     assert_eq!(report["metrics"]["elections_won"], 1);
+    assert_eq!(report["disk"]["lacks_room"], false);
+    assert_eq!(report["disk"]["abandoned_snapshots"], 0);
+    assert_eq!(
+        report["details"].get("apply_blocked_us"),
+        Some(&Value::Null)
+    );
+    assert_eq!(report["refuses"], Value::Array(Vec::new()));
 
     let metrics = status(&[&addr, "--cluster=9", "--metrics"]);
     metrics.succeeded();

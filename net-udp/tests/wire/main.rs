@@ -73,9 +73,10 @@ fn status_details() -> Vec<u8> {
         "lost_leader": { "leader": 14, "term": 15, "why": { "HigherTerm": 16 }, "ago_us": 17 },
     });
     let mut metrics = serde_json::to_value(biglock::Metrics::default()).unwrap();
-    // The metrics of the disk follow from its status, which is sent apart.
+    // These follow from parts of the status that are sent apart.
+    let is_apart = |name: &str| name.starts_with("biglock_disk_") || name.ends_with("_blocked");
     let names = biglock::Metrics::default().all();
-    let names = Vec::from_iter(names.filter(|metric| !metric.name.starts_with("biglock_disk_")));
+    let names = Vec::from_iter(names.filter(|metric| !is_apart(metric.name)));
     let by_name = metrics.as_object_mut().unwrap();
     assert_eq!(by_name.len(), names.len());
     for (number, (_, value)) in (20..).zip(by_name) {
