@@ -81,11 +81,6 @@ impl State {
         self.pending.iter().map(length).sum()
     }
 
-    /// The number of files that were created so far.
-    pub fn created(&self) -> usize {
-        self.files.len()
-    }
-
     /// The bytes of all files, also of those that lost their name.
     pub fn bytes(&self) -> usize {
         self.files.iter().map(|file| file.len()).sum()

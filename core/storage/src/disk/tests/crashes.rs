@@ -1,7 +1,10 @@
 //! What a crash of the machine leaves.
 
+use serde::ser::{Serialize, SerializeTuple, Serializer};
+
 use super::fake_disk::State;
 use super::*;
+use crate::disk::log::record;
 
 /// Different states that a crash can leave, each with a name for the error message.
 pub(crate) fn crashes(state: &State, random: &mut fastrand::Rng) -> Vec<(String, State)> {
@@ -121,43 +124,44 @@ fn after_a_crash_no_overwritten_file_counts() {
     assert!(all.absent > 100 && all.complete > 100, "{all:?}");
 }
 
-/// Zeros follow the last record, up to the end of its page. If it fills the page, an old record can
-/// begin there.
+/// Releases up to 0.3.1 wrote segments over old ones, and gave them an odd salt. An old record can
+/// begin right behind the last one, and have the next number.
 #[test]
 fn an_old_record_in_the_place_of_the_next_one_does_not_count() {
-    const PAGE: u64 = 4096;
+    const SALT: u32 = 7;
     let disk = FakeDisk::default();
-    let mut storage = open_with(&disk, PREPARED).unwrap();
-    // Each snapshot ends a segment.
-    storage.shared.sizes.long = LONG;
-    storage.shared.sizes.long_after_snapshot = 0;
-    let mut last = 1000;
-    let mut append = |storage: &mut DiskStorage, size: u64| {
-        last += 1;
-        let log = vote(1).with_log(last, entries(1, 1, size as usize));
+    let mut storage = open(&disk).unwrap();
+    for index in [1, 2] {
+        let log = vote(1).with_log(index, entries(1, 1, 1000));
         storage.write(&outside(), log).unwrap();
-        last
-    };
-    let begin = vote(1).with_snapshot(snapshot(1, 1000, 0));
-    storage.write(&outside(), begin).unwrap();
-    for _ in 0..12 {
-        append(&mut storage, 1000);
-        let before = storage.segment.end;
-        append(&mut storage, 1000);
-        let end = storage.segment.end;
-        let rest = (end + 2000).next_multiple_of(PAGE) - end - (end - before - 1000);
-        let index = append(&mut storage, rest);
-        assert_eq!(storage.segment.end % PAGE, 0);
-
-        let mut again = open(&FakeDisk::new(disk.state())).unwrap();
-        let found = again.load(&outside()).unwrap();
-        assert_eq!((again.dropped(), found.log.last().index), (None, index));
-
-        let index = append(&mut storage, 1000);
-        let next = vote(1).with_snapshot(snapshot(1, index, 0));
-        storage.write(&outside(), next).unwrap();
     }
-    assert!(disk.state().created() < 15, "files were overwritten");
+    let (name, salt) = (segment::name(storage.segment.first), storage.segment.salt);
+    let written = disk.content(&name);
+    let (prelude, mut records) = written.split_at(16);
+    let mut used = [&prelude[..12], &SALT.to_be_bytes()].concat();
+    while let Some((header, payload)) = record::read(&mut records, salt).unwrap() {
+        let mut record = Vec::new();
+        record::append(&mut record, SALT, header.number, &Raw(payload));
+        used.extend(record);
+    }
+    let next = storage.segment.first + 2;
+    record::append(&mut used, SALT + 2, next, &[9_u8; 32]);
+    disk.put(&name, &used);
+
+    let mut again = open(&FakeDisk::new(disk.state())).unwrap();
+    let found = again.load(&outside()).unwrap();
+    assert_eq!((again.dropped(), found.log.last().index), (None, 2));
+}
+
+/// Bytes that are encoded as they are.
+struct Raw(Vec<u8>);
+
+impl Serialize for Raw {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut tuple = serializer.serialize_tuple(self.0.len())?;
+        (self.0.iter()).try_for_each(|byte| tuple.serialize_element(byte))?;
+        tuple.end()
+    }
 }
 
 /// A torn write stays in its segment until that is no longer needed. The segment that replaced it
