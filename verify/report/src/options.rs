@@ -11,7 +11,8 @@ use crate::suggestions::nothing_is_called;
 use crate::workers;
 
 /// Models that no longer exist, each with those that replace it.
-const REPLACED: [(&str, &[&str]); 9] = [
+const REPLACED: [(&str, &[&str]); 10] = [
+    ("campaign-won-pre-vote", &["votes-pre"]),
     ("lock-spinning-votes", &["lock-spinning-apply"]),
     (
         "started-commands",

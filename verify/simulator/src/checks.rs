@@ -8,9 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use biglock::kv::KvStore;
 use biglock::node::{Job, Leadership, NodeState, Reply, WaiterKind};
-use biglock::raft::{
-    Body, Mismatch, Payload, RegistryAt, Settings, Snapshot, SnapshotHead, WriteId,
-};
+use biglock::raft::{Mismatch, Payload, RegistryAt, Settings, Snapshot, SnapshotHead, WriteId};
 use biglock::{Entry, Message, NodeId, Position, SessionReply, SessionRequest, Term, Time};
 use biglock_spec::invariants::{Input, Invariants, check_election_timer, enforce};
 use biglock_spec::{Reference, Refused};
@@ -301,7 +299,7 @@ impl Context {
 
 /// Passes a message of a correct node to another one, and checks its effect.
 pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
-    let (id, from, term) = (node.raft.id(), message.from, message.term);
+    let (id, from) = (node.raft.id(), message.from);
     if let Some(why) = node
         .raft
         .contradiction(&message)
@@ -310,20 +308,8 @@ pub(super) fn receive(node: &mut NodeState, now: Time, message: Message) {
         panic!("{id} would drop {message} of the correct {from}: {why}");
     }
     let before = (node.raft.election_deadline(), node.raft.hard_state());
-    // A reply of another attempt may show the release of its sender, and free a reply that waited.
-    let may_win = match (node.raft.campaign_running(), message.body.inner()) {
-        (Some((own, Some(running))), Body::PreVoteReply { attempt, .. }) => {
-            term == own || *attempt != running
-        }
-        _ => false,
-    };
-    let next_term = Term(node.raft.term().0 + 1);
     node.receive(now, message.clone());
-    let raft = &node.raft;
-    // A won pre-vote starts the election.
-    if !(may_win && raft.hard_state().voted_for == Some(id) && raft.term() == next_term) {
-        enforce(check_election_timer(before, raft, &message));
-    }
+    enforce(check_election_timer(before, &node.raft, &message));
 }
 
 /// What threads wait for whose waits the simulator does not run.

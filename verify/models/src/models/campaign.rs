@@ -98,18 +98,10 @@ pub const MODELS: &[Model] = &[
     },
     Model {
         name: "campaign-own-vote",
-        property: "the votes of all other nodes do not elect a candidate while another thread writes its own vote",
+        property: "the votes of all other nodes do not elect a candidate while its own vote is being written",
         threads: 3,
         goals: &["a leader", "a majority has voted before the write"],
         body: own_vote,
-        ..CAMPAIGN
-    },
-    Model {
-        name: "campaign-won-pre-vote",
-        property: "the election thread counts the votes of an election that the receiver has started, whenever the deadline passes",
-        threads: 3,
-        goals: &["a leader", "the receiver has started the election"],
-        body: won_pre_vote,
         ..CAMPAIGN
     },
     Model {
@@ -284,7 +276,7 @@ fn one_sync(world: &World) {
     world.campaign(&node);
 }
 
-/// The receiver of a won pre-vote writes the vote, so the election thread can count meanwhile.
+/// The requests leave before the vote is written, so the votes of the others can arrive first.
 fn own_vote(world: &World) {
     let spec = NodeSpec::new(1, 3).pre_vote().ordered();
     let (node, ballot) = world.candidate(spec.stored(1, vec![noop(1)]));
@@ -310,27 +302,6 @@ fn receive_both_votes(world: &World, node: &NodeThreads, outside: &mut Outside) 
     if writes && world.vote_of(1, 2).is_some() {
         world.reached("a majority has voted before the write");
     }
-}
-
-/// A candidate that has its votes before the deadline wins. If the election thread lost the ballot,
-/// the node would stay a candidate.
-fn won_pre_vote(world: &World) {
-    let (node, ballot) = world.candidate(NodeSpec::new(1, 3).pre_vote().ordered().instant());
-    let (yes, is_late) = (granted_pre_vote(world, 0), world.choose([false, true]));
-    world.thread_with(&node, "receiver", |world, node, outside| {
-        node.receive(outside, yes);
-        if node.status(outside).role == RoleKind::Candidate {
-            world.reached("the receiver has started the election");
-            node.receive(outside, world.vote(2, 1, 1));
-        }
-    });
-    if is_late {
-        world.pass_time_and_stop(&node, &[NEXT_DEADLINE]);
-    } else {
-        world.disturb(&node, 1);
-        world.finally_with(|world| assert!(world.leader_of(1).is_some(), "the votes are counted"));
-    }
-    world.count_votes(&node, ballot);
 }
 
 /// Node 3 leads. Two clients miss it, the second one too soon for another question. No heartbeat is

@@ -165,7 +165,7 @@ fn given_up(world: &World) {
     let node = world.leader(NodeSpec::new(1, 3).check_quorum().instant(), 1);
     proposer(world, &node, "caller", "a");
     world.node_thread(&node, "leader");
-    world.pass_time_and_stop(&node, &[NEXT_DEADLINE, Time::from_millis(600)]);
+    world.pass_time_and_stop(&node, &[NEXT_DEADLINE, Time::from_millis(1300)]);
     world.finally_with(World::assert_all_decided);
 }
 

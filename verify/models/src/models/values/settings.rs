@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use biglock::raft::{ClusterId, Identity, Registry, StorageId};
 use biglock::raft::{Raft, StepContext, TransferRefused};
 use biglock::{
     Change, Clock, Config, Entry, Member, Members, Node, NodeId, Outside, Payload, StartError,
@@ -122,6 +123,7 @@ fn starts(world: &World) {
     let changes = world.choose([&lists[..0], &lists[2..3], &lists[2..4], &lists[3..5]]);
     // An earlier release did not store the first members.
     let has_founders = world.choose([true, false]);
+    let is_bound = world.choose([true, false]);
     world.explore();
     let voting = |ids: &[u64]| Members::voting(ids.iter().copied().map(NodeId));
     let mut stored = Stored::default();
@@ -134,10 +136,16 @@ fn starts(world: &World) {
         payload: Payload::Members(voting(ids)),
         ..noop(1)
     }));
+    let (cluster, folders) = (ClusterId(1), Default::default());
+    let (folder, registry) = (
+        StorageId(1),
+        is_bound.then_some((1, Registry { cluster, folders })),
+    );
+    stored.identity = Some(Identity { folder, registry });
     let (before, latest) = (stored.clone(), changes.last().copied());
     let may_start = latest == Some(given)
         || if has_founders {
-            given == first || given.len() > 2 && latest.is_some_and(|ids| ids.len() > 2)
+            given == first || is_bound && given.len() > 2 && latest.unwrap_or(first).len() > 2
         } else {
             given.is_empty() || latest.is_none()
         };

@@ -93,11 +93,13 @@ impl Swarm {
     pub(super) fn expect_snapshots(&mut self) {
         // The longest pause, and an attempt.
         self.expect(TIMEOUT * 70, "snapshots do not resume", |sim| {
-            let mut running = sim.machines.values().flat_map(|machine| &machine.node);
-            running.all(|node| {
-                let raft = &node.shared.raft;
-                let is_due = raft.wants_snapshot() || node.shared.holds_write();
-                !raft.pauses_snapshots() || (raft.has_unstored_snapshot() && !is_due)
+            sim.machines.values().all(|machine| {
+                let Some(node) = machine.node.as_ref().map(|node| &node.shared) else {
+                    return true;
+                };
+                let log = machine.disk.inspect(|stored| stored.log.bytes());
+                let is_due = log >= 2 * node.raft.settings().snapshot_every || node.holds_write();
+                !node.raft.pauses_snapshots() || (node.raft.has_unstored_snapshot() && !is_due)
             })
         });
     }

@@ -351,7 +351,7 @@ impl Swarm {
     /// Removes a member, and adds it again with an empty folder. Another one may miss that.
     fn replace(&mut self, id: NodeId) {
         // Without identities, only a new number makes a replacement safe.
-        if !self.shared.identities {
+        if !self.shared.identities || self.shared.simple_storages {
             return;
         }
         let lags = self.any_node();

@@ -25,13 +25,15 @@ pub(super) fn settled(sim: &Sim) -> Option<&Raft> {
     (all && leader.transferring_to().is_none()).then_some(leader)
 }
 
-/// Whether the registry has the true folder of each member, if folders have numbers.
+/// Whether the registry has the true folder of each member whose storage has an identity. A leader
+/// without one begins no registry.
 fn is_registered(sim: &Sim, leader: &Raft) -> bool {
+    let Some(registry) = leader.registry() else {
+        return leader.folder().is_none();
+    };
     leader.members().ids().all(|id| {
-        let known = leader
-            .registry()
-            .and_then(|registry| *registry.folders.get(&id)?);
-        known == sim.raft(id).and_then(Raft::folder)
+        let folder = sim.raft(id).and_then(Raft::folder);
+        folder.is_none() || registry.folders.get(&id) == Some(&folder)
     })
 }
 
@@ -41,6 +43,15 @@ fn calls_have_ended(sim: &Sim) -> bool {
         .values()
         .filter_map(|machine| machine.node.as_ref());
     running.all(|node| !node.callers.are_busy())
+}
+
+/// What a cluster still lacks for its recovery.
+fn unfinished(sim: &Sim) -> Option<&'static str> {
+    match settled(sim) {
+        None => Some("the members do not catch up"),
+        Some(leader) if !is_registered(sim, leader) => Some("a folder is not registered"),
+        _ => (!sim.clients_are_idle() || !calls_have_ended(sim)).then_some("calls do not end"),
+    }
 }
 
 impl Swarm {
@@ -67,15 +78,13 @@ impl Swarm {
             pause = TIMEOUT * 3;
         }
         for pause in [pause, Duration::ZERO] {
-            self.expect(
-                TIMEOUT * 30,
-                "the members do not catch up, or calls do not end",
-                |sim| {
-                    sim.clients_are_idle()
-                        && calls_have_ended(sim)
-                        && settled(sim).is_some_and(|leader| is_registered(sim, leader))
-                },
-            );
+            self.sim
+                .run_until(TIMEOUT * 30, |sim| unfinished(sim).is_none());
+            if let Some(what) = unfinished(&self.sim) {
+                panic!("without faults, {what} within {:?}", TIMEOUT * 30);
+            }
+            // A log that has caught up may need a snapshot only now.
+            self.expect_snapshots();
             self.sim.run_for(pause);
         }
         self.sim.context.checks.is_calm = true;

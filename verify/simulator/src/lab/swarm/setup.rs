@@ -16,7 +16,7 @@ use crate::{Disk, DiskFaults, Event, Sim};
 pub(super) struct Shared {
     pub(super) identities: bool,
     /// Whether some storages have no identity even if the others have one.
-    simple_storages: bool,
+    pub(super) simple_storages: bool,
     pub(super) leases: bool,
     pub(super) pre_vote: bool,
     pub(super) process_checks: bool,
