@@ -41,6 +41,9 @@ enum Kind {
 /// At least the size of a RequestVote of Biglock's UDP transport.
 const DATAGRAM: usize = 48;
 
+/// So many datagrams fit into the buffer of a socket.
+const MAX_UNANSWERED: usize = 64;
+
 enum Endpoint {
     Udp {
         socket: UdpSocket,
@@ -179,7 +182,12 @@ impl MessageFloor {
     pub fn round_trip(&mut self) -> Result<Duration, Rejected> {
         let begin = now();
         self.ask_majority()?;
-        Ok(now().since(begin))
+        let took = now().since(begin);
+        // A voter outside the majority may fall behind, until its socket loses requests.
+        while self.unanswered > MAX_UNANSWERED {
+            self.receive()?;
+        }
+        Ok(took)
     }
 
     /// The number of others that are a majority together with the candidate.
