@@ -77,7 +77,7 @@ fn it_takes_a_restore_and_joins_and_keeps_its_sessions_across_a_restart() {
     };
     assert!(matches!(ask(&first, call), SessionReply::Done(_)));
 
-    let second = start(Config::joining(2), Box::new(Dense::default()));
+    let second = start(Config::joining(2), Box::<Dense>::default());
     let (id, address) = (NodeId(2), String::new());
     first
         .change_members(&Change::AddLearner { id, address })
