@@ -96,3 +96,13 @@ fn a_leader_stays_if_no_other_voter_that_writes_replies() {
 fn a_leader_stays_while_a_majority_writes() {
     assert_eq!(gives_way(5, 2, &[5]), None);
 }
+
+/// Its writes work, so nothing else keeps it from winning the next election.
+#[test]
+fn a_leader_whose_read_hangs_lets_the_others_campaign_first() {
+    let mut cluster = Cluster::of(3);
+    cluster.elect(1);
+    cluster.with_raft(1, |raft, at| raft.disk_hangs(at));
+    assert!(cluster.leaders().is_empty());
+    assert!(cluster.raft(1).election_deadline() > Some(cluster.now + MAX * 3));
+}

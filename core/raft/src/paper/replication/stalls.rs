@@ -114,6 +114,8 @@ impl Raft {
     pub fn disk_hangs(&mut self, at: StepContext) {
         if self.role.leading().is_some() && self.is_dispensable() {
             self.step_down(at, GaveUp::StuckDisk);
+            // It can still write its vote, and with the shortest timeout it would win again.
+            self.deadline = self.deadline + self.settings.operation_timeout();
         }
     }
 
