@@ -121,6 +121,8 @@ impl Swarm {
             && !leader.lacks_first_commit()
             && leader.members_since() <= leader.commit()
             && leader.members().votes(leader.id())
+            // A write from a time of slow disks may still run.
+            && follows(leader)
             && self.has_majority(leader, follows)
             && self.sim.ids().all(is_settled)
             && !self.has_outsider()
