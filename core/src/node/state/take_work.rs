@@ -13,7 +13,9 @@ impl NodeState {
         if work.write.is_none() && !self.raft.is_hard_state_durable() {
             work.write = self.take_write();
         }
-        if self.apply.is_instant && !self.needs_apply_thread() {
+        // A thread writes first, and with rising terms it may do that for a long time.
+        let awaits_disk = work.write.is_some() && !self.disk.is_instant;
+        if self.apply.is_instant && !self.needs_apply_thread() && !awaits_disk {
             work.job = self.take_entries();
         }
         work

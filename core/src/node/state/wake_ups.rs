@@ -146,6 +146,8 @@ impl Guarded for NodeState {
                 return Err("a batch must be written, and no thread took the storage".into());
             }
             let idle = self.stopped.is_none() && self.apply.applier.is_some();
+            // The end of the write of term and vote takes the entries.
+            let idle = idle && (self.disk.is_instant || self.raft.is_hard_state_durable());
             if idle && self.apply.is_instant && self.has_entries() && !self.needs_apply_thread() {
                 return Err("entries must be applied, and no thread took the state machine".into());
             }
