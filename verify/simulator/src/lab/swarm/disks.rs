@@ -97,7 +97,12 @@ impl Swarm {
                 let Some(node) = machine.node.as_ref().map(|node| &node.shared) else {
                     return true;
                 };
-                let log = machine.disk.inspect(|stored| stored.log.bytes());
+                // A snapshot covers only applied entries.
+                let log: usize = machine.disk.inspect(|stored| {
+                    let entries = stored.log.iter_from(stored.log.before().index + 1);
+                    let applied = entries.take_while(|(index, _)| *index <= node.raft.applied());
+                    applied.map(|(_, entry)| entry.size()).sum()
+                });
                 let is_due = log >= 2 * node.raft.settings().snapshot_every || node.holds_write();
                 !node.raft.pauses_snapshots() || (node.raft.has_unstored_snapshot() && !is_due)
             })
