@@ -80,13 +80,10 @@ impl Swarm {
         let Some(node) = machine.node.as_ref().map(|node| &node.shared) else {
             return false;
         };
-        let others = self
-            .sim
-            .ids()
-            .filter_map(|id| self.sim.raft(id)?.snapshot());
-        let latest = others.map(|snapshot| snapshot.last.index).max();
-        (machine.disk.is_full() || node.raft.pauses_snapshots())
-            && (latest > Some(node.raft.commit()) || node.holds_write())
+        let covered = |id| Some(self.sim.raft(id)?.snapshot()?.last.index);
+        let latest = self.sim.ids().filter_map(covered).max();
+        let is_behind = latest > Some(node.raft.commit()) || node.holds_write();
+        is_behind && (machine.disk.is_full() || node.raft.pauses_snapshots())
     }
 
     /// Waits until each node takes the snapshots that its log needs, without a request.
