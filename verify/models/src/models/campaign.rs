@@ -1,12 +1,12 @@
-//! A campaign, and what may happen between its critical sections. The last four models are about
-//! the shortcuts of a failover: vote requests beside the write, an election that the receiver
-//! starts, and a check of the leader on request.
+//! A campaign, and what may happen between its critical sections. The last three models are about
+//! the shortcuts of a failover: vote requests beside the write, and a check of the leader on
+//! request.
 
 use std::sync::Arc;
 
 use biglock::node::{NoLeader, NodeThreads};
 use biglock::raft::{Ballot, Body, Refusal, RoleKind, VoteResult};
-use biglock::{Message, Outside, Stopped, Time};
+use biglock::{Outside, Stopped, Time};
 
 use crate::harness::{Model, Size, Topic};
 use crate::world::{
@@ -276,19 +276,23 @@ fn one_sync(world: &World) {
     world.campaign(&node);
 }
 
-/// The requests leave before the vote is written, so the votes of the others can arrive first.
+/// The requests leave before the vote is written, so the votes of the others can arrive first. If
+/// the disk thread has the storage for an entry, it also writes the vote, during the count.
 fn own_vote(world: &World) {
     let spec = NodeSpec::new(1, 3).pre_vote().ordered();
-    let (node, ballot) = world.candidate(spec.stored(1, vec![noop(1)]));
-    world.receive(&node, "receiver", [granted_pre_vote(world, 1)]);
-    world.thread_with(&node, "other receiver", receive_both_votes);
-    world.count_votes(&node, ballot);
-}
-
-/// The reply of node 2, which is in `term`, to the latest attempt of node 1.
-fn granted_pre_vote(world: &World, term: u64) -> Message {
+    let node = world.follower_with_command(spec.hard_state(1, None));
+    let outside = &mut Outside::claim("election");
+    node.monitor().tick(outside, DEADLINE);
+    let ballot = node.election_turn(outside, None).expect("it runs");
     let (attempt, answer) = (world.attempt_of(1), VoteResult::Granted);
-    message(2, 1, term, Body::PreVoteReply { attempt, answer })
+    let granted = Body::PreVoteReply { attempt, answer };
+    node.receive(outside, message(2, 1, 1, granted));
+    world.node_thread(&node, "disk");
+    world.thread_with(&node, "receiver", receive_both_votes);
+    world.thread_with(&node, "election", |_, node, outside| {
+        finish_election(node, outside, ballot.expect("it campaigns"));
+        node.stop(outside, Stopped::Shutdown);
+    });
 }
 
 /// Receives the votes of term 2. Stops the node if that is no candidate yet.
