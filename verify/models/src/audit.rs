@@ -310,10 +310,8 @@ impl Compared {
 
     /// The result as a sentence.
     pub fn summary(&self) -> String {
-        let has = self
-            .goals
-            .iter()
-            .map(|(goal, times)| format!("  {:>6} have {goal}\n", thousands(*times)));
+        let goals = self.goals.iter();
+        let has = goals.map(|(goal, times)| format!("  {:>6} have {goal}\n", thousands(*times)));
         format!(
             "{} programs, {} interleavings, {} executions under loom: the same observed states, final states and deadlocks.\n{}",
             thousands(self.programs),

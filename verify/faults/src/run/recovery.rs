@@ -48,9 +48,8 @@ impl Run {
             }
             self.wait(POLL)?;
         }
-        let written = self
-            .client(RECOVERY)?
-            .put("recovered", self.faults.to_string());
+        let mut client = self.client(RECOVERY)?;
+        let written = client.put("recovered", self.faults.to_string());
         written.context("the cluster has a leader, but accepts no write")?;
         let took = self.clock.now().since(begin).as_secs_f64();
         self.report(format_args!("recovered within {took:.1} s"));

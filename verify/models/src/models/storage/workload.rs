@@ -303,10 +303,8 @@ impl Driver {
     fn receive(&mut self, bytes: usize) -> Result<Snapshot, StorageError> {
         let stored = &self.expected.stored;
         let (term, last) = (stored.hard_state.term.0, stored.log.last().index);
-        let begun = self
-            .transfer
-            .take()
-            .filter(|(begun, _)| begun.last.index > last);
+        let latest = self.transfer.take();
+        let begun = latest.filter(|(begun, _)| begun.last.index > last);
         let (whole, from) = begun.unwrap_or_else(|| (snapshot(at(term, last + 20), RECEIVED), 0));
         let to = RECEIVED.min(from + bytes);
         receive(&*self.opened().store, &whole, from, to)?;
