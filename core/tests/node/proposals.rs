@@ -242,6 +242,15 @@ fn a_long_command_gets_the_time_to_reach_the_followers() {
     }
 }
 
+/// A check of a user advances the clock once, far beyond the deadline.
+#[test]
+fn a_late_timer_counts_for_the_time_of_a_long_command() {
+    let bench = bench_that_leads();
+    let proposal = propose(&bench, &[7; 60_000]);
+    bench.tick(4700);
+    assert!(matches!(end(proposal), Err(Undecided::Unknown)));
+}
+
 /// The owner of a command's bytes may run any code when it is dropped, even call the node. So the
 /// bytes are dropped without the lock, like all values of the user.
 #[test]
