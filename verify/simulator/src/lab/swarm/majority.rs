@@ -52,6 +52,8 @@ impl Swarm {
     pub(super) fn reaches_majority(&self, id: NodeId) -> bool {
         self.sim.raft(id).is_some_and(|raft| {
             let others = self.neighbours(raft).map(Raft::id);
+            // A write from a time of slow disks may still run, and the vote waits for it.
+            let others = others.filter(|id| !self.slowed.contains(id) || !self.sim.is_writing(*id));
             raft.members().are_majority(&others.chain([id]).collect())
         })
     }
