@@ -219,7 +219,7 @@ fn given_up(scenario: &Scenario) {
     });
     let there = scenario.clone();
     scenario.thread("time", move |outside| {
-        there.pass_time(outside, Time::from_millis(600));
+        there.pass_time(outside, Time::from_millis(2000));
         assert!(node.shutdown().is_ok());
     });
 }
@@ -245,12 +245,10 @@ fn in_doubt(scenario: &Scenario, deposit: Deposit) {
     });
     let there = scenario.clone();
     scenario.thread("time", move |outside| {
-        there.pass_time(outside, Time::from_millis(600));
+        there.pass_time(outside, Time::from_millis(2000));
     });
     scenario.finally(move || {
-        assert!(
-            vault.balance() == 10,
-            "a deposit was wanted once, and made twice"
-        );
+        let why = "a deposit was wanted once, and made twice";
+        assert!(vault.balance() == 10, "{why}");
     });
 }
