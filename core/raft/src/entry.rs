@@ -62,7 +62,7 @@ impl Entry {
     pub const OVERHEAD: usize = 32;
 
     /// The maximum encoded size of this entry, in bytes.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     pub fn size(&self) -> usize {
         Entry::OVERHEAD + self.payload.size()
     }
@@ -82,7 +82,7 @@ impl Payload {
     }
 
     /// The maximum encoded size in addition to [`Entry::OVERHEAD`], in bytes.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     pub fn size(&self) -> usize {
         match self {
             Payload::Noop => 0,

@@ -1,6 +1,7 @@
 //! The rules for the structure of the source that neither Cargo nor clippy can enforce, and whether
 //! the pages about it are current.
 
+mod build_times;
 mod locks;
 mod packages;
 mod pages;

@@ -33,7 +33,7 @@ impl Raft {
     /// # Errors
     /// A description of the violated invariant.
     #[doc(hidden)]
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     pub fn check_transition(&self, before: &Before) -> Result<(), String> {
         let (old, now) = (before.hard_state, self.hard_state());
         require!(

@@ -40,7 +40,7 @@ pub(crate) fn started(raft: &mut Raft, at: StepContext, identity: Option<Identit
 }
 
 /// A message has arrived. Returns it, unless it is meant for another node or only for an extension.
-#[inline]
+#[cfg_attr(not(debug_assertions), inline)]
 pub(crate) fn message_arrived(
     raft: &mut Raft,
     at: StepContext,
@@ -88,7 +88,7 @@ pub(crate) fn message_arrived(
 }
 
 /// A message leaves the queue. Returns it with the identity for which it is meant.
-#[inline]
+#[cfg_attr(not(debug_assertions), inline)]
 pub(crate) fn message_leaves(raft: &Raft, message: Message) -> Message {
     raft.address(message)
 }
@@ -114,7 +114,7 @@ pub(crate) fn term_or_vote_changed(raft: &mut Raft, old: HardState) {
 
 /// Whether a voter may campaign. Usually it may, but its number may still mean a former member, or
 /// it may not know its cluster yet.
-#[inline]
+#[cfg_attr(not(debug_assertions), inline)]
 pub(crate) fn may_campaign(raft: &Raft) -> bool {
     !raft.may_replace_member() && !raft.may_lack_registry()
 }
@@ -171,7 +171,7 @@ pub(crate) fn elected(raft: &mut Raft) {
 // Replication.
 
 /// The leader has `checked` a proposal. Returns the final result, which is usually the same.
-#[inline]
+#[cfg_attr(not(debug_assertions), inline)]
 pub(crate) fn proposal_checked(
     raft: &Raft,
     payload: &mut Payload,
@@ -188,7 +188,7 @@ pub(crate) fn proposal_checked(
 }
 
 /// The log has changed.
-#[inline]
+#[cfg_attr(not(debug_assertions), inline)]
 pub(crate) fn log_changed(raft: &mut Raft, change: LogChange) {
     match change {
         LogChange::From(first) => raft.track_registry(first),

@@ -169,7 +169,7 @@ impl Raft {
 
     /// When to ask next whether the process of the leader has ended. `None` if there is no use in
     /// asking.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     pub fn process_check_due(&self) -> Option<Time> {
         let follows = || self.role.followed().is_some() && self.may_campaign();
         self.ext.detector.next_check().filter(|_| follows())

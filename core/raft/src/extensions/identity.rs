@@ -198,7 +198,7 @@ impl Identities {
 
     /// Records a new entry of the log. Removed members lose their folder, so they may return with
     /// another one.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     fn add_entry(&mut self, index: u64, payload: &Payload) {
         let new = match payload {
             Payload::Registry(registry) => Some((**registry).clone()),

@@ -176,7 +176,7 @@ impl Raft {
     }
 
     /// The messages that may be sent now, in order.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     pub fn take_messages(&mut self) -> Vec<Message> {
         // Each message relies on the term and vote at the time it was queued, so `relies_on` never
         // decreases along the queue.

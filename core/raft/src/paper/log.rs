@@ -56,7 +56,7 @@ impl Run {
     }
 
     /// The index of the last entry.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     fn last(&self) -> u64 {
         self.first + self.entries.len() as u64 - 1
     }
@@ -95,7 +95,7 @@ impl Log {
     }
 
     /// The position of the last entry.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     pub fn last(&self) -> Position {
         debug_assert_eq!(self.last, self.find_last());
         self.last
@@ -187,7 +187,7 @@ impl Log {
 
     /// The term of the entry at `index`, if it is known: the entry is in memory, or is the last one
     /// before it. Index 0 has term 0.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     pub fn term_at(&self, index: u64) -> Option<Term> {
         if index >= self.last.index {
             return (index == self.last.index).then_some(self.last.term);

@@ -313,7 +313,7 @@ impl Raft {
     }
 
     /// The leader of the current term, if this node knows it.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     pub fn leader(&self) -> Option<NodeId> {
         match &self.role {
             Role::Follower(following) => following.leader,

@@ -158,7 +158,7 @@ impl Raft {
     }
 
     /// When to repeat the request for pending reads, or to give up one of them or a silent leader.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     pub fn retry_due(&self) -> Option<Time> {
         let first = self.own_reads.waiting.values().next().copied();
         let all = [first, self.own_reads.retry_at, self.leader_expires()];

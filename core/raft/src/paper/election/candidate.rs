@@ -148,7 +148,7 @@ impl Raft {
 
     /// Whether the campaign is won or lost by the votes so far. `None` while both are possible.
     #[doc(hidden)]
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     pub fn standing(&self) -> Option<Verdict> {
         let tally = self.role.tally()?;
         let members = self.members();
@@ -167,7 +167,7 @@ impl Raft {
     /// The next time at which the campaign needs attention without a new message: the election
     /// deadline, or the earlier time to repeat the requests. `None` for a leader, and for a node
     /// that may not campaign.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     pub fn next_check(&self) -> Option<Time> {
         let deadline = self.election_deadline()?;
         let again = self.standing().is_none().then(|| self.ask_again_at());

@@ -62,7 +62,7 @@ impl Entries {
 impl Deref for Entries {
     type Target = [Entry];
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline)]
     fn deref(&self) -> &[Entry] {
         self.all.as_ref().map_or(&[], |all| &all[self.part.clone()])
     }
