@@ -27,19 +27,19 @@ fn read(path: &str) -> String {
     fs::read_to_string(source.join(path)).expect(path)
 }
 
-/// The files in this folder of `src/`, without tests.
+/// The Rust files in this folder of `src/`, without tests and hidden files.
 fn files_in(folder: &str) -> Vec<String> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut files = Vec::new();
     for entry in fs::read_dir(source.join(folder)).expect(folder) {
         let name = entry.unwrap().file_name().into_string().unwrap();
-        if name.starts_with("tests") {
+        if name.starts_with("tests") || name.starts_with('.') {
             continue;
         }
         let path = format!("{folder}{name}");
         if source.join(&path).is_dir() {
             files.extend(files_in(&format!("{path}/")));
-        } else {
+        } else if name.ends_with(".rs") {
             files.push(path);
         }
     }

@@ -63,14 +63,15 @@ pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// Every file and folder of the repository, by its path from the root. A folder ends with `/`.
+/// The files and folders of the repository, by their paths from the root. A folder ends with `/`.
 pub fn repository_paths() -> Vec<String> {
     let (mut paths, mut folders) = (Vec::new(), vec![String::new()]);
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(root().join(&folder)).expect("a folder") {
             let entry = entry.expect("an entry");
             let name = entry.file_name().to_string_lossy().into_owned();
-            if name == "target" || name == ".git" {
+            // Editors and file managers leave hidden files, which may be no text.
+            if name == "target" || name.starts_with('.') && name != ".ci" {
                 continue;
             }
             let mut path = format!("{folder}{name}");

@@ -154,6 +154,10 @@ fn variants<T: DeserializeOwned>() -> Vec<String> {
 
 /// All source of the libraries in a folder, without that of programs, tests and examples.
 fn source_of(path: &Path) -> String {
+    let name = path.file_name().unwrap_or_default();
+    if name.as_encoded_bytes().starts_with(b".") {
+        return String::new();
+    }
     if path.extension() == Some("rs".as_ref()) {
         return fs::read_to_string(path).unwrap();
     }

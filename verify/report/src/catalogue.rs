@@ -31,12 +31,9 @@ pub use stored_diagram::StoredDiagram as Picture;
 /// If a page is wrong: which one, and why.
 pub fn read(root: &Path) -> Result<Vec<Bug>, String> {
     let folder = root.join("verify/bugs");
-    let entries = fs::read_dir(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
-    let mut pages: Vec<PathBuf> = entries
-        .filter_map(|entry| Some(entry.ok()?.path()))
-        .filter(|path| path.extension().is_some_and(|ext| ext == "md"))
-        .filter(|path| path.file_stem().is_some_and(|stem| stem != "README"))
-        .collect();
+    let pages = crate::folder::list(&folder, &["md"]);
+    let mut pages: Vec<PathBuf> = pages.map_err(|e| format!("{}: {e}", folder.display()))?;
+    pages.retain(|path| path.is_file() && !path.ends_with("README.md"));
     pages.sort_by_key(|page| {
         let name = page
             .file_stem()

@@ -61,10 +61,11 @@ fn is_shipped(file: &str) -> bool {
 
 /// Adds path and text of each shipped file below `folder`.
 fn read_folder(root: &Path, folder: &str, files: &mut Vec<(String, String)>) -> io::Result<()> {
-    for entry in fs::read_dir(root.join(folder))? {
-        let entry = entry?;
-        let name = format!("{folder}/{}", entry.file_name().to_string_lossy());
-        let path = entry.path();
+    for path in crate::folder::list(&root.join(folder), &["rs"])? {
+        let name = format!(
+            "{folder}/{}",
+            path.file_name().unwrap_or_default().display()
+        );
         if path.is_dir() {
             read_folder(root, &name, files)?;
         } else if path.is_file() && is_shipped(&name) {

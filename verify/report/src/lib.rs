@@ -21,6 +21,7 @@ mod compat;
 #[doc(hidden)]
 pub mod coverage;
 pub mod diagram;
+mod folder;
 pub mod goal_diagrams;
 pub mod html;
 pub mod options;

@@ -93,9 +93,7 @@ fn only_the_pages_of_the_course_have_a_diagram_and_its_data() {
         assert_eq!(text, wanted, "{}: {again}", bug.id);
         kept.extend(by.is_drawn().then(|| bug.diagram_file()));
     }
-    let folder = fs::read_dir(root().join("verify/bugs/drawings")).unwrap();
-    let mut files: Vec<PathBuf> = folder.map(|file| file.unwrap().path()).collect();
-    files.sort();
+    let files = crate::folder::list(&root().join("verify/bugs/drawings"), &["json"]).unwrap();
     kept.sort();
     assert_eq!(files, kept, "a drawing of no page");
 }

@@ -199,10 +199,9 @@ fn a_quote_may_lack_the_name_of_the_lock() {
 #[test]
 fn no_sentence_has_the_notation_of_the_program() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let files = fs::read_dir(root.join("verify/bugs/drawings")).unwrap();
+    let files = crate::folder::list(&root.join("verify/bugs/drawings"), &["json"]).unwrap();
     let mut read = 0;
-    for file in files {
-        let path = file.unwrap().path();
+    for path in files {
         let drawing: Diagram = serde_json::from_str(&fs::read_to_string(&path).unwrap()).unwrap();
         let text = drawing.text();
         let last = text.lines().last().unwrap();
@@ -228,10 +227,10 @@ fn no_sentence_has_the_notation_of_the_program() {
 fn every_sentence_is_for_a_message_of_the_source() {
     fn add(path: &Path, all: &mut String) {
         if path.is_dir() {
-            for entry in fs::read_dir(path).unwrap() {
-                add(&entry.unwrap().path(), all);
+            for path in crate::folder::list(path, &["rs"]).unwrap() {
+                add(&path, all);
             }
-        } else if path.extension().is_some_and(|kind| kind == "rs") {
+        } else {
             let source = fs::read_to_string(path).unwrap().replace("\r\n", "\n");
             // A long message is several lines of the source.
             let mut lines = source.split("\\\n");

@@ -11,6 +11,9 @@ use std::path::{Path, PathBuf};
 pub use command::{Command, is_placeholder};
 pub use page::{Mention, Page};
 
+/// The hidden names that belong to the repository. Editors and file managers leave others.
+const HIDDEN: [&str; 5] = [".cargo", ".ci", ".config", ".gitattributes", ".gitignore"];
+
 /// The folder of the repository.
 pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
@@ -33,7 +36,7 @@ fn paths() -> Vec<String> {
         for entry in fs::read_dir(root().join(&folder)).expect("a folder") {
             let entry = entry.expect("an entry");
             let name = entry.file_name().to_string_lossy().into_owned();
-            if name == "target" || name == ".git" {
+            if name == "target" || name.starts_with('.') && !HIDDEN.contains(&name.as_str()) {
                 continue;
             }
             if entry.file_type().expect("a type").is_dir() {

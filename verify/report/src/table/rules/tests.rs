@@ -59,12 +59,9 @@ fn every_bug_and_every_test_of_the_paper_stands_for_a_rule() {
         let has = |rule: &Rule| rule.bugs.contains(&bug.id);
         assert!(all.iter().any(has), "{} breaks no rule", bug.id);
     }
-    let papers = std::fs::read_dir(root().join("core/tests/paper")).unwrap();
-    for paper in papers
-        .flatten()
-        .filter(|file| file.file_name() != "main.rs")
-    {
-        let file = format!("core/tests/paper/{}", paper.file_name().to_string_lossy());
+    let papers = crate::folder::list(&root().join("core/tests/paper"), &["rs"]).unwrap();
+    for paper in papers.iter().filter(|path| !path.ends_with("main.rs")) {
+        let file = format!("core/tests/paper/{}", paper.file_name().unwrap().display());
         let has = |rule: &Rule| rule.tests.contains(&file);
         assert!(all.iter().any(has), "{file} checks no rule");
     }

@@ -1,0 +1,51 @@
+//! Lists folders of a checkout, without what editors and file managers leave there.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The subfolders of `folder` and its files with one of these extensions, ordered by name. Hidden
+/// ones are left out: `._a.rs` is no text, and `.#a.rs` is a link to nothing.
+pub(crate) fn list(folder: &Path, extensions: &[&str]) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let path = entry.path();
+        let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
+        let has = |extension: &&str| path.extension().is_some_and(|own| own == *extension);
+        if !is_hidden && (path.is_dir() || extensions.iter().any(has)) {
+            paths.push(path);
+        }
+    }
+    paths.sort();
+    Ok(paths)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stray_files_are_left_out() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = |name: &str| folder.path().join(name);
+        let stray = [
+            ".DS_Store",
+            "._a.rs",
+            ".#a.rs",
+            "a.rs~",
+            "a.rs.orig",
+            "Thumbs.db",
+        ];
+        for name in stray.into_iter().chain(["a.rs"]) {
+            fs::write(path(name), [0xff]).unwrap();
+        }
+        for name in [".idea", "b"] {
+            fs::create_dir(path(name)).unwrap();
+        }
+        assert_eq!(
+            list(folder.path(), &["rs"]).unwrap(),
+            ["a.rs", "b"].map(path)
+        );
+    }
+}
