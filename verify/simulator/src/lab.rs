@@ -44,6 +44,7 @@ pub mod swarm;
 
 use std::panic::resume_unwind;
 
+use crate::chosen_seeds::chosen_seeds;
 use failure::attempt;
 #[doc(hidden)]
 pub use retired::{RETIRED, fencing, lagging, liveness, members, reads};
@@ -222,7 +223,7 @@ pub fn find(name: &str) -> Option<&'static Test> {
 /// If the test fails. It prints the last events of each server, the seed and how to run it again.
 pub fn run(test: &Test) {
     log::print_log();
-    for seed in super::chosen_seeds(1..=test.seeds) {
+    for seed in chosen_seeds(1..=test.seeds) {
         if let Err(failure) = attempt(test, seed) {
             failure.print(&how_to_repeat(failure.name, failure.seed));
             resume_unwind(failure.panic);

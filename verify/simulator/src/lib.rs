@@ -37,6 +37,7 @@ mod altered;
 mod backup;
 mod callers;
 mod checks;
+mod chosen_seeds;
 mod client;
 mod clock;
 mod compat;
@@ -64,7 +65,7 @@ mod snapshot_threads;
 mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Range, RangeInclusive};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -601,19 +602,6 @@ pub fn lab_settings(id: NodeId, members: Members) -> Settings {
         election_timeout_max: Duration::from_millis(500),
         heartbeat: Duration::from_millis(50),
         ..Settings::new(id, members)
-    }
-}
-
-/// The seeds that `BIGLOCK_SEED` or `BIGLOCK_SEEDS` asks for, or else the `default` ones.
-fn chosen_seeds(default: RangeInclusive<u64>) -> RangeInclusive<u64> {
-    let number = |name| {
-        let text = std::env::var(name).ok()?;
-        let number = text.parse();
-        Some(number.unwrap_or_else(|_| panic!("{name} must be a number, not {text:?}")))
-    };
-    match number("BIGLOCK_SEED") {
-        Some(seed) => seed..=seed,
-        None => number("BIGLOCK_SEEDS").map_or(default, |last| 1..=last),
     }
 }
 

@@ -21,7 +21,7 @@ use self::audit::Audit;
 use self::cluster::{Cluster, Size};
 use self::instance::Service;
 pub use self::outcome::{Failure, Summary};
-use super::chosen_seeds;
+use super::chosen_seeds::chosen_seeds;
 use super::linearizable::model;
 use super::workload::{NextCommand, ServiceCall, ServiceClient, ServiceHistory};
 
@@ -172,7 +172,7 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
     }
 
     /// Sets the seeds. The environment has priority: `BIGLOCK_SEED=7` runs only that seed, and
-    /// `BIGLOCK_SEEDS=100` runs the seeds 1 to 100.
+    /// `BIGLOCK_SEEDS=100` runs the seeds 1 to 100, and `BIGLOCK_SEEDS=101-200` the next hundred.
     pub fn seeds(mut self, seeds: RangeInclusive<u64>) -> Self {
         self.seeds = seeds;
         self
@@ -199,7 +199,7 @@ impl<M: StateMachine + 'static> ServiceTest<M> {
     /// The failure of the first seed that fails.
     ///
     /// # Panics
-    /// If there is no seed, or if `BIGLOCK_SEED` or `BIGLOCK_SEEDS` is not a number.
+    /// If there is no seed, or if `BIGLOCK_SEED` or `BIGLOCK_SEEDS` has a wrong value.
     pub fn try_run(&self) -> Result<Vec<Summary>, Failure> {
         let seeds = chosen_seeds(self.seeds.clone());
         self.run_seeds(seeds, wait_for_the_second_after)

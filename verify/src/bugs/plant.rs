@@ -1,6 +1,7 @@
 //! Plants a bug in a copy of the source, builds it, and runs the check that must find it.
 
 mod other_checks;
+mod seeds;
 
 use std::fs;
 use std::iter;
@@ -13,6 +14,8 @@ use biglock_simulator::lab;
 use biglock_verify_report::catalogue::{Bug, Check, Source};
 use biglock_verify_report::report::{BugRow, ModelRow, PASSES, Searched};
 use biglock_verify_report::workers::{Run, WorkerMessage};
+
+use self::seeds::{Ended, LAST_SEED};
 
 /// The parts of the source tree that a build needs.
 const PARTS: [&str; 5] = ["Cargo.toml", "Cargo.lock", "core", "net-udp", "verify"];
@@ -162,45 +165,60 @@ impl SourceCopy {
         let command = [&["test", "--test", target], packages].concat();
         // Not the folder of the checked build: they would invalidate each other.
         let folder = self.target.with_file_name("tests");
-        let built = self.cargo(&command, &folder, &["--no-run"])?;
+        let built = output(self.cargo(&command, &folder).arg("--no-run"))?;
         if !built.status.success() {
             let errors = String::from_utf8_lossy(&built.stderr);
             return Err(format!("the planted source does not compile:\n{errors}"));
         }
-        let ended = self.cargo(&command, &folder, &["--", "--exact", name])?;
-        let stdout = String::from_utf8_lossy(&ended.stdout);
-        let stderr = String::from_utf8_lossy(&ended.stderr);
-        let failure = failure(&stdout, name);
-        row.searched = Searched::of(1, None);
-        row.found = failure
-            .as_ref()
-            .is_some_and(|text| text.contains(&bug.says));
-        row.message = match &failure {
-            Some(_) if row.found => format!("{name} fails"),
-            Some(text) => format!("{name} fails for another reason: {text}"),
-            None if stdout.contains("1 passed") => format!("{name}{PASSES}"),
-            None => format!("{name} gave no result:\n{stdout}{stderr}"),
+        let cargo = || self.cargo(&command, &folder);
+        let is_simulated = bug.check.draws();
+        let ended = if is_simulated {
+            seeds::search(name, &bug.says, |seeds| {
+                let seeds = format!("{}-{}", seeds.start(), seeds.end());
+                run_test(cargo().env("BIGLOCK_SEEDS", seeds), name)
+            })?
+        } else {
+            run_test(&mut cargo(), name)?
         };
-        row.diagram = failure;
+        let seed = match &ended {
+            Ended::Failed(text) => seeds::failed_seed(name, text),
+            Ended::Passed | Ended::WithoutResult(_) => None,
+        };
+        let most = if is_simulated { LAST_SEED } else { 1 };
+        row.searched = Searched::of(seed.unwrap_or(most), None);
+        row.found = matches!(&ended, Ended::Failed(text) if text.contains(&bug.says));
+        row.message = match &ended {
+            Ended::Failed(_) if row.found => match seed {
+                Some(seed) => format!("{name} fails with seed {seed}"),
+                None => format!("{name} fails"),
+            },
+            Ended::Failed(text) => format!("{name} fails for another reason: {text}"),
+            Ended::Passed if is_simulated => format!("{name}, with the seeds 1-{most},{PASSES}"),
+            Ended::Passed => format!("{name}{PASSES}"),
+            Ended::WithoutResult(output) => format!("{name} gave no result:\n{output}"),
+        };
+        if let Ended::Failed(text) = ended {
+            row.diagram = Some(text);
+        }
         Ok(())
     }
 
-    /// Runs cargo in the copy, without the settings of the calling cargo.
-    fn cargo(&self, command: &[&str], target: &Path, more: &[&str]) -> Result<Output, String> {
-        Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()))
+    /// A call of cargo in the copy, without the settings of the calling cargo.
+    fn cargo(&self, arguments: &[&str], target: &Path) -> Command {
+        let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()));
+        cargo
             .current_dir(&self.tree)
-            .args(command)
+            .args(arguments)
             .args(["--quiet", "--target-dir"])
             .arg(target)
-            .args(more)
             .env("CARGO_PROFILE_DEV_DEBUG", "0")
             .env("CARGO_INCREMENTAL", "1")
             .env("RUST_BACKTRACE", "0")
+            .env_remove("BIGLOCK_SEED")
             .env_remove("CARGO_TARGET_DIR")
             .env_remove("RUSTFLAGS")
-            .env_remove("CARGO_ENCODED_RUSTFLAGS")
-            .output()
-            .map_err(|e| format!("cannot start cargo: {e}"))
+            .env_remove("CARGO_ENCODED_RUSTFLAGS");
+        cargo
     }
 
     fn run(
@@ -279,10 +297,28 @@ impl SourceCopy {
         if self.optimised {
             settings.extend(["--config", "profile.bugs.opt-level=1"]);
         }
-        let output = self.cargo(&build, &self.target, &settings)?;
-        let errors = String::from_utf8_lossy(&output.stderr).into_owned();
-        Ok((!output.status.success()).then_some(errors))
+        let built = output(self.cargo(&build, &self.target).args(settings))?;
+        let errors = String::from_utf8_lossy(&built.stderr).into_owned();
+        Ok((!built.status.success()).then_some(errors))
     }
+}
+
+fn output(cargo: &mut Command) -> Result<Output, String> {
+    cargo
+        .output()
+        .map_err(|e| format!("cannot start cargo: {e}"))
+}
+
+/// Runs the test of this name with a call of `cargo test`.
+fn run_test(cargo: &mut Command, name: &str) -> Result<Ended, String> {
+    let ended = output(cargo.args(["--", "--exact", name]))?;
+    let stdout = String::from_utf8_lossy(&ended.stdout);
+    let stderr = String::from_utf8_lossy(&ended.stderr);
+    Ok(match failure(&stdout, name) {
+        Some(text) => Ended::Failed(text),
+        None if stdout.contains("1 passed") => Ended::Passed,
+        None => Ended::WithoutResult(format!("{stdout}{stderr}")),
+    })
 }
 
 /// The row of a bug before it is planted, with what is known about its check.
@@ -298,7 +334,7 @@ fn row_of(bug: &Bug, blank: Blank) -> BugRow {
         // The name of a test is a sentence.
         Check::Test { name, .. } => name.rsplit("::").next().unwrap_or(name).replace('_', " "),
     };
-    let seeds = lab::find(&check).map(|test| ("seeds".into(), test.seeds));
+    let seeds = lab::find(&check).map(|_| ("seeds".into(), LAST_SEED));
     let exhausted = searched.is_some().then_some(false);
     let run = searched.unwrap_or_else(|| ModelRow {
         bounds: seeds.into_iter().collect(),
@@ -386,7 +422,8 @@ fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     }
     for entry in fs::read_dir(from)? {
         let name = entry?.file_name();
-        if name != "target" {
+        // No build reads a hidden file, and an editor's may be a link to nothing.
+        if name != "target" && !name.as_encoded_bytes().starts_with(b".") {
             copy(&from.join(&name), &to.join(&name))?;
         }
     }

@@ -1,0 +1,103 @@
+//! Lets a simulated test try one seed after the other, until it finds the planted bug.
+//!
+//! Any change of the node or the simulator changes what each seed does. So no page names a seed.
+
+use std::ops::RangeInclusive;
+
+/// A simulated test has missed a bug if none of the seeds from 1 to this one finds it.
+pub(super) const LAST_SEED: u64 = 1_000;
+
+/// The search ends after so many failures for another reason: then the page is probably wrong.
+const MAX_OTHER_FAILURES: usize = 20;
+
+/// The result of a test with a range of seeds. It ends at its first failure.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Ended {
+    Passed,
+    /// With this output.
+    Failed(String),
+    /// It neither passed nor failed, and printed this.
+    WithoutResult(String),
+}
+
+/// Calls `run` until a failure contains `says`, or no seed is left. If none does, the result is the
+/// first failure for another reason, if there was one.
+pub(super) fn search(
+    test: &str,
+    says: &str,
+    mut run: impl FnMut(RangeInclusive<u64>) -> Result<Ended, String>,
+) -> Result<Ended, String> {
+    let (mut first, mut others) = (1, Vec::new());
+    while first <= LAST_SEED && others.len() < MAX_OTHER_FAILURES {
+        match run(first..=LAST_SEED)? {
+            Ended::Failed(output) if !output.contains(says) => {
+                first = failed_seed(test, &output).map_or(u64::MAX, |seed| seed.max(first) + 1);
+                others.push(output);
+            }
+            Ended::Passed => break,
+            ended => return Ok(ended),
+        }
+    }
+    Ok(others
+        .into_iter()
+        .next()
+        .map_or(Ended::Passed, Ended::Failed))
+}
+
+/// The seed in the output of this failed test.
+pub(super) fn failed_seed(test: &str, output: &str) -> Option<u64> {
+    let (_, rest) = output.rsplit_once(&format!("{test} failed with seed "))?;
+    rest.split([';', ':']).next()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn output(seed: u64, message: &str) -> String {
+        format!("FAILED: {message}\na::b failed with seed {seed}; to repeat it:")
+    }
+
+    /// Searches with a test that fails with these seeds and messages. Also returns its runs.
+    fn search_in(failures: &[(u64, &str)]) -> (Ended, usize) {
+        let mut runs = 0;
+        let ended = search("a::b", "wanted", |seeds| {
+            runs += 1;
+            let failure = failures.iter().find(|(seed, _)| seeds.contains(seed));
+            Ok(failure.map_or(Ended::Passed, |&(seed, message)| {
+                Ended::Failed(output(seed, message))
+            }))
+        });
+        (ended.unwrap(), runs)
+    }
+
+    #[test]
+    fn the_search_passes_over_failures_for_another_reason() {
+        let failures = [(3, "other"), (4, "other"), (LAST_SEED, "wanted")];
+        let found = Ended::Failed(output(LAST_SEED, "wanted"));
+        assert_eq!(search_in(&failures), (found, 3));
+    }
+
+    #[test]
+    fn the_search_ends_at_its_bound() {
+        assert_eq!(search_in(&[(LAST_SEED + 1, "wanted")]), (Ended::Passed, 1));
+        let other = Ended::Failed(output(7, "other"));
+        assert_eq!(search_in(&[(7, "other"), (LAST_SEED, "last")]), (other, 2));
+    }
+
+    #[test]
+    fn a_test_that_always_fails_for_another_reason_is_given_up() {
+        let failures = Vec::from_iter((1..=LAST_SEED).map(|seed| (seed, "other")));
+        let first = Ended::Failed(output(1, "other"));
+        assert_eq!(search_in(&failures), (first, MAX_OTHER_FAILURES));
+    }
+
+    #[test]
+    fn a_failure_without_a_seed_ends_the_search() {
+        let ended = search("a::b", "wanted", |seeds| {
+            assert_eq!(*seeds.start(), 1);
+            Ok(Ended::Failed("other".into()))
+        });
+        assert_eq!(ended, Ok(Ended::Failed("other".into())));
+    }
+}
