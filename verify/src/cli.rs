@@ -29,6 +29,8 @@ mod labs;
 #[cfg(test)]
 mod pages;
 #[cfg(any(biglock_loom, test))]
+mod partition;
+#[cfg(any(biglock_loom, test))]
 mod retired;
 #[cfg(biglock_loom)]
 mod search;

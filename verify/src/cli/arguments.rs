@@ -7,6 +7,7 @@ use biglock_explorer::invariants::GOALS;
 use biglock_verify_report::options::{Options, at_once};
 use clap::{Args, Parser, Subcommand};
 
+use super::partition::Partition;
 use super::retired::FormerFlags;
 use super::task::{Selection, Task, parse_programs, parse_seeds};
 
@@ -31,6 +32,9 @@ pub(super) struct Arguments {
     /// Also run the searches whose names end in `-deep`: a night.
     #[arg(long)]
     deep: bool,
+    /// Run only part K of N of the searches or bugs, for example 1/4.
+    #[arg(long, global = true, value_name = "K/N")]
+    pub(super) partition: Option<Partition>,
     #[command(flatten)]
     output: Output,
     #[command(flatten)]
@@ -275,6 +279,10 @@ impl Arguments {
         };
         task.check(&options)?;
         self.search.check(&task, &options)?;
+        let has_parts = matches!(task, Task::Search { .. } | Task::Audit | Task::Bugs { .. });
+        if self.partition.is_some() && (!has_parts || options.draw.is_some()) {
+            return Err("--partition works only in a run of searches or bugs: remove it".into());
+        }
         Ok((task, options))
     }
 
@@ -372,6 +380,21 @@ mod tests {
     }
 
     #[test]
+    fn searches_and_bugs_run_in_parts() {
+        for line in [
+            "--all",
+            "orders",
+            "audit",
+            "bugs",
+            "bugs --also",
+            "bugs --list",
+        ] {
+            let part = task(&format!("{line} --partition 2/3")).unwrap();
+            assert_eq!(part.0, task(line).unwrap().0);
+        }
+    }
+
+    #[test]
     fn a_goal_to_draw_may_be_missing_and_then_the_goals_are_listed() {
         let goal = |line| task(line).unwrap().1.draw;
         assert_eq!(goal("votes --draw leader").as_deref(), Some("leader"));
@@ -429,6 +452,11 @@ mod tests {
             "--coverage course",
             "labs --full",
             "bugs --fail-fast",
+            "labs --partition 1/2",
+            "trace a --partition 1/2",
+            "audit --programs 5 --partition 1/2",
+            "bugs --redraw --partition 1/2",
+            "votes --draw --partition 1/2",
         ] {
             assert!(task(line).is_err(), "{line}");
         }

@@ -11,6 +11,7 @@ use crate::bugs::queue::Queue;
 
 use super::context::{print_list, print_report, root, scope, typed};
 use super::jobs::JOBS;
+use super::partition::Partition;
 use super::task::BugFlags;
 
 /// The selected bugs, and the number of the others.
@@ -68,7 +69,11 @@ pub(super) fn redraw(options: &Options) -> Result<bool, String> {
     Ok(true)
 }
 
-pub(super) fn run(options: &Options, flags: BugFlags) -> Result<bool, String> {
+pub(super) fn run(
+    options: &Options,
+    flags: BugFlags,
+    part: Option<Partition>,
+) -> Result<bool, String> {
     let BugFlags { also, changed } = flags;
     let (mut bugs, mut others) = select(options)?;
     let is_named = options.filter.is_some() && bugs.len() == 1;
@@ -83,13 +88,14 @@ pub(super) fn run(options: &Options, flags: BugFlags) -> Result<bool, String> {
             (0, _) => format!("concern none of {all}"),
             (count, _) => format!("concern {count} of {all}"),
         };
-        let note = format!("The changes since {revision} {concern}.");
-        // A list has only its items on standard output.
-        if options.list {
-            eprintln!("{}", layout::wrap(&note))
-        } else {
-            layout::print(&note)
-        }
+        print_note(options, &format!("The changes since {revision} {concern}."));
+    }
+    if let Some(part) = part {
+        let selected = bugs.len();
+        bugs.retain(|bug| part.has(&bug.id));
+        others += selected - bugs.len();
+        let all = many(selected as u64, "known bug");
+        print_note(options, &format!("{part} has {} of {all}.", bugs.len()));
     }
     if options.list {
         list(&bugs);
@@ -183,7 +189,10 @@ pub(super) fn run(options: &Options, flags: BugFlags) -> Result<bool, String> {
         let scope = Scope {
             others,
             // The page would give the name as the only reason why a bug did not run.
-            filter: options.filter.clone().filter(|_| changed.is_none()),
+            filter: options
+                .filter
+                .clone()
+                .filter(|_| changed.is_none() && part.is_none()),
             ..scope(options)
         };
         let all = pages.iter().cloned().zip(rows.iter().cloned());
@@ -195,6 +204,15 @@ pub(super) fn run(options: &Options, flags: BugFlags) -> Result<bool, String> {
         print_failure(bug, row, also);
     }
     Ok(passed)
+}
+
+fn print_note(options: &Options, note: &str) {
+    // A list has only its items on standard output.
+    if options.list {
+        eprintln!("{}", layout::wrap(note))
+    } else {
+        layout::print(note)
+    }
 }
 
 fn print_results(rows: &[BugRow]) {

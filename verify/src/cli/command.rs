@@ -61,14 +61,16 @@ fn run_cargo(words: &[OsString]) -> ExitCode {
 }
 
 fn run(arguments: Arguments) -> Result<bool, String> {
-    let flags = arguments.search;
+    let (flags, part) = (arguments.search, arguments.partition);
     let (task, options) = arguments.task()?;
     if !options.list {
         try_outputs(&task, &options)?;
     }
     match task {
-        Task::Search { selection, by_rule } => search::run(&options, selection, by_rule, flags),
-        Task::Bugs { flags } => bugs::run(&options, flags),
+        Task::Search { selection, by_rule } => {
+            search::run(&options, selection, by_rule, flags, part)
+        }
+        Task::Bugs { flags } => bugs::run(&options, flags, part),
         Task::Redraw => bugs::redraw(&options),
         Task::Labs(seeds) => labs::run(&options, seeds),
         Task::Trace(files) => check_traces(&files),
@@ -77,7 +79,7 @@ fn run(arguments: Arguments) -> Result<bool, String> {
             if !options.list {
                 audit::print_rules()?;
             }
-            search::run(&options, Selection::Checkers, false, flags)
+            search::run(&options, Selection::Checkers, false, flags, part)
         }
     }
 }

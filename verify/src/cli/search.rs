@@ -19,6 +19,7 @@ use biglock_verify_report::workers::search_runner::print_diagrams;
 use super::arguments::SearchFlags;
 use super::context::{print_list, print_report, root, scope, typed};
 use super::jobs::{JOBS, Job, all_names, all_rules, declared};
+use super::partition::Partition;
 use super::task::Selection;
 use super::{counts, course_summary, labs};
 
@@ -43,6 +44,7 @@ pub(super) fn run(
     selection: Selection,
     by_rule: bool,
     flags: SearchFlags,
+    part: Option<Partition>,
 ) -> Result<bool, String> {
     // The default set is for a plain call. A name, a list and the result by rule cover the larger
     // searches too, so that a name never selects only the small variant of a search.
@@ -58,11 +60,13 @@ pub(super) fn run(
     let runs = |check: &Declared| {
         options.want(check.name) && (selection.has(check) || is_named(check.name))
     };
-    let jobs: Vec<&Job> = JOBS.iter().filter(|job| runs(&job.declared)).collect();
+    let mut jobs: Vec<&Job> = JOBS.iter().filter(|job| runs(&job.declared)).collect();
     if jobs.is_empty() {
         return Err(no_model(options));
     }
     options.note_exact_name(&Vec::from_iter(jobs.iter().map(|job| job.declared.name)));
+    let is_in_part = |name: &str| part.is_none_or(|part| part.has(name));
+    jobs.retain(|job| is_in_part(job.declared.name));
     if options.list {
         let rows = jobs.iter().map(|job| &job.row);
         print_list(rows.map(|row| layout::list_item(&row.name, 32, &row.property)));
@@ -83,6 +87,7 @@ pub(super) fn run(
         selection,
         by_rule,
         flags,
+        part,
         rules: all_rules()?,
     };
     let (mut small, mut large, stored) = (Vec::new(), Vec::new(), counts::stored());
@@ -101,8 +106,9 @@ pub(super) fn run(
         check.cost = counts::cost(&stored, row);
         list.push(check);
     }
-    if call.is_whole() {
-        small.extend(labs::default_sample(&program));
+    if call.has_default_set() {
+        let sample = labs::default_sample(&program);
+        small.extend(sample.filter(|check| is_in_part(&check.row.name)));
     }
     call.run(&small, &large)
 }
@@ -113,13 +119,19 @@ struct Call<'a> {
     selection: Selection,
     by_rule: bool,
     flags: SearchFlags,
+    part: Option<Partition>,
     rules: Vec<Rule>,
 }
 
 impl Call<'_> {
-    /// Whether it runs at least the default set. Then it has the simulator and needs full coverage.
-    fn is_whole(&self) -> bool {
+    /// Whether it selects at least the default set. Then it has the sample of the simulator.
+    fn has_default_set(&self) -> bool {
         self.selection.has_all_topics() && self.options.filter.is_none()
+    }
+
+    /// Whether it runs all of the default set. Then it needs full coverage.
+    fn is_whole(&self) -> bool {
+        self.has_default_set() && self.part.is_none()
     }
 
     /// Runs the checks and reports the results. Returns whether all passed.
@@ -140,7 +152,9 @@ impl Call<'_> {
         // A failed model ends early, so what it did not reach means nothing.
         let coverage = coverage.filter(|_| all_hold || self.flags.coverage);
         let coverage = coverage.map(|coverage| self.cover(coverage, &outcomes, all_hold));
-        self.print_results(&rows);
+        if !rows.is_empty() {
+            self.print_results(&rows);
+        }
         failures::print_skipped(small.len() + large.len() - rows.len());
         let note = counts::compare(&rows, options.bless)?;
         if let Some(row) = coverage {
@@ -156,16 +170,28 @@ impl Call<'_> {
             self.write_report(report, &rows, bugs)?;
         }
         let failures = failures::text(&outcomes, options.show, failures::verify_command);
-        let larger = JOBS.iter().filter(|job| job.declared.size == Size::Larger);
         match &failures {
             Some(text) => layout::print_unwrapped(text),
-            None if self.selection == Selection::Default => layout::print(&format!(
-                "Passed. `--full` lists each check; `--all` adds {}.",
-                many(larger.count() as u64, "larger one")
-            )),
-            None => layout::print("Passed."),
+            None => layout::print(&self.passed(rows.is_empty())),
         }
         Ok(failures.is_none())
+    }
+
+    /// The last line of a run without a failure.
+    fn passed(&self, ran_nothing: bool) -> String {
+        let larger = JOBS.iter().filter(|job| job.declared.size == Size::Larger);
+        match self.part {
+            Some(part) if ran_nothing => format!("{part} has none of the selected checks."),
+            Some(part) if self.has_default_set() => {
+                format!("{part} passed. Only a run without --partition checks the coverage.")
+            }
+            Some(part) => format!("{part} passed."),
+            None if self.selection == Selection::Default => format!(
+                "Passed. `--full` lists each check; `--all` adds {}.",
+                many(larger.count() as u64, "larger one")
+            ),
+            None => "Passed.".into(),
+        }
     }
 
     /// Small checks use one core each. Large ones run one after the other, each on all cores.
@@ -216,7 +242,7 @@ impl Call<'_> {
             let summary = rules::summary(&rules::by_rule(all, rows));
             layout::print(&format!("\n{}{summary}.\n", rules::text(all, rows)));
         }
-        let by_topic = self.is_whole() && !self.flags.full;
+        let by_topic = self.has_default_set() && !self.flags.full;
         match self.selection {
             _ if by_topic => layout::print_unwrapped(&summary::topic_table(rows, &declared())),
             Selection::Course if !self.flags.full => course_summary::print(rows),
@@ -252,6 +278,8 @@ impl Call<'_> {
             deep: deep.into_iter().map(String::from).collect(),
             rules: self.rules.clone(),
             bugs,
+            // The page would give the name as the only reason why a check did not run.
+            filter: self.options.filter.clone().filter(|_| self.part.is_none()),
             ..scope(self.options)
         };
         report.models(rows, &scope)?;

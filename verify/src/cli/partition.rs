@@ -1,0 +1,87 @@
+//! `--partition K/N`: one of several parts of a long run.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// Part `number` of `parts`, counted from 1.
+///
+/// The part of a check follows from its name alone. So the parts of a run may run on different
+/// machines and commits, and each check is still in exactly one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Partition {
+    number: u32,
+    parts: u32,
+}
+
+impl Partition {
+    /// Whether the check or bug of this name is in this part.
+    pub(super) fn has(self, name: &str) -> bool {
+        // FNV-1a, because the hash of std may change. Its low bits are poor, so they are folded.
+        let add = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+        let hash = name.bytes().fold(0x811c_9dc5, add);
+        (hash ^ (hash >> 16)) % self.parts == self.number - 1
+    }
+}
+
+impl FromStr for Partition {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Partition, String> {
+        let numbers = text.split_once('/');
+        match numbers.map(|(number, parts)| (number.parse(), parts.parse())) {
+            Some((Ok(number), Ok(parts))) if (1..=parts).contains(&number) => {
+                Ok(Partition { number, parts })
+            }
+            Some((Ok(_), Ok(_))) => Err("K must be from 1 to N, for example 1/4 or 4/4".into()),
+            _ => Err("expected K/N, for example 1/4 for the first of four parts".into()),
+        }
+    }
+}
+
+impl fmt::Display for Partition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Part {} of {}", self.number, self.parts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn part_of(name: &str, parts: u32) -> u32 {
+        let has = |&number: &u32| Partition { number, parts }.has(name);
+        let numbers: Vec<u32> = (1..=parts).filter(has).collect();
+        assert_eq!(numbers.len(), 1, "{name} is in the parts {numbers:?}");
+        numbers[0]
+    }
+
+    #[test]
+    fn each_name_is_in_one_part_and_the_parts_have_similar_sizes() {
+        for parts in 1..=8 {
+            let mut sizes = vec![0; parts as usize];
+            for id in 0..100 * parts {
+                sizes[part_of(&format!("B{id}"), parts) as usize - 1] += 1;
+            }
+            let is_similar = |size: &u32| (70..=130).contains(size);
+            assert!(sizes.iter().all(is_similar), "{sizes:?}");
+        }
+    }
+
+    #[test]
+    fn a_name_has_the_same_part_in_every_build() {
+        let parts = ["K2", "B51", "votes-3"].map(|name| part_of(name, 100));
+        assert_eq!(parts, [19, 96, 39]);
+    }
+
+    #[test]
+    fn a_wrong_part_is_refused_with_an_example() {
+        let last: Partition = "4/4".parse().unwrap();
+        assert_eq!(last.to_string(), "Part 4 of 4");
+        for wrong in [
+            "", "3", "0/4", "5/4", "1/0", "0/0", "-1/4", "1/", "hash:1/4",
+        ] {
+            let error = wrong.parse::<Partition>().unwrap_err();
+            assert!(error.contains("for example 1/4"), "{wrong}: {error}");
+        }
+    }
+}
