@@ -20,6 +20,8 @@ fn inlined_lines(source: &str) -> Vec<usize> {
 #[test]
 fn the_checked_build_inlines_no_function_of_the_protocol() {
     let protocol = library_sources().filter(|(path, _)| path.starts_with("core/raft/"));
+    let protocol: Vec<(String, String)> = protocol.collect();
+    assert!(!protocol.is_empty(), "the protocol has moved");
     for (path, source) in protocol {
         let remedy = "write #[cfg_attr(not(debug_assertions), inline)] in these lines";
         assert_eq!(inlined_lines(&source), [0; 0], "{path}: {remedy}");

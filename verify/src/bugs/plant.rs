@@ -184,8 +184,13 @@ impl SourceCopy {
             Ended::Failed(text) => seeds::failed_seed(name, text),
             Ended::Passed | Ended::WithoutResult(_) => None,
         };
-        let most = if is_simulated { LAST_SEED } else { 1 };
-        row.searched = Searched::of(seed.unwrap_or(most), None);
+        let passed_all_seeds = is_simulated && ended == Ended::Passed;
+        let runs = if passed_all_seeds {
+            LAST_SEED
+        } else {
+            seed.unwrap_or(1)
+        };
+        row.searched = Searched::of(runs, None);
         row.found = matches!(&ended, Ended::Failed(text) if text.contains(&bug.says));
         row.message = match &ended {
             Ended::Failed(_) if row.found => match seed {
@@ -193,7 +198,7 @@ impl SourceCopy {
                 None => format!("{name} fails"),
             },
             Ended::Failed(text) => format!("{name} fails for another reason: {text}"),
-            Ended::Passed if is_simulated => format!("{name}, with the seeds 1-{most},{PASSES}"),
+            Ended::Passed if is_simulated => format!("{name}, with the seeds 1-{runs},{PASSES}"),
             Ended::Passed => format!("{name}{PASSES}"),
             Ended::WithoutResult(output) => format!("{name} gave no result:\n{output}"),
         };
