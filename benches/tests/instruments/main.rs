@@ -1,6 +1,8 @@
 //! Each measurement runs a few times and gives plausible results.
 
 mod failovers;
+mod figure_16;
+mod overview;
 mod situation;
 
 use std::path::Path;

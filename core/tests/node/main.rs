@@ -2,6 +2,7 @@
 //! ticks it. Tests wait for events, so nothing sleeps, and nothing depends on the speed of the
 //! machine.
 
+mod async_calls;
 mod blocked;
 mod broken;
 mod clusters;
@@ -23,6 +24,7 @@ mod member_changes;
 mod no_room;
 mod proposals;
 mod reasons;
+mod release_0_1_0;
 mod resuming;
 mod sessions;
 mod shutdown;

@@ -1,10 +1,12 @@
 //! Nodes on loopback: elections, status requests, and invalid datagrams.
 
+mod altered_datagrams;
 #[path = "../common/mod.rs"]
 mod common;
 mod contract;
 #[path = "../samples/mod.rs"]
 mod samples;
+mod stop;
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};

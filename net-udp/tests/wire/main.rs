@@ -1,7 +1,9 @@
 //! The wire format: golden bytes, and rejection of invalid datagrams.
 
 mod datagram_size;
+mod fixed_bytes;
 mod fragments;
+mod keys;
 mod random_datagrams;
 mod release_0_1_0;
 #[path = "../samples/mod.rs"]

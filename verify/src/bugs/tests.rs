@@ -72,8 +72,8 @@ fn every_check_that_a_page_names_exists() {
     assert!(test("biglock", "node", "waiting::for_a_transfer"));
     assert!(!test("biglock", "node", "waiting::does_not_exist"));
     assert!(!test("biglock", "node", "dancing::for_a_transfer"));
-    assert!(test("biglock", "monitor", "all_waiters_wake"));
-    assert!(!test("biglock", "monitor", "all_waiters_dance"));
+    assert!(test("biglock-udp", "wire", "decoding_reverts_encoding"));
+    assert!(!test("biglock-udp", "wire", "decoding_dances"));
     assert!(!test("biglock-verify", "lab", "holes::dance"));
     assert!(!exists(&Check::Model("dance".into())));
 }

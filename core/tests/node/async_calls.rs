@@ -1,7 +1,7 @@
 //! The calls of a node for async code, with an executor.
 
 #[allow(dead_code, reason = "its `main` serves more requests")]
-#[path = "../examples/async_tokio.rs"]
+#[path = "../../examples/async_tokio.rs"]
 mod example;
 
 use biglock_doubles::watchdog;

@@ -6,7 +6,7 @@ use biglock_udp::codec::{
     RequestBody,
 };
 
-const SAMPLES: &str = include_str!("samples.txt");
+const SAMPLES: &str = include_str!("fixed_bytes/samples.txt");
 
 #[test]
 fn every_public_type_keeps_its_bytes() {

@@ -1,8 +1,7 @@
 //! A cluster without keys in a network that alters datagrams. No datagram stops a node, and
 //! elections remain possible.
 
-mod common;
-#[path = "wire/random_datagrams.rs"]
+#[path = "../wire/random_datagrams.rs"]
 mod random_datagrams;
 
 use std::collections::BTreeMap;
@@ -16,8 +15,9 @@ use biglock::{Config, MemoryStorage, NoLeader, Node, NodeId, Term};
 use biglock_doubles::udp::FakeServer;
 use biglock_doubles::watchdog::start_node;
 use biglock_udp::UdpTransport;
-use common::{LONG_TIMEOUT, bind};
 use fastrand::Rng;
+
+use crate::common::{LONG_TIMEOUT, bind};
 
 /// The number of altered datagrams.
 const ALTERED: u32 = 30_000;

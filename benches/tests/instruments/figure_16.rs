@@ -50,7 +50,7 @@ fn the_manual_shows_what_the_protocol_does() {
         assert!(
             kept.lines().eq(new.lines()),
             "docs/{name} differs from the protocol. If that is right, run: {UPDATE}=1 cargo test \
-             -p biglock-benches --test figure_16"
+             -p biglock-benches figure_16"
         );
     }
 }

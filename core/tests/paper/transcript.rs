@@ -34,7 +34,7 @@ Section numbers refer to the [extended Raft paper](https://raft.github.io/raft.p
 the fields that serve reads and leases. [The last section](#threads-and-locks) names the threads
 that take these steps, and [the architecture](../ARCHITECTURE.md#reading-order) their functions.
 
-`core/tests/transcript.rs` generates this page and fails if the protocol behaves differently.
+`core/tests/paper/transcript.rs` generates this page and fails if the protocol behaves differently.
 ";
 
 const PRE_VOTE: &str = "\
@@ -345,7 +345,7 @@ fn difference(kept: &str, new: &str) -> Option<String> {
         "docs/one-election.md differs from the protocol in line {}:\n  \
          file:     {}\n  protocol: {}\n\
          If the change is intended, update the file:\n  \
-         {UPDATE}=1 cargo test -p biglock --test transcript",
+         {UPDATE}=1 cargo test -p biglock --test paper transcript",
         at + 1,
         line(kept, at),
         line(new, at),

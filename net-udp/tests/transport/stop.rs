@@ -1,7 +1,5 @@
 //! `stop` ends the receiver thread in every state, and releases the socket.
 
-mod common;
-
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +16,8 @@ use biglock_doubles::watchdog::start_node;
 use biglock_doubles::{HookedStorage, SharedStorage};
 use biglock_udp::codec::{self, Part, SAFE_DATAGRAM};
 use biglock_udp::{UdpConfig, UdpTransport, query_status};
-use common::{TIMEOUT, socket};
+
+use crate::common::{TIMEOUT, socket};
 
 const CLUSTER: u64 = 1;
 const LOOPBACK: &str = "127.0.0.1:0";
