@@ -2,7 +2,8 @@
 //!
 //! To test a state machine of your own, begin at [`simulator::ServiceTest`]. With
 //! `default-features = false`, this package has only the simulator and the specification. The
-//! feature `user-checks` adds the module `user_checks`.
+//! feature `user-checks` adds the module `user_checks`, and `--cfg biglock_no_simulator` removes
+//! the simulator from such a build.
 //!
 //! `cargo verify` builds this package with `--cfg biglock_loom`, in a separate target folder.
 //! Without that cfg there is no model checker. The explorer, the simulator, the specification, the
@@ -24,6 +25,12 @@
 //! | `user_checks` | checks for programs that link Biglock | this one |
 
 #![forbid(unsafe_code)]
+
+#[cfg(all(feature = "checks", biglock_no_simulator))]
+compile_error!(
+    "the default features of biglock-verify need the simulator: add `default-features = false, \
+     features = [\"user-checks\"]` to the dependency, or remove `--cfg biglock_no_simulator`"
+);
 
 #[cfg(feature = "checks")]
 pub mod bugs;
@@ -49,6 +56,7 @@ pub use biglock_explorer as explore;
 #[cfg(feature = "checks")]
 #[doc(inline)]
 pub use biglock_models::{audit, course, history};
+#[cfg(not(biglock_no_simulator))]
 #[doc(inline)]
 pub use biglock_simulator as simulator;
 #[cfg(feature = "checks")]
