@@ -69,7 +69,6 @@ pub enum WaitState<R> {
 
 impl WaitState<()> {
     /// Ready if the condition holds. Otherwise the thread checks again at `recheck` at the latest.
-    #[doc(hidden)]
     #[inline]
     pub fn ready_if(condition: bool, recheck: Option<Time>) -> WaitState<()> {
         if condition {

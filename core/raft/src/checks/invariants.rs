@@ -69,11 +69,11 @@ impl Raft {
         Ok(())
     }
 
-    /// Checks the state by itself. Only debug builds and checked builds do it.
+    /// Checks the invariants of the state, which hold after every input. A `Node` does it at the
+    /// end of each critical section, in debug builds and checked builds.
     ///
     /// # Errors
     /// A description of the violated invariant.
-    #[doc(hidden)]
     pub fn check_invariants(&self) -> Result<(), String> {
         self.check_role()?;
         self.check_log()?;

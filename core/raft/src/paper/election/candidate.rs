@@ -32,7 +32,6 @@ impl Ballot {
     }
 
     /// Its campaign, as [`Raft::campaign_running`] names it.
-    #[doc(hidden)]
     pub fn campaign(&self) -> (Term, Option<u64>) {
         (self.term, self.attempt)
     }
@@ -133,8 +132,8 @@ impl Raft {
         self.verdict_of(ballot.campaign(), now)
     }
 
-    /// The same for a predicate, which cannot hold the ballot.
-    #[doc(hidden)]
+    /// As [`verdict`](Raft::verdict), for the predicate of a wait, which cannot hold the ballot.
+    /// `campaign` is the result of [`Ballot::campaign`].
     pub fn verdict_of(&self, campaign: (Term, Option<u64>), now: Time) -> Option<Verdict> {
         if self.campaign_running() != Some(campaign) {
             return Some(Verdict::Superseded);
@@ -147,7 +146,6 @@ impl Raft {
     }
 
     /// Whether the campaign is won or lost by the votes so far. `None` while both are possible.
-    #[doc(hidden)]
     #[cfg_attr(not(debug_assertions), inline)]
     pub fn standing(&self) -> Option<Verdict> {
         let tally = self.role.tally()?;
@@ -316,7 +314,6 @@ impl Raft {
 
     /// The campaign in progress: its term, and the attempt if it is a pre-vote. Unique for every
     /// campaign of this node.
-    #[doc(hidden)]
     pub fn campaign_running(&self) -> Option<(Term, Option<u64>)> {
         match self.role {
             Role::PreCandidate { attempt, .. } => Some((self.term(), Some(attempt))),
