@@ -8,7 +8,7 @@ pub use drawing::of_threads;
 
 use biglock::lock::Step;
 use biglock::node::NodeState;
-use biglock::raft::{HardState, RoleKind};
+use biglock::raft::{HardState, Raft, RoleKind};
 use biglock::{Message, NodeId};
 
 /// The visible state of a node at one moment. Small, so that recording it costs little.
@@ -39,7 +39,12 @@ pub struct View {
 impl View {
     /// The visible state of `shared`.
     pub fn of(shared: &NodeState) -> View {
-        let raft = &shared.raft;
+        View::of_raft(&shared.raft, shared.stopped().is_some())
+    }
+
+    /// The same for a program that runs the protocol with threads of its own.
+    #[doc(hidden)]
+    pub fn of_raft(raft: &Raft, stopped: bool) -> View {
         let bits = |ids: &mut dyn Iterator<Item = &NodeId>| ids.fold(0, |set, id| set | 1 << id.0);
         let tally = raft.role().tally();
         View {
@@ -49,7 +54,7 @@ impl View {
             granted: tally.map_or(0, |tally| bits(&mut tally.granted.iter())),
             refused: tally.map_or(0, |tally| bits(&mut tally.refused.keys())),
             durable: raft.is_hard_state_durable(),
-            stopped: shared.stopped().is_some(),
+            stopped,
             last: raft.log().last().index,
             commit: raft.commit(),
             applied: raft.applied(),

@@ -238,6 +238,12 @@ impl World {
         }
     }
 
+    /// This execution, for a model that observes its locks itself.
+    #[doc(hidden)]
+    pub fn run(&self) -> &Arc<Run> {
+        &self.run
+    }
+
     /// Notes that this execution has reached a goal. The model must reach each goal in at least one
     /// execution.
     pub fn reached(&self, goal: &'static str) {

@@ -17,6 +17,7 @@ pub enum Size {
 #[non_exhaustive]
 #[allow(missing_docs, reason = "`Topic::title` describes each")]
 pub enum Topic {
+    SmallRaft,
     Lock,
     Elections,
     Commits,
@@ -38,6 +39,7 @@ impl Topic {
     /// The name of its row.
     pub fn title(self) -> &'static str {
         match self {
+            Topic::SmallRaft => "the small Raft",
             Topic::Lock => "lock and waiting callers",
             Topic::Elections => "elections",
             Topic::Commits => "commits and reads",
