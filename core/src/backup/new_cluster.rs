@@ -12,6 +12,9 @@ use crate::{
     StorageError, Term,
 };
 
+/// A restore skips at least this many terms: more than a cluster uses after one of its backups.
+const TERM_GAP: u64 = 1 << 20;
+
 /// The choices of [`restore_with`].
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -33,6 +36,9 @@ pub struct RestoreOptions {
 /// [`Expired`](crate::SessionReply::Expired), and never the reply of another client.
 ///
 /// The cluster gets a new identity, so its nodes and those of the former cluster refuse each other.
+/// A former node without an identity is refused or gets the restored state, because the terms skip
+/// a random number between 2^20 and 2^26.
+///
 /// This function calls [`Storage::load`], so a storage that can be loaded only once must be opened
 /// again for the node.
 ///
@@ -76,22 +82,31 @@ pub fn restore_with(
         .map_or_else(getrandom::u64, Ok)
         .map_err(|why| StorageError::new(format!("the system provides no random number: {why}")))?;
     let cluster = ClusterId::recovered(StorageId(random));
-    let restored = write_storage(&mut data, storage, (cluster, id.into()), above);
+    let term = first_term(data.blocks.head.last.term.max(above), random);
+    let restored = write_storage(&mut data, storage, (cluster, id.into()), term);
     match data.failure {
         Some(cause) => Err(cause),
         None => restored.map(|()| data.blocks.head.info()),
     }
 }
 
+/// The term in which the new log begins. Two logs with the same term at one index count as equal up
+/// to there, so neither the former cluster nor another restore of this backup may have reached it.
+fn first_term(known: Term, random: u64) -> Term {
+    let later = Term(known.0 + TERM_GAP + random % (63 * TERM_GAP));
+    crate::check_next_term(later).map_or(known, |()| later)
+}
+
 fn write_storage(
     data: &mut Data<impl Read>,
     storage: &mut (impl Storage + ?Sized),
     (cluster, id): (ClusterId, NodeId),
-    above: Term,
+    term: Term,
 ) -> Result<(), BackupError> {
     // The new identity takes an index. So no state on disk of the former cluster continues here.
     let mut start = data.blocks.head;
     start.last.index += 1;
+    start.last.term = term;
     start.check()?;
     let Head { last, time, .. } = start;
     let outside = Outside::caller();
@@ -124,7 +139,7 @@ fn write_storage(
             None
         }
     };
-    let (term, voted_for) = (last.term.max(above), None);
+    let voted_for = None;
     let mut batch = Batch::new(HardState { term, voted_for })
         .with_founders(members)
         .with_snapshot(Snapshot {

@@ -6,6 +6,7 @@ mod contents;
 mod contract;
 mod damage;
 mod dense_indexes;
+mod former_members;
 mod identity;
 mod log_reader;
 mod running;

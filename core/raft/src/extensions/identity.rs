@@ -13,6 +13,8 @@
 //! - A folder belongs to its cluster for good, from the first registry that it knows as committed.
 //! - A node that knows a committed registry refuses requests without an address. The registry is in
 //!   the log of every later leader (5.4), so such a request comes from another cluster.
+//! - A node refuses a restored cluster whose log contradicts its committed entries. That reveals a
+//!   former member which has no identity.
 //!
 //! This holds from the moment when all members have the registry in their log, some milliseconds
 //! after the first election. Before that, a member without the registry may still count a vote of
@@ -125,6 +127,8 @@ pub(super) struct Identities {
     /// The cluster to which the folder belongs. It is that of the committed registry, unless this
     /// node passes through the entries from before a [recovery](ClusterId).
     cluster: Option<ClusterId>,
+    /// A cluster whose log contradicts the committed entries. It counts while `cluster` is unknown.
+    foreign: Option<ClusterId>,
     /// The latest registry that is known to be committed.
     committed: Option<RegistryAt>,
     /// Later ones in the log.
@@ -163,6 +167,14 @@ impl Identities {
 
     pub(super) fn cluster(&self) -> Option<ClusterId> {
         self.cluster
+    }
+
+    /// Whether this node is known not to belong to that cluster.
+    fn excludes(&self, cluster: Option<ClusterId>) -> bool {
+        cluster.is_some_and(|cluster| match self.cluster {
+            Some(own) => own != cluster,
+            None => self.foreign == Some(cluster),
+        })
     }
 
     /// The cluster that the requests of this node name, even before its registry is committed.

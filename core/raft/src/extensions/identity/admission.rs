@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Identities, differ, remember};
 use crate::extensions::upgrade::UpgradeMessage;
-use crate::{Body, ClusterId, Message, NodeId, Raft, StepContext, StorageId};
+use crate::{Body, ClusterId, Message, NodeId, Raft, StepContext, StorageId, Term};
 
 /// The cluster and the data folder that a request is meant for. What is unknown matches everything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -76,6 +76,10 @@ impl Raft {
         match (self.refuses_address(&message), address) {
             (true, None) if is_reply => message = self.check_release(message)?,
             (true, _) => {
+                // Its heartbeats may name no entry, and then would pass.
+                if let Some(cluster) = self.cluster_with_other_log(&message) {
+                    self.ext.identities.foreign = Some(cluster);
+                }
                 self.introduce(from, true);
                 return None;
             }
@@ -98,9 +102,35 @@ impl Raft {
     pub(crate) fn refuses_address(&self, message: &Message) -> bool {
         match &message.body {
             body if body.is_reply() => !self.accepts_reply(message),
+            _ if self.cluster_with_other_log(message).is_some() => true,
             Body::Addressed { to, .. } => !self.ext.identities.accepts(to),
             body => body.needs_address() && self.ext.identities.cluster().is_some(),
         }
+    }
+
+    /// The restored or recovered cluster of this request, if its leader has another entry in place
+    /// of one that is committed here. A follower would accept that without a comparison.
+    fn cluster_with_other_log(&self, message: &Message) -> Option<ClusterId> {
+        let Body::Addressed { to, request } = &message.body else {
+            return None;
+        };
+        let cluster = to.cluster.filter(|cluster| cluster.recovery().is_some())?;
+        let contradicts = |index: u64, term: Term| match self.log.term_at(index) {
+            _ if index > self.commit => false,
+            Some(own) => term != own,
+            None => term > self.log.before().term,
+        };
+        let differs = match &**request {
+            Body::AppendEntries { prev, entries, .. } => {
+                let end = prev.index.saturating_add(entries.len() as u64);
+                let term = entries.last().map_or(prev.term, |last| last.term);
+                contradicts(prev.index, prev.term) || contradicts(end, term)
+            }
+            Body::InstallSnapshot { chunk, .. } => contradicts(chunk.last.index, chunk.last.term),
+            _ => false,
+        };
+        // A leader of an earlier term may have entries that were replaced.
+        (differs && message.term >= self.term()).then_some(cluster)
     }
 
     /// Whether a reply is known to answer a request of this cluster.
@@ -125,7 +155,7 @@ impl Raft {
 impl Identities {
     /// Whether a request with this address is meant for this node.
     fn accepts(&self, to: &ExpectedIdentity) -> bool {
-        !differ(to.folder, self.folder) && !differ(to.cluster, self.cluster)
+        !differ(to.folder, self.folder) && !self.excludes(to.cluster)
     }
 }
 

@@ -197,7 +197,7 @@ impl Identities {
         let is_outside = theirs.cluster.is_some() && !theirs.member && self.cluster().is_none();
         let is_other = differ(theirs.folder, known);
         match (is_other, differ(theirs.yours, self.folder)) {
-            _ if differ(theirs.cluster, self.cluster()) => Some(Mismatch::OtherCluster),
+            _ if self.excludes(theirs.cluster) => Some(Mismatch::OtherCluster),
             (true, _) if known == lost => Some(Mismatch::OtherLost),
             (true, _) => Some(Mismatch::OtherFolder),
             (_, true) if theirs.yours == lost => Some(Mismatch::ThisLost),
