@@ -1,4 +1,4 @@
-//! Code of the user that does not return: the node reports it, or lets another node lead.
+//! Code of the user that does not return: the node reports it.
 
 use std::io::{self, Write};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -8,7 +8,7 @@ use std::time::Duration;
 use biglock::raft::PartialSnapshot;
 use biglock::{
     Batch, MemoryStorage, Node, Outside, Position, SnapshotData, SnapshotHead, SnapshotStore,
-    Storage, StorageError, Stored,
+    Storage, StorageError, Stored, Time,
 };
 
 use crate::harness::{
@@ -100,16 +100,24 @@ impl SnapshotStore for RemoteFiles {
     }
 }
 
-/// The same thread reads for the followers, so they would wait for ever.
+/// No follower needs the files, and those of the next leader may be on the same volume.
 #[test]
-fn an_idle_leader_gives_way_if_the_check_of_its_files_hangs() {
+fn a_leader_reports_a_hung_check_of_its_files_and_stays() {
     let ((began, has_begun), (release, released)) = (channel(), channel());
     let bench = assembled_leader(RemoteFiles(began, Arc::new(Mutex::new(released))));
     bench.deliver(2, 1, matched(1));
     bench.tick(1000);
     has_begun.recv_timeout(TIMEOUT).unwrap();
     pass_until(&bench.node, 2500, |node| node.metrics().disk_hung == 1);
+    let (monitor, outside) = (
+        bench.node.internals().monitor(),
+        &mut Outside::claim("test"),
+    );
+    monitor.tick(outside, Time::from_millis(10_000));
+    monitor.enter(outside, "upkeep", |section| {
+        let now = section.now();
+        section.upkeep(now);
+    });
     assert!(bench.node.is_leader());
-    pass_until(&bench.node, 3000, |node| !node.is_leader());
     drop(release);
 }

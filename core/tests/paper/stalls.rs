@@ -5,6 +5,8 @@ use std::time::Duration;
 use biglock::raft::{GaveUp, Role};
 use biglock_doubles::cluster::{Cluster, HEARTBEAT, MAX};
 
+use super::section_7_snapshots::behind;
+
 /// Server 1 leads `n` servers, and proposes a command while the disk of `stuck` hangs and the
 /// servers in `down` do nothing. Returns why and after how many of the longest timeouts it gives
 /// way.
@@ -97,12 +99,43 @@ fn a_leader_stays_while_a_majority_writes() {
     assert_eq!(gives_way(5, 2, &[5]), None);
 }
 
+/// Server 3 has waited for the snapshot of server 1, whose chunks are never read.
+fn with_waiting_follower(down: &[u64]) -> Cluster {
+    let mut cluster = behind(1000);
+    cluster.with_raft(1, |raft, _| raft.store_snapshots(1000, None));
+    cluster.run(Duration::from_millis(1), cluster.now + MAX * 5, down);
+    assert_eq!(cluster.leaders(), [1]);
+    cluster
+}
+
+fn read_hangs(cluster: &mut Cluster, has_given_way: bool) -> bool {
+    cluster.with_raft(1, |raft, at| raft.disk_hangs(at, has_given_way))
+}
+
 /// Its writes work, so nothing else keeps it from winning the next election.
 #[test]
 fn a_leader_whose_read_hangs_lets_the_others_campaign_first() {
-    let mut cluster = Cluster::of(3);
-    cluster.elect(1);
-    cluster.with_raft(1, |raft, at| raft.disk_hangs(at));
+    let mut cluster = with_waiting_follower(&[]);
+    assert!(read_hangs(&mut cluster, false));
     assert!(cluster.leaders().is_empty());
     assert!(cluster.raft(1).election_deadline() > Some(cluster.now + MAX * 3));
+}
+
+#[test]
+fn it_gives_way_again_only_if_its_majority_needs_the_follower() {
+    assert!(!read_hangs(&mut with_waiting_follower(&[]), true));
+    assert!(read_hangs(&mut with_waiting_follower(&[2]), true));
+}
+
+#[test]
+fn it_stays_if_no_follower_waits_for_its_disk() {
+    assert!(!read_hangs(&mut with_waiting_follower(&[3]), false));
+    // This follower waits for its own disk.
+    let mut cluster = Cluster::of(3);
+    cluster.elect(1);
+    cluster.stuck = Some(3);
+    cluster.propose(1, b"x");
+    cluster.run(Duration::from_millis(1), cluster.now + MAX * 5, &[]);
+    assert!(!read_hangs(&mut cluster, false));
+    assert_eq!(cluster.leaders(), [1]);
 }

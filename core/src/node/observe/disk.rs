@@ -123,6 +123,8 @@ pub(crate) struct DiskWatch {
     write: Option<Access>,
     /// The access of the transfer thread, and how many it has left, this one included.
     accesses: Option<(Access, usize)>,
+    /// Whether the node has stepped down because of that access.
+    pub(crate) has_given_way: bool,
     condition: DiskCondition,
     /// Whether the log knows that the disk has hung since it was last healthy.
     has_hung: bool,
@@ -167,6 +169,7 @@ impl DiskWatch {
     /// many bytes.
     pub(crate) fn accesses_begin(&mut self, now: Time, count: usize, bytes: usize) {
         self.accesses = (count > 0).then_some((Access::new(now, bytes as u64), count));
+        self.has_given_way = false;
     }
 
     pub(crate) fn accesses_end(&mut self, now: Time, ended: usize) {

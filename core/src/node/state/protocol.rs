@@ -69,8 +69,9 @@ impl NodeState {
             self.raft.retry(at);
         }
         self.raft.hasten_replacement(at);
-        if self.measures.disk.access_hangs_at() + self.raft.settings().operation_timeout() <= now {
-            self.raft.disk_hangs(at);
+        let disk = &mut self.measures.disk;
+        if disk.access_hangs_at() + self.raft.settings().operation_timeout() <= now {
+            disk.has_given_way |= self.raft.disk_hangs(at, disk.has_given_way);
         }
         self.end_snapshot_pause(now);
         self.measures.disk.check(&self.raft, now);
