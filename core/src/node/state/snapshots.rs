@@ -95,7 +95,8 @@ impl NodeState {
     }
 
     /// The same, with a check of the files as the last access if the thread `checks` them.
-    pub(crate) fn take_accesses(&mut self, now: Time, checks: bool) -> Chunks {
+    #[doc(hidden)]
+    pub fn take_accesses(&mut self, now: Time, checks: bool) -> Chunks {
         let mut to_send = self.raft.take_chunks_to_send();
         to_send.retain(|chunk| !self.raft.is_damaged(chunk.last));
         self.measures.counts.messages_sent += to_send.len() as u64;
