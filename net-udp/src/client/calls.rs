@@ -257,8 +257,12 @@ impl Client {
         }
     }
 
+    /// The deadline of a call that begins now. In the full queue of a pool, each call would get a
+    /// moment in which it runs, but is not answered. So it gets half of its timeout, or nothing.
     pub(super) fn until(&self) -> Time {
-        self.requester.now() + self.requester.config.timeout.saturating_sub(WAITED.take())
+        let (now, timeout) = (self.requester.now(), self.requester.config.timeout);
+        let left = timeout.saturating_sub(WAITED.take());
+        if left < timeout / 2 { now } else { now + left }
     }
 }
 

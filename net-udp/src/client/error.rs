@@ -188,7 +188,7 @@ pub enum LastResponse {
     Undecided(NodeId),
     /// This node was removed from the cluster.
     Removed(NodeId),
-    /// The time was up before the request was sent, as in the queue of a pool.
+    /// Too little time was left to send the request, as after a wait in the queue of a pool.
     NotSent,
 }
 
@@ -208,7 +208,9 @@ impl fmt::Display for LastResponse {
                 "{from} names {leader} as the leader, which does not respond; \
                  check that {leader} runs and can be reached"
             ),
-            LastResponse::NotSent => f.write_str("earlier requests have used up the time"),
+            LastResponse::NotSent => {
+                f.write_str("earlier requests have used up the time, so this one was not sent")
+            }
             LastResponse::Busy(id) => write!(f, "{id} is busy; try again later"),
             LastResponse::Undecided(id) => write!(
                 f,

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::thread;
 use std::time::Duration;
@@ -24,7 +24,7 @@ thread_local! {
 /// time; further calls wait for a free client, and not in a thread of their own.
 ///
 /// Clones share the clients. When the last one is dropped, the clients finish the calls that were
-/// not dropped, and close their sessions.
+/// not cancelled, and close their sessions.
 ///
 /// ```no_run
 /// use biglock::NodeId;
@@ -45,17 +45,8 @@ thread_local! {
 pub struct ClientPool<C> {
     calls: Sender<Call<C>>,
     clients: usize,
-    /// The number of calls that have not ended.
+    /// The number of calls that have not returned. One that has panicked keeps its client for good.
     open: Arc<AtomicUsize>,
-}
-
-/// Counts a call until it is dropped.
-struct Open(Arc<AtomicUsize>);
-
-impl Drop for Open {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::SeqCst);
-    }
 }
 
 /// A closure that stores its own result.
@@ -87,28 +78,41 @@ impl<C: Send + 'static> ClientPool<C> {
     }
 
     /// Runs a call on the next free client. The time that it waits for one counts for the
-    /// [timeout](crate::ClientConfig::timeout) of its first request.
+    /// [timeout](crate::ClientConfig::timeout) of its first request. With less than half of it
+    /// left, that request is [not sent](crate::LastResponse::NotSent). So an overloaded pool keeps
+    /// its rate, and the surplus fails without an effect.
     ///
-    /// It begins at once if a client is free, even if the future is never polled. It continues if
-    /// the future is dropped after that. If the future is dropped before, the call does not run.
+    /// The call begins at once if a client is free, and continues if the future is dropped after
+    /// that. If the future is dropped while the call waits for a client:
+    ///
+    /// - after a poll, as by a timeout, the call is cancelled;
+    /// - without a poll, the call runs, and has its whole timeout.
     pub fn run<T: Send + 'static>(
         &self,
         call: impl FnOnce(&mut C) -> T + Send + 'static,
     ) -> PoolCall<T> {
         let (result, awaited) = promise();
         let has_to_wait = self.open.fetch_add(1, Ordering::SeqCst) >= self.clients;
-        let (open, clock) = (Open(self.open.clone()), Clock::monotonic());
-        let queued = clock.now();
+        let (open, clock) = (self.open.clone(), Clock::monotonic());
+        let (queued, polled) = (clock.now(), Arc::<AtomicBool>::default());
+        let future = PoolCall {
+            result: awaited,
+            polled: polled.clone(),
+        };
         // Without any client, the call is dropped here, and the future finds that out.
         let _ = self.calls.send(Box::new(move |client, outside| {
-            if !(has_to_wait && result.is_abandoned()) {
-                WAITED.set(clock.now().since(queued));
-                let value = call(client);
-                drop(open);
+            let is_dropped = result.is_abandoned();
+            let is_cancelled = has_to_wait && is_dropped && polled.load(Ordering::SeqCst);
+            // No caller would learn that the request of a dropped call was not sent.
+            let waited = (!is_dropped).then(|| clock.now().since(queued));
+            WAITED.set(waited.unwrap_or_default());
+            let value = (!is_cancelled).then(|| call(client));
+            open.fetch_sub(1, Ordering::SeqCst);
+            if let Some(value) = value {
                 result.fulfill(outside, value);
             }
         }));
-        PoolCall(awaited)
+        future
     }
 }
 
@@ -126,13 +130,17 @@ fn work<C>(mut client: C, waiting: &Receiver<Call<C>>) {
 /// Polling it panics if the closure has panicked, which also ends its client, or if the pool has no
 /// client left.
 #[must_use = "whether the call succeeded is known only by awaiting it"]
-pub struct PoolCall<T>(OneshotReceiver<T>);
+pub struct PoolCall<T> {
+    result: OneshotReceiver<T>,
+    polled: Arc<AtomicBool>,
+}
 
 impl<T> Future for PoolCall<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        let result = Pin::new(&mut self.0).poll(context);
+        self.polled.store(true, Ordering::SeqCst);
+        let result = Pin::new(&mut self.result).poll(context);
         result.map(|result| result.expect("the call panicked, or the pool has no client left"))
     }
 }

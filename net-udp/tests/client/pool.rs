@@ -1,14 +1,15 @@
 //! A few clients that work for many tasks.
 
 use std::net::UdpSocket;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
-use std::task::{Context, Poll, Wake};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use biglock::NodeId;
-use biglock_udp::{ClientConfig, ClientError, ClientPool, KvClient, LastResponse};
+use biglock_udp::{ClientConfig, ClientError, ClientPool, KvClient, LastResponse, PoolCall};
 
 use crate::cluster::Cluster;
 use crate::common::TIMEOUT;
@@ -55,15 +56,51 @@ fn four_clients_serve_two_hundred_calls_at_once() {
     );
 }
 
+/// Drops a call as a timeout does.
+fn give_up(call: PoolCall<()>) {
+    let _ = pin!(call).poll(&mut Context::from_waker(Waker::noop()));
+}
+
 #[test]
-fn a_dropped_call_runs_only_if_it_has_begun() {
-    let pool = ClientPool::start([Ok(Vec::new())]).unwrap();
-    let (release, released) = sync_channel(1);
-    drop(pool.run(move |ran| ran.extend(released.recv_timeout(TIMEOUT))));
-    drop(pool.run(|ran| ran.push("queued")));
-    let last = pool.run(|ran| ran.clone());
-    release.send("begun").unwrap();
-    assert_eq!(block_on(last), ["begun"]);
+fn a_dropped_call_is_cancelled_only_if_it_was_polled_and_has_not_begun() {
+    for has_lost_a_client in [false, true] {
+        let clients = (0..=u8::from(has_lost_a_client)).map(|_| Ok(Vec::new()));
+        let pool = ClientPool::start(clients).unwrap();
+        if has_lost_a_client {
+            let call = pool.run(|_| panic!("a fault of the user"));
+            assert!(catch_unwind(AssertUnwindSafe(|| block_on(call))).is_err());
+        }
+        let (release, released) = sync_channel(1);
+        give_up(pool.run(move |ran| ran.extend(released.recv_timeout(TIMEOUT))));
+        give_up(pool.run(|ran| ran.push("polled")));
+        drop(pool.run(|ran| ran.push("not polled")));
+        let last = pool.run(|ran| ran.clone());
+        release.send("begun").unwrap();
+        assert_eq!(block_on(last), ["begun", "not polled"]);
+    }
+}
+
+#[test]
+fn after_half_of_its_timeout_in_the_queue_only_a_dropped_call_is_sent() {
+    let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
+    let connect = |millis| {
+        let mut config = ClientConfig::new(1, [(NodeId(1), silent.local_addr().unwrap())]);
+        config.timeout = Duration::from_millis(millis);
+        KvClient::connect(config)
+    };
+    let heard = |client: &mut KvClient| match client.get("key") {
+        Err(ClientError::TimedOut { heard, .. }) => heard,
+        other => panic!("{other:?}"),
+    };
+    let pool = ClientPool::start([connect(600)]).unwrap();
+    let ((release, released), (report, reported)) = (sync_channel(1), sync_channel(1));
+    drop(pool.run(move |_| released.recv_timeout(TIMEOUT)));
+    let awaited = pool.run(heard);
+    drop(pool.run(move |client| report.send(heard(client))));
+    heard(&mut connect(310).unwrap());
+    release.send(()).unwrap();
+    assert_eq!(block_on(awaited), LastResponse::NotSent);
+    assert_eq!(reported.recv_timeout(TIMEOUT), Ok(LastResponse::Nothing));
 }
 
 #[test]
