@@ -12,7 +12,8 @@ use biglock::{
 };
 
 use crate::harness::{
-    Release, TIMEOUT, assembled_leader, ends, leader_that_applies, matched, pass_until,
+    Bench, Keeper, Release, TIMEOUT, assembled_leader, ends, leader_of_three, leader_that_applies,
+    matched, pass_until,
 };
 
 fn is_blocked(node: &Node) -> bool {
@@ -48,6 +49,48 @@ fn so_is_a_blocked_callback() {
     pass_until(&bench.node, 2300, is_blocked);
     drop(release);
     pass_until(&bench.node, 2300, |node| !is_blocked(node));
+}
+
+/// Lets five calls of one turn take 600 ms each, and blocks the sixth.
+fn only_the_last_call_blocks<T>(bench: &Bench, begun: &Receiver<T>, release: &Sender<Release>) {
+    for call in 1..=5 {
+        begun.recv_timeout(TIMEOUT).unwrap();
+        // Any section notes the progress.
+        bench.deliver(3, 1, matched(1));
+        bench.tick(300 + 600 * call);
+        assert_eq!(bench.node.status().details.apply_blocked, None);
+        release.send(Release::Done).unwrap();
+    }
+    begun.recv_timeout(TIMEOUT).unwrap();
+    bench.deliver(3, 1, matched(1));
+    pass_until(&bench.node, 4400, is_blocked);
+    release.send(Release::Done).unwrap();
+}
+
+#[test]
+fn a_long_batch_of_short_commands_is_not_reported() {
+    let (keeper, _, begun, release) = Keeper::blocking();
+    let bench = leader_of_three(MemoryStorage::new(), keeper);
+    bench.node.propose_all(["x"; 6]).1.unwrap();
+    bench.deliver(2, 1, matched(7));
+    only_the_last_call_blocks(&bench, &begun, &release);
+}
+
+#[test]
+fn nor_is_one_of_short_callbacks() {
+    let bench = assembled_leader(MemoryStorage::new());
+    let ((began, begun), (release, released)) = (channel(), channel());
+    let released = Arc::new(Mutex::new(released));
+    for _ in 0..6 {
+        let (began, released) = (began.clone(), released.clone());
+        let callback = move |_: &Outside, _| {
+            began.send(()).unwrap();
+            let _ = released.lock().unwrap().recv_timeout(TIMEOUT);
+        };
+        bench.node.propose_then("x", callback).unwrap();
+    }
+    bench.deliver(2, 1, matched(7));
+    only_the_last_call_blocks(&bench, &begun, &release);
 }
 
 /// A storage whose check of its files reports its beginning, and then waits.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::NodeState;
 use super::snapshots::Taking;
 use crate::Time;
-use crate::node::observe::disk::Access;
+use crate::node::observe::apply::Returns;
 use crate::node::{Applier, ApplyResult, Job, Resumption, StateMachine, Stopped, Work};
 
 /// The most bytes of entries that are applied in one go, so that their replies are not delayed for
@@ -130,8 +130,13 @@ impl NodeState {
             None | Some((_, Job::Apply { .. })) => 0,
             Some(_) => self.raft.snapshot_bytes(),
         };
-        self.measures.apply.turn = Some(Access::new(self.now, bytes));
+        self.measures.apply.turn_begins(self.now, bytes);
         (work, job)
+    }
+
+    /// The counter with which the apply thread shows its progress within a turn.
+    pub(crate) fn apply_returns(&self) -> Returns {
+        self.measures.apply.returns.clone()
     }
 
     /// Records that the apply thread has returned from the code of the user.

@@ -21,14 +21,14 @@ impl NodeThreads {
     #[doc(hidden)]
     pub fn apply_turn(&self, outside: &mut Outside) -> Result<(), Stopped> {
         let monitor = &self.monitor;
-        let work = monitor.enter(outside, "take what to apply", |section| {
+        let (work, returns) = monitor.enter(outside, "take what to apply", |section| {
             section.end_apply_turn();
             await_apply_work(section)?;
             let (mut work, job) = section.take_apply_work();
             work.job = job;
-            Ok(work)
+            Ok((work, section.apply_returns()))
         })?;
-        self.run_effects(outside, work);
+        self.run_effects_with(outside, work, &|| returns.add_one());
         Ok(())
     }
 
@@ -41,10 +41,11 @@ impl NodeThreads {
         outside: &Outside,
         applier: &mut Applier,
         job: Job,
+        on_return: &dyn Fn(),
     ) -> Result<ApplyResult, Stopped> {
         let done = catch_panic(|| match (job, self.snapshot_store()) {
             (Job::RestoreStored(last), Some(store)) => applier.restore_from_store(&*store, last),
-            (job, _) => applier.run(outside, job),
+            (job, _) => applier.run_with(job, on_return),
         });
         done.map_err(|message| {
             let step = applier.applying.map(|index| format!("at entry {index}"));

@@ -12,7 +12,17 @@ impl NodeThreads {
     /// Does the work that a section returned, without the lock: logs, sends, answers callers,
     /// writes and applies. Returning the storage or the state machine can produce more work, which
     /// this method does too.
-    pub(crate) fn run_effects(&self, outside: &mut Outside, mut work: Work) {
+    pub(crate) fn run_effects(&self, outside: &mut Outside, work: Work) {
+        self.run_effects_with(outside, work, &|| ());
+    }
+
+    /// The same, with a call of `on_return` after each callback and each applied entry.
+    pub(super) fn run_effects_with(
+        &self,
+        outside: &mut Outside,
+        mut work: Work,
+        on_return: &dyn Fn(),
+    ) {
         let guard = StopOnPanic::of(self, outside);
         loop {
             // A caller that waits for a change may hold a lock that the log or the transport needs.
@@ -25,7 +35,7 @@ impl NodeThreads {
             if let Some(check) = work.process_check.take() {
                 self.with_transport(|to| to.check_process(outside, check));
             }
-            Completion::respond_all(take(&mut work.told), outside);
+            Completion::respond_all_with(take(&mut work.told), outside, on_return);
             work.discarded.clear();
             if let Some((mut storage, write)) = work.write.take() {
                 let result = storage.write(outside, write.batch);
@@ -38,7 +48,7 @@ impl NodeThreads {
                 // While this thread has the state machine, no section returns another job.
                 work.job = work.job.or(job);
             } else if let Some((mut applier, job)) = work.job.take() {
-                let done = match self.run_job(outside, &mut applier, job) {
+                let done = match self.run_job(outside, &mut applier, job, on_return) {
                     Ok(done) => done,
                     Err(why) => break drop(self.stop(outside, why)),
                 };

@@ -134,9 +134,14 @@ impl<M: StateMachine> Applier<M> {
 
     /// Runs one job. After a failure the state is incomplete, and must get no further job.
     pub fn run(&mut self, _: &Outside, job: Job) -> ApplyResult {
+        self.run_with(job, &|| ())
+    }
+
+    /// The same, with a call of `on_return` after each entry.
+    pub(crate) fn run_with(&mut self, job: Job, on_return: &dyn Fn()) -> ApplyResult {
         let done = match job {
             Job::Restore(snapshot) => self.restore(&snapshot),
-            Job::Apply { first, entries } => self.apply_batch(first, &entries),
+            Job::Apply { first, entries } => self.apply_batch(first, &entries, on_return),
             Job::Snapshot {
                 last,
                 time,
@@ -158,11 +163,17 @@ impl<M: StateMachine> Applier<M> {
         done.unwrap_or_else(ApplyResult::Failed)
     }
 
-    fn apply_batch(&mut self, first: u64, entries: &[Entry]) -> Result<ApplyResult, RestoreError> {
+    fn apply_batch(
+        &mut self,
+        first: u64,
+        entries: &[Entry],
+        on_return: &dyn Fn(),
+    ) -> Result<ApplyResult, RestoreError> {
         let mut replies = Vec::with_capacity(entries.len());
         for (index, entry) in (first..).zip(entries) {
             self.applying = Some(index);
             replies.push((entry.term, self.apply(index, entry)?));
+            on_return();
         }
         if let Some(&Entry { term, time, .. }) = entries.last() {
             let index = first + entries.len() as u64 - 1;
