@@ -17,8 +17,13 @@ use crate::{StorageError, Time};
 /// (`Arc<Mutex<..>>`) and call [`Node::read_barrier`](crate::Node::read_barrier) before each read,
 /// as [`kv::KvStore`](crate::kv::KvStore) does.
 ///
-/// If it panics, the node stops. If it does not return within a second, the node
+/// If it panics, the node stops. If one call does not return within a second, the node
 /// [reports](crate::StatusDetails::apply_blocked) that, and its callers wait on.
+///
+/// A query that panics while it holds a [`Mutex`](std::sync::Mutex) of std poisons it, and
+/// `lock().unwrap()` in `apply` then stops the node. If queries change nothing, write
+/// `lock().unwrap_or_else(PoisonError::into_inner)` everywhere. Under `panic = "abort"`, any panic
+/// ends the process, also that of a query.
 ///
 /// ```
 /// use biglock::{Applied, RestoreError, StateMachine};

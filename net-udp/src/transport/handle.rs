@@ -97,8 +97,15 @@ impl UdpTransport {
 
     /// Sets the reader for [reads of clients](crate::Client::read). For each linearizable read,
     /// `reader` receives the client's question, and returns the answer. The threads of the node
-    /// call it, so it must be fast and must not block. A panic fails only that read. Call this
-    /// before the node starts.
+    /// call it, so it must be fast and must not block. Call this before the node starts.
+    ///
+    /// A panic fails only that read, with two exceptions:
+    ///
+    /// - It poisons a [`Mutex`](std::sync::Mutex) of std that the reader holds, and
+    ///   `lock().unwrap()` in the state machine then stops the node. Write
+    ///   `lock().unwrap_or_else(PoisonError::into_inner)` in both, and change nothing in the reader.
+    /// - Under `panic = "abort"`, it ends the process. The client then asks the next node, so one
+    ///   question can end all of them. Return an error as the answer instead.
     ///
     /// For a [`KvStore`](biglock::kv::KvStore), use [`kv_reader`](crate::kv_reader).
     pub fn with_reader(
