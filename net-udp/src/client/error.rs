@@ -171,7 +171,7 @@ fn numbers(nodes: &BTreeSet<NodeId>) -> String {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LastResponse {
-    /// No response at all.
+    /// No response at all. A node without a leader also holds a read back for a while.
     Nothing,
     /// This node is not the leader, and does not know the leader.
     NoLeader(NodeId),
@@ -196,8 +196,8 @@ impl fmt::Display for LastResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             LastResponse::Nothing => f.write_str(
-                "no node responded; check that the nodes run, that these are their addresses, \
-                 and that the cluster number and the keys are correct",
+                "no node responded; check that a majority of the nodes runs, that these are their \
+                 addresses, and that the cluster number and the keys are correct",
             ),
             LastResponse::NoLeader(id) => write!(
                 f,

@@ -45,7 +45,9 @@ fn a_backup_becomes_a_new_cluster_with_the_former_numbers() {
     for id in ["1", "2"] {
         fs::remove_dir_all(path(id)).expect("a folder");
     }
-    restore().succeeded();
+    let restored = restore();
+    restored.succeeded();
+    assert!(restored.stdout.contains("`--join`"), "{restored:?}");
     for private in [&file, &path("1")] {
         let mode = fs::metadata(private)
             .expect("it exists")

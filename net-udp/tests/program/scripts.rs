@@ -1,6 +1,10 @@
-//! What scripts rely on: exit codes and JSON.
+//! What scripts rely on: exit codes, messages, arguments and JSON.
 
-use std::net::UdpSocket;
+use std::fs;
+use std::net::{Shutdown, UdpSocket};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::Command;
 
 use serde_json::{Value, json};
 
@@ -69,7 +73,7 @@ fn no_leader_and_no_answer_have_exit_codes() {
     // This socket gets datagrams, and never answers.
     let socket = UdpSocket::bind("127.0.0.1:0").expect("a socket");
     let silent = socket.local_addr().expect("an address").to_string();
-    all_fail_with(6, &silent, &["no node responded"]);
+    all_fail_with(6, &silent, &["no node responded", "a majority"]);
     let status = ["status", &silent, "--timeout-ms=200"];
     run(&status).exited_with(1, &["no answer"]);
     run(&[&status[..], &[DETAILED]].concat()).exited_with(6, &["no answer"]);
@@ -121,4 +125,116 @@ fn each_client_command_prints_its_result_as_json() {
     assert_eq!(taken.len(), 1);
     assert_eq!(taken[0]["node"], 1);
     assert!(taken[0]["index"].as_u64() > Some(5), "{taken:?}");
+}
+
+#[test]
+fn a_long_binary_value_is_printed_once() {
+    let cluster = Cluster::start(1);
+    let (file, value) = (cluster.folder.path().join("value"), vec![255_u8; 2000]);
+    fs::write(&file, &value).expect("a file");
+    cluster.expect(
+        &["put", "a", &format!("--value-file={}", file.display())],
+        "",
+    );
+    let line = json!({ "key": "a", "value": value });
+    cluster.expect(&["get", "a", "--json"], &format!("{line}\n"));
+    let ended = cluster.run(&["cas", "a", "1", "--json"]);
+    ended.failed_with(&["another one of 2000 bytes"]);
+    assert_eq!(in_json(&ended)[0]["value"], line["value"]);
+}
+
+#[test]
+fn keys_and_values_may_begin_with_a_dash_but_a_wrong_flag_is_not_stored() {
+    let cluster = Cluster::start(1);
+    for text in ["-1", "-hello", "-", "-----BEGIN"] {
+        cluster.expect(&["put", text, text], "");
+        cluster.expect(&["cas", text, "-2", "--expect", text], "");
+        cluster.expect(&["append", text, text], "");
+        cluster.expect(&["get", text], &format!("-2{text}\n"));
+        cluster.expect(&["list", text], &format!("{text}\n"));
+        cluster.expect(&["delete", text], "");
+    }
+    for key in ["a", "-a"] {
+        let misspelt = cluster.run(&["put", key, "--value-fle=x"]);
+        misspelt.misused(&["--value-file"]);
+    }
+    let servers = format!("--servers={}", cluster.servers(1));
+    run(&["put", &servers, "--", "--json", "-h"]).succeeded();
+    assert_eq!(run(&["get", &servers, "--", "--json"]).stdout, "-h\n");
+}
+
+/// Lets a shell run the program with this text as its arguments.
+fn pasted(arguments: &str) -> Ended {
+    let (line, program) = (format!("\"$0\" {arguments}"), env!("CARGO_BIN_EXE_biglock"));
+    Program::start(Command::new("sh").args(["-c", &line, program])).ended()
+}
+
+#[test]
+fn the_hint_for_the_next_page_works_in_a_shell_whatever_the_key() {
+    let cluster = Cluster::start(1);
+    let servers = format!("--servers={}", cluster.servers(1));
+    let mut keys = [
+        "",
+        "--",
+        "$x",
+        "`:`",
+        "a b",
+        "a\n",
+        "a\t\u{85}",
+        "b'!\"",
+        "c\\",
+        "e\u{301}",
+        "z",
+    ];
+    keys.sort_unstable();
+    for key in keys {
+        run(&["put", &servers, "--", key, ""]).succeeded();
+    }
+    let mut arguments = format!("list {servers} --json --limit=1");
+    for key in keys {
+        let page = pasted(&arguments);
+        assert_eq!(in_json(&page), [json!({ "key": key })], "{page:?}");
+        let hint = page.stderr.split_once("follow: add").unwrap_or_default().1;
+        arguments += hint.trim_end();
+    }
+}
+
+#[test]
+fn the_hint_for_another_change_of_the_members_is_a_whole_command() {
+    let cluster = Cluster::start(1);
+    let _two = cluster.node(2, 1, &["--join"]);
+    let refused = cluster.run(&["members", "move", &format!("2={}", cluster.addresses[1])]);
+    refused.failed_with(&["did not run"]);
+    let hint = refused.stderr.split('`').nth(1).expect("a hint");
+    let added = pasted(hint.strip_prefix("biglock").expect("a command"));
+    assert!(added.stdout.contains("node 2"), "{added:?}");
+}
+
+#[test]
+fn a_command_that_cannot_print_its_result_says_whether_it_has_run() {
+    let cluster = Cluster::start(1);
+    let servers = format!("--servers={}", cluster.servers(1));
+    for (args, effect) in [
+        (&["delete", "a"][..], "has run"),
+        (&["put", "a", "1"], "has run"),
+        (&["cas", "a", "2", "--expect=1"], "has run"),
+        (&["cas", "a", "9", "--expect=1"], "did not run"),
+        (&["append", "a", "3"], "has run"),
+        (&["transfer", "1"], "has run"),
+        (&["members", "remove", "2"], "has run"),
+    ] {
+        let (closed, _other_end) = UnixStream::pair().expect("a socket");
+        closed.shutdown(Shutdown::Write).expect("it is open");
+        let mut command = biglock(&[args, &[&servers, "--json"]].concat());
+        let ended = command
+            .stdout(OwnedFd::from(closed))
+            .output()
+            .expect("it starts");
+        assert_eq!(ended.status.code(), Some(1), "{ended:?}");
+        assert!(
+            String::from_utf8_lossy(&ended.stderr).contains(effect),
+            "{ended:?}"
+        );
+    }
+    cluster.expect(&["get", "a"], "23\n");
 }

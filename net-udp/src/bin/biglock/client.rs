@@ -11,6 +11,7 @@ mod transfer;
 
 use std::process::ExitCode;
 
+use crate::errors;
 use cluster::Cluster;
 
 /// The subcommands.
@@ -43,7 +44,10 @@ pub fn run(command: &Command) -> anyhow::Result<ExitCode> {
         Command::Snapshot(args) => snapshot::snapshot(args),
         Command::Backup(args) => backup::backup(args),
     };
-    let result = result.inspect_err(|why| cluster.explain_no_leader(why));
+    let mut result = result.inspect_err(|why| cluster.explain_no_leader(why));
+    if command.writes() {
+        result = result.map_err(errors::of_write);
+    }
     match command {
         Command::Get(_) => cluster.exit_codes.apply_to_get(result),
         _ => cluster.exit_codes.apply(result),
@@ -51,6 +55,15 @@ pub fn run(command: &Command) -> anyhow::Result<ExitCode> {
 }
 
 impl Command {
+    /// Whether it changes the keys, the members or the leader.
+    fn writes(&self) -> bool {
+        match self {
+            Command::Get(_) | Command::List(_) | Command::Snapshot(_) | Command::Backup(_) => false,
+            Command::Members(args) => args.changes(),
+            _ => true,
+        }
+    }
+
     fn cluster(&self) -> &Cluster {
         match self {
             Command::Put(args) => &args.cluster,

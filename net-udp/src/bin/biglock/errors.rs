@@ -1,9 +1,11 @@
 //! How a failed command ends: the text of its error, and an exit status for scripts.
 
 use std::error::Error as StdError;
+use std::fmt;
 use std::process::ExitCode;
-use std::{fmt, io};
 
+use anyhow::Context;
+use biglock_udp::codec::Refused;
 use biglock_udp::{ClientError, LastResponse, QueryError};
 use thiserror::Error;
 
@@ -33,11 +35,49 @@ pub enum Negative {
 #[error("{0}")]
 pub struct TooLate(pub String);
 
+/// An error whose text says what the command has changed.
+#[derive(Debug, Error)]
+#[error("{text}")]
+struct WithEffect {
+    text: String,
+    failure: Failure,
+}
+
+/// Adds to an error what the command has changed. The exit status stays.
+pub fn with_effect(error: anyhow::Error, effect: &str) -> anyhow::Error {
+    let text = format!("{} ({effect})", with_causes(&error));
+    let failure = Failure::of(&error);
+    WithEffect { text, failure }.into()
+}
+
+/// Prints the result of a command that has succeeded. A failure must not invite a repetition.
+pub fn report_success(print: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<ExitCode> {
+    let printed = print().context("cannot print the result");
+    printed.map_err(|why| with_effect(why, "the command has run"))?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Adds to the error of a write whether it may have run, unless its text says that already.
+pub fn of_write(error: anyhow::Error) -> anyhow::Error {
+    let may_have_run = match error.downcast_ref() {
+        _ if error.is::<WithEffect>() || error.is::<Negative>() => return error,
+        Some(ClientError::SessionExpired) => return error,
+        Some(why @ ClientError::TimedOut { .. }) if why.may_have_run() => return error,
+        Some(ClientError::Refused(Refused::NotTransferred(_))) => true,
+        why => why.is_some_and(ClientError::may_have_run),
+    };
+    if may_have_run {
+        with_effect(error, "the command may have run")
+    } else {
+        with_effect(error, "the command did not run")
+    }
+}
+
 /// How a command reports its failures.
 #[derive(Clone, Copy, Debug, Default, clap::Args)]
 pub struct ExitCodes {
     /// Exit with a separate status for each kind of failure: 3 if the key does not exist, 4 if the
-    /// value is not the expected one, 5 if there is no leader, 6 if there is no answer in time, and
+    /// value is not the expected one, 5 if there is no leader, 6 if no node answers in time, and
     /// 1 for any other. Without this flag, all of them are 1, except that `get` uses 5 and 6
     #[arg(long, global = true)]
     detailed_exit_codes: bool,
@@ -89,6 +129,9 @@ impl Failure {
     }
 
     fn of_cause(cause: &(dyn StdError + 'static)) -> Option<Failure> {
+        if let Some(WithEffect { failure, .. }) = cause.downcast_ref() {
+            return Some(*failure);
+        }
         if let Some(negative) = cause.downcast_ref() {
             return Some(match negative {
                 Negative::NoSuchKey(_) => Failure::NoSuchKey,
@@ -103,14 +146,16 @@ impl Failure {
         }
         let silent = matches!(
             cause.downcast_ref(),
-            Some(QueryError::TimedOut { .. } | QueryError::Refused { .. })
+            Some(ClientError::Unresolved { .. } | ClientError::Socket(_))
+        ) || matches!(
+            cause.downcast_ref(),
+            Some(
+                QueryError::TimedOut { .. }
+                    | QueryError::Refused { .. }
+                    | QueryError::Unresolved { .. }
+                    | QueryError::Socket { .. }
+            )
         );
-        let lookup = match (cause.downcast_ref(), cause.downcast_ref()) {
-            (Some(ClientError::Unresolved { source, .. }), _)
-            | (_, Some(QueryError::Unresolved { source, .. })) => Some(source.kind()),
-            _ => None,
-        };
-        let silent = silent || lookup == Some(io::ErrorKind::TimedOut);
         (silent || cause.is::<TooLate>()).then_some(Failure::NoAnswer)
     }
 }
@@ -139,9 +184,42 @@ pub fn with_causes(error: &anyhow::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use anyhow::{Context, anyhow};
+    use std::io;
+    use std::time::Duration;
+
+    use anyhow::anyhow;
 
     use super::*;
+
+    #[test]
+    fn a_failed_write_names_its_effect_once_and_keeps_its_status() {
+        let timed_out = |may_have_run| ClientError::TimedOut {
+            timeout: Duration::ZERO,
+            heard: LastResponse::Nothing,
+            may_have_run,
+        };
+        let unresolved = ClientError::Unresolved {
+            name: "store.example:1".parse().unwrap(),
+            source: io::ErrorKind::NotFound.into(),
+        };
+        for (error, effect, failure) in [
+            (timed_out(true), "may have run", Failure::NoAnswer),
+            (timed_out(false), "did not run", Failure::NoAnswer),
+            (unresolved, "did not run", Failure::NoAnswer),
+            (ClientError::SessionExpired, "may have run", Failure::Other),
+            (
+                ClientError::Nonsense("7".into()),
+                "may have run",
+                Failure::Other,
+            ),
+        ] {
+            let error = of_write(anyhow!(error).context("cannot put"));
+            let text = with_causes(&error);
+            assert_eq!(text.matches("the command").count(), 1, "{text}");
+            assert!(text.contains(effect), "{text}");
+            assert_eq!(Failure::of(&error), failure, "{text}");
+        }
+    }
 
     #[test]
     fn a_cause_is_named_once() {

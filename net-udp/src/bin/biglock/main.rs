@@ -13,15 +13,18 @@ mod node_event;
 mod progress;
 mod recover;
 mod restore;
+mod shell;
 mod signals;
 mod status;
 mod this_machine;
 mod value_parsers;
 
-use std::io;
+use std::ffi::OsString;
 use std::process::ExitCode;
+use std::{env, io};
 
-use clap::{Parser, Subcommand};
+use clap::error::{ContextKind, ErrorKind};
+use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
 use mimalloc::MiMalloc;
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -48,8 +51,36 @@ enum Command {
     Demo(demo::Args),
 }
 
+/// Parses the arguments. A key or value may begin with a dash, unless it looks like a long flag: a
+/// misspelt `--value-file=x` must not be stored.
+fn parse() -> Result<Cli, clap::Error> {
+    let is_flag = |word: &str| {
+        let name = word.strip_prefix("--");
+        name.is_some_and(|name| name.is_empty() || name.starts_with(char::is_alphabetic))
+    };
+    let without_dashes = |word: OsString| match word.to_str() {
+        Some(text) if !is_flag(text) => text.trim_start_matches('-').into(),
+        _ => word,
+    };
+    Cli::try_parse().or_else(|_| {
+        if let Err(error) = Cli::try_parse_from(env::args_os().map(without_dashes))
+            && error.kind() == ErrorKind::UnknownArgument
+            && let Some(word) = error.get(ContextKind::InvalidArg)
+            && is_flag(&word.to_string())
+        {
+            return Err(error);
+        }
+        let allow_dash = |arg: Arg| match arg.get_id().as_str() {
+            "key" | "value" | "prefix" => arg.allow_hyphen_values(true),
+            _ => arg,
+        };
+        let lenient = Cli::command().mut_subcommands(|command| command.mut_args(allow_dash));
+        Cli::from_arg_matches(&lenient.try_get_matches()?)
+    })
+}
+
 fn main() -> ExitCode {
-    let command = Cli::parse().command;
+    let command = parse().unwrap_or_else(|error| error.exit()).command;
     // A node has a log of its own.
     if !matches!(command, Command::Node(_)) {
         logging::only_warnings("biglock: ").init();

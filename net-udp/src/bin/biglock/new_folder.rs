@@ -7,9 +7,9 @@ use std::io;
 use std::path::{self, Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use biglock::Term;
+use biglock::{NodeId, Term};
 
-use crate::value_parsers;
+use crate::{shell, value_parsers};
 
 /// Exists until the folder is complete, and so after a crash.
 const UNFINISHED: &str = "biglock.unfinished";
@@ -99,6 +99,15 @@ impl Drop for NewFolder {
             let _ = fs::remove_dir(created);
         }
     }
+}
+
+/// What the operator does with a complete folder.
+pub fn next_steps(id: NodeId, folder: &Path) -> String {
+    format!(
+        "Start {id} with `--data {}` and only itself in `--peers`. Then start each other node with \
+         `--join` and an empty folder, and add it to the members.",
+        shell::path(folder)
+    )
 }
 
 /// Refuses a folder that is being filled, or whose process was killed meanwhile.

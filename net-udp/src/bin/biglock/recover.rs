@@ -14,7 +14,7 @@ use biglock::{
     Batch, DiskStorage, Entry, HardState, Member, Members, NodeId, Outside, Payload, Storage, Term,
 };
 
-use crate::new_folder::{NewFolder, NewTerms};
+use crate::new_folder::{self, NewFolder, NewTerms};
 use crate::{errors, value_parsers};
 use folder_copy::Source;
 
@@ -23,7 +23,7 @@ use folder_copy::Source;
 ///
 /// Copies the folder to a new one, in which the node is the only member. The old folder is not
 /// changed. All that is copied is checked. Start the node with the new folder, and add new nodes
-/// with empty folders.
+/// with --join and empty folders.
 ///
 /// All entries of the log are kept, because any of them may have been acknowledged to a client.
 /// Writes that only the lost nodes had are missing. If several folders survived, recover each of
@@ -69,7 +69,10 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
         .map_err(|why| explain(why, copy.path(), args))
         .with_context(|| format!("cannot recover {}", args.data.display()))?;
     copy.complete()?;
+    errors::report_success(|| print_result(found, id, &args.into))
+}
 
+fn print_result(found: Found, id: NodeId, into: &Path) -> anyhow::Result<()> {
     let Found {
         members,
         last,
@@ -77,7 +80,6 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
         dropped,
         salvaged,
     } = found;
-    let into = args.into.display();
     let mut out = io::stdout().lock();
     writeln!(
         out,
@@ -108,10 +110,10 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     }
     writeln!(
         out,
-        "\nStart {id} with `--data {into}` and only itself in `--peers`. \
-         Never start another node of the old cluster."
+        "\n{} Never start another node of the old cluster.",
+        new_folder::next_steps(id, into)
     )?;
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 fn print_losses(out: &mut impl Write, salvaged: &Salvaged) -> io::Result<()> {

@@ -11,14 +11,14 @@ use biglock::{DiskStorage, NodeId};
 
 use crate::new_folder::{self, NewFolder, NewTerms};
 use crate::progress::Progress;
-use crate::value_parsers;
+use crate::{errors, value_parsers};
 
 /// Make a new cluster of one node from a file of `biglock backup`.
 ///
-/// Writes the data folder of its first node. Start the node with that folder, and add the other
-/// nodes with empty folders. The cluster has a new identity, so its nodes and those of the former
-/// cluster refuse each other, and the sessions of former clients have ended. A truncated or damaged
-/// backup is refused, and leaves nothing behind.
+/// Writes the data folder of its first node. Start the node with that folder. Start the other nodes
+/// with --join and empty folders, and add them. The cluster has a new identity, so its nodes and
+/// those of the former cluster refuse each other, and the sessions of former clients have ended. A
+/// truncated or damaged backup is refused, and leaves nothing behind.
 #[derive(Debug, clap::Args)]
 pub struct Args {
     /// The backup; `-` is standard input
@@ -67,13 +67,10 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let last = restore(input, id, into, args)
         .with_context(|| cannot("restore"))?
         .last;
-    writeln!(out, "restored to entry {} of {}", last.index, last.term)?;
-    writeln!(
-        out,
-        "Start {id} with `--data {}` and only itself in `--peers`. Then add the other nodes.",
-        into.display()
-    )?;
-    Ok(ExitCode::SUCCESS)
+    errors::report_success(|| {
+        writeln!(out, "restored to entry {} of {}", last.index, last.term)?;
+        Ok(writeln!(out, "{}", new_folder::next_steps(id, into))?)
+    })
 }
 
 type Input = Progress<Box<dyn Read>>;

@@ -16,6 +16,7 @@ use comfy_table::{Table, presets};
 use serde::Serialize;
 
 use crate::errors::ExitCodes;
+use crate::shell;
 use crate::value_parsers::{self, Servers};
 
 /// Print the status of one node: role, term, leader, log, followers, datagrams and threads.
@@ -57,7 +58,9 @@ fn address(text: &str) -> Result<NodeAddress, String> {
 /// Refuses a list of servers.
 fn one_address(text: &str) -> Result<Servers, String> {
     let Servers(servers) = text.parse()?;
-    let first = servers.first().map(|peer| peer.addr.to_string());
+    let first = servers
+        .first()
+        .map(|peer| shell::word(&peer.addr.to_string()));
     let first = first.unwrap_or_else(|| "127.0.0.1:7001".into());
     Err(format!(
         "`status` asks one node, by its address alone: write for example `biglock status {first}`"

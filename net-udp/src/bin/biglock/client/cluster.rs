@@ -12,6 +12,7 @@ use biglock_udp::{
 
 use super::output::note;
 use crate::errors::ExitCodes;
+use crate::shell;
 use crate::value_parsers::{self, Server, Servers};
 
 /// Which cluster to contact, with which limits, and how to report the result.
@@ -93,6 +94,20 @@ impl Cluster {
     pub fn servers(&self) -> Vec<Server> {
         let lists = self.servers.iter().flat_map(|Servers(list)| list);
         lists.cloned().collect()
+    }
+
+    /// The flags with which a command in a hint reaches this cluster.
+    pub fn flags(&self) -> String {
+        let servers = self.servers();
+        let addresses = Vec::from_iter(servers.iter().map(|server| server.addr.to_string()));
+        let mut flags = format!("--servers {}", shell::word(&addresses.join(",")));
+        if self.cluster != 1 {
+            flags += &format!(" --cluster {}", self.cluster);
+        }
+        if let Some(file) = &self.key_file {
+            flags += &format!(" --key-file {}", shell::path(file));
+        }
+        flags
     }
 
     /// The status of the node that answers at this address.

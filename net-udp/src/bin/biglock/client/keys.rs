@@ -7,11 +7,12 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow, ensure};
 use biglock_udp::{ClientError, Swapped};
-use serde_json::{Value, json};
+use serde::Serialize;
+use serde_json::json;
 
 use super::cluster::Cluster;
 use super::output::print_json;
-use crate::errors::Negative;
+use crate::errors::{Negative, report_success, with_effect};
 
 /// Set the value of a key.
 #[derive(Debug, clap::Args)]
@@ -66,11 +67,14 @@ pub struct Cas {
     /// The new value
     value: String,
     /// The expected value [default: the key does not exist]
-    #[arg(long, value_name = "VALUE")]
+    #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
     expect: Option<String>,
     #[command(flatten)]
     pub(super) cluster: Cluster,
 }
+
+/// The longest value that an error repeats after the JSON, in bytes.
+const LONGEST_REPEATED: usize = 1000;
 
 /// What the size in a [`ClientError::TooLarge`] counts.
 const KEY: &str = "the key has";
@@ -89,15 +93,20 @@ fn explain<T>(
             size,
             limit,
             may_have_run,
-        } => anyhow!(
-            "{counted} {size} bytes, but at most {limit} are accepted: shorten them; \
-             the limit is 16 MiB if every node runs and has the latest release{}",
+        } => {
+            let error = anyhow!(
+                "{counted} {size} bytes, but at most {limit} are accepted: shorten them; \
+                 the limit is 16 MiB if every node runs and has the latest release"
+            );
             if may_have_run {
-                " (the command may have run on a node with a higher limit)"
+                with_effect(
+                    error,
+                    "the command may have run on a node with a higher limit",
+                )
             } else {
-                ""
+                error
             }
-        ),
+        }
         ClientError::AnswerTooLarge { size } => anyhow!(
             "the value is longer than the node can send ({size} bytes): upgrade every node, \
              or try again if it was being replaced"
@@ -113,17 +122,32 @@ fn explain<T>(
 /// Prints the result of a command that only changes a key.
 fn changed(cluster: &Cluster, key: &str) -> anyhow::Result<ExitCode> {
     if cluster.json {
-        print_json(&json!({ "key": key }))?;
+        return report_success(|| print_json(&json!({ "key": key })));
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// A value as JSON: a string, or an array of bytes if it is not in UTF-8.
-fn value_in_json(value: &[u8]) -> Value {
-    match std::str::from_utf8(value) {
-        Ok(text) => text.into(),
-        Err(_) => value.into(),
+/// Prints the result of `get` or `cas` as JSON, without a copy of the value.
+fn print_value(key: &str, swapped: Option<bool>, value: Option<&[u8]>) -> anyhow::Result<()> {
+    #[derive(Serialize)]
+    struct Line<'a> {
+        key: &'a str,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        swapped: Option<bool>,
+        value: Option<Value<'a>>,
     }
+    #[derive(Serialize)]
+    #[serde(untagged)]
+    enum Value<'a> {
+        Text(&'a str),
+        Bytes(&'a [u8]),
+    }
+    let value = value.map(|bytes| str::from_utf8(bytes).map_or(Value::Bytes(bytes), Value::Text));
+    print_json(&Line {
+        key,
+        swapped,
+        value,
+    })
 }
 
 /// Reads a value. A pipe or a device may never end, so this stops at the longest command.
@@ -160,8 +184,7 @@ pub fn get(args: &Get) -> anyhow::Result<ExitCode> {
     let Get { key, cluster } = args;
     let value = explain(cluster.connect()?.get(key), "get", key, KEY)?;
     if cluster.json {
-        let value = value.as_deref().map(value_in_json);
-        print_json(&json!({ "key": key, "value": value }))?;
+        print_value(key, None, value.as_deref())?;
     } else if let Some(value) = &value {
         io::stdout().write_all(value)?;
         writeln!(io::stdout())?;
@@ -203,20 +226,25 @@ pub fn cas(args: &Cas) -> anyhow::Result<ExitCode> {
     let swapped = cluster
         .connect()?
         .compare_and_swap(key, expected, value.clone());
-    let swapped = explain(swapped, "swap", key, counted)?;
-    if cluster.json {
-        let (done, value) = match &swapped {
-            Swapped::Done => (true, Some(value.as_str().into())),
-            Swapped::Found(value) => (false, value.as_deref().map(value_in_json)),
-        };
-        print_json(&json!({ "key": key, "swapped": done, "value": value }))?;
-    }
-    let why = match swapped {
+    let found = match explain(swapped, "swap", key, counted)? {
+        Swapped::Done if cluster.json => {
+            return report_success(|| print_value(key, Some(true), Some(value.as_bytes())));
+        }
         Swapped::Done => return Ok(ExitCode::SUCCESS),
-        Swapped::Found(None) => format!("key {key:?} does not exist"),
-        Swapped::Found(Some(value)) => format!(
-            "the value of {key:?} is {:?}{}",
-            String::from_utf8_lossy(&value),
+        Swapped::Found(found) => found,
+    };
+    if cluster.json {
+        print_value(key, Some(false), found.as_deref()).context("cannot print the other value")?;
+    }
+    let why = match found {
+        None => format!("key {key:?} does not exist"),
+        Some(value) => format!(
+            "the value of {key:?} is {}{}",
+            if cluster.json && value.len() > LONGEST_REPEATED {
+                format!("another one of {} bytes", value.len())
+            } else {
+                format!("{:?}", String::from_utf8_lossy(&value))
+            },
             match expect {
                 Some(_) => "",
                 None => "; without --expect, the key must not exist",

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::cluster::Cluster;
 use super::output::note;
+use crate::shell;
 
 /// The number of keys in one request.
 const PAGE: usize = 1000;
@@ -19,7 +20,12 @@ pub struct List {
     /// The beginning of the keys [default: all keys]
     prefix: Option<String>,
     /// Print only the keys after this one, e.g. after the last one of the previous page
-    #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
+    #[arg(
+        long,
+        value_name = "KEY",
+        allow_hyphen_values = true,
+        overrides_with = "after"
+    )]
     after: Option<String>,
     /// Print at most this many keys
     #[arg(long, value_name = "N")]
@@ -50,10 +56,19 @@ pub fn list(args: &List) -> anyhow::Result<ExitCode> {
         match page.next_after() {
             Some(last) if left > 0 => after = Some(last.into()),
             Some(last) => {
-                note(format_args!("more keys follow: add --after {last:?}"));
+                note(format_args!("more keys follow: {}", continuation(last)));
                 return Ok(ExitCode::SUCCESS);
             }
             None => return Ok(ExitCode::SUCCESS),
         }
+    }
+}
+
+/// How to get the keys after this one.
+fn continuation(last: &str) -> String {
+    if shell::can_be_argument(last) {
+        format!("add --after {}", shell::quoted(last))
+    } else {
+        "raise --limit, because the last key is too long for an argument, or has a zero byte".into()
     }
 }

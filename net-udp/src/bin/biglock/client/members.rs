@@ -16,9 +16,9 @@ use serde_json::json;
 
 use super::cluster::Cluster;
 use super::output::{note, or_force, print_json};
-use crate::errors::{self, TooLate};
-use crate::this_machine;
+use crate::errors::{self, TooLate, report_success, with_effect};
 use crate::value_parsers::{self, Peer};
+use crate::{shell, this_machine};
 
 /// List the members of the cluster, or add, move or remove one.
 #[derive(Debug, clap::Args)]
@@ -71,6 +71,12 @@ enum Action {
     },
 }
 
+impl Members {
+    pub(super) fn changes(&self) -> bool {
+        self.action.is_some()
+    }
+}
+
 /// The pause between two checks whether a node responds or has caught up.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -79,7 +85,7 @@ pub fn members(args: &Members) -> anyhow::Result<ExitCode> {
     let mut kv = args.cluster.connect()?;
     let client = kv.client();
     match &args.action {
-        None => {}
+        None => return list(client, args.cluster.json).map(|()| ExitCode::SUCCESS),
         Some(Action::Add { node, force }) => add(&args.cluster, client, node, *force)
             .with_context(|| format!("cannot add {} at {}", node.id, node.addr))?,
         Some(Action::Move { node }) => relocate(&args.cluster, client, node)
@@ -89,8 +95,13 @@ pub fn members(args: &Members) -> anyhow::Result<ExitCode> {
                 .with_context(|| format!("cannot remove node {id}"))?;
         }
     }
-    list(client, args.cluster.json)?;
-    Ok(ExitCode::SUCCESS)
+    report_success(|| list(client, args.cluster.json))
+}
+
+/// The whole command that applies another action to this node.
+fn hint(cluster: &Cluster, action: &str, node: &Peer) -> String {
+    let node = shell::word(&format!("{}={}", node.id.0, node.addr));
+    format!("`biglock members {action} {node} {}`", cluster.flags())
 }
 
 fn list(client: &mut Client, in_json: bool) -> anyhow::Result<()> {
@@ -141,7 +152,8 @@ fn relocate(cluster: &Cluster, client: &mut Client, node: &Peer) -> anyhow::Resu
     let (members, _) = client.members()?;
     ensure!(
         members.contains_key(&id),
-        "it is not a member: add it with `biglock members add`"
+        "it is not a member: add it with {}",
+        hint(cluster, "add", node)
     );
     check_not_hidden(addr, &members)?;
     let address = addr.to_string();
@@ -190,9 +202,9 @@ fn add(cluster: &Cluster, client: &mut Client, node: &Peer, force: bool) -> anyh
             Err(ClientError::Refused(_)) => ensure!(
                 is_own_name(addr, listed, cluster.timeout()),
                 "it is already a member, at {listed}, which is not {addr}{}: correct the address, \
-                 or move the node with `biglock members move {}={addr}`",
+                 or move the node with {}",
                 as_resolved_here(addr),
-                id.0
+                hint(cluster, "move", node)
             ),
             checked => checked?,
         }
@@ -208,10 +220,10 @@ fn add(cluster: &Cluster, client: &mut Client, node: &Peer, force: bool) -> anyh
         if known.is_none() {
             client.change_members(learner)?;
         }
-        return change(client, Change::Promote(id), true);
+        return change(client, Change::Promote(id), true).map_err(after_first_step);
     }
     let status = await_status(cluster, addr, &members).with_context(|| {
-        let mut advice = format!("start it with `biglock node --join --id {}`", id.0);
+        let mut advice = format!("start it with the flags `--join --id {}`", id.0);
         if addr.ip().is_none() {
             advice += "; if the members resolve its name differently, run this on their machine";
         }
@@ -233,11 +245,29 @@ fn add(cluster: &Cluster, client: &mut Client, node: &Peer, force: bool) -> anyh
         );
         client.change_members(learner)?;
     }
+    promote(cluster, client, node, &members).map_err(after_first_step)
+}
+
+fn after_first_step(error: anyhow::Error) -> anyhow::Error {
+    with_effect(
+        error,
+        "the command may have run in part: the node was added as a learner",
+    )
+}
+
+/// Makes a learner a voter as soon as it has caught up.
+fn promote(
+    cluster: &Cluster,
+    client: &mut Client,
+    node: &Peer,
+    members: &BTreeMap<NodeId, MemberInfo>,
+) -> anyhow::Result<()> {
+    let (id, addr) = (node.id, &node.addr);
     let clock = Clock::monotonic();
     let until = clock.now() + cluster.timeout();
     let mut reason = "the leader has not reached it yet".to_string();
     while clock.now() < until {
-        match status_at(cluster, addr, &members, until.since(clock.now())) {
+        match status_at(cluster, addr, members, until.since(clock.now())) {
             // A node that has applied the entry that made it a learner has all entries before it.
             Ok(status) if status.learners.contains(&id) => {
                 match client.change_members(Change::Promote(id)) {

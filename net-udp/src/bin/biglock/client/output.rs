@@ -1,7 +1,7 @@
 //! The results and the errors of the subcommands.
 
 use std::fmt;
-use std::io::{self, Write};
+use std::io::{self, BufWriter, Write};
 
 use anyhow::anyhow;
 use biglock_udp::ClientError;
@@ -17,8 +17,10 @@ pub fn or_force(result: Result<(), ClientError>) -> anyhow::Result<()> {
 
 /// Prints one line of JSON.
 pub fn print_json(result: &impl Serialize) -> anyhow::Result<()> {
-    writeln!(io::stdout(), "{}", serde_json::to_string(result)?)?;
-    Ok(())
+    let mut out = BufWriter::new(io::stdout().lock());
+    serde_json::to_writer(&mut out, result).map_err(io::Error::from)?;
+    writeln!(out)?;
+    Ok(out.flush()?)
 }
 
 /// Prints a note to standard error: standard output has the result alone.

@@ -55,11 +55,12 @@ pub fn snapshot(args: &Snapshot) -> anyhow::Result<ExitCode> {
             }
         };
         let (index, term) = (last.index, last.term);
-        if args.cluster.json {
-            print_json(&json!({ "node": id, "index": index, "term": term }))?
+        let printed = if args.cluster.json {
+            print_json(&json!({ "node": id, "index": index, "term": term }))
         } else {
-            writeln!(io::stdout(), "node {id}: to entry {index} of {term}")?
-        }
+            writeln!(io::stdout(), "node {id}: to entry {index} of {term}").map_err(Into::into)
+        };
+        printed.with_context(|| format!("cannot print that node {id} has taken its snapshot"))?;
     }
     failed.map_or(Ok(ExitCode::SUCCESS), Err)
 }
@@ -75,8 +76,8 @@ fn take(cluster: &Cluster, client: &mut Client, id: u64) -> anyhow::Result<Posit
             return Ok(last);
         }
         if clock.now() >= until {
-            let what = "it has applied no entry yet: check with `biglock status` that it is a \
-                        member and that there is a leader";
+            let what = "it has applied no entry yet: check in its status that it is a member, \
+                        and that there is a leader";
             return Err(TooLate(what.into()).into());
         }
         pause();

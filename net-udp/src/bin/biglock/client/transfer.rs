@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::cluster::Cluster;
 use super::output::{or_force, print_json};
+use crate::errors::report_success;
 use crate::value_parsers;
 
 /// Transfer the leadership to another node.
@@ -36,18 +37,20 @@ pub fn transfer(args: &Transfer) -> anyhow::Result<ExitCode> {
     } else {
         client.client().transfer_leadership(to.0)
     };
-    if let Err(ClientError::Refused(Refused::NotAVoter(_))) = done {
-        let (members, _) = client.client().members()?;
-        if !members.contains_key(&to) {
-            let members = members.into_keys().collect();
-            done = Err(ClientError::NotAMember { node: to, members });
-        }
+    // The list only improves the message.
+    if let Err(ClientError::Refused(Refused::NotAVoter(_))) = done
+        && let Ok((members, _)) = client.client().members()
+        && !members.contains_key(&to)
+    {
+        let members = members.into_keys().collect();
+        done = Err(ClientError::NotAMember { node: to, members });
     }
     or_force(done).with_context(|| format!("cannot transfer the leadership to {to}"))?;
-    if args.cluster.json {
-        print_json(&json!({ "leader": to }))?
-    } else {
-        writeln!(io::stdout(), "{to} leads")?
-    }
-    Ok(ExitCode::SUCCESS)
+    report_success(|| {
+        if args.cluster.json {
+            print_json(&json!({ "leader": to }))
+        } else {
+            Ok(writeln!(io::stdout(), "{to} leads")?)
+        }
+    })
 }
