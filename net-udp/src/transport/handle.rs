@@ -103,7 +103,7 @@ impl UdpTransport {
     ///
     /// - It poisons a [`Mutex`](std::sync::Mutex) of std that the reader holds, and
     ///   `lock().unwrap()` in the state machine then stops the node. Write
-    ///   `lock().unwrap_or_else(PoisonError::into_inner)` in both, and change nothing in the reader.
+    ///   `lock().unwrap_or_else(PoisonError::into_inner)` in both, and let the reader only read.
     /// - Under `panic = "abort"`, it ends the process. The client then asks the next node, so one
     ///   question can end all of them. Return an error as the answer instead.
     ///

@@ -12,6 +12,12 @@ use crate::process::{Ended, Program, biglock, run};
 /// free until their node starts, and while it restarts.
 const PORTS: Range<u16> = 20_000..30_000;
 
+/// With the default timeouts, a busy machine causes elections and refused transfers.
+pub const PATIENT: [&str; 2] = [
+    "--election-timeout-min-ms=500",
+    "--election-timeout-max-ms=1000",
+];
+
 /// Finds a free UDP port. A listener on the TCP port with the same number keeps other tests from
 /// choosing it, also those of another process.
 fn reserve_port() -> TcpListener {
@@ -50,13 +56,8 @@ impl Cluster {
     /// Starts this number of nodes, and reserves an address for one more.
     pub fn start(count: usize) -> Cluster {
         let mut cluster = Cluster::reserve(count + 1);
-        // With the default timeouts, a busy machine causes elections and refused transfers.
-        let timeouts = [
-            "--election-timeout-min-ms=500",
-            "--election-timeout-max-ms=1000",
-        ];
         for id in 1..=count {
-            let node = cluster.node(id, count, if count > 1 { &timeouts } else { &[] });
+            let node = cluster.node(id, count, if count > 1 { &PATIENT } else { &[] });
             cluster.nodes.push(node);
         }
         cluster

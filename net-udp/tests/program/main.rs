@@ -23,4 +23,5 @@ mod service;
 mod settings;
 mod stop;
 mod trace;
+mod upgrade;
 mod warnings;
