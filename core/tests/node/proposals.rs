@@ -204,6 +204,8 @@ fn it_is_unknown_after_a_while_in_which_its_leader_commits_nothing() {
     bench.tick(700);
     // A later proposal does not prolong the wait.
     let _later = propose(&bench, b"y");
+    // A leader whose own write takes that long steps down.
+    pass_until(&bench.node, 700, |node| node.status().durable_index == 3);
     bench.tick(3400);
     assert!(matches!(waiting.result(), Err(Undecided::Unknown)));
     let leader = bench.node.status().leader;
