@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 use biglock::raft::{
-    AppendResult, Body, Change, Chunk, ClusterId, ExpectedIdentity, HeartbeatRound, Identity,
+    AppendResult, Body, Change, ClusterId, ExpectedIdentity, HeartbeatRound, Identity,
     Introduction, Members, Mismatch, Payload, Raft, Registry, RoleKind, StepContext, StorageId,
     VoteResult,
 };
 use biglock::{NodeId, Stored, Term, Time};
 use biglock_doubles::cluster::{
-    Cluster, Server, append, granted, heartbeat, last, request_vote, settings,
+    Cluster, Server, append, granted, heartbeat, request_vote, settings,
 };
 
 const START: StepContext = StepContext {
@@ -681,54 +681,4 @@ fn only_a_driver_that_reports_the_registry_of_a_snapshot_waits_for_it() {
     assert!(raft.election_deadline().is_some());
     raft.expect_applied_registry();
     assert_eq!(raft.election_deadline(), None);
-}
-
-/// Server 2 has no identity, and has committed more entries than the backup contains.
-#[test]
-fn a_former_member_that_is_ahead_refuses_a_restored_cluster() {
-    let restored = Some(ClusterId::recovered(StorageId(7)));
-    let refuses = |cluster: &mut Cluster, request: &Body| {
-        let to = ExpectedIdentity {
-            cluster: restored,
-            folder: None,
-        };
-        let request = Box::new(request.clone());
-        let replies = cluster.inject(2, 3, 9, Body::Addressed { to, request });
-        matches!(replies[0].body, Body::Introduction(_))
-    };
-    let chunk = Chunk {
-        last: last(&[1, 8]),
-        head: None,
-        offset: 1,
-        bytes: "data".into(),
-    };
-    let beat = HeartbeatRound::default();
-    for (request, is_refused) in [
-        (append(&[1, 8], &[], 2), true),
-        (append(&[1, 1], &[9], 2), true),
-        (Body::InstallSnapshot { chunk, beat }, true),
-        (append(&[1, 1], &[1, 1, 9], 2), false),
-        (append(&[1, 1, 1, 1, 8], &[], 2), false),
-    ] {
-        for has_snapshot in [false, true] {
-            let mut cluster = Cluster::with(3, |settings| settings.keep_entries = 0);
-            cluster.inject(2, 1, 1, append(&[], &[1; 4], 4));
-            if has_snapshot {
-                cluster.snapshot(2, 10);
-                cluster.restart(2);
-            }
-            assert_eq!(refuses(&mut cluster, &request), is_refused, "{request:?}");
-            assert_eq!(refuses(&mut cluster, &heartbeat()), is_refused);
-            let leader = Introduction {
-                cluster: restored,
-                folder: None,
-                member: true,
-                yours: None,
-                asks: false,
-            };
-            cluster.inject(2, 3, 0, Body::Introduction(leader));
-            let reported = is_refused.then_some((3, Mismatch::OtherCluster));
-            assert_eq!(mismatches(&cluster, 2).pop(), reported);
-        }
-    }
 }

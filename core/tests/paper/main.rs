@@ -14,6 +14,7 @@ mod log;
 mod long_messages;
 mod promises;
 mod removal;
+mod restored;
 mod section_5_1_terms;
 mod section_5_2_elections;
 mod section_5_3_replication;
