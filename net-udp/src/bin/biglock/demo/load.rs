@@ -27,9 +27,9 @@ const COUNTER: &str = "counter";
 /// The pause of a client between two writes, which leaves some processor time for elections.
 const REST: Duration = Duration::from_millis(2);
 
-/// A client increments the counter after this many appends,
+/// From its first append on, a client increments the counter at this interval,
 const COUNTS: u64 = 3;
-/// and reads its own writes after this many.
+/// and reads its own writes at this one.
 const READS: u64 = 10;
 
 /// Running clients. They stop when this is dropped or finished.
@@ -168,7 +168,7 @@ fn write(
         let done = kv.append(append.key, append.value).map(|()| true);
         writes.append_was(count(done, &mut unanswered));
 
-        if iteration % COUNTS == 0 {
+        if iteration % COUNTS == 1 {
             let (old, new) = Counter::step(expected);
             let swapped = kv.compare_and_swap(COUNTER, old, new.to_string());
             let done = swapped.map(|swapped| match swapped {
@@ -184,7 +184,7 @@ fn write(
             });
             counter.swap_was(count(done, &mut unanswered));
         }
-        if iteration % READS == 0 {
+        if iteration % READS == 1 {
             let key_writes = writes.key_writes();
             match kv.get(key_writes.key()) {
                 Ok(value) => {
