@@ -24,6 +24,8 @@ mod tests;
 pub(super) mod wake_ups;
 pub(super) mod watches;
 
+use std::time::Duration;
+
 use self::apply::Apply;
 use self::disk::Disk;
 use self::pending::PendingRequests;
@@ -58,6 +60,8 @@ pub struct NodeState {
     watches: Watches,
     /// What the node measures and logs about itself.
     measures: Measures,
+    /// How long a caller waits for a commit, if not as long as a write may take.
+    commit_timeout: Option<Duration>,
 }
 
 opaque_debug!(NodeState);
@@ -82,8 +86,15 @@ impl NodeState {
             pending: PendingRequests::default(),
             watches: Watches::default(),
             measures: Measures::new(&raft),
+            commit_timeout: None,
             raft,
         }
+    }
+
+    /// For the checks of users, whose clocks rely on a time that is the same in every release.
+    #[doc(hidden)]
+    pub fn set_commit_timeout(&mut self, timeout: Duration) {
+        self.commit_timeout = Some(timeout);
     }
 
     /// The input of every decision: the time, and a new random number.

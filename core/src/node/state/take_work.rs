@@ -54,6 +54,7 @@ impl NodeState {
         }
         let applied = self.raft.applied();
         let deadline = self.now + self.raft.settings().write_timeout();
+        let deadline = self.commit_timeout.map_or(deadline, |set| self.now + set);
         for answer in self.raft.take_reads() {
             self.pending.read_answered(answer, applied, deadline);
         }
