@@ -52,7 +52,9 @@ const LIMITS: &str = "Not searched in any check:
   - other orders of a hash map, and separate thread-locals for each thread
   - time that passes without a timeout or `pass_time`
   - a lost wake-up that a timeout ends, unless the wait is `wait_checked`
-  - timeouts of a call that its own thread completes: see `Setup::slow_disk`";
+  - delays of timeouts, except all by 1 ms or all by their own length
+  - a request that fails, without `depose`, `pass_time` or `Setup::silent`
+  - a node before its first commit, and the commands of another leader";
 
 /// Part of each failure in a package with thread-locals.
 const THREAD_LOCALS: &str = "Note: the cause may be `thread_local!`. All threads and executions \
@@ -125,6 +127,12 @@ struct Args {
     #[arg(long, hide = true, requires = "child")]
     scripted: bool,
     /// Only for this program itself.
+    #[arg(long, hide = true, requires = "child")]
+    plain: bool,
+    /// Only for this program itself.
+    #[arg(long, hide = true, requires = "scripted")]
+    probe: bool,
+    /// Only for this program itself.
     #[arg(long, hide = true, value_name = "GOAL", requires = "child")]
     reaching: Option<String>,
     /// Only for this program itself.
@@ -143,6 +151,8 @@ pub fn main(checks: &'static [Check], golden: &str) -> ExitCode {
     let args = Args::parse();
     if let Some(name) = &args.child {
         in_process::select_users_check(args.scripted);
+        in_process::select_plain_search(args.plain);
+        in_process::select_probe(args.probe);
         return child(checks, name, args.reaching.as_deref());
     }
     let ran = are_usable(checks).and_then(|()| run(checks, Path::new(golden), &args));

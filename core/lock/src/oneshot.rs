@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use biglock_base::Time;
 
-use super::sync::{Condvar, Mutex};
+use super::sync::{Condvar, Mutex, report_await};
 use super::{Clock, Outside, opaque_debug};
 
 /// The half of the thread that answers. If it is dropped, the wait ends without an answer.
@@ -93,6 +93,7 @@ impl<T> Cell<T> {
 impl<T> OneshotReceiver<T> {
     /// Waits for the answer. Returns `None` if the other half was dropped.
     pub fn wait(self, _: &Outside) -> Option<T> {
+        report_await(false);
         let mut former = None;
         let mut content = self.0.content.lock();
         loop {
@@ -112,6 +113,7 @@ impl<T> OneshotReceiver<T> {
     /// # Errors
     /// This half, if the time is up. It can be used to wait again.
     pub fn wait_for(self, _: &Outside, timeout: Duration) -> Result<Option<T>, OneshotReceiver<T>> {
+        report_await(true);
         let by = Time::ZERO + timeout;
         // Created only if the thread has to wait: a caller that collects replies that are already
         // there reads no clock.

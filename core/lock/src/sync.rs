@@ -20,7 +20,7 @@ use self::scheduled as imp;
 use self::shipped as imp;
 
 pub use super::observer::{Activity, ThreadActivity};
-pub(crate) use imp::{Board, report_step};
+pub(crate) use imp::{Board, report_await, report_step};
 #[cfg(not(biglock_loom))]
 pub(crate) use shipped::model_time;
 // For the transport, whose threads the checker schedules too.
@@ -34,15 +34,18 @@ pub use {
 };
 // The harness and the tests of the checker use the facade directly. No program links such a build.
 #[cfg(biglock_loom)]
-#[doc(hidden)]
-pub use {imp::sleepers_woken, parking::without_switch};
-#[cfg(biglock_loom)]
 pub use {
     imp::{Operation, OperationHook, locks_taken, set_operation_hook, set_spinning},
     parking::{
         LockHook, begin_execution, explore, has_unguarded_broadcast, is_exploring, set_lock_hook,
         set_parking, stop_exploring,
     },
+};
+#[cfg(biglock_loom)]
+#[doc(hidden)]
+pub use {
+    imp::{set_stand_in, sleepers_woken},
+    parking::{after_unlock, without_switch},
 };
 
 // The former names.
@@ -161,6 +164,9 @@ mod shipped {
         _: Step,
     ) {
     }
+
+    #[inline(always)]
+    pub(crate) fn report_await(_: bool) {}
 
     /// A spawned thread that must be joined.
     #[derive(Debug)]

@@ -17,13 +17,17 @@
 //! - **Each order once.** Threads use the facade's wait without repeats. If a model broadcasts
 //!   without the mutex, the harness discards that search and repeats it on loom's `Condvar`.
 //! - **No bound.** The harness sets every field of loom's builder that limits a search, so no
-//!   environment variable can. A model that stops its search early states where.
+//!   environment variable can. A model that stops its search early states where. A user's check
+//!   also gets bounded searches, which can only fail it: see `stages`.
 
+pub(crate) mod background;
+pub(crate) mod causes;
 pub(crate) mod conflicts;
 mod exhaust;
 pub(crate) mod mode;
 mod operations;
 pub(crate) mod repetition;
+pub(crate) mod stages;
 pub(crate) mod timers;
 pub(crate) mod waits;
 
@@ -46,6 +50,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use self::background::Background;
 use self::conflicts::Conflict;
 use self::repetition::Action;
 use crate::history::Event;
@@ -199,6 +204,8 @@ pub struct Run {
     crashes: bool,
     events: Notes,
     hook: OnceLock<EventHook>,
+    /// Only in a user's check with a node.
+    pub(crate) background: OnceLock<Background>,
     nodes: Mutex<BTreeMap<NodeId, Arc<NodeThreads>>>,
     machines: Mutex<BTreeMap<NodeId, Machine>>,
     conflicts: Mutex<BTreeMap<(&'static str, NodeId), Arc<Conflict>>>,
@@ -277,6 +284,7 @@ fn execute(model: &'static Model, search: &Arc<Search>) {
         crashes: model.crashes,
         events: Arc::new(Mutex::new(Vec::with_capacity(128))),
         hook: OnceLock::new(),
+        background: OnceLock::new(),
         nodes: Mutex::default(),
         machines: Mutex::default(),
         conflicts: Mutex::default(),
@@ -319,6 +327,9 @@ fn execute(model: &'static Model, search: &Arc<Search>) {
             checker::explore();
         }
     }
+    if let Some(background) = run.background.get() {
+        background.serve(&run);
+    }
 }
 
 /// Acquires one lock after the other, and runs `inside` with all of them held.
@@ -340,6 +351,8 @@ fn release(run: &Arc<Run>, threads: Vec<(&'static str, Body)>) {
             body(&mut Outside::claim(name));
             if there.unfinished.fetch_sub(1, Ordering::Relaxed) == 1 {
                 there.finish();
+            } else if let Some(background) = there.background.get() {
+                background.wake_if_needed(&there);
             }
         });
         // The thread runs until it waits.
@@ -481,6 +494,9 @@ impl Run {
             Some(hook) => hook(event),
             None => event,
         };
+        if let Some(background) = self.background.get() {
+            background.on_event(self, &event);
+        }
         locked(&self.events).push(event);
     }
 
@@ -498,6 +514,8 @@ impl Run {
     /// After the last thread: runs the final check and releases the nodes, which hold references to
     /// the world that holds them.
     fn finish(&self) {
+        let background = self.background.get();
+        background.inspect(|background| background.await_idle());
         self.end_race();
         let check = locked(&self.check).take();
         if let Some(check) = check {
@@ -514,6 +532,7 @@ impl Run {
         let machines = std::mem::take(&mut *locked(&self.machines));
         let locks = std::mem::take(&mut *locked(&self.locks));
         drop((nodes, machines, locks));
+        background.inspect(|background| background.end());
     }
 }
 

@@ -7,18 +7,23 @@ use std::time::Duration;
 
 use biglock_verify_report::diagram;
 use biglock_verify_report::report::places::Places;
-use biglock_verify_report::workers::process::{send_places, stall_limit, stall_message};
+use biglock_verify_report::workers::process::{
+    send_advice, send_places, stall_limit, stall_message,
+};
 use biglock_verify_report::workers::{WorkerMessage, output, send};
 
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 
 use crate::harness::repetition::{DIFFER, REMEDY};
-use crate::harness::{self, Found, Model, Until, mode, timers};
+use crate::harness::{self, Found, Model, Until, causes, mode, stages, timers};
 use crate::history::{Event, of_threads};
 use crate::{lock_order, places};
 
 #[doc(hidden)]
-pub use mode::select_users_check;
+pub use {
+    mode::select_users_check,
+    stages::{select_plain_search, select_probe},
+};
 
 /// Runs the model and reports the result. If an execution fails, this function does not return.
 pub fn run(model: &'static Model) {
@@ -53,16 +58,27 @@ fn progress(executions: u64) {
 /// not end. Loom cannot interrupt a thread that spins, or blocks on something that it does not see.
 fn watchdog(model: &'static Model) -> Sender<()> {
     const TICK: Duration = Duration::from_secs(1);
+    /// A search that takes longer tells the user how far it is.
+    const LONG: Duration = Duration::from_secs(10);
+    /// A stall with late replies only causes a search without them, so it needs less patience.
+    const LATE_STALL: Duration = Duration::from_secs(5);
     let (running, ended) = bounded(0);
     let watch = move || {
         let (limit, mut last, mut silent) = (stall_limit(), 0, Duration::ZERO);
+        let (mut elapsed, mut advised) = (Duration::ZERO, None);
         while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
             let (executions, events, goals) = harness::current().unwrap_or_default();
             silent += TICK;
+            elapsed += TICK;
             if executions != last {
                 (last, silent) = (executions, Duration::ZERO);
                 progress(executions);
-            } else if silent >= limit {
+                let advice = stages::advice().filter(|_| elapsed >= LONG);
+                if let Some(text) = advice.as_ref().filter(|_| advice != advised) {
+                    send_advice(format!("{}: {text}", model.name));
+                    advised = advice;
+                }
+            } else if silent >= limit || silent >= LATE_STALL && stages::has_late_replies() {
                 broke(
                     executions,
                     model.goal_counts(&goals),
@@ -155,7 +171,9 @@ pub fn panic_message(payload: &dyn Any) -> &str {
 
 /// Reports a failed execution and ends the process.
 pub fn broke(executions: u64, goals: BTreeMap<String, u64>, events: Vec<Event>, message: String) {
-    let places = places();
+    let mut places = places();
+    places.causes = causes::of(&message);
+    places.needs_plain_search = stages::has_late_replies() && causes::is_unseen_wait(&message);
     end_with(move || {
         send_places(&places);
         let diagram = of_threads(&events, &message);

@@ -105,6 +105,14 @@ pub(crate) fn take_max_threads() -> usize {
     RECORD.with_borrow_mut(|record| std::mem::take(&mut record.max_threads))
 }
 
+/// Runs a search whose threads do not count for [`take_max_threads`].
+pub(crate) fn uncounted<R>(search: impl FnOnce() -> R) -> R {
+    let before = take_max_threads();
+    let result = search();
+    RECORD.with_borrow_mut(|record| record.max_threads = before);
+    result
+}
+
 /// Runs a search, and returns the orders of its executions.
 pub(crate) fn record<R>(search: impl FnOnce() -> R) -> (R, Orders) {
     RECORD.with_borrow_mut(|record| record.recording = Some(Recording::default()));

@@ -2,11 +2,13 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, TryLockError};
+use std::time::Duration;
 
 use biglock::lock::{Guarded, Monitor, Step};
 use biglock::node::NodeThreads;
 use biglock::{Node, NodeId, Outside, StateMachine, Stopped, Time};
 
+use crate::harness::background::{Background, NODE, Parts};
 use crate::harness::{BARRIER, locked};
 use crate::history::Event;
 use crate::world::{NodeSpec, Wire, World, request};
@@ -43,6 +45,9 @@ const CALLER: &str = "caller";
 /// The critical section in which a caller requests a snapshot.
 const SNAPSHOT: &str = "ask for a snapshot";
 
+/// How long the node waits for a commit. Checks pass fixed times, so no release may change it.
+const COMMIT_TIMEOUT: Duration = Duration::from_millis(300);
+
 /// Names that the threads of a check cannot have.
 const TAKEN: [&str; 7] = [
     BARRIER, SETUP, CALLER, "election", "leader", "disk", "apply",
@@ -56,6 +61,7 @@ type Check = Box<dyn FnOnce() + Send>;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Setup {
     slow_disk: bool,
+    slow_network: bool,
     silent: bool,
     upkeep: bool,
     snapshots: bool,
@@ -69,14 +75,21 @@ impl Setup {
         self
     }
 
+    /// Each reply of node 2 may arrive at any later moment, and the search covers all of them. By
+    /// default, late replies get a limited search. The check needs no further thread for this.
+    pub fn slow_network(mut self) -> Setup {
+        self.slow_network = true;
+        self
+    }
+
     /// No node replies, so no proposal is ever committed.
     pub fn silent(mut self) -> Setup {
         self.silent = true;
         self
     }
 
-    /// The node's leader thread takes part. It gives up what has waited for too long, so a check
-    /// needs it if time passes.
+    /// The node's leader thread takes part. It gives up a proposal or a read after 300 ms, so a
+    /// check needs it if time passes. The node's clock starts at 100 ms.
     pub fn upkeep(mut self) -> Setup {
         self.upkeep = true;
         self
@@ -116,6 +129,8 @@ impl Scenario {
     pub fn run(world: World, body: fn(&Scenario)) {
         let scenario = Scenario::new(world);
         body(&scenario);
+        let run = &scenario.world.run;
+        run.background.get().inspect(|it| it.end_setup(run));
         assert!(
             scenario.inner.own_threads.load(Ordering::Relaxed) > 0,
             "the check has no thread of its own, so nothing is checked: add one with `Scenario::thread`"
@@ -127,8 +142,11 @@ impl Scenario {
         let (invariants, names) = (inner.invariants.clone(), inner.names.clone());
         let applies = inner.applies.clone();
         let asleep = Mutex::new(Vec::new());
+        let run = Arc::downgrade(&world.run);
         world.run.listen(move |event| {
-            let event = in_its_lane(event, &locked(&names), &mut locked(&asleep));
+            let has_started = run.upgrade().is_some_and(|run| run.has_started());
+            let other = if has_started { NODE } else { SETUP };
+            let event = in_its_lane(event, other, &locked(&names), &mut locked(&asleep));
             if let Event::Section {
                 node,
                 section,
@@ -162,7 +180,8 @@ impl Scenario {
     /// Creates the leader: a real node with the user's state machine. It is node 1 of three, leads
     /// term 1, and its log has only the no-op of that term. Node 2 replies immediately, in the
     /// sending thread; node 3 never replies. So the calling thread itself commits what it proposes,
-    /// step by step, and other threads may run between any two steps.
+    /// step by step, and other threads may run between any two steps. Further searches deliver the
+    /// replies later: see [`Setup::slow_network`].
     ///
     /// If the state machine is not [instant](StateMachine::is_instant), the node's apply thread
     /// takes part.
@@ -185,6 +204,10 @@ impl Scenario {
         let engine = self.world.leader(spec, 1);
         // The node's own threads first do what is due.
         let mut outside = Outside::claim(SETUP);
+        let unrecorded = &mut Outside::claim(BARRIER);
+        engine.monitor().enter(unrecorded, BARRIER, |state| {
+            state.set_commit_timeout(COMMIT_TIMEOUT);
+        });
         if setup.slow_disk {
             engine.disk_turn(&mut outside).expect("it runs");
         }
@@ -206,7 +229,16 @@ impl Scenario {
             locked(&self.inner.running).push(engine.clone());
         }
         locked(&self.inner.clocks).push(engine.clone());
-        Arc::new(Node::over(engine))
+        let node = Arc::new(Node::over(engine));
+        let parts = Parts {
+            has_leader_thread: setup.upkeep,
+            has_disk_thread: setup.slow_disk,
+            is_instant: instant,
+            has_slow_network: setup.slow_network,
+            is_silent: setup.silent,
+        };
+        Background::begin(&self.world.run, &node, parts);
+        node
     }
 
     /// Creates a monitor of the program, as `Monitor::new` does in production. Its clock starts at
@@ -259,9 +291,13 @@ impl Scenario {
         );
         inner.own_threads.fetch_add(1, Ordering::Relaxed);
         locked(&inner.names).push(name);
+        let run = self.world.run.clone();
         self.world.thread(name, move |outside| {
             body(outside);
+            let background = run.background.get();
+            background.inspect(|background| background.caller_continues());
             if inner.own_threads.fetch_sub(1, Ordering::Relaxed) == 1 {
+                background.inspect(|background| background.await_idle());
                 let running = std::mem::take(&mut *locked(&inner.running));
                 for node in running {
                     node.stop(outside, Stopped::Shutdown);
@@ -344,14 +380,20 @@ impl Inner {
     }
 }
 
-/// Replaces the name of a node's caller by the name of the calling thread.
-fn in_its_lane(mut event: Event, names: &[&'static str], asleep: &mut Vec<&'static str>) -> Event {
+/// Replaces the name of a node's caller by the name of the calling thread, or by `other` if that is
+/// no thread of the check.
+fn in_its_lane(
+    mut event: Event,
+    other: &'static str,
+    names: &[&'static str],
+    asleep: &mut Vec<&'static str>,
+) -> Event {
     let mine = *event.thread_mut() == CALLER;
     if mine {
         let thread = loom::thread::current();
         let mut names = names.iter();
         let name = names.find(|&&name| thread.name() == Some(name));
-        *event.thread_mut() = name.copied().unwrap_or(SETUP);
+        *event.thread_mut() = name.copied().unwrap_or(other);
     }
     if let Event::Section { thread, step, .. } = &mut event {
         match step {

@@ -5,6 +5,8 @@
 //! with `MISUSED` set to the name of a list, it runs that list as a user's program would.
 
 #[cfg(biglock_loom)]
+mod around_node;
+#[cfg(biglock_loom)]
 mod misused;
 #[cfg(biglock_loom)]
 mod ordinary;
@@ -76,6 +78,12 @@ mod trials {
                 trials.push(Trial::test(name.clone(), move || is_judged(list, &name)));
             }
         }
+        for line in ran("around-node", Path::new(""), &["--list"]).1.lines() {
+            let (name, parts) = line.split_once(' ').expect("a name and a property");
+            let (name, parts) = (name.to_string(), parts.trim().to_string());
+            let title = format!("around a node: {name}");
+            trials.push(Trial::test(title, move || has_verdict(&name, &parts)));
+        }
         libtest_mimic::run(&args, trials).exit_code()
     }
 
@@ -121,6 +129,20 @@ mod trials {
             (Some(0), ..) => Ok(()),
             (code, out, err) => Err(format!("{code:?}\n{out}{err}").into()),
         }
+    }
+
+    /// The output has these parts, apart from where it quotes them as the property.
+    fn has_verdict(name: &str, parts: &str) -> Tried {
+        let golden = tempfile::NamedTempFile::new()?;
+        let (code, out, err) = ran("around-node", golden.path(), &[name, "--exact", "--bless"]);
+        let fails = parts.starts_with("FAILED");
+        assert_eq!(code, Some(fails.into()), "{out}{err}");
+        let text = Vec::from_iter(out.split_whitespace()).join(" ");
+        let text = text.replacen(parts, "", 1 + usize::from(fails));
+        let verdict = &text[text.rfind("FAILED:").unwrap_or(0)..];
+        let expected = Vec::from_iter(parts.split(';'));
+        crate::output::assert_in_order(verdict, &expected);
+        Ok(())
     }
 
     fn missed() -> Tried {

@@ -25,6 +25,7 @@ pub fn run(list: &str) -> ExitCode {
         "alone" => ALONE,
         "judged" => JUDGED,
         "ordinary" => crate::ordinary::JUDGED,
+        "around-node" => crate::around_node::CHECKS,
         "printed" => crate::ordinary::PRINTED,
         _ => panic!("there is no list {list}"),
     };

@@ -46,6 +46,7 @@ pub const JUDGED: &[Check] = &[
 
 /// The tests read their output.
 pub const PRINTED: &[Check] = &[
+    Check::new("crowd", "", 3, |s| _ = crowd(s)),
     Check::new("polls", "", 2, |s| waits(s, None, true)),
     Check::new("scripted", "", 2, |s| {
         waits(s, Some(Time::from_millis(1)), false)
@@ -86,6 +87,18 @@ fn both(scenario: &Scenario, then: fn(u64)) {
         let sum = sum.clone();
         scenario.thread(name, move |outside| then(add(&sum, outside)));
     }
+}
+
+/// Three threads with too many interleavings for a complete search.
+pub fn crowd(scenario: &Scenario) -> Arc<Monitor<Sum>> {
+    let sum = sum(scenario);
+    for name in ["ann", "bob", "cy"] {
+        let sum = sum.clone();
+        scenario.thread(name, move |outside| {
+            (0..6).for_each(|_| _ = add(&sum, outside))
+        });
+    }
+    sum
 }
 
 fn workers(scenario: &Scenario, monitor: impl Fn() -> Arc<Monitor<Sum>>, timeouts: usize) {

@@ -1,13 +1,14 @@
 //! What the programs print: its width, the coverage, and the end of a failed run.
 
-use std::process::Command;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
 
 use libtest_mimic::Trial;
 
 const HEADING: &str = "# counted by biglock-verify ";
 
 pub fn trials() -> impl Iterator<Item = Trial> {
-    let all: [(&str, fn()); 10] = [
+    let all: [(&str, fn()); 11] = [
         ("subcommands fit 80 columns", subcommands),
         ("the course lists a program once", course),
         ("coverage names the models of a site", coverage),
@@ -16,6 +17,7 @@ pub fn trials() -> impl Iterator<Item = Trial> {
         ("a changed count fails a user's check", changed_count),
         ("a count of another release is a note", former_count),
         ("one thread is counted apart", one_thread),
+        ("a long search names its complete bound", advice),
         ("a verdict names its limits", limits),
         ("a failure has the output of its execution", output),
     ];
@@ -50,7 +52,7 @@ fn user_check(list: &str, name: &str) -> Command {
 }
 
 #[track_caller]
-fn assert_in_order(text: &str, parts: &[&str]) {
+pub fn assert_in_order(text: &str, parts: &[&str]) {
     parts
         .iter()
         .fold(text, |rest, part| match rest.split_once(part) {
@@ -179,6 +181,18 @@ fn limits() {
         assert!(!out.contains("every interleaving") || status == 1, "{out}");
         assert!(!out.contains("Not checked"), "{out}");
     }
+}
+
+fn advice() {
+    let mut check = user_check("printed", "crowd");
+    let mut check = check.stderr(Stdio::piped()).spawn().unwrap();
+    let lines = BufReader::new(check.stderr.take().unwrap()).lines();
+    let mut lines = lines.take(8).map(Result::unwrap);
+    let has_advice = lines.any(|line| line.contains("bound of 2 is complete. To make"));
+    // The process of the search ends at its next report.
+    check.kill().unwrap();
+    check.wait().unwrap();
+    assert!(has_advice);
 }
 
 fn output() {

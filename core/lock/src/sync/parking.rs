@@ -28,6 +28,7 @@ std::thread_local! {
     static FIRST_MUTEX: Cell<u64> = const { Cell::new(0) };
     static HOLDERS: RefCell<Vec<(MutexId, ThreadId)>> = const { RefCell::new(Vec::new()) };
     static HOOK: Cell<Option<LockHook>> = const { Cell::new(None) };
+    static AFTER_UNLOCK: Cell<Option<fn()>> = const { Cell::new(None) };
 }
 
 /// Forgets the previous execution and selects loom's `Condvar`. Call it first in each execution.
@@ -88,6 +89,11 @@ pub fn set_lock_hook(hook: Option<LockHook>) {
     HOOK.set(hook);
 }
 
+/// The current thread is about to release a mutex. After that, it calls `then`, which may block.
+pub fn after_unlock(then: fn()) {
+    AFTER_UNLOCK.set(Some(then));
+}
+
 /// Identifies a mutex. Its address cannot, because a mutex moves and an address is used again.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct MutexId(u64);
@@ -126,6 +132,9 @@ pub(super) struct Holding(MutexId);
 impl Drop for Holding {
     fn drop(&mut self) {
         HOLDERS.with_borrow_mut(|holders| holders.retain(|(mutex, _)| *mutex != self.0));
+        if let Some(then) = AFTER_UNLOCK.take() {
+            then();
+        }
     }
 }
 

@@ -25,10 +25,15 @@ std::thread_local! {
     static WOKEN: Cell<u64> = const { Cell::new(0) };
     static SPINS: Cell<bool> = const { Cell::new(false) };
     static HOOK: Cell<Option<OperationHook>> = const { Cell::new(None) };
+    static STAND_IN: Cell<Option<StandIn>> = const { Cell::new(None) };
 }
 
 /// Receives each operation of the current thread, with its place in the source.
 pub type OperationHook = fn(&'static Location<'static>, Operation);
+
+/// Does work of threads that have not started yet. It receives whether the current wait has a
+/// timeout, and returns whether there was work.
+pub type StandIn = fn(bool) -> bool;
 
 /// What a thread does with the facade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,11 +64,37 @@ pub enum Operation {
     Timer,
     /// Its wait has ended without a broadcast.
     Timeout,
+    /// After `Wait`, if that has no timeout.
+    Sleep,
+    /// It asks a cell for its reply, and will wait if there is none.
+    Await {
+        /// Whether that wait has a timeout.
+        has_timeout: bool,
+    },
 }
 
 /// Installs the hook of the test harness.
 pub fn set_operation_hook(hook: Option<OperationHook>) {
     HOOK.set(hook);
+}
+
+/// From now on, a thread sleeps only if this function finds no work.
+pub fn set_stand_in(stand_in: Option<StandIn>) {
+    STAND_IN.set(stand_in);
+}
+
+/// Runs the stand-in without the mutex. To the caller, its work is a spurious wake-up.
+fn stands_in<T>(guard: &mut MutexGuard<'_, T>, has_timeout: bool) -> bool {
+    STAND_IN.take().is_some_and(|stand_in| {
+        let has_worked = MutexGuard::unlocked(guard, || stand_in(has_timeout));
+        STAND_IN.set(Some(stand_in));
+        has_worked
+    })
+}
+
+#[track_caller]
+pub(crate) fn report_await(has_timeout: bool) {
+    report(Location::caller(), Operation::Await { has_timeout });
 }
 
 fn report(place: &'static Location<'static>, operation: Operation) {
@@ -220,7 +251,11 @@ impl Default for Sleepers {
 impl Sleepers {
     #[track_caller]
     pub(super) fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
+        if stands_in(guard, false) {
+            return;
+        }
         report(Location::caller(), Operation::Wait);
+        report(Location::caller(), Operation::Sleep);
         let held = guard.0.take().expect("held when a wait begins");
         let mutex = guard.1;
         self.asleep.fetch_add(1, Ordering::Relaxed);
@@ -239,8 +274,11 @@ impl Sleepers {
     /// the mutex first, so the thread can find both its event and its deadline.
     #[track_caller]
     pub(super) fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Duration) {
+        if stands_in(guard, true) {
+            return;
+        }
         let (place, broadcasts) = (Location::caller(), self.broadcasts.load(Ordering::Relaxed));
-        let end = model_time::now().expect("only a model has timeouts") + timeout;
+        let end = model_time::end_of(timeout);
         report(place, Operation::Wait);
         MutexGuard::unlocked(guard, || report(place, Operation::Timer));
         if broadcasts == self.broadcasts.load(Ordering::Relaxed) {

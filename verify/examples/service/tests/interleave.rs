@@ -219,7 +219,7 @@ fn given_up(scenario: &Scenario) {
     });
     let there = scenario.clone();
     scenario.thread("time", move |outside| {
-        there.pass_time(outside, Time::from_millis(2000));
+        there.pass_time(outside, Time::from_millis(600));
         assert!(node.shutdown().is_ok());
     });
 }
@@ -245,7 +245,7 @@ fn in_doubt(scenario: &Scenario, deposit: Deposit) {
     });
     let there = scenario.clone();
     scenario.thread("time", move |outside| {
-        there.pass_time(outside, Time::from_millis(2000));
+        there.pass_time(outside, Time::from_millis(600));
     });
     scenario.finally(move || {
         let why = "a deposit was wanted once, and made twice";

@@ -11,7 +11,7 @@ use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
 use tracing::subscriber::Interest;
 
 use super::waits::{self, Wait};
-use super::{Model, Search, Until, execute, locked, mode};
+use super::{Model, Search, Until, execute, locked, mode, stages};
 use crate::checker;
 
 /// More thread switches than any execution has. Loom panics beyond this number, so it does not
@@ -72,15 +72,14 @@ fn search(
     progress: impl Fn(u64) + Send + Sync + 'static,
 ) -> Found {
     let combinations = Combinations {
-        model,
         preemption_bound,
         search: Arc::new(search),
-        progress: Arc::new(progress),
+        ..Combinations::of(model, progress)
     };
-    let mut exhausted = combinations.search(Wait::Usual);
-    while combinations.advance() {
-        exhausted &= combinations.search(Wait::Usual);
+    if mode::is_users() {
+        return stages::search(combinations);
     }
+    let exhausted = combinations.search_all();
     Found {
         executions: combinations.executions(),
         exhausted,
@@ -90,9 +89,13 @@ fn search(
 
 /// The searches of a model, one for each combination of choices.
 pub(crate) struct Combinations {
-    model: &'static Model,
-    preemption_bound: Option<usize>,
-    search: Arc<Search>,
+    pub(super) model: &'static Model,
+    pub(super) preemption_bound: Option<usize>,
+    /// Whether each search begins with [`REHEARSALS`].
+    pub(super) rehearses: bool,
+    /// The search is abandoned after the execution with this number.
+    pub(super) last_execution: u64,
+    pub(super) search: Arc<Search>,
     progress: Arc<dyn Fn(u64) + Send + Sync>,
 }
 
@@ -105,8 +108,25 @@ impl Combinations {
         Combinations {
             model,
             preemption_bound: None,
+            rehearses: mode::is_users(),
+            last_execution: u64::MAX,
             search: Arc::default(),
             progress: Arc::new(progress),
+        }
+    }
+
+    /// Searches all combinations, from the first one. Returns whether each search was complete.
+    pub(super) fn search_all(&self) -> bool {
+        *locked(&self.search.choices) = Default::default();
+        let mut exhausted = true;
+        loop {
+            exhausted &= self.search(Wait::Usual);
+            if self.executions() > self.last_execution {
+                return false;
+            }
+            if !self.advance() {
+                return exhausted;
+            }
         }
     }
 
@@ -126,7 +146,7 @@ impl Combinations {
                 discard();
             }
         };
-        if mode::is_users() {
+        if self.rehearses {
             waits::soundly(Wait::LoomsCondvar, rehearse, || ());
         }
         let completed = waits::soundly(wait, || self.complete(true), discard);
@@ -153,12 +173,13 @@ impl Combinations {
     /// reports as completed, if it does.
     fn complete(&self, explores: bool) -> Option<u64> {
         let (model, search, progress) = (self.model, self.search.clone(), self.progress.clone());
+        let last_execution = self.last_execution;
         exhaust(self.preemption_bound, move || {
             let execution = search.executions.fetch_add(1, Ordering::Relaxed) + 1;
             if execution.is_multiple_of(2048) {
                 progress(execution);
             }
-            if !explores {
+            if !explores || execution > last_execution {
                 loom::skip_branch();
             }
             mark_execution(mode::is_users());

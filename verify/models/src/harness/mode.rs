@@ -40,6 +40,10 @@ pub(crate) fn is_users() -> bool {
     MODE.get() != Mode::Own
 }
 
+pub(super) fn is_scripted() -> bool {
+    MODE.get() == Mode::Scripted
+}
+
 /// The size of a thread's stack, in words.
 pub(crate) fn stack() -> usize {
     if is_users() { STACKS.0 } else { STACKS.1 }
@@ -62,7 +66,7 @@ pub(crate) fn clock() -> Clock {
 pub(super) fn begin_execution(run: &Run) {
     model_time::begin(MODE.get() == Mode::Users);
     conflicts::order_all_locks(is_users());
-    if MODE.get() == Mode::Scripted {
+    if is_scripted() {
         run.record_limit(SCRIPTED);
     }
 }

@@ -9,6 +9,7 @@ use biglock::lock::Step;
 use biglock::lock::sync::{self, Operation};
 use biglock_verify_report::diagram::FIRST_MONITOR;
 
+use super::background::NODE;
 use super::repetition::{self, Action};
 use super::{Run, locked, mode, timers, waits};
 use crate::history::Event;
@@ -38,15 +39,23 @@ pub(super) fn begin(run: &Arc<Run>) {
     sync::set_operation_hook(Some(on_operation));
 }
 
+/// The current execution.
+pub(super) fn current_run() -> Option<Arc<Run>> {
+    RUN.with_borrow(Weak::upgrade)
+}
+
 fn on_operation(place: Place, operation: Operation) {
-    let Some(run) = RUN.with_borrow(Weak::upgrade) else {
+    let Some(run) = current_run() else {
         return;
     };
     if let Some(action) = Action::of(place, operation) {
         repetition::record(action);
     }
+    if let Some(background) = run.background.get() {
+        background.on_operation(&run, operation);
+    }
     match operation {
-        Operation::Requests(_) => return,
+        Operation::Requests(_) | Operation::Sleep | Operation::Await { .. } => return,
         Operation::Timer => return timers::started(&run),
         Operation::Timeout => return timers::passed(),
         Operation::Section { thread, .. } if run.is_barrier(thread) => return,
@@ -73,7 +82,11 @@ fn on_operation(place: Place, operation: Operation) {
             section,
             step,
         } if mode::is_users() => run.inner_step(monitor, thread, section, step),
-        Operation::Section { section: TICK, .. } if run.has_started() => mode::clock_moves(),
+        Operation::Section {
+            section: TICK,
+            thread,
+            ..
+        } if run.has_started() && thread != NODE => mode::clock_moves(),
         Operation::Join => places::assert_unlocked("joins another one"),
         Operation::Resume => waits::resumed(),
         _ => {}

@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use biglock::lock::sync;
 use loom::thread::{self, ThreadId};
 
-use super::Run;
+use super::{Run, stages};
 use crate::checker;
 
 /// The search covers so many timeouts of each thread in one execution. [`LIMIT`] names the number.
@@ -40,6 +40,7 @@ pub(super) fn started(run: &Run) {
 
 /// The wait of the current thread has timed out.
 pub(super) fn passed() {
+    stages::HAS_TIMEOUTS.set(true);
     TIMEOUTS.with_borrow_mut(|all| all.push(thread::current().id()));
 }
 

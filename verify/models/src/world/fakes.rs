@@ -220,7 +220,11 @@ impl Transport for ModelWire {
                 if let (Some(answer), Some(node)) = (answer, node) {
                     let answer = self.world.assume_sent(answer);
                     let mut there = Outside::claim(outside.thread());
-                    node.receive(&mut there, answer);
+                    let run = &self.world.run;
+                    let background = run.background.get();
+                    if !background.is_some_and(|it| it.delays(run, message, &answer)) {
+                        node.receive(&mut there, answer);
+                    }
                 }
                 continue;
             }

@@ -57,6 +57,12 @@ pub struct Places {
     /// Whether a wait of the failed execution has timed out.
     #[serde(default)]
     pub has_timeout: bool,
+    /// What the harness has contributed to the failure of a user's check, with the remedies.
+    #[serde(default)]
+    pub causes: Vec<String>,
+    /// Whether the failure only shows that the check cannot run with late replies.
+    #[serde(default)]
+    pub needs_plain_search: bool,
     /// What the failed execution has printed. The parent process adds it.
     #[serde(skip)]
     pub output: String,

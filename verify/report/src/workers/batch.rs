@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::process::{NO_PROGRESS, stall_limit};
 use super::search_runner::{finished_line, row_of};
-use super::{Ended, Run, WorkerMessage, spread};
+use super::{Ended, Run, WorkerMessage, pool, spread};
 use crate::output::words::many;
 use crate::table::failures::Outcome;
 use crate::table::{Failure, ModelRow, Searched};
@@ -35,13 +35,33 @@ impl Planned {
 
     /// `None` if it was stopped.
     fn run(&self, progress: &dyn Fn(u64), stop: &AtomicBool) -> Option<Outcome> {
+        let outcome = self.outcome(&self.run, progress, stop)?;
+        // A broken program can fail in several ways. The declared one may be the first in the order
+        // of the unbounded search.
+        let failure = outcome.row.failure.as_ref();
+        let is_other = |it: &Failure| it.drawing.is_some() && !it.message.contains(NO_PROGRESS);
+        if self.finds.is_some()
+            && let Some(Failure { message, .. }) = failure.filter(|it| is_other(it))
+            && let Some(plain) = self.run.plain()
+        {
+            let name = &self.row.name;
+            pool::print(&format!(
+                "{name}: {message}\nA search in another order follows."
+            ));
+            let again = self.outcome(&plain, progress, stop)?;
+            return Some(if again.row.passed() { again } else { outcome });
+        }
+        Some(outcome)
+    }
+
+    fn outcome(&self, run: &Run, progress: &dyn Fn(u64), stop: &AtomicBool) -> Option<Outcome> {
         let done = Cell::new(0);
         let progress = |count| {
             done.set(count);
             progress(count);
         };
         let blank = self.row.clone();
-        let (ended, mut places) = match self.run.watch(progress, stop, stall_limit()) {
+        let (ended, mut places) = match run.watch(progress, stop, stall_limit()) {
             Ok(ended) => ended?,
             Err(e) => return Some(row_of(blank, Err(e)).into()),
         };
@@ -59,6 +79,10 @@ impl Planned {
         row.bounds.append(&mut places.limits);
         if let Some(part) = self.finds {
             row.expect(part);
+        }
+        if let Some(failure) = &mut row.failure {
+            let notes = places.causes.iter().flat_map(|cause| ["\nNote: ", cause]);
+            failure.message.extend(notes);
         }
         if row.level == "checker" {
             // Its only diagram is the message once more.

@@ -1,5 +1,6 @@
 //! Jobs over all cores, with progress on the terminal.
 
+use std::cell::RefCell;
 use std::io::IsTerminal;
 use std::num::NonZero;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,6 +17,20 @@ use crate::output::words::thousands;
 /// doubles, up to `MAX_QUIET`, so that the progress of a run takes few lines.
 const QUIET: Duration = Duration::from_secs(10);
 const MAX_QUIET: Duration = Duration::from_secs(1_800);
+
+thread_local! {
+    /// The lines of progress, if this thread runs jobs.
+    static LINES: RefCell<Option<MultiProgress>> = const { RefCell::new(None) };
+}
+
+/// Prints a text of the current job above the lines of progress.
+pub(super) fn print(text: &str) {
+    let print = || eprintln!("{}", layout::wrap(text));
+    LINES.with_borrow(|lines| match lines {
+        Some(lines) => lines.suspend(print),
+        None => print(),
+    });
+}
 
 /// The default number of jobs at a time: one per core.
 pub fn cores() -> usize {
@@ -66,6 +81,7 @@ pub fn spread_in_order<R: Send>(
             let results = results.clone();
             let (screen, next, job, finished) = (&screen, &next, &job, &finished);
             scope.spawn(move || {
+                LINES.set(Some(screen.lines.clone()));
                 while let Some(at) = next(slot) {
                     let line = screen.begin(names[at]);
                     let result = job(slot, at, &|count| screen.progress(&line, count));

@@ -12,6 +12,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, unbounded};
 use serde::{Deserialize, Serialize};
 
 use super::output::LastExecution;
+use super::pool;
 use crate::diagram::Diagram;
 use crate::table::places::Places;
 
@@ -26,7 +27,8 @@ const DRAIN: Duration = Duration::from_secs(5);
 const GRACE: Duration = Duration::from_secs(10);
 
 /// The start of the message of a check that hangs.
-pub(super) const NO_PROGRESS: &str = "a thread spins or blocks: no progress";
+#[doc(hidden)]
+pub const NO_PROGRESS: &str = "a thread spins or blocks: no progress";
 
 /// The time without progress after which a check fails.
 #[doc(hidden)]
@@ -82,6 +84,12 @@ pub enum WorkerMessage {
         /// The diagram of the execution.
         diagram: Diagram,
     },
+}
+
+/// A line from a process with a text for the user, who sees it at once.
+#[derive(Serialize, Deserialize)]
+struct Advice {
+    advice_of_the_search: String,
 }
 
 /// How a process ended.
@@ -154,6 +162,11 @@ impl Run {
         }
     }
 
+    /// A user's check without bounded searches and late replies. `None` for any other run.
+    pub(super) fn plain(&self) -> Option<Run> {
+        self.is_users.then(|| self.clone().with(&["--plain"]))
+    }
+
     /// Runs the simulated test of this name, with these seeds.
     #[doc(hidden)]
     pub fn seeds(self, from: u64, to: u64) -> Run {
@@ -182,13 +195,27 @@ impl Run {
     }
 
     /// As [`Run::start`], with the places that the process reports. `None` if `stop` was set.
+    pub(super) fn watch(
+        &self,
+        progress: impl Fn(u64),
+        stop: &AtomicBool,
+        limit: Duration,
+    ) -> std::io::Result<Option<(Ended, Places)>> {
+        match (self.watch_search(&progress, stop, limit)?, self.plain()) {
+            (Some((_, places)), Some(plain)) if places.needs_plain_search => {
+                plain.watch_search(&progress, stop, limit)
+            }
+            (ended, _) => Ok(ended),
+        }
+    }
+
     #[allow(
         clippy::disallowed_methods,
         reason = "how long a search took is measured here"
     )]
-    pub(super) fn watch(
+    fn watch_search(
         &self,
-        progress: impl Fn(u64),
+        progress: &dyn Fn(u64),
         stop: &AtomicBool,
         limit: Duration,
     ) -> std::io::Result<Option<(Ended, Places)>> {
@@ -213,7 +240,10 @@ impl Run {
                     Err(_) => match serde_json::from_str(&line) {
                         Ok(sent) => places = sent,
                         Err(_) if line.is_empty() => {}
-                        Err(_) => printed.add(&line),
+                        Err(_) => match serde_json::from_str::<Advice>(&line) {
+                            Ok(sent) => pool::print(&sent.advice_of_the_search),
+                            Err(_) => printed.add(&line),
+                        },
                     },
                 },
                 Err(RecvTimeoutError::Timeout) => silent += TICK,
@@ -241,11 +271,14 @@ impl Run {
         }
         // A timeout may have failed the check before any of its threads moved a clock.
         if self.is_users && (places.moves_clocks || places.has_timeout) {
-            let again = Run {
+            let mut again = Run {
                 is_users: false,
                 ..self.clone().with(&["--scripted"])
             };
-            let again = again.watch(progress, stop, stall_limit())?;
+            if !places.moves_clocks {
+                again = again.with(&["--probe"]);
+            }
+            let again = again.watch_search(progress, stop, stall_limit())?;
             if places.moves_clocks || again.as_ref().is_some_and(|again| again.1.moves_clocks) {
                 return Ok(again);
             }
@@ -298,6 +331,14 @@ pub fn send(message: &WorkerMessage) {
 #[doc(hidden)]
 pub fn send_places(places: &Places) {
     send_line(places);
+}
+
+/// Lets the parent process print this text while the search runs.
+#[doc(hidden)]
+pub fn send_advice(advice_of_the_search: String) {
+    send_line(&Advice {
+        advice_of_the_search,
+    });
 }
 
 fn send_line(message: &impl Serialize) {

@@ -1,0 +1,400 @@
+//! What a real node does on threads that a user's check does not declare.
+//!
+//! Loom's main thread is free after the start barrier. It receives late replies, and runs the
+//! timers of the node when all other threads sleep. During the set-up, it also takes the turns of
+//! the node's threads whenever it would sleep itself.
+//!
+//! Loom does not see the state here. That is sound because all steps of a user's check conflict.
+
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use biglock::lock::Step;
+use biglock::lock::sync::{self, Operation};
+use biglock::node::NodeThreads;
+use biglock::raft::{Body, RoleKind};
+use biglock::{Message, Node, NodeId, Outside};
+use loom::thread::{self, Thread, ThreadId};
+
+use super::operations::current_run;
+use super::{BARRIER, Run, conflicts, locked, mode, stages};
+use crate::history::{Event, View};
+
+/// The lane of this work in a diagram.
+pub(crate) const NODE: &str = "the node";
+
+/// Longer than each timeout of the node.
+const TIMER_STEP: Duration = Duration::from_secs(10);
+
+/// How often the timers run in one execution while loom explores, and how often at all.
+const EXPLORED_TIMERS: usize = 3;
+const MAX_TIMERS: usize = 20;
+
+/// The sections in which a caller does the work of the node's threads.
+const OWN_WORK: [&str; 3] = ["handle a message", "finish a write", "finish applying"];
+
+/// The sections of calls whose results depend on when an entry is applied, not on its commit.
+const BLIND_CALLS: [&str; 3] = ["propose", "watch for a change", "stop"];
+
+// What a search leaves out.
+const IDLE_TIMERS: &str = "the timers of the node run only when all threads wait: `Setup::upkeep` \
+    and `pass_time` explore earlier moments";
+const MANY_TIMERS: &str = "the search stops when the timers of the node have run three times";
+const EARLY_SETUP: &str = "a request for which the set-up does not wait is committed before the \
+    threads start: `Setup::slow_network` explores later moments";
+const LATE_DROP: &str = "the node applies its commands before its last handle is dropped: keep a \
+    handle in `finally`, or explore an earlier stop with `Setup::slow_network`";
+
+/// What takes part in the check.
+#[derive(Clone, Copy)]
+pub(crate) struct Parts {
+    pub(crate) has_leader_thread: bool,
+    pub(crate) has_disk_thread: bool,
+    /// Whether the state machine is.
+    pub(crate) is_instant: bool,
+    pub(crate) has_slow_network: bool,
+    pub(crate) is_silent: bool,
+}
+
+impl Parts {
+    /// Whether a command needs neither the disk thread nor the apply thread.
+    fn caller_applies(self) -> bool {
+        self.is_instant && !self.has_disk_thread
+    }
+}
+
+/// What may explain a failure.
+#[derive(Default)]
+pub(super) struct Circumstances {
+    pub(super) has_leader_thread: bool,
+    pub(super) has_late_reply: bool,
+    pub(super) has_run_timers: bool,
+    pub(super) may_have_request: bool,
+    pub(super) has_stopped_early: bool,
+    pub(super) has_unjoined_threads: bool,
+}
+
+/// The background work of one execution.
+pub(crate) struct Background {
+    parts: Parts,
+    handle: Weak<Node>,
+    main: Thread,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The node in its latest section.
+    view: Option<View>,
+    /// Late replies, in the order of their arrival.
+    replies: VecDeque<Message>,
+    has_late_reply: bool,
+    /// Callers that have handled the reply to their request, and have not yet waited for a result.
+    unawaited: Vec<ThreadId>,
+    /// The threads whose latest wait or section was the wait in a cell.
+    in_cells: Vec<ThreadId>,
+    /// The waits without a timeout that have begun, on the scale of [`sync::sleepers_woken`].
+    sleeps: u64,
+    timer_runs: usize,
+    /// Whether no caller has continued since the timers ran.
+    are_timers_spent: bool,
+    is_working: bool,
+    is_parked: bool,
+    /// The threads in [`Background::await_idle`].
+    waiting: Vec<Thread>,
+    has_ended: bool,
+}
+
+impl Background {
+    /// The set-up has created this node.
+    pub(crate) fn begin(run: &Run, node: &Arc<Node>, parts: Parts) {
+        run.background.get_or_init(|| Background {
+            parts,
+            handle: Arc::downgrade(node),
+            main: thread::current(),
+            state: Mutex::new(State {
+                sleeps: sync::sleepers_woken(),
+                ..State::default()
+            }),
+        });
+        sync::set_stand_in(Some(|has_timeout| {
+            with_current(|background, run| background.stand_in(run, has_timeout))
+        }));
+    }
+
+    /// The set-up would sleep. Does one piece of the node's work, if there is any.
+    fn stand_in(&self, run: &Run, has_timeout: bool) -> bool {
+        let (node, outside) = (engine(run), &mut Outside::claim(NODE));
+        let unrecorded = &mut Outside::claim(BARRIER);
+        let (writes, applies) = node.monitor().enter(unrecorded, BARRIER, |state| {
+            (state.has_write(), state.has_apply_work())
+        });
+        let reply = locked(&self.state).replies.pop_front();
+        if let Some(reply) = reply {
+            node.receive(outside, reply);
+        } else if writes {
+            return node.disk_turn(outside).is_ok();
+        } else if applies {
+            return node.apply_turn(outside).is_ok();
+        } else if !has_timeout && self.can_timers_help(&locked(&self.state)) {
+            self.run_timers(run);
+        } else {
+            return false;
+        }
+        true
+    }
+
+    /// The function of the check has returned.
+    pub(crate) fn end_setup(&self, run: &Run) {
+        sync::set_stand_in(None);
+        let mut state = locked(&self.state);
+        if !state.unawaited.is_empty() {
+            run.record_limit(EARLY_SETUP);
+        }
+        state.unawaited.clear();
+        state.in_cells.clear();
+        state.are_timers_spent = false;
+    }
+
+    /// The main thread, from the start barrier until [`Background::end`].
+    pub(super) fn serve(&self, run: &Run) {
+        loop {
+            let mut state = locked(&self.state);
+            state.is_working = true;
+            if state.has_ended {
+                return;
+            } else if let Some(reply) = state.replies.pop_front() {
+                drop(state);
+                engine(run).receive(&mut Outside::claim(NODE), reply);
+            } else if self.are_timers_due(run, &state) {
+                drop(state);
+                self.run_timers(run);
+            } else {
+                (state.is_working, state.is_parked) = (false, true);
+                state.waiting.drain(..).for_each(|thread| thread.unpark());
+                drop(state);
+                thread::park();
+            }
+        }
+    }
+
+    /// The final check has run.
+    pub(super) fn end(&self) {
+        let mut state = locked(&self.state);
+        state.has_ended = true;
+        self.wake(&mut state);
+    }
+
+    /// The current thread sleeps or ends, perhaps as the last one.
+    pub(super) fn wake_if_needed(&self, run: &Run) {
+        let mut state = locked(&self.state);
+        if self.are_timers_due(run, &state) {
+            self.wake(&mut state);
+        }
+    }
+
+    fn wake(&self, state: &mut State) {
+        // Loom mishandles an unpark of a thread that is not parked.
+        if std::mem::take(&mut state.is_parked) {
+            self.main.unpark();
+        }
+    }
+
+    /// Waits until the main thread has done its work.
+    pub(crate) fn await_idle(&self) {
+        let mut state = locked(&self.state);
+        let is_busy = state.is_working || !state.replies.is_empty();
+        if is_busy && !state.has_ended && !self.is_main() {
+            state.waiting.push(thread::current());
+            drop(state);
+            thread::park();
+            conflicts::taken();
+        }
+    }
+
+    /// Takes the reply to this request, unless the sending thread must handle it now.
+    pub(crate) fn delays(&self, run: &Run, request: &Message, reply: &Message) -> bool {
+        if run.has_ended.load(Relaxed) {
+            return false;
+        }
+        let mut state = locked(&self.state);
+        if self.parts.has_slow_network || stages::has_late_replies() && run.has_started() {
+            state.replies.push_back(reply.clone());
+            state.has_late_reply = true;
+            self.wake(&mut state);
+            return true;
+        }
+        // An entry is committed only after the leader's own write, which the disk thread delays.
+        let has_entries =
+            matches!(&request.body, Body::AppendEntries { entries, .. } if !entries.is_empty());
+        if self.is_caller(run) && !(has_entries && self.parts.has_disk_thread) {
+            state.unawaited.push(thread::current().id());
+            stages::HAS_REPLIES.set(stages::HAS_REPLIES.get() || run.has_started());
+        }
+        false
+    }
+
+    /// The current thread does something else than to wait for its request.
+    pub(crate) fn caller_continues(&self) {
+        let (mut state, id) = (locked(&self.state), thread::current().id());
+        state.in_cells.retain(|other| *other != id);
+        state.are_timers_spent = false;
+        if state.unawaited.contains(&id) && !self.is_main() {
+            stages::RUNS_AHEAD.set(true);
+        }
+    }
+
+    pub(super) fn on_operation(&self, run: &Run, operation: Operation) {
+        match operation {
+            Operation::Sleep => {
+                locked(&self.state).sleeps += 1;
+                self.wake_if_needed(run);
+            }
+            Operation::Await { has_timeout } => {
+                if has_timeout {
+                    self.caller_continues();
+                }
+                let (mut state, id) = (locked(&self.state), thread::current().id());
+                state.unawaited.retain(|other| *other != id);
+                state.in_cells.push(id);
+            }
+            Operation::Section {
+                thread,
+                section,
+                step: Step::Wants,
+                ..
+            } if ![NODE, BARRIER].contains(&thread)
+                && !OWN_WORK.contains(&section)
+                && self.is_caller(run) =>
+            {
+                self.caller_continues();
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn on_event(&self, run: &Run, event: &Event) {
+        let &Event::Section {
+            node: NodeId(1),
+            section,
+            step,
+            view,
+            ..
+        } = event
+        else {
+            return;
+        };
+        if let Some(view) = view {
+            locked(&self.state).view = Some(view);
+            let is_blind = OWN_WORK.contains(&section) || BLIND_CALLS.contains(&section);
+            let looks = !is_blind && run.has_started() && self.is_caller(run);
+            if self.parts.is_instant || looks || view.role != RoleKind::Leader {
+                stages::SEES_COMMITS.set(true);
+            }
+        }
+        match (section, step) {
+            ("stop", Step::Wants) if self.handle.strong_count() == 0 => self.before_drop(run),
+            // A real shutdown joins the receiving thread.
+            ("stop", Step::Left(_)) => {
+                sync::after_unlock(|| with_current(|background, _| background.await_idle()));
+            }
+            _ => {}
+        }
+    }
+
+    /// A thread that owns the last handle stops the node when it ends. A check seldom means that.
+    fn before_drop(&self, run: &Run) {
+        if stages::has_late_replies() && self.parts.caller_applies() {
+            let view = locked(&self.state).view;
+            if view.is_some_and(|view| view.applied < view.last && !view.stopped) {
+                run.record_limit(LATE_DROP);
+            }
+            self.await_idle();
+        }
+    }
+
+    fn are_timers_due(&self, run: &Run, state: &State) -> bool {
+        // The thread of the final check counts as finished.
+        let threads = run.unfinished.load(Relaxed).max(1) as u64;
+        let all_sleep = state.sleeps - sync::sleepers_woken() >= threads;
+        // A script controls the clock, but has no step for a wait that only a late reply causes.
+        let is_allowed = !mode::is_scripted() || stages::has_late_replies();
+        all_sleep && is_allowed && self.can_timers_help(state)
+    }
+
+    fn can_timers_help(&self, state: &State) -> bool {
+        self.may_have_request(state) && !state.are_timers_spent && state.timer_runs < MAX_TIMERS
+    }
+
+    /// False if a deadlock cannot be due to the node. Its diagram then has no steps of timers.
+    fn may_have_request(&self, state: &State) -> bool {
+        state.view.is_some_and(|view| {
+            let is_cut_off = self.parts.is_silent || view.role != RoleKind::Leader;
+            !view.stopped && (is_cut_off || view.commit < view.last || !state.in_cells.is_empty())
+        })
+    }
+
+    fn run_timers(&self, run: &Run) {
+        let mut state = locked(&self.state);
+        state.are_timers_spent = true;
+        state.timer_runs += 1;
+        if run.has_started() {
+            run.record_limit(IDLE_TIMERS);
+            if state.timer_runs > EXPLORED_TIMERS {
+                run.stop_early(MANY_TIMERS);
+            }
+        }
+        drop(state);
+        let (node, outside) = (engine(run), &mut Outside::claim(NODE));
+        let (monitor, to) = (node.monitor(), node.monitor().clock().now() + TIMER_STEP);
+        monitor.tick(outside, to);
+        if self.parts.has_leader_thread && run.has_started() {
+            return;
+        }
+        let due = monitor.enter(outside, "look at the timers", |state| state.upkeep_due());
+        if due.is_some_and(|due| due <= to) {
+            // A node that has stopped has answered its callers.
+            let _ = node.leader_turn(outside);
+        }
+    }
+
+    fn is_main(&self) -> bool {
+        thread::current().id() == self.main.id()
+    }
+
+    /// Whether the current thread is the set-up or a thread of the user.
+    fn is_caller(&self, run: &Run) -> bool {
+        match thread::current().name() {
+            Some(name) => !["leader", "disk", "apply"].contains(&name),
+            None => !run.has_started(),
+        }
+    }
+
+    pub(super) fn circumstances(&self) -> Circumstances {
+        // A panic may come from this module.
+        let Ok(state) = self.state.try_lock() else {
+            return Circumstances::default();
+        };
+        let stopped = state.view.filter(|view| view.stopped);
+        let could_apply = |view: View| view.role == RoleKind::Leader && !self.parts.is_silent;
+        Circumstances {
+            has_leader_thread: self.parts.has_leader_thread,
+            has_late_reply: state.has_late_reply,
+            has_run_timers: state.timer_runs > 0,
+            may_have_request: self.may_have_request(&state),
+            has_stopped_early: stopped.is_some_and(|it| could_apply(it) && it.applied < it.last),
+            has_unjoined_threads: stopped.is_some() && !self.parts.caller_applies(),
+        }
+    }
+}
+
+fn engine(run: &Run) -> Arc<NodeThreads> {
+    run.engine(NodeId(1)).expect("the check has a node")
+}
+
+fn with_current<R>(call: impl FnOnce(&Background, &Run) -> R) -> R {
+    let run = current_run().expect("an execution runs");
+    call(run.background.get().expect("it has a node"), &run)
+}

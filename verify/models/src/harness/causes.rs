@@ -1,0 +1,79 @@
+//! Notes for the failure of a user's check: what the harness has contributed, and the remedy.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use biglock::lock::sync::model_time::Lateness;
+use biglock_verify_report::diagram::DEADLOCK;
+use biglock_verify_report::workers::process::NO_PROGRESS;
+
+use super::operations::current_run;
+use super::{mode, stages, timers};
+
+/// Whether a thread polls, or blocks on something that loom does not see.
+pub(crate) fn is_unseen_wait(message: &str) -> bool {
+    message.starts_with(NO_PROGRESS) || message.contains("maximum number of branches")
+}
+
+/// The notes for the current execution, which has failed with this message.
+pub(crate) fn of(message: &str) -> Vec<String> {
+    let Some(run) = current_run().filter(|_| mode::is_users()) else {
+        return Vec::new();
+    };
+    let node = run.background.get().map(|it| it.circumstances());
+    let node = node.unwrap_or_default();
+    let is_deadlock = message.starts_with(DEADLOCK);
+    let is_stuck = is_deadlock || is_unseen_wait(message);
+    let timeout = match stages::current().lateness {
+        Lateness::Exact => "a wait timed out, as any wait with a timeout can.",
+        Lateness::Slight => "each wait that timed out ended 1 ms after its deadline.",
+        Lateness::Double => "each wait that timed out took twice as long, as on a busy machine.",
+    };
+    let notes = [
+        (timers::has_passed(), timeout),
+        (
+            node.has_late_reply,
+            "node 2 replied late. As in a real cluster, a call such as `propose` can return before \
+             its command is applied.",
+        ),
+        (
+            is_deadlock && !run.has_started(),
+            "the set-up waits, but the threads of a check start only after its function has \
+             returned. Move the wait into a `Scenario::thread`.",
+        ),
+        (
+            is_deadlock && mode::is_scripted(),
+            "this check calls `pass_time`, so a deadline passes only if that call comes after the \
+             wait has begun, and goes beyond the deadline.",
+        ),
+        (
+            node.has_run_timers,
+            "all threads waited, so the timers of the node ended its open requests. No other node \
+             becomes leader in a check: end a wait or a loop for that with `Node::shutdown`.",
+        ),
+        (
+            is_stuck && node.may_have_request && !node.has_run_timers,
+            "a timer of the node's leader thread may end this wait. Use `Setup::upkeep` and call \
+             `pass_time` after the request, or end it with `Node::shutdown`.",
+        ),
+        (
+            mode::is_scripted() && node.has_leader_thread,
+            "the node's clock starts at 100 ms, and it gives up a request after 300 ms.",
+        ),
+        (
+            node.has_stopped_early,
+            "the node stopped before it had applied all commands. It stops when its last handle is \
+             dropped or your last thread ends, so wait for each result that you need.",
+        ),
+        (
+            node.has_unjoined_threads && !is_stuck && !run.has_ended.load(Relaxed),
+            "`shutdown` does not wait for the disk and apply threads in a check. Test what must \
+             hold after it in `Scenario::finally`.",
+        ),
+        (
+            message.contains("writes to the disk while it holds"),
+            "the caller writes its own entry, unless the check uses `Setup::slow_disk`.",
+        ),
+    ];
+    let notes = notes.into_iter().filter(|(applies, _)| *applies);
+    notes.map(|(_, note)| note.into()).collect()
+}
