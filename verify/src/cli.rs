@@ -22,6 +22,8 @@ mod context;
 mod counts;
 #[cfg(biglock_loom)]
 mod course_summary;
+#[cfg(any(biglock_loom, test))]
+mod help;
 #[cfg(biglock_loom)]
 mod jobs;
 #[cfg(biglock_loom)]

@@ -11,12 +11,10 @@ use biglock_verify_report::options::Options;
 use biglock_verify_report::report::check_writable::try_to_write;
 use biglock_verify_report::report::layout;
 
-use clap::Parser;
-
 use super::arguments::Arguments;
 use super::context::{COUNT_FILES, root};
 use super::task::{Selection, Task};
-use super::{audit, bugs, labs, retired, search, worker};
+use super::{audit, bugs, help, labs, retired, search, worker};
 
 /// Runs the program with the arguments of this process. `stacks` reuses the stacks of loom's
 /// threads.
@@ -34,7 +32,7 @@ pub fn main(stacks: StackReuse) -> ExitCode {
             return run_cargo(&words);
         }
     }
-    let arguments = Arguments::parse_from(words);
+    let arguments = help::parse(&words).unwrap_or_else(|wrong| wrong.exit());
     if let Some(status) = worker::run(&arguments.worker, arguments.search.fresh_stacks) {
         return status;
     }

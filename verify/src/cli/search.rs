@@ -139,8 +139,8 @@ impl Call<'_> {
         let options = self.options;
         // Read all input first, so that a wrong file does not waste a run.
         let bugs = match options.report {
-            Some(_) => catalogue::read(root())?,
-            None => Vec::new(),
+            Some(_) if self.is_whole() => catalogue::read(root())?,
+            _ => Vec::new(),
         };
         let scans = self.is_whole() || self.flags.coverage;
         let coverage = scans.then(|| Coverage::scan(root())).transpose()?;
