@@ -38,6 +38,8 @@ pub mod bugs;
 pub mod cli;
 #[cfg(feature = "checks")]
 mod compat;
+#[cfg(all(feature = "checks", biglock_loom))]
+mod small_raft;
 #[cfg(test)]
 mod tests;
 #[cfg(all(feature = "user-checks", biglock_loom))]

@@ -23,6 +23,10 @@ const LAYERS: &[(&str, &[&str])] = &[
             "biglock-storage",
         ],
     ),
+    (
+        "core/small",
+        &["biglock-base", "biglock-lock", "biglock-raft"],
+    ),
     ("net-udp", &["biglock"]),
     ("verify/doubles", &["biglock"]),
     ("verify/report", &["biglock-suggestions"]),

@@ -14,6 +14,8 @@ use biglock_models::{models, stack_reuse};
 use biglock_verify_report::report::rules::{self, Rule};
 use biglock_verify_report::report::{Declared, ModelRow, Size, Topic, many};
 
+use crate::small_raft;
+
 /// A model, an exploration or a check of the checker.
 pub struct Job {
     pub declared: Declared,
@@ -27,7 +29,7 @@ pub struct Job {
 
 /// All of them, in the order of the table.
 pub static JOBS: LazyLock<Vec<Job>> = LazyLock::new(|| {
-    let mut jobs = Vec::from_iter(models::all().map(|model| of_model(model, "threads", None)));
+    let mut jobs = Vec::from_iter(all_models().map(|model| of_model(model, "threads", None)));
     jobs.extend(course::all().map(|lesson| of_model(&lesson.model, "course", lesson.finds)));
     jobs.extend(CHECKS.iter().map(|check| {
         let sizes = "3 to 4 threads".into();
@@ -58,6 +60,11 @@ pub static JOBS: LazyLock<Vec<Job>> = LazyLock::new(|| {
     }));
     jobs
 });
+
+/// The models of the small Raft and of the libraries.
+pub fn all_models() -> impl Iterator<Item = &'static Model> {
+    small_raft::MODELS.iter().chain(models::all())
+}
 
 fn of_model(model: &Model, level: &str, finds: Option<&'static str>) -> Job {
     Job {
@@ -120,7 +127,7 @@ pub struct Stacks {
 
 impl Stacks {
     pub fn models(&self) -> impl Iterator<Item = &'static Model> {
-        let all = models::all().chain([&NOTICES]);
+        let all = all_models().chain([&NOTICES]);
         all.filter(|model| self.models.contains(&model.name))
     }
 

@@ -11,12 +11,11 @@ use biglock_models::audit::{self, CHECKS, Check};
 use biglock_models::course;
 use biglock_models::harness::{self, Found, Goals, Model, Size};
 use biglock_models::in_process::{self, broke, panic_message};
-use biglock_models::models;
 use biglock_models::stack_reuse;
 use biglock_verify_report::workers::{WorkerMessage, send};
 
 use super::arguments::WorkerArguments;
-use super::jobs::{STACKS, Stacks};
+use super::jobs::{STACKS, Stacks, all_models};
 use super::labs;
 
 /// Runs the search that the arguments name. Returns `None` if this process is not a child.
@@ -62,7 +61,7 @@ fn run_search(name: &str, arguments: &WorkerArguments) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let lessons = course::all().map(|lesson| &lesson.model);
-    let mut all = models::all().chain(lessons);
+    let mut all = all_models().chain(lessons);
     let Some(model) = all.find(|model| model.name == name) else {
         eprintln!("unknown model {name}");
         return ExitCode::from(2);
@@ -138,7 +137,7 @@ fn check_the_checker(check: &'static Check) {
 /// The models of a comparison. A program that is broken on purpose has no complete search.
 fn models_of(subject: Subject) -> Vec<&'static Model> {
     let good = course::all().filter(|lesson| lesson.finds.is_none());
-    let all = models::all().chain(good.map(|lesson| &lesson.model));
+    let all = all_models().chain(good.map(|lesson| &lesson.model));
     match subject {
         Subject::Part(position) => {
             let default = all.filter(|model| model.size == Size::Default);
