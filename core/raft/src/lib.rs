@@ -50,9 +50,8 @@
 //!
 //! # The source
 //!
-//! The folder `paper/` has these rules, and can be read alone. `ARCHITECTURE.md` in the repository
-//! has the reading order, which follows an election and a command through the protocol and the
-//! node.
+//! The folder `paper/` has these rules. In the repository, `core/small/small_raft.rs` runs them
+//! with two threads and a socket, and `ARCHITECTURE.md` has the reading order.
 //!
 //! | file | content |
 //! |---|---|

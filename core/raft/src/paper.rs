@@ -1,8 +1,8 @@
 //! Raft as the paper and the dissertation describe it. The [page of this package](crate) lists the
 //! files.
 //!
-//! These files can be read alone. A call of `events::…` leads to the extensions, and a first
-//! reading can skip it. If it returns a value, its comment names the usual one.
+//! A call of `events::…` leads to the extensions, and a first reading can skip it. If it returns
+//! a value, its comment names the usual one.
 
 pub(crate) mod durability;
 pub(crate) mod election;

@@ -1,4 +1,4 @@
-//! The Raft of the paper can be read alone: it meets the extensions only at a few calls.
+//! The Raft of the paper meets the extensions only at a few calls.
 //!
 //! The compiler keeps `paper/` from the state of the extensions. It cannot keep it from their
 //! public methods and types, and it does not count calls.

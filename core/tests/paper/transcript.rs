@@ -31,8 +31,7 @@ and the disk needs no time. A node writes its changes to disk before it sends me
 on them.
 
 Section numbers refer to the [extended Raft paper](https://raft.github.io/raft.pdf). Not shown are
-the fields that serve reads and leases. [The last section](#threads-and-locks) names the threads
-that take these steps, and [the architecture](../ARCHITECTURE.md#reading-order) their functions.
+the fields that serve reads and leases.
 
 `core/tests/paper/transcript.rs` generates this page and fails if the protocol behaves differently.
 ";
@@ -65,9 +64,7 @@ its first AppendEntries (section 8). When a majority has stored the entry, it is
 const COMMAND: &str = "\
 ## The first command
 
-A client sends a command to the leader. The leader appends it to its log and replicates it. When a
-majority has stored it, the leader commits and applies it, and can answer the client. The followers
-apply it when the next heartbeat brings the commit index.
+The leader answers the client when it has committed and applied the command.
 ";
 
 /// The end of the page. The transcript has no threads, so it does not check this text.
@@ -203,6 +200,8 @@ struct Transcript {
     /// Messages with their arrival time, in the order in which they were sent.
     wire: Vec<(Time, Message)>,
     text: String,
+    /// The description of the previous step.
+    previous: String,
 }
 
 impl Transcript {
@@ -217,6 +216,7 @@ impl Transcript {
             servers: (1..=3).map(start).collect(),
             wire: Vec::new(),
             text: INTRODUCTION.to_string(),
+            previous: String::new(),
         }
     }
 
@@ -234,7 +234,7 @@ impl Transcript {
         let changes = before.changes(&View::of(&server.raft));
         let sent = server.raft.take_messages();
         let millis = self.now.as_nanos() / 100_000;
-        self.text += &format!(
+        let mut text = format!(
             "- **{}.{} ms**: {cause}\n  Changes: {changes}.\n",
             millis / 10,
             millis % 10
@@ -243,8 +243,15 @@ impl Transcript {
             let to: Vec<String> = sent.iter().map(|message| message.to.to_string()).collect();
             let (name, to) = (first.body.name(), to.join(" and "));
             assert!(sent.iter().all(|message| message.body.name() == name));
-            self.text += &format!("  Sends {name} to {to}.\n");
+            text += &format!("  Sends {name} to {to}.\n");
         }
+        let [previous, own] = [node, node + 1].map(|id| format!("Node {id} receives"));
+        if text == self.previous.replace(&previous, &own) {
+            self.text += &format!("  Node {} does the same.\n", node + 1);
+        } else {
+            self.text += &text;
+        }
+        self.previous = text;
         let arrival = self.now + DELAY;
         self.wire
             .extend(sent.into_iter().map(|message| (arrival, message)));
