@@ -29,6 +29,7 @@ fn a_former_member_that_is_ahead_refuses_a_restored_cluster() {
     for (request, is_refused) in [
         (append(&[1, 8], &[], 2), true),
         (append(&[1, 1], &[9], 2), true),
+        (append(&[1, 1], &[1, 9, 9], 2), true),
         (Body::InstallSnapshot { chunk, beat }, true),
         (append(&[1, 1], &[1, 1, 9], 2), false),
         (append(&[1, 1, 1, 1, 8], &[], 2), false),

@@ -122,9 +122,10 @@ impl Raft {
         };
         let differs = match &**request {
             Body::AppendEntries { prev, entries, .. } => {
-                let end = prev.index.saturating_add(entries.len() as u64);
-                let term = entries.last().map_or(prev.term, |last| last.term);
-                contradicts(prev.index, prev.term) || contradicts(end, term)
+                // A recovered log begins as the former one, so it may differ at any of the entries.
+                let terms = entries.iter().map(|entry| entry.term);
+                let mut all = (prev.index..=self.commit).zip([prev.term].into_iter().chain(terms));
+                all.any(|(index, term)| contradicts(index, term))
             }
             Body::InstallSnapshot { chunk, .. } => contradicts(chunk.last.index, chunk.last.term),
             _ => false,
