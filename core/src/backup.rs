@@ -38,4 +38,4 @@ mod take;
 pub use error::BackupError;
 pub use file::save;
 pub use format::{Backup, BackupInfo, verify};
-pub use new_cluster::{RestoreOptions, restore, restore_with};
+pub use new_cluster::{RestoreOptions, first_term, restore, restore_with};

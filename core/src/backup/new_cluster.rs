@@ -92,8 +92,9 @@ pub fn restore_with(
 
 /// The term in which the new log begins. Two logs with the same term at one index count as equal up
 /// to there, so neither the former cluster nor another restore of this backup may have reached it.
-fn first_term(known: Term, random: u64) -> Term {
-    let later = Term(known.0 + TERM_GAP + random % (63 * TERM_GAP));
+#[doc(hidden)]
+pub fn first_term(known: Term, random: u64) -> Term {
+    let later = Term(known.0.saturating_add(TERM_GAP + random % (63 * TERM_GAP)));
     crate::check_next_term(later).map_or(known, |()| later)
 }
 

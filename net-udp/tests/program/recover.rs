@@ -92,6 +92,40 @@ fn one_survivor_continues_and_new_nodes_join_it() {
 }
 
 #[test]
+fn the_log_of_a_former_member_does_not_match_the_recovered_one() {
+    // Node 5 never runs, so the cluster registers no folders.
+    let cluster = Cluster::reserve(5);
+    let mut nodes = Vec::from_iter((1..=4).map(|id| cluster.node(id, 5, &[])));
+    let at = |id: usize, args: &[&str]| {
+        let server = format!("--servers={id}={}", cluster.addresses[id - 1]);
+        let ended = run(&[args, &[&server, "--timeout-ms=30000"]].concat());
+        ended.succeeded();
+        ended.stdout
+    };
+    at(1, &["put", "key", "kept"]);
+    assert_eq!(at(1, &["get", "key"]), "kept\n");
+    // The others use two further terms, one for each start.
+    for _ in 0..2 {
+        nodes.clear();
+        nodes.extend((2..=4).map(|id| cluster.node(id, 5, &[])));
+        at(2, &["get", "key"]);
+    }
+    for _ in 0..3 {
+        at(2, &["put", "key", "lost"]);
+    }
+    nodes.clear();
+    let [old, new] = ["old", "1"].map(|name| cluster.folder.path().join(name));
+    fs::rename(&new, &old).expect("a folder");
+    recover(1, &old, &new).succeeded();
+
+    nodes.extend([cluster.node(1, 1, &[]), cluster.node(2, 5, &[])]);
+    at(1, &["put", "other", "new"]);
+    let two = format!("2={}", cluster.addresses[1]);
+    at(1, &["members", "add", &two, "--force"]);
+    assert_eq!(at(2, &["get", "key"]), "kept\n");
+}
+
+#[test]
 fn a_folder_without_data_is_refused() {
     let folder = tempfile::tempdir().expect("a folder");
     let (old, new) = (folder.path().join("old"), folder.path().join("new"));

@@ -210,8 +210,9 @@ fn only_member(
     above: Term,
 ) -> Batch {
     let last = stored.log.last();
-    // No node of the old cluster led this term, as far as this one knows.
-    let term = Term(stored.hard_state.term.max(last.term).max(above).0 + 1);
+    // The old cluster may have used the next terms without this node.
+    let next = Term(stored.hard_state.term.max(last.term).max(above).0 + 1);
+    let term = biglock::backup::first_term(next, folder.0);
     let address = members.get(id).map(|member| member.address.clone());
     let address = address.unwrap_or_default();
     let voter = true;
