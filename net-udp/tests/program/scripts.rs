@@ -155,12 +155,19 @@ fn keys_and_values_may_begin_with_a_dash_but_a_wrong_flag_is_not_stored() {
         cluster.expect(&["delete", text], "");
     }
     for key in ["a", "-a"] {
-        let misspelt = cluster.run(&["put", key, "--value-fle=x"]);
-        misspelt.misused(&["--value-file"]);
+        for flag in ["--value-fle=x", "-value-file=x"] {
+            cluster.run(&["put", key, flag]).misused(&["--value-file"]);
+        }
     }
+    cluster.run(&["list", "-json"]).misused(&["--json"]);
+    cluster.run(&["delete", "-help"]).misused(&["--help"]);
+    let without_value = cluster.run(&["cas", "a", "1", "--expect", "--json"]);
+    without_value.misused(&["--expect"]);
+    cluster.expect(&["put", "json", "-1"], "");
     let servers = format!("--servers={}", cluster.servers(1));
     run(&["put", &servers, "--", "--json", "-h"]).succeeded();
     assert_eq!(run(&["get", &servers, "--", "--json"]).stdout, "-h\n");
+    run(&["cas", &servers, "--expect=-h", "--", "--json", "-json"]).succeeded();
 }
 
 /// Lets a shell run the program with this text as its arguments.

@@ -70,12 +70,30 @@ fn parse() -> Result<Cli, clap::Error> {
         {
             return Err(error);
         }
-        let allow_dash = |arg: Arg| match arg.get_id().as_str() {
-            "key" | "value" | "prefix" => arg.allow_hyphen_values(true),
-            _ => arg,
-        };
-        let lenient = Cli::command().mut_subcommands(|command| command.mut_args(allow_dash));
+        let lenient = Cli::command().mut_subcommands(allow_dashes);
         Cli::from_arg_matches(&lenient.try_get_matches()?)
+    })
+}
+
+/// Lets keys and values begin with a dash, unless they name a flag, as `-json` does.
+fn allow_dashes(command: clap::Command) -> clap::Command {
+    let flags = command.get_arguments().filter_map(Arg::get_long);
+    let flags: Vec<String> = flags.chain(["help"]).map(Into::into).collect();
+    let no_flag = move |text: &str| {
+        let name = text.trim_start_matches('-').split('=').next();
+        match flags.iter().find(|flag| Some(flag.as_str()) == name) {
+            Some(flag) if text.starts_with('-') => Err(format!(
+                "it looks like the flag --{flag}: write that with two dashes; if it is data, write \
+                 `--` before keys and values, and `=` between a flag and its value"
+            )),
+            _ => Ok(text.to_string()),
+        }
+    };
+    command.mut_args(|arg| match arg.get_id().as_str() {
+        "key" | "value" | "prefix" | "expect" => {
+            arg.allow_hyphen_values(true).value_parser(no_flag.clone())
+        }
+        _ => arg,
     })
 }
 

@@ -67,7 +67,7 @@ pub struct Cas {
     /// The new value
     value: String,
     /// The expected value [default: the key does not exist]
-    #[arg(long, value_name = "VALUE", allow_hyphen_values = true)]
+    #[arg(long, value_name = "VALUE")]
     expect: Option<String>,
     #[command(flatten)]
     pub(super) cluster: Cluster,
