@@ -130,6 +130,9 @@ struct Args {
     #[arg(long, hide = true, requires = "child")]
     plain: bool,
     /// Only for this program itself.
+    #[arg(long, hide = true, requires = "child")]
+    patient: bool,
+    /// Only for this program itself.
     #[arg(long, hide = true, requires = "scripted")]
     probe: bool,
     /// Only for this program itself.
@@ -152,6 +155,7 @@ pub fn main(checks: &'static [Check], golden: &str) -> ExitCode {
     if let Some(name) = &args.child {
         in_process::select_users_check(args.scripted);
         in_process::select_plain_search(args.plain);
+        in_process::select_patient_search(args.patient);
         in_process::select_probe(args.probe);
         return child(checks, name, args.reaching.as_deref());
     }

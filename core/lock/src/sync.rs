@@ -44,7 +44,7 @@ pub use {
 #[cfg(biglock_loom)]
 #[doc(hidden)]
 pub use {
-    imp::{set_stand_in, sleepers_woken},
+    imp::{set_expiry_hook, set_stand_in, sleepers_woken},
     parking::{after_unlock, without_switch},
 };
 

@@ -26,6 +26,7 @@ pub(crate) mod conflicts;
 mod exhaust;
 pub(crate) mod mode;
 mod operations;
+pub(crate) mod patience;
 pub(crate) mod repetition;
 pub(crate) mod stages;
 pub(crate) mod timers;

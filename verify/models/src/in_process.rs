@@ -15,13 +15,14 @@ use biglock_verify_report::workers::{WorkerMessage, output, send};
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 
 use crate::harness::repetition::{DIFFER, REMEDY};
-use crate::harness::{self, Found, Model, Until, causes, mode, stages, timers};
+use crate::harness::{self, Found, Model, Until, causes, mode, patience, stages, timers};
 use crate::history::{Event, of_threads};
 use crate::{lock_order, places};
 
 #[doc(hidden)]
 pub use {
     mode::select_users_check,
+    patience::select_patient_search,
     stages::{select_plain_search, select_probe},
 };
 
@@ -173,7 +174,9 @@ pub fn panic_message(payload: &dyn Any) -> &str {
 pub fn broke(executions: u64, goals: BTreeMap<String, u64>, events: Vec<Event>, message: String) {
     let mut places = places();
     places.causes = causes::of(&message);
-    places.needs_plain_search = stages::has_late_replies() && causes::is_unseen_wait(&message);
+    places.needs_plain_search = stages::has_late_replies()
+        && (causes::is_unseen_wait(&message) || causes::is_unseen_timeout(&message));
+    places.needs_patient_search = patience::is_overdue();
     end_with(move || {
         send_places(&places);
         let diagram = of_threads(&events, &message);

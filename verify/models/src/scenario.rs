@@ -9,7 +9,7 @@ use biglock::node::NodeThreads;
 use biglock::{Node, NodeId, Outside, StateMachine, Stopped, Time};
 
 use crate::harness::background::{Background, NODE, Parts};
-use crate::harness::{BARRIER, locked};
+use crate::harness::{BARRIER, locked, patience};
 use crate::history::Event;
 use crate::world::{NodeSpec, Wire, World, request};
 
@@ -46,7 +46,7 @@ const CALLER: &str = "caller";
 const SNAPSHOT: &str = "ask for a snapshot";
 
 /// How long the node waits for a commit. Checks pass fixed times, so no release may change it.
-const COMMIT_TIMEOUT: Duration = Duration::from_millis(300);
+pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Names that the threads of a check cannot have.
 const TAKEN: [&str; 7] = [
@@ -76,7 +76,8 @@ impl Setup {
     }
 
     /// Each reply of node 2 may arrive at any later moment, and the search covers all of them. By
-    /// default, late replies get a limited search. The check needs no further thread for this.
+    /// default, late replies get a limited search, and a check may assume that they arrive within a
+    /// timeout of 300 ms or more. The check needs no further thread for this.
     pub fn slow_network(mut self) -> Setup {
         self.slow_network = true;
         self
@@ -316,6 +317,9 @@ impl Scenario {
     /// Advances the clocks of the node and of every monitor, one after the other, to this moment
     /// after the start. This wakes the threads that sleep until then.
     pub fn pass_time(&self, outside: &mut Outside, to: Time) {
+        if let Some(wait) = patience::before_pause(to.since(Time::ZERO)) {
+            wait();
+        }
         let clocks = locked(&self.inner.clocks).clone();
         for clock in clocks {
             clock.tick(outside, to);

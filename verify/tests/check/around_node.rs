@@ -19,8 +19,40 @@ pub const CHECKS: &[Check] = &[
     Check::new("forgets-to-wait", "FAILED;it is missing;replied late", 2, |s| server(s, false)),
     Check::new("reads-after-wait", "holds in every listed case", 1, |s| reads(s, false)),
     Check::new("reads-before-wait", "FAILED;it is missing", 1, |s| reads(s, true)),
-    Check::new("waits-again", "holds in every listed case", 1, |s| impatient(s, false)),
-    Check::new("proposes-again", "FAILED;not once;timed out", 1, |s| impatient(s, true)),
+    Check::new("waits-again", "holds in every listed case", 1, |s| {
+        impatient(s, Setup::default(), false)
+    }),
+    Check::new("proposes-again", "FAILED;not once;timed out", 1, |s| {
+        impatient(s, Setup::default().slow_network(), true)
+    }),
+    Check::new("would-propose-again", "holds in the searched part;fails;slow_network", 1, |s| {
+        impatient(s, Setup::default(), true)
+    }),
+    Check::new("short-timeout", "FAILED;timed out", 1, |s| expects_reply(s, 299)),
+    Check::new("long-timeout", "holds in the searched part;300 ms", 1, |s| expects_reply(s, 300)),
+    Check::new("endless-timeout", "holds in every listed case", 1, |s| expects_reply(s, u64::MAX)),
+    Check::new("long-timeout-observed", "holds in the searched part;300 ms", 2, |s| {
+        let (node, _) = leader(s, Setup::default());
+        let other = node.clone();
+        s.thread("ann", move |_| assert!(node.propose(append()).unwrap().wait_for(SECOND).is_ok()));
+        s.thread("bob", move |_| assert!(other.is_leader()));
+    }),
+    Check::new("long-deadline", "holds in the searched part;300 ms", 1, |s| {
+        let ((node, _), results) = (leader(s, Setup::default()), sum(s));
+        s.thread("ann", move |outside| {
+            propose_and_count(&node, &results);
+            sleep_until(&results, outside, Time::ZERO + SECOND);
+            assert_counted(&results, outside);
+        });
+    }),
+    Check::new("long-pause", "holds in the searched part;300 ms", 2, |s| {
+        let ((node, _), there) = (leader(s, Setup::default().upkeep()), s.clone());
+        s.thread("ann", move |outside| {
+            let proposal = node.propose(append()).unwrap();
+            there.pass_time(outside, Time::from_millis(600));
+            proposal.wait().unwrap();
+        });
+    }),
     Check::new("slow-state", "holds in every interleaving", 2, |s| slow_state(s, false)),
     Check::new("barrier-for-wait", "FAILED;it is missing;replied late", 2, |s| slow_state(s, true)),
     Check::new("appends", "holds in every interleaving", 2, appends),
@@ -86,6 +118,13 @@ pub const CHECKS: &[Check] = &[
             assert!(results.recv().unwrap().is_ok());
         })
     }),
+    Check::new("std-timeout", "holds in the searched part;blocks on std", 1, |s| {
+        alone(s, |node, _| {
+            let (sender, results) = mpsc::channel();
+            node.propose_then(append(), move |_, result| _ = sender.send(result)).unwrap();
+            assert!(results.recv_timeout(SECOND).unwrap().is_ok());
+        })
+    }),
     Check::new("two-symptoms", "1 expected failure found", 2, two_symptoms).finds("deep"),
 ];
 
@@ -132,7 +171,7 @@ fn alone(scenario: &Scenario, body: impl FnOnce(&Node, &KvStore) + Send + 'stati
     scenario.thread("ann", move |_| body(&node, &store));
 }
 
-fn sum(scenario: &Scenario) -> Arc<Monitor<Sum>> {
+pub fn sum(scenario: &Scenario) -> Arc<Monitor<Sum>> {
     scenario.monitor(Sum(0), |sum| sum.0.to_string())
 }
 
@@ -180,14 +219,22 @@ fn reads(scenario: &Scenario, is_early: bool) {
     });
 }
 
-fn impatient(scenario: &Scenario, repeats: bool) {
-    alone(scenario, move |node, store| {
+fn expects_reply(scenario: &Scenario, millis: u64) {
+    alone(scenario, move |node, _| {
+        let proposal = node.propose(append()).unwrap();
+        assert!(proposal.wait_for(Duration::from_millis(millis)).is_ok());
+    });
+}
+
+fn impatient(scenario: &Scenario, setup: Setup, repeats: bool) {
+    let (node, store) = leader(scenario, setup);
+    scenario.thread("ann", move |_| {
         let result = match node.propose(append()).unwrap().wait_for(SECOND) {
             Ok(result) => result,
             Err(_) if repeats => node.propose(append()).unwrap().wait(),
             Err(proposal) => proposal.wait(),
         };
-        assert!(result.is_ok() && marks(store) == 1, "not once");
+        assert!(result.is_ok() && marks(&store) == 1, "not once");
     });
 }
 

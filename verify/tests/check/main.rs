@@ -12,6 +12,8 @@ mod misused;
 mod ordinary;
 #[cfg(biglock_loom)]
 mod output;
+#[cfg(biglock_loom)]
+mod services;
 
 #[cfg(not(biglock_loom))]
 fn main() {}
@@ -78,11 +80,13 @@ mod trials {
                 trials.push(Trial::test(name.clone(), move || is_judged(list, &name)));
             }
         }
-        for line in ran("around-node", Path::new(""), &["--list"]).1.lines() {
-            let (name, parts) = line.split_once(' ').expect("a name and a property");
-            let (name, parts) = (name.to_string(), parts.trim().to_string());
-            let title = format!("around a node: {name}");
-            trials.push(Trial::test(title, move || has_verdict(&name, &parts)));
+        for list in ["around-node", "services"] {
+            for line in ran(list, Path::new(""), &["--list"]).1.lines() {
+                let (name, parts) = line.split_once(' ').expect("a name and a property");
+                let (name, parts) = (name.to_string(), parts.trim().to_string());
+                let title = format!("around a node: {name}");
+                trials.push(Trial::test(title, move || has_verdict(list, &name, &parts)));
+            }
         }
         libtest_mimic::run(&args, trials).exit_code()
     }
@@ -132,9 +136,9 @@ mod trials {
     }
 
     /// The output has these parts, apart from where it quotes them as the property.
-    fn has_verdict(name: &str, parts: &str) -> Tried {
+    fn has_verdict(list: &str, name: &str, parts: &str) -> Tried {
         let golden = tempfile::NamedTempFile::new()?;
-        let (code, out, err) = ran("around-node", golden.path(), &[name, "--exact", "--bless"]);
+        let (code, out, err) = ran(list, golden.path(), &[name, "--exact", "--bless"]);
         let fails = parts.starts_with("FAILED");
         assert_eq!(code, Some(fails.into()), "{out}{err}");
         let text = Vec::from_iter(out.split_whitespace()).join(" ");

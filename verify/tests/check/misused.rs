@@ -26,6 +26,7 @@ pub fn run(list: &str) -> ExitCode {
         "judged" => JUDGED,
         "ordinary" => crate::ordinary::JUDGED,
         "around-node" => crate::around_node::CHECKS,
+        "services" => crate::services::CHECKS,
         "printed" => crate::ordinary::PRINTED,
         _ => panic!("there is no list {list}"),
     };

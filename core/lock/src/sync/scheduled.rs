@@ -25,6 +25,7 @@ std::thread_local! {
     static WOKEN: Cell<u64> = const { Cell::new(0) };
     static SPINS: Cell<bool> = const { Cell::new(false) };
     static HOOK: Cell<Option<OperationHook>> = const { Cell::new(None) };
+    static EXPIRY_HOOK: Cell<Option<ExpiryHook>> = const { Cell::new(None) };
     static STAND_IN: Cell<Option<StandIn>> = const { Cell::new(None) };
 }
 
@@ -34,6 +35,9 @@ pub type OperationHook = fn(&'static Location<'static>, Operation);
 /// Does work of threads that have not started yet. It receives whether the current wait has a
 /// timeout, and returns whether there was work.
 pub type StandIn = fn(bool) -> bool;
+
+/// Receives a timeout that is about to pass. Returns what the thread must wait for first.
+pub type ExpiryHook = fn(Duration) -> Option<fn()>;
 
 /// What a thread does with the facade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +80,11 @@ pub enum Operation {
 /// Installs the hook of the test harness.
 pub fn set_operation_hook(hook: Option<OperationHook>) {
     HOOK.set(hook);
+}
+
+/// Lets the test harness postpone timeouts.
+pub fn set_expiry_hook(hook: Option<ExpiryHook>) {
+    EXPIRY_HOOK.set(hook);
 }
 
 /// From now on, a thread sleeps only if this function finds no work.
@@ -281,7 +290,13 @@ impl Sleepers {
         let end = model_time::end_of(timeout);
         report(place, Operation::Wait);
         MutexGuard::unlocked(guard, || report(place, Operation::Timer));
-        if broadcasts == self.broadcasts.load(Ordering::Relaxed) {
+        let is_quiet = || broadcasts == self.broadcasts.load(Ordering::Relaxed);
+        if is_quiet()
+            && let Some(wait) = EXPIRY_HOOK.get().and_then(|hook| hook(timeout))
+        {
+            MutexGuard::unlocked(guard, wait);
+        }
+        if is_quiet() {
             model_time::advance(end);
             MutexGuard::unlocked(guard, || report(place, Operation::Timeout));
         }

@@ -70,6 +70,7 @@ impl Parts {
 pub(super) struct Circumstances {
     pub(super) has_leader_thread: bool,
     pub(super) has_late_reply: bool,
+    pub(super) has_work: bool,
     pub(super) has_run_timers: bool,
     pub(super) may_have_request: bool,
     pub(super) has_stopped_early: bool,
@@ -105,6 +106,12 @@ struct State {
     /// The threads in [`Background::await_idle`].
     waiting: Vec<Thread>,
     has_ended: bool,
+}
+
+impl State {
+    fn has_work(&self) -> bool {
+        self.is_working || !self.replies.is_empty()
+    }
 }
 
 impl Background {
@@ -202,13 +209,22 @@ impl Background {
         }
     }
 
+    /// Whether the main thread has work for which the current thread can wait.
+    pub(super) fn is_busy(&self) -> bool {
+        let state = locked(&self.state);
+        state.has_work() && !state.has_ended && !self.is_main()
+    }
+
+    /// Whether the current thread waits for the result of a call.
+    pub(super) fn is_in_call(&self) -> bool {
+        let id = thread::current().id();
+        locked(&self.state).in_cells.contains(&id)
+    }
+
     /// Waits until the main thread has done its work.
     pub(crate) fn await_idle(&self) {
-        let mut state = locked(&self.state);
-        let is_busy = state.is_working || !state.replies.is_empty();
-        if is_busy && !state.has_ended && !self.is_main() {
-            state.waiting.push(thread::current());
-            drop(state);
+        if self.is_busy() {
+            locked(&self.state).waiting.push(thread::current());
             thread::park();
             conflicts::taken();
         }
@@ -382,6 +398,7 @@ impl Background {
         Circumstances {
             has_leader_thread: self.parts.has_leader_thread,
             has_late_reply: state.has_late_reply,
+            has_work: state.has_work(),
             has_run_timers: state.timer_runs > 0,
             may_have_request: self.may_have_request(&state),
             has_stopped_early: stopped.is_some_and(|it| could_apply(it) && it.applied < it.last),
@@ -394,7 +411,7 @@ fn engine(run: &Run) -> Arc<NodeThreads> {
     run.engine(NodeId(1)).expect("the check has a node")
 }
 
-fn with_current<R>(call: impl FnOnce(&Background, &Run) -> R) -> R {
+pub(super) fn with_current<R>(call: impl FnOnce(&Background, &Run) -> R) -> R {
     let run = current_run().expect("an execution runs");
     call(run.background.get().expect("it has a node"), &run)
 }

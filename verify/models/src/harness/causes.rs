@@ -14,6 +14,16 @@ pub(crate) fn is_unseen_wait(message: &str) -> bool {
     message.starts_with(NO_PROGRESS) || message.contains("maximum number of branches")
 }
 
+/// Whether a thread has unwrapped the `Timeout` of a channel of std, which no timer of the check
+/// explains. No reply can arrive during such a wait.
+pub(crate) fn is_unseen_timeout(message: &str) -> bool {
+    let node = current_run().and_then(|run| Some(run.background.get()?.circumstances()));
+    (message.ends_with(": Timeout") || message.contains(": Timeout ("))
+        && node.is_some_and(|node| node.has_work && !node.has_run_timers)
+        && !timers::has_passed()
+        && !mode::is_scripted()
+}
+
 /// The notes for the current execution, which has failed with this message.
 pub(crate) fn of(message: &str) -> Vec<String> {
     let Some(run) = current_run().filter(|_| mode::is_users()) else {

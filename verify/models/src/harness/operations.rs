@@ -11,7 +11,7 @@ use biglock_verify_report::diagram::FIRST_MONITOR;
 
 use super::background::NODE;
 use super::repetition::{self, Action};
-use super::{Run, locked, mode, timers, waits};
+use super::{Run, locked, mode, patience, timers, waits};
 use crate::history::Event;
 use crate::places::{self, Place};
 
@@ -34,6 +34,7 @@ pub(super) fn begin(run: &Arc<Run>) {
     RUN.set(Arc::downgrade(run));
     places::begin_execution();
     timers::begin_execution();
+    patience::begin_execution();
     mode::begin_execution(run);
     sync::set_spinning(false);
     sync::set_operation_hook(Some(on_operation));

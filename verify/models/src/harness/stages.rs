@@ -12,7 +12,7 @@ use std::sync::Mutex;
 
 use biglock::lock::sync::model_time::{self, Lateness};
 
-use super::{Combinations, Found, Goals, locked, mode};
+use super::{Combinations, Found, Goals, locked, mode, patience};
 use crate::lock_order;
 
 /// The executions of one search with late replies. Its further thread can make a small check huge.
@@ -111,6 +111,9 @@ pub(super) fn search(combinations: Combinations) -> Found {
                 stages.with_each_lateness(bound, true);
             }
             *locked(&COMPLETE_BOUND) = bound;
+        }
+        if let Some(limit) = patience::limit() {
+            stages.limits.insert(limit, stages.executions);
         }
     }
     *locked(&CURRENT) = None;

@@ -63,6 +63,9 @@ pub struct Places {
     /// Whether the failure only shows that the check cannot run with late replies.
     #[serde(default)]
     pub needs_plain_search: bool,
+    /// Whether a late reply of the failed execution has outlasted a long timeout.
+    #[serde(default)]
+    pub needs_patient_search: bool,
     /// What the failed execution has printed. The parent process adds it.
     #[serde(skip)]
     pub output: String,

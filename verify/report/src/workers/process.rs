@@ -201,7 +201,12 @@ impl Run {
         stop: &AtomicBool,
         limit: Duration,
     ) -> std::io::Result<Option<(Ended, Places)>> {
-        match (self.watch_search(&progress, stop, limit)?, self.plain()) {
+        let mut ended = self.watch_search(&progress, stop, limit)?;
+        if matches!(&ended, Some((_, places)) if places.needs_patient_search) {
+            let patient = self.clone().with(&["--patient"]);
+            ended = patient.watch_search(&progress, stop, limit)?;
+        }
+        match (ended, self.plain()) {
             (Some((_, places)), Some(plain)) if places.needs_plain_search => {
                 plain.watch_search(&progress, stop, limit)
             }
