@@ -1,6 +1,8 @@
 //! The paper assumes that a server keeps its persistent state. Here a server whose data folder was
 //! lost or exchanged is recognised, and its votes and acknowledgements do not exist.
 
+mod returning;
+
 use std::collections::BTreeMap;
 
 use biglock::raft::{

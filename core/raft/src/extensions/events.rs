@@ -187,6 +187,11 @@ pub(crate) fn proposal_checked(
     checked
 }
 
+/// The leader has committed the removal of this node, and sends it nothing more.
+pub(crate) fn follower_removed(raft: &mut Raft, id: NodeId) {
+    raft.forget_folder(id);
+}
+
 /// The log has changed.
 #[cfg_attr(not(debug_assertions), inline)]
 pub(crate) fn log_changed(raft: &mut Raft, change: LogChange) {

@@ -95,6 +95,14 @@ impl Raft {
         }
     }
 
+    /// Forgets what a removed member has named and confirmed. It may return with another folder.
+    pub(in crate::extensions) fn forget_folder(&mut self, id: NodeId) {
+        if let Some(leading) = self.role.leading_mut() {
+            leading.ext.registration.claims.remove(&id);
+            leading.ext.registration.watches.remove(&id);
+        }
+    }
+
     /// Registers the folders that a reply may have confirmed.
     pub(in crate::extensions) fn confirm_folders(&mut self, at: StepContext) {
         let leading = self.role.leading();
