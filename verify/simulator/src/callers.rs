@@ -79,6 +79,8 @@ pub(super) struct Callers {
     /// The calls by their numbers, and when each began.
     waiting: BTreeMap<u64, (Awaits, Time)>,
     calls: u64,
+    /// The number of the call that a test follows, until it has succeeded.
+    followed: Option<u64>,
     sender: Sender<(u64, Returned)>,
     results: Receiver<(u64, Returned)>,
     /// The commit index, and when it was first seen.
@@ -97,6 +99,7 @@ impl Default for Callers {
         Callers {
             waiting: BTreeMap::new(),
             calls: 0,
+            followed: None,
             sender,
             results,
             commit: (0, Time::ZERO),
@@ -307,6 +310,14 @@ impl Callers {
         self.waiting.len()
     }
 
+    pub(super) fn follow_next_call(&mut self) {
+        self.followed = Some(self.calls + 1);
+    }
+
+    pub(super) fn followed_call_has_succeeded(&self) -> bool {
+        self.followed.is_none()
+    }
+
     /// Whether a call waits that ends without a further change of the cluster.
     pub(super) fn are_busy(&self) -> bool {
         self.waiting
@@ -335,6 +346,11 @@ impl Callers {
             let Some((awaits, since)) = self.waiting.remove(&number) else {
                 panic!("{id} refused a call, and gives it the result {result:?}");
             };
+            if let Returned::Decided(Ok(_)) | Returned::Served(Ok(())) | Returned::Snapshot(Ok(_)) =
+                result
+            {
+                self.followed.take_if(|followed| *followed == number);
+            }
             let may_fail = !context.checks.is_calm;
             let is_late = now >= since + raft.settings().election_timeout_max;
             let (is_true, reached) = match (awaits, &result) {

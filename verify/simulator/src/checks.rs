@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use biglock::kv::KvStore;
 use biglock::node::{Job, Leadership, NodeState, Reply, WaiterKind};
-use biglock::raft::{Mismatch, Payload, RegistryAt, Settings, Snapshot, SnapshotHead, WriteId};
+use biglock::raft::{
+    Members, Mismatch, Payload, RegistryAt, Settings, Snapshot, SnapshotHead, WriteId,
+};
 use biglock::{Entry, Message, NodeId, Position, SessionReply, SessionRequest, Term, Time};
 use biglock_spec::invariants::{Input, Invariants, check_election_timer, enforce};
 use biglock_spec::{Reference, Refused};
@@ -255,6 +257,11 @@ impl Checks {
     /// The entry that is committed at `index`.
     pub(super) fn committed(&self, index: u64) -> Option<&Entry> {
         self.invariants.committed.entry(index)
+    }
+
+    /// The committed members, unless they are still the founders.
+    pub(super) fn committed_members(&self) -> Option<&Members> {
+        self.configurations.members()
     }
 
     /// The last index that is committed.

@@ -67,6 +67,8 @@ struct Contents {
     room: Option<usize>,
     /// Whether there was such a limit since the last start.
     was_full: bool,
+    /// Whether the threads for snapshots wait without end, while writes of the log succeed.
+    files_hang: bool,
 }
 
 impl Disk {
@@ -133,6 +135,15 @@ impl Disk {
         let mut contents = self.contents();
         contents.room = room;
         contents.was_full |= room.is_some();
+    }
+
+    /// Begins or ends a hang of the files, as if they were on a volume of their own.
+    pub(super) fn let_files_hang(&self, hang: bool) {
+        self.contents().files_hang = hang;
+    }
+
+    pub(super) fn files_hang(&self) -> bool {
+        self.contents().files_hang
     }
 
     /// Whether the room for snapshots is limited.

@@ -46,6 +46,9 @@ impl Sim {
                     if let Some(foreign_node) = &mut machine.foreign_node {
                         return foreign_node.receive(context, message);
                     }
+                    if let Some(former_member) = &mut machine.former_member {
+                        return former_member.receive(context, message);
+                    }
                     if machine.node.is_some() {
                         context.recording.received(context.now, &message);
                         let is_chunk = matches!(message.body.inner(), Body::InstallSnapshot { .. });

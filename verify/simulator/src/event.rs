@@ -37,7 +37,8 @@ pub(super) enum NodeEvent {
     Applied,
     /// It has written a snapshot of its own to a file.
     Saved,
-    /// It has read or written the next chunk of a snapshot, or entries for a follower.
+    /// It has read or written the next chunk of a snapshot, or entries for a follower, or has
+    /// checked its files.
     Transferred,
     /// The caller of a backup takes its next step.
     BackupContinues(BackupStep),
@@ -57,9 +58,7 @@ impl Event {
             Event::Node(id, _, NodeEvent::Written) => (id, "ends a write"),
             Event::Node(id, _, NodeEvent::Applied) => (id, "ends a job of its state machine"),
             Event::Node(id, _, NodeEvent::Saved) => (id, "has saved a snapshot"),
-            Event::Node(id, _, NodeEvent::Transferred) => {
-                (id, "ends an access for a follower or a snapshot")
-            }
+            Event::Node(id, _, NodeEvent::Transferred) => (id, "ends an access to its files"),
             Event::Node(id, _, NodeEvent::BackupContinues(_)) => (id, "continues a backup"),
             Event::Request(id, _) => (id, "gets the request of a client"),
             Event::Answer(..) | Event::Client(..) => return None,

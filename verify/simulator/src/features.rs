@@ -25,6 +25,8 @@ pub(super) struct Features {
     pub(super) apply_pause: Option<Duration>,
     /// How long an access to a file takes, unless that is as long as a job.
     pub(super) file_time: Option<Range<Duration>>,
+    /// Whether the transfer thread checks the files periodically.
+    pub(super) checks_files: bool,
     /// How long a thread waits if it loses its processor.
     pub(super) preemption: Option<Range<Duration>>,
 }
@@ -40,6 +42,7 @@ impl Default for Features {
             log_memory: Some(2048),
             apply_pause: None,
             file_time: None,
+            checks_files: false,
             preemption: None,
         }
     }

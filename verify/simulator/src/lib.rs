@@ -47,6 +47,7 @@ mod dispatch;
 mod event;
 mod features;
 mod foreign_node;
+mod former_member;
 mod goals;
 #[cfg(feature = "lab")]
 pub mod lab;

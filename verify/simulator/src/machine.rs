@@ -34,6 +34,7 @@ use super::clock::Drifting;
 use super::disk::Disk;
 use super::features::Features;
 use super::foreign_node::ForeignNode;
+use super::former_member::FormerMember;
 use super::goals::Reached;
 use super::pairs::Ingredient;
 use super::snapshot_threads::FileWork;
@@ -51,6 +52,8 @@ pub(super) struct Machine {
     pub(super) node: Option<RunningNode>,
     /// The node that runs here with the folder of another cluster, while the own one is down.
     pub(super) foreign_node: Option<ForeignNode>,
+    /// The same with its storage from before a restore.
+    pub(super) former_member: Option<FormerMember>,
     /// How long the state machine takes for a job. `None` means no time.
     pub(super) apply_time: Option<Range<Duration>>,
     /// Creates the state machine at each start, if that is not the key-value store.
@@ -138,6 +141,7 @@ impl Machine {
             boot: 0,
             node: None,
             foreign_node: None,
+            former_member: None,
             apply_time: None,
             service: None,
         }

@@ -48,6 +48,11 @@ impl Configurations {
         self.registries.insert(index, new);
     }
 
+    /// The members of the latest committed change.
+    pub(super) fn members(&self) -> Option<&Members> {
+        as_of(&self.members, u64::MAX)
+    }
+
     /// Whether a committed registry lacks this node.
     pub(super) fn ever_lacked(&self, id: NodeId) -> bool {
         self.registries

@@ -2,18 +2,22 @@
 //! `core/src/node/threads/`.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 
 use biglock::node::{
     Applier, ApplyResult, Chunks, FrozenSnapshot, Job, OpenSnapshots, try_read_entries,
 };
 use biglock::raft::{EntriesToRead, IncomingChunk, OutgoingChunk, Raft, StepContext};
-use biglock::{Position, SnapshotStore, StorageError, Stored};
+use biglock::{Position, SnapshotStore, StorageError, Stored, Time};
 use biglock_spec::snapshot_files::SnapshotFiles;
 
 use super::goals::Reached;
 use super::machine::{Machine, Thread};
 use super::pairs::Ingredient;
 use super::{Context, Event, NodeEvent, between};
+
+/// The time between two checks of the files, as in a real node.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// What the threads for snapshots are doing.
 #[derive(Default)]
@@ -24,6 +28,8 @@ pub(super) struct FileWork {
     transfers: VecDeque<Transfer>,
     /// The snapshots that the transfer thread has opened. It can read them after their deletion.
     open: BTreeMap<Position, OpenSnapshots>,
+    /// When the transfer thread last began a check of the files.
+    checked: Time,
 }
 
 impl FileWork {
@@ -36,6 +42,7 @@ enum Transfer {
     Send(OutgoingChunk),
     Read(EntriesToRead),
     Store(IncomingChunk),
+    Check,
 }
 
 impl Machine {
@@ -96,6 +103,9 @@ impl Machine {
 
     /// The snapshot thread has written the state.
     pub(super) fn saved(&mut self, context: &mut Context) {
+        if self.disk.files_hang() {
+            return self.hang(context, NodeEvent::Saved);
+        }
         let Some(node) = &mut self.node else {
             return;
         };
@@ -120,18 +130,31 @@ impl Machine {
         self.continues(context, Thread::Snapshot);
     }
 
+    /// When the transfer thread checks the files next, if it waits for that.
+    pub(super) fn file_check_due(&self) -> Option<Time> {
+        let node = self.node.as_ref()?;
+        let checks = self.features.checks_files && self.disk.files().is_some();
+        let waits = node.files.transfers.is_empty() && !self.is_blocked(Thread::Transfer);
+        (checks && waits && node.shared.stopped().is_none())
+            .then(|| node.files.checked + CHECK_INTERVAL)
+    }
+
     /// A turn of the transfer thread: see `NodeThreads::transfer_turn`.
     pub(super) fn transfer_turn(&mut self, context: &mut Context) -> bool {
+        let now = self.clock(context.now);
+        let checks = self.file_check_due().is_some_and(|due| due <= now);
         let busy = self.is_blocked(Thread::Transfer);
         let node = self.node.as_mut().expect("a node that runs");
         if busy || !node.files.transfers.is_empty() {
             return false;
         }
         node.woken.transfer = false;
-        if !node.shared.has_chunks() {
+        if checks {
+            node.files.checked = now;
+        } else if !node.shared.has_chunks() {
             return false;
         }
-        let chunks = self.section(context, |shared, _| shared.take_chunks());
+        let chunks = self.section(context, |shared, now| shared.take_accesses(now, checks));
         let Chunks {
             to_send,
             to_store,
@@ -141,6 +164,7 @@ impl Machine {
         let all = to_send.into_iter().map(Transfer::Send);
         let all = all.chain(to_read.into_iter().map(Transfer::Read));
         let all = all.chain(to_store.into_iter().map(Transfer::Store));
+        let all = all.chain(checks.then_some(Transfer::Check));
         let node = self.node.as_mut().expect("a node that runs");
         node.files.open.retain(|last, _| sending.contains(last));
         node.files.transfers = all.collect();
@@ -150,6 +174,9 @@ impl Machine {
 
     /// The transfer thread has read or written the next chunk.
     pub(super) fn transferred(&mut self, context: &mut Context) {
+        if self.disk.files_hang() {
+            return self.hang(context, NodeEvent::Transferred);
+        }
         let now = self.clock(context.now);
         let Some(node) = &mut self.node else {
             return;
@@ -201,13 +228,19 @@ impl Machine {
                     context.reaches(Reached::NoRoomToReceive, !self.disk.has_failed());
                     // The next chunks would follow a gap.
                     let node = self.node.as_mut().expect("a node that runs");
-                    node.files.transfers.clear();
+                    node.files
+                        .transfers
+                        .retain(|next| matches!(next, Transfer::Check));
                 }
                 self.report(context, Thread::Transfer, move |shared, now| {
                     shared.chunk_written(now, &so_far, bytes.len(), written);
                     shared.take_work()
                 });
             }
+            Transfer::Check => self.report(context, Thread::Transfer, |shared, now| {
+                shared.finish_chunks(now, 1);
+                shared.take_work()
+            }),
         }
         self.continues(context, Thread::Transfer);
     }
@@ -247,6 +280,12 @@ impl Machine {
         let begins = context.now.max(self.disk.faults().stalled_until);
         let ends = begins + between(&mut context.random, &time);
         context.at(ends, Event::Node(self.id, self.boot, event));
+    }
+
+    /// The access ends only if the test moves its event.
+    fn hang(&self, context: &mut Context, event: NodeEvent) {
+        context.reaches(Reached::HungFiles, true);
+        context.at(Time::NEVER, Event::Node(self.id, self.boot, event));
     }
 
     /// The files, unless the disk fails.

@@ -302,6 +302,12 @@ impl Cluster {
             .retain(|&(term, voter), _| voter != id || term < current);
     }
 
+    /// A node that this specification does not follow has this term on its disk.
+    #[doc(hidden)]
+    pub fn add_foreign_term(&mut self, term: Term) {
+        self.terms.insert(term);
+    }
+
     /// Whether this node has started.
     #[cfg(feature = "trace")]
     fn knows(&self, id: NodeId) -> bool {

@@ -1,25 +1,27 @@
 //! Swarm tests: each seed draws the settings and features of the nodes, with small limits, and a
 //! subset of the faults, each independently of the others. The general properties of the simulator
-//! judge every step. Some faults last until a working majority has shown progress. When the faults
-//! end, the cluster must recover and serve every kind of call.
+//! judge every step. Then a majority is healed while all other faults last: after one fixed wait,
+//! every call there must succeed, and the term must stay. When all faults end, the cluster must
+//! recover and serve every kind of call.
 //!
-//! The draw includes states on disk, backups, hung, full and slow disks, partial partitions, wrong
-//! process checks, replaced and foreign folders, messages of another cluster, old messages that
-//! arrive after a restart, simple storages, and queries that panic. A call reports the pairs of
-//! faults that never had an effect in one cluster within a second. From 3,000 runs on, such a pair
-//! is a failure.
+//! The draw includes states on disk, backups, hung, full and slow disks, hung snapshot files and
+//! their periodic check, partial partitions, wrong process checks, replaced and foreign folders,
+//! messages of another cluster, old messages that arrive after a restart, simple storages, and
+//! queries that panic. A call reports the pairs of faults that never had an effect in one cluster
+//! within a second. From 3,000 runs on, such a pair is a failure.
 //!
 //! Beyond the general properties:
 //! - Copies of the nodes get altered messages. None that passes the validation may stop a node.
 //! - A full disk refuses long snapshots. That stops no node, and snapshots resume with the room.
 //! - A run may lose its cluster up to three times, and continue from any of its backups. The
-//!   clients are not stopped, and each reply must belong to its own command.
+//!   clients are not stopped, and each reply must belong to its own command. A former member that
+//!   returns with its storage must not continue its log.
 //! - Backups, bookmarks and the registry equal what the committed entries give.
 //! - Queries of clients and failed commands do not depose the leader.
 //!
 //! The last property has exceptions:
 //! - A promotion relies on the learner's last reply, which may be three election timeouts old.
-//! - A transfer is forced, or its target cannot reach a majority.
+//! - A transfer is forced, or its target is slow or cannot reach the majority.
 //! - A leader with an instant storage does not test the disks of the others.
 //! - Process checks are wrong, and the leader's refusal does not reach the candidate or names no
 //!   cluster.
@@ -32,6 +34,7 @@ mod load;
 mod majority;
 mod minority;
 mod operator;
+mod progress;
 mod recovery;
 mod restores;
 mod schedules;

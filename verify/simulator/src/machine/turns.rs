@@ -27,6 +27,7 @@ impl Machine {
             let due = |who| node.shared.alarm(who).is_some_and(|at: Time| at <= now);
             let (election_due, leader_due) = (due(WaiterKind::Election), due(WaiterKind::Leader));
             let apply_due = due(WaiterKind::Apply);
+            let check_due = self.file_check_due().is_some_and(|at| at <= now);
             let Woken {
                 election,
                 leader,
@@ -40,7 +41,7 @@ impl Machine {
                 || disk && self.disk_turn(context)
                 || (apply || apply_due) && self.apply_turn(context)
                 || snapshot && self.snapshot_turn(context)
-                || transfer && self.transfer_turn(context);
+                || (transfer || check_due) && self.transfer_turn(context);
             if !turned {
                 break;
             }
@@ -256,6 +257,7 @@ impl Machine {
             alarm(WaiterKind::Election, Thread::Election),
             alarm(WaiterKind::Leader, Thread::Leader),
             alarm(WaiterKind::Apply, Thread::Apply).filter(|_| !node.is_applying()),
+            self.file_check_due(),
         ];
         let Some(next) = alarms.into_iter().flatten().min() else {
             return;

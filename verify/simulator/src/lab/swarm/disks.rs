@@ -8,6 +8,7 @@ use biglock::{NodeId, StorageError};
 use super::{HEARTBEAT, Swarm, TIMEOUT};
 use crate::callers::Call;
 use crate::machine::SLOW;
+use crate::{Event, NodeEvent};
 
 /// Longer than any test.
 pub(super) const FOR_EVER: Duration = Duration::from_secs(3600);
@@ -37,17 +38,46 @@ impl Swarm {
         self.sim.disk(id).faults().latency.start >= SLOW
     }
 
-    /// Ends the slowness of all disks, and the stalls that would last longer than `rest`.
+    /// No access to the files of this node ends any more. Its log can still be written.
+    pub(super) fn hang_files(&mut self, id: NodeId) {
+        self.sim.act(format!("the files of server {} hang", id.0));
+        self.slowed.insert(id);
+        self.sim.disk(id).let_files_hang(true);
+    }
+
     pub(super) fn speed_up_disks(&mut self, rest: Duration) {
         for id in self.ids() {
-            if self.sim.disk(id).faults().stalled_until > self.sim.now() + rest {
-                self.sim.stall_disk(id, Duration::ZERO);
-            }
-            if self.is_slow(id) {
-                self.sim.act(format!("the disk of server {} is fast", id.0));
-                let latency = self.up_to(&[1, 4]);
-                self.sim.disk(id).change(|disk| disk.latency = latency);
-            }
+            self.speed_up_disk(id, rest);
+        }
+    }
+
+    /// Ends the slowness of a disk, a hang of its files, and a stall that is longer than `rest`.
+    pub(super) fn speed_up_disk(&mut self, id: NodeId, rest: Duration) {
+        if self.sim.disk(id).faults().stalled_until > self.sim.now() + rest {
+            self.sim.stall_disk(id, Duration::ZERO);
+        }
+        if self.is_slow(id) {
+            self.sim.act(format!("the disk of server {} is fast", id.0));
+            let latency = self.up_to(&[1, 4]);
+            self.sim.disk(id).change(|disk| disk.latency = latency);
+        }
+        if self.sim.disk(id).files_hang() {
+            self.sim
+                .act(format!("the files of server {} work again", id.0));
+            self.sim.disk(id).let_files_hang(false);
+            self.end_accesses(id);
+        }
+    }
+
+    /// The accesses that a node has begun end now.
+    pub(super) fn end_accesses(&mut self, id: NodeId) {
+        use NodeEvent::{Saved, Transferred, Written};
+        let context = &mut self.sim.context;
+        for ((at, number), event) in std::mem::take(&mut context.planned) {
+            let ends =
+                matches!(event, Event::Node(of, _, Written | Saved | Transferred) if of == id);
+            let at = if ends { context.now } else { at };
+            context.planned.insert((at, number), event);
         }
     }
 
@@ -72,18 +102,6 @@ impl Swarm {
                 self.sim.disk(id).limit(None);
             }
         }
-    }
-
-    /// Whether a node cannot continue its log before a snapshot of another one finds room.
-    pub(super) fn awaits_room(&self, id: NodeId) -> bool {
-        let machine = &self.sim.machines[&id];
-        let Some(node) = machine.node.as_ref().map(|node| &node.shared) else {
-            return false;
-        };
-        let covered = |id| Some(self.sim.raft(id)?.snapshot()?.last.index);
-        let latest = self.sim.ids().filter_map(covered).max();
-        let is_behind = latest > Some(node.raft.commit()) || node.holds_write();
-        is_behind && (machine.disk.is_full() || node.raft.pauses_snapshots())
     }
 
     /// Waits until each node takes the snapshots that its log needs, without a request.

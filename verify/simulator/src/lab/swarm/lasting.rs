@@ -1,20 +1,21 @@
-//! Faults that last. Meanwhile each call must end, and a working majority must commit.
+//! Faults that last. Meanwhile each call must end, and a healed majority must serve.
 
 use std::ops::Range;
 use std::time::Duration;
 
-use biglock::raft::Payload;
+use biglock::NodeId;
 
 use super::faults::Fault;
+use super::recovery::settled;
 use super::{HEARTBEAT, Swarm, TIMEOUT};
 use crate::callers::Call;
-use crate::goals::Reached;
 use crate::{Event, LinkFaults, Sim};
 
 /// The faults that can last, each with the chance of one in so many.
-const LASTING: [(Fault, u32); 9] = [
+const LASTING: [(Fault, u32); 10] = [
     (Fault::PartialPartition, 2),
     (Fault::HangDisk, 2),
+    (Fault::HangFiles, 5),
     (Fault::FillDisks, 5),
     (Fault::WrongChecks, 6),
     (Fault::CutLink, 6),
@@ -24,39 +25,29 @@ const LASTING: [(Fault, u32); 9] = [
     (Fault::ForeignFolder, 12),
 ];
 
-/// The time in which a working majority must commit an entry, with fast and with slow disks.
-const LIMITS: [Duration; 2] = [TIMEOUT.saturating_mul(40), TIMEOUT.saturating_mul(400)];
+/// Only a call that never ends takes this long.
+const LONGEST_CALL: Duration = TIMEOUT.saturating_mul(400);
 
 impl Swarm {
-    /// Adds some lasting faults to the present ones, or to a repaired cluster. No fault changes
-    /// until the checks have ended.
+    /// Adds some lasting faults to the present ones, or to a repaired cluster. Then it heals a
+    /// majority, which must make progress.
     pub(super) fn endure_faults(&mut self) {
         let preemptions = self.end_random_faults();
         self.faults_last = true;
         if !self.one_in(4) {
             self.repair();
-            self.expect_commit();
+            self.sim
+                .run_until(TIMEOUT * 4, |sim| settled(sim).is_some());
         }
-        for (fault, one_in) in LASTING {
-            if self.one_in(one_in) {
-                // A fault matters most where the leader still relies on a node.
-                let mut victims = self.quorum_of_leader();
-                victims.push(self.any_node());
-                let (leader, any) = (self.any_leader(), self.choose(&victims));
-                let id = match fault {
-                    Fault::PartialPartition => self.choose(&[leader, leader, any]),
-                    _ => any,
-                };
-                self.cause(fault, id);
-            }
-        }
-        self.sim.act("these faults last".into());
-        if self.one_in(2) {
-            self.disturb_steady_leader();
-        }
-        self.expect_commit();
-        self.disturb_steady_leader();
-        self.expect_ends_of_calls();
+        let victims = self.cause_lasting_faults();
+        self.call_each_node();
+        // Their calls could fill the small queues of a node, which then rightly refuses others.
+        self.sim.stop_clients();
+        let majority = self.choose_majority(&victims);
+        self.heal_only(&majority);
+        let leader = self.expect_progress(&majority);
+        self.await_calls();
+        self.disturb_leader(leader, &majority);
         self.check_reports();
         self.faults_last = false;
         for (machine, preemption) in self.sim.machines.values_mut().zip(preemptions) {
@@ -66,6 +57,29 @@ impl Swarm {
         if !self.one_in(4) {
             self.repair();
         }
+        self.add_clients();
+    }
+
+    /// Returns the nodes at which the faults were aimed.
+    fn cause_lasting_faults(&mut self) -> Vec<NodeId> {
+        let mut victims = Vec::new();
+        for (fault, one_in) in LASTING {
+            if self.one_in(one_in) {
+                // A fault matters most where the leader still relies on a node.
+                let (leader, members) = (self.any_leader(), self.committed_members());
+                let linked = members.voters().filter(|&id| self.are_linked(leader, id));
+                let mut targets: Vec<NodeId> = linked.collect();
+                targets.push(self.any_node());
+                let any = self.choose(&targets);
+                let id = match fault {
+                    Fault::PartialPartition => self.choose(&[leader, leader, any]),
+                    _ => any,
+                };
+                self.cause(fault, id);
+                victims.push(id);
+            }
+        }
+        victims
     }
 
     /// Ends the faults that hit at random, because they can delay any step without a limit. Returns
@@ -88,33 +102,8 @@ impl Swarm {
             .collect()
     }
 
-    /// Proposes commands until a new one is committed, or until the cluster need not commit.
-    pub(super) fn expect_commit(&mut self) {
-        let is_slow = self.sim.ids().any(|id| self.is_slow(id));
-        let (limit, begin) = (LIMITS[usize::from(is_slow)], self.sim.now());
-        let logs = self.sim.ids().filter_map(|id| self.sim.raft(id));
-        // No entry that is on its way counts.
-        let old = logs.map(|raft| raft.log().last()).max().unwrap_or_default();
-        let has_committed = |sim: &Sim| {
-            let index = sim.last_committed();
-            (sim.committed(index)).is_some_and(|entry| (entry.term, index) > (old.term, old.index))
-        };
-        while self.must_commit() {
-            assert!(
-                self.sim.now() < begin + limit,
-                "a majority can write and reach each other, and commits nothing within {limit:?}"
-            );
-            let leader = self.sim.leader().unwrap_or_else(|| self.any_node());
-            self.call(leader, Call::Propose(Payload::Command("x".into())));
-            if self.sim.run_until(TIMEOUT / 2, has_committed) {
-                return self.sim.context.reaches(Reached::CommitDuringFault, true);
-            }
-            self.check_deadlines();
-        }
-    }
-
-    /// Makes calls to each node, and waits until all calls have ended.
-    fn expect_ends_of_calls(&mut self) {
+    /// Makes calls to each node. They must end, whatever faults it has.
+    fn call_each_node(&mut self) {
         for id in self.ids() {
             let payload = self.payload(id);
             self.call(id, Call::Propose(payload));
@@ -129,7 +118,6 @@ impl Swarm {
             };
             self.call(id, call);
         }
-        self.await_calls();
     }
 
     /// Waits for the calls that their nodes must end in time.
@@ -138,7 +126,7 @@ impl Swarm {
             let mut running = sim.machines.values().flat_map(|machine| &machine.node);
             running.all(|node| !node.callers.have_deadline())
         };
-        let end = self.sim.now() + LIMITS[1];
+        let end = self.sim.now() + LONGEST_CALL;
         while !self.sim.run_until(TIMEOUT / 2, have_ended) {
             self.check_deadlines();
             assert!(self.sim.now() < end, "a call does not end");

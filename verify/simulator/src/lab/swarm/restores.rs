@@ -1,11 +1,12 @@
 //! The cluster is lost and restored from a backup, while its clients continue.
 
-use biglock::raft::{Change, Snapshot};
-use biglock::{NodeId, Term};
+use biglock::raft::{Change, Settings, Snapshot};
+use biglock::{NodeId, Stored, Term};
 
 use super::{HEARTBEAT, Swarm, TIMEOUT};
 use crate::Sim;
 use crate::callers::Call;
+use crate::former_member::FormerMember;
 use crate::lab::kv::anything;
 
 impl Swarm {
@@ -58,6 +59,9 @@ impl Swarm {
         for &id in &ids {
             self.sim.crash(id);
         }
+        let returning = self.any_node();
+        let settings = Settings::new(returning, self.machine(returning).settings.members.clone());
+        let former_storage = self.sim.disk(returning).inspect(Stored::clone);
         for &id in &ids {
             let disk = self.new_disk();
             self.replace_disk(id, disk);
@@ -72,10 +76,46 @@ impl Swarm {
         self.add_brief_clients();
         self.sim.run_until(TIMEOUT * 2, |sim| sim.leads(first));
         self.work_for(HEARTBEAT * 2);
+        if returning != first && !self.one_in(3) {
+            self.add_former_member(first, settings, former_storage);
+        }
         for id in ids.into_iter().filter(|&id| id != first) {
             if !self.one_in(6) {
                 self.add_voter(first, id);
             }
+        }
+    }
+
+    /// The operator adds a node without emptying its storage, and later corrects that mistake.
+    fn add_former_member(&mut self, leader: NodeId, settings: Settings, storage: Stored) {
+        let (id, address) = (settings.id, String::new());
+        self.sim.crash(id);
+        (self.sim).act(format!("server {} starts with its former storage", id.0));
+        let checks = &mut self.sim.context.checks;
+        checks.has_foreign_nodes = true;
+        let term = storage.hard_state.term;
+        checks.invariants.cluster.add_foreign_term(term);
+        self.machine(id).former_member =
+            Some(FormerMember::start(self.sim.now(), settings, storage));
+        self.commit_change(leader, Change::AddLearner { id, address });
+        self.work_for(TIMEOUT * 2);
+        self.machine(id).former_member = None;
+        self.commit_change(leader, Change::Remove(id));
+        let disk = self.new_disk();
+        self.replace_disk(id, disk);
+        self.start(id);
+    }
+
+    /// Repeats a change until the only voter has committed it.
+    fn commit_change(&mut self, leader: NodeId, change: Change) {
+        let (before, end) = (self.committed_members(), self.sim.now() + TIMEOUT * 30);
+        while self.committed_members() == before {
+            assert!(
+                self.sim.now() < end,
+                "a cluster of one does not commit {change:?}"
+            );
+            self.call(leader, Call::Change(change.clone()));
+            self.sim.run_for(HEARTBEAT);
         }
     }
 

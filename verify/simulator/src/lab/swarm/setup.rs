@@ -152,7 +152,9 @@ impl Swarm {
         // It may have stopped because of its disk.
         self.sim.shut_down(id);
         self.sim.disk(id).repair();
-        if !self.is_slow(id) && self.sim.disk(id).faults().stalled_until <= self.sim.now() {
+        let disk = self.sim.disk(id);
+        if !self.is_slow(id) && !disk.files_hang() && disk.faults().stalled_until <= self.sim.now()
+        {
             self.slowed.remove(&id);
         }
         let (settings, features) = (self.new_settings(id), self.new_features());
@@ -199,6 +201,7 @@ impl Swarm {
             log_memory: self.choose(&[None, Some(100), Some(500), Some(2000)]),
             apply_pause: Some(Duration::from_millis(self.choose(&[2, 10]))),
             file_time: Some(self.up_to(&[1, 8, 40])),
+            checks_files: !self.one_in(4),
             preemption: (!self.one_in(4) && !self.faults_last).then(|| self.up_to(&[1, 5, 25])),
         }
     }

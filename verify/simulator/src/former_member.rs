@@ -1,0 +1,67 @@
+//! A node that joins a restored cluster with its storage of the former one. It may refuse the
+//! cluster, or take its snapshot. It must never continue its own log.
+//!
+//! That log is no part of this cluster's history, so the specification does not follow it.
+
+use biglock::raft::{AppendResult, Body, Raft, Settings, StepContext};
+use biglock::{Message, Position, Stored, Time};
+
+use super::goals::Reached;
+use super::{Context, Event};
+
+/// The rules of such a node. It only answers messages, and its writes take no time.
+pub(super) struct FormerMember {
+    raft: Raft,
+    /// The end of its own snapshot. It takes no further one, so any other is from the new cluster.
+    own_snapshot: Position,
+}
+
+impl FormerMember {
+    pub(super) fn start(now: Time, settings: Settings, storage: Stored) -> FormerMember {
+        FormerMember {
+            own_snapshot: storage.log.before(),
+            raft: Raft::new(StepContext { now, random: 0 }, settings, storage),
+        }
+    }
+
+    /// Handles a message, and sends the answers.
+    pub(super) fn receive(&mut self, context: &mut Context, message: Message) {
+        let (raft, now) = (&mut self.raft, context.now);
+        // A real node drops it, or stops.
+        if raft.contradiction(&message).is_some() {
+            return;
+        }
+        let commit = raft.commit();
+        raft.receive(StepContext { now, random: 0 }, message);
+        while let Some(write) = raft.take_write() {
+            raft.written(write.id);
+        }
+        let answers = raft.take_messages();
+        let is_restored = raft.log().before() != self.own_snapshot;
+        let follows = raft.commit() > commit || answers.iter().any(|it| confirms(context, it));
+        assert!(
+            is_restored || !follows,
+            "{} follows a restored cluster, and keeps its state of the former one",
+            raft.id()
+        );
+        context.reaches(Reached::FormerMemberRestored, is_restored);
+        for answer in answers {
+            for at in context.network.carry(&mut context.random, now, &answer) {
+                context.at(at, Event::Deliver(answer.clone()));
+            }
+        }
+    }
+}
+
+/// Whether this answer confirms an entry of the leader's term, which permits a promotion.
+fn confirms(context: &Context, message: &Message) -> bool {
+    let Body::AppendReply {
+        answer: AppendResult::Matched(index),
+        ..
+    } = message.body.inner()
+    else {
+        return false;
+    };
+    let entry = context.checks.committed(*index);
+    entry.is_some_and(|entry| entry.term == message.term)
+}

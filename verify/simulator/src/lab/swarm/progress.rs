@@ -1,0 +1,128 @@
+//! The rule of progress: one fixed time after [a majority was healed](super::majority), every call
+//! succeeds, and the term stays.
+//!
+//! The calls go to the leader, and to the members of that majority which are linked with it. Raft
+//! keeps a leader outside the majority for as long as that leader can commit.
+
+use std::time::Duration;
+
+use biglock::raft::Payload;
+use biglock::{NodeId, Term};
+
+use super::majority::Majority;
+use super::{Swarm, TIMEOUT};
+use crate::Sim;
+use crate::callers::Call;
+use crate::goals::Reached;
+
+/// A leader gives up a write after ten timeouts, and an election after failed ones takes eight.
+const WAIT: Duration = TIMEOUT.saturating_mul(30);
+
+/// How long the calls continue: longer than a node needs to act on any hung access.
+const SERVICE: Duration = TIMEOUT.saturating_mul(13);
+
+/// A fault of all nodes that a majority must tolerate when it has caught up. It begins with the
+/// calls.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SharedFault {
+    HungFiles,
+    FullDisks,
+    SlowDisks,
+}
+
+impl Swarm {
+    /// Checks the rule for a majority that was just healed. Returns the leader.
+    pub(super) fn expect_progress(&mut self, majority: &Majority) -> NodeId {
+        use SharedFault::*;
+        let fault = self.choose(&[HungFiles, HungFiles, FullDisks, SlowDisks]);
+        let fault = self.one_in(4).then_some(fault);
+        // An outsider could need the files, and a leader may step down for it.
+        self.wait_with_writes(majority, fault.is_some() || !self.resists_outsiders());
+        let Some(leader) = self.sim.leader() else {
+            panic!("a healed majority does not serve after {WAIT:?}: it has no leader");
+        };
+        if let Some(fault) = fault {
+            self.share_fault(fault, majority);
+        }
+        let (leadership, members) = ((leader, self.sim.term(leader)), self.committed_members());
+        let is_served = |id: &NodeId| members.contains(*id) && self.are_linked(leader, *id);
+        let served: Vec<NodeId> = majority.iter().copied().filter(is_served).collect();
+        let end = self.sim.now() + SERVICE;
+        while self.sim.now() < end {
+            self.expect_success(leadership, leader, "a write", write());
+            self.expect_success(leadership, leader, "a confirmation", Call::Confirm);
+            for &id in &served {
+                self.expect_success(leadership, id, "a read", Call::Read);
+                if fault.is_none() && self.one_in(16) {
+                    self.expect_success(leadership, id, "a snapshot", Call::Snapshot);
+                }
+            }
+            self.sim.run_for(TIMEOUT);
+        }
+        self.expect_success(leadership, leader, "a write", write());
+        let context = &mut self.sim.context;
+        context.reaches(Reached::LeaderInMajority, majority.contains(&leader));
+        context.reaches(Reached::LeaderOutsideMajority, !majority.contains(&leader));
+        leader
+    }
+
+    /// Lets the fixed time pass. Only a write reveals a hung disk, so the leaders get some.
+    fn wait_with_writes(&mut self, majority: &Majority, without_outsiders: bool) {
+        let end = self.sim.now() + WAIT;
+        while self.sim.now() < end {
+            if without_outsiders {
+                self.disconnect_outsiders(majority);
+            }
+            let leader = self.any_leader();
+            self.call(leader, write());
+            self.sim.run_for(TIMEOUT);
+            self.check_deadlines();
+        }
+    }
+
+    fn share_fault(&mut self, fault: SharedFault, majority: &Majority) {
+        let is_instant = |&id: &NodeId| self.sim.disk(id).faults().instant;
+        match fault {
+            SharedFault::HungFiles => self.ids().into_iter().for_each(|id| self.hang_files(id)),
+            SharedFault::FullDisks => majority.iter().for_each(|&id| self.fill_disks(id)),
+            // Such a storage cannot be slow, so the disks would not be equal.
+            SharedFault::SlowDisks if majority.iter().any(is_instant) => {}
+            SharedFault::SlowDisks => self.slow_down_disks(),
+        }
+    }
+
+    /// Makes a call that must succeed under this leader.
+    fn expect_success(
+        &mut self,
+        (leader, term): (NodeId, Term),
+        id: NodeId,
+        what: &str,
+        call: Call,
+    ) {
+        let stays = |sim: &Sim| sim.leader() == Some(leader) && sim.term(leader) == term;
+        if let Some(node) = &mut self.machine(id).node {
+            node.callers.follow_next_call();
+        }
+        let has_succeeded = |sim: &Sim| {
+            let node = sim.machines[&id].node.as_ref();
+            node.is_some_and(|node| node.callers.followed_call_has_succeeded())
+        };
+        let is_accepted = self.call(id, call);
+        if is_accepted {
+            (self.sim).run_until(SERVICE, |sim| has_succeeded(sim) || !stays(sim));
+        }
+        assert!(
+            stays(&self.sim),
+            "a healed majority does not keep its leader after {WAIT:?}: {leader} loses {term}"
+        );
+        assert!(
+            has_succeeded(&self.sim),
+            "a healed majority does not serve after {WAIT:?}: {what} at {id} {}",
+            if is_accepted { "fails" } else { "is refused" }
+        );
+    }
+}
+
+fn write() -> Call {
+    Call::Propose(Payload::Command("x".into()))
+}
