@@ -1,8 +1,10 @@
 //! A client of a cluster over UDP. It tolerates lost and duplicated datagrams, and changes of the
 //! leader. `calls` has its methods and its session, `retry` sends a request, `search` finds a
-//! node that answers it, and `servers` knows where the nodes are.
+//! node that answers it, `servers` knows where the nodes are, and `binding` keeps the client with
+//! one cluster.
 
 mod backup;
+mod binding;
 mod calls;
 mod changes;
 mod config;

@@ -49,6 +49,10 @@
 //! details. Releases before 0.3.0 ignore that byte, and send the details alone. If the second byte
 //! is 1 as well, and a snapshot has found no room, `abandoned_snapshots` and `lacks_room` follow.
 //!
+//! # The cluster of a client
+//! If the upper 24 bits of [`ClientRequest::client`] are `0xb1610c`, bits 32 to 62 of the request's
+//! number name the identity of a cluster. A node replaces them in its reply, unless they are 0.
+//!
 //! # Long messages
 //! A message that is longer than a datagram is sent as a *transfer* of fragments. First a
 //! *handshake* ([`Part::Greeting`]) finds the longest datagram that reaches the receiver.
@@ -118,6 +122,7 @@
 //! request can also send messages that make it the leader.
 
 mod client_messages;
+pub(crate) mod cluster_tag;
 mod content;
 mod counters;
 mod details;

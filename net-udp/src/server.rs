@@ -6,6 +6,7 @@
 //! is proposed again, and the client's session shows that the command has already run.
 //!
 //! A request that needs another leader is refused at once, and [`held`] until there is one.
+//! One with the [tag](ClusterTag) of another cluster is only refused.
 
 mod backup;
 mod held;
@@ -22,6 +23,7 @@ use biglock::raft::{Change, ChangeRefused, Payload};
 use biglock::{Inbox, NoLeader, NodeId, Outside, ProposeError, SessionRequest, Time};
 use bytes::Bytes;
 
+use crate::codec::cluster_tag::ClusterTag;
 use crate::codec::{
     self, AnyAsk, ClientRequest, Details, Outcome, Refused, Report, STATUS_DATAGRAM, leader_query,
 };
@@ -52,6 +54,8 @@ pub(crate) struct Server {
     /// Whether a client has missed a reply since the latest check of the leader.
     is_leader_missed: bool,
     backup: BackupThread,
+    /// The tag of this node. An unknown one is kept only until the end of the turn.
+    tag: Option<ClusterTag>,
 }
 
 impl Server {
@@ -64,6 +68,7 @@ impl Server {
             held: HeldRequests::default(),
             is_leader_missed: false,
             backup: BackupThread::default(),
+            tag: None,
         }
     }
 
@@ -77,6 +82,13 @@ impl Server {
         long_reply: bool,
     ) {
         self.link.counts.client_requests.add(1);
+        let (xid, is_admitted) = match ClusterTag::read(client, xid) {
+            Some(wanted) => {
+                let own = self.tag(outside);
+                (own.write(xid), wanted.admits(own))
+            }
+            None => (xid, true),
+        };
         let id = (client, xid);
         let subject = leader_query::subject(xid, &ask);
         let (is_full, is_new, has_subject) = self.link.enter(outside, "begin a request", |state| {
@@ -97,6 +109,10 @@ impl Server {
             from,
             long_reply,
         };
+        if !is_admitted {
+            let leader = self.leader(outside);
+            return open.reply(outside, not_leader(leader));
+        }
         // A client without long replies is of release 0.1.0, and expects one answer.
         let is_local = matches!(
             ask,
@@ -144,6 +160,11 @@ impl Server {
         }
     }
 
+    fn tag(&mut self, outside: &mut Outside) -> ClusterTag {
+        let read = || ClusterTag::of(self.inbox.node().cluster_id(outside));
+        *self.tag.get_or_insert_with(read)
+    }
+
     /// Proposes the batch, in one critical section unless a request is refused.
     pub(crate) fn propose(&mut self, outside: &mut Outside) {
         let batch = std::mem::take(&mut self.batch);
@@ -187,6 +208,7 @@ impl Server {
     /// receiver calls this after each turn: a node learns of a leader by a message, and a new
     /// leader receives replies at once.
     pub(crate) fn watch_leader(&mut self, outside: &mut Outside) {
+        self.tag.take_if(|tag| *tag == ClusterTag::UNKNOWN);
         if std::mem::take(&mut self.is_leader_missed) {
             self.inbox.node().check_leader(outside);
         }

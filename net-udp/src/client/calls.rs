@@ -30,6 +30,11 @@ pub(super) type MemberList = BTreeMap<NodeId, MemberInfo>;
 /// serves it. So it continues when all configured nodes have been replaced. An idle client sends
 /// nothing, and relies on a host name or on a node that it knew before.
 ///
+/// The client belongs to the cluster that answers first, and other clusters refuse its requests. It
+/// moves only to one at a configured address, after its own has shown no leader for half a second.
+/// Its session then [expires](ClientError::SessionExpired). Nodes before release 0.3.3 refuse no
+/// client, and a cluster in a `MemoryStorage` has no identity that binds one.
+///
 /// The first [`call`](Client::call) opens the session. The client is not shared: it has one call at
 /// a time, so create one client per thread. Dropping the client sends one datagram that closes the
 /// session. If that is lost, the session expires.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use biglock::NodeId;
@@ -190,6 +191,8 @@ pub enum LastResponse {
     Removed(NodeId),
     /// Too little time was left to send the request, as after a wait in the queue of a pool.
     NotSent,
+    /// The node at this address does not belong to the client's cluster, and no other responded.
+    OtherCluster(SocketAddr),
 }
 
 impl fmt::Display for LastResponse {
@@ -211,6 +214,11 @@ impl fmt::Display for LastResponse {
             LastResponse::NotSent => {
                 f.write_str("earlier requests have used up the time, so this one was not sent")
             }
+            LastResponse::OtherCluster(address) => write!(
+                f,
+                "the node at {address} does not belong to this client's cluster, and no other \
+                 responded; check that the nodes run, and that these are their addresses"
+            ),
             LastResponse::Busy(id) => write!(f, "{id} is busy; try again later"),
             LastResponse::Undecided(id) => write!(
                 f,

@@ -10,15 +10,17 @@
 //! correct regardless of what the other copies do. Sessions make this possible for commands, and
 //! the list of members for changes of the membership.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use biglock::{NodeId, Time};
+use biglock::{NodeId, SessionReply, SessionRequest, Time};
 use bytes::Bytes;
 use fastrand::Rng;
 use socket2::SockRef;
 
+use super::binding::{Binding, Origin};
 use super::config::ClientConfig;
 use super::error::{ClientError, LastResponse};
 use super::fragments::{Arrived, LongRequests};
@@ -27,6 +29,7 @@ use super::search::{RequestInfo, Search, Step, is_final};
 use super::servers::Servers;
 use super::socket::ClientSocket;
 use crate::authentication::Keys;
+use crate::codec::cluster_tag::{self, ClusterTag};
 use crate::codec::{
     self, AnyAsk, ClientReply, ClientRequest, MAX_DATAGRAM, MAX_LONG, NO_NODE, Outcome,
     SAFE_DATAGRAM, leader_query,
@@ -58,8 +61,13 @@ pub(super) struct Requester {
     random: Rng,
     /// The random number that identifies this client.
     client: u64,
-    /// The number of the latest request.
-    xid: u64,
+    /// The number of the latest request, without the tag of the cluster.
+    number: u32,
+    binding: Binding,
+    /// Whether the latest session was opened in a cluster that the client has left.
+    has_left_session: bool,
+    /// Whether a timeout has passed since the latest final answer.
+    is_overdue: bool,
     servers: Servers,
     /// The node that the next request is sent to: the one that answered last.
     current: NodeId,
@@ -76,6 +84,7 @@ pub(super) struct Requester {
 
 /// A request without a final answer.
 struct PendingRequest {
+    ask: AnyAsk,
     /// The length of the datagram, or 0 if the request does not fit into one.
     length: usize,
     /// The length of the command or question, and the highest that a node of release 0.1.0 accepts.
@@ -84,6 +93,8 @@ struct PendingRequest {
     /// How often the request was sent, and the address of the latest copy.
     sent: u32,
     to: Option<SocketAddr>,
+    /// Where another cluster has refused it.
+    other_cluster: Option<SocketAddr>,
 }
 
 /// Opens a socket for IPv6 and IPv4. If the system has none, it is for IPv4, unless an IPv6 address
@@ -110,9 +121,12 @@ impl Requester {
         socket.plain.report_closed_ports();
         Ok(Requester {
             keys_read: Time::ZERO,
-            client: number()?,
+            client: cluster_tag::mark(number()?),
             random: Rng::with_seed(number()?),
-            xid: 0,
+            number: 0,
+            binding: Binding::new(ClusterTag::UNKNOWN),
+            has_left_session: false,
+            is_overdue: false,
             servers: Servers::new(&config, local, NodeAddress::resolve),
             current: NO_NODE,
             members_due: None,
@@ -169,6 +183,9 @@ impl Requester {
         let first = self.current;
         let mut search = Search::new(begun, info, nodes, first);
         while self.now() < until {
+            if self.is_for_former_cluster(&pending.ask) {
+                return Ok(Outcome::Session(SessionReply::Expired));
+            }
             match self.poll(&mut search, &mut pending, until) {
                 // The limit is the same for all copies at this node. Other nodes may have a higher
                 // one, and so may this node before a restart.
@@ -180,6 +197,10 @@ impl Requester {
                     });
                 }
                 Some(outcome) => {
+                    self.is_overdue = false;
+                    if matches!(outcome, Outcome::Session(SessionReply::Opened { .. })) {
+                        self.has_left_session = false;
+                    }
                     let time = self.now().since(begun);
                     let timer = &mut self.timers[usize::from(writes)];
                     match pending.sent {
@@ -203,7 +224,24 @@ impl Requester {
         if target == Target::Any && self.current == first {
             self.current = search.after(first);
         }
-        Err(self.timed_out(search.last_response(), writes && pending.sent > 0))
+        self.is_overdue = true;
+        let heard = match (search.last_response(), pending.other_cluster) {
+            (LastResponse::Nothing, Some(address)) => LastResponse::OtherCluster(address),
+            (heard, _) => heard,
+        };
+        Err(self.timed_out(heard, writes && pending.sent > 0))
+    }
+
+    /// Whether this request names a session of a cluster that the client has left. In the current
+    /// one, that number may be the session of another client.
+    fn is_for_former_cluster(&self, ask: &AnyAsk) -> bool {
+        use SessionRequest::{Call, Close};
+        self.has_left_session && matches!(ask, AnyAsk::Session(Call { .. } | Close { .. }))
+    }
+
+    /// The number of the latest request, with the tag of the cluster.
+    fn xid(&self) -> u64 {
+        self.binding.tag().write(self.number.into())
     }
 
     fn timed_out(&self, heard: LastResponse, may_have_run: bool) -> ClientError {
@@ -223,8 +261,9 @@ impl Requester {
         }
         self.members_due = Some((node, now + MEMBERS_INTERVAL));
         if !call_does_so {
-            let (client, xid, ask) = (self.client, MEMBERS_XID, AnyAsk::Members);
-            self.send_short(node, &ClientRequest { client, xid, ask });
+            let xid = self.binding.tag().write(MEMBERS_XID);
+            let (client, ask) = (self.client, AnyAsk::Members);
+            self.send_short(self.address(node), &ClientRequest { client, xid, ask });
         }
     }
 
@@ -246,7 +285,9 @@ impl Requester {
 
     /// Sends a request once, without waiting for an answer.
     pub(super) fn send_once(&mut self, ask: AnyAsk) {
-        if let Ok(pending) = self.prepare(ask) {
+        if !self.is_for_former_cluster(&ask)
+            && let Ok(pending) = self.prepare(ask)
+        {
             self.send(pending.length);
         }
     }
@@ -271,26 +312,33 @@ impl Requester {
                 may_have_run: false,
             });
         }
-        self.xid += 1;
-        let (client, xid) = (self.client, self.xid);
+        self.number = self.number.checked_add(1).unwrap_or(1);
+        self.long.cancel();
+        Ok(PendingRequest {
+            length: self.encode(ask.clone(), size),
+            ask,
+            size,
+            old_limit,
+            sent: 0,
+            to: None,
+            other_cluster: None,
+        })
+    }
+
+    /// Encodes the latest request. Returns the length of its datagram, or 0 if it fits into none.
+    fn encode(&mut self, ask: AnyAsk, size: usize) -> usize {
+        let (client, xid) = (self.client, self.xid());
         let request = ClientRequest { client, xid, ask };
         let cluster = self.config.cluster;
         let written = codec::encode_client_request(&mut self.request, cluster, &request);
         let length = written.map_or(0, <[u8]>::len);
         // A longer datagram may not arrive, and only fragments are acknowledged.
         let long = length == 0 || length > self.socket.room(SAFE_DATAGRAM);
-        self.long.cancel();
         self.long_request = long.then(|| codec::request_content(&request, size).into());
         if length > 0 {
             codec::accept_long_reply(&mut self.request[..length]);
         }
-        Ok(PendingRequest {
-            length,
-            size,
-            old_limit,
-            sent: 0,
-            to: None,
-        })
+        length
     }
 
     /// Sends the encoded request to the current node. A failure counts as a lost datagram.
@@ -304,11 +352,29 @@ impl Requester {
         }
     }
 
+    /// If the latest copy went to an address that has never answered, also tries a listed one. A
+    /// firewall may hide all others.
+    fn send_to_fallback(&mut self, pending: &mut PendingRequest) {
+        let Some(to) = pending.to.and_then(|to| self.servers.fallback_for(to)) else {
+            return;
+        };
+        if self.long_request.is_some() {
+            self.send_query(Some(to));
+        } else {
+            pending.sent += 1;
+            let _ = self.socket.send(&self.request[..pending.length], to);
+        }
+    }
+
+    fn send_query(&mut self, to: Option<SocketAddr>) {
+        self.send_short(to, &leader_query::request(self.client, self.xid()));
+    }
+
     /// Sends a short request besides the latest one.
-    fn send_short(&mut self, id: NodeId, request: &ClientRequest<AnyAsk>) {
+    fn send_short(&mut self, to: Option<SocketAddr>, request: &ClientRequest<AnyAsk>) {
         let buffer = &mut [0; 64];
         let encoded = codec::encode_client_request(buffer, self.config.cluster, request);
-        if let (Ok(length), Some(to)) = (encoded.map(<[u8]>::len), self.address(id)) {
+        if let (Ok(length), Some(to)) = (encoded.map(<[u8]>::len), to) {
             codec::accept_long_reply(buffer);
             let _ = self.socket.send(&buffer[..length], to);
         }
@@ -328,10 +394,11 @@ impl Requester {
                     self.current = id;
                     self.send(pending.length);
                     (pending.sent, pending.to) = (pending.sent + 1, self.address(id));
+                    if self.is_overdue && !search.is_for_one_node() {
+                        self.send_to_fallback(pending);
+                    }
                 }
-                Step::Query(id) => {
-                    self.send_short(id, &leader_query::request(self.client, self.xid))
-                }
+                Step::Query(id) => self.send_query(self.address(id)),
                 Step::TryOtherAddress(id) => self.servers.on_timeout(id),
             }
         }
@@ -348,6 +415,7 @@ impl Requester {
             self.servers.look_up(&self.socket.clock, Duration::ZERO);
             search.set_nodes(self.servers.nodes());
             search.on_timeout(now);
+            self.is_overdue = true;
             return None;
         }
         let fragments = self.long.send(now, &mut self.socket).unwrap_or(Time::NEVER);
@@ -358,6 +426,9 @@ impl Requester {
         let now = self.socket.clock.now();
         match self.long.receive(now, &mut self.socket, datagram, address) {
             Arrived::Reply(from, reply) if reply.client == self.client => {
+                if !self.check_cluster(search, pending, &reply, address) {
+                    return None;
+                }
                 self.learn_from(from, address, &reply.outcome);
                 search.set_nodes(self.servers.nodes());
                 if pending.to == Some(address) && from != search.current() {
@@ -384,6 +455,49 @@ impl Requester {
         None
     }
 
+    /// Whether a reply is from the client's cluster, which it may change. For the search, a node of
+    /// another cluster is like a closed port.
+    fn check_cluster(
+        &mut self,
+        search: &mut Search,
+        pending: &mut PendingRequest,
+        reply: &ClientReply,
+        source: SocketAddr,
+    ) -> bool {
+        let Some(tag) = ClusterTag::read(reply.client, reply.xid) else {
+            return false;
+        };
+        let (now, servers) = (self.now(), &mut self.servers);
+        // A node with several addresses may reply from another one.
+        let address = || {
+            pending
+                .to
+                .filter(|_| !servers.contains(source))
+                .unwrap_or(source)
+        };
+        let is_listed = |since| servers.is_listed(address(), since);
+        match self.binding.on_reply(now, tag, &reply.outcome, is_listed) {
+            Origin::Own => return true,
+            Origin::Other if reply.xid as u32 != self.number => return false,
+            Origin::Other => {
+                let address = address();
+                pending.other_cluster = Some(address);
+                if let Some(id) = servers.on_closed(address) {
+                    search.on_closed(now, id);
+                }
+                return false;
+            }
+            Origin::First => {}
+            Origin::Successor => {
+                tracing::warn!(%source, "another cluster has replaced that of this client");
+                servers.set_members(&BTreeMap::new());
+                self.has_left_session = true;
+            }
+        }
+        pending.length = self.encode(pending.ask.clone(), pending.size);
+        true
+    }
+
     /// Stores what a reply shows about the addresses of the nodes.
     fn learn_from(&mut self, from: NodeId, source: SocketAddr, outcome: &Outcome) {
         self.servers.on_reply(from, source);
@@ -403,8 +517,8 @@ impl Requester {
         from: NodeId,
         reply: ClientReply,
     ) -> Option<Outcome> {
-        let to_query = reply.xid == leader_query::xid(self.xid);
-        if !to_query && reply.xid != self.xid || !search.accepts(from) {
+        let to_query = reply.xid == leader_query::xid(self.xid());
+        if !to_query && reply.xid != self.xid() || !search.accepts(from) {
             return None;
         }
         let outcome = if to_query {

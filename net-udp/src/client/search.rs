@@ -139,6 +139,10 @@ impl Search {
         !matches!(self.info.target, Target::Only(id) if id != from)
     }
 
+    pub(super) fn is_for_one_node(&self) -> bool {
+        matches!(self.info.target, Target::Only(_))
+    }
+
     pub(super) fn current(&self) -> NodeId {
         self.current
     }
@@ -160,7 +164,7 @@ impl Search {
 
     /// The latest copy has reached this node, and not the one for which it was meant.
     pub(super) fn on_other_node(&mut self, now: Time, id: NodeId) {
-        if matches!(self.info.target, Target::Only(_)) {
+        if self.is_for_one_node() {
             return self.leave(now, CopyState::Refused);
         }
         self.tried.remove(&self.current);

@@ -33,11 +33,15 @@ pub(super) struct Servers {
     learned: BTreeMap<NodeId, SocketAddr>,
     /// The node that has answered last at each of all these.
     answered: BTreeMap<SocketAddr, NodeId>,
+    /// The place of the latest [fallback](Servers::fallback_for) among the listed IP addresses.
+    fallback: usize,
     /// The interface of link-local addresses, which a reply cannot name.
     scope: u32,
     /// Where the latest reply came from.
     source: Option<SocketAddr>,
     hosts: Hosts,
+    /// When each host name was last resolved.
+    resolved: BTreeMap<NodeAddress, Time>,
     lookups: Lookups,
     resolver: Resolver,
     /// Why a lookup of a name has failed. An `io::Error` is not unwind safe.
@@ -53,9 +57,11 @@ impl Servers {
             listed: config.listed(),
             learned: BTreeMap::new(),
             answered: BTreeMap::new(),
+            fallback: 0,
             scope: 0,
             source: None,
             hosts: Hosts::default(),
+            resolved: BTreeMap::new(),
             lookups: Lookups::default(),
             resolver: Resolver::new(resolve),
             failures: BTreeMap::new(),
@@ -74,6 +80,30 @@ impl Servers {
     /// The address to which requests for this node are sent.
     pub(super) fn address(&self, id: NodeId) -> Option<SocketAddr> {
         self.routes.get(&id)?.current()
+    }
+
+    /// Whether this is an address of any node.
+    pub(super) fn contains(&self, address: SocketAddr) -> bool {
+        self.routes.values().any(|route| route.contains(address))
+    }
+
+    /// Whether this address is listed. A host name counts only if it was resolved after `since`,
+    /// because its former address may have a new owner.
+    pub(super) fn is_listed(&self, address: SocketAddr, since: Time) -> bool {
+        self.listed.iter().any(|(_, listed)| {
+            let is_recent = self.resolved.get(listed).is_none_or(|at| *at > since);
+            is_recent && self.hosts.ips(listed).any(|ip| ip == address)
+        })
+    }
+
+    /// The next listed address in turn, if `address` was only learned and has never answered.
+    pub(super) fn fallback_for(&mut self, address: SocketAddr) -> Option<SocketAddr> {
+        let listed = Vec::from_iter(self.listed.iter().flat_map(|(_, at)| self.hosts.ips(at)));
+        if self.answered.contains_key(&address) || listed.contains(&address) {
+            return None;
+        }
+        self.fallback = (self.fallback + 1).checked_rem(listed.len())?;
+        Some(listed[self.fallback])
     }
 
     /// Waits until this node has an IP address, or any node. Returns the first such node.
@@ -129,6 +159,9 @@ impl Servers {
             let found = found.and_then(|found| usable(found, self.local));
             let subject = Subject::Host(name.clone());
             self.lookups.finish(clock.now(), &subject, &found);
+            if found.is_ok() {
+                self.resolved.insert(name.clone(), clock.now());
+            }
             match found {
                 Ok(found) if self.hosts.insert(&name, &found) => self.merge(),
                 Ok(_) => {}
@@ -160,7 +193,7 @@ impl Servers {
         {
             self.scope = from.scope_id();
         }
-        if self.routes.values().any(|route| route.contains(from)) {
+        if self.contains(from) {
             if self.answered.insert(from, id) != Some(id) {
                 self.merge();
             }

@@ -14,6 +14,7 @@ mod long_requests;
 mod lossy_network;
 mod lost_replies;
 mod members;
+mod other_cluster;
 mod pool;
 mod protocol;
 mod reaching;

@@ -96,7 +96,7 @@ fn after_a_pause_a_client_asks_for_the_members_before_its_request() {
     let (mut lists, (report, reported)) = (0, mpsc::channel());
     let node = fake_node(1, move |request| {
         let AnyAsk::Read(question) = request.ask else {
-            lists += u32::from(request.xid == 0);
+            lists += u32::from(request.ask == AnyAsk::Members);
             return None;
         };
         if question == "second" {

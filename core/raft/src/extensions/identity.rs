@@ -253,6 +253,12 @@ impl Raft {
         self.ext.identities.folder
     }
 
+    /// The cluster to which this node belongs. Once it is known, it never changes.
+    #[doc(hidden)]
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.ext.identities.cluster()
+    }
+
     /// The identity of the cluster according to the log, whether it is committed or not.
     pub fn registry(&self) -> Option<&Registry> {
         self.ext.identities.registry()

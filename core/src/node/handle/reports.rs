@@ -2,6 +2,7 @@
 
 use super::Node;
 use crate::node::{CommitLatency, Metrics, NodeThreads, Status};
+use crate::raft::ClusterId;
 use crate::{Outside, ThreadActivity};
 
 impl Node {
@@ -68,6 +69,14 @@ impl NodeThreads {
             });
         status.details.commit_latency = CommitLatency::of(commits);
         status
+    }
+
+    /// The cluster to which the node belongs. Once it is known, it never changes.
+    pub fn cluster_id(&self, outside: &mut Outside) -> Option<ClusterId> {
+        self.monitor
+            .enter(outside, "look at the identity", |section| {
+                section.raft.cluster_id()
+            })
     }
 
     /// The counters of the node, and its current numbers.

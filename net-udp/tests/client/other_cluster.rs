@@ -1,0 +1,87 @@
+//! Another cluster with the same cluster number gets the address of a node.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use biglock::kv::KvStore;
+use biglock::{Change, Config, DiskStorage, Node, NodeId};
+use biglock_udp::{ClientConfig, ClientError, KvClient, LastResponse, kv_reader};
+use tempfile::TempDir;
+
+use crate::bytes;
+use crate::cluster::{CLUSTER, bind};
+use crate::common::{TIMEOUT, loopback};
+
+/// A node with a data folder, which gives its cluster an identity.
+struct Stored {
+    node: Node,
+    address: SocketAddr,
+    _folder: TempDir,
+}
+
+fn start(config: Config, address: SocketAddr) -> Stored {
+    let (id, store, folder) = (config.id.0, KvStore::new(), TempDir::new().unwrap());
+    let transport = bind(id, address).with_reader(kv_reader(store.clone()));
+    let storage = DiskStorage::open(folder.path().join("data"), id).unwrap();
+    Stored {
+        address: transport.local_addr(),
+        node: Node::start(config, storage, transport, store).unwrap(),
+        _folder: folder,
+    }
+}
+
+fn connect(address: SocketAddr, timeout: Duration) -> KvClient {
+    let mut config = ClientConfig::from_addresses(CLUSTER, [address.into()]);
+    (config.timeout, config.patience) = (timeout, 10 * TIMEOUT);
+    KvClient::connect(config).unwrap()
+}
+
+#[test]
+fn a_client_refuses_another_cluster_at_a_learned_address() {
+    let own = start(Config::new(1, [1]), loopback());
+    let learner = start(Config::joining(2), loopback());
+    let (id, address) = (NodeId(2), learner.address.to_string());
+    let add = Change::AddLearner { id, address };
+    connect(own.address, TIMEOUT)
+        .client()
+        .change_members(add)
+        .unwrap();
+    let mut client = connect(own.address, Duration::from_secs(1));
+    assert!((0..60).any(|_| client.put("a", "own").is_ok() && client.client().members().is_ok()));
+
+    own.node.shutdown().unwrap();
+    learner.node.shutdown().unwrap();
+    let other = start(Config::new(1, [1]), learner.address);
+    let mut owner = connect(other.address, TIMEOUT);
+    owner.put("a", "other").unwrap();
+    client.get("a").unwrap_err();
+    let refusal = LastResponse::OtherCluster(other.address);
+    assert!((0..60).any(|_| match client.put("a", "own") {
+        Err(ClientError::TimedOut { heard, .. }) => heard == refusal,
+        result => panic!("{result:?}"),
+    }));
+    assert_eq!(owner.get("a").unwrap(), Some(bytes("other")));
+}
+
+/// Both clusters give their first session the same number.
+#[test]
+fn a_client_moves_to_a_cluster_at_a_listed_address_without_its_session() {
+    let former = start(Config::new(1, [1]), loopback());
+    let mut client = connect(former.address, TIMEOUT);
+    client.put("a", "former").unwrap();
+    client.put("a", "former").unwrap();
+    former.node.shutdown().unwrap();
+
+    let next = start(Config::new(1, [1]), former.address);
+    let mut owner = connect(next.address, TIMEOUT);
+    owner.put("a", "1").unwrap();
+    assert_eq!(client.get("a").unwrap(), Some(bytes("1")));
+    let result = client.append("a", "lost");
+    assert!(
+        matches!(result, Err(ClientError::SessionExpired)),
+        "{result:?}"
+    );
+    client.append("a", "2").unwrap();
+    owner.append("a", "3").unwrap();
+    assert_eq!(client.get("a").unwrap(), Some(bytes("123")));
+}
