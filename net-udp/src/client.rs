@@ -17,6 +17,7 @@ mod search;
 mod servers;
 pub(crate) mod socket;
 pub(crate) mod status_query;
+pub(crate) mod system;
 mod typed;
 
 pub use backup::RemoteBackup;

@@ -146,10 +146,12 @@ mod manual {
 #[doc(hidden)]
 pub mod internals {
     pub use crate::authentication::tickets::{Admission, Header, Kind, Ticket, Tickets};
+    pub use crate::client::system::ClientSystem;
     pub use crate::link::probe::{Finding, OpenProbe, Probe, Question};
     pub use crate::link::system::System;
     pub use crate::locked_state::{TransportState, WaiterKind};
+    pub use crate::peers::HostLookups;
     pub use crate::small_file::read_small_file;
-    pub use crate::socket::{Datagrams, Received};
+    pub use crate::socket::{ClientDatagrams, Datagrams, Received};
     pub use crate::transport::{Lookup, ProcessChecks, Receiver, Sender};
 }

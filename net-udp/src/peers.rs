@@ -12,5 +12,6 @@ pub(crate) use address::canonical;
 pub use address::{InvalidAddress, NodeAddress};
 pub(crate) use addresses::Addresses;
 pub(crate) use contact::{Contacts, Sending};
-pub(crate) use resolver::{Resolve, Resolver};
+pub use resolver::HostLookups;
+pub(crate) use resolver::Resolver;
 pub(crate) use route::{Hosts, Route, usable};

@@ -16,6 +16,7 @@ mod system;
 use std::cell::Cell;
 use std::io;
 use std::net::{IpAddr, SocketAddr, SocketAddrV6, UdpSocket};
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::time::Duration;
 
 use biglock::lock::spin_wait;
@@ -52,6 +53,21 @@ pub trait Datagrams: Send + Sync {
     /// The TCP port that is open for as long as this socket, if there is one.
     fn probe_port(&self) -> Option<u16> {
         None
+    }
+}
+
+/// The calls of a client's socket.
+pub trait ClientDatagrams: Datagrams + UnwindSafe + RefUnwindSafe {
+    /// Waits for a datagram. Fails with a timeout after this time, and with another error at the
+    /// report of a closed port.
+    fn receive_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<Received>;
+
+    /// Takes the next of these reports.
+    fn next_closed_port(&self) -> Option<SocketAddr>;
+
+    /// Sends a datagram on a socket that is connected to `to`.
+    fn send_connected(&self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
+        self.send(bytes, to, None)
     }
 }
 
@@ -103,8 +119,20 @@ impl Socket {
         system::report_errors(&self.udp, self.is_ipv6);
     }
 
-    /// Waits for a datagram. Fails with a timeout after this time, and otherwise at such a report.
-    pub(crate) fn receive_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<Received> {
+    /// The form of an address for the system.
+    fn mapped(&self, address: SocketAddr) -> SocketAddr {
+        match address {
+            SocketAddr::V4(v4) if self.is_ipv6 => {
+                let ip = v4.ip().to_ipv6_mapped();
+                SocketAddrV6::new(ip, v4.port(), 0, 0).into()
+            }
+            _ => address,
+        }
+    }
+}
+
+impl ClientDatagrams for Socket {
+    fn receive_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<Received> {
         match system::wait_for_event(&self.udp, wait) {
             Some(true) => self.receive_now(buffer).ok_or(io::ErrorKind::Other.into()),
             Some(false) => Err(io::ErrorKind::TimedOut.into()),
@@ -115,20 +143,13 @@ impl Socket {
         }
     }
 
-    /// Takes the next of these reports.
-    pub(crate) fn next_closed_port(&self) -> Option<SocketAddr> {
+    fn next_closed_port(&self) -> Option<SocketAddr> {
         system::next_closed_port(&self.udp).map(without_mapping)
     }
 
-    /// The form of an address for the system.
-    fn mapped(&self, address: SocketAddr) -> SocketAddr {
-        match address {
-            SocketAddr::V4(v4) if self.is_ipv6 => {
-                let ip = v4.ip().to_ipv6_mapped();
-                SocketAddrV6::new(ip, v4.port(), 0, 0).into()
-            }
-            _ => address,
-        }
+    fn send_connected(&self, bytes: &[u8], _: SocketAddr) -> io::Result<()> {
+        // Some systems refuse an address on a connected socket.
+        self.udp.send(bytes).map(drop)
     }
 }
 

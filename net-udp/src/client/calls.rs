@@ -10,6 +10,7 @@ use super::config::ClientConfig;
 use super::error::ClientError;
 use super::pool::WAITED;
 use super::retry::{Requester, Target};
+use super::system::ClientSystem;
 use crate::codec::{AnyAsk, MemberInfo, Outcome, Refused};
 
 /// The members of a cluster.
@@ -73,10 +74,18 @@ impl Client {
     /// # Errors
     /// If the configuration is invalid, or the system provides no socket.
     pub fn connect(config: ClientConfig) -> Result<Client, ClientError> {
-        Ok(Client {
-            requester: Requester::new(config)?,
+        config.validate().map_err(ClientError::Config)?;
+        let system = ClientSystem::open(&config).map_err(ClientError::Socket)?;
+        Ok(Client::over(config, system))
+    }
+
+    /// A client with a valid configuration in these surroundings. Models pass fakes.
+    #[doc(hidden)]
+    pub fn over(config: ClientConfig, system: ClientSystem) -> Client {
+        Client {
+            requester: Requester::new(config, system),
             session: None,
-        })
+        }
     }
 
     /// Runs a command exactly once, and returns the reply of the state machine. Repeats the request

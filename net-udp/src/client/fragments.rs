@@ -6,12 +6,12 @@ use biglock::{NodeId, Time};
 use bytes::Bytes;
 use fastrand::Rng;
 
-use super::socket::ClientSocket;
+use super::socket::AnySocket;
 use crate::codec::{
     self, ClientReply, Content, MAX_CONTENT, MAX_DATAGRAM, NO_NODE, Part, SAFE_DATAGRAM,
 };
 use crate::fragment::{FragmentSender, Reassembler, SenderFactory, Source};
-use crate::socket::{Datagrams, with_buffer};
+use crate::socket::with_buffer;
 
 /// The number of datagrams after which the client acknowledges the fragments that have arrived.
 const UNTIL_ACK: usize = 64;
@@ -46,7 +46,7 @@ pub(super) enum Arrived {
 }
 
 impl LongRequests {
-    pub(super) fn new(cluster: u64, max_datagram: usize, socket: &ClientSocket, seed: u64) -> Self {
+    pub(super) fn new(cluster: u64, max_datagram: usize, socket: &AnySocket, seed: u64) -> Self {
         let mut random = Rng::with_seed(seed);
         LongRequests {
             cluster,
@@ -90,7 +90,7 @@ impl LongRequests {
     }
 
     /// Sends the fragments that are due. Returns when to call this again.
-    pub(super) fn send(&mut self, now: Time, socket: &mut ClientSocket) -> Option<Time> {
+    pub(super) fn send(&mut self, now: Time, socket: &mut AnySocket) -> Option<Time> {
         let (to, sender) = self.to.as_mut()?;
         if now < self.next_copy {
             return Some(self.next_copy);
@@ -106,7 +106,7 @@ impl LongRequests {
     pub(super) fn receive(
         &mut self,
         now: Time,
-        socket: &mut ClientSocket,
+        socket: &mut AnySocket,
         datagram: &[u8],
         from: SocketAddr,
     ) -> Arrived {
@@ -140,7 +140,7 @@ impl LongRequests {
     fn take(
         &mut self,
         now: Time,
-        socket: &mut ClientSocket,
+        socket: &mut AnySocket,
         datagram: &[u8],
         from: SocketAddr,
     ) -> Arrived {
@@ -182,7 +182,7 @@ impl LongRequests {
 }
 
 /// Sends a part of a long message. If the system refuses it, it counts as lost.
-fn send_part(socket: &mut ClientSocket, cluster: u64, part: &Part<'_>, (id, to): Source) {
+fn send_part(socket: &mut AnySocket, cluster: u64, part: &Part<'_>, (id, to): Source) {
     with_buffer(MAX_DATAGRAM, |buffer| {
         if let Ok(datagram) = part.encode(buffer, cluster, NO_NODE, id) {
             let _ = socket.send(datagram, to);
@@ -194,20 +194,28 @@ fn send_part(socket: &mut ClientSocket, cluster: u64, part: &Part<'_>, (id, to):
 mod tests {
     use super::*;
     use crate::codec::{Fragment, MAX_LONG, Outcome, reply_content};
+    use crate::socket::{Datagrams, Socket};
+
+    fn bind() -> Socket {
+        Socket::bind("127.0.0.1:0".parse().unwrap()).unwrap()
+    }
+
+    fn client() -> AnySocket {
+        AnySocket::over(Box::new(bind()), biglock::Clock::monotonic(), None, 0)
+    }
 
     /// The upload takes a second, so no copy follows for two more. A cancelled one never does.
     #[test]
     fn a_copy_waits_for_the_replication_of_a_slow_request() {
-        let bind = || ClientSocket::bind("127.0.0.1:0".parse().unwrap(), None).unwrap();
-        let (mut socket, node) = (bind(), bind());
-        let address = node.plain.udp.local_addr().unwrap();
+        let (mut socket, node) = (client(), bind());
+        let address = node.udp.local_addr().unwrap();
         let at = |seconds| Time::ZERO + std::time::Duration::from_secs(seconds);
         let mut long = LongRequests::new(1, SAFE_DATAGRAM, &socket, 1);
         let mut reassembler = Reassembler::new(0, 0);
         let (mut buffer, mut reply) = (vec![0; MAX_DATAGRAM], vec![0; MAX_DATAGRAM]);
         long.begin(at(1), address, vec![7; 2000].into());
         while long.send(at(2), &mut socket).is_some_and(|due| due < at(4)) {
-            let (length, from, _) = node.plain.receive(&mut buffer, false).unwrap();
+            let (length, from, _) = node.receive(&mut buffer, false).unwrap();
             let mut answer = |part: &Part<'_>| {
                 let datagram = part.encode(&mut reply, 1, NodeId(1), NO_NODE).unwrap();
                 long.receive(at(2), &mut socket, datagram, address);
@@ -230,8 +238,8 @@ mod tests {
     /// The client's timeout may be shorter than the round trip.
     #[test]
     fn a_repetition_does_not_restart_a_request_that_is_on_its_way() {
-        let socket = ClientSocket::bind("127.0.0.1:0".parse().unwrap(), None).unwrap();
-        let address = socket.plain.udp.local_addr().unwrap();
+        let (socket, node) = (client(), bind());
+        let address = node.udp.local_addr().unwrap();
         let mut long = LongRequests::new(1, SAFE_DATAGRAM, &socket, 1);
         let mut begin = |millis| {
             long.begin(Time::from_millis(millis), address, vec![7; 2000].into());
@@ -243,8 +251,7 @@ mod tests {
     /// A node fails in the middle of a long answer. The next one sends all of it.
     #[test]
     fn an_unfinished_answer_leaves_room_for_another() {
-        let bind = || ClientSocket::bind("127.0.0.1:0".parse().unwrap(), None).unwrap();
-        let (mut socket, nodes) = (bind(), [bind(), bind()]);
+        let (mut socket, nodes) = (client(), [bind(), bind()]);
         let mut long = LongRequests::new(1, SAFE_DATAGRAM, &socket, 1);
         let content = reply_content(&ClientReply {
             client: 1,
@@ -267,7 +274,7 @@ mod tests {
                 };
                 let part = Part::Piece(fragment);
                 let datagram = part.encode(&mut buffer, 1, NodeId(id), NO_NODE).unwrap();
-                let from = node.plain.udp.local_addr().unwrap();
+                let from = node.udp.local_addr().unwrap();
                 let got = long.receive(Time::ZERO, &mut socket, datagram, from);
                 answered |= matches!(got, Arrived::Reply(..));
             }

@@ -11,14 +11,12 @@
 //! the list of members for changes of the membership.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use biglock::{NodeId, SessionReply, SessionRequest, Time};
 use bytes::Bytes;
 use fastrand::Rng;
-use socket2::SockRef;
 
 use super::binding::{Binding, Origin};
 use super::config::ClientConfig;
@@ -27,7 +25,8 @@ use super::fragments::{Arrived, LongRequests};
 pub(super) use super::search::Target;
 use super::search::{RequestInfo, Search, Step, is_final};
 use super::servers::Servers;
-use super::socket::ClientSocket;
+use super::socket::AnySocket;
+use super::system::ClientSystem;
 use crate::authentication::Keys;
 use crate::codec::cluster_tag::{self, ClusterTag};
 use crate::codec::{
@@ -35,10 +34,7 @@ use crate::codec::{
     SAFE_DATAGRAM, leader_query,
 };
 use crate::compat::old_nodes;
-use crate::peers::NodeAddress;
-use crate::random;
 use crate::round_trip::{ReplyTimer, UNMEASURED};
-use crate::socket::any_address;
 
 /// The shortest timeout of the socket.
 const SHORTEST_WAIT: Duration = Duration::from_millis(1);
@@ -55,7 +51,7 @@ const MEMBERS_XID: u64 = 0;
 /// A socket, and the known nodes.
 pub(super) struct Requester {
     pub(super) config: ClientConfig,
-    socket: ClientSocket,
+    socket: AnySocket,
     /// When the key file was read.
     keys_read: Time,
     random: Rng,
@@ -97,47 +93,29 @@ struct PendingRequest {
     other_cluster: Option<SocketAddr>,
 }
 
-/// Opens a socket for IPv6 and IPv4. If the system has none, it is for IPv4, unless an IPv6 address
-/// is listed. Also returns the address to which it is bound.
-fn open_socket(config: &ClientConfig) -> io::Result<(ClientSocket, SocketAddr)> {
-    let bind = |any| ClientSocket::bind(any, config.keys.as_ref()).map(|socket| (socket, any));
-    let has_both = |(socket, _): &(ClientSocket, SocketAddr)| {
-        matches!(SockRef::from(&socket.plain.udp).only_v6(), Ok(false))
-    };
-    let is_ipv6 = |(_, at): &(NodeId, NodeAddress)| at.ip().is_some_and(|ip| ip.is_ipv6());
-    let ipv6 = bind(any_address(false));
-    if ipv6.as_ref().is_ok_and(has_both) || config.listed().iter().any(is_ipv6) {
-        ipv6
-    } else {
-        bind(any_address(true))
-    }
-}
-
 impl Requester {
-    pub(super) fn new(config: ClientConfig) -> Result<Requester, ClientError> {
-        config.validate().map_err(ClientError::Config)?;
-        let number = || random::number().map_err(ClientError::Socket);
-        let (socket, local) = open_socket(&config).map_err(ClientError::Socket)?;
-        socket.plain.report_closed_ports();
-        Ok(Requester {
+    pub(super) fn new(config: ClientConfig, system: ClientSystem) -> Requester {
+        let (mut random, keys) = (Rng::with_seed(system.seed), config.keys.as_ref());
+        let socket = AnySocket::over(system.socket, system.clock, keys, random.u64(..));
+        Requester {
             keys_read: Time::ZERO,
-            client: cluster_tag::mark(number()?),
-            random: Rng::with_seed(number()?),
+            client: cluster_tag::mark(random.u64(..)),
+            random: random.fork(),
             number: 0,
             binding: Binding::new(ClusterTag::UNKNOWN),
             has_left_session: false,
             is_overdue: false,
-            servers: Servers::new(&config, local, NodeAddress::resolve),
+            servers: Servers::new(&config, system.local, system.lookups),
             current: NO_NODE,
             members_due: None,
             timers: [ReplyTimer::new(), ReplyTimer::new()],
             request: vec![0; socket.room(config.max_datagram)],
             long_request: None,
-            long: LongRequests::new(config.cluster, config.max_datagram, &socket, number()?),
+            long: LongRequests::new(config.cluster, config.max_datagram, &socket, random.u64(..)),
             socket,
             config,
             reply: vec![0; MAX_DATAGRAM + 1],
-        })
+        }
     }
 
     pub(super) fn now(&self) -> Time {

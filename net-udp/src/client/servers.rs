@@ -14,7 +14,7 @@ use super::config::ClientConfig;
 use super::error::ClientError;
 use crate::codec::MemberInfo;
 use crate::locked_state::lookups::{Lookups, Subject};
-use crate::peers::{Hosts, NodeAddress, Resolve, Resolver, Route, canonical, usable};
+use crate::peers::{HostLookups, Hosts, NodeAddress, Resolver, Route, canonical, usable};
 
 /// The maximum number of nodes whose addresses are learned.
 const MAX_LEARNED: usize = 64;
@@ -43,7 +43,7 @@ pub(super) struct Servers {
     /// When each host name was last resolved.
     resolved: BTreeMap<NodeAddress, Time>,
     lookups: Lookups,
-    resolver: Resolver,
+    resolver: Box<dyn HostLookups>,
     /// Why a lookup of a name has failed. An `io::Error` is not unwind safe.
     failures: BTreeMap<NodeAddress, (io::ErrorKind, String)>,
     /// Each node with an IP address. It follows from the fields above.
@@ -51,7 +51,11 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    pub(super) fn new(config: &ClientConfig, local: SocketAddr, resolve: Resolve) -> Servers {
+    pub(super) fn new(
+        config: &ClientConfig,
+        local: SocketAddr,
+        resolver: Box<dyn HostLookups>,
+    ) -> Servers {
         let mut servers = Servers {
             local,
             listed: config.listed(),
@@ -63,7 +67,7 @@ impl Servers {
             hosts: Hosts::default(),
             resolved: BTreeMap::new(),
             lookups: Lookups::default(),
-            resolver: Resolver::new(resolve),
+            resolver,
             failures: BTreeMap::new(),
             routes: BTreeMap::new(),
         };

@@ -9,11 +9,11 @@ use biglock::Clock;
 use crate::authentication::{self, Keys, Refused, Tickets};
 use crate::codec::STATUS_DATAGRAM;
 use crate::random;
-use crate::socket::{Datagrams, Socket, is_timeout};
+use crate::socket::{ClientDatagrams, Socket, is_timeout};
 
 /// A socket that authenticates datagrams if there are keys.
-pub(crate) struct ClientSocket {
-    pub(crate) plain: Socket,
+pub(crate) struct ClientSocket<S: ?Sized = Socket> {
+    pub(crate) plain: Box<S>,
     pub(super) clock: Clock,
     keys: Option<Keys>,
     tickets: Tickets,
@@ -22,16 +22,14 @@ pub(crate) struct ClientSocket {
     has_failed: bool,
 }
 
+/// The socket of a client, which a model may have replaced.
+pub(super) type AnySocket = ClientSocket<dyn ClientDatagrams>;
+
 impl ClientSocket {
     pub(crate) fn bind(address: SocketAddr, keys: Option<&Keys>) -> io::Result<ClientSocket> {
-        Ok(ClientSocket {
-            plain: Socket::bind(address)?,
-            clock: Clock::monotonic(),
-            keys: keys.cloned(),
-            tickets: Tickets::new(keys.map_or(Ok(0), |_| random::number())?),
-            is_connected: false,
-            has_failed: false,
-        })
+        let plain = Box::new(Socket::bind(address)?);
+        let random = keys.map_or(Ok(0), |_| random::number())?;
+        Ok(ClientSocket::over(plain, Clock::monotonic(), keys, random))
     }
 
     /// A socket that accepts only datagrams from `to`, and reports an error if no process listens
@@ -57,6 +55,19 @@ impl ClientSocket {
         };
         let answer = self.open(buffer, length, from).ok().flatten();
         Ok(answer.map(<[u8]>::to_vec))
+    }
+}
+
+impl<S: ClientDatagrams + ?Sized> ClientSocket<S> {
+    pub(super) fn over(plain: Box<S>, clock: Clock, keys: Option<&Keys>, random: u64) -> Self {
+        ClientSocket {
+            plain,
+            clock,
+            keys: keys.cloned(),
+            tickets: Tickets::new(random),
+            is_connected: false,
+            has_failed: false,
+        }
     }
 
     /// An address at which an earlier datagram found no process. Each is returned once.
@@ -96,8 +107,7 @@ impl ClientSocket {
     /// Passes these bytes to the system as they are.
     fn send_bytes(&mut self, bytes: &[u8], to: SocketAddr) -> io::Result<()> {
         if self.is_connected {
-            // Some systems refuse an address on a connected socket.
-            self.plain.udp.send(bytes).map(drop)
+            self.plain.send_connected(bytes, to)
         } else {
             // The error may concern an earlier datagram. This one was not sent then.
             self.plain.send(bytes, to, None).or_else(|_| {

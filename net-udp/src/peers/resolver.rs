@@ -4,6 +4,7 @@
 //! and that no other thread joins. It shares only the channel for its result.
 
 use std::net::SocketAddr;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::time::Duration;
 use std::{io, thread};
 
@@ -17,7 +18,16 @@ pub(crate) type Resolve = fn(&NodeAddress) -> io::Result<Vec<SocketAddr>>;
 /// A host name, and the result of its lookup.
 type Found = (NodeAddress, io::Result<Vec<SocketAddr>>);
 
-/// Lookups that run at the same time.
+/// Lookups that run at the same time. Models replace them.
+pub trait HostLookups: Send + Sync + UnwindSafe + RefUnwindSafe {
+    /// Begins a lookup.
+    fn begin(&self, name: &NodeAddress);
+
+    /// The next result, if there is one within this time.
+    fn next(&self, wait: Duration) -> Option<Found>;
+}
+
+/// Runs each lookup in a thread.
 pub(crate) struct Resolver {
     resolve: Resolve,
     sender: Sender<Found>,
@@ -34,28 +44,6 @@ impl Resolver {
         }
     }
 
-    /// Begins a lookup.
-    pub(crate) fn begin(&self, name: &NodeAddress) {
-        let (resolve, sender, copy) = (self.resolve, self.sender.clone(), name.clone());
-        let run = move || {
-            let found = resolve(&copy);
-            // The caller may have given up.
-            let _ = sender.send((copy, found));
-        };
-        if let Err(error) = thread::Builder::new().name("lookup".into()).spawn(run) {
-            let _ = self.sender.send((name.clone(), Err(error)));
-        }
-    }
-
-    /// The next result, if there is one within this time.
-    pub(crate) fn next(&self, wait: Duration) -> Option<Found> {
-        if wait.is_zero() {
-            self.results.try_recv().ok()
-        } else {
-            self.results.recv_timeout(wait).ok()
-        }
-    }
-
     /// The error of a lookup whose caller has given up.
     pub(crate) fn timed_out() -> io::Error {
         let why = "the resolver did not answer in time";
@@ -69,6 +57,28 @@ impl Resolver {
         }
         self.begin(name);
         self.next(wait).ok_or_else(Resolver::timed_out)?.1
+    }
+}
+
+impl HostLookups for Resolver {
+    fn begin(&self, name: &NodeAddress) {
+        let (resolve, sender, copy) = (self.resolve, self.sender.clone(), name.clone());
+        let run = move || {
+            let found = resolve(&copy);
+            // The caller may have given up.
+            let _ = sender.send((copy, found));
+        };
+        if let Err(error) = thread::Builder::new().name("lookup".into()).spawn(run) {
+            let _ = self.sender.send((name.clone(), Err(error)));
+        }
+    }
+
+    fn next(&self, wait: Duration) -> Option<Found> {
+        if wait.is_zero() {
+            self.results.try_recv().ok()
+        } else {
+            self.results.recv_timeout(wait).ok()
+        }
     }
 }
 

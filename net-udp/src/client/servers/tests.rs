@@ -30,7 +30,11 @@ fn resolve(name: &NodeAddress) -> io::Result<Vec<SocketAddr>> {
 fn servers(addresses: &[&str]) -> Servers {
     let addresses = addresses.iter().map(|text| text.parse().unwrap());
     let config = ClientConfig::from_addresses(1, addresses);
-    Servers::new(&config, any_address(false), resolve)
+    Servers::new(
+        &config,
+        any_address(false),
+        Box::new(Resolver::new(resolve)),
+    )
 }
 
 fn first(servers: &mut Servers, wait: Duration) -> Result<NodeId, ClientError> {

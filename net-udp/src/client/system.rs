@@ -1,0 +1,58 @@
+//! What a client needs from the operating system. Models replace it.
+
+use std::io;
+use std::net::SocketAddr;
+
+use biglock::Clock;
+use biglock::lock::opaque_debug;
+use socket2::SockRef;
+
+use super::config::ClientConfig;
+use crate::peers::{HostLookups, NodeAddress, Resolver};
+use crate::random;
+use crate::socket::{ClientDatagrams, Socket, any_address};
+
+/// The surroundings of a client.
+pub struct ClientSystem {
+    /// Its socket.
+    pub socket: Box<dyn ClientDatagrams>,
+    /// The address to which that is bound.
+    pub local: SocketAddr,
+    /// Its resolver.
+    pub lookups: Box<dyn HostLookups>,
+    /// Its clock, which must advance during the waits of the socket and the resolver.
+    pub clock: Clock,
+    /// The seed of all its random numbers.
+    pub seed: u64,
+}
+
+opaque_debug!(ClientSystem);
+
+impl ClientSystem {
+    pub(super) fn open(config: &ClientConfig) -> io::Result<ClientSystem> {
+        let (socket, local) = open_socket(config)?;
+        socket.report_closed_ports();
+        Ok(ClientSystem {
+            socket: Box::new(socket),
+            local,
+            lookups: Box::new(Resolver::new(NodeAddress::resolve)),
+            clock: Clock::monotonic(),
+            seed: random::number()?,
+        })
+    }
+}
+
+/// Opens a socket for IPv6 and IPv4. If the system has none, it is for IPv4, unless an IPv6 address
+/// is listed. Also returns the address to which it is bound.
+fn open_socket(config: &ClientConfig) -> io::Result<(Socket, SocketAddr)> {
+    let bind = |any| Socket::bind(any).map(|socket| (socket, any));
+    let has_both =
+        |(socket, _): &(Socket, _)| matches!(SockRef::from(&socket.udp).only_v6(), Ok(false));
+    let is_ipv6 = |(_, at): &(_, NodeAddress)| at.ip().is_some_and(|ip| ip.is_ipv6());
+    let ipv6 = bind(any_address(false));
+    if ipv6.as_ref().is_ok_and(has_both) || config.listed().iter().any(is_ipv6) {
+        ipv6
+    } else {
+        bind(any_address(true))
+    }
+}
