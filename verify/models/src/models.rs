@@ -77,6 +77,7 @@ pub fn all() -> impl Iterator<Item = &'static Model> {
         local_network::MODELS,
         udp::MODELS,
         udp::clients::MODELS,
+        udp::real_client::MODELS,
         udp::exchanges::MODELS,
         udp::failover::MODELS,
         udp::paths::MODELS,

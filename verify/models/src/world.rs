@@ -45,7 +45,7 @@ pub(crate) use self::samples::{refusal, request_with_log};
 pub(crate) use self::setup::{
     await_snapshot, finish_election, miss_heartbeat, run_election, run_loop,
 };
-pub(crate) use self::started::{Failure, HEARTBEAT, Host, Moment, THREADS};
+pub(crate) use self::started::{Due, Failure, HEARTBEAT, Host, Moment, THREADS};
 pub(crate) use self::task::{Task, block_on};
 use self::user_code::JudgedMachine;
 use crate::checker;

@@ -9,6 +9,7 @@ mod network;
 pub(super) mod pairs;
 pub(super) mod paths;
 mod process;
+pub(super) mod real_client;
 pub(super) mod reassembly;
 pub(super) mod requests;
 mod single;

@@ -24,6 +24,21 @@ pub(crate) struct Loops {
 }
 
 impl Loops {
+    /// The thread that has work first, and from when on.
+    pub(crate) fn next_turn(&self, due: Due) -> (Time, &'static str) {
+        let times = self.times(due).map(|time| time.unwrap_or(Time::NEVER));
+        let first = times.into_iter().zip(THREADS).min();
+        first.expect("a node has threads")
+    }
+
+    /// From when on each of the [`THREADS`] has work.
+    fn times(&self, mut due: Due) -> [Option<Time>; 6] {
+        if self.ballot.is_some() {
+            due.threads[0] = due.counting;
+        }
+        due.threads
+    }
+
     /// One iteration of this thread. It waits for work, or until the node stops.
     pub(crate) fn turn(&mut self, thread: &'static str, node: &NodeThreads) {
         let outside = &mut Outside::claim(thread);
@@ -365,10 +380,8 @@ impl Cluster {
     }
 
     fn threads_with_work(&self, at: usize) -> impl Iterator<Item = &'static str> {
-        let (member, mut times) = (&self.members[at], self.due[at].threads);
-        if member.loops().ballot.is_some() {
-            times[0] = self.due[at].counting;
-        }
+        let member = &self.members[at];
+        let times = member.loops().times(self.due[at]);
         let now = member.now();
         let is_due = move |(_, due): &(_, Option<Time>)| due.is_some_and(|due| due <= now);
         let threads = THREADS.into_iter().zip(times).filter(is_due);

@@ -102,7 +102,7 @@ pub(crate) struct Due {
 }
 
 impl Due {
-    fn of(state: &NodeState) -> Due {
+    pub(crate) fn of(state: &NodeState) -> Due {
         if state.stopped().is_some() {
             return Due::default();
         }

@@ -46,7 +46,7 @@ pub(crate) const MODELS: &[Model] = &[
 pub(super) struct Client {
     pub(super) net: Network,
     pub(super) address: SocketAddr,
-    id: u64,
+    pub(super) id: u64,
     /// The address of the client that this one has [replaced](Client::replace).
     earlier: Option<SocketAddr>,
     pub(super) accepts_long: bool,

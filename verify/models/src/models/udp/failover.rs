@@ -64,6 +64,10 @@ const TWO: NodeId = NodeId(2);
 /// The bit that marks the number of a query.
 const QUERY: u64 = 1 << 63;
 
+/// The mark of a client whose requests may name its cluster, and the tag for none.
+const HAS_TAGS: u64 = 0xb1_610c << 40;
+const UNKNOWN_CLUSTER: u64 = 1 << 32;
+
 fn query() -> AnyAsk {
     AnyAsk::Transfer(NodeId(0))
 }
@@ -83,6 +87,8 @@ fn replies(client: &mut Client) -> Vec<(u64, Outcome)> {
 fn race(world: &World) {
     let mut client = Client::new(Network::pair(world, false));
     let (xid, ask) = world.choose([(1, command(1, 1, &bytes(1, 10))), (QUERY | 1, query())]);
+    let xid = xid | world.choose([0, UNKNOWN_CLUSTER]);
+    client.id |= HAS_TAGS;
     client.request(xid, &ask);
     let process = client.net.process(1);
     let request = client.net.in_flight.drain(..);

@@ -13,7 +13,7 @@ use biglock::node::{NodeState, NodeThreads};
 use biglock::raft::{LongMessages, ProcessCheck};
 use biglock::{
     Applied, Clock, Config, Inbox, MemoryStorage, Message, Node, NodeId, Outside, RestoreError,
-    StateMachine, Time, Transport, TransportError,
+    RoleKind, StateMachine, Storage, Time, Transport, TransportError,
 };
 use biglock_udp::codec::MAX_DATAGRAM;
 use biglock_udp::internals::{
@@ -26,7 +26,7 @@ use super::network::bytes;
 use crate::harness::BarrierLock;
 use crate::history::{Event, View};
 use crate::places::assert_unlocked;
-use crate::world::{HEARTBEAT, TIMEOUT, World};
+use crate::world::{Due, HEARTBEAT, TIMEOUT, World};
 
 pub(super) const CLUSTER: u64 = 7;
 pub(super) const KEY: &str = "the-first-key-of-the-models-00001";
@@ -104,6 +104,9 @@ pub(super) struct Record {
     pub(super) has_stopped: bool,
     has_write: bool,
     pub(super) has_apply_work: bool,
+    /// When the threads of the node have work, and whether it leads.
+    pub(super) due: Due,
+    pub(super) leads: bool,
     random: u64,
 }
 
@@ -132,12 +135,30 @@ impl Process {
         let mut node = Config::new(config.id.0, 1..=members);
         (node.election_timeout_min, node.election_timeout_max) = (TIMEOUT, TIMEOUT);
         (node.heartbeat_interval, node.pre_vote) = (HEARTBEAT, members > 1);
-        (node.clock, node.seed) = (Clock::manual(), Some(seed));
+        node.clock = Clock::manual();
+        Process::assemble(
+            world,
+            (config, Clock::manual()),
+            node,
+            MemoryStorage::new(),
+            seed,
+        )
+    }
+
+    /// The same with this clock for the transport, and these settings and storage for the node.
+    pub(super) fn assemble(
+        world: &World,
+        (config, clock): (UdpConfig, Clock),
+        mut node: Config,
+        storage: impl Storage + 'static,
+        seed: u64,
+    ) -> Process {
+        node.seed = Some(seed);
         let fake = Arc::new(Fake {
             world: world.clone(),
             config: config.clone(),
             record: Mutex::default(),
-            clock: Clock::manual(),
+            clock,
             is_woken: sync::Mutex::new(false),
             woken: sync::Condvar::new(),
         });
@@ -145,7 +166,7 @@ impl Process {
         let udp = UdpTransport::over(config, fake.clone(), fake.clone(), fake.clock.clone());
         let udp = Arc::new(udp.expect("it has random numbers").with_reader(answer));
         let (wire, state) = (Wire(fake.clone(), udp.clone()), Commands(fake.clone()));
-        let node = Node::assemble(node, MemoryStorage::new(), wire, state, Some(fake.clone()));
+        let node = Node::assemble(node, storage, wire, state, Some(fake.clone()));
         let node = node.expect("the node starts");
         Process { udp, node, fake }
     }
@@ -368,11 +389,13 @@ impl Observer<NodeState> for Fake {
             drop(self.call("calls the node"));
             run.arrived();
         }
-        if let Some(state) = state {
+        let view = state.map(View::of);
+        if let Some((state, view)) = state.zip(view) {
             let mut record = self.record();
             (record.has_write, record.has_apply_work) = (state.has_write(), state.has_apply_work());
+            (record.due, record.leads) = (Due::of(state), view.role == RoleKind::Leader);
         }
-        let (node, lock, view) = (self.config.id, "", state.map(View::of));
+        let (node, lock) = (self.config.id, "");
         run.record(Event::Section {
             node,
             lock,

@@ -1,0 +1,183 @@
+//! The shipped client in virtual time, against the shipped nodes, server and encoding.
+//!
+//! The client blocks in the socket of `system`, which runs the `site` meanwhile. Each model chooses
+//! the surroundings and the `faults`. The properties are the same for all, and are in `caller`;
+//! `site` also checks the replies of other clusters.
+
+mod caller;
+mod faults;
+mod machine;
+mod site;
+mod system;
+
+use biglock::NodeId;
+use biglock_udp::ClientConfig;
+
+use self::caller::{CALL_TIMEOUT, Caller, EXPIRES, IN_DOUBT, PATIENCE, SUCCEEDS};
+use self::faults::Fault::{self, *};
+use self::faults::SERVICES;
+use self::machine::Owner::{Anonymous, Other};
+use self::machine::State::{Killed, Silent};
+use self::site::{LATENCY, Site};
+use super::network::LONG;
+use super::process::{CLUSTER, address, config, wide};
+use super::{CHECKED, HOST, PLAIN};
+use crate::harness::Model;
+use crate::world::World;
+
+const REAL_CLIENT: Model = Model {
+    rules: &["section-8-once", "transport"],
+    goals: &[CHECKED, SUCCEEDS, IN_DOUBT],
+    ..PLAIN
+};
+
+pub(crate) const MODELS: &[Model] = &[
+    Model {
+        name: "real-client-one-node",
+        property: "with two faults, a command runs at most once, and its call has a true result",
+        goals: &[CHECKED, SUCCEEDS, IN_DOUBT, EXPIRES],
+        body: one_node,
+        ..REAL_CLIENT
+    },
+    Model {
+        name: "real-client-idle",
+        property: "a client continues after a pause that ends its session, also with keys",
+        body: idle,
+        ..REAL_CLIENT
+    },
+    Model {
+        name: "real-client-failover",
+        property: "a client finds the next leader in time, at whichever datagram the first stops",
+        goals: &[CHECKED, SUCCEEDS],
+        body: failover,
+        ..REAL_CLIENT
+    },
+    Model {
+        name: "real-client-fragments",
+        property: "a long command runs at most once, even if the next leader has a lower limit",
+        body: fragments,
+        ..REAL_CLIENT
+    },
+    Model {
+        name: "real-client-other-cluster",
+        property: "a client uses no other cluster that gets the address of a member",
+        body: other_cluster,
+        ..REAL_CLIENT
+    },
+    Model {
+        name: "real-client-service",
+        property: "one name suffices behind a firewall, even if it changes or resolves slowly",
+        body: service,
+        ..REAL_CLIENT
+    },
+    Model {
+        name: "real-client-restore",
+        property: "a client moves to a new cluster at a listed address, without its session",
+        goals: &[CHECKED, SUCCEEDS, EXPIRES],
+        body: restore,
+        ..REAL_CLIENT
+    },
+];
+
+const OF_A_DATAGRAM: &[Fault] = &[Lost, Late, Replayed];
+const LASTING: &[Fault] = &[RequestsLost, RepliesLost, PortsClosed, SessionEnds];
+const STOPS: &[Fault] = &[
+    LeaderStops(Killed),
+    LeaderStops(Silent),
+    LeaderStopsSoon(Killed),
+];
+
+/// A client that lists these nodes.
+fn listing(ids: &[u64]) -> ClientConfig {
+    ClientConfig::new(CLUSTER, ids.iter().map(|id| (NodeId(*id), address(*id))))
+}
+
+fn three_nodes(world: &World) -> Site {
+    Site::new(world, &[1, 2, 3].map(|id| config(id, false)))
+}
+
+fn write_and_read(mut caller: Caller, budget: &[&'static [Fault]]) {
+    caller.allow(budget);
+    caller.write(1);
+    caller.read();
+    caller.finish();
+}
+
+fn one_node(world: &World) {
+    let caller = Caller::new(Site::new(world, &[config(1, false)]), listing(&[1]));
+    write_and_read(
+        caller,
+        &[OF_A_DATAGRAM, world.choose([OF_A_DATAGRAM, LASTING])],
+    );
+}
+
+fn idle(world: &World) {
+    let (node, mut client) = (config(1, world.choose([false, true])), listing(&[1]));
+    client.keys = node.keys.clone();
+    let mut caller = Caller::new(Site::new(world, &[node]), client);
+    caller.write(1);
+    caller.pause(world.choose([PATIENCE - 50 * LATENCY, PATIENCE + CALL_TIMEOUT]));
+    write_and_read(caller, &[&[Lost, Replayed, RepliesLost]]);
+}
+
+fn failover(world: &World) {
+    let listed = world.choose([&[1, 2, 3][..], &[3], &[1]]);
+    let mut caller = Caller::new(three_nodes(world), listing(listed));
+    if listed != [1] {
+        return write_and_read(caller, &[world.choose([STOPS, OF_A_DATAGRAM])]);
+    }
+    // The client learns the members, and outlives the only node that it lists.
+    caller.write(1);
+    write_and_read(caller, &[STOPS, &[Lost]]);
+}
+
+fn fragments(world: &World) {
+    let [one, two, three] = [1, 2, 3].map(|id| config(id, false));
+    let follower = world.choose([wide, |narrow| narrow]);
+    let site = Site::new(world, &[wide(one), follower(two), follower(three)]);
+    let mut caller = Caller::new(site, listing(&[1, 2, 3]));
+    caller.write(1);
+    caller.allow(&[world.choose([STOPS, OF_A_DATAGRAM])]);
+    caller.write(LONG);
+    caller.finish();
+}
+
+fn other_cluster(world: &World) {
+    const REUSED: &[Fault] = &[AddressReused(Other), AddressReused(Anonymous)];
+    const IN_OUTAGE: &[Fault] = &[AddressReusedInOutage(Other)];
+    let (listed, faults) = world.choose([(3, REUSED), (3, IN_OUTAGE), (1, REUSED)]);
+    let mut caller = Caller::new(three_nodes(world), listing(&[listed]));
+    if listed == 1 {
+        // Its cluster still has a leader, so the client refuses even a listed address.
+        caller.write(1);
+    }
+    write_and_read(caller, &[faults]);
+}
+
+fn service(world: &World) {
+    let mut site = three_nodes(world);
+    site.service = Some(address(SERVICES[0]));
+    site.lookup_time = world.choose([LATENCY, CALL_TIMEOUT * 6 / 5]);
+    site.calm_from = site.now() + site.lookup_time;
+    let name = HOST.parse().expect("a host name");
+    let mut caller = Caller::new(site, ClientConfig::from_addresses(CLUSTER, [name]));
+    caller.write(1);
+    caller.write(1);
+    let faults = &[
+        Lost,
+        RepliesLost,
+        PortsClosed,
+        LeaderStops(Killed),
+        NameChanges(None),
+        NameChanges(Some(Other)),
+    ];
+    write_and_read(caller, &[faults]);
+}
+
+fn restore(world: &World) {
+    let listed = world.choose([&[1, 2, 3][..], &[2]]);
+    write_and_read(
+        Caller::new(three_nodes(world), listing(listed)),
+        &[&[Restore]],
+    );
+}

@@ -1,0 +1,232 @@
+//! Calls the client, and checks the properties of every call.
+
+use std::time::Duration;
+
+use biglock::Time;
+use biglock_udp::internals::ClientSystem;
+use biglock_udp::{Client, ClientConfig, ClientError};
+use bytes::Bytes;
+
+use super::faults::Fault;
+use super::machine::Owner;
+use super::site::{LATENCY, Site};
+use super::system::{FakeSystem, Usage};
+use crate::models::udp::CHECKED;
+use crate::models::udp::network::{CLIENT, LONG};
+use crate::models::udp::process::{address, answer};
+
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+
+/// A call needs at most this time with a leader that it can reach, plus as long as it has waited
+/// for that.
+const RECOVERY: Duration = Duration::from_millis(350);
+
+/// A call sends at most this many datagrams, and one more in each such time.
+const DATAGRAMS: (u32, Duration) = (24, Duration::from_millis(30));
+const LOOKUPS: (u32, Duration) = (1, Duration::from_millis(50));
+
+pub(super) const SUCCEEDS: &str = "a call succeeds after a fault";
+pub(super) const IN_DOUBT: &str = "a command runs although its call fails";
+pub(super) const EXPIRES: &str = "a session expires";
+
+/// The first byte of each command and question is the number of its call.
+pub(super) struct Caller {
+    client: Client,
+    system: FakeSystem,
+    number: u8,
+    /// The commands that must have run, and those that must not run.
+    done: Vec<u8>,
+    denied: Vec<u8>,
+    /// When the latest call ended, if it was a command that has succeeded.
+    settled: Option<Time>,
+}
+
+impl Caller {
+    pub(super) fn new(site: Site, mut config: ClientConfig) -> Caller {
+        (config.timeout, config.patience) = (CALL_TIMEOUT, PATIENCE);
+        let (clock, system) = (site.clock.clone(), FakeSystem::new(site));
+        let surroundings = ClientSystem {
+            socket: Box::new(system.clone()),
+            local: address(CLIENT),
+            lookups: Box::new(system.clone()),
+            clock,
+            seed: 1,
+        };
+        Caller {
+            client: Client::over(config, surroundings),
+            system,
+            number: 0,
+            done: Vec::new(),
+            denied: Vec::new(),
+            settled: None,
+        }
+    }
+
+    /// From now on, one fault of each of these lists may happen.
+    pub(super) fn allow(&self, budget: &[&'static [Fault]]) {
+        self.system.state().site.budget = budget.into();
+    }
+
+    pub(super) fn pause(&mut self, time: Duration) {
+        let site = &mut self.system.state().site;
+        site.run(site.now() + time, |_| false);
+        self.settled = None;
+    }
+
+    /// Runs a command of this length.
+    pub(super) fn write(&mut self, length: usize) {
+        let (command, result) = self.call(length, Client::call);
+        match result {
+            Ok(reply) => {
+                self.check(reply == answer(&command), "a call gets another's reply");
+                self.done.push(self.number);
+                self.settled = Some(self.now());
+            }
+            Err(error) if error.may_have_run() => {}
+            Err(_) => self.denied.push(self.number),
+        }
+        self.check_logs();
+    }
+
+    pub(super) fn read(&mut self) {
+        let reply = match self.call(1, Client::read).1 {
+            Ok(reply) => reply,
+            Err(error) => return self.check(!error.may_have_run(), "a read is in doubt"),
+        };
+        self.check(reply[0] == self.number, "a call gets another's reply");
+        let owner = [Owner::Own, Owner::Restored]
+            .into_iter()
+            .find(|it| *it as u8 == reply[1]);
+        self.check(
+            owner.is_some(),
+            "the client uses another cluster: it reads there",
+        );
+        let (log, seen) = (self.log(owner), &reply[2..]);
+        let is_missed = |number| log.contains(number) && !seen.contains(number);
+        self.check(!self.done.iter().any(is_missed), "a read misses a command");
+    }
+
+    /// Makes further calls without new faults, and lets the late datagrams arrive.
+    pub(super) fn finish(mut self) {
+        self.allow(&[]);
+        self.write(1);
+        let calm_from = self.system.state().site.calm_from;
+        if self.settled.is_none_or(|since| since < calm_from) {
+            self.pause(calm_from.since(self.now()) + 4 * LATENCY);
+            self.write(1);
+        }
+        let world = self.system.state().site.world.clone();
+        if self
+            .log([Owner::Own])
+            .iter()
+            .any(|it| !self.done.contains(it))
+        {
+            world.reached(IN_DOUBT);
+        }
+        world.reached(CHECKED);
+    }
+
+    /// Makes a call, and checks its time, its cost and the reason of its failure.
+    fn call(
+        &mut self,
+        length: usize,
+        call: fn(&mut Client, Bytes) -> Result<Bytes, ClientError>,
+    ) -> (Bytes, Result<Bytes, ClientError>) {
+        self.number += 1;
+        self.system.state().usage = Usage::default();
+        let (begun, input) = (self.now(), Bytes::from(vec![self.number; length]));
+        let result = call(&mut self.client, input.clone());
+        let taken = self.now().since(begun);
+        self.check_cost(begun, taken, length);
+        let mut state = self.system.state();
+        let site = &mut state.site;
+        let has_reason = match &result {
+            Ok(_) => {
+                if begun < site.calm_from {
+                    site.world.reached(SUCCEEDS);
+                }
+                true
+            }
+            Err(ClientError::TimedOut { .. } | ClientError::Unresolved { .. }) => {
+                taken >= CALL_TIMEOUT
+            }
+            Err(ClientError::SessionExpired) => {
+                site.world.reached(EXPIRES);
+                std::mem::take(&mut site.has_ended_session)
+            }
+            Err(ClientError::TooLarge { .. }) => length >= LONG && site.leader() != Some(0),
+            Err(_) => false,
+        };
+        drop(state);
+        if let Err(error) = &result {
+            self.check(
+                has_reason,
+                &format!("a call fails without a cause: {error}"),
+            );
+        }
+        (input, result)
+    }
+
+    fn check_cost(&mut self, begun: Time, taken: Duration, length: usize) {
+        let state = self.system.state();
+        let (usage, calm_from) = (state.usage, state.site.calm_from);
+        drop(state);
+        let is_settled = self.settled.take().is_some_and(|since| calm_from <= since);
+        let limit = |(first, pause): (u32, Duration)| first + taken.div_duration_f32(pause) as u32;
+        // A client that knows the leader sends its request, and may ask for the members.
+        let datagrams = if is_settled && length < LONG {
+            2
+        } else {
+            limit(DATAGRAMS)
+        };
+        let recovery = RECOVERY + 2 * calm_from.since(begun);
+        for (holds, what) in [
+            (taken <= CALL_TIMEOUT + LATENCY, "outlasts its timeout"),
+            (taken <= recovery, "misses a leader that it can reach"),
+            (usage.datagrams <= datagrams, "sends too many datagrams"),
+            (usage.lookups <= limit(LOOKUPS), "makes too many lookups"),
+        ] {
+            if !holds {
+                self.check(false, &format!("a call {what}: {taken:?}, {usage:?}"));
+            }
+        }
+    }
+
+    fn check_logs(&self) {
+        let elsewhere = self.log([Owner::Other, Owner::Anonymous]);
+        self.check(
+            elsewhere.is_empty(),
+            "the client uses another cluster: a command runs there",
+        );
+        let log = self.log([Owner::Own, Owner::Restored]);
+        let has_run = |number| log.contains(number);
+        self.check(
+            log.is_sorted_by(|a, b| a < b),
+            "a command runs twice, or after a later one",
+        );
+        self.check(
+            self.done.iter().all(has_run),
+            "an acknowledged command has not run",
+        );
+        self.check(
+            !self.denied.iter().any(has_run),
+            "a command runs although its error denies that",
+        );
+    }
+
+    /// The logs of these clusters, one after the other.
+    fn log(&self, owners: impl IntoIterator<Item = Owner>) -> Vec<u8> {
+        let site = &self.system.state().site;
+        owners.into_iter().flat_map(|it| site.log(it)).collect()
+    }
+
+    fn now(&self) -> Time {
+        self.system.state().site.now()
+    }
+
+    fn check(&self, holds: bool, violation: &str) {
+        let (number, faults) = (self.number, &self.system.state().site.faults);
+        assert!(holds, "{violation} (call {number}, faults: {faults:?})");
+    }
+}

@@ -1,0 +1,131 @@
+//! What may happen at the moment when a datagram of or for the client leaves.
+
+use std::time::Duration;
+
+use biglock::SessionRequest;
+use biglock_udp::codec::{self, AnyAsk, ClientRequest};
+
+use super::caller::CALL_TIMEOUT;
+use super::machine::{Owner, State};
+use super::site::{Event, LATENCY, Site};
+use crate::models::udp::network::CLIENT;
+use crate::models::udp::process::{CLUSTER, Datagram, address};
+
+/// A late datagram arrives after a repetition, and a replayed one during the next request.
+const LATE: Duration = Duration::from_millis(160);
+const REPLAY: Duration = Duration::from_micros(2500);
+
+/// The time within which the nodes elect a leader.
+const ELECTION: Duration = Duration::from_millis(220);
+
+/// How long a client waits for its own cluster before it moves, as documented.
+const ABSENCE: Duration = Duration::from_millis(500);
+
+/// The hosts of the service before and after a change of its name.
+pub(super) const SERVICES: [u64; 2] = [50, 51];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    Lost,
+    Late,
+    Replayed,
+    /// These three last for longer than a call.
+    RequestsLost,
+    RepliesLost,
+    PortsClosed,
+    /// The datagram is lost, and the cluster ends the client's session.
+    SessionEnds,
+    /// The leader stops, and the datagram is lost.
+    LeaderStops(State),
+    /// It stops after it has passed a request on to its followers.
+    LeaderStopsSoon(State),
+    /// Another cluster takes the address of node 1.
+    AddressReused(Owner),
+    /// The same, with [`Fault::PortsClosed`].
+    AddressReusedInOutage(Owner),
+    /// The service moves. Another cluster may take its former address.
+    NameChanges(Option<Owner>),
+    /// All nodes end, and a cluster with a new identity starts at the address of node 2.
+    Restore,
+}
+
+impl Fault {
+    /// Lets it happen. Returns for how long it may keep a correct client from an answer.
+    pub(super) fn strike(self, site: &mut Site, datagram: Datagram) -> Duration {
+        let delays: &[Duration] = match self {
+            Fault::Lost | Fault::SessionEnds | Fault::LeaderStops(_) => &[],
+            Fault::Late => &[LATE],
+            Fault::Replayed => &[LATENCY, REPLAY],
+            _ => &[LATENCY],
+        };
+        for delay in delays {
+            site.schedule(*delay, Event::Arrival(datagram.clone()));
+        }
+        self.change(site)
+    }
+
+    fn change(self, site: &mut Site) -> Duration {
+        let (now, outage) = (site.now(), CALL_TIMEOUT + LATE);
+        let begin = |end: &mut _| {
+            *end = now + outage;
+            outage
+        };
+        match self {
+            Fault::Lost | Fault::Replayed => REPLAY,
+            Fault::Late => LATE,
+            Fault::RequestsLost => begin(&mut site.outages.requests),
+            Fault::RepliesLost => begin(&mut site.outages.replies),
+            Fault::PortsClosed => begin(&mut site.outages.ports),
+            Fault::SessionEnds => end_session(site),
+            Fault::LeaderStops(state) => stop_leader(site, Duration::ZERO, state),
+            Fault::LeaderStopsSoon(state) => stop_leader(site, 2 * LATENCY, state),
+            Fault::AddressReused(owner) => {
+                site.machines[0].state = State::Killed;
+                site.start_at(owner, address(1));
+                ELECTION
+            }
+            Fault::AddressReusedInOutage(owner) => {
+                Fault::AddressReused(owner).change(site);
+                Fault::PortsClosed.change(site)
+            }
+            Fault::NameChanges(owner) => {
+                site.service = Some(address(SERVICES[1]));
+                if let Some(owner) = owner {
+                    site.start_at(owner, address(SERVICES[0]));
+                }
+                // The client begins a lookup when a reply is late.
+                LATE + site.lookup_time
+            }
+            Fault::Restore => {
+                site.machines
+                    .iter_mut()
+                    .for_each(|it| it.state = State::Killed);
+                site.start_at(Owner::Restored, address(2));
+                site.has_ended_session = true;
+                ELECTION + ABSENCE
+            }
+        }
+    }
+}
+
+fn stop_leader(site: &mut Site, after: Duration, state: State) -> Duration {
+    let leader = site.leader().expect("only one leader stops");
+    site.schedule(after, Event::Stop(leader, state));
+    ELECTION
+}
+
+fn end_session(site: &mut Site) -> Duration {
+    if let Some(session) = site.session {
+        let (client, xid, ask) = (1, 1, AnyAsk::Session(SessionRequest::Close { session }));
+        let (request, buffer) = (ClientRequest { client, xid, ask }, &mut [0; 64]);
+        let bytes = codec::encode_client_request(buffer, CLUSTER, &request);
+        let (from, to, bytes) = (
+            address(CLIENT + 1),
+            address(1),
+            bytes.expect("it fits").into(),
+        );
+        site.schedule(LATENCY, Event::Arrival(Datagram { from, to, bytes }));
+        site.has_ended_session = true;
+    }
+    LATENCY
+}

@@ -1,0 +1,150 @@
+//! One node with its transport. The caller takes the turns of all their threads.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use biglock::raft::{Identity, StorageId};
+use biglock::{
+    Batch, Clock, Config, Members, MemoryStorage, NodeId, Outside, Storage, StorageError, Stored,
+    Time, Transport,
+};
+use biglock_udp::UdpConfig;
+use biglock_udp::internals::Lookup;
+
+use crate::models::udp::network::Peer;
+use crate::models::udp::process::{Datagram, Process};
+use crate::world::{HEARTBEAT, Loops, TIMEOUT, World};
+
+/// More turns than any event causes.
+const MAX_TURNS: usize = 200;
+
+/// The cluster of a node. All have the same cluster number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Owner {
+    Own,
+    /// It replaces the own one.
+    Restored,
+    Other,
+    /// Another one, whose storage has no identity.
+    Anonymous,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    Runs,
+    /// Its port is closed.
+    Killed,
+    Silent,
+}
+
+pub(super) struct Machine {
+    pub(super) owner: Owner,
+    pub(super) state: State,
+    /// When one of its threads has work.
+    pub(super) due: Time,
+    peer: Peer,
+    loops: Loops,
+}
+
+impl Machine {
+    /// Node 1 has the shortest election timeout. A read returns the question, the owner and the
+    /// [log](Machine::log).
+    pub(super) fn start(world: &World, clock: &Clock, owner: Owner, udp: UdpConfig) -> Machine {
+        let (id, ids) = (udp.id.0, 1..=udp.peers.len() as u64);
+        let (seed, timeout) = (10 * owner as u64 + id, TIMEOUT * (id as u32 + 1) / 2);
+        let mut config = Config::new(id, ids.clone());
+        (config.election_timeout_min, config.election_timeout_max) = (timeout, timeout);
+        (config.heartbeat_interval, config.clock) = (HEARTBEAT, clock.clone());
+        let folder = (owner != Owner::Anonymous).then_some(StorageId(seed));
+        let storage = Folder(folder, MemoryStorage::new());
+        let mut process = Process::assemble(world, (udp, clock.clone()), config, storage, seed);
+        process.record().replies = true;
+        let state = process.clone();
+        let reader =
+            move |question: &[u8]| [question, &[owner as u8], &log(&state)].concat().into();
+        process.udp = Arc::new((*process.udp).clone().with_reader(reader));
+        let members = Members::voting(ids.map(NodeId));
+        process.udp.members_changed(&Outside::caller(), &members);
+        // The first section shows when its threads have work.
+        process.node.status(&mut Outside::caller());
+        Machine {
+            owner,
+            state: State::Runs,
+            due: clock.now(),
+            peer: Peer::new(process),
+            loops: Loops::default(),
+        }
+    }
+
+    pub(super) fn address(&self) -> SocketAddr {
+        self.peer.process.config().listen
+    }
+
+    /// Moves the clock that all machines share. No thread sleeps, so none must be woken.
+    pub(super) fn set_clock(&self, to: Time) {
+        let monitor = self.peer.process.udp.monitor();
+        monitor.tick(&mut Outside::claim("time"), to);
+    }
+
+    pub(super) fn leads(&self) -> bool {
+        self.state == State::Runs && self.peer.process.record().leads
+    }
+
+    /// The first byte of each command that it has applied.
+    pub(super) fn log(&self) -> Vec<u8> {
+        log(&self.peer.process)
+    }
+
+    pub(super) fn receive(&mut self, datagram: Datagram) {
+        self.peer.process.record().arrived.push_back(datagram);
+        self.peer.receive();
+        self.due = Time::ZERO;
+    }
+
+    /// Takes the turns that are due, and returns what they have sent.
+    pub(super) fn work(&mut self, now: Time) -> Vec<Datagram> {
+        let Peer {
+            process, sender, ..
+        } = &self.peer;
+        for _ in 0..MAX_TURNS {
+            let (due, thread) = self.loops.next_turn(process.record().due);
+            if due <= now {
+                self.loops.turn(thread, &process.node);
+                continue;
+            }
+            self.due = due.min(now + process.due().0);
+            if now < self.due {
+                return std::mem::take(&mut process.record().sent);
+            }
+            let sender = sender.as_ref().expect("no thread has it");
+            sender.turn(&mut Outside::claim("sender"), Lookup::run);
+        }
+        panic!("a node still has work after {MAX_TURNS} turns in which no time has passed");
+    }
+}
+
+fn log(process: &Process) -> Vec<u8> {
+    Vec::from_iter(process.record().applied.iter().map(|command| command[0]))
+}
+
+/// A storage in memory with the number of a data folder.
+struct Folder(Option<StorageId>, MemoryStorage);
+
+impl Storage for Folder {
+    fn load(&mut self, outside: &Outside) -> Result<Stored, StorageError> {
+        self.1.load(outside)
+    }
+
+    fn identity(&mut self, _: &Outside) -> Result<Option<Identity>, StorageError> {
+        let registry = None;
+        Ok(self.0.map(|folder| Identity { folder, registry }))
+    }
+
+    fn write(&mut self, outside: &Outside, batch: Batch) -> Result<(), StorageError> {
+        self.1.write(outside, batch)
+    }
+
+    fn is_instant(&self) -> bool {
+        true
+    }
+}

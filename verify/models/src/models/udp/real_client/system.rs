@@ -1,0 +1,133 @@
+//! The socket and the resolver of the client. While it waits for one of them, the site runs.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use biglock::{SessionRequest, Time};
+use biglock_udp::NodeAddress;
+use biglock_udp::codec::{self, AnyAsk, SAFE_DATAGRAM};
+use biglock_udp::internals::{ClientDatagrams, Datagrams, HostLookups, Received};
+
+use super::site::Site;
+use crate::models::udp::network::CLIENT;
+use crate::models::udp::process::{CLUSTER, Datagram, RECEIVE_BUFFER, address};
+
+/// More system calls than any call of a client makes.
+const MAX_SYSTEM_CALLS: u32 = 1000;
+
+/// What the client has used during its latest call.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Usage {
+    pub(super) datagrams: u32,
+    pub(super) lookups: u32,
+    system_calls: u32,
+}
+
+pub(super) struct SystemState {
+    pub(super) site: Site,
+    pub(super) usage: Usage,
+    /// The lookup that runs, and when it ends.
+    lookup: Option<(NodeAddress, Time)>,
+}
+
+#[derive(Clone)]
+pub(super) struct FakeSystem(Arc<Mutex<SystemState>>);
+
+impl FakeSystem {
+    pub(super) fn new(site: Site) -> FakeSystem {
+        let (usage, lookup) = Default::default();
+        FakeSystem(Arc::new(Mutex::new(SystemState {
+            site,
+            usage,
+            lookup,
+        })))
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, SystemState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn call(&self) -> MutexGuard<'_, SystemState> {
+        let mut state = self.state();
+        state.usage.system_calls += 1;
+        let (calls, faults) = (state.usage.system_calls, &state.site.faults);
+        assert!(
+            calls < MAX_SYSTEM_CALLS,
+            "the client spins, or its call does not end (faults: {faults:?})"
+        );
+        state
+    }
+}
+
+impl Datagrams for FakeSystem {
+    fn send(&self, bytes: &[u8], to: SocketAddr, _: Option<IpAddr>) -> io::Result<()> {
+        // A client also sends when a failed check drops it.
+        if std::thread::panicking() {
+            return Ok(());
+        }
+        assert!(bytes.len() <= SAFE_DATAGRAM, "a datagram is too long");
+        let mut state = self.call();
+        state.usage.datagrams += 1;
+        if let Ok(Some(request)) = codec::decode_client_request(bytes, CLUSTER)
+            && let AnyAsk::Session(SessionRequest::Call { session, .. }) = request.ask
+        {
+            state.site.session = Some(session);
+        }
+        let (from, bytes) = (address(CLIENT), bytes.into());
+        state.site.transmit(Datagram { from, to, bytes });
+        Ok(())
+    }
+
+    fn receive(&self, _: &mut [u8], _: bool) -> io::Result<Received> {
+        panic!("the client waits without a timeout");
+    }
+
+    fn receive_now(&self, buffer: &mut [u8]) -> Option<Received> {
+        let Datagram { from, bytes, .. } = self.call().site.arrived.pop_front()?;
+        buffer[..bytes.len()].copy_from_slice(&bytes);
+        Some((bytes.len(), from, None))
+    }
+
+    fn receive_buffer(&self) -> usize {
+        RECEIVE_BUFFER
+    }
+}
+
+impl ClientDatagrams for FakeSystem {
+    fn receive_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<Received> {
+        let mut state = self.call();
+        let site = &mut state.site;
+        site.run(site.now() + wait, |site| {
+            !site.arrived.is_empty() || !site.closed_ports.is_empty()
+        });
+        if !site.closed_ports.is_empty() {
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
+        drop(state);
+        self.receive_now(buffer)
+            .ok_or(io::ErrorKind::TimedOut.into())
+    }
+
+    fn next_closed_port(&self) -> Option<SocketAddr> {
+        self.call().site.closed_ports.pop_front()
+    }
+}
+
+impl HostLookups for FakeSystem {
+    fn begin(&self, name: &NodeAddress) {
+        let mut state = self.call();
+        assert!(state.lookup.is_none(), "two lookups of a name run at once");
+        state.usage.lookups += 1;
+        state.lookup = Some((name.clone(), state.site.now() + state.site.lookup_time));
+    }
+
+    fn next(&self, wait: Duration) -> Option<(NodeAddress, io::Result<Vec<SocketAddr>>)> {
+        let SystemState { site, lookup, .. } = &mut *self.call();
+        let end = lookup.as_ref().map_or(Time::NEVER, |(_, end)| *end);
+        site.run(end.min(site.now() + wait), |_| false);
+        let (name, _) = lookup.take_if(|_| end <= site.now())?;
+        Some((name, Ok(Vec::from_iter(site.service))))
+    }
+}
