@@ -1,9 +1,15 @@
 //! Decides to which node a request is sent, and when. A plain value without sockets and clocks.
 //!
-//! If a reply is overdue, or a port is closed, the client sends a small
-//! [query](crate::codec::leader_query) to the other nodes. Each checks whether its leader still
-//! runs, answers, and answers again as soon as the leader changes. So the client need not poll, and
-//! its timer only makes up for lost datagrams and for nodes of earlier releases.
+//! 1. The request follows a named leader at once, but returns to a node only if that names itself.
+//! 2. After a refusal or a closed port, a request for any node goes to the next one, if that is
+//!    untried. For the leader, all others get a [query](crate::codec::leader_query), which they
+//!    answer again when the leader changes. So timeouts only make up for losses and older nodes.
+//! 3. At a timeout, the request goes to the named leader. Without one, it stays at a node that is
+//!    busy or may still reply, and otherwise goes to the next one.
+//! 4. A request for any node also leaves one that ignores a query, is busy, or stalls.
+//! 5. A query replaces a long request while its node may still reply, or no leader is known.
+//! 6. While the leader is missed, a timeout also queries the others: first all, then one in turn.
+//! 7. The time between two timeouts grows with the time that the search has taken.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -153,7 +159,7 @@ impl Search {
 
     /// Whether the time of this request shows how long the cluster usually takes.
     pub(super) fn is_typical(&self) -> bool {
-        self.tried.len() == 1 && self.info.long.is_none() && self.is_open()
+        self.tried.len() == 1 && !self.is_long() && self.is_open()
     }
 
     /// Replaces the nodes that have an address.
@@ -230,7 +236,7 @@ impl Search {
         }
     }
 
-    /// A node has named the leader, which may be the node itself.
+    /// A node has named the leader, which may be the node itself (rule 1).
     fn on_leader(&mut self, now: Time, from: NodeId, leader: NodeId) {
         let is_current = from == self.current;
         if is_current && self.state == CopyState::Unknown {
@@ -258,54 +264,96 @@ impl Search {
     /// Repeats the request, to the same node or to another one.
     pub(super) fn on_timeout(&mut self, now: Time) {
         self.hops = 0;
-        let (current, state) = (self.current, self.state);
-        let is_long = self.info.long.is_some();
-        let is_waiting = self.is_open() && (state == CopyState::InProgress || now < self.grace_end);
-        if state == CopyState::Unknown && !is_waiting {
-            self.steps.push(Step::TryOtherAddress(current));
+        let (may_reply, misses_leader) = (self.may_reply(now), self.misses_leader());
+        if self.state == CopyState::Unknown && !may_reply {
+            self.steps.push(Step::TryOtherAddress(self.current));
         }
-        let ignores_queries =
-            state == CopyState::Unknown && self.queried == Some(current) && !is_long;
-        // A node whose state machine or disk hangs still answers, but it serves no read.
-        let stalls = state == CopyState::Busy || now >= self.grace_end + LONGEST;
-        let next = match (self.info.target, self.named) {
-            (Target::Only(id), _) | (Target::Leader, Some(id)) => id,
-            (Target::Any, _) if ignores_queries || stalls => self.after(current),
-            _ if is_waiting || state == CopyState::Busy => current,
-            // While no leader is known, queries are enough.
-            (Target::Leader, None) if is_long && state == CopyState::Refused => {
-                self.due = now + self.interval(now, SHORTEST);
-                return self.query(self.after(self.queried.unwrap_or(current)));
-            }
-            _ => self.after(current),
-        };
-        if next == current && is_waiting {
-            self.state = CopyState::Unknown;
-            self.due = now + self.interval(now, self.info.timeout);
-            if !is_long {
-                // A node drops this copy if it has the first one.
-                self.steps.push(Step::Request(current));
-            }
-            match self.info.target {
-                Target::Any => self.query(current),
-                _ if is_long => self.steps.push(Step::Query(current)),
-                _ => {}
-            }
+        let next = self.next_node(now);
+        if next == self.current && may_reply {
+            self.keep_waiting(now);
+        } else if self.is_long() && self.awaits_election() {
+            self.due = now + self.interval(now, SHORTEST);
+            self.query(self.next_to_query());
         } else {
             self.send_to(now, next);
         }
-        // A node that is busy runs. One that has refused is replaced by the next one in turn.
-        let has_answered = matches!(state, CopyState::Busy | CopyState::InProgress)
-            || state == CopyState::Refused && self.named.is_none();
-        if self.info.target == Target::Leader && !has_answered && !self.query_all() {
-            let mut other = self.after(self.queried.unwrap_or(next));
-            if other == next {
-                other = self.after(other);
-            }
-            if other != next {
-                self.query(other);
-            }
+        if misses_leader {
+            self.query_others();
         }
+    }
+
+    /// The node for the request after a timeout (rules 3 and 4).
+    fn next_node(&self, now: Time) -> NodeId {
+        match (self.info.target, self.named) {
+            (Target::Only(id), _) | (Target::Leader, Some(id)) => id,
+            (Target::Any, _) if self.ignores_query() || self.stalls(now) => {
+                self.after(self.current)
+            }
+            _ if self.may_reply(now) || self.state == CopyState::Busy => self.current,
+            _ => self.after(self.current),
+        }
+    }
+
+    /// Asks the current node again (rule 5). It drops a copy of a request that it has.
+    fn keep_waiting(&mut self, now: Time) {
+        self.state = CopyState::Unknown;
+        self.due = now + self.interval(now, self.info.timeout);
+        if !self.is_long() {
+            self.steps.push(Step::Request(self.current));
+        }
+        if self.info.target == Target::Any {
+            self.query(self.current);
+        } else if self.is_long() {
+            self.steps.push(Step::Query(self.current));
+        }
+    }
+
+    /// Queries all other nodes, or else the next one in turn (rule 6).
+    fn query_others(&mut self) {
+        if self.queried.is_none() {
+            return self.query_all();
+        }
+        let next = self.next_to_query();
+        if let Some(other) = [next, self.after(next)]
+            .into_iter()
+            .find(|id| *id != self.current)
+        {
+            self.query(other);
+        }
+    }
+
+    fn next_to_query(&self) -> NodeId {
+        self.after(self.queried.unwrap_or(self.current))
+    }
+
+    fn is_long(&self) -> bool {
+        self.info.long.is_some()
+    }
+
+    /// Whether it is worth waiting for the reply to the latest copy.
+    fn may_reply(&self, now: Time) -> bool {
+        self.state == CopyState::InProgress || self.is_open() && now < self.grace_end
+    }
+
+    fn ignores_query(&self) -> bool {
+        self.state == CopyState::Unknown && self.queried == Some(self.current) && !self.is_long()
+    }
+
+    /// A node whose state machine or disk hangs still answers, but it serves no read.
+    fn stalls(&self, now: Time) -> bool {
+        self.state == CopyState::Busy || now >= self.grace_end + LONGEST
+    }
+
+    fn awaits_election(&self) -> bool {
+        self.info.target == Target::Leader
+            && self.state == CopyState::Refused
+            && self.named.is_none()
+    }
+
+    /// Whether the supposed leader gives no sign that it has the request.
+    fn misses_leader(&self) -> bool {
+        let has_request = matches!(self.state, CopyState::Busy | CopyState::InProgress);
+        self.info.target == Target::Leader && !has_request && !self.awaits_election()
     }
 
     /// Whether the latest copy may still get a final answer.
@@ -316,13 +364,13 @@ impl Search {
         )
     }
 
-    /// Looks for another node, because the current one cannot process the request.
+    /// Looks for another node, because the current one cannot process the request (rule 2).
     fn leave(&mut self, now: Time, state: CopyState) {
         self.state = state;
         self.retry_soon(now);
         let next = self.after(self.current);
         match self.info.target {
-            Target::Leader => drop(self.query_all()),
+            Target::Leader if self.queried.is_none() => self.query_all(),
             Target::Any if !self.tried.contains(&next) => self.send_to(now, next),
             _ => {}
         }
@@ -341,17 +389,12 @@ impl Search {
         self.steps.push(Step::Query(id));
     }
 
-    /// Sends a query to all other nodes, unless that was done before. The successor of the leader
-    /// is among them. Returns whether it has sent them now.
-    fn query_all(&mut self) -> bool {
-        if self.queried.is_some() {
-            return false;
-        }
+    /// Sends a query to all other nodes. The successor of the leader is among them.
+    fn query_all(&mut self) {
         self.queried = Some(self.current);
         let others = self.nodes.difference(&self.closed);
         let others = others.filter(|&&id| id != self.current);
         self.steps.extend(others.copied().map(Step::Query));
-        true
     }
 
     /// The next node in turn.
@@ -366,7 +409,7 @@ impl Search {
     }
 
     /// The time until the next timeout. It is as long as the search has taken so far, so the number
-    /// of datagrams grows with the logarithm of an outage.
+    /// of datagrams grows with the logarithm of an outage (rule 7).
     fn interval(&self, now: Time, at_least: Duration) -> Duration {
         let taken = now.since(self.begun);
         let wait = taken.min(SLOW.max(taken / 4)).clamp(at_least, LONGEST);
