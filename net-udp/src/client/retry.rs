@@ -330,10 +330,15 @@ impl Requester {
         }
     }
 
-    /// If the latest copy went to an address that has never answered, also tries a listed one. A
-    /// firewall may hide all others.
+    /// Whether a reply is overdue, and the latest copy went to an address that has never answered.
+    fn needs_fallback(&self, search: &Search, pending: &PendingRequest) -> bool {
+        let is_unproven = |to| self.servers.is_unproven(to);
+        self.is_overdue && !search.is_for_one_node() && pending.to.is_some_and(is_unproven)
+    }
+
+    /// Also tries a listed address. A long request follows only after an answer from there.
     fn send_to_fallback(&mut self, pending: &mut PendingRequest) {
-        let Some(to) = pending.to.and_then(|to| self.servers.fallback_for(to)) else {
+        let Some(to) = self.servers.next_fallback() else {
             return;
         };
         if self.long_request.is_some() {
@@ -366,19 +371,20 @@ impl Requester {
         pending: &mut PendingRequest,
         until: Time,
     ) -> Option<Outcome> {
-        for step in search.take_steps() {
+        let steps = search.take_steps();
+        for &step in &steps {
             match step {
                 Step::Request(id) => {
                     self.current = id;
                     self.send(pending.length);
                     (pending.sent, pending.to) = (pending.sent + 1, self.address(id));
-                    if self.is_overdue && !search.is_for_one_node() {
-                        self.send_to_fallback(pending);
-                    }
                 }
                 Step::Query(id) => self.send_query(self.address(id)),
                 Step::TryOtherAddress(id) => self.servers.on_timeout(id),
             }
+        }
+        if !steps.is_empty() && self.needs_fallback(search, pending) {
+            self.send_to_fallback(pending);
         }
         let now = self.now();
         if let Some(address) = self.socket.next_closed_port() {
@@ -411,6 +417,11 @@ impl Requester {
                 search.set_nodes(self.servers.nodes());
                 if pending.to == Some(address) && from != search.current() {
                     search.on_other_node(now, from);
+                }
+                let has_moved = from == search.current() && pending.to != self.address(from);
+                if has_moved && self.long_request.is_some() && self.needs_fallback(search, pending)
+                {
+                    search.send_again(now);
                 }
                 return self.take_reply(search, from, reply);
             }

@@ -181,6 +181,10 @@ impl Search {
     /// Sends the request to the current node again, as one datagram.
     pub(super) fn send_whole(&mut self, now: Time) {
         self.info.long = None;
+        self.send_again(now);
+    }
+
+    pub(super) fn send_again(&mut self, now: Time) {
         self.send_to(now, self.current);
     }
 

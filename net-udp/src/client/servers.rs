@@ -33,7 +33,7 @@ pub(super) struct Servers {
     learned: BTreeMap<NodeId, SocketAddr>,
     /// The node that has answered last at each of all these.
     answered: BTreeMap<SocketAddr, NodeId>,
-    /// The place of the latest [fallback](Servers::fallback_for) among the listed IP addresses.
+    /// The place of the latest [fallback](Servers::next_fallback) among the listed IP addresses.
     fallback: usize,
     /// The interface of link-local addresses, which a reply cannot name.
     scope: u32,
@@ -100,12 +100,18 @@ impl Servers {
         })
     }
 
-    /// The next listed address in turn, if `address` was only learned and has never answered.
-    pub(super) fn fallback_for(&mut self, address: SocketAddr) -> Option<SocketAddr> {
-        let listed = Vec::from_iter(self.listed.iter().flat_map(|(_, at)| self.hosts.ips(at)));
-        if self.answered.contains_key(&address) || listed.contains(&address) {
-            return None;
-        }
+    fn listed_ips(&self) -> impl Iterator<Item = SocketAddr> {
+        self.listed.iter().flat_map(|(_, at)| self.hosts.ips(at))
+    }
+
+    /// Whether this address was only learned, and has never answered. A firewall may hide it.
+    pub(super) fn is_unproven(&self, address: SocketAddr) -> bool {
+        !self.answered.contains_key(&address) && self.listed_ips().all(|ip| ip != address)
+    }
+
+    /// The next listed address in turn.
+    pub(super) fn next_fallback(&mut self) -> Option<SocketAddr> {
+        let listed = Vec::from_iter(self.listed_ips());
         self.fallback = (self.fallback + 1).checked_rem(listed.len())?;
         Some(listed[self.fallback])
     }

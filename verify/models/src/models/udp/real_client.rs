@@ -155,7 +155,7 @@ fn other_cluster(world: &World) {
 }
 
 fn service(world: &World) {
-    let mut site = three_nodes(world);
+    let mut site = Site::new(world, &[1, 2, 3].map(|id| wide(config(id, false))));
     site.service = Some(address(SERVICES[0]));
     site.lookup_time = world.choose([LATENCY, CALL_TIMEOUT * 6 / 5]);
     site.calm_from = site.now() + site.lookup_time;
@@ -163,6 +163,13 @@ fn service(world: &World) {
     let mut caller = Caller::new(site, ClientConfig::from_addresses(CLUSTER, [name]));
     caller.write(1);
     caller.write(1);
+    if world.choose([false, true]) {
+        caller.allow(&[&[Lost, PortsClosed]]);
+        caller.write(LONG);
+        caller.allow(&[]);
+        caller.write(LONG);
+        return caller.finish();
+    }
     let faults = &[
         Lost,
         RepliesLost,

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use biglock::Time;
+use biglock_udp::codec::SAFE_DATAGRAM;
 use biglock_udp::internals::ClientSystem;
 use biglock_udp::{Client, ClientConfig, ClientError};
 use bytes::Bytes;
@@ -22,7 +23,7 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 /// for that.
 const RECOVERY: Duration = Duration::from_millis(350);
 
-/// A call sends at most this many datagrams, and one more in each such time.
+/// For each of its fragments, a call sends at most this many datagrams, and one more in each such time.
 const DATAGRAMS: (u32, Duration) = (24, Duration::from_millis(30));
 const LOOKUPS: (u32, Duration) = (1, Duration::from_millis(50));
 
@@ -178,7 +179,7 @@ impl Caller {
         let datagrams = if is_settled && length < LONG {
             2
         } else {
-            limit(DATAGRAMS)
+            limit(DATAGRAMS) * length.div_ceil(SAFE_DATAGRAM) as u32
         };
         let recovery = RECOVERY + 2 * calm_from.since(begun);
         for (holds, what) in [
