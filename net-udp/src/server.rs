@@ -54,8 +54,8 @@ pub(crate) struct Server {
     /// Whether a client has missed a reply since the latest check of the leader.
     is_leader_missed: bool,
     backup: BackupThread,
-    /// The tag of this node. An unknown one is kept only until the end of the turn.
-    tag: Option<ClusterTag>,
+    /// The tag of this node, and whether it is final. Otherwise it is kept only for one turn.
+    tag: Option<(ClusterTag, bool)>,
 }
 
 impl Server {
@@ -161,8 +161,11 @@ impl Server {
     }
 
     fn tag(&mut self, outside: &mut Outside) -> ClusterTag {
-        let read = || ClusterTag::of(self.inbox.node().cluster_id(outside));
-        *self.tag.get_or_insert_with(read)
+        let read = || {
+            let (cluster, is_final) = self.inbox.node().cluster_id(outside);
+            (ClusterTag::of(cluster), is_final)
+        };
+        self.tag.get_or_insert_with(read).0
     }
 
     /// Proposes the batch, in one critical section unless a request is refused.
@@ -208,7 +211,7 @@ impl Server {
     /// receiver calls this after each turn: a node learns of a leader by a message, and a new
     /// leader receives replies at once.
     pub(crate) fn watch_leader(&mut self, outside: &mut Outside) {
-        self.tag.take_if(|tag| *tag == ClusterTag::UNKNOWN);
+        self.tag.take_if(|(_, is_final)| !*is_final);
         if std::mem::take(&mut self.is_leader_missed) {
             self.inbox.node().check_leader(outside);
         }

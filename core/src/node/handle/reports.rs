@@ -71,11 +71,16 @@ impl NodeThreads {
         status
     }
 
-    /// The cluster to which the node belongs. Once it is known, it never changes.
-    pub fn cluster_id(&self, outside: &mut Outside) -> Option<ClusterId> {
+    /// The cluster to which the node belongs, and whether that is final. A new cluster serves
+    /// clients before it has an identity. Its only voter knows which one it will propose.
+    pub fn cluster_id(&self, outside: &mut Outside) -> (Option<ClusterId>, bool) {
         self.monitor
             .enter(outside, "look at the identity", |section| {
-                section.raft.cluster_id()
+                let (raft, bound) = (&section.raft, section.raft.cluster_id());
+                let logged = raft.registry().map(|registry| registry.cluster);
+                let expected = logged.or(raft.folder().map(|folder| ClusterId(folder.0)));
+                let is_alone = raft.members().voters().eq([raft.id()]);
+                (bound.or(expected.filter(|_| is_alone)), bound.is_some())
             })
     }
 
