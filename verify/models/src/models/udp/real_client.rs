@@ -182,9 +182,8 @@ fn service(world: &World) {
 }
 
 fn restore(world: &World) {
-    let listed = world.choose([&[1, 2, 3][..], &[2]]);
-    write_and_read(
-        Caller::new(three_nodes(world), listing(listed)),
-        &[&[Restore]],
-    );
+    let (size, listed) = world.choose([(3, &[1, 2, 3][..]), (3, &[2]), (1, &[1, 2])]);
+    let nodes = Vec::from_iter((1..=size).map(|id| config(id, false)));
+    let caller = Caller::new(Site::new(world, &nodes), listing(listed));
+    write_and_read(caller, &[&[Restore]]);
 }

@@ -60,7 +60,7 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// A cluster of these nodes, which node 1 leads.
+    /// A cluster of these nodes, which node 1 leads. A single node has no identity yet.
     pub(super) fn new(world: &World, nodes: &[UdpConfig]) -> Site {
         let mut site = Site {
             world: world.clone(),
@@ -79,7 +79,8 @@ impl Site {
             closed_ports: VecDeque::new(),
         };
         site.start(Owner::Own, nodes);
-        site.run(Time::from_millis(160), |_| false);
+        let age = if nodes.len() == 1 { 101 } else { 160 };
+        site.run(Time::from_millis(age), |_| false);
         assert_eq!(site.leader(), Some(0), "a new cluster elects a leader");
         site
     }
