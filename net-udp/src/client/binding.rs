@@ -1,12 +1,13 @@
 //! The cluster to which a client belongs. A plain value.
 //!
-//! The first reply with an identity binds the client. From then on, other clusters refuse its
-//! requests. It moves to one of them only if that has a leader and answers at a listed address,
-//! while its own shows no leader for [`ABSENCE`]. That is the case after a restore.
+//! The first reply with an identity and a leader binds the client. From then on, other clusters
+//! refuse its requests. It moves to one of them only if that has a leader and answers at a listed
+//! address, while its own shows no leader for [`ABSENCE`]. That is the case after a restore.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use biglock::Time;
+use biglock::{NodeId, Time};
 
 use crate::codec::cluster_tag::ClusterTag;
 use crate::codec::{Outcome, Refused};
@@ -18,6 +19,9 @@ pub(super) struct Binding {
     tag: ClusterTag,
     /// Since when only other clusters have shown a leader.
     absent_since: Option<Time>,
+    /// The leader that another identity has named last. Its followers before release 0.3.3 return
+    /// the client's tag, so a reply that names it shows no leader of the client's cluster.
+    other_leader: Option<(NodeId, SocketAddr)>,
 }
 
 /// The cluster from which a reply came.
@@ -33,8 +37,11 @@ pub(super) enum Origin {
 
 impl Binding {
     pub(super) fn new(tag: ClusterTag) -> Binding {
-        let absent_since = None;
-        Binding { tag, absent_since }
+        Binding {
+            tag,
+            absent_since: None,
+            other_leader: None,
+        }
     }
 
     pub(super) fn tag(&self) -> ClusterTag {
@@ -49,11 +56,13 @@ impl Binding {
         outcome: &Outcome,
         is_listed: impl FnOnce(Time) -> bool,
     ) -> Origin {
-        if tag == self.tag {
-            let lacks_leader = matches!(
-                outcome,
-                Outcome::NotLeader { leader: None } | Outcome::Refused(Refused::Removed)
-            );
+        let named = named_leader(outcome);
+        let lacks_leader = match outcome {
+            Outcome::NotLeader { leader: None } | Outcome::Refused(Refused::Removed) => true,
+            _ => named.is_some() && named == self.other_leader,
+        };
+        // A node without a leader may be the rest of a former cluster.
+        if tag == self.tag || self.tag == ClusterTag::UNKNOWN && lacks_leader {
             self.absent_since.take_if(|_| !lacks_leader);
             return Origin::Own;
         }
@@ -62,6 +71,7 @@ impl Binding {
             return Origin::First;
         }
         if matches!(outcome, Outcome::NotLeader { leader: Some(_) }) {
+            self.other_leader = named.filter(|_| tag != ClusterTag::UNKNOWN);
             let since = *self.absent_since.get_or_insert(now);
             if now >= since + ABSENCE && is_listed(since) {
                 *self = Binding::new(tag);
@@ -69,5 +79,13 @@ impl Binding {
             }
         }
         Origin::Other
+    }
+}
+
+/// The leader to which this outcome refers the client, if it has an address.
+pub(super) fn named_leader(outcome: &Outcome) -> Option<(NodeId, SocketAddr)> {
+    match *outcome {
+        Outcome::NotLeader { leader } => leader.and_then(|(id, at)| Some((id, at?))),
+        _ => None,
     }
 }

@@ -31,7 +31,7 @@ pub(super) type MemberList = BTreeMap<NodeId, MemberInfo>;
 /// serves it. So it continues when all configured nodes have been replaced. An idle client sends
 /// nothing, and relies on a host name or on a node that it knew before.
 ///
-/// The client belongs to the cluster that answers first, and other clusters refuse its requests. It
+/// The client belongs to the first cluster that shows a leader, and others refuse its requests. It
 /// moves only to one at a configured address, after its own has shown no leader for half a second.
 /// Its session then [expires](ClientError::SessionExpired). Nodes before release 0.3.3 refuse no
 /// client, and a cluster in a `MemoryStorage` has no identity that binds one.

@@ -18,7 +18,7 @@ use biglock::{NodeId, SessionReply, SessionRequest, Time};
 use bytes::Bytes;
 use fastrand::Rng;
 
-use super::binding::{Binding, Origin};
+use super::binding::{Binding, Origin, named_leader};
 use super::config::ClientConfig;
 use super::error::{ClientError, LastResponse};
 use super::fragments::{Arrived, LongRequests};
@@ -409,10 +409,12 @@ impl Requester {
         let datagram = self.socket.open(&mut self.reply, length, address).ok()??;
         let now = self.socket.clock.now();
         match self.long.receive(now, &mut self.socket, datagram, address) {
-            Arrived::Reply(from, reply) if reply.client == self.client => {
+            Arrived::Reply(from, mut reply) if reply.client == self.client => {
                 if !self.check_cluster(search, pending, &reply, address) {
                     return None;
                 }
+                // A client without a cluster also accepts other tags.
+                reply.xid = self.binding.tag().write(reply.xid);
                 self.learn_from(from, address, &reply.outcome);
                 search.set_nodes(self.servers.nodes());
                 if pending.to == Some(address) && from != search.current() {
@@ -471,6 +473,14 @@ impl Requester {
             Origin::Other => {
                 let address = address();
                 pending.other_cluster = Some(address);
+                // A node that joins the client's cluster knows the leader before the identity.
+                if tag == ClusterTag::UNKNOWN
+                    && let Some((leader, at)) = named_leader(&reply.outcome)
+                    && servers.address(leader).is_none()
+                {
+                    servers.learn(leader, Some(at));
+                    search.set_nodes(servers.nodes());
+                }
                 if let Some(id) = servers.on_closed(address) {
                     search.on_closed(now, id);
                 }

@@ -4,13 +4,15 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use biglock::kv::KvStore;
-use biglock::{Change, Config, DiskStorage, Node, NodeId};
+use biglock::{Change, Config, DiskStorage, Node, NodeId, SessionReply, SessionRequest};
+use biglock_udp::codec::{AnyAsk, Outcome};
 use biglock_udp::{ClientConfig, ClientError, KvClient, LastResponse, kv_reader};
 use tempfile::TempDir;
 
 use crate::bytes;
 use crate::cluster::{CLUSTER, bind};
 use crate::common::{TIMEOUT, loopback};
+use crate::fake_node::{fake_node, tagged_node};
 
 /// A node with a data folder, which gives its cluster an identity.
 struct Stored {
@@ -84,4 +86,60 @@ fn a_client_moves_to_a_cluster_at_a_listed_address_without_its_session() {
     client.append("a", "2").unwrap();
     owner.append("a", "3").unwrap();
     assert_eq!(client.get("a").unwrap(), Some(bytes("123")));
+}
+
+fn names_leader(id: u64, address: Option<SocketAddr>) -> Option<Outcome> {
+    let leader = Some((NodeId(id), address));
+    Some(Outcome::NotLeader { leader })
+}
+
+/// A former member still runs after a recovery. The timeout is too short for a move.
+#[test]
+fn a_node_without_a_leader_binds_no_client() {
+    let former = tagged_node(1, |_| (5, Some(Outcome::NotLeader { leader: None })));
+    let own = start(Config::new(2, [2]), loopback());
+    connect(own.address, TIMEOUT).put("a", "1").unwrap();
+    let servers = [(NodeId(1), former.address), (NodeId(2), own.address)];
+    let mut config = ClientConfig::new(CLUSTER, servers);
+    config.timeout = Duration::from_millis(450);
+    let new_client = || KvClient::connect(config.clone()).unwrap();
+    assert!((0..30).any(|_| new_client().get("a").is_ok()));
+}
+
+/// That follower returns the client's tag, as if it belonged to the former cluster.
+#[test]
+fn a_client_moves_to_a_cluster_with_a_follower_of_an_earlier_release() {
+    let former = start(Config::new(1, [1]), loopback());
+    let address = former.address;
+    let follower = fake_node(2, move |_| names_leader(1, Some(address)));
+    let servers = [(NodeId(1), address), (NodeId(2), follower.address)];
+    connect(address, TIMEOUT).put("a", "former").unwrap();
+    let mut config = ClientConfig::new(CLUSTER, servers);
+    config.timeout = Duration::from_secs(1);
+    let mut client = KvClient::connect(config).unwrap();
+    assert!((0..15).any(|_| client.put("a", "former").is_ok()));
+    former.node.shutdown().unwrap();
+
+    let _next = start(Config::new(1, [1]), address);
+    assert!((0..15).any(|_| client.put("a", "next").is_ok()));
+}
+
+/// The members were replaced. The listed node still receives its snapshot, which has the identity.
+#[test]
+fn a_client_keeps_its_session_if_a_joining_node_names_the_leader() {
+    let done = || Some(Outcome::Session(SessionReply::Done(bytes("done"))));
+    let leader = tagged_node(2, move |ask| match ask {
+        AnyAsk::Session(_) => (5, done()),
+        _ => (5, names_leader(2, None)),
+    });
+    let address = Some(leader.address);
+    let listed = tagged_node(1, move |ask| match ask {
+        AnyAsk::Session(SessionRequest::Open { .. }) => {
+            let opened = SessionReply::Opened { session: 3 };
+            (5, Some(Outcome::Session(opened)))
+        }
+        _ => (1, names_leader(2, address)),
+    });
+    let mut client = connect(listed.address, TIMEOUT);
+    assert_eq!(client.client().call("command").unwrap(), "done");
 }
