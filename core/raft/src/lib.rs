@@ -50,7 +50,7 @@
 //!
 //! # The source
 //!
-//! The folder `paper/` has these rules. In the repository, `core/small/small_raft.rs` runs them
+//! The folder `paper/` has these rules. In the repository, `biglock-small` runs them
 //! with two threads and a socket, and `ARCHITECTURE.md` has the reading order.
 //!
 //! | file | content |

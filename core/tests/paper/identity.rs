@@ -1,8 +1,6 @@
 //! The paper assumes that a server keeps its persistent state. Here a server whose data folder was
 //! lost or exchanged is recognised, and its votes and acknowledgements do not exist.
 
-mod returning;
-
 use std::collections::BTreeMap;
 
 use biglock::raft::{
@@ -21,7 +19,7 @@ const START: StepContext = StepContext {
 };
 
 /// An empty data folder with this number.
-fn folder(number: u64) -> Stored {
+pub fn folder(number: u64) -> Stored {
     Stored::default().with_identity(Some(Identity {
         folder: StorageId(number),
         registry: None,
@@ -54,7 +52,7 @@ fn registered() -> Cluster {
 }
 
 /// The same, after all servers have learned that the registry is committed.
-fn committed() -> Cluster {
+pub fn committed() -> Cluster {
     let mut cluster = registered();
     cluster.heartbeat(1);
     cluster.deliver_all();

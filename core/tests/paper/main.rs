@@ -15,6 +15,7 @@ mod long_messages;
 mod promises;
 mod removal;
 mod restored;
+mod returning;
 mod section_5_1_terms;
 mod section_5_2_elections;
 mod section_5_3_replication;

@@ -187,11 +187,6 @@ pub(crate) fn proposal_checked(
     checked
 }
 
-/// The leader has committed the removal of this node, and sends it nothing more.
-pub(crate) fn follower_removed(raft: &mut Raft, id: NodeId) {
-    raft.forget_folder(id);
-}
-
 /// The log has changed.
 #[cfg_attr(not(debug_assertions), inline)]
 pub(crate) fn log_changed(raft: &mut Raft, change: LogChange) {
@@ -251,6 +246,7 @@ pub(crate) fn committed(raft: &mut Raft) {
     raft.commit_registry();
     if raft.role.leading().is_some() {
         raft.forget_failed_elections();
+        raft.forget_claims_of_removed();
     }
 }
 

@@ -95,11 +95,16 @@ impl Raft {
         }
     }
 
-    /// Forgets what a removed member has named and confirmed. It may return with another folder.
-    pub(in crate::extensions) fn forget_folder(&mut self, id: NodeId) {
-        if let Some(leading) = self.role.leading_mut() {
+    /// Forgets the folders that removed members have named. They may return with other ones.
+    pub(in crate::extensions) fn forget_claims_of_removed(&mut self) {
+        let first_removed = |raft: &Raft| {
+            let mut ids = raft.role.leading()?.ext.registration.claims.keys().copied();
+            ids.find(|&id| !raft.members().contains(id))
+        };
+        while let Some(id) = first_removed(self)
+            && let Some(leading) = self.role.leading_mut()
+        {
             leading.ext.registration.claims.remove(&id);
-            leading.ext.registration.watches.remove(&id);
         }
     }
 

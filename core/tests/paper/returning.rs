@@ -4,7 +4,7 @@ use biglock::raft::{Body, Change, Introduction, StorageId};
 use biglock::{NodeId, Stored};
 use biglock_doubles::cluster::Cluster;
 
-use super::{committed, folder};
+use crate::identity::{committed, folder};
 
 /// Otherwise the registry would name no folder for it, and accept every one from then on.
 #[test]
