@@ -124,7 +124,8 @@ fn failover(world: &World) {
     let listed = world.choose([&[1, 2, 3][..], &[3], &[1]]);
     let mut caller = Caller::new(three_nodes(world), listing(listed));
     if listed != [1] {
-        return write_and_read(caller, &[world.choose([STOPS, OF_A_DATAGRAM])]);
+        let faults = world.choose([STOPS, OF_A_DATAGRAM, &[NodesIsolated]]);
+        return write_and_read(caller, &[faults]);
     }
     // The client learns the members, and outlives the only node that it lists.
     caller.write(1);
@@ -150,6 +151,15 @@ fn other_cluster(world: &World) {
     if listed == 1 {
         // Its cluster still has a leader, so the client refuses even a listed address.
         caller.write(1);
+        if world.choose([false, true]) {
+            // Each loss lets it ask that address again. The time between them is no absence.
+            for faults in [faults, &[Lost], &[Lost]] {
+                caller.allow(&[faults]);
+                caller.write(1);
+                caller.pause(CALL_TIMEOUT * 3 / 5);
+            }
+            return caller.finish();
+        }
     }
     write_and_read(caller, &[faults]);
 }

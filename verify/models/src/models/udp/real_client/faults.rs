@@ -33,6 +33,8 @@ pub(super) enum Fault {
     RequestsLost,
     RepliesLost,
     PortsClosed,
+    /// For as long, no node reaches another one. They answer the client that they have no leader.
+    NodesIsolated,
     /// The datagram is lost, and the cluster ends the client's session.
     SessionEnds,
     /// The leader stops, and the datagram is lost.
@@ -76,6 +78,7 @@ impl Fault {
             Fault::RequestsLost => begin(&mut site.outages.requests),
             Fault::RepliesLost => begin(&mut site.outages.replies),
             Fault::PortsClosed => begin(&mut site.outages.ports),
+            Fault::NodesIsolated => begin(&mut site.isolated_until) + ELECTION,
             Fault::SessionEnds => end_session(site),
             Fault::LeaderStops(state) => stop_leader(site, Duration::ZERO, state),
             Fault::LeaderStopsSoon(state) => stop_leader(site, 2 * LATENCY, state),

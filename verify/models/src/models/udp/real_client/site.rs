@@ -46,6 +46,8 @@ pub(super) struct Site {
     pub(super) service: Option<SocketAddr>,
     pub(super) lookup_time: Duration,
     pub(super) outages: Outages,
+    /// Until then, the datagrams between the nodes are lost.
+    pub(super) isolated_until: Time,
     /// One fault of each of these lists may still happen, at any datagram of or for the client.
     pub(super) budget: Vec<&'static [Fault]>,
     pub(super) faults: Vec<(Time, Fault)>,
@@ -70,6 +72,7 @@ impl Site {
             service: None,
             lookup_time: LATENCY,
             outages: Outages::default(),
+            isolated_until: Time::ZERO,
             budget: Vec::new(),
             faults: Vec::new(),
             calm_from: Time::ZERO,
@@ -170,9 +173,10 @@ impl Site {
         if datagram.to == address(CLIENT) {
             self.check_reply(owner, &datagram);
             self.transmit(datagram);
-        } else if self
-            .machine_at(datagram.to)
-            .is_some_and(|at| self.machines[at].owner == owner)
+        } else if self.isolated_until <= self.now()
+            && self
+                .machine_at(datagram.to)
+                .is_some_and(|at| self.machines[at].owner == owner)
         {
             self.schedule(LATENCY, Event::Arrival(datagram));
         }
