@@ -45,8 +45,8 @@ impl Swarm {
         all
     }
 
-    /// Chooses a majority of all possible members. Mostly it avoids the `victims` of faults, so that
-    /// those faults last, and otherwise has the leader.
+    /// Chooses a majority of all possible members. Mostly it avoids the `victims` of faults, so
+    /// that those faults last, and otherwise has the leader.
     pub(super) fn choose_majority(&mut self, victims: &[NodeId]) -> Majority {
         let (mut order, leader) = (self.ids(), self.any_leader());
         self.sim.random().shuffle(&mut order);

@@ -23,7 +23,7 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 /// for that.
 const RECOVERY: Duration = Duration::from_millis(350);
 
-/// For each of its fragments, a call sends at most this many datagrams, and one more in each such time.
+/// Per fragment, a call sends at most this many datagrams, and one more in each such time.
 const DATAGRAMS: (u32, Duration) = (24, Duration::from_millis(30));
 const LOOKUPS: (u32, Duration) = (1, Duration::from_millis(50));
 
