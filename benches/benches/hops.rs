@@ -7,6 +7,7 @@ use std::path::Path;
 use biglock_benches::election::cluster::{Cluster, Setup};
 use biglock_benches::election::floor::MessageFloor;
 use biglock_benches::election::floor::hand_offs::HandOffFloor;
+use biglock_benches::election::floor::threads::ThreadPerNode;
 use biglock_benches::election::hops::{HOPS, measure};
 use biglock_benches::support::nodes::{Store, Wire};
 use biglock_benches::support::results::add;
@@ -64,9 +65,10 @@ fn main() {
     hand_offs(scratch, elections);
 }
 
-/// Compares elections with their floor, and with a floor that has their hand-offs between threads.
+/// Compares elections with their floor, and with their messages between threads that sleep.
 fn hand_offs(scratch: &Path, elections: usize) {
-    let table = Table::new("", 26).numbers(["floor", "with hand-offs", "election"], 14);
+    let titles = ["floor", "with threads", "with hand-offs", "election"];
+    let table = Table::new("", 26).numbers(titles, 14);
     println!(
         "\nHAND-OFFS of an election over UDP, in memory, until a majority knows the leader; \
          microseconds, medians of {elections}\n{}",
@@ -82,16 +84,18 @@ fn hand_offs(scratch: &Path, elections: usize) {
             };
             let mut cluster = Cluster::start(setup, scratch);
             let mut floor = MessageFloor::start(Wire::Udp, nodes, pre_vote);
+            let mut with_threads = ThreadPerNode::start(Wire::Udp, nodes, pre_vote);
             let with_hand_offs = HandOffFloor::start(nodes, pre_vote);
-            let mut samples = [(); 3].map(|()| Vec::new());
+            let mut samples = [(); 4].map(|()| Vec::new());
             for _ in 0..elections {
                 let Ok(election) = cluster.elect() else {
                     cluster = Cluster::start(setup, scratch);
                     continue;
                 };
                 let floor = floor.elect().expect("loopback loses nothing");
+                let threads = with_threads.elect().expect("loopback loses nothing");
                 let hand_offs = with_hand_offs.elect().expect("loopback loses nothing");
-                let all = [floor, hand_offs, election];
+                let all = [floor, threads, hand_offs, election];
                 for (samples, one) in samples.iter_mut().zip(all) {
                     add(samples, one.majority);
                 }

@@ -3,6 +3,7 @@
 pub mod disk;
 pub mod load;
 pub mod nodes;
+pub mod plausibility;
 pub mod plot;
 pub(crate) mod processes;
 pub mod results;

@@ -124,7 +124,9 @@ fn one_by_one(
         all += took;
     }
     for _ in 0..commands {
-        add(&mut record.floor, floor.measure());
+        let (messages, write) = floor.measure();
+        add(&mut record.floor, messages + write);
+        add(&mut record.messages, messages);
     }
     all
 }

@@ -100,10 +100,13 @@ impl PairedElections {
                 add(&mut record.leader.floor, floor.leader);
                 add(&mut record.majority.floor, floor.majority);
                 if let Some(disk) = disk {
+                    // The first write of each kind may find cold caches, so it does not count.
+                    disk.raw().expect("a disk without errors");
                     add(
                         &mut record.raw_write,
                         disk.raw().expect("a disk without errors"),
                     );
+                    disk.store();
                     add(&mut record.store_write, disk.store());
                 }
                 election

@@ -4,18 +4,17 @@ use std::path::Path;
 
 use super::extent::Extent;
 use super::member::NODES;
-use super::row::print_ratio;
+use super::row::{print, print_ratio};
 use crate::commit::cluster::{CommitCluster, Kind, Pace};
-use crate::election::floor::MessageFloor;
+use crate::commit::floor::CommitFloor;
 use crate::election::paired::PairedElections;
-use crate::support::disk::ParallelWrites;
 use crate::support::nodes::{Store, Wire};
+use crate::support::plausibility::{Bound, no_ratio};
 use crate::support::results::nanos;
 use crate::support::statistics::median;
 use crate::support::stopwatch::{SILENCE, pause};
 
-/// One command at a time, in turn with what it needs at least: a raw write on each node at the same
-/// time, and a message to the followers with its reply.
+/// One command at a time, in turn with its floor.
 pub(super) fn commit(extent: Extent, scratch: &Path) {
     let kind = Kind {
         nodes: NODES,
@@ -23,32 +22,53 @@ pub(super) fn commit(extent: Extent, scratch: &Path) {
         store: Store::Durable,
     };
     let cluster = CommitCluster::start(kind, scratch);
-    let mut writes = ParallelWrites::open(scratch, NODES).expect("a folder");
-    let mut messages = MessageFloor::start(Wire::Udp, NODES, false);
-    let (mut commits, mut floor) = (Vec::new(), Vec::new());
+    let mut floor = CommitFloor::start(kind, scratch);
+    let (mut commits, mut floors, mut round_trips) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..extent.samples {
         commits.push(nanos(cluster.commit(1, Pace::Window(1))));
         pause(SILENCE);
-        let write = writes.write().expect("a disk");
-        let round = messages.elect().expect("no message is lost").leader;
-        floor.push(nanos(write + round));
+        let (messages, write) = floor.measure();
+        floors.push(nanos(messages + write));
+        round_trips.push(nanos(messages));
+        pause(SILENCE);
     }
-    let median = |samples: &[u64]| median(samples).unwrap_or_default();
-    let what = format!("commit, to {NODES} concurrent raw syncs + a UDP round trip");
-    print_ratio(&what, median(&commits) / median(&floor));
+    let median = |samples: &[u64]| median(samples).expect("a sample");
+    let bound = Bound {
+        nodes: NODES,
+        pre_vote: false,
+        measured: median(&commits),
+        floor: median(&floors),
+        messages: median(&round_trips),
+    };
+    print_ratios("commit", &[bound]);
 }
 
 /// Elections until a majority knows the leader, each in turn with its messages and raw writes.
 pub(super) fn elections(extent: Extent, scratch: &Path) {
-    for nodes in [3, 5, 7] {
+    let bounds = [3, 5, 7].map(|nodes| {
         let mut elections =
             PairedElections::cluster(nodes, false, Wire::Udp, Store::Durable, scratch);
         for _ in 0..extent.samples {
             elections.elect();
         }
         let measured = elections.finish();
-        let what = format!("election of {nodes} nodes, to its messages + a raw sync");
-        let turns = measured.majority.turns(&measured.raw_write);
-        print_ratio(&what, turns.expect("a sample").ratio());
+        let bound = measured.bound(&measured.majority, &measured.raw_write);
+        bound.expect("a sample")
+    });
+    print_ratios("election", &bounds);
+}
+
+fn print_ratios(work: &str, bounds: &[Bound]) {
+    for bound in bounds {
+        let what = format!(
+            "{work} of {} nodes, to its messages + a raw sync",
+            bound.nodes
+        );
+        if let Some(doubt) = bound.doubt(bounds) {
+            print(&what, "-");
+            println!("{}", no_ratio(doubt));
+        } else {
+            print_ratio(&what, bound.measured / bound.floor);
+        }
     }
 }

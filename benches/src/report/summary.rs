@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 
 use super::failovers;
 use crate::commit::cluster::COMMAND;
+use crate::support::plausibility::no_ratio;
 use crate::support::results::{Commits, Elections, Pair, load};
 use crate::support::statistics::{median, quantile};
 use crate::support::table::{Table, micros, number, ratio, yes_or_no};
@@ -51,6 +52,11 @@ fn table<T: DeserializeOwned>(
 /// Selects the durable writes that were measured in turn with the elections.
 type Writes = fn(&Elections) -> &[u64];
 
+/// Selects the end (a) or (b).
+type End = fn(&Elections) -> &Pair;
+
+const ENDS: [End; 2] = [|one| &one.leader, |one| &one.majority];
+
 fn elections(page: &mut String, measured: &[Elections], age: u64) -> fmt::Result {
     let elections: usize = measured.iter().map(|one| one.leader.measured.len()).sum();
     let rejected: usize = measured.iter().map(|one| one.rejected).sum();
@@ -62,8 +68,7 @@ fn elections(page: &mut String, measured: &[Elections], age: u64) -> fmt::Result
     )?;
     let (durable, in_memory): (Vec<_>, Vec<_>) =
         measured.iter().partition(|one| !one.raw_write.is_empty());
-    let floor = " between plain sockets or channels";
-    election_table(page, floor, &in_memory, |_| &[])?;
+    election_table(page, "", &in_memory, |_| &[])?;
     let floor = ", and a durable write to a plain file";
     election_table(page, floor, &durable, |one| &one.raw_write)?;
     let floor = ", and a commit of DiskStorage";
@@ -89,31 +94,41 @@ fn election_table(
     for end in ["(a) lead", "(b) known"] {
         table = table
             .numbers([end, "floor"], 9)
-            .numbers(["ratio", "turns"], 5);
+            .numbers(["ratio", "turns"], 6);
     }
     writeln!(
         page,
-        "\nFloor: the same messages{floor}\n{}",
+        "\nFloor: the sends and receives that must follow each other{floor}\n{}",
         table.heading()
     )?;
     for row in rows {
         let store = row.store.clone().unwrap_or("-".into());
         let mut cells = vec![store, yes_or_no(row.pre_vote), row.nodes.to_string()];
-        cells.extend(end_cells(&row.leader, writes(row)));
-        cells.extend(end_cells(&row.majority, writes(row)));
+        let doubt = ENDS.into_iter().find_map(|end| {
+            let bound = |one: &&Elections| one.bound(end(one), writes(one));
+            let alike = rows.iter().filter(|other| other.wire == row.wire);
+            bound(row)?.doubt(&alike.filter_map(bound).collect::<Vec<_>>())
+        });
+        for end in ENDS {
+            cells.extend(end_cells(end(row), writes(row), doubt.is_none()));
+        }
         writeln!(page, "{}", table.row(&row.wire, cells))?;
+        if let Some(doubt) = doubt {
+            writeln!(page, "{}", no_ratio(doubt))?;
+        }
     }
     Ok(())
 }
 
 /// The columns for one end of an election.
-fn end_cells(end: &Pair, writes: &[u64]) -> [String; 4] {
+fn end_cells(end: &Pair, writes: &[u64], is_plausible: bool) -> [String; 4] {
     let turns = end.turns(writes);
+    let plausible = turns.filter(|_| is_plausible);
     [
         micros(median(&end.measured)),
         micros(turns.map(|turns| turns.reference)),
-        ratio(turns.map(|turns| turns.ratio())),
-        ratio(turns.map(|turns| turns.median_ratio)),
+        ratio(plausible.map(|turns| turns.ratio())),
+        ratio(plausible.map(|turns| turns.median_ratio)),
     ]
 }
 
@@ -131,7 +146,8 @@ fn disk(page: &mut String, measured: &[Elections]) -> fmt::Result {
     writeln!(
         page,
         "\nOne durable write: raw (512 bytes in place, fdatasync) {raw:.0}, p99 {raw99:.0}; \
-         a commit of DiskStorage {store:.0}, p99 {store99:.0}: {:.2} times the raw one.",
+         a commit of DiskStorage {store:.0}, p99 {store99:.0}: {:.2} times the raw one.\n\
+         Each row measures its own write, so only the messages of floors must grow with the nodes.",
         store / raw,
     )
 }

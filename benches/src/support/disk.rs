@@ -4,13 +4,11 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
 use std::path::Path;
-use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
 use biglock::{Batch, DiskStorage, HardState, NodeId, Outside, Storage, Term};
 use tempfile::TempDir;
 
-use crate::support::processes::spawn;
 use crate::support::stopwatch::{SILENCE, now, pause};
 
 /// A preallocated file, and a storage.
@@ -37,8 +35,8 @@ impl RawFile {
     fn create(path: &Path) -> io::Result<RawFile> {
         let mut file = OpenOptions::new().write(true).create_new(true).open(path)?;
         // Preallocated: later writes change neither the length nor the blocks of the file.
-        let length = usize::try_from(RECORDS).expect("a small number") * RECORD;
-        file.write_all(&vec![0; length])?;
+        // In small parts, because syncs are slower in a file that one long write has filled.
+        (0..RECORDS).try_for_each(|_| file.write_all(&[0; RECORD]))?;
         file.sync_all()?;
         Ok(RawFile { file, writes: 0 })
     }
@@ -83,11 +81,14 @@ impl Disk {
     /// # Errors
     /// If the disk fails.
     pub fn raw(&mut self) -> io::Result<Duration> {
+        self.raw_without_pause().inspect(|_| pause(SILENCE))
+    }
+
+    /// The same for the floor of commits, which leave the disk no time to become idle.
+    pub(crate) fn raw_without_pause(&mut self) -> io::Result<Duration> {
         let begin = now();
         self.file.write()?;
-        let took = now().since(begin);
-        pause(SILENCE);
-        Ok(took)
+        Ok(now().since(begin))
     }
 
     /// Writes term and vote through [`DiskStorage`]; then pauses for [`SILENCE`].
@@ -107,66 +108,5 @@ impl Disk {
         let took = now().since(begin);
         pause(SILENCE);
         took
-    }
-}
-
-/// Raw writes to several files at the same time, as the nodes of a cluster on one disk make them.
-pub struct ParallelWrites {
-    own: RawFile,
-    others: Vec<(Sender<()>, Receiver<io::Result<()>>)>,
-    _folder: TempDir,
-}
-
-impl ParallelWrites {
-    /// Creates the files in a new folder under `scratch`.
-    ///
-    /// # Errors
-    /// If the folder or a file can't be created.
-    ///
-    /// # Panics
-    /// If a thread does not start.
-    pub fn open(scratch: &Path, files: usize) -> io::Result<ParallelWrites> {
-        let folder = TempDir::new_in(scratch)?;
-        let create = |number: usize| RawFile::create(&folder.path().join(number.to_string()));
-        let own = create(0)?;
-        let mut others = Vec::new();
-        for number in 1..files {
-            let mut file = create(number)?;
-            let (begin, begun) = channel();
-            let (end, ended) = channel();
-            spawn("write", move || {
-                for () in begun {
-                    let _ = end.send(file.write());
-                }
-            });
-            others.push((begin, ended));
-        }
-        Ok(ParallelWrites {
-            own,
-            others,
-            _folder: folder,
-        })
-    }
-
-    /// Writes 512 bytes in place to each file and syncs them. Returns the time until all are
-    /// durable; then pauses for [`SILENCE`].
-    ///
-    /// # Errors
-    /// If the disk fails.
-    ///
-    /// # Panics
-    /// If a thread has ended.
-    pub fn write(&mut self) -> io::Result<Duration> {
-        let begin = now();
-        for (other, _) in &self.others {
-            other.send(()).expect("a thread that waits");
-        }
-        self.own.write()?;
-        for (_, ended) in &self.others {
-            ended.recv().expect("a result")?;
-        }
-        let took = now().since(begin);
-        pause(SILENCE);
-        Ok(took)
     }
 }

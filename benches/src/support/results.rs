@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::measures;
+use crate::support::plausibility::Bound;
 use crate::support::statistics::{Turns, median};
 
 /// The elections of one configuration, with the floor and the durable writes that were measured
@@ -36,6 +37,20 @@ pub struct Elections {
     pub store_write: Vec<u64>,
     /// Number of discarded elections.
     pub rejected: usize,
+}
+
+impl Elections {
+    /// The floor of one end of these elections, with these durable writes. `None` without a floor.
+    pub(crate) fn bound(&self, end: &Pair, writes: &[u64]) -> Option<Bound> {
+        let turns = end.turns(writes)?;
+        Some(Bound {
+            nodes: self.nodes,
+            pre_vote: self.pre_vote,
+            measured: turns.measured,
+            floor: turns.reference,
+            messages: median(&end.floor)?,
+        })
+    }
 }
 
 /// Samples and their floor, in nanoseconds.
@@ -77,13 +92,17 @@ pub struct Commits {
     /// one command in flight.
     #[serde(default)]
     pub floor: Vec<u64>,
+    /// The same without the durable write.
+    #[serde(default)]
+    pub messages: Vec<u64>,
 }
 
 impl Commits {
-    /// Commands per second: the median of the samples. `None` without samples.
+    /// All commands divided by their time in seconds, so slow ones count. `None` without samples.
     pub fn per_second(&self) -> Option<f64> {
-        let rate = |&(commands, nanos): &(u64, u64)| commands * 1_000_000_000 / nanos.max(1);
-        median(&self.samples.iter().map(rate).collect::<Vec<_>>())
+        let commands: u64 = self.samples.iter().map(|(commands, _)| commands).sum();
+        let nanos: u64 = self.samples.iter().map(|(_, nanos)| nanos).sum();
+        (nanos > 0).then(|| commands as f64 * 1e9 / nanos as f64)
     }
 }
 

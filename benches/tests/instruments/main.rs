@@ -13,6 +13,7 @@ use biglock_benches::commit::large_commands::{LargeCluster, Network};
 use biglock_benches::election::cluster;
 use biglock_benches::election::floor::MessageFloor;
 use biglock_benches::election::floor::hand_offs::HandOffFloor;
+use biglock_benches::election::floor::threads::ThreadPerNode;
 use biglock_benches::election::hops::{HOPS, measure};
 use biglock_benches::election::paired::PairedElections;
 use biglock_benches::election::protocol_only::ProtocolOnly;
@@ -55,10 +56,31 @@ fn elections_are_valid_on_every_transport_and_storage() {
 }
 
 #[test]
-fn the_floor_counts_a_majority_before_it_announces() {
+fn the_floor_has_only_the_calls_that_must_follow_each_other() {
+    for wire in [Wire::Local, Wire::Udp] {
+        for (nodes, pre_vote, calls) in [
+            (3, false, [4, 6]),
+            (5, false, [5, 8]),
+            (7, false, [6, 10]),
+            (3, true, [8, 10]),
+            (5, true, [10, 13]),
+            (7, true, [12, 16]),
+        ] {
+            let mut floor = MessageFloor::start(wire, nodes, pre_vote).counting_calls();
+            for _ in 0..3 {
+                let election = floor.elect().expect("no message is lost");
+                let ends = [election.leader, election.majority];
+                assert_eq!(ends.map(|end| end.as_nanos()), calls, "{nodes} nodes");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_thread_per_node_counts_a_majority_before_it_announces() {
     for wire in [Wire::Local, Wire::Udp] {
         for pre_vote in [false, true] {
-            let mut floor = MessageFloor::start(wire, 5, pre_vote);
+            let mut floor = ThreadPerNode::start(wire, 5, pre_vote);
             for _ in 0..5 {
                 let election = floor.elect().expect("no message is lost");
                 assert!(!election.leader.is_zero());
@@ -83,13 +105,16 @@ fn a_floor_with_hand_offs_needs_a_majority_too() {
 }
 
 #[test]
-fn late_replies_to_a_round_trip_do_not_count_in_the_next_election() {
+fn a_round_trip_does_not_count_in_the_next_election() {
     for wire in [Wire::Local, Wire::Udp] {
-        let mut floor = MessageFloor::start(wire, 7, false);
+        let mut floor = MessageFloor::start(wire, 7, false).counting_calls();
         for _ in 0..5 {
-            assert!(!floor.round_trip().expect("no message is lost").is_zero());
+            assert_eq!(
+                floor.round_trip().expect("no message is lost").as_nanos(),
+                6
+            );
             let election = floor.elect().expect("no message is lost");
-            assert!(election.leader <= election.majority);
+            assert_eq!(election.majority.as_nanos(), 10);
         }
     }
 }
@@ -99,7 +124,9 @@ fn the_floor_of_a_durable_commit_includes_a_write() {
     let (nodes, wire) = (3, Wire::Udp);
     for store in [Store::Memory, Store::Durable] {
         let mut floor = CommitFloor::start(Kind { nodes, wire, store }, scratch());
-        assert!(!floor.measure().is_zero());
+        let (messages, write) = floor.measure();
+        assert!(!messages.is_zero());
+        assert_eq!(write.is_zero(), store == Store::Memory);
     }
 }
 

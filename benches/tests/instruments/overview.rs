@@ -7,8 +7,9 @@ use biglock_benches::failover::scenario::{Samples, Scenario, System};
 use biglock_benches::report::overview::{
     COMMITS, ELECTIONS, Figures, Row, Source, print, prints_table, reason,
 };
+use biglock_benches::report::summary;
 use biglock_benches::support::load::{Load, Ticks};
-use biglock_benches::support::results::{Commits, Elections, Pair};
+use biglock_benches::support::results::{Commits, Elections, Pair, save};
 use biglock_benches::support::statistics::Turns;
 
 /// The same results for every row.
@@ -51,6 +52,7 @@ const FIGURES: Figures = Figures {
         median_ratio: 1.6,
     },
     p99: 900_000_000.0,
+    messages: 500_000.0,
 };
 
 const ROWS: usize = ELECTIONS.rows.len() + COMMITS.rows.len();
@@ -134,8 +136,97 @@ fn the_table_does_not_depend_on_etcd() {
 #[test]
 fn elections_and_commits_have_a_floor_and_its_ratio() {
     let page = table(Ok(FIGURES), None);
-    let cells = " 2000.0     1.50     1.60\n";
+    let cells = " 500.0   1500.0     1.50     1.60\n";
     assert_eq!(page.matches(cells).count(), ROWS, "{page}");
+}
+
+/// [`FIGURES`], except in the rows with this label.
+struct Except(&'static str, Figures);
+
+impl Source for Except {
+    fn outages(&mut self, _: &Scenario) -> Result<Samples, String> {
+        Ok(Samples::default())
+    }
+
+    fn row(&mut self, row: &Row) -> Result<Figures, String> {
+        Ok(if row.label() == self.0 {
+            self.1
+        } else {
+            FIGURES
+        })
+    }
+
+    fn load(&self) -> Load {
+        Load::default()
+    }
+}
+
+/// Each row without a ratio, and the reason below it.
+fn without_ratio(page: &str) -> Vec<(&str, &str)> {
+    let rows = page.lines().zip(page.lines().skip(1));
+    let rows: Vec<_> = rows.filter(|(_, next)| next.contains("no ratio")).collect();
+    for (row, _) in &rows {
+        assert!(row.replace(' ', "").ends_with("--"), "{page}");
+    }
+    rows
+}
+
+#[test]
+fn an_implausible_floor_has_a_reason_in_place_of_its_ratio() {
+    // A label may be that of an election and of a commit.
+    for (label, messages, floor, count, why) in [
+        ("3 nodes, durable", 5e5, 4e6, 2, "the median"),
+        ("3 nodes, memory", 6e5, 2e6, 2, "more nodes"),
+        ("7 nodes, memory, no pre-vote", 6e5, 2e6, 1, "rounds"),
+        ("7 nodes, memory", 6e5, 2e6, 0, ""),
+        ("3 nodes, memory, no pre-vote", 4e5, 2e6, 0, ""),
+        // Only the disk was slower.
+        ("3 nodes, durable", 5e5, 2.5e6, 0, ""),
+    ] {
+        let (mut page, mut figures) = (Vec::new(), FIGURES);
+        (figures.messages, figures.turns.reference) = (messages, floor);
+        print(&mut page, Path::new(""), None, &mut Except(label, figures)).expect("a vector");
+        let page = String::from_utf8(page).expect("text");
+        let rows = without_ratio(&page);
+        assert_eq!(rows.len(), count, "{page}");
+        for (row, reason) in rows {
+            assert!(row.contains(label) && reason.contains(why), "{page}");
+        }
+    }
+}
+
+#[test]
+fn the_summary_compares_the_floors_of_one_transport() {
+    let rows = [("UDP", 3, 139), ("UDP", 5, 128), ("threads", 7, 1)].map(|(wire, nodes, floor)| {
+        let end = Pair {
+            measured: vec![200_000],
+            floor: vec![floor * 1000],
+        };
+        Elections {
+            wire: wire.into(),
+            nodes,
+            leader: end.clone(),
+            majority: end,
+            ..Elections::default()
+        }
+    });
+    let folder = tempfile::tempdir().expect("a folder");
+    save(folder.path(), "elections", &rows).expect("a file");
+    let page = summary::of(folder.path());
+    assert!(
+        matches!(without_ratio(&page)[..], [(row, _)] if row.contains("139.0")),
+        "{page}"
+    );
+}
+
+#[test]
+fn slow_commits_lower_the_rate() {
+    // As earlier releases saved it.
+    let saved = r#"{"wire": "UDP", "store": "memory", "nodes": 3, "in_flight": 1,
+        "at_once": false, "samples": [[1, 1000], [1, 1000], [1, 28000]], "floor": [1, 1, 1]}"#;
+    let commits: Commits = serde_json::from_str(saved).expect("a known format");
+    assert_eq!(commits.per_second(), Some(100_000.0));
+    assert_eq!(Commits::default().per_second(), None);
 }
 
 #[test]
@@ -189,6 +280,7 @@ fn the_figures_of_a_row_are_medians_of_its_samples() {
     let commits = Commits {
         samples: vec![(1, 70), (2, 120), (1, 900)],
         floor: vec![30, 50, 40],
+        messages: vec![3, 5, 4],
         ..Commits::default()
     };
     let figures = Figures::of_commits(&commits).expect("samples");

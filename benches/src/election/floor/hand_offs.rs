@@ -1,16 +1,17 @@
-//! The floor of an election whose votes are counted under one lock, as the course teaches.
+//! The messages of an election whose votes are counted under one lock, as the course teaches.
 //!
-//! The messages are those of [`MessageFloor`](super::MessageFloor). But a timer wakes the
-//! candidate's election thread, and another thread receives the replies. It counts them under a
-//! lock. With a majority it sends the requests that follow a pre-vote, or wakes the election
-//! thread. There is no other logic.
+//! They are those of [`ThreadPerNode`](super::threads::ThreadPerNode), and no lower bound either.
+//! But a timer wakes the candidate's election thread, and another thread receives the replies. It
+//! counts them under a lock. With a majority it sends the requests that follow a pre-vote, or wakes
+//! the election thread. There is no other logic.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
 use biglock::raft::majority;
 
-use super::{Arrivals, Endpoint, FloorMessage, Kind, start_voters};
+use super::endpoint::{Endpoint, FloorMessage, Kind};
+use super::threads::{Arrivals, start_voters};
 use crate::election::{Election, FLOOR_TIMEOUT, Rejected};
 use crate::support::nodes::Wire;
 use crate::support::processes::spawn;

@@ -3,15 +3,16 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use super::rows::{COMMITS, ELECTIONS, Row, Section};
+use super::rows::{COMMITS, ELECTIONS, Kind, Row, Section};
 use crate::failover::benchmarks::OUTAGES;
 use crate::failover::scenario::{Samples, Scenario};
 use crate::report::failovers::{
     CONDITIONS, OUTAGE_TITLE, outage_cells, outage_label, outage_table,
 };
 use crate::support::load::Load;
+use crate::support::plausibility::{Bound, no_ratio};
 use crate::support::results::{Commits, Elections};
-use crate::support::statistics::{Turns, quantile};
+use crate::support::statistics::{Turns, median, quantile};
 use crate::support::table::{Table, micros, ratio, shortened};
 
 /// The file with criterion's output.
@@ -24,6 +25,8 @@ pub struct Figures {
     pub turns: Turns,
     /// The time that 99 % of the samples do not exceed.
     pub p99: f64,
+    /// The floor without its durable write.
+    pub messages: f64,
 }
 
 impl Figures {
@@ -32,6 +35,7 @@ impl Figures {
         Some(Figures {
             turns: measured.majority.turns(&measured.raw_write)?,
             p99: quantile(&measured.majority.measured, 0.99)?,
+            messages: median(&measured.majority.floor)?,
         })
     }
 
@@ -42,18 +46,31 @@ impl Figures {
         Some(Figures {
             turns: Turns::of_times(&times, &measured.floor)?,
             p99: quantile(&times, 0.99)?,
+            messages: median(&measured.messages)?,
         })
     }
 
-    fn cells(&self) -> [String; 6] {
+    fn bound(&self, row: &Row) -> Bound {
+        Bound {
+            nodes: row.nodes,
+            pre_vote: row.kind == Kind::Election { pre_vote: true },
+            measured: self.turns.measured,
+            floor: self.turns.reference,
+            messages: self.messages,
+        }
+    }
+
+    fn cells(&self, is_plausible: bool) -> [String; 7] {
         let turns = self.turns;
+        let write = turns.reference - self.messages;
         [
             turns.count.to_string(),
             micros(turns.measured),
             micros(self.p99),
-            micros(turns.reference),
-            ratio(turns.ratio()),
-            ratio(turns.median_ratio),
+            micros(self.messages),
+            micros((write > 0.0).then_some(write)),
+            ratio(is_plausible.then_some(turns.ratio())),
+            ratio(is_plausible.then_some(turns.median_ratio)),
         ]
     }
 }
@@ -76,7 +93,7 @@ pub trait Source {
     fn load(&self) -> Load;
 }
 
-/// Prints the table, each row as soon as it is measured. `etcd` is that program, if installed.
+/// Prints the table, in parts as they are measured. `etcd` is that program, if installed.
 ///
 /// # Errors
 /// If `out` can't be written.
@@ -110,7 +127,9 @@ fn section(
     section: &Section,
     source: &mut impl Source,
 ) -> io::Result<Vec<Turns>> {
-    let titles = ["samples", "median", "p99", "floor", "ratio", "turns"];
+    let titles = [
+        "samples", "median", "p99", "floor", "+ write", "ratio", "turns",
+    ];
     let table = Table::new("", 30).numbers(titles, 8);
     writeln!(
         out,
@@ -119,17 +138,34 @@ fn section(
         table.heading()
     )?;
     let mut measured = Vec::new();
-    for row in section.rows {
-        let line = match source.row(row) {
-            Ok(figures) => {
-                measured.push(figures.turns);
-                table.row(&row.label(), figures.cells())
-            }
-            Err(why) => table.note(&row.label(), &format!("not measured: {why}")),
-        };
-        writeln!(out, "{line}")?;
+    // A floor is compared with those of later rows, so all rows of a storage are measured first.
+    for rows in section.rows.chunk_by(|one, next| one.store == next.store) {
+        let results: Vec<_> = rows.iter().map(|row| (row, source.row(row))).collect();
+        let bounds: Vec<Bound> = results
+            .iter()
+            .filter_map(|(row, figures)| Some(figures.as_ref().ok()?.bound(row)))
+            .collect();
+        for (row, result) in results {
+            let lines = match result {
+                Ok(figures) => {
+                    measured.push(figures.turns);
+                    let doubt = figures.bound(row).doubt(&bounds);
+                    let line = table.row(&row.label(), figures.cells(doubt.is_none()));
+                    match doubt {
+                        Some(doubt) => format!("{line}\n{}", no_ratio(doubt)),
+                        None => line,
+                    }
+                }
+                Err(why) => table.note(&row.label(), &format!("not measured: {why}")),
+            };
+            writeln!(out, "{lines}")?;
+        }
     }
-    writeln!(out, "  Floor: {}.", section.floor)?;
+    writeln!(
+        out,
+        "  Floor: {}. Ratio: median / (floor + write).",
+        section.floor
+    )?;
     Ok(measured)
 }
 

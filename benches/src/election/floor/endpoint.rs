@@ -1,0 +1,116 @@
+//! Bare sockets and channels, and their messages.
+
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::sync::mpsc::{Receiver, Sender, channel};
+
+use crate::election::FLOOR_TIMEOUT;
+use crate::support::nodes::Wire;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct FloorMessage {
+    pub(super) from: usize,
+    /// The number of the request. A reply repeats it.
+    pub(super) number: u64,
+    pub(super) kind: Kind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Request,
+    Announcement,
+    Reply,
+    /// Ends the receiver's thread.
+    Stop,
+}
+
+/// At least the size of a RequestVote of Biglock's UDP transport.
+const DATAGRAM: usize = 48;
+
+pub(super) enum Endpoint {
+    Udp {
+        socket: UdpSocket,
+        others: Vec<SocketAddr>,
+    },
+    Channel {
+        arriving: Receiver<FloorMessage>,
+        others: Vec<Sender<FloorMessage>>,
+    },
+}
+
+impl Endpoint {
+    pub(super) fn all(wire: Wire, endpoints: usize) -> Vec<Endpoint> {
+        match wire {
+            Wire::Udp | Wire::WideUdp | Wire::UdpWithKey => {
+                let socket = |_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("a socket");
+                let sockets: Vec<UdpSocket> = (0..endpoints).map(socket).collect();
+                let address = |socket: &UdpSocket| socket.local_addr().expect("an address");
+                let others: Vec<SocketAddr> = sockets.iter().map(address).collect();
+                // For the candidate only: the others wait until they receive `Stop`.
+                sockets[0]
+                    .set_read_timeout(Some(FLOOR_TIMEOUT))
+                    .expect("a timeout");
+                let end = |socket| Endpoint::Udp {
+                    socket,
+                    others: others.clone(),
+                };
+                sockets.into_iter().map(end).collect()
+            }
+            Wire::Local | Wire::Direct => {
+                let (others, arriving): (Vec<_>, Vec<_>) =
+                    (0..endpoints).map(|_| channel()).unzip();
+                let end = |arriving| Endpoint::Channel {
+                    arriving,
+                    others: others.clone(),
+                };
+                arriving.into_iter().map(end).collect()
+            }
+        }
+    }
+
+    /// From now on, a socket has a timeout of zero.
+    pub(super) fn never_block(&self) {
+        if let Endpoint::Udp { socket, .. } = self {
+            socket.set_nonblocking(true).expect("an open socket");
+        }
+    }
+
+    pub(super) fn send(&self, to: usize, message: FloorMessage) {
+        match self {
+            Endpoint::Udp { socket, others } => {
+                let mut datagram = [0; DATAGRAM];
+                datagram[0] = message.kind as u8;
+                datagram[1] = message.from as u8;
+                datagram[8..16].copy_from_slice(&message.number.to_le_bytes());
+                // A lost message shows up as a missing reply.
+                let _ = socket.send_to(&datagram, others[to]);
+            }
+            Endpoint::Channel { others, .. } => {
+                let _ = others[to].send(message);
+            }
+        }
+    }
+
+    /// The next message. `None` after a timeout.
+    pub(super) fn receive(&self) -> Option<FloorMessage> {
+        match self {
+            Endpoint::Udp { socket, .. } => {
+                let mut datagram = [0; DATAGRAM];
+                socket.recv_from(&mut datagram).ok()?;
+                let [.., number] = datagram[..16].as_chunks::<8>().0 else {
+                    return None;
+                };
+                Some(FloorMessage {
+                    from: usize::from(datagram[1]),
+                    number: u64::from_le_bytes(*number),
+                    kind: match datagram[0] {
+                        0 => Kind::Request,
+                        1 => Kind::Announcement,
+                        2 => Kind::Reply,
+                        _ => Kind::Stop,
+                    },
+                })
+            }
+            Endpoint::Channel { arriving, .. } => arriving.recv_timeout(FLOOR_TIMEOUT).ok(),
+        }
+    }
+}
