@@ -5,6 +5,7 @@ use std::path::Path;
 
 use biglock_benches::commit::cluster::{CommitCluster, Kind, Pace};
 use biglock_benches::election::paired::PairedElections;
+use biglock_benches::support::load::{Load, Ticks};
 use biglock_benches::support::nodes::{Store, Wire};
 use biglock_benches::support::results::add;
 use biglock_benches::support::statistics::Turns;
@@ -22,6 +23,7 @@ fn main() {
         return;
     }
     let turns = sample_count(1000);
+    let begin = Ticks::now();
     let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let table = Table::new("", 22).numbers(["without a key", "with a key", "ratio"], 13);
     println!("\nAUTHENTICATION, {NODES} nodes over UDP; microseconds, medians");
@@ -54,6 +56,7 @@ fn main() {
         }
         print(&table, name, &times);
     }
+    print!("{}", Load::since(begin).note(&[]));
 }
 
 fn print(table: &Table, label: &str, [without, with]: &[Vec<u64>; 2]) {

@@ -9,6 +9,7 @@ use biglock_benches::election::floor::MessageFloor;
 use biglock_benches::election::floor::hand_offs::HandOffFloor;
 use biglock_benches::election::floor::threads::ThreadPerNode;
 use biglock_benches::election::hops::{HOPS, measure};
+use biglock_benches::support::load::{Load, Ticks};
 use biglock_benches::support::nodes::{Store, Wire};
 use biglock_benches::support::results::add;
 use biglock_benches::support::statistics::median;
@@ -23,6 +24,7 @@ fn main() {
         return;
     }
     let elections = sample_count(ELECTIONS);
+    let begin = Ticks::now();
     let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let setups: Vec<Setup> = [Store::Memory, Store::Durable]
         .into_iter()
@@ -63,6 +65,7 @@ fn main() {
         .map(|column| micros(column.iter().sum::<f64>()));
     println!("{}", table.row("sum of the medians", sums));
     hand_offs(scratch, elections);
+    print!("{}", Load::since(begin).note(&[]));
 }
 
 /// Compares elections with their floor, and with their messages between threads that sleep.

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use biglock_benches::commit::large_commands::{LargeCluster, Network};
+use biglock_benches::support::load::{Load, Ticks};
 use biglock_benches::support::nodes::Store;
 use biglock_benches::support::statistics::median;
 use biglock_benches::support::table::{Table, millis, ratio};
@@ -15,6 +16,7 @@ fn main() {
     if !biglock_benches::measures() {
         return;
     }
+    let begin = Ticks::now();
     let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let table = Table::new("commands", 32)
         .numbers(["TCP", "UDP", "ratio"], 7)
@@ -43,4 +45,5 @@ fn main() {
             println!("{}", table.row(&label, cells));
         }
     }
+    print!("{}", Load::since(begin).note(&[]));
 }

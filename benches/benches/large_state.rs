@@ -6,6 +6,7 @@ use std::path::Path;
 
 use biglock_benches::large_state::{Extent, PARTS, measure, member::Member};
 use biglock_benches::measures;
+use biglock_benches::support::load::{Load, Ticks};
 use mimalloc::MiMalloc;
 
 /// The allocator of the program `biglock`.
@@ -41,7 +42,14 @@ fn main() {
         .collect();
     let selected = |part: &str| names.is_empty() || names.iter().any(|name| part.contains(*name));
     if PARTS.into_iter().any(selected) {
+        let begin = Ticks::now();
         let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
         measure(extent, scratch, selected);
+        print!("{}", Load::since(begin).note(&[]));
+    } else {
+        eprintln!(
+            "No part has a matching name. The parts are: {}.",
+            PARTS.join(", ")
+        );
     }
 }

@@ -1,6 +1,7 @@
 //! What several topics use: nodes, processes, the disk, the clock, samples, tables and plots.
 
 pub mod disk;
+pub mod filter;
 pub mod load;
 pub mod nodes;
 pub mod plausibility;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::commit::catch_up::{catch_up, install};
 use crate::commit::cluster::{CommitCluster, Kind, Pace};
 use crate::commit::floor::CommitFloor;
+use crate::support::filter;
 use crate::support::nodes::{Store, Wire};
 use crate::support::results::{Commits, MAX_SAMPLES, add, nanos, save_if_measured};
 use criterion::{BenchmarkId, Criterion, SamplingMode, Throughput};
@@ -41,12 +42,12 @@ fn group(Kind { nodes, wire, store }: Kind) -> String {
 /// # Panics
 /// If a measurement is impossible.
 pub fn run(scratch: &Path) {
-    let mut criterion = Criterion::default()
+    let defaults = Criterion::default()
         .sample_size(10)
         .warm_up_time(Duration::from_millis(200))
         .measurement_time(Duration::from_millis(600))
-        .nresamples(10_000)
-        .configure_from_args();
+        .nresamples(10_000);
+    let mut criterion = filter::configure(defaults, "replication");
 
     let mut measured = Vec::new();
     for nodes in [3, 5] {

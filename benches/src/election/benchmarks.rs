@@ -8,6 +8,7 @@ use crate::election::Election;
 use crate::election::floor::MessageFloor;
 use crate::election::paired::PairedElections;
 use crate::support::disk::Disk;
+use crate::support::filter;
 use crate::support::nodes::{Store, Wire};
 use crate::support::results::save_if_measured;
 use criterion::measurement::WallTime;
@@ -36,12 +37,12 @@ fn group(nodes: usize, pre_vote: bool) -> String {
 /// # Panics
 /// If a measurement is impossible.
 pub fn run(scratch: &Path) {
-    let mut criterion = Criterion::default()
+    let defaults = Criterion::default()
         .sample_size(SAMPLES)
         .warm_up_time(WARM_UP)
         .measurement_time(MEASUREMENT)
-        .nresamples(10_000)
-        .configure_from_args();
+        .nresamples(10_000);
+    let mut criterion = filter::configure(defaults, "elections");
 
     let mut measured = Vec::new();
     for pre_vote in [false, true] {

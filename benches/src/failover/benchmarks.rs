@@ -10,6 +10,7 @@ use criterion::{Criterion, SamplingMode};
 use super::etcd;
 use super::rounds::{Round, Rounds};
 use super::scenario::{Failure, Measured, Scenario, System, Timeouts};
+use crate::support::filter;
 use crate::support::nodes::Store;
 use crate::support::processes::check_signals;
 use crate::support::results::save_if_measured;
@@ -134,11 +135,11 @@ fn run(
     if let Err(why) = check_signals() {
         return eprintln!("{target} is left out: {why}");
     }
-    let mut criterion = Criterion::default()
+    let defaults = Criterion::default()
         .sample_size(ROUNDS)
         .warm_up_time(Duration::from_nanos(1))
-        .nresamples(10_000)
-        .configure_from_args();
+        .nresamples(10_000);
+    let mut criterion = filter::configure(defaults, target);
     let mut group = criterion.benchmark_group(target);
     group.sampling_mode(SamplingMode::Flat);
     // Too short for more than one failover per sample.

@@ -1,11 +1,15 @@
 //! The bench targets that use criterion.
 
 use std::path::Path;
+use std::process::Command;
 
 use super::summary;
 use crate::support::load::{Load, Ticks};
 use crate::support::stopwatch::now;
 use crate::{commit, election, failover, measures};
+
+/// The variable that makes criterion connect to `cargo criterion`.
+pub(super) const CARGO_CRITERION: &str = "CARGO_CRITERION_PORT";
 
 /// A bench target that uses criterion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,8 +53,29 @@ pub fn run(targets: &[Target], scratch: &Path) {
             Target::Replication => commit::benchmarks::run(scratch),
         }
     }
-    if measures() {
-        print!("{}", summary::since(scratch, now().since(begin)));
-        print!("{}", Load::since(ticks).note(&[]));
+    if !measures() {
+        return;
     }
+    let tables = summary::since(scratch, now().since(begin));
+    if tables.is_empty() && selects_nothing() {
+        eprintln!(
+            "No benchmark has a matching name. Try `cargo bench -- election`, `outage` or \
+             `commit`.\n`cargo bench -- --list` prints all names, and `cargo bench --bench NAME` \
+             runs a target such as `hops`."
+        );
+    } else {
+        print!("{tables}{}", Load::since(ticks).note(&[]));
+    }
+}
+
+/// Whether criterion finds no benchmark for the arguments. It ends without a message then.
+fn selects_nothing() -> bool {
+    let Ok(program) = std::env::current_exe() else {
+        return false;
+    };
+    let mut list = Command::new(program);
+    list.args(std::env::args().skip(1)).arg("--list");
+    // It fails for arguments that exclude `--list`.
+    let names = list.env_remove(CARGO_CRITERION).output();
+    names.is_ok_and(|names| names.status.success() && names.stdout.trim_ascii().is_empty())
 }

@@ -2,6 +2,7 @@
 
 mod failovers;
 mod figure_16;
+mod filters;
 mod overview;
 mod situation;
 
