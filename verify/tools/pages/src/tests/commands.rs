@@ -11,9 +11,25 @@ use super::example;
 use crate::{Command, Findings, all, is_placeholder, paths, read, root};
 
 /// The subcommands of cargo and of its plug-ins that a page may use, besides the aliases.
-const SUBCOMMANDS: [&str; 17] = [
-    "add", "bench", "build", "check", "clean", "clippy", "doc", "fmt", "install", "mutants", "new",
-    "nextest", "publish", "run", "test", "tree", "update",
+const SUBCOMMANDS: [&str; 18] = [
+    "add",
+    "bench",
+    "build",
+    "check",
+    "clean",
+    "clippy",
+    "criterion",
+    "doc",
+    "fmt",
+    "install",
+    "mutants",
+    "new",
+    "nextest",
+    "publish",
+    "run",
+    "test",
+    "tree",
+    "update",
 ];
 
 /// The flags of cargo that name a target. Without `--`, each is the kind of that target.
