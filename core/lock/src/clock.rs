@@ -25,15 +25,8 @@ enum Source {
 #[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
 mod machine {
     use biglock_base::Time;
-    use rustix::time::{ClockId, clock_gettime};
 
     pub(super) const COUNTS_SUSPENSION: bool = true;
-
-    #[cfg(any(target_os = "linux", target_os = "android"))]
-    const CLOCK: ClockId = ClockId::Boottime;
-    // There, this clock counts while the machine sleeps, unlike that of the standard library.
-    #[cfg(target_vendor = "apple")]
-    const CLOCK: ClockId = ClockId::Monotonic;
 
     #[derive(Clone, Debug)]
     pub(super) struct Start(u64);
@@ -50,11 +43,22 @@ mod machine {
     }
 
     /// In nanoseconds.
+    #[cfg(not(target_vendor = "apple"))]
     #[inline]
     fn since_boot() -> u64 {
-        let now = clock_gettime(CLOCK);
+        let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
         // Both are positive, and the sum fits for 584 years.
         now.tv_sec as u64 * 1_000_000_000 + now.tv_nsec as u64
+    }
+
+    /// In nanoseconds. The clock of the standard library stops while the machine sleeps, and
+    /// `CLOCK_MONOTONIC` is derived from the time of day and can step back.
+    #[cfg(target_vendor = "apple")]
+    #[inline]
+    fn since_boot() -> u64 {
+        let clock = nix::time::ClockId::from_raw(nix::libc::CLOCK_MONOTONIC_RAW);
+        let now = clock.now().expect("the clock exists since macOS 10.12");
+        now.tv_sec() as u64 * 1_000_000_000 + now.tv_nsec() as u64
     }
 }
 

@@ -83,6 +83,8 @@ use crate::{StorageError, Time};
 /// the node applies them again.
 ///
 /// ```
+/// use std::io::Write;
+///
 /// use biglock::{Applied, Bookmark, BoxError, Bytes, RestoreError, StateMachine, codec};
 ///
 /// /// Counts the commands. Its "transaction" replaces one small file.
@@ -106,8 +108,10 @@ use crate::{StorageError, Time};
 ///         }
 ///         self.bookmarks.push(bookmark.bytes.clone());
 ///         let new = self.path.with_extension("new");
-///         std::fs::write(&new, codec::encode(&(self.count, &self.bookmarks)))?;
-///         std::fs::File::open(&new)?.sync_all()?; // the contents before the name
+///         let mut file = std::fs::File::create(&new)?;
+///         file.write_all(&codec::encode(&(self.count, &self.bookmarks)))?;
+///         file.sync_all()?; // the contents before the name
+///         drop(file);
 ///         Ok(std::fs::rename(new, &self.path)?)
 ///     }
 ///

@@ -43,6 +43,7 @@
 mod background;
 pub(crate) mod error;
 pub(crate) mod files;
+mod held_files;
 mod identity;
 pub(crate) mod log;
 mod opening;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use biglock::{Config, ConfigError, LocalNetwork, MemoryStorage, NodeId, StartError};
+use biglock::{Clock, Config, ConfigError, LocalNetwork, MemoryStorage, NodeId, StartError};
 use biglock_doubles::watchdog::start_node;
 
 use crate::harness::ends;
@@ -152,6 +152,7 @@ fn endless_timeouts_do_not_overflow() {
 #[test]
 fn a_lease_without_check_quorum() {
     let mut config = Config::new(1, [1]);
+    config.clock = Clock::manual();
     config.lease = Some(ms(100));
     config.check_quorum = false;
     assert_eq!(refused(config.clone()), ConfigError::LeaseWithoutQuorum);
@@ -160,8 +161,24 @@ fn a_lease_without_check_quorum() {
 }
 
 #[test]
+fn a_lease_needs_a_clock_that_counts_suspension() {
+    let mut config = Config::new(1, [1]);
+    config.lease = Some(ms(100));
+    if cfg!(any(
+        target_os = "linux",
+        target_os = "android",
+        target_vendor = "apple"
+    )) {
+        assert!(config.validate().is_ok());
+    } else {
+        assert_eq!(refused(config), ConfigError::LeaseWithoutClock);
+    }
+}
+
+#[test]
 fn a_lease_that_is_too_long() {
     let mut config = Config::new(1, [1]);
+    config.clock = Clock::manual();
     config.check_quorum = true;
     let min = ms(150);
     config.lease = Some(ms(135));

@@ -6,6 +6,7 @@ use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::path::{self, Path, PathBuf};
 
 use super::error::failed;
+use super::held_files::when_released;
 use crate::StorageError;
 
 /// An open file.
@@ -84,6 +85,11 @@ impl File for fs::File {
         // If it is unknown, there may be any number.
         self.metadata().map_or(u64::MAX, |known| known.nlink())
     }
+
+    #[cfg(windows)]
+    fn names(&self) -> u64 {
+        winapi_util::file::information(self).map_or(u64::MAX, |known| known.number_of_links())
+    }
 }
 
 /// A folder of the file system.
@@ -145,17 +151,18 @@ impl Folder for RealFolder {
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn File>> {
-        Ok(Box::new(read_write().open(self.path(name))?))
+        let file = when_released(|| read_write().open(self.path(name)))?;
+        Ok(Box::new(file))
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn File>> {
         let path = self.path(name);
-        let file = read_write().create(true).truncate(true).open(path)?;
+        let file = when_released(|| read_write().create(true).truncate(true).open(&path))?;
         Ok(Box::new(file))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        fs::rename(self.path(from), self.path(to))?;
+        when_released(|| fs::rename(self.path(from), self.path(to)))?;
         if cfg!(windows) {
             // Windows cannot sync a folder. NTFS commits the name together with the file.
             self.open(to)?.sync()?;
@@ -164,7 +171,7 @@ impl Folder for RealFolder {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.path(name))
+        when_released(|| fs::remove_file(self.path(name)))
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -257,7 +264,7 @@ impl FileLock {
         let path = folder.join(name);
         let remedy = "check that this user may write to the folder";
         let fail = |cause| failed("lock", &path, cause, remedy);
-        let opened = read_write().create(true).truncate(false).open(&path);
+        let opened = when_released(|| read_write().create(true).truncate(false).open(&path));
         let file = opened.map_err(fail)?;
         match file.try_lock() {
             Ok(()) => Ok(FileLock(file)),

@@ -13,7 +13,8 @@ fn reopen(disk: &FakeDisk, name: &str) -> Option<(Stored, Option<String>)> {
         }
         Err(error) => {
             let error = error.to_string();
-            assert!(error.contains("folder/"), "{name}: {error}");
+            let folder = format!("folder{}", std::path::MAIN_SEPARATOR);
+            assert!(error.contains(&folder), "{name}: {error}");
             let remedies = ["new id", "use the version that wrote it", "correct the id"];
             assert!(
                 remedies.iter().any(|remedy| error.contains(remedy)),

@@ -24,7 +24,8 @@ fn after_a_failed_sync_only_what_is_on_the_disk_counts() {
                 };
                 let error = error.to_string();
                 assert!(error.contains("the disk is gone"), "{error}");
-                assert!(error.contains("folder/"), "{error}");
+                let folder = format!("folder{}", std::path::MAIN_SEPARATOR);
+                assert!(error.contains(&folder), "{error}");
                 // A disk that works again may have lost something.
                 disk.fail_after(None);
                 storage.write(&outside(), vote(9)).unwrap_err();

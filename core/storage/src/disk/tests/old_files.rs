@@ -105,7 +105,6 @@ fn real() -> (tempfile::TempDir, Shared) {
 
 /// Programs for backups create hard links instead of copies.
 #[test]
-#[cfg_attr(not(unix), ignore = "needs a Unix")]
 fn a_hard_link_to_a_deleted_file_keeps_its_content() {
     let (temporary, shared) = real();
     let (file, link) = (
