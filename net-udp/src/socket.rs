@@ -83,6 +83,26 @@ impl Socket {
     /// Opens a socket. One that listens on all IPv6 addresses also listens on all IPv4 addresses,
     /// if the system permits that.
     pub(crate) fn bind(address: SocketAddr) -> io::Result<Socket> {
+        if cfg!(target_vendor = "apple") && address == any_address(false) {
+            // There, the system may choose the port of an IPv4 socket, which then receives the
+            // datagrams for this one.
+            let free_for_ipv4 = || UdpSocket::bind(any_address(true))?.local_addr();
+            let ports = (0..16).filter_map(|_| Some(free_for_ipv4().ok()?.port()));
+            return Socket::bind_preferring(address, ports);
+        }
+        Socket::bind_to(address)
+    }
+
+    /// Uses the first of these ports that is free, or else that of `address`.
+    fn bind_preferring(
+        address: SocketAddr,
+        mut ports: impl Iterator<Item = u16>,
+    ) -> io::Result<Socket> {
+        let bound = ports.find_map(|port| Socket::bind_to((address.ip(), port).into()).ok());
+        bound.map_or_else(|| Socket::bind_to(address), Ok)
+    }
+
+    fn bind_to(address: SocketAddr) -> io::Result<Socket> {
         let domain = Domain::for_address(address);
         let socket = socket2::Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?;
         if address.is_ipv6() && address.ip().is_unspecified() {

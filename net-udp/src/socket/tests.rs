@@ -51,3 +51,18 @@ fn a_reply_leaves_from_the_address_that_was_asked() {
         }
     }
 }
+
+#[test]
+fn a_socket_gets_the_first_preferred_port_that_is_free() {
+    let (any, other) = ((Ipv4Addr::LOCALHOST, 0).into(), bind("127.0.0.1:0"));
+    let taken = port(&other);
+    // Another test may take a port that was free a moment ago.
+    let mut last = taken;
+    let free = (0..100).map(|_| port(&bind("127.0.0.1:0")));
+    let ports = [taken].into_iter().chain(free).inspect(|&port| last = port);
+    assert_eq!(port(&Socket::bind_preferring(any, ports).unwrap()), last);
+    assert_ne!(last, taken);
+
+    let without_choice = Socket::bind_preferring(any, [taken].into_iter()).unwrap();
+    assert_ne!(port(&without_choice), taken);
+}
