@@ -23,9 +23,8 @@ const BLOCK: usize = (64 << 10) + 4;
 /// Starts the only member of a cluster.
 fn start(id: u64, storage: impl Storage + 'static) -> (Node, KvStore) {
     let mut config = Config::new(id, [id]);
-    config.election_timeout_min = Duration::from_millis(10);
-    config.election_timeout_max = Duration::from_millis(20);
-    config.heartbeat_interval = Duration::from_millis(5);
+    // A proposal fails after ten of these timeouts, which must suffice on a busy machine.
+    config.election_timeout_max = Duration::from_millis(500);
     let (store, transport) = (KvStore::new(), LocalNetwork::new().transport(id));
     let node = start_node(config, storage, transport, store.clone()).unwrap();
     node.wait_for_leader(Duration::from_secs(60)).unwrap();

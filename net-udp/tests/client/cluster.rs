@@ -47,6 +47,20 @@ pub fn node_config(id: u64, count: u64) -> Config {
     config
 }
 
+/// For changes of the members, which are refused if replies take a few election timeouts.
+pub fn long_timeouts(config: &mut Config) {
+    config.election_timeout_min = Duration::from_secs(2);
+    config.election_timeout_max = Duration::from_secs(4);
+    config.heartbeat_interval = Duration::from_millis(200);
+}
+
+/// The configuration of a node that is added later, and may then lead.
+pub fn joining(id: u64) -> Config {
+    let mut config = Config::joining(id);
+    long_timeouts(&mut config);
+    config
+}
+
 impl Server {
     pub fn start(config: Config, transport: UdpTransport) -> Server {
         let store = KvStore::new();

@@ -3,25 +3,25 @@
 use std::collections::BTreeMap;
 
 use biglock::raft::{BadChange, Change};
-use biglock::{Config, NodeId, Position};
+use biglock::{NodeId, Position};
 use biglock_udp::codec::{Refused, SAFE_DATAGRAM};
 use biglock_udp::{ClientError, KvClient};
 
 use crate::bytes;
-use crate::cluster::{Cluster, Server, bind};
+use crate::cluster::{Cluster, Server, bind, joining, long_timeouts};
 use crate::common::loopback;
 
 /// A node joins without being configured on the others, becomes a voter and the leader. Another
 /// node is removed.
 #[test]
 fn a_node_is_added_and_another_removed() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, SAFE_DATAGRAM, long_timeouts);
     let mut kv = cluster.client();
     kv.put("a", "1").unwrap();
 
     let transport = bind(4, loopback()).with_peers(cluster.addresses.clone());
     let at = transport.local_addr();
-    let four = Server::start(Config::joining(4), transport);
+    let four = Server::start(joining(4), transport);
     let id = NodeId(4);
     let add = Change::AddLearner {
         id,
@@ -74,7 +74,10 @@ fn a_node_is_added_and_another_removed() {
 /// The log no longer contains what the node lacks, so it receives a snapshot in several messages.
 #[test]
 fn a_new_node_receives_a_snapshot_in_several_messages() {
-    let cluster = Cluster::start_with(3, SAFE_DATAGRAM, |config| config.trailing_entries = 0);
+    let cluster = Cluster::start_with(3, SAFE_DATAGRAM, |config| {
+        long_timeouts(config);
+        config.trailing_entries = 0;
+    });
     let mut kv = cluster.client();
     for number in 0..100 {
         kv.put(format!("key {number}"), vec![b'x'; 9000]).unwrap();
@@ -87,7 +90,7 @@ fn a_new_node_receives_a_snapshot_in_several_messages() {
 
     let transport = bind(4, loopback()).with_peers(cluster.addresses.clone());
     let (id, address) = (NodeId(4), transport.local_addr());
-    let four = Server::start(Config::joining(4), transport);
+    let four = Server::start(joining(4), transport);
     let change = Change::AddLearner {
         id,
         address: address.to_string(),

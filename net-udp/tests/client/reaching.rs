@@ -4,13 +4,13 @@ use std::net::UdpSocket;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use biglock::NodeId;
 use biglock::raft::Change;
-use biglock::{Config, NodeId};
 use biglock_udp::codec::{AnyAsk, Outcome};
 use biglock_udp::{Client, ClientConfig, KvClient, NodeAddress};
 
 use crate::bytes;
-use crate::cluster::{CLUSTER, Cluster, Server, bind};
+use crate::cluster::{CLUSTER, Cluster, Server, bind, joining};
 use crate::common::{TIMEOUT, loopback};
 use crate::fake_node::fake_node;
 
@@ -53,7 +53,7 @@ fn a_client_outlives_the_replacement_of_all_members() {
     for old in 1..=3 {
         let transport = bind(old + 3, loopback()).with_peers(cluster.addresses.clone());
         let (id, at) = (NodeId(old + 3), transport.local_addr());
-        let server = Server::start(Config::joining(id.0), transport);
+        let server = Server::start(joining(id.0), transport);
         cluster.nodes.insert(id.0, server);
         let (mut operator, address) = (cluster.client(), at.to_string());
         for change in [
@@ -130,7 +130,7 @@ fn a_change_by_a_host_name_can_be_repeated() {
     let cluster = Cluster::start(1);
     let transport = bind(2, loopback()).with_peers(cluster.addresses.clone());
     let (id, name) = (NodeId(2), named(transport.local_addr().port()));
-    let _two = Server::start(Config::joining(2), transport);
+    let _two = Server::start(joining(2), transport);
     let mut kv = cluster.client();
     let address = name.to_string().to_uppercase();
     let add = Change::AddLearner { id, address };

@@ -46,7 +46,15 @@ fn is_empty(folder: &Path) -> bool {
 fn the_demo_kills_two_leaders_and_reports_both_failovers() {
     let json = tempfile::NamedTempFile::new().expect("a file");
     let path = json.path().to_str().expect("a plain path");
-    let (demo, folder) = demo(&["--rounds=2", "--json", path]);
+    // With the default timeouts, no leader on a busy machine lasts long enough for a write.
+    let (demo, folder) = demo(&[
+        "--rounds=2",
+        "--election-timeout-min-ms=1000",
+        "--election-timeout-max-ms=2000",
+        "--heartbeat-ms=200",
+        "--json",
+        path,
+    ]);
     let pids = processes(&demo);
     let ended = demo.ended();
     ended.succeeded();
