@@ -19,7 +19,8 @@ pub trait Guarded {
     /// The observable part of the current state.
     fn digest(&self) -> Self::Digest;
 
-    /// Exists for implementations of release 0.3.1. No monitor calls it.
+    /// A place for the digest from the end of a section. The next section then begins with that
+    /// one, and computes none.
     #[doc(hidden)]
     fn digest_cache(&mut self) -> Option<&mut Option<Self::Digest>> {
         None

@@ -33,6 +33,14 @@ struct Held<S: Guarded> {
     asleep: Vec<Sleeper<S>>,
 }
 
+impl<S: Guarded> Held<S> {
+    /// The digest with which a thread begins when it has taken the lock.
+    fn first_digest(&mut self) -> S::Digest {
+        let cached = self.state.digest_cache().and_then(Option::take);
+        cached.unwrap_or_else(|| self.state.digest())
+    }
+}
+
 /// A copy of a sleeping thread's predicate, which other threads can evaluate.
 type Predicate<S> = Box<dyn Fn(&S, Time) -> bool + Send + Sync>;
 
@@ -124,13 +132,14 @@ impl<S: Guarded> Monitor<S> {
         body: &mut dyn FnMut(&mut Section<'_, S>),
     ) {
         let (thread, place) = (outside.thread, Location::caller());
+        sync::before_lock(&self.guarded);
         self.board.wants(thread, name, &self.guarded);
         self.observe(thread.name, name, place, Step::Wants, None);
-        let guard = self.guarded.lock();
+        let mut guard = self.guarded.lock();
         self.board.enters(thread, name);
         let mut section = Section {
             now: self.clock.now(),
-            before: guard.state.digest(),
+            before: guard.first_digest(),
             guard,
             monitor: self,
             name,
@@ -341,7 +350,7 @@ impl<S: Guarded> Section<'_, S> {
                 .retain(|sleeper| sleeper.thread.token != thread.token);
             monitor.board.enters(thread, self.name);
             self.now = monitor.clock.now();
-            self.before = self.guard.state.digest();
+            self.before = self.guard.first_digest();
             self.observe(Step::Woke);
         }
     }
@@ -368,11 +377,15 @@ impl<S: Guarded> Section<'_, S> {
                 broadcast = true;
             }
         }
+        if let Some(cache) = self.guard.state.digest_cache() {
+            *cache = Some(now);
+        }
         broadcast
     }
 
     /// Ends a section that has panicked. It does not call the observer, which may be the cause.
     fn give_up(mut self) {
+        self.guard.state.digest_cache().map(Option::take);
         self.guard.state.give_up(self.name);
         self.guard.asleep.clear();
         let changed = self.monitor.changed.iter();

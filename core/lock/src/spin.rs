@@ -3,7 +3,8 @@
 //! In a cluster on one machine or on a fast network, to wake a thread on an idle processor takes
 //! longer than most steps of a commit. So a thread that expects its next event soon polls for it
 //! first, and yields the processor in between. That gains nothing unless a processor is idle: no
-//! thread spins if the process has only one, or while other work keeps them busy.
+//! thread spins if the process has only one, or while other work keeps them busy. Then a thread
+//! only [waits for a lock](await_release) that another processor is about to release.
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
@@ -17,6 +18,9 @@ use super::Clock;
 /// How often a thread polls at most, and for how long.
 const MAX_POLLS: u32 = 150;
 const MAX_SPIN: Duration = Duration::from_micros(100);
+
+/// A section rarely lasts longer, unless its thread has lost the processor.
+const MAX_SECTION: Duration = Duration::from_micros(6);
 
 /// How many threads of the process may spin at the same time. So a thousand callers that
 /// wait do not keep the processors busy.
@@ -63,9 +67,13 @@ impl Backoff {
         }
     }
 
+    fn pauses(&self, now: Time) -> bool {
+        now.as_nanos() < self.end.load(Relaxed)
+    }
+
     /// Returns whether a thread may spin now, and counts that spin.
     fn permits_spin(&self, now: Time) -> bool {
-        let permits = now.as_nanos() >= self.end.load(Relaxed);
+        let permits = !self.pauses(now);
         if permits {
             let count_down = |left: u32| left.checked_sub(1);
             let _ = self.spins_left.fetch_update(Relaxed, Relaxed, count_down);
@@ -75,7 +83,7 @@ impl Backoff {
 
     /// Begins a pause, unless another thread has already noticed this stall.
     fn stalled(&self, began: Time, now: Time) {
-        if began.as_nanos() < self.end.load(Relaxed) {
+        if self.pauses(began) {
             return;
         }
         let length = match self.spins_left.swap(IN_A_ROW, Relaxed) {
@@ -104,6 +112,34 @@ pub fn spin_wait<T>(mut event: impl FnMut() -> Option<T>) -> Option<T> {
     found
 }
 
+/// Whether [`spin_wait`] would spin now.
+#[allow(dead_code, reason = "the checked build has its own")]
+pub(crate) fn spins() -> bool {
+    CLOCK.is_some() && busy_clock().is_none()
+}
+
+/// The clock, if there are several processors and other work keeps them busy.
+fn busy_clock() -> Option<&'static Clock> {
+    CLOCK.as_ref().filter(|clock| BACKOFF.pauses(clock.now()))
+}
+
+/// On busy processors, polls for a moment until a lock is free, without a yield. parking_lot polls
+/// too, but it yields before a typical section has ended, and its thread loses a time slice.
+#[cold]
+#[allow(dead_code, reason = "the checked build has its own")]
+pub(crate) fn await_release(is_locked: &dyn Fn() -> bool) {
+    if let Some(clock) = busy_clock() {
+        poll_release(&|| clock.now(), is_locked);
+    }
+}
+
+fn poll_release(now: &dyn Fn() -> Time, is_locked: &dyn Fn() -> bool) {
+    let end = now() + MAX_SECTION;
+    while is_locked() && now() < end {
+        std::hint::spin_loop();
+    }
+}
+
 fn spin<T>(clock: &Clock, began: Time, event: &mut impl FnMut() -> Option<T>) -> Option<T> {
     let mut now = began;
     for _ in 0..MAX_POLLS {
@@ -122,6 +158,8 @@ fn spin<T>(clock: &Clock, began: Time, event: &mut impl FnMut() -> Option<T>) ->
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use super::*;
 
     #[test]
@@ -138,6 +176,19 @@ mod tests {
         });
         assert_eq!(found, None);
         assert!((1..=MAX_POLLS + 1).contains(&polls), "{polls}");
+    }
+
+    /// How often a lock is polled that is free after so many polls, if each takes a microsecond.
+    fn polls_of_a_lock(held_for: u64) -> u64 {
+        let polls = Cell::new(0);
+        let now = || Time::from_nanos(1000 * polls.get());
+        poll_release(&now, &|| polls.replace(polls.get() + 1) < held_for);
+        polls.get()
+    }
+
+    #[test]
+    fn a_lock_is_polled_until_it_is_free_or_a_section_should_have_ended() {
+        assert_eq!([0, 3, 1000].map(polls_of_a_lock), [1, 4, 6]);
     }
 
     /// The pause after a stall which two threads notice, in microseconds. `now` is then its end.

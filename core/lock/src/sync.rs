@@ -20,7 +20,7 @@ use self::scheduled as imp;
 use self::shipped as imp;
 
 pub use super::observer::{Activity, ThreadActivity};
-pub(crate) use imp::{Board, report_await, report_step};
+pub(crate) use imp::{Board, before_lock, report_await, report_step};
 #[cfg(not(biglock_loom))]
 pub(crate) use shipped::model_time;
 // For the transport, whose threads the checker schedules too.
@@ -131,12 +131,14 @@ mod shipped {
 
     pub(crate) use super::board::Board;
     use crate::Step;
-    pub(super) use crate::spin_wait;
+    pub(super) use crate::spin::{spin_wait, spins};
 
-    /// Whether a thread that expects a broadcast soon spins before it sleeps.
+    /// Delays a thread that is about to request this lock, if that may spare it a yield.
     #[inline]
-    pub(super) fn spins() -> bool {
-        true
+    pub(crate) fn before_lock<T>(mutex: &Mutex<T>) {
+        if mutex.is_locked() {
+            crate::spin::await_release(&|| mutex.is_locked());
+        }
     }
 
     /// Only a model has a time of its own.

@@ -1,19 +1,27 @@
 //! The activity of each thread, for `biglock::Node::threads`. No logic reads it.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 use super::Mutex;
 use crate::outside::Thread;
 use crate::{Activity, ThreadActivity};
 
 /// The board has its own lock, so that it can be read while a thread holds the big one. That is
 /// held for one access, and no other lock is taken meanwhile.
+///
+/// A section usually takes it once, when it enters. Its row shows it inside until the next section
+/// enters, and `is_held` corrects that.
 pub(crate) struct Board {
-    rows: Mutex<Vec<(Thread, Activity)>>,
+    rows: Mutex<Rows>,
+    /// Whether the thread that has entered last still holds the big lock.
+    is_held: AtomicBool,
 }
 
 impl Board {
     pub(crate) fn new() -> Board {
         Board {
             rows: Mutex::default(),
+            is_held: AtomicBool::new(false),
         }
     }
 
@@ -26,37 +34,40 @@ impl Board {
         }
     }
 
-    /// Shows that a thread has taken the big lock.
+    /// Shows that a thread has taken the big lock, so all others have left.
     pub(crate) fn enters(&self, thread: Thread, section: &'static str) {
-        self.set(thread, Activity::Inside(section));
+        let mut rows = self.rows.lock();
+        rows.leave();
+        let at = rows.set(thread, Activity::Inside(section));
+        rows.0.swap(0, at);
+        self.is_held.store(true, Relaxed);
     }
 
-    /// Call it before the thread releases the big lock. Until then, no other thread is inside.
+    /// Call it before the thread releases the big lock.
+    #[inline]
     pub(crate) fn leaves(&self) {
-        for (_, activity) in self.rows.lock().iter_mut() {
-            if let Activity::Inside(section) = *activity {
-                *activity = Activity::OutsideAfter(section);
-            }
-        }
+        self.is_held.store(false, Relaxed);
     }
 
     pub(crate) fn set(&self, thread: Thread, activity: Activity) {
-        let mut rows = self.rows.lock();
-        if let Some((of, shown)) = rows.iter_mut().find(|(of, _)| of.token == thread.token) {
-            of.is_lasting |= thread.is_lasting;
-            *shown = activity;
-        } else {
-            rows.retain(|row| !is_over(row));
-            rows.push((thread, activity));
-        }
+        self.rows.lock().set(thread, activity);
     }
 
     pub(crate) fn clear(&self, thread: Thread) {
-        self.rows.lock().retain(|(of, _)| of.token != thread.token);
+        self.rows
+            .lock()
+            .0
+            .retain(|(of, _)| of.token != thread.token);
     }
 
     pub(crate) fn read(&self) -> Vec<ThreadActivity> {
-        let mut rows = self.rows.lock().clone();
+        let guard = self.rows.lock();
+        let (mut rows, is_held) = (guard.clone(), self.is_held.load(Relaxed));
+        drop(guard);
+        if !is_held {
+            rows.leave();
+        }
+        let Rows(mut rows) = rows;
         rows.retain(|row| !is_over(row));
         rows.sort_by_key(|(thread, _)| (thread.name, thread.token));
         let show = |(of, activity): (Thread, _)| ThreadActivity {
@@ -64,6 +75,35 @@ impl Board {
             activity,
         };
         rows.into_iter().map(show).collect()
+    }
+}
+
+/// The row of the thread that has entered last comes first, so most searches end there.
+#[derive(Clone, Default)]
+struct Rows(Vec<(Thread, Activity)>);
+
+impl Rows {
+    /// Shows that the thread which has entered last has left, unless it waits.
+    #[inline]
+    fn leave(&mut self) {
+        if let Some((_, activity)) = self.0.first_mut()
+            && let Activity::Inside(section) = *activity
+        {
+            *activity = Activity::OutsideAfter(section);
+        }
+    }
+
+    /// Returns the position of the thread's row.
+    #[inline]
+    fn set(&mut self, thread: Thread, activity: Activity) -> usize {
+        let Some(at) = self.0.iter().position(|(of, _)| of.token == thread.token) else {
+            self.0.retain(|row| !is_over(row));
+            self.0.push((thread, activity));
+            return self.0.len() - 1;
+        };
+        let (of, shown) = &mut self.0[at];
+        (of.is_lasting, *shown) = (of.is_lasting || thread.is_lasting, activity);
+        at
     }
 }
 
@@ -109,7 +149,7 @@ mod tests {
             board.leaves();
             assert_eq!(shown(&board), []);
         }
-        assert_eq!(board.rows.lock().len(), 1);
+        assert_eq!(board.rows.lock().0.len(), 1);
     }
 
     #[test]

@@ -153,6 +153,9 @@ pub(super) fn spins() -> bool {
     SPINS.get()
 }
 
+/// The shipped function only delays its thread, and the checker tries every delay before a lock.
+pub(crate) fn before_lock<T>(_: &Mutex<T>) {}
+
 /// Only the last iteration of a spin has an effect, and the checker runs it at every moment.
 pub(super) fn spin_wait<T>(mut event: impl FnMut() -> Option<T>) -> Option<T> {
     event()
