@@ -183,10 +183,14 @@ impl Raft {
         let durable = self.durability.durable;
         let outbox = &mut self.durability.outbox;
         let ready = outbox.iter().take_while(|out| out.relies_on <= durable);
-        let ready = outbox.drain(..ready.count());
-        let messages: Vec<Message> = ready.map(|out| out.message).collect();
-        let leave = |message| events::message_leaves(self, message);
-        messages.into_iter().map(leave).collect()
+        let ready = ready.count();
+        let mut messages = Vec::with_capacity(ready);
+        while messages.len() < ready
+            && let Some(out) = self.durability.outbox.pop_front()
+        {
+            messages.push(events::message_leaves(self, out.message));
+        }
+        messages
     }
 
     /// The number of the latest change to the persistent state.

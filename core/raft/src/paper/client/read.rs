@@ -160,8 +160,10 @@ impl Raft {
     /// When to repeat the request for pending reads, or to give up one of them or a silent leader.
     #[cfg_attr(not(debug_assertions), inline)]
     pub fn retry_due(&self) -> Option<Time> {
-        let first = self.own_reads.waiting.values().next().copied();
-        let all = [first, self.own_reads.retry_at, self.leader_expires()];
+        let Some((_, &first)) = self.own_reads.waiting.first_key_value() else {
+            return self.leader_expires();
+        };
+        let all = [Some(first), self.own_reads.retry_at, self.leader_expires()];
         all.into_iter().flatten().min()
     }
 

@@ -5,6 +5,8 @@
 //! consumes the ballot and checks that the campaign is still current (rule 5 of the MIT 6.824
 //! locking advice).
 
+use std::collections::BTreeMap;
+
 use biglock_base::Time;
 
 use crate::extensions::events;
@@ -75,9 +77,11 @@ impl Raft {
         }
         self.reset_deadline(at);
         // The node's own pre-vote counts at once. It promises nothing, so it need not be durable.
+        let mut granted = Voters::new();
+        granted.insert(self.id());
         self.role = Role::PreCandidate {
             attempt: at.random,
-            tally: Tally::new([self.id()].into()),
+            tally: Tally::new(granted),
         };
         self.last_contact = None;
         self.send_vote_requests(at.now);
@@ -148,7 +152,10 @@ impl Raft {
     /// Whether the campaign is won or lost by the votes so far. `None` while both are possible.
     #[cfg_attr(not(debug_assertions), inline)]
     pub fn standing(&self) -> Option<Verdict> {
-        let tally = self.role.tally()?;
+        self.standing_by(self.role.tally()?)
+    }
+
+    fn standing_by(&self, tally: &Tally) -> Option<Verdict> {
         let members = self.members();
         // Without its own durable vote, a node could win the same term again after a crash.
         if members.are_majority(&tally.granted) && tally.granted.contains(&self.id()) {
@@ -248,11 +255,12 @@ impl Raft {
     /// leader which entries are committed (section 8).
     fn become_leader(&mut self, at: StepContext) {
         let last = self.log.last().index;
-        let followers = self.peers().map(|id| (id, Progress::new(last + 1, at.now)));
+        let mut followers = BTreeMap::new();
+        followers.extend(self.peers().map(|id| (id, Progress::new(last + 1, at.now))));
         let leading = LeaderState {
             noop_index: last + 1,
             next_heartbeat: at.now + self.settings.heartbeat,
-            followers: followers.collect(),
+            followers,
             round: self.parameters.first_round,
             now: at.now,
             reads: Default::default(),

@@ -139,7 +139,8 @@ impl Members {
 
     /// Whether these nodes include a majority of the voters.
     pub fn are_majority(&self, those: &BTreeSet<NodeId>) -> bool {
-        those.iter().filter(|&&id| self.votes(id)).count() >= self.majority()
+        let needed = self.majority();
+        those.len() >= needed && those.iter().filter(|&&id| self.votes(id)).count() >= needed
     }
 
     /// Returns the members after `change`.
