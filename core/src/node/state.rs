@@ -30,6 +30,7 @@ use self::apply::Apply;
 use self::disk::Disk;
 use self::pending::PendingRequests;
 use self::snapshots::Taking;
+use self::wake_ups::Digest;
 use self::watches::Watches;
 use super::observe::measures::Measures;
 use super::{Completion, Leadership, StateMachine, Stopped};
@@ -62,6 +63,8 @@ pub struct NodeState {
     measures: Measures,
     /// How long a caller waits for a commit, if not as long as a write may take.
     commit_timeout: Option<Duration>,
+    /// The monitor keeps its digest here between two sections.
+    digest: Option<Digest>,
 }
 
 opaque_debug!(NodeState);
@@ -87,6 +90,7 @@ impl NodeState {
             watches: Watches::default(),
             measures: Measures::new(&raft),
             commit_timeout: None,
+            digest: None,
             raft,
         }
     }
@@ -114,6 +118,7 @@ impl NodeState {
     }
 
     /// Stops the node, and ends the wait of all callers. The first reason counts.
+    #[cold]
     pub fn stop(&mut self, why: Stopped) {
         let why = self.stopped.get_or_insert(why).clone();
         self.pending.stop(&why);

@@ -14,7 +14,7 @@ pub(super) mod transfer;
 
 use std::sync::{Arc, PoisonError, Weak};
 
-use super::{NodeState, Stopped, WaiterKind};
+use super::{NodeState, Stopped, WaiterKind, Work};
 use crate::lock::sync::Mutex;
 use crate::lock::{Monitor, Section, WaitState, opaque_debug};
 use crate::{LogReader, NodeId, Outside, SnapshotStore, ThreadActivity, Time, Transport};
@@ -122,11 +122,13 @@ impl NodeThreads {
         name: &'static str,
         body: impl FnOnce(&mut Section<'_, NodeState>, Time) -> R,
     ) -> R {
-        let (result, work) = self.monitor.enter(outside, name, |section| {
+        let mut work = Work::default();
+        let result = self.monitor.enter(outside, name, |section| {
             let result = body(section, section.now());
-            (result, section.take_work())
+            section.take_work_into(&mut work);
+            result
         });
-        self.run_effects(outside, work);
+        self.run_effects_with(outside, &mut work, &|| ());
         result
     }
 }

@@ -44,3 +44,11 @@ pub struct Work {
 }
 
 opaque_debug!(Work);
+
+impl Work {
+    /// Whether it has anything for the log, or new members for the transport.
+    pub(crate) fn has_changes(&self) -> bool {
+        let has_others = self.members.is_some() || self.removal.is_some();
+        self.news.is_some() || has_others || !self.mismatches.is_empty() || !self.events.is_empty()
+    }
+}

@@ -95,7 +95,9 @@ impl Node {
         commands: impl IntoIterator<Item = C>,
     ) -> (Vec<Proposal>, Result<(), ProposeError>) {
         // The iterator is the caller's code: it runs before the lock is taken.
-        let (mut proposals, mut receivers) = (Vec::new(), Vec::new());
+        let commands = commands.into_iter();
+        let count = commands.size_hint().0;
+        let (mut proposals, mut receivers) = (Vec::with_capacity(count), Vec::with_capacity(count));
         for command in commands {
             let (caller, receiver) = Responder::promise();
             proposals.push((Payload::Command(command.into()), caller));

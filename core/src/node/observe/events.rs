@@ -133,6 +133,9 @@ impl EventFinder {
     /// Reports what has changed since the last call.
     pub fn compare(&mut self, raft: &Raft, mut report: impl FnMut(Event)) {
         let now = Observed::of(raft);
+        if now == self.seen {
+            return;
+        }
         let old = std::mem::replace(&mut self.seen, now);
         let me = raft.id();
         let HardState { term, voted_for } = now.hard_state;
@@ -171,6 +174,7 @@ impl EventFinder {
     }
 
     /// The event of sending this message, if it answers a vote request for the first time.
+    #[inline(never)]
     pub fn answer(&mut self, message: &Message) -> Option<Event> {
         let event = match message.body.inner() {
             Body::PreVoteReply { answer, .. } => Event::AnswersPreVote(message.to, *answer),

@@ -42,6 +42,21 @@ impl Events {
         STATIC_MAX_LEVEL >= LevelFilter::DEBUG && LevelFilter::current() >= LevelFilter::DEBUG
     }
 
+    /// Whether there is nothing to log.
+    pub(crate) fn is_empty(&self) -> bool {
+        let Events {
+            term: _,
+            all,
+            lost,
+            slow_elections,
+            stopped,
+            disk,
+            apply_blocked,
+        } = self;
+        let has_one = lost.is_some() || slow_elections.is_some() || stopped.is_some();
+        !has_one && apply_blocked.is_none() && all.is_empty() && disk.is_empty()
+    }
+
     /// Logs what a section of this node changed. Call it before the messages of the section leave.
     /// Then each line comes after those about its causes, also in the log of several nodes.
     pub(crate) fn log(&self, _: &Outside, node: NodeId) {

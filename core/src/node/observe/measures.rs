@@ -140,6 +140,7 @@ impl Measures {
     }
 
     /// In place of [`section_ends`](Measures::section_ends), once the node has stopped.
+    #[inline(never)]
     pub(crate) fn log_stop(&mut self, raft: &Raft, why: &Stopped, events: &mut Events) {
         events.term = raft.term();
         if Events::are_wanted() {
@@ -215,9 +216,14 @@ impl Reported {
         work.removal = (replace(&mut self.removed, removed) != removed).then_some(removed);
 
         if raft.may_have_mismatches() {
-            let known = &mut self.mismatches;
-            let is_new = |found: &_| known.len() < MAX_MISMATCHES && known.insert(*found);
-            work.mismatches = raft.mismatches(now).into_iter().filter(is_new).collect();
+            work.mismatches = self.new_mismatches(raft, now);
         }
+    }
+
+    #[inline(never)]
+    fn new_mismatches(&mut self, raft: &Raft, now: Time) -> Vec<(NodeId, Mismatch)> {
+        let mut all = Vec::from_iter(raft.mismatches(now));
+        all.retain(|new| self.mismatches.len() < MAX_MISMATCHES && self.mismatches.insert(*new));
+        all
     }
 }

@@ -91,8 +91,8 @@ impl NodeState {
 
     /// Stops a node that has lost data, unless it still transfers its leadership.
     pub(super) fn stop_without_data(&mut self) {
-        let is_done = self.raft.transferring_to().is_none();
-        if let Some(error) = self.disk.damage.lost_data.take_if(|_| is_done) {
+        let is_done = |_: &mut _| self.raft.transferring_to().is_none();
+        if let Some(error) = self.disk.damage.lost_data.take_if(is_done) {
             self.stop(Stopped::Storage(error));
         }
     }

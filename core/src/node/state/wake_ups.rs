@@ -1,7 +1,7 @@
 //! Which threads a critical section wakes, and the invariants that it checks at its end.
 //!
-//! The monitor takes a [`Digest`] of the state at both ends of each section, and compares the two.
-//! It wakes the threads of each [`WaiterKind`] that could see a difference.
+//! The monitor takes a [`Digest`] of the state at the end of each section, and compares it with the
+//! one before. It wakes the threads of each [`WaiterKind`] that could see a difference.
 
 use super::NodeState;
 use crate::Time;
@@ -87,6 +87,10 @@ impl Guarded for NodeState {
             leadership: self.leadership(),
             stopped: self.stopped.is_some(),
         }
+    }
+
+    fn digest_cache(&mut self) -> Option<&mut Option<Digest>> {
+        Some(&mut self.digest)
     }
 
     #[inline(always)]

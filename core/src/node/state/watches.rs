@@ -81,6 +81,7 @@ impl WaitCondition {
     }
 
     /// The next time at which the condition may hold without a change of the node.
+    #[inline(never)]
     pub(crate) fn next_timeout(self, raft: &Raft, now: Time, by: Time) -> Time {
         let WaitCondition::MemberChange { asked, .. } = self else {
             return by;
@@ -173,6 +174,7 @@ impl Watches {
     }
 
     /// Removes the callers whose wait ends now.
+    #[inline(never)]
     fn take_reached(&mut self, raft: &Raft, now: Time) -> Vec<Responder<Seen>> {
         self.evaluated = now;
         let mut reached = Vec::new();

@@ -21,14 +21,14 @@ impl NodeThreads {
     #[doc(hidden)]
     pub fn apply_turn(&self, outside: &mut Outside) -> Result<(), Stopped> {
         let monitor = &self.monitor;
-        let (work, returns) = monitor.enter(outside, "take what to apply", |section| {
+        let (mut work, returns) = monitor.enter(outside, "take what to apply", |section| {
             section.end_apply_turn();
             await_apply_work(section)?;
             let (mut work, job) = section.take_apply_work();
             work.job = job;
             Ok((work, section.apply_returns()))
         })?;
-        self.run_effects_with(outside, work, &|| returns.add_one());
+        self.run_effects_with(outside, &mut work, &|| returns.add_one());
         Ok(())
     }
 
@@ -36,6 +36,7 @@ impl NodeThreads {
     ///
     /// # Errors
     /// If the state machine panics. Its state may be incomplete then.
+    #[inline(never)]
     pub(super) fn run_job(
         &self,
         outside: &Outside,

@@ -12,50 +12,53 @@ impl NodeThreads {
     /// Does the work that a section returned, without the lock: logs, sends, answers callers,
     /// writes and applies. Returning the storage or the state machine can produce more work, which
     /// this method does too.
-    pub(crate) fn run_effects(&self, outside: &mut Outside, work: Work) {
-        self.run_effects_with(outside, work, &|| ());
+    pub(crate) fn run_effects(&self, outside: &mut Outside, mut work: Work) {
+        self.run_effects_with(outside, &mut work, &|| ());
     }
 
-    /// The same, with a call of `on_return` after each callback and each applied entry.
+    /// The same in place, with a call of `on_return` after each callback and each applied entry.
     pub(super) fn run_effects_with(
         &self,
         outside: &mut Outside,
-        mut work: Work,
+        work: &mut Work,
         on_return: &dyn Fn(),
     ) {
         let guard = StopOnPanic::of(self, outside);
         loop {
             // A caller that waits for a change may hold a lock that the log or the transport needs.
-            let watches = work.told.extract_if(.., |result| result.ends_a_watch());
-            watches.for_each(|result| result.respond(outside));
-            self.report_changes(outside, &mut work);
+            if work.told.iter().any(Completion::ends_a_watch) {
+                let watches = work.told.extract_if(.., |result| result.ends_a_watch());
+                watches.for_each(|result| result.respond(outside));
+            }
+            if work.has_changes() {
+                self.report_changes(outside, work);
+            }
             if !work.messages.is_empty() {
                 self.with_transport(|to| to.send(outside, &take(&mut work.messages)));
             }
             if let Some(check) = work.process_check.take() {
                 self.with_transport(|to| to.check_process(outside, check));
             }
-            Completion::respond_all_with(take(&mut work.told), outside, on_return);
+            if !work.told.is_empty() {
+                Completion::respond_all_with(take(&mut work.told), outside, on_return);
+            }
             work.discarded.clear();
             if let Some((mut storage, write)) = work.write.take() {
                 let result = storage.write(outside, write.batch);
-                let job = work.job;
-                work = self.monitor.enter(outside, "finish a write", |section| {
+                self.monitor.enter(outside, "finish a write", |section| {
                     let now = section.now();
                     section.finish_write(now, storage, write.id, result);
-                    section.take_work()
+                    section.take_work_into(work);
                 });
-                // While this thread has the state machine, no section returns another job.
-                work.job = work.job.or(job);
             } else if let Some((mut applier, job)) = work.job.take() {
                 let done = match self.run_job(outside, &mut applier, job, on_return) {
                     Ok(done) => done,
                     Err(why) => break drop(self.stop(outside, why)),
                 };
-                work = self.monitor.enter(outside, "finish applying", |section| {
+                self.monitor.enter(outside, "finish applying", |section| {
                     let now = section.now();
                     section.finish_job(now, applier, done);
-                    section.take_work()
+                    section.take_work_into(work);
                 });
             } else {
                 break;
@@ -65,6 +68,7 @@ impl NodeThreads {
     }
 
     /// Takes the changes of the node from `work`, and passes them to the log and the transport.
+    #[inline(never)]
     fn report_changes(&self, outside: &Outside, work: &mut Work) {
         if let Some((change, leadership)) = work.news.take() {
             log_leadership(outside, self.id, change, leadership);
@@ -80,7 +84,9 @@ impl NodeThreads {
         if let Some(removed) = work.removal.take() {
             log_removal(outside, self.id, removed);
         }
-        take(&mut work.events).log(outside, self.id);
+        if !work.events.is_empty() {
+            take(&mut work.events).log(outside, self.id);
+        }
         for (other, why) in take(&mut work.mismatches) {
             log_mismatch(outside, self.id, other, why);
         }

@@ -81,6 +81,7 @@ impl Completion {
     }
 
     /// The same, with a call of `on_return` after each callback.
+    #[inline(never)]
     pub(crate) fn respond_all_with(
         mut all: Vec<Completion>,
         outside: &Outside,
