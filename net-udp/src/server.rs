@@ -169,6 +169,7 @@ impl Server {
     }
 
     /// Proposes the batch, in one critical section unless a request is refused.
+    #[inline(never)]
     pub(crate) fn propose(&mut self, outside: &mut Outside) {
         let batch = std::mem::take(&mut self.batch);
         let mut rest = batch.as_slice();
@@ -215,9 +216,13 @@ impl Server {
         if std::mem::take(&mut self.is_leader_missed) {
             self.inbox.node().check_leader(outside);
         }
-        if self.held.is_empty() {
-            return;
+        if !self.held.is_empty() {
+            self.notify_held(outside);
         }
+    }
+
+    #[inline(never)]
+    fn notify_held(&mut self, outside: &mut Outside) {
         let (leader, link) = (self.leader(outside), &self.link);
         let notices = self.held.take_notices(link.now(), link.id, leader);
         if !notices.is_empty() {

@@ -1,5 +1,6 @@
 //! The envelope of an authenticated datagram: the header before it, and the hash after it.
 
+use std::cell::Cell;
 use std::io;
 
 use biglock::node::MIN_PAYLOAD;
@@ -30,6 +31,11 @@ pub(crate) enum Refused {
     Unauthenticated,
     /// It arrived before, or is meant for an earlier run of this process.
     Replayed,
+}
+
+thread_local! {
+    /// A buffer for the next datagram.
+    static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
 impl Admission {
@@ -81,7 +87,8 @@ pub(crate) fn seal(
     } else {
         without_padding(datagram)
     };
-    let mut buffer = Vec::with_capacity(OVERHEAD + datagram.len().max(NOTHING.len()));
+    let mut buffer = BUFFER.take();
+    buffer.clear();
     buffer.extend([SEALED, header.kind as u8]);
     for ticket in [header.from, header.to] {
         buffer.put_u64(ticket.process);
@@ -91,7 +98,9 @@ pub(crate) fn seal(
     content.iter().for_each(|part| buffer.extend(*part));
     let hash = keys.sign(&buffer);
     buffer.extend(hash);
-    send(&buffer)
+    let sent = send(&buffer);
+    BUFFER.set(buffer);
+    sent
 }
 
 /// Whether a datagram looks like an authenticated one, whatever its key is.

@@ -32,3 +32,11 @@ pub fn decode_request(bytes: &[u8], cluster: u64) -> Result<Request<'_>, Invalid
         _ => Err(Invalid::Kind),
     }
 }
+
+/// The messages of a datagram, if it has a valid header of that kind.
+pub(crate) fn decode_messages(bytes: &[u8], cluster: u64) -> Option<Messages<'_>> {
+    match split(bytes, cluster) {
+        Ok((from, MESSAGES, payload)) => Messages::of(from, payload).ok(),
+        _ => None,
+    }
+}

@@ -98,7 +98,9 @@ impl Receiver {
     pub fn turn(&mut self, outside: &mut Outside) -> bool {
         let mut buffer = std::mem::take(&mut self.buffer);
         let begin = self.link.now();
-        self.renew_tickets(outside, begin);
+        if self.link.keys.is_some() && begin >= self.renewal {
+            self.renew_tickets(outside, begin);
+        }
         let received = self
             .link
             .socket()
@@ -159,21 +161,21 @@ impl Receiver {
         Ok(())
     }
 
-    /// Sends new tickets to the other nodes, if it is time. So they can send at once when they need
-    /// to, for example in an election.
+    /// Sends new tickets to the other nodes. So they can send at once when they need to, for
+    /// example in an election.
+    #[cold]
     fn renew_tickets(&mut self, outside: &mut Outside, now: Time) {
         let link = &*self.link;
-        if link.keys.is_some() && now >= self.renewal {
-            self.renewal = now + RENEW;
-            for address in link.enter(outside, "list the nodes", |state| state.addresses.others()) {
-                let _ = link.send(outside, &[], address);
-            }
+        self.renewal = now + RENEW;
+        for address in link.enter(outside, "list the nodes", |state| state.addresses.others()) {
+            let _ = link.send(outside, &[], address);
         }
     }
 
     /// Processes the datagrams that have already arrived, up to a limit, without waiting for more.
     /// Commands of clients that arrive together share a critical section, a disk write and a
     /// message. So do messages with log entries, and their reply.
+    #[inline(never)]
     fn drain(&mut self, outside: &mut Outside, buffer: &mut [u8]) -> Result<(), Stopping> {
         for _ in 0..MAX_BATCH {
             let socket = self.link.socket().ok();
@@ -188,8 +190,30 @@ impl Receiver {
         Ok(())
     }
 
-    /// Authenticates a datagram if there are keys, and processes it.
+    /// Processes one datagram.
     fn admit(
+        &mut self,
+        outside: &mut Outside,
+        buffer: &mut [u8],
+        (length, from, own): Received,
+    ) -> Result<(), Stopping> {
+        if self.link.keys.is_none()
+            && let Some(mut messages) = codec::decode_messages(&buffer[..length], self.link.cluster)
+            && let Ok(first) = self.first_message((messages.from, messages.to), &mut messages)
+        {
+            // Most datagrams need no other section of the transport.
+            self.record_source(outside, (first.from, from), own)?;
+            self.bytes += length;
+            let handled = self.deliver(outside, first, messages);
+            handled.unwrap_or_else(|why| self.count_invalid(why, from));
+            return Ok(());
+        }
+        self.authenticate(outside, buffer, (length, from, own))
+    }
+
+    /// Authenticates a datagram if there are keys, and processes it.
+    #[inline(never)]
+    fn authenticate(
         &mut self,
         outside: &mut Outside,
         buffer: &mut [u8],
@@ -248,10 +272,13 @@ impl Receiver {
             Ok(Some((sender, to, part))) => self.take_part(outside, (sender, from), to, &part),
             Err(why) => Err(why),
         };
-        if let Err(why) = handled {
-            self.link.counts.invalid(why).add(1);
-            tracing::debug!(node = self.link.id.0, %from, %why, "dropped a datagram");
-        }
+        handled.unwrap_or_else(|why| self.count_invalid(why, from));
+    }
+
+    #[cold]
+    fn count_invalid(&self, why: Invalid, from: SocketAddr) {
+        self.link.counts.invalid(why).add(1);
+        tracing::debug!(node = self.link.id.0, %from, %why, "dropped a datagram");
     }
 
     /// Processes a datagram with whole messages.

@@ -1,24 +1,36 @@
 //! Passes the messages of other nodes from the receiver to the node.
 
+use std::net::IpAddr;
+
 use biglock::raft::Body;
 use biglock::{Message, NodeId, Outside};
 
-use super::Receiver;
+use super::{Receiver, Stopping};
 use crate::codec::{Invalid, NO_NODE};
 use crate::compat::log_targets::RECEIVER as LOG;
 use crate::fragment::Source;
 
 impl Receiver {
-    /// Passes the messages of a datagram or of a long message to the node in their order, up to the
-    /// first invalid one. Messages with log entries are collected until
-    /// [`deliver_entries`](Receiver::deliver_entries), or until a message without entries.
+    /// Passes the messages of a datagram or of a long message to the node.
     pub(super) fn deliver_from(
         &mut self,
         outside: &mut Outside,
-        (sender, from): Source,
+        source: Source,
         to: NodeId,
         mut messages: impl Iterator<Item = Result<Message, Invalid>>,
     ) -> Result<(), Invalid> {
+        let first = self.first_message((source.0, to), &mut messages)?;
+        // The admission of the next datagram ends the thread.
+        let _ = self.record_source(outside, source, None);
+        self.deliver(outside, first, messages)
+    }
+
+    /// Takes the first of the messages from one node to another, if they are for this node.
+    pub(super) fn first_message(
+        &self,
+        (sender, to): (NodeId, NodeId),
+        messages: &mut impl Iterator<Item = Result<Message, Invalid>>,
+    ) -> Result<Message, Invalid> {
         let me = self.link.id;
         // "Servers process incoming RPC requests without consulting their current configurations"
         // (section 6). So any sender is accepted, except ids that no other node can have.
@@ -28,11 +40,38 @@ impl Receiver {
         if to != me {
             return Err(Invalid::Misaddressed);
         }
-        let mut message = with_possible_term(messages.next().unwrap_or(Err(Invalid::Truncated))?)?;
+        with_possible_term(messages.next().unwrap_or(Err(Invalid::Truncated))?)
+    }
+
+    /// Records the source of a valid message, and the own address to which it was sent.
+    pub(super) fn record_source(
+        &self,
+        outside: &mut Outside,
+        (sender, from): Source,
+        own: Option<IpAddr>,
+    ) -> Result<(), Stopping> {
         self.link.enter(outside, "record a source", |state| {
+            if state.stopping {
+                return Err(Stopping);
+            }
+            if let Some(own) = own {
+                state.set_reply_address(from, own);
+            }
             let now = state.now();
             state.received_from(now, sender, from);
-        });
+            Ok(())
+        })
+    }
+
+    /// Passes messages to the node in their order, up to the first invalid one. Messages with log
+    /// entries are collected until [`deliver_entries`](Receiver::deliver_entries), or until a
+    /// message without entries.
+    pub(super) fn deliver(
+        &mut self,
+        outside: &mut Outside,
+        mut message: Message,
+        mut others: impl Iterator<Item = Result<Message, Invalid>>,
+    ) -> Result<(), Invalid> {
         loop {
             tracing::trace!(target: LOG, node = message.to.0, from = message.from.0, %message, "received");
             self.soon |= is_of_election(&message);
@@ -49,10 +88,10 @@ impl Receiver {
                 }
                 _ => {
                     self.deliver_entries(outside);
-                    self.hand_over(outside, vec![message]);
+                    self.hand_over(outside, [message]);
                 }
             }
-            match messages.next() {
+            match others.next() {
                 Some(next) => message = with_possible_term(next?)?,
                 None => return Ok(()),
             }
@@ -62,25 +101,32 @@ impl Receiver {
     pub(super) fn deliver_entries(&mut self, outside: &mut Outside) {
         self.bytes = 0;
         if !self.entries.is_empty() {
-            let entries = std::mem::take(&mut self.entries);
-            self.hand_over(outside, entries);
+            let mut entries = std::mem::take(&mut self.entries);
+            self.hand_over(outside, entries.drain(..));
+            self.entries = entries;
         }
     }
 
     /// Passes messages to the node. Without keys, their sender is not proven, and the node drops
     /// those that no correct node can have sent.
-    fn hand_over(&mut self, outside: &mut Outside, messages: Vec<Message>) {
-        let mut delivered = messages.len();
-        if self.link.keys.is_some() {
-            self.inbox.deliver_all(outside, messages);
+    fn hand_over(
+        &mut self,
+        outside: &mut Outside,
+        messages: impl IntoIterator<Item = Message, IntoIter: ExactSizeIterator>,
+    ) {
+        let (link, messages) = (&*self.link, messages.into_iter());
+        let all = messages.len() as u64;
+        let mut dropped = 0;
+        if link.keys.is_some() {
+            self.inbox.deliver_all(outside, messages.collect());
         } else {
-            let (dropped, why) = self.inbox.deliver_unproven(outside, messages);
-            delivered -= dropped;
+            let (many, why) = self.inbox.deliver_unproven(outside, messages);
+            dropped = many as u64;
             if let Some(why) = why {
-                self.count_contradictions(dropped as u64, why);
+                self.count_contradictions(dropped, why);
             }
         }
-        self.link.counts.delivered.add(delivered as u64);
+        self.link.counts.delivered.add(all - dropped);
     }
 
     #[cold]
