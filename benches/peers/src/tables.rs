@@ -10,7 +10,7 @@ use biglock_benches::support::table::{Table, micros, number, ratio};
 use biglock_benches::{has_flag, sample_count};
 
 use crate::comparison::{Comparison, Start};
-use crate::election_times::ElectionTimes;
+use crate::election_times::{ElectionTimes, layers};
 use crate::{biglock, raft_rs};
 
 /// The number of elections in each row.
@@ -19,6 +19,18 @@ const ELECTIONS: usize = 1000;
 /// Each library commits so many commands in each of so many turns.
 const COMMANDS: u64 = 2000;
 const TURNS: usize = 40;
+
+/// The name of a transport, and the clusters of raft-rs and of Biglock on it.
+const THREADS: (&str, Start, Start) = (
+    "threads",
+    || Box::new(raft_rs::threads::Threads::start()),
+    || Box::new(biglock::Cluster::local()),
+);
+const UDP: (&str, Start, Start) = (
+    "UDP",
+    || Box::new(raft_rs::udp::Udp::start()),
+    || Box::new(biglock::Cluster::udp()),
+);
 
 /// Measures and prints the table of the target `elections`.
 pub fn elections_and_floors(scratch: &Path) {
@@ -58,7 +70,9 @@ pub fn beside_raft_rs(scratch: &Path) {
     let begin = Ticks::now();
     let table = Table::new("", 31).numbers(["raft-rs", "Biglock", "ratio", "turns"], 8);
     let mut rows = elections(&table, scratch);
+    rows.extend(split(scratch));
     rows.extend(commits(&table, 0));
+    rows.extend(many_in_flight(&table));
     // These turns disagree by design, so they do not count for the note.
     commits(&table, available_parallelism().map_or(1, usize::from));
     print!("{}", Load::since(begin).note(&rows));
@@ -89,29 +103,52 @@ fn elections(table: &Table, scratch: &Path) -> Vec<Turns> {
     rows
 }
 
+/// Splits the difference to raft-rs: each contestant adds one part to the one before.
+fn split(scratch: &Path) -> Vec<Turns> {
+    let (count, mut rows) = (sample_count(ELECTIONS), Vec::new());
+    let table = Table::new("", 7)
+        .numbers(["raft-rs", "small node", "bare socket", "Node"], 11)
+        .numbers(["hand-off", "node", "transport"], 9);
+    println!("\nELECTIONS in memory as above, and what each part adds; microseconds");
+    println!("{}", table.heading());
+    for nodes in [3, 5, 7] {
+        let turns = layers(nodes, count, scratch);
+        let [small, bare, node] = turns.map(|turns| turns.measured);
+        let times = [turns[0].reference, small, bare, node];
+        let parts = times.windows(2).map(|pair| pair[1] - pair[0]);
+        let cells = times.into_iter().chain(parts).map(micros);
+        println!("{}", table.row(&format!("{nodes} nodes"), cells));
+        rows.extend(turns);
+    }
+    rows
+}
+
+fn many_in_flight(table: &Table) -> [Turns; 2] {
+    println!("\nCOMMITS as above over UDP, with many in flight");
+    println!("{}", table.heading());
+    [64, 1000].map(|in_flight| {
+        let (_, peer, biglock) = UDP;
+        let mut comparison = Comparison::new(peer, biglock, in_flight);
+        for _ in 0..sample_count(TURNS) {
+            comparison.commit(10 * COMMANDS);
+        }
+        let (label, turns) = (format!("{in_flight} in flight"), comparison.finish());
+        println!("{}", table.row(&label, rate_cells(&turns)));
+        turns
+    })
+}
+
 /// Measures beside this many busy threads.
 fn commits(table: &Table, busy: usize) -> Vec<Turns> {
-    let wires: [(&str, Start, Start); 2] = [
-        (
-            "threads",
-            || Box::new(raft_rs::threads::Threads::start()),
-            || Box::new(biglock::Cluster::local()),
-        ),
-        (
-            "UDP",
-            || Box::new(raft_rs::udp::Udp::start()),
-            || Box::new(biglock::Cluster::udp()),
-        ),
-    ];
     let (count, mut rows) = (sample_count(TURNS), Vec::new());
     // Between threads, raft-rs then yields a whole time slice for each commit.
-    let wires = &wires[usize::from(busy > 0)..];
+    let wires = &[THREADS, UDP][usize::from(busy > 0)..];
     if busy == 0 {
         println!(
             "\nCOMMITS, one in flight, 3 nodes in memory; per second, medians of {count} turns"
         );
     } else {
-        println!("\nCOMMITS as above, beside a busy thread for each core ({busy})");
+        println!("\nCOMMITS with one in flight, beside a busy thread for each core ({busy})");
     }
     let _load = occupy_processors(busy);
     println!("{}", table.heading());

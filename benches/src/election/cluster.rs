@@ -10,8 +10,10 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use biglock::raft::majority;
-use biglock::{Clock, Node, Outside};
+use biglock::lock::{Guarded, Monitor};
+use biglock::node::NodeState;
+use biglock::raft::{Raft, majority};
+use biglock::{Clock, Node, Outside, Time, Transport};
 use tempfile::TempDir;
 
 use crate::election::progress::{Progress, ProgressObserver};
@@ -51,32 +53,67 @@ impl Setup {
     }
 }
 
+/// A running node that has the protocol behind a monitor with a manual clock.
+pub trait Member {
+    /// What the monitor guards.
+    type State: Guarded;
+
+    /// The monitor.
+    fn monitor(&self) -> &Monitor<Self::State>;
+
+    /// The protocol in that state.
+    fn raft(state: &Self::State) -> &Raft;
+}
+
+impl Member for Node {
+    type State = NodeState;
+
+    fn monitor(&self) -> &Monitor<NodeState> {
+        self.internals().monitor()
+    }
+
+    fn raft(state: &NodeState) -> &Raft {
+        &state.raft
+    }
+}
+
 /// A cluster of real nodes.
-pub struct Cluster {
+pub struct Cluster<M = Node> {
     setup: Setup,
-    nodes: Vec<Node>,
+    nodes: Vec<M>,
     progress: Arc<Progress>,
     outside: Outside,
     term: u64,
     leader: Option<usize>,
-    _folder: TempDir,
+    _folder: Option<TempDir>,
 }
 
 impl Cluster {
     /// Starts the nodes, with their files in a new folder under `scratch`.
     pub fn start(setup: Setup, scratch: &Path) -> Cluster {
-        Cluster::with(setup, scratch, None)
+        Cluster::over(transports(setup.wire, setup.nodes), setup, scratch)
     }
 
-    /// The same, and records every step of every thread.
+    /// The same over these transports, in place of those of `setup`.
+    pub fn over(transports: Vec<Arc<dyn Transport>>, setup: Setup, scratch: &Path) -> Cluster {
+        Cluster::with(transports, setup, scratch, None)
+    }
+
+    /// As [`start`](Cluster::start), and records every step of every thread.
     pub fn traced(setup: Setup, scratch: &Path, trace: &Trace) -> Cluster {
-        Cluster::with(setup, scratch, Some(trace))
+        let transports = transports(setup.wire, setup.nodes);
+        Cluster::with(transports, setup, scratch, Some(trace))
     }
 
-    fn with(setup: Setup, scratch: &Path, trace: Option<&Trace>) -> Cluster {
+    fn with(
+        transports: Vec<Arc<dyn Transport>>,
+        setup: Setup,
+        scratch: &Path,
+        trace: Option<&Trace>,
+    ) -> Cluster {
         let folder = TempDir::new_in(scratch).expect("a temporary folder");
         let progress = Arc::new(Progress::new(setup.nodes));
-        let nodes = transports(setup.wire, setup.nodes)
+        let nodes = transports
             .into_iter()
             .enumerate()
             .map(|(node, transport)| {
@@ -106,6 +143,16 @@ impl Cluster {
                 }
             })
             .collect();
+        Cluster {
+            _folder: Some(folder),
+            ..Cluster::of(nodes, setup, progress)
+        }
+    }
+}
+
+impl<M: Member> Cluster<M> {
+    /// A cluster of new nodes with the default timeouts, whose observers report to `progress`.
+    pub fn of(nodes: Vec<M>, setup: Setup, progress: Arc<Progress>) -> Cluster<M> {
         let mut cluster = Cluster {
             setup,
             nodes,
@@ -113,7 +160,7 @@ impl Cluster {
             outside: Outside::claim("bench"),
             term: 0,
             leader: None,
-            _folder: folder,
+            _folder: None,
         };
         cluster.settle();
         // A warm-up, while some threads are still starting. The next call reports any lasting
@@ -148,7 +195,7 @@ impl Cluster {
     pub fn campaign(&mut self) -> Result<Moment, Rejected> {
         let messages = self.setup.messages();
         self.progress.expect(messages);
-        let monitor = self.nodes[self.candidate()].internals().monitor();
+        let monitor = self.nodes[self.candidate()].monitor();
         let deadline = monitor.clock().now() + LAST_STEP;
 
         let fired = now();
@@ -187,9 +234,11 @@ impl Cluster {
         Ok(Election { leader, majority })
     }
 
-    fn rejected(&self, why: &str) -> Rejected {
-        let status = |node: &Node| node.status().to_string();
-        let status: Vec<String> = self.nodes.iter().map(status).collect();
+    fn rejected(&mut self, why: &str) -> Rejected {
+        let status =
+            |raft: &Raft, _| format!("{}: {:?} in {}", raft.id(), raft.role().kind(), raft.term());
+        let all = (0..self.nodes.len()).map(|node| self.read(node, status));
+        let status: Vec<String> = all.collect();
         let (handled, messages) = (self.progress.handled(), self.setup.messages());
         let status = status.join("; ");
         Rejected(format!("{why}: {handled} of {messages} messages; {status}"))
@@ -221,30 +270,36 @@ impl Cluster {
     /// Lets the candidate's earlier timers fire before the election, as with a clock that runs.
     fn approach_deadline(&mut self) {
         let candidate = self.candidate();
-        let monitor = self.nodes[candidate].internals().monitor();
-        let left = monitor.enter(&mut self.outside, "read the deadline", |section| {
-            let deadline = section.raft.election_deadline();
-            deadline.map_or(Duration::ZERO, |deadline| deadline.since(section.now()))
+        let left = self.read(candidate, |raft, now| {
+            let deadline = raft.election_deadline();
+            deadline.map_or(Duration::ZERO, |deadline| deadline.since(now))
         });
         self.pass(candidate, left.saturating_sub(LAST_STEP));
     }
 
     /// Lets time pass until one of the leader's own threads has stepped down.
     fn end_leadership(&mut self, leader: usize) {
-        let before = self.nodes[leader].leadership();
-        while self.nodes[leader].leadership() == before {
+        let leads = |raft: &Raft, _| raft.role().leading().is_some();
+        while self.read(leader, leads) {
             self.pass(leader, longest());
             let passed = now();
             // On a busy machine, a reply can arrive only now. Then the leader stays, and more time
             // has to pass.
-            while self.nodes[leader].leadership() == before && now().since(passed) < LATE {
+            while self.read(leader, leads) && now().since(passed) < LATE {
                 pause(SILENCE / 10);
             }
         }
     }
 
+    fn read<T>(&mut self, node: usize, read: impl FnOnce(&Raft, Time) -> T) -> T {
+        let monitor = self.nodes[node].monitor();
+        monitor.enter(&mut self.outside, "read the state", |section| {
+            read(M::raft(section), section.now())
+        })
+    }
+
     fn pass(&mut self, node: usize, time: Duration) {
-        let monitor = self.nodes[node].internals().monitor();
+        let monitor = self.nodes[node].monitor();
         monitor.tick(&mut self.outside, monitor.clock().now() + time);
     }
 }

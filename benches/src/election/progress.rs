@@ -7,6 +7,7 @@ use std::thread::Thread;
 
 use biglock::lock::{Observer, Step};
 use biglock::node::NodeState;
+use biglock::raft::Raft;
 
 use crate::support::stopwatch::{Moment, now};
 
@@ -78,18 +79,24 @@ impl Observer<NodeState> for ProgressObserver {
         step: Step,
         state: Option<&NodeState>,
     ) {
-        let (Step::Left(_), Some(state)) = (step, state) else {
-            return;
-        };
+        if let (Step::Left(_), Some(state)) = (step, state) {
+            self.section_ends(&state.raft, section == "handle a message");
+        }
+    }
+}
+
+impl ProgressObserver {
+    /// Records the end of a section of this node. Call it with the node's lock held.
+    pub fn section_ends(&self, raft: &Raft, has_handled_message: bool) {
         let progress = &*self.progress;
         let known = &progress.nodes[self.node];
-        let term = state.raft.term().0;
+        let term = raft.term().0;
         // The node's lock is held, so there is no other writer.
-        if state.raft.leader().is_some() && known.term.load(Ordering::Relaxed) < term {
+        if raft.leader().is_some() && known.term.load(Ordering::Relaxed) < term {
             known.at.store(now().0, Ordering::Relaxed);
             known.term.store(term, Ordering::Release);
         }
-        if section == "handle a message"
+        if has_handled_message
             && progress.handled.fetch_add(1, Ordering::AcqRel) + 1
                 == progress.last.load(Ordering::Relaxed)
         {

@@ -1,7 +1,9 @@
 //! Biglock under the common load.
 
+pub(crate) mod bare_socket;
 mod cluster;
 mod protocol_only;
+pub(crate) mod small;
 
 pub use cluster::Cluster;
 pub use protocol_only::ProtocolOnly;
