@@ -46,8 +46,8 @@ impl LocalNetwork {
     }
 
     /// A network without nodes and without threads: the sending thread runs the receiver's handler,
-    /// as in a local procedure call. If waking a thread costs more than handling a message, this is
-    /// ten times faster. In return, a proposing thread waits for the work of the other nodes.
+    /// as in a local procedure call. That is faster if waking a thread costs more than handling a
+    /// message. In return, a proposing thread waits for the work of the other nodes.
     pub fn direct() -> LocalNetwork {
         LocalNetwork {
             direct: true,
