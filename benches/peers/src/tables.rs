@@ -5,6 +5,7 @@ use std::thread::available_parallelism;
 
 use biglock_benches::support::load::{Load, Ticks, occupy_processors};
 use biglock_benches::support::nodes::Store;
+use biglock_benches::support::plausibility::{Bound, no_ratio};
 use biglock_benches::support::statistics::Turns;
 use biglock_benches::support::table::{Table, micros, number, ratio};
 use biglock_benches::{has_flag, sample_count};
@@ -43,18 +44,35 @@ pub fn elections_and_floors(scratch: &Path) {
         .numbers(["Biglock/raft-rs", "Biglock/floor"], 16);
     println!("\nELECTIONS over UDP, in memory, {}", end_and_unit(count));
     println!("{}", table.heading());
-    let mut rows = Vec::new();
-    for (pre_vote, suffix) in [(false, ""), (true, ", pre-vote")] {
+    let mut measured = Vec::new();
+    for pre_vote in [false, true] {
         for nodes in [3, 5, 7] {
             let times = ElectionTimes::measure(nodes, pre_vote, Store::Memory, count, scratch);
-            let (raft_rs, biglock) = (times.turns.reference, times.turns.measured);
-            let medians = [times.floor, times.hand_offs, raft_rs, biglock].map(micros);
-            let ratios = [biglock / raft_rs, biglock / times.floor].map(ratio);
-            let label = format!("{nodes} nodes{suffix}");
-            println!("{}", table.row(&label, medians.iter().chain(&ratios)));
-            rows.push(times.turns);
+            let bound = Bound {
+                nodes,
+                pre_vote,
+                measured: times.turns.measured,
+                floor: times.floor,
+                messages: times.floor,
+            };
+            measured.push((bound, times));
         }
     }
+    let bounds = Vec::from_iter(measured.iter().map(|(bound, _)| *bound));
+    for (bound, times) in &measured {
+        let (raft_rs, biglock) = (times.turns.reference, times.turns.measured);
+        let medians = [times.floor, times.hand_offs, raft_rs, biglock].map(micros);
+        let doubt = bound.doubt(&bounds);
+        let over_floor = doubt.is_none().then_some(biglock / times.floor);
+        let ratios = [ratio(biglock / raft_rs), ratio(over_floor)];
+        let suffix = if bound.pre_vote { ", pre-vote" } else { "" };
+        let label = format!("{} nodes{suffix}", bound.nodes);
+        println!("{}", table.row(&label, medians.iter().chain(&ratios)));
+        if let Some(doubt) = doubt {
+            println!("{}", no_ratio(doubt));
+        }
+    }
+    let rows = Vec::from_iter(measured.iter().map(|(_, times)| times.turns));
     print!("{}", Load::since(begin).note(&rows));
 }
 

@@ -2,8 +2,8 @@
 //!
 //! They are those of [`ThreadPerNode`](super::threads::ThreadPerNode), and no lower bound either.
 //! But a timer wakes the candidate's election thread, and another thread receives the replies. It
-//! counts them under a lock. With a majority it sends the requests that follow a pre-vote, or wakes
-//! the election thread. There is no other logic.
+//! counts them under a lock. With a majority it wakes the election thread, also after a pre-vote.
+//! There is no other logic.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
@@ -40,8 +40,6 @@ struct Votes {
     timed_out: bool,
     /// The number of the latest request.
     number: u64,
-    /// The rounds of requests that follow it.
-    rounds_left: usize,
     /// The replies to it.
     granted: usize,
     /// The replies that are missing, also those to earlier requests.
@@ -133,9 +131,10 @@ impl Candidate {
         loop {
             let mut votes = wait(&|votes| votes.timed_out);
             votes.timed_out = false;
-            votes.rounds_left = self.rounds - 1;
-            self.broadcast(endpoint, votes, Kind::Request);
-            votes = wait(&|votes| votes.granted >= self.needed());
+            for _ in 0..self.rounds {
+                self.broadcast(endpoint, votes, Kind::Request);
+                votes = wait(&|votes| votes.granted >= self.needed());
+            }
             if votes.stopping {
                 drop(votes);
                 let (from, number, kind) = (0, 0, Kind::Stop);
@@ -175,16 +174,11 @@ impl Candidate {
             votes.unanswered -= 1;
             if reply.number == votes.number {
                 votes.granted += 1;
-                if votes.granted == self.needed() && votes.rounds_left > 0 {
-                    votes.rounds_left -= 1;
-                    self.broadcast(endpoint, votes, Kind::Request);
-                    continue;
-                }
                 if votes.granted == self.needed() {
                     self.decided.notify_all();
                 }
             }
-            if votes.unanswered == 0 {
+            if votes.unanswered == 0 && votes.leader.is_some() {
                 self.finished.notify_all();
             }
         }
