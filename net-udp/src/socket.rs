@@ -245,12 +245,13 @@ pub(crate) fn with_buffer(length: usize, body: impl FnOnce(&mut [u8])) {
     thread_local! {
         static BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
     }
-    let mut buffer = BUFFER.take();
+    // A thread that ends may destroy the buffer before a thread-local value that still sends.
+    let mut buffer = BUFFER.try_with(Cell::take).unwrap_or_default();
     if buffer.len() < length {
         buffer = vec![0; length];
     }
     body(&mut buffer[..length]);
-    BUFFER.set(buffer);
+    let _ = BUFFER.try_with(|kept| kept.set(buffer));
 }
 
 /// Whether a receive call has timed out. Systems use one of two names for that.

@@ -144,16 +144,16 @@ pub fn decode_within<T: DeserializeOwned, const LIMIT: usize>(
 pub fn decode_shared<T: DeserializeOwned, const LIMIT: usize>(
     bytes: &Bytes,
 ) -> Result<T, Malformed> {
-    WHOLE.set(bytes.clone());
+    let _ = WHOLE.try_with(|whole| whole.replace(bytes.clone()));
     let read = || all_of(bytes, borrow_decode_from_slice(bytes, limited::<LIMIT>()));
     let value = with_either_layout(read, read);
-    WHOLE.set(Bytes::new());
+    let _ = WHOLE.try_with(RefCell::take);
     value
 }
 
 thread_local! {
     /// The input of [`decode_shared`]. serde passes a field only its own bytes, not the buffer that
-    /// contains them.
+    /// contains them. When a thread that ends has destroyed this, commands are copied.
     static WHOLE: RefCell<Bytes> = const { RefCell::new(Bytes::new()) };
 }
 
@@ -192,13 +192,14 @@ impl<'de> Visitor<'de> for Part {
     }
 
     fn visit_borrowed_bytes<E>(self, part: &'de [u8]) -> Result<Bytes, E> {
-        WHOLE.with_borrow(|whole| {
+        let shared = WHOLE.try_with(|whole| {
+            let whole = whole.borrow();
             let begin = part.as_ptr().addr().wrapping_sub(whole.as_ptr().addr());
-            Ok(match begin.checked_add(part.len()) {
-                Some(end) if end <= whole.len() => whole.slice(begin..end),
-                _ => Bytes::copy_from_slice(part),
-            })
-        })
+            let end = begin.checked_add(part.len())?;
+            (end <= whole.len()).then(|| whole.slice(begin..end))
+        });
+        let shared = shared.ok().flatten();
+        Ok(shared.unwrap_or_else(|| Bytes::copy_from_slice(part)))
     }
 
     fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Bytes, E> {

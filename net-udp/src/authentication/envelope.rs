@@ -87,7 +87,8 @@ pub(crate) fn seal(
     } else {
         without_padding(datagram)
     };
-    let mut buffer = BUFFER.take();
+    // A thread that ends may destroy the buffer before a thread-local value that still sends.
+    let mut buffer = BUFFER.try_with(Cell::take).unwrap_or_default();
     buffer.clear();
     buffer.extend([SEALED, header.kind as u8]);
     for ticket in [header.from, header.to] {
@@ -99,7 +100,7 @@ pub(crate) fn seal(
     let hash = keys.sign(&buffer);
     buffer.extend(hash);
     let sent = send(&buffer);
-    BUFFER.set(buffer);
+    let _ = BUFFER.try_with(|kept| kept.set(buffer));
     sent
 }
 

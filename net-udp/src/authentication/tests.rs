@@ -119,3 +119,45 @@ fn a_socket_without_keys_sends_and_accepts_plain_datagrams() {
     assert_eq!(got, b"plain");
     assert_eq!(b.open(&mut got.clone(), got.len(), to), Ok(Some(&got[..])));
 }
+
+/// A program may keep a client in a thread-local value, which closes its session at the end of the
+/// thread. The buffers of that thread are gone then, and a panic would abort the process.
+#[test]
+fn a_thread_that_ends_still_encodes_seals_and_decodes() {
+    use std::cell::Cell;
+    use std::sync::mpsc::{Sender, channel};
+
+    use biglock::codec::{decode_shared, encode};
+    use biglock::raft::Payload;
+
+    fn exchange() -> Payload {
+        let bytes = encode(&Payload::Command("put".into()));
+        let header = tickets::Header {
+            kind: tickets::Kind::Datagram,
+            from: Default::default(),
+            to: Default::default(),
+            number: 1,
+        };
+        crate::socket::with_buffer(100, |datagram| {
+            seal(&Keys::new([KEY]).unwrap(), header, datagram, |_| Ok(())).unwrap();
+        });
+        decode_shared::<Payload, 100>(&bytes.into()).unwrap()
+    }
+    struct Closes(Sender<Payload>);
+    impl Drop for Closes {
+        fn drop(&mut self) {
+            self.0.send(exchange()).unwrap();
+        }
+    }
+    thread_local! {
+        static CLIENT: Cell<Option<Closes>> = const { Cell::new(None) };
+    }
+
+    let (sender, at_the_end) = channel();
+    let thread = std::thread::Builder::new().spawn(|| {
+        CLIENT.set(Some(Closes(sender)));
+        exchange()
+    });
+    let before = thread.unwrap().join().unwrap();
+    assert_eq!(at_the_end.try_recv(), Ok(before));
+}
