@@ -109,7 +109,7 @@ fn with_waiting_follower(down: &[u64]) -> Cluster {
 }
 
 fn read_hangs(cluster: &mut Cluster, has_given_way: bool) -> bool {
-    cluster.with_raft(1, |raft, at| raft.disk_hangs(at, has_given_way))
+    cluster.with_raft(1, |raft, at| raft.access_hangs(at, has_given_way))
 }
 
 /// Its writes work, so nothing else keeps it from winning the next election.
@@ -138,4 +138,14 @@ fn it_stays_if_no_follower_waits_for_its_disk() {
     cluster.run(Duration::from_millis(1), cluster.now + MAX * 5, &[]);
     assert!(!read_hangs(&mut cluster, false));
     assert_eq!(cluster.leaders(), [1]);
+}
+
+/// A program's own driver decides when an access counts, as in release 0.3.2.
+#[test]
+fn a_leader_that_is_told_of_a_hung_disk_gives_way_and_campaigns_last() {
+    let mut cluster = Cluster::of(3);
+    cluster.elect(1);
+    cluster.with_raft(1, |raft, at| raft.disk_hangs(at));
+    assert!(cluster.leaders().is_empty());
+    assert!(cluster.raft(1).election_deadline() > Some(cluster.now + MAX * 3));
 }

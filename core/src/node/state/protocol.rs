@@ -71,7 +71,7 @@ impl NodeState {
         self.raft.hasten_replacement(at);
         let disk = &mut self.measures.disk;
         if disk.access_hangs_at() + self.raft.settings().operation_timeout() <= now {
-            disk.has_given_way |= self.raft.disk_hangs(at, disk.has_given_way);
+            disk.has_given_way |= self.raft.access_hangs(at, disk.has_given_way);
         }
         self.end_snapshot_pause(now);
         self.measures.disk.check(&self.raft, now);

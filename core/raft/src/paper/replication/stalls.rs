@@ -111,19 +111,26 @@ impl Raft {
     }
 
     /// Applies that rule to an access that is no write of the log, and which only the node sees.
-    /// It counts only while a follower waits for data from the disk. Returns whether this leader
-    /// steps down.
+    pub fn disk_hangs(&mut self, at: StepContext) {
+        if self.role.leading().is_some() && self.is_dispensable() {
+            self.step_down(at, GaveUp::StuckDisk);
+            // It can still write its vote, and with the shortest timeout it would win again.
+            self.deadline = self.deadline + self.settings.operation_timeout();
+        }
+    }
+
+    /// The same, but only while a follower waits for data from the disk. Returns whether this
+    /// leader steps down.
     ///
     /// The disks of all nodes may hang together. So a node that `has_given_way` during this access
     /// does so again only if it can commit nothing.
-    pub fn disk_hangs(&mut self, at: StepContext, has_given_way: bool) -> bool {
+    #[doc(hidden)]
+    pub fn access_hangs(&mut self, at: StepContext, has_given_way: bool) -> bool {
         let gives_way = self.peers().any(|id| self.waits_for_disk(id, at.now))
             && self.is_dispensable()
             && !(has_given_way && self.majority_works(at.now));
         if gives_way {
-            self.step_down(at, GaveUp::StuckDisk);
-            // It can still write its vote, and with the shortest timeout it would win again.
-            self.deadline = self.deadline + self.settings.operation_timeout();
+            self.disk_hangs(at);
         }
         gives_way
     }
