@@ -73,7 +73,7 @@ interface:
 installable:
     .ci/installable
 
-# Compile for Windows, for macOS and with the stated Rust: `just systems windows`.
+# Compile for other systems, and run in emulators: `just systems windows`.
 systems *ARGS:
     .ci/run systems "$@"
 
