@@ -49,7 +49,9 @@ fn await_ready(cluster: &Cluster, id: usize) {
 
 #[test]
 fn the_steps_wait_for_the_state_of_each_node_in_an_idle_cluster() {
-    let page = include_str!("../../../docs/upgrading.md");
+    // Not included at compile time: `cargo verify bugs` builds these tests without the manual.
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/upgrading.md");
+    let page = std::fs::read_to_string(path).expect("the manual");
     for words in ["names a leader", "`to entry`", "`replied`", "`applied to`"] {
         assert!(page.contains(words), "the steps lack {words}");
     }
