@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
-use biglock::{Change, Clock, Config, LocalNetwork, Node, NodeId, Outside, Stopped, Storage, Time};
+use biglock::{Change, Clock, Config, LocalNetwork, Node, NodeId, Stopped, Storage};
 use biglock_doubles::data_folder::open;
+use biglock_doubles::manual_time::tick;
 use biglock_doubles::watchdog::start_node;
 
 use crate::{FILE, folder};
@@ -131,8 +132,7 @@ fn an_idle_node_stops_if_its_folder_is_deleted() {
     config.clock = Clock::manual();
     let (node, _) = start(&LocalNetwork::new(), config, folder.path());
     fs::remove_dir_all(folder.path()).unwrap();
-    let monitor = node.internals().monitor();
-    monitor.tick(&mut Outside::claim("time"), Time::from_millis(1000));
+    tick(&node, 1000);
     let why = node.wait_until_stopped().to_string();
     for part in [
         folder.path().to_str().unwrap(),

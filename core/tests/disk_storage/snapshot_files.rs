@@ -5,9 +5,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use biglock::kv::{Command, KvStore};
-use biglock::{
-    Clock, Config, DiskStorage, LocalNetwork, Outside, StartError, Storage, Time, WithSnapshotFiles,
-};
+use biglock::{Clock, Config, DiskStorage, LocalNetwork, StartError, Storage, WithSnapshotFiles};
+use biglock_doubles::manual_time::tick;
 use biglock_doubles::watchdog::start_node;
 use biglock_doubles::{HookedStorage, SharedStorage};
 
@@ -19,11 +18,10 @@ fn run(storage: impl Storage + 'static, letter: &'static str) -> Result<String, 
     config.clock = Clock::manual();
     let transport = LocalNetwork::new().transport(1);
     let node = start_node(config, storage, transport, store.clone())?;
-    let monitor = node.internals().monitor();
-    monitor.tick(&mut Outside::claim("time"), Time::from_millis(300));
+    tick(&node, 300);
     node.wait_for_leader(Duration::from_secs(30)).unwrap();
     // The periodic work of a node must accept a folder without a log.
-    monitor.tick(&mut Outside::claim("time"), Time::from_millis(3000));
+    tick(&node, 3000);
     let proposal = node.propose(Command::append("word", letter)).unwrap();
     proposal.wait().unwrap();
     node.snapshot().unwrap();

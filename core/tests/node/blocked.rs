@@ -1,15 +1,16 @@
 //! Code of the user that does not return: the node reports it.
 
 use std::io::{self, Write};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use biglock::raft::PartialSnapshot;
 use biglock::{
     Batch, MemoryStorage, Node, Outside, Position, SnapshotData, SnapshotHead, SnapshotStore,
-    Storage, StorageError, Stored, Time,
+    Storage, StorageError, Stored,
 };
+use biglock_doubles::gate::{Gate, Opener, gate};
 
 use crate::harness::{
     Bench, Keeper, Release, TIMEOUT, assembled_leader, ends, leader_of_three, leader_that_applies,
@@ -26,7 +27,7 @@ fn a_blocked_state_machine_is_reported_until_it_returns() {
     assert_eq!(bench.node.status().details.apply_blocked, None);
     pass_until(&bench.node, 2300, is_blocked);
     assert!(bench.node.status().details.apply_blocked >= Some(Duration::from_secs(1)));
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
     ends("wait", move || proposal.wait()).unwrap();
     pass_until(&bench.node, 2300, |node| !is_blocked(node));
 }
@@ -34,10 +35,10 @@ fn a_blocked_state_machine_is_reported_until_it_returns() {
 #[test]
 fn so_is_a_blocked_callback() {
     let bench = assembled_leader(MemoryStorage::new());
-    let ((began, has_begun), (release, released)) = (channel(), channel::<()>());
+    let ((began, has_begun), (release, released)) = (channel(), gate::<()>());
     let callback = move |_: &Outside, _| {
         began.send(()).unwrap();
-        let _ = released.recv_timeout(TIMEOUT);
+        released.wait();
     };
     bench.node.propose_then("x", callback).unwrap();
     bench.deliver(2, 1, matched(2));
@@ -52,19 +53,19 @@ fn so_is_a_blocked_callback() {
 }
 
 /// Lets five calls of one turn take 600 ms each, and blocks the sixth.
-fn only_the_last_call_blocks<T>(bench: &Bench, begun: &Receiver<T>, release: &Sender<Release>) {
+fn only_the_last_call_blocks<T>(bench: &Bench, begun: &Receiver<T>, release: &Opener<Release>) {
     for call in 1..=5 {
         begun.recv_timeout(TIMEOUT).unwrap();
         // Any section notes the progress.
         bench.deliver(3, 1, matched(1));
         bench.tick(300 + 600 * call);
         assert_eq!(bench.node.status().details.apply_blocked, None);
-        release.send(Release::Done).unwrap();
+        release.send(Release::Done);
     }
     begun.recv_timeout(TIMEOUT).unwrap();
     bench.deliver(3, 1, matched(1));
     pass_until(&bench.node, 4400, is_blocked);
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
 }
 
 #[test]
@@ -79,13 +80,12 @@ fn a_long_batch_of_short_commands_is_not_reported() {
 #[test]
 fn nor_is_one_of_short_callbacks() {
     let bench = assembled_leader(MemoryStorage::new());
-    let ((began, begun), (release, released)) = (channel(), channel());
-    let released = Arc::new(Mutex::new(released));
+    let ((began, begun), (release, released)) = (channel(), gate());
     for _ in 0..6 {
         let (began, released) = (began.clone(), released.clone());
         let callback = move |_: &Outside, _| {
             began.send(()).unwrap();
-            let _ = released.lock().unwrap().recv_timeout(TIMEOUT);
+            released.wait();
         };
         bench.node.propose_then("x", callback).unwrap();
     }
@@ -95,7 +95,7 @@ fn nor_is_one_of_short_callbacks() {
 
 /// A storage whose check of its files reports its beginning, and then waits.
 #[derive(Clone)]
-struct RemoteFiles(Sender<()>, Arc<Mutex<Receiver<()>>>);
+struct RemoteFiles(Sender<()>, Gate<()>);
 
 impl Storage for RemoteFiles {
     fn load(&mut self, _: &Outside) -> Result<Stored, StorageError> {
@@ -114,7 +114,7 @@ impl Storage for RemoteFiles {
 impl SnapshotStore for RemoteFiles {
     fn check_files(&self) -> Result<(), StorageError> {
         let _ = self.0.send(());
-        let _ = self.1.lock().unwrap().recv_timeout(TIMEOUT);
+        self.1.wait();
         Ok(())
     }
 
@@ -146,21 +146,13 @@ impl SnapshotStore for RemoteFiles {
 /// No follower needs the files, and those of the next leader may be on the same volume.
 #[test]
 fn a_leader_reports_a_hung_check_of_its_files_and_stays() {
-    let ((began, has_begun), (release, released)) = (channel(), channel());
-    let bench = assembled_leader(RemoteFiles(began, Arc::new(Mutex::new(released))));
+    let ((began, has_begun), (release, released)) = (channel(), gate());
+    let bench = assembled_leader(RemoteFiles(began, released));
     bench.deliver(2, 1, matched(1));
     bench.tick(1000);
     has_begun.recv_timeout(TIMEOUT).unwrap();
     pass_until(&bench.node, 2500, |node| node.metrics().disk_hung == 1);
-    let (monitor, outside) = (
-        bench.node.internals().monitor(),
-        &mut Outside::claim("test"),
-    );
-    monitor.tick(outside, Time::from_millis(10_000));
-    monitor.enter(outside, "upkeep", |section| {
-        let now = section.now();
-        section.upkeep(now);
-    });
+    bench.tick(10_000);
     assert!(bench.node.is_leader());
     drop(release);
 }

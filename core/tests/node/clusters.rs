@@ -7,7 +7,7 @@ use biglock::{ChangeError, Config, LocalNetwork, MemoryStorage, NoLeader, Node, 
 use biglock_doubles::SharedStorage;
 use biglock_doubles::watchdog::start_node;
 
-use crate::harness::{Keeper, Kept, begin, change, config, ends, leader, tick};
+use crate::harness::{Keeper, Kept, begin, change, config, ends, leader, settle_cluster, tick};
 
 struct Cluster {
     network: LocalNetwork,
@@ -40,6 +40,7 @@ fn cluster(set: impl Fn(&mut Config)) -> Cluster {
     for id in 1..=3 {
         assert_eq!(leader(cluster.node(id)).unwrap().leader, Some(NodeId(1)));
     }
+    settle_cluster(cluster.nodes.iter().map(|(node, _)| &**node));
     cluster
 }
 

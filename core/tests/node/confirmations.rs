@@ -109,7 +109,7 @@ fn a_confirmation_waits_for_the_state_machine() {
     let mut confirmation = bench.node.confirm_leadership_async();
     bench.deliver(2, 1, latest_reply(&bench, 2));
     assert!(poll(&mut confirmation).is_pending());
-    go.send(Release::Done).unwrap();
+    go.send(Release::Done);
     let runtime = tokio::runtime::Builder::new_current_thread().build();
     let token = ends("a confirmation", || runtime.unwrap().block_on(confirmation));
     assert_eq!((token.unwrap(), kept.all().len()), (Term(1), 1));

@@ -32,7 +32,7 @@ fn a_vote_leaves_only_when_it_is_durable() {
     let voting = begin("vote", move || deliver(&inbox, 2, 1, request_vote()));
     assert_eq!(asked.recv_timeout(TIMEOUT).unwrap(), vote(1, 2));
     assert!(bench.sent.try_recv().is_err(), "nothing is sent before");
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
     voting.result();
     let reply = bench.next_sent();
     assert_eq!((reply.to, reply.body.name()), (NodeId(2), "VoteReply"));
@@ -58,7 +58,7 @@ fn messages_that_arrive_together_share_a_write_and_an_answer() {
     });
     // The term and all three entries, and no other write after them.
     asked.recv_timeout(TIMEOUT).unwrap();
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
     receiving.result();
     let answer = bench.next_sent();
     assert_eq!(answer.body, matched(3), "{answer:?}");
@@ -87,7 +87,7 @@ fn a_stuck_disk_blocks_only_one_thread() {
     assert_eq!(leader(&bench.node).unwrap().leader, Some(NodeId(2)));
     assert!(bench.sent.try_recv().is_err(), "but no answer leaves");
 
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
     voting.result();
     let names = [bench.next_sent().body.name(), bench.next_sent().body.name()];
     assert_eq!(names, ["VoteReply", "AppendReply"], "in order");
@@ -107,10 +107,10 @@ fn there_is_one_writer_and_it_writes_the_latest() {
         ends("vote", move || deliver(&inbox, 3, term, request_vote()));
     }
     assert!(asked.try_recv().is_err(), "one at a time");
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
     assert_eq!(asked.recv_timeout(TIMEOUT).unwrap(), vote(5, 3));
     assert!(bench.sent.try_recv().is_err(), "the latest is not durable");
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
     voting.result();
     let reply = bench.next_sent();
     assert_eq!((reply.to, reply.term), (NodeId(3), Term(5)));
@@ -127,7 +127,7 @@ fn a_write_that_fails_stops_the_node_and_is_not_tried_again() {
     let node = bench.node.clone();
     let waiting = begin("wait", move || node.wait_for_leader(SOON));
     bench.until_watches("caller");
-    release.send(Release::Fail).unwrap();
+    release.send(Release::Fail);
     bench.deliver(2, 1, request_vote());
     let Err(WaitError::Stopped(Stopped::Storage(error))) = waiting.result() else {
         panic!("the waiting caller gets the reason");
@@ -157,7 +157,7 @@ fn a_write_that_fails_stops_the_node_and_is_not_tried_again() {
 fn a_candidate_whose_write_fails_requests_no_votes() {
     let (storage, _asked, release) = blocking_storage();
     let bench = bench_with(3, storage, |config| config.pre_vote = false);
-    release.send(Release::Fail).unwrap();
+    release.send(Release::Fail);
     bench.tick(300);
     let stopped = leader(&bench.node);
     assert!(
@@ -183,7 +183,7 @@ fn a_candidate_with_a_stuck_disk_neither_leads_nor_sends() {
         (status.role, status.no_leader),
         (RoleKind::Candidate, Some(NoLeader::VoteNotDurable))
     );
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
     assert_eq!(leader(&bench.node).unwrap().term, Term(1));
     // The no-op at the start of its term may be written too.
     drop(release);
@@ -198,7 +198,7 @@ fn a_storage_that_panics_stops_the_node() {
         node.wait_for_change(Default::default(), None)
     });
     bench.until_watches("caller");
-    release.send(Release::Panic).unwrap();
+    release.send(Release::Panic);
     // The candidacy begins a term, which is a change. The waiting thread may see that first.
     bench.tick(300);
     let mut seen = waiting.result();
@@ -221,7 +221,6 @@ fn a_transport_that_panics_stops_the_node() {
     let bench = bench_with(3, MemoryStorage::new(), |config| config.pre_vote = false);
     bench.elect();
     let leading = bench.node.leadership();
-    bench.until_waits("leader", "the next heartbeat");
     *bench.wire.on_send.lock().unwrap() =
         Some(Box::new(|| panic!("the network's own code is broken")));
     bench.tick(330);

@@ -10,7 +10,7 @@ use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{
     TIMEOUT, Wire, begin, bench, bench_with, change, config, deliver, ends, granted, heartbeat,
-    leader, tick,
+    leader, settle_cluster, tick,
 };
 
 const SOON: Duration = Duration::from_secs(1);
@@ -65,6 +65,7 @@ fn three_nodes_elect_and_elect_again() {
         assert_eq!(leader(node).unwrap(), first);
     }
 
+    settle_cluster(nodes.iter().map(Arc::as_ref));
     network.cut(1);
     // Node 3 no longer has a leader, and does not start an election yet.
     tick(&nodes[2], 150);
@@ -225,7 +226,6 @@ fn a_leader_sends_heartbeats_by_the_clock() {
         );
     }
     bench.tick(400);
-    bench.until_waits("leader", "the next heartbeat");
     assert!(bench.sent.try_recv().is_err(), "none is due");
 }
 

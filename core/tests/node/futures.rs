@@ -148,9 +148,7 @@ fn block_on<T: 'static>(future: impl Future<Output = T> + Send + 'static) -> T {
 fn a_transfer_that_succeeds_and_one_that_is_given_up() {
     let bench = leader_of_three(MemoryStorage::new(), ());
     let transfer = Task::waiting(bench.node.transfer_leadership_async(3));
-    bench.until_waits("leader", "the next heartbeat");
     bench.tick(590);
-    bench.until_waits("leader", "the next heartbeat");
     bench.tick(620);
     let failed = transfer.result();
     assert!(

@@ -20,6 +20,8 @@ use biglock::{
 };
 use biglock_doubles::HookedStorage;
 pub use biglock_doubles::cluster::{granted, heartbeat, matched, request_vote};
+use biglock_doubles::gate::{Gate, Opener, gate};
+pub use biglock_doubles::manual_time::{settle, settle_cluster, tick};
 use biglock_doubles::watchdog::{self, start_node};
 use bytes::Bytes;
 
@@ -100,9 +102,12 @@ pub struct Event {
     pub step: Step,
     /// The election deadline of the node at that step.
     pub deadline: Option<Time>,
+    /// The number of callers that wait for a change at that step.
+    watches: usize,
 }
 
-struct EventSender(Sender<Event>);
+/// Passes each step to the test, and to the observer of the watchdog.
+struct EventSender(Sender<Event>, Arc<dyn Observer<NodeState>>);
 
 impl Observer<NodeState> for EventSender {
     fn observe(
@@ -112,12 +117,14 @@ impl Observer<NodeState> for EventSender {
         step: Step,
         state: Option<&NodeState>,
     ) {
+        self.1.observe(thread, section, step, state);
         let deadline = state.and_then(|shared| shared.raft.election_deadline());
         let _ = self.0.send(Event {
             thread,
             section,
             step,
             deadline,
+            watches: state.map_or(0, NodeState::watch_count),
         });
     }
 }
@@ -197,19 +204,19 @@ pub enum Release {
 }
 
 /// A storage whose every write waits for the test, the term and vote of each write that begins, and
-/// the channel that lets it continue. When that channel is dropped, it writes at once.
-pub fn blocking_storage() -> (HookedStorage, Receiver<HardState>, Sender<Release>) {
-    let ((began, asked), (release, go)) = (channel(), channel());
+/// the opener that lets it continue. When that is dropped, it writes at once.
+pub fn blocking_storage() -> (HookedStorage, Receiver<HardState>, Opener<Release>) {
+    let ((began, asked), (release, go)) = (channel(), gate());
     let storage = HookedStorage::basic(MemoryStorage::new()).on_write(move |_, _, batch| {
         if batch.founders.is_some() {
             // The node does not run yet.
             return Ok(());
         }
         let _ = began.send(batch.hard_state);
-        match go.recv_timeout(TIMEOUT) {
-            Ok(Release::Done) | Err(_) => Ok(()),
-            Ok(Release::Fail) => Err(StorageError::new("the disk is on fire")),
-            Ok(Release::Panic) => panic!("the disk's own code is broken"),
+        match go.wait() {
+            Some(Release::Done) | None => Ok(()),
+            Some(Release::Fail) => Err(StorageError::new("the disk is on fire")),
+            Some(Release::Panic) => panic!("the disk's own code is broken"),
         }
     });
     (storage, asked, release)
@@ -219,7 +226,7 @@ pub fn blocking_storage() -> (HookedStorage, Receiver<HardState>, Sender<Release
 pub struct Keeper {
     kept: Kept,
     /// Receives each command before it is applied, and waits for the test.
-    blocker: Option<(Sender<Vec<u8>>, Receiver<Release>)>,
+    blocker: Option<(Sender<Vec<u8>>, Gate<Release>)>,
     /// Receives the number of commands in each snapshot.
     pub snapshots: Option<Sender<usize>>,
 }
@@ -245,12 +252,12 @@ impl Keeper {
         (keeper, kept)
     }
 
-    /// A state machine whose every command waits for the test. When the channel is dropped, it
+    /// A state machine whose every command waits for the test. When the opener is dropped, it
     /// continues.
-    pub fn blocking() -> (Keeper, Kept, Receiver<Vec<u8>>, Sender<Release>) {
+    pub fn blocking() -> (Keeper, Kept, Receiver<Vec<u8>>, Opener<Release>) {
         let (mut keeper, kept) = Keeper::new();
         let (began, asked) = channel();
-        let (release, go) = channel();
+        let (release, go) = gate();
         keeper.blocker = Some((began, go));
         (keeper, kept, asked, release)
     }
@@ -260,7 +267,7 @@ impl StateMachine for Keeper {
     fn apply(&mut self, _: Applied, command: &[u8]) -> Bytes {
         if let Some((began, go)) = &self.blocker {
             let _ = began.send(command.to_vec());
-            if matches!(go.recv_timeout(TIMEOUT), Ok(Release::Panic)) {
+            if matches!(go.wait(), Some(Release::Panic)) {
                 panic!("the user's own code is broken");
             }
         }
@@ -355,36 +362,19 @@ pub fn bench_of(
     let stored = storage.load(&Outside::claim("test"));
     let raft = Raft::new(at, settings, stored.expect("it can be read"));
     let shared = NodeState::new(raft, Box::new(storage), Box::new(machine), 7);
-    let (wire, sent) = Wire::new();
-    let (sender, events) = channel();
-    let monitor =
-        Monitor::with_clock(shared, config.clock).observed_by(Arc::new(EventSender(sender)));
-    let threads = NodeThreads::new(monitor, config.id, Arc::new(wire.clone()));
-    let threads = Arc::new(threads);
-    watchdog::watch("node 1", &threads, |node| node.monitor().threads());
-    let node = Arc::new(Node::run(threads).expect("it starts"));
-    Bench {
-        node,
-        wire,
-        sent,
-        events,
-    }
+    Bench::start(|wire, observer| {
+        let monitor = Monitor::with_clock(shared, config.clock).observed_by(observer);
+        Arc::new(NodeThreads::new(monitor, config.id, Arc::new(wire)))
+    })
 }
 
 /// A leader of three that is put together as by `Node::start`. Its no-op is not committed.
 pub fn assembled_leader(storage: impl Storage + 'static) -> Bench {
     let mut config = config(1, 3);
     (config.pre_vote, config.check_quorum) = (false, false);
-    let ((wire, sent), (sender, events)) = (Wire::new(), channel());
-    let observer = Arc::new(EventSender(sender));
-    let threads = Node::assemble(config, storage, wire.clone(), (), Some(observer)).unwrap();
-    watchdog::watch("node 1", &threads, |node| node.monitor().threads());
-    let bench = Bench {
-        node: Arc::new(Node::run(threads).expect("it starts")),
-        wire,
-        sent,
-        events,
-    };
+    let bench = Bench::start(|wire, observer| {
+        Node::assemble(config, storage, wire, (), Some(observer)).unwrap()
+    });
     bench.elect();
     bench
 }
@@ -400,7 +390,6 @@ pub fn leader_of_three(
         config.check_quorum = false;
     });
     bench.elect();
-    // A majority without the node's own write, which may not be durable yet.
     for id in [2, 3] {
         bench.deliver(id, 1, matched(1));
     }
@@ -408,13 +397,13 @@ pub fn leader_of_three(
 }
 
 /// A leader of three whose apply thread waits within a command, that command's proposal, and the
-/// channel that lets the thread continue.
-pub fn leader_that_applies() -> (Bench, Proposal, Sender<Release>) {
+/// opener that lets the thread continue.
+pub fn leader_that_applies() -> (Bench, Proposal, Opener<Release>) {
     let (keeper, _, asked, release) = Keeper::blocking();
     let bench = leader_of_three(MemoryStorage::new(), keeper);
     let first = bench.node.propose(b"first".as_slice()).unwrap();
     bench.deliver(2, 1, matched(2));
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
     ends("wait", move || first.wait()).unwrap();
     asked.recv_timeout(TIMEOUT).unwrap();
     let second = bench.node.propose(b"x".as_slice()).unwrap();
@@ -441,36 +430,42 @@ pub fn only_node(storage: impl Storage + 'static, database: &Database) -> Arc<No
     tick(&node, 1000);
     leader(&node).unwrap();
     node.read_barrier().unwrap();
+    settle(&node);
     node
 }
 
-/// Sets the time of this node to `millis` after the start.
-pub fn tick(node: &Node, millis: u64) {
-    let to = Time::from_millis(millis);
-    node.internals()
-        .monitor()
-        .tick(&mut Outside::claim("time"), to);
-}
-
-/// Sets the clock, and waits until the node has acted on it.
-pub fn pass_until(node: &Arc<Node>, millis: u64, done: fn(&Node) -> bool) {
+/// Sets the clock, and checks that the node has acted on it.
+#[track_caller]
+pub fn pass_until(node: &Node, millis: u64, done: fn(&Node) -> bool) {
     tick(node, millis);
-    let node = node.clone();
-    ends("wait for a state", move || {
-        while !done(&node) {
-            std::thread::yield_now();
-        }
-    });
+    assert!(done(node), "at {millis} ms: {:?}", node.status());
 }
 
 impl Bench {
+    /// Starts node 1, which `assemble` puts together from a transport and an observer.
+    fn start(assemble: impl FnOnce(Wire, Arc<EventSender>) -> Arc<NodeThreads>) -> Bench {
+        let ((wire, sent), (sender, events)) = (Wire::new(), channel());
+        let node = watchdog::start_with(NodeId(1), |watchdog| {
+            let observer = Arc::new(EventSender(sender, watchdog));
+            Node::run(assemble(wire.clone(), observer))
+        });
+        Bench {
+            node: Arc::new(node.expect("it starts")),
+            wire,
+            sent,
+            events,
+        }
+    }
+
     pub fn tick(&self, millis: u64) {
         tick(&self.node, millis);
     }
 
-    /// Delivers a message to the node. The current thread does all resulting work.
+    /// Delivers a message when the node rests, and waits until it rests again.
     pub fn deliver(&self, from: u64, term: u64, body: Body) {
+        settle(&self.node);
         deliver(&self.wire.inbox(), from, term, body);
+        settle(&self.node);
     }
 
     /// Waits until a thread has made such a step.
@@ -500,10 +495,16 @@ impl Bench {
         self.until(thread, |step| step == Step::Waits(what));
     }
 
-    /// Waits until a caller has stored the condition that it waits for.
+    /// Waits until a caller has stored the condition that it waits for. One that holds at once is
+    /// not stored.
     pub fn until_watches(&self, thread: &str) {
-        let has_left = |step| matches!(step, Step::Left(_));
-        while self.until(thread, has_left).section != "watch for a change" {}
+        loop {
+            let entered = self.until(thread, |step| step == Step::Entered);
+            let left = self.until(thread, |step| matches!(step, Step::Left(_)));
+            if left.watches > entered.watches {
+                return;
+            }
+        }
     }
 
     /// Starts a caller that waits for the first change of the leadership. Returns when it waits.

@@ -8,7 +8,7 @@ use biglock_doubles::SharedStorage;
 use biglock_doubles::watchdog::start_node;
 use bytes::Bytes;
 
-use crate::harness::{begin, config, ends, leader, tick};
+use crate::harness::{begin, config, ends, leader, settle_cluster, tick};
 
 /// A state machine that keeps a reference, to show how long it lives.
 struct Held {
@@ -52,6 +52,7 @@ fn cluster(network: &LocalNetwork, last: &SharedStorage) -> Vec<(Arc<Node>, Arc<
     for (node, _) in &nodes {
         assert_eq!(leader(node).unwrap().leader, Some(NodeId(1)));
     }
+    settle_cluster(nodes.iter().map(|(node, _)| &**node));
     nodes
 }
 

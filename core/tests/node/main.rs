@@ -1,6 +1,6 @@
 //! Tests of [`Node`](biglock::Node) with its real threads. Time is virtual and moves when a test
-//! ticks it. Tests wait for events, so nothing sleeps, and nothing depends on the speed of the
-//! machine.
+//! ticks it. A tick waits until the node rests, before and after the clock moves. Tests wait for
+//! events, so nothing sleeps, and nothing depends on the speed of the machine.
 
 mod async_calls;
 mod blocked;

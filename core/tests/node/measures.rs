@@ -34,7 +34,6 @@ fn the_lag_of_each_follower() {
         .collect();
     bench.tick(310);
     bench.deliver(2, 1, matched(5));
-    // Another thread may still write the entries of this node.
     for proposal in proposals {
         proposal.wait().unwrap();
     }

@@ -9,7 +9,7 @@ use biglock_doubles::HookedTransport;
 use biglock_doubles::watchdog::start_node;
 
 use crate::harness::{Bench, TIMEOUT, append, begin, bench_of, config, ends, leader, matched};
-use crate::harness::{leader_of_three, tick};
+use crate::harness::{leader_of_three, settle_cluster, tick};
 
 fn add(id: u64, address: &str) -> Change {
     let (id, address) = (NodeId(id), address.into());
@@ -72,6 +72,7 @@ fn a_needed_voter_is_removed_only_by_force() {
     leader(&nodes[0]).unwrap();
     let proposal = nodes[0].propose(b"x".as_slice()).unwrap();
     ends("propose", move || proposal.wait()).unwrap();
+    settle_cluster(nodes.iter().map(Arc::as_ref));
     network.cut(3);
     tick(&nodes[0], 330);
     let remove = |id| {

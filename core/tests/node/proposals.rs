@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use biglock::lock::{Promise, Step, promise};
+use biglock::lock::{Promise, promise};
 use biglock::node::Decided;
 use biglock::raft::Body;
 use biglock::{
@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use crate::harness::{
     Bench, Keeper, TIMEOUT, append, begin, bench, bench_of, empty_snapshot, ends, granted,
-    heartbeat, leader_of_three, matched, pass_until, request_vote,
+    heartbeat, leader_of_three, matched, request_vote, settle,
 };
 
 fn bench_that_leads() -> Bench {
@@ -29,14 +29,6 @@ fn propose(bench: &Bench, command: &[u8]) -> Proposal {
 
 fn end(proposal: Proposal) -> Result<Bytes, Undecided> {
     ends("wait for a reply", move || proposal.wait())
-}
-
-/// Sets the clock, and gives up what is due without waiting for the leader thread.
-fn upkeep(bench: &Bench, millis: u64) {
-    bench.tick(millis);
-    let (monitor, outside) = (bench.node.internals().monitor(), &mut Outside::caller());
-    let now = Time::from_millis(millis);
-    monitor.enter(outside, "send heartbeats", |state| state.upkeep(now));
 }
 
 #[test]
@@ -79,15 +71,12 @@ fn it_ends_when_the_node_is_broken() {
     };
     for breaks in [forged, in_a_section_of_its_own] {
         let bench = leader_of_three(MemoryStorage::new(), ());
-        // Every thread sleeps. A busy thread would answer the callers when it returns.
-        while bench.events.try_recv().is_ok() {}
-        bench.tick(330);
-        bench.until("leader", |step| matches!(step, Step::Left(_)));
-        bench.until_waits("leader", "the next heartbeat");
         let waiting = begin("wait for a reply", {
             let proposal = propose(&bench, b"x");
             move || proposal.wait()
         });
+        // Every thread sleeps. A busy thread would answer the callers when it returns.
+        settle(&bench.node);
         let broken = catch_unwind(AssertUnwindSafe(|| breaks(&bench)));
         assert!(broken.is_err(), "there are two leaders of term 1");
         let end = waiting.result();
@@ -161,8 +150,6 @@ fn the_winner_of_an_index_gets_its_reply() {
     }
     let new = propose(&bench, b"new");
     assert_eq!(bench.node.status().last_log.index, 4);
-    // Another thread may still write. An earlier commit would decide the old proposals first.
-    pass_until(&bench.node, 1000, |node| node.status().durable_index == 4);
     bench.deliver(2, 3, matched(4));
     let won = end(new).expect("the committed proposal gets its reply");
     assert_eq!(won, b"new".as_slice());
@@ -204,8 +191,6 @@ fn it_is_unknown_after_a_while_in_which_its_leader_commits_nothing() {
     bench.tick(700);
     // A later proposal does not prolong the wait.
     let _later = propose(&bench, b"y");
-    // A leader whose own write takes that long steps down.
-    pass_until(&bench.node, 700, |node| node.status().durable_index == 3);
     bench.tick(3400);
     assert!(matches!(waiting.result(), Err(Undecided::Unknown)));
     let leader = bench.node.status().leader;
@@ -218,7 +203,7 @@ fn it_is_unknown_after_a_while_in_which_its_leader_commits_nothing() {
 fn a_command_that_commits_within_the_time_of_a_write_is_answered() {
     let bench = bench_that_leads();
     let proposal = propose(&bench, b"x");
-    upkeep(&bench, 3200);
+    bench.tick(3200);
     bench.deliver(2, 1, matched(2));
     assert!(end(proposal).is_ok(), "a caller waits as long as a write");
 }
@@ -230,8 +215,8 @@ fn a_long_command_gets_the_time_to_reach_the_followers() {
     for arrives in [true, false] {
         let bench = bench_that_leads();
         let proposal = propose(&bench, &[7; 60_000]);
-        upkeep(&bench, 3400);
-        upkeep(&bench, 4400);
+        bench.tick(3400);
+        bench.tick(4400);
         if arrives {
             for id in [2, 3] {
                 bench.deliver(id, 1, matched(2));

@@ -72,9 +72,7 @@ fn a_greedy_client_ends_only_its_own_session() {
     let once = run(&bench, call(honest, 1, 0));
     for sequence in 1..=MAX_REPLY_BYTES >> 22 {
         run(&bench, call(greedy, sequence, 4));
-        while bench.events.try_recv().is_ok() {}
         bench.tick(300 + 30 * sequence);
-        bench.until_left("send heartbeats");
     }
     assert_eq!(run(&bench, call(greedy, 1, 4)), SessionReply::Expired);
     assert_eq!(run(&bench, call(honest, 1, 0)), once);

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use biglock::lock::Step;
 use biglock::{
-    LocalNetwork, MemoryStorage, NoLeader, Node, Outside, StartError, Stopped, StorageError,
+    LocalNetwork, MemoryStorage, NoLeader, Node, Outside, StartError, Stopped, StorageError, Time,
     TransportError, WaitError,
 };
 use biglock_doubles::watchdog::start_node;
@@ -120,7 +120,7 @@ fn while_a_write_is_under_way() {
     let stopping = begin("shutdown", move || node.shutdown());
     until_stopped(&events);
     assert!(!stopping.has_ended(), "the write is not done");
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
     assert!(stopping.result().is_ok());
     assert!(sent.try_recv().is_err(), "nothing was sent");
     assert!(asked.try_recv().is_err(), "nothing more was written");
@@ -137,7 +137,7 @@ fn while_a_receiver_writes_and_then_the_disk_is_closed() {
     let receiving = begin("receive", move || deliver(&inbox, 2, 1, request_vote()));
     asked.recv_timeout(TIMEOUT).unwrap();
     *bench.wire.on_stop.lock().unwrap() = Some(Box::new(move || {
-        release.send(Release::Done).unwrap();
+        release.send(Release::Done);
         receiving.result();
     }));
     let node = bench.node.clone();
@@ -158,7 +158,7 @@ fn while_a_write_is_under_way_and_another_waits() {
     let node = Arc::into_inner(bench.node).unwrap();
     let stopping = begin("shutdown", move || node.shutdown());
     until_stopped(&bench.events);
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
     assert!(stopping.result().is_ok());
     assert!(asked.try_recv().is_err(), "nothing more was written");
     assert!(bench.sent.try_recv().is_err(), "nothing was sent");
@@ -190,7 +190,7 @@ fn while_a_write_is_under_way_that_fails() {
     let node = Arc::into_inner(node).unwrap();
     let stopping = begin("shutdown", move || node.shutdown());
     until_stopped(&events);
-    release.send(Release::Fail).unwrap();
+    release.send(Release::Fail);
     assert!(stopping.result().is_ok());
 }
 
@@ -251,9 +251,10 @@ fn from_the_nodes_own_threads() {
             *slot.lock().unwrap() = Some(node);
             tick(&other, 300);
         } else {
-            // The sending thread waits until the node is in its slot.
+            // The sending thread waits until the node is in its slot, so the node cannot rest.
             let mut slot = slot.lock().unwrap();
-            tick(&node, 300);
+            let monitor = node.internals().monitor();
+            monitor.tick(&mut Outside::claim("time"), Time::from_millis(300));
             *slot = Some(node);
         }
         assert!(

@@ -59,7 +59,7 @@ fn a_state_machine_that_panics_stops_the_node() {
     let bench = leader_of_three(MemoryStorage::new(), keeper);
     let one = bench.node.propose(b"x".as_slice()).unwrap();
     let two = bench.node.propose(b"y".as_slice()).unwrap();
-    release.send(Release::Panic).unwrap();
+    release.send(Release::Panic);
     bench.deliver(2, 1, matched(2));
     for proposal in [one, two] {
         let ended = ends("wait", move || proposal.wait());
@@ -255,8 +255,8 @@ fn a_snapshot_of_nothing_is_nothing() {
 fn a_snapshot_returns_when_it_is_durable() {
     let (storage, asked, release) = blocking_storage();
     // The vote and the no-op.
-    release.send(Release::Done).unwrap();
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
+    release.send(Release::Done);
     let bench = leader_of_three(storage, Keeper::new().0);
     bench.until_left("finish applying");
     for _ in 0..2 {
@@ -267,7 +267,7 @@ fn a_snapshot_returns_when_it_is_durable() {
     asked.recv_timeout(TIMEOUT).expect("it is written");
     assert_eq!(bench.node.status().last_snapshot.index, 1, "it is taken");
     assert!(!taking.has_ended(), "and not yet durable");
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
     assert_eq!(taking.result().unwrap().index, 1);
 }
 

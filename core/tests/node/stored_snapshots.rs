@@ -183,6 +183,7 @@ fn start(network: &LocalNetwork, mut config: Config, disk: &Disk) -> (Arc<Node>,
     };
     config.election_timeout_min = Duration::from_millis(min);
     config.election_timeout_max = Duration::from_millis(max);
+    config.check_quorum = false;
     let (keeper, kept) = Keeper::new();
     let transport = network.transport(config.id.into());
     let node = start_node(config, disk.clone(), transport, keeper);

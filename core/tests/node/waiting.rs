@@ -246,7 +246,6 @@ fn for_a_learner_to_catch_up() {
     let waiting = begin("promote", move || node.change_members(&promoted(5)));
     bench.until_watches("caller");
     bench.tick(1199);
-    bench.until_waits("leader", "the next heartbeat");
     assert!(!waiting.has_ended());
     bench.tick(1200);
     let refused = waiting.result();
@@ -271,15 +270,15 @@ fn for_a_learner_to_catch_up() {
 #[test]
 fn after_the_node_stopped() {
     let (storage, asked, release) = blocking_storage();
-    release.send(Release::Done).unwrap();
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
+    release.send(Release::Done);
     let bench = leader_of_three(storage, ());
     for _ in 0..2 {
         asked.recv_timeout(TIMEOUT).unwrap();
     }
     let node = bench.node.clone();
     // Its storage fails, without a shutdown.
-    release.send(Release::Fail).unwrap();
+    release.send(Release::Fail);
     let proposal = node.propose(b"x".as_slice()).unwrap();
     let ended = ends("wait", move || proposal.wait());
     assert!(
@@ -328,7 +327,6 @@ fn a_transfer_is_given_up_by_the_clock() {
     let waiting = begin("transfer", move || node.transfer_leadership(3));
     bench.until_watches("caller");
     bench.tick(590);
-    bench.until_waits("leader", "the next heartbeat");
     assert!(!waiting.has_ended());
     bench.tick(620);
     let ended = waiting.result();
@@ -388,8 +386,8 @@ fn a_leader_whose_disk_is_stuck_steps_down() {
     let (storage, asked, release) = blocking_storage();
     let bench = bench_with(3, storage, |config| config.pre_vote = false);
     // The vote and the no-op.
-    release.send(Release::Done).unwrap();
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
+    release.send(Release::Done);
     bench.elect();
     let led = bench.node.leadership();
     bench.deliver(2, 1, matched(1));
@@ -438,8 +436,8 @@ fn a_leader_whose_disk_is_stuck_steps_down() {
 fn requests_during_a_write_share_the_next_write() {
     let (storage, asked, release) = blocking_storage();
     let bench = bench_with(1, storage, |_| {});
-    release.send(Release::Done).unwrap();
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
+    release.send(Release::Done);
     bench.tick(300);
     let node = bench.node.clone();
     ends("wait for a leader", move || node.wait_for_leader(TIMEOUT)).unwrap();
@@ -451,9 +449,9 @@ fn requests_during_a_write_share_the_next_write() {
     let others: Vec<_> = (0..100)
         .map(|_| bench.node.propose(b"x".as_slice()).unwrap())
         .collect();
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
     ends("wait", move || first.wait()).unwrap();
-    release.send(Release::Done).unwrap();
+    release.send(Release::Done);
     ends("wait", move || {
         others.into_iter().for_each(|p| drop(p.wait().unwrap()))
     });

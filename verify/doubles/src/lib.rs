@@ -11,6 +11,12 @@ pub mod data_folder;
 #[cfg(feature = "harnesses")]
 pub mod fixed_bytes;
 #[cfg(feature = "harnesses")]
+pub mod gate;
+#[cfg(feature = "harnesses")]
+pub mod manual_time;
+#[cfg(feature = "harnesses")]
+mod steps;
+#[cfg(feature = "harnesses")]
 pub mod udp;
 #[cfg(feature = "harnesses")]
 pub mod watchdog;

@@ -13,12 +13,14 @@ use std::cell::OnceCell;
 use std::io::{self, Write};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex, Once, Weak};
-use std::thread::{self, ThreadId};
 use std::time::Duration;
-use std::{panic, process};
+use std::{panic, process, thread};
 
-use biglock::lock::{Activity, Guarded, Monitor, Observer, Step};
-use biglock::{Config, Node, StartError, StateMachine, Storage, ThreadActivity, Transport};
+use biglock::lock::{Activity, Guarded, Monitor, Observer};
+use biglock::node::NodeState;
+use biglock::{Config, Node, NodeId, StartError, StateMachine, Storage, ThreadActivity, Transport};
+
+use crate::steps::{NodeObserver, Steps};
 
 /// Far more than any test needs on a busy machine.
 pub const LIMIT: Duration = Duration::from_secs(300);
@@ -30,10 +32,22 @@ pub fn start_node(
     transport: impl Transport + 'static,
     machine: impl StateMachine + 'static,
 ) -> Result<Node, StartError> {
-    let steps = Arc::new(LastSteps::default());
-    let name = format!("node {}", config.id.0);
-    add(name, Arc::downgrade(&steps), LastSteps::activities);
-    Node::start_observed(config, storage, transport, machine, Some(steps))
+    start_with(config.id, |observer| {
+        Node::start_observed(config, storage, transport, machine, Some(observer))
+    })
+}
+
+/// The same for a node that `start` puts together. Its monitor must report to the given observer.
+pub fn start_with(
+    id: NodeId,
+    start: impl FnOnce(Arc<dyn Observer<NodeState>>) -> Result<Node, StartError>,
+) -> Result<Node, StartError> {
+    let steps = Arc::new(Steps::default());
+    let name = format!("node {}", id.0);
+    add(name, Arc::downgrade(&steps), Steps::activities);
+    let node = start(Arc::new(NodeObserver(steps.clone())))?;
+    steps.register(&node);
+    Ok(node)
 }
 
 /// Shares and watches a monitor.
@@ -144,32 +158,4 @@ fn print_threads_after_panics() {
             }
         });
     }));
-}
-
-/// What [`Node::threads`] returns, for a node that the test owns and may be dropping.
-#[derive(Default)]
-struct LastSteps(Mutex<Vec<(ThreadId, &'static str, Activity)>>);
-
-impl LastSteps {
-    fn activities(&self) -> Vec<(&'static str, Activity)> {
-        let all = self.0.lock().unwrap();
-        all.iter().map(|&(_, name, does)| (name, does)).collect()
-    }
-}
-
-impl<S> Observer<S> for LastSteps {
-    fn observe(&self, thread: &'static str, section: &'static str, step: Step, _: Option<&S>) {
-        let activity = match step {
-            Step::Wants => Activity::WantsLock(section),
-            Step::Waits(what) => Activity::WaitsFor(what),
-            Step::Left(_) => Activity::OutsideAfter(section),
-            _ => Activity::Inside(section),
-        };
-        let step = (thread::current().id(), thread, activity);
-        let mut all = self.0.lock().unwrap();
-        match all.iter_mut().find(|known| known.0 == step.0) {
-            Some(known) => *known = step,
-            None => all.push(step),
-        }
-    }
 }

@@ -1,0 +1,94 @@
+//! A place at which a thread stays until the test lets it continue.
+//!
+//! Unlike with a channel, [`manual_time`](crate::manual_time) knows that the thread is held there.
+//! So a test can move the clock while a write or a command hangs.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Condvar, Mutex};
+use std::time::Duration;
+
+use crate::steps::Hold;
+
+/// A gate opens after this time, so that a failed test can drop its nodes.
+const LIMIT: Duration = Duration::from_secs(20);
+
+/// A closed gate: the end for the test, and the end for the threads.
+pub fn gate<T>() -> (Opener<T>, Gate<T>) {
+    let state = Mutex::new(State {
+        passes: VecDeque::new(),
+        is_open: false,
+        holds: Vec::new(),
+    });
+    let changed = Condvar::new();
+    let shared = Arc::new(Shared { state, changed });
+    (Opener(shared.clone()), Gate(shared))
+}
+
+/// Lets threads pass a gate. When it is dropped, the gate stays open.
+pub struct Opener<T>(Arc<Shared<T>>);
+
+/// Holds each thread that arrives. Clones are the same gate.
+pub struct Gate<T>(Arc<Shared<T>>);
+
+struct Shared<T> {
+    state: Mutex<State<T>>,
+    changed: Condvar,
+}
+
+struct State<T> {
+    /// Each lets one thread continue.
+    passes: VecDeque<T>,
+    is_open: bool,
+    holds: Vec<Hold>,
+}
+
+impl<T> Shared<T> {
+    /// The waiting threads count as busy when this returns, however late they wake.
+    fn change(&self, change: impl FnOnce(&mut State<T>)) {
+        let mut state = self.state.lock().unwrap();
+        change(&mut state);
+        state.holds.clear();
+        self.changed.notify_all();
+    }
+}
+
+impl<T> Opener<T> {
+    /// Lets one thread pass with this value, now or when it arrives.
+    pub fn send(&self, value: T) {
+        self.0.change(|state| state.passes.push_back(value));
+    }
+}
+
+impl<T> Drop for Opener<T> {
+    fn drop(&mut self) {
+        self.0.change(|state| state.is_open = true);
+    }
+}
+
+impl<T> Gate<T> {
+    /// Waits for the next value. Returns `None` if the gate is open and has none.
+    pub fn wait(&self) -> Option<T> {
+        let is_held = |state: &mut State<T>| {
+            let is_held = state.passes.is_empty() && !state.is_open;
+            if is_held {
+                state.holds.extend(Hold::of_this_thread());
+            }
+            is_held
+        };
+        let state = self.0.state.lock().unwrap();
+        let waited = self.0.changed.wait_timeout_while(state, LIMIT, is_held);
+        let (mut state, waited) = waited.unwrap();
+        let value = state.passes.pop_front();
+        drop(state);
+        if waited.timed_out() {
+            self.0.change(|state| state.is_open = true);
+        }
+        value
+    }
+}
+
+impl<T> Clone for Gate<T> {
+    fn clone(&self) -> Gate<T> {
+        Gate(self.0.clone())
+    }
+}
