@@ -7,6 +7,7 @@
 mod backup;
 mod client;
 mod cluster;
+mod dashes;
 mod demo;
 mod files;
 mod host_names;

@@ -183,6 +183,7 @@ fn the_hint_for_the_next_page_works_in_a_shell_whatever_the_key() {
     let mut keys = [
         "",
         "--",
+        "-l",
         "$x",
         "`:`",
         "a b",
@@ -201,6 +202,7 @@ fn the_hint_for_the_next_page_works_in_a_shell_whatever_the_key() {
     for key in keys {
         let page = pasted(&arguments);
         assert_eq!(in_json(&page), [json!({ "key": key })], "{page:?}");
+        assert!(!page.stderr.contains("warning"), "{page:?}");
         let hint = page.stderr.split_once("follow: add").unwrap_or_default().1;
         arguments += hint.trim_end();
     }

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod client;
+mod dashes;
 mod demo;
 mod election_options;
 mod errors;
@@ -19,12 +20,10 @@ mod status;
 mod this_machine;
 mod value_parsers;
 
-use std::ffi::OsString;
+use std::io;
 use std::process::ExitCode;
-use std::{env, io};
 
-use clap::error::{ContextKind, ErrorKind};
-use clap::{Arg, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use mimalloc::MiMalloc;
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -51,50 +50,10 @@ enum Command {
     Demo(demo::Args),
 }
 
-/// Parses the arguments. A key or value may begin with a dash, unless it looks like a long flag: a
-/// misspelt `--value-file=x` must not be stored.
 fn parse() -> Result<Cli, clap::Error> {
-    let is_flag = |word: &str| {
-        let name = word.strip_prefix("--");
-        name.is_some_and(|name| name.is_empty() || name.starts_with(char::is_alphabetic))
-    };
-    let without_dashes = |word: OsString| match word.to_str() {
-        Some(text) if !is_flag(text) => text.trim_start_matches('-').into(),
-        _ => word,
-    };
-    Cli::try_parse().or_else(|_| {
-        if let Err(error) = Cli::try_parse_from(env::args_os().map(without_dashes))
-            && error.kind() == ErrorKind::UnknownArgument
-            && let Some(word) = error.get(ContextKind::InvalidArg)
-            && is_flag(&word.to_string())
-        {
-            return Err(error);
-        }
-        let lenient = Cli::command().mut_subcommands(allow_dashes);
-        Cli::from_arg_matches(&lenient.try_get_matches()?)
-    })
-}
-
-/// Lets keys and values begin with a dash, unless they name a flag, as `-json` does.
-fn allow_dashes(command: clap::Command) -> clap::Command {
-    let flags = command.get_arguments().filter_map(Arg::get_long);
-    let flags: Vec<String> = flags.chain(["help"]).map(Into::into).collect();
-    let no_flag = move |text: &str| {
-        let name = text.trim_start_matches('-').split('=').next();
-        match flags.iter().find(|flag| Some(flag.as_str()) == name) {
-            Some(flag) if text.starts_with('-') => Err(format!(
-                "it looks like the flag --{flag}: write that with two dashes; if it is data, write \
-                 `--` before keys and values, and `=` between a flag and its value"
-            )),
-            _ => Ok(text.to_string()),
-        }
-    };
-    command.mut_args(|arg| match arg.get_id().as_str() {
-        "key" | "value" | "prefix" | "expect" => {
-            arg.allow_hyphen_values(true).value_parser(no_flag.clone())
-        }
-        _ => arg,
-    })
+    let matches = dashes::parse(Cli::command)?;
+    dashes::warn_of_short_flags(&matches);
+    Cli::from_arg_matches(&matches)
 }
 
 fn main() -> ExitCode {

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::cluster::Cluster;
 use super::output::note;
-use crate::shell;
+use crate::{dashes, shell};
 
 /// The number of keys in one request.
 const PAGE: usize = 1000;
@@ -67,7 +67,8 @@ pub fn list(args: &List) -> anyhow::Result<ExitCode> {
 /// How to get the keys after this one.
 fn continuation(last: &str) -> String {
     if shell::can_be_argument(last) {
-        format!("add --after {}", shell::quoted(last))
+        let separator = dashes::short_flag(last).map_or(' ', |_| '=');
+        format!("add --after{separator}{}", shell::quoted(last))
     } else {
         "raise --limit, because the last key is too long for an argument, or has a zero byte".into()
     }

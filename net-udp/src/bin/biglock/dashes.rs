@@ -1,0 +1,90 @@
+//! Tells flags from keys and values that begin with a dash.
+
+use std::env;
+use std::ffi::OsString;
+
+use clap::error::{ContextKind, ErrorKind};
+use clap::{Arg, ArgMatches, Command};
+
+use crate::logging::stderr::print_stderr;
+
+/// The arguments that are keys or values. The last one takes any word.
+const DATA: [&str; 5] = ["key", "value", "prefix", "expect", ANY_WORD];
+const ANY_WORD: &str = "after";
+
+/// Parses the arguments. A key or value may begin with a dash, unless it looks like a long flag: a
+/// misspelt `--value-file=x` must not be stored.
+pub fn parse(command: fn() -> Command) -> Result<ArgMatches, clap::Error> {
+    let is_flag = |word: &str| {
+        let name = word.strip_prefix("--");
+        name.is_some_and(|name| name.is_empty() || name.starts_with(char::is_alphabetic))
+    };
+    let without_dashes = |word: OsString| match word.to_str() {
+        Some(text) if !is_flag(text) => text.trim_start_matches('-').into(),
+        _ => word,
+    };
+    command().try_get_matches().or_else(|_| {
+        if let Err(error) = command().try_get_matches_from(env::args_os().map(without_dashes))
+            && error.kind() == ErrorKind::UnknownArgument
+            && let Some(word) = error.get(ContextKind::InvalidArg)
+            && is_flag(&word.to_string())
+        {
+            return Err(error);
+        }
+        command().mut_subcommands(allow_dashes).try_get_matches()
+    })
+}
+
+/// Lets keys and values begin with a dash, unless they name a flag, as `-json` does.
+fn allow_dashes(command: Command) -> Command {
+    let flags = command.get_arguments().filter_map(Arg::get_long);
+    let flags: Vec<String> = flags.chain(["help"]).map(Into::into).collect();
+    let no_flag = move |text: &str| {
+        let name = text.trim_start_matches('-').split('=').next();
+        match flags.iter().find(|flag| Some(flag.as_str()) == name) {
+            Some(flag) if text.starts_with('-') => Err(format!(
+                "it looks like the flag --{flag}: write that with two dashes; if it is data, \
+                 {REMEDY}"
+            )),
+            _ => Ok(text.to_string()),
+        }
+    };
+    command.mut_args(|arg| match arg.get_id().as_str() {
+        id if DATA.contains(&id) && id != ANY_WORD => {
+            arg.allow_hyphen_values(true).value_parser(no_flag.clone())
+        }
+        _ => arg,
+    })
+}
+
+const REMEDY: &str = "write `--` before keys and values, and `=` between a flag and its value";
+
+/// Warns of each key or value that looks like a short flag, unless it follows `--` or `=`. Such a
+/// word stays data, because scripts rely on that.
+pub fn warn_of_short_flags(matches: &ArgMatches) {
+    let Some((_, arguments)) = matches.subcommand() else {
+        return;
+    };
+    let values = |id| arguments.try_get_raw(id).ok().flatten();
+    let data = Vec::from_iter(DATA.into_iter().filter_map(values).flatten());
+    for word in env::args_os().take_while(|word| word != "--") {
+        if data.contains(&word.as_os_str())
+            && let Some(text) = word.to_str()
+            && let Some(flag) = short_flag(text)
+        {
+            // The rest may be long or secret.
+            let rest = if flag == text { "" } else { "=..." };
+            print_stderr(format_args!(
+                "biglock: warning: \"{flag}{rest}\" is taken as data, not as a flag; if it is \
+                 data, {REMEDY}"
+            ));
+        }
+    }
+}
+
+/// One dash and one letter, if the word has them alone or before `=`.
+pub fn short_flag(word: &str) -> Option<&str> {
+    let flag = word.split('=').next()?;
+    let rest = flag.strip_prefix('-')?.strip_prefix(char::is_alphabetic)?;
+    rest.is_empty().then_some(flag)
+}
