@@ -160,7 +160,8 @@ fn sync(folder: &Path) -> io::Result<()> {
 #[derive(Debug, clap::Args)]
 pub struct NewTerms {
     /// Give each leader of the new cluster a higher term than this one. If terms serve as fencing
-    /// tokens, name the highest one that the former cluster gave out
+    /// tokens, name the highest one that was ever given out. The Unix time is no substitute: the
+    /// new cluster skips up to 2^26 terms, so a later one may get lower terms
     #[arg(long, value_name = "TERM", value_parser = term)]
     above_term: Option<Term>,
 }
