@@ -4,6 +4,7 @@
 // On Windows, an ignored test of the program reports that these are left out.
 #![cfg(unix)]
 
+mod additions;
 mod backup;
 mod client;
 mod cluster;

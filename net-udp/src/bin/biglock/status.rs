@@ -1,6 +1,6 @@
 //! `biglock status`: prints the status of one node.
 
-mod details;
+pub mod details;
 mod metrics;
 
 use std::io::{self, Write};

@@ -1,13 +1,15 @@
 //! The flags that the subcommands share.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
-use biglock::{NoLeader, Status};
+use biglock::{NoLeader, Status, StatusDetails};
 use biglock_udp::{
     ClientConfig, ClientError, Keys, KvClient, LastResponse, NodeAddress, find_node,
+    query_details_with_keys,
 };
 
 use super::output::note;
@@ -54,6 +56,12 @@ impl Cluster {
     /// the user raises for a distant network.
     pub fn short_timeout(&self) -> Duration {
         (self.timeout() / 5).max(Duration::from_millis(500))
+    }
+
+    /// The limit for a status request of a wait that has this time left. With only the rest of the
+    /// time, the last request would call a node silent that answers.
+    pub fn time_to_answer(&self, left: Duration) -> Duration {
+        left.max(self.short_timeout())
     }
 
     /// The keys. Only the first call reads the file, because it may be a pipe.
@@ -110,10 +118,21 @@ impl Cluster {
         flags
     }
 
-    /// The status of the node that answers at this address.
-    pub fn status(&self, addr: &NodeAddress, wait: Duration) -> anyhow::Result<Status> {
-        let (_, report) = find_node(addr, self.cluster, wait, self.keys()?.as_ref())?;
-        Ok(report.status)
+    /// The IP address and the status of the node that answers at this address.
+    pub fn status(
+        &self,
+        addr: &NodeAddress,
+        wait: Duration,
+    ) -> anyhow::Result<(SocketAddr, Status)> {
+        let (at, report) = find_node(addr, self.cluster, wait, self.keys()?.as_ref())?;
+        Ok((at, report.status))
+    }
+
+    /// The details of that status, to improve a message. A node of release 0.1.0 has none.
+    pub fn details(&self, at: SocketAddr) -> Option<StatusDetails> {
+        let (keys, wait) = (self.keys().ok()?, self.short_timeout());
+        let details = query_details_with_keys(at, self.cluster, wait, keys.as_ref());
+        Some(details.ok()??.status)
     }
 
     /// Prints the reason to standard error if a command failed because a node knows no leader, and
@@ -131,7 +150,7 @@ impl Cluster {
         // Another node may answer there.
         if without.is_some()
             && let Some(server) = server.or(servers.first())
-            && let Ok(status) = self.status(&server.addr, self.short_timeout())
+            && let Ok((_, status)) = self.status(&server.addr, self.short_timeout())
             && let Some(why @ NoLeader::Mismatched(_)) = status.no_leader
         {
             note(format_args!("{} has no leader: {why}", status.id));

@@ -1,5 +1,7 @@
 //! `biglock members`: lists the members, adds, moves or removes one.
 
+mod progress;
+
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -34,8 +36,9 @@ enum Action {
     /// Add a node that was started with `biglock node --join`
     ///
     /// The node joins as a learner, and becomes a voter once it has caught up with the log. If the
-    /// node does not respond yet, the command retries until the timeout. It is safe to repeat an
-    /// interrupted command: it skips the steps that are complete.
+    /// node does not respond yet, the command retries until the timeout. It then waits until the
+    /// node has loaded its state; if that outlasts the timeout, it succeeds with a warning. It is
+    /// safe to repeat the command: it skips the steps that are complete.
     Add {
         /// The node and its address, e.g. 4=127.0.0.1:7004 or 4=node-4.example:7004. The other
         /// nodes resolve a host name again every 10 s
@@ -85,9 +88,8 @@ pub fn members(args: &Members) -> anyhow::Result<ExitCode> {
     let mut kv = args.cluster.connect()?;
     let client = kv.client();
     match &args.action {
-        None => return list(client, args.cluster.json).map(|()| ExitCode::SUCCESS),
-        Some(Action::Add { node, force }) => add(&args.cluster, client, node, *force)
-            .with_context(|| format!("cannot add {} at {}", node.id, node.addr))?,
+        None => return print(list(client)?, args.cluster.json).map(|()| ExitCode::SUCCESS),
+        Some(Action::Add { node, force }) => return add(&args.cluster, client, node, *force),
         Some(Action::Move { node }) => relocate(&args.cluster, client, node)
             .with_context(|| format!("cannot move {} to {}", node.id, node.addr))?,
         Some(Action::Remove { id, force }) => {
@@ -95,7 +97,7 @@ pub fn members(args: &Members) -> anyhow::Result<ExitCode> {
                 .with_context(|| format!("cannot remove node {id}"))?;
         }
     }
-    report_success(|| list(client, args.cluster.json))
+    report_success(|| print(list(client)?, args.cluster.json))
 }
 
 /// The whole command that applies another action to this node.
@@ -104,8 +106,14 @@ fn hint(cluster: &Cluster, action: &str, node: &Peer) -> String {
     format!("`biglock members {action} {node} {}`", cluster.flags())
 }
 
-fn list(client: &mut Client, in_json: bool) -> anyhow::Result<()> {
-    let (members, leader) = client.members().context("cannot list the members")?;
+/// The members and the leader.
+type List = (BTreeMap<NodeId, MemberInfo>, Option<NodeId>);
+
+fn list(client: &mut Client) -> anyhow::Result<List> {
+    client.members().context("cannot list the members")
+}
+
+fn print((members, leader): List, in_json: bool) -> anyhow::Result<()> {
     if in_json {
         let members = members.iter().map(
             |(id, member)| json!({ "id": id, "address": member.address, "voter": member.voter }),
@@ -159,7 +167,7 @@ fn relocate(cluster: &Cluster, client: &mut Client, node: &Peer) -> anyhow::Resu
     let address = addr.to_string();
     or_force(client.move_member(id.0, address))?;
     let status = status_at(cluster, addr, &members, cluster.short_timeout());
-    if !status.is_ok_and(|status| status.id == id) {
+    if !status.is_ok_and(|(_, status)| status.id == id) {
         note(format_args!(
             "{id} does not listen on {addr} yet{}: stop it, and start it there with its data \
              folder",
@@ -188,9 +196,38 @@ fn check_not_hidden(
     }
 }
 
+/// Makes a node a voter, waits until it can serve, and lists the members.
+fn add(
+    cluster: &Cluster,
+    client: &mut Client,
+    node: &Peer,
+    force: bool,
+) -> anyhow::Result<ExitCode> {
+    let (id, clock) = (node.id, Clock::monotonic());
+    let until = clock.now() + cluster.timeout();
+    make_voter(cluster, client, node, force)
+        .with_context(|| format!("cannot add {id} at {}", node.addr))?;
+    // The list needs a majority, which the new node takes with it if it fails during the wait.
+    let listed = list(client);
+    if let Ok((members, _)) = &listed
+        && let Err(why) = progress::await_service(cluster, node, members, (&clock, until))
+    {
+        note(format_args!(
+            "warning: {id} is a voter, but may not be able to serve: {}",
+            errors::with_causes(&why)
+        ));
+    }
+    report_success(|| print(listed?, cluster.json))
+}
+
 /// Adds a node as a learner, waits until it has caught up, and makes it a voter. Continues where an
 /// interrupted attempt ended.
-fn add(cluster: &Cluster, client: &mut Client, node: &Peer, force: bool) -> anyhow::Result<()> {
+fn make_voter(
+    cluster: &Cluster,
+    client: &mut Client,
+    node: &Peer,
+    force: bool,
+) -> anyhow::Result<()> {
     let (id, addr) = (node.id, &node.addr);
     let (members, _) = client.members()?;
     let known = members.get(&id);
@@ -265,25 +302,31 @@ fn promote(
     let (id, addr) = (node.id, &node.addr);
     let clock = Clock::monotonic();
     let until = clock.now() + cluster.timeout();
-    let mut reason = "the leader has not reached it yet".to_string();
-    while clock.now() < until {
-        match status_at(cluster, addr, members, until.since(clock.now())) {
-            // A node that has applied the entry that made it a learner has all entries before it.
-            Ok(status) if status.learners.contains(&id) => {
-                match client.change_members(Change::Promote(id)) {
-                    Err(ClientError::Refused(
-                        why @ (Refused::CatchingUp { .. } | Refused::Silent),
-                    )) => {
-                        reason = why.to_string();
-                    }
-                    promoted => return Ok(promoted?),
+    let reason = loop {
+        let wait = cluster.time_to_answer(until.since(clock.now()));
+        let answer = status_at(cluster, addr, members, wait);
+        let mut refusal = None;
+        // A node that has the entry that made it a learner has all entries before it.
+        if answer
+            .as_ref()
+            .is_ok_and(|(_, status)| status.learners.contains(&id))
+        {
+            match client.change_members(Change::Promote(id)) {
+                Err(ClientError::Refused(why @ (Refused::CatchingUp { .. } | Refused::Silent))) => {
+                    refusal = Some(why);
                 }
+                promoted => return Ok(promoted?),
             }
-            Ok(_) => {}
-            Err(why) => reason = errors::with_causes(&why),
+        }
+        if clock.now() >= until {
+            break match (refusal, answer) {
+                (Some(why), _) => why.to_string(),
+                (None, Ok((at, status))) => progress::why_behind(cluster, at, &status),
+                (None, Err(why)) => errors::with_causes(&why),
+            };
         }
         pause();
-    }
+    };
     bail!(TooLate(format!(
         "it is a learner and did not become a voter in time; run this command again: {reason}"
     )))
@@ -307,14 +350,14 @@ fn as_resolved_here(addr: &NodeAddress) -> &'static str {
     addr.ip().map_or(", as this machine resolves it", |_| "")
 }
 
-/// The status of the node at an address. If a host name leads to a closed port on loopback, it may
-/// be the name of this machine, which the members resolve to its address in their network.
+/// The IP address and the status of a node. If a host name leads to a closed port on loopback, it
+/// may be the name of this machine, which the members resolve to its address in their network.
 fn status_at(
     cluster: &Cluster,
     addr: &NodeAddress,
     members: &BTreeMap<NodeId, MemberInfo>,
     wait: Duration,
-) -> anyhow::Result<Status> {
+) -> anyhow::Result<(SocketAddr, Status)> {
     cluster.status(addr, wait).or_else(|why| {
         let may_be_own = match why.downcast_ref() {
             Some(QueryError::Refused { addr: at }) => addr.ip().is_none() && at.ip().is_loopback(),
@@ -332,7 +375,7 @@ fn status_at(
     })
 }
 
-/// The same until the timeout. Retries while the node refuses, or its host name is unknown: one
+/// The status, until the timeout. Retries while the node refuses, or its host name is unknown: one
 /// that is starting does not listen yet.
 fn await_status(
     cluster: &Cluster,
@@ -348,7 +391,7 @@ fn await_status(
     loop {
         match status_at(cluster, addr, members, until.since(clock.now())) {
             Err(why) if may_start(&why) && until.since(clock.now()) > 2 * POLL_INTERVAL => pause(),
-            answered => return answered,
+            answered => return answered.map(|(_, status)| status),
         }
     }
 }

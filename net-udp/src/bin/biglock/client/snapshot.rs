@@ -31,7 +31,7 @@ pub fn snapshot(args: &Snapshot) -> anyhow::Result<ExitCode> {
     let number = |Server { id, addr }| match id {
         Some(id) => Ok(id.0),
         None => (cluster.status(&addr, cluster.timeout()))
-            .map(|status| status.id.0)
+            .map(|(_, status)| status.id.0)
             .with_context(|| format!("cannot take a snapshot of the node at {addr}")),
     };
     let nodes: Vec<anyhow::Result<u64>> = match args.id {

@@ -93,7 +93,8 @@ fn follower((id, progress): (&NodeId, &FollowerProgress)) -> String {
     }
 }
 
-fn snapshot(progress: &SnapshotProgress) -> String {
+/// `a snapshot, 45 % of 52 MB`.
+pub fn snapshot(progress: &SnapshotProgress) -> String {
     let SnapshotProgress {
         received, length, ..
     } = *progress;

@@ -1,0 +1,112 @@
+//! How far a new node is: why it has not caught up, and when it can serve.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use anyhow::{Context, bail, ensure};
+use biglock::{Clock, NoLeader, NodeId, Status, Time};
+use biglock_udp::codec::MemberInfo;
+
+use super::{as_resolved_here, pause, status_at};
+use crate::client::cluster::Cluster;
+use crate::status::details;
+use crate::value_parsers::Peer;
+
+/// Why the node at this address lacks the entry with its latest role.
+pub fn why_behind(cluster: &Cluster, at: SocketAddr, status: &Status) -> String {
+    match &status.no_leader {
+        Some(NoLeader::NotAVoter) if status.term.0 == 0 => {
+            "the leader has not reached it yet".into()
+        }
+        Some(NoLeader::Stopped { why }) => format!("it has stopped: {why}"),
+        Some(why) => format!("it has no leader: {why}"),
+        None => match cluster.details(at).and_then(|all| all.receiving_snapshot) {
+            Some(progress) => format!("it receives {}", details::snapshot(&progress)),
+            None => "it still receives the log or a snapshot".into(),
+        },
+    }
+}
+
+/// Waits until a voter can serve. A node confirms entries while it still loads its state, so its
+/// promotion does not show that. The node is asked at least once.
+///
+/// It is not awaited unless it answers at the beginning: it may be down, or out of the reach of
+/// this machine.
+pub fn await_service(
+    cluster: &Cluster,
+    node: &Peer,
+    members: &BTreeMap<NodeId, MemberInfo>,
+    (clock, until): (&Clock, Time),
+) -> anyhow::Result<()> {
+    let ask = |wait| status_at(cluster, &node.addr, members, wait);
+    let mut answer = Ok(ask(cluster.short_timeout())?);
+    let mut goal = Goal::default();
+    loop {
+        if let Ok((_, status)) = &answer {
+            let (other, resolved) = (status.id, as_resolved_here(&node.addr));
+            ensure!(other == node.id, "{other} listens on its address{resolved}");
+            if let Some(NoLeader::Stopped { why }) = &status.no_leader {
+                bail!("it has stopped: {why}");
+            }
+            if goal.is_reached(status) {
+                return Ok(());
+            }
+        }
+        if clock.now() >= until {
+            break;
+        }
+        pause();
+        answer = ask(cluster.time_to_answer(until.since(clock.now())));
+    }
+    let (at, status) = answer.context("it has fallen silent")?;
+    let reason = match goal.0 {
+        Some(_) => "it still loads its state".into(),
+        None => why_behind(cluster, at, &status),
+    };
+    bail!("{reason}; run this command again to wait for it")
+}
+
+/// The last entry that was committed when a node first reported that it votes and has a leader. It
+/// stays the same, because a node of a busy cluster may never have applied the latest entry.
+#[derive(Default)]
+struct Goal(Option<u64>);
+
+impl Goal {
+    /// Whether the node has applied that entry, and has no later snapshot to load.
+    fn is_reached(&mut self, status: &Status) -> bool {
+        if status.members.contains(&status.id) && status.leader.is_some() {
+            self.0.get_or_insert(status.commit_index);
+        }
+        let has_applied = |goal: u64| status.applied_index >= goal.max(status.last_snapshot.index);
+        self.0.is_some_and(has_applied)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// The status of node 2, a voter.
+    fn status(leader: Option<u64>, snapshot: u64, applied: u64, commit: u64) -> Status {
+        let status = json!({
+            "id": 2, "members": [1, 2], "learners": [], "members_committed": true,
+            "term": 1, "role": "Follower", "leader": leader, "durable": true,
+            "snapshot": { "term": 1, "index": snapshot }, "last": { "term": 1, "index": commit },
+            "applied": applied, "commit": commit, "durable_log": commit,
+        });
+        serde_json::from_value(status).unwrap()
+    }
+
+    #[test]
+    fn later_entries_do_not_move_the_goal_but_a_later_snapshot_does() {
+        let mut goal = Goal::default();
+        // After a restart, only a leader tells the node what is committed.
+        assert!(!goal.is_reached(&status(None, 5, 5, 5)));
+        assert!(!goal.is_reached(&status(Some(1), 5, 5, 10)));
+        assert!(!goal.is_reached(&status(Some(1), 5, 9, 20)));
+        assert!(!goal.is_reached(&status(Some(1), 30, 10, 30)));
+        assert!(goal.is_reached(&status(Some(1), 30, 30, 40)));
+    }
+}
