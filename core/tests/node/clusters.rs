@@ -6,6 +6,7 @@ use biglock::raft::{Change, ChangeRefused, RoleKind};
 use biglock::{ChangeError, Config, LocalNetwork, MemoryStorage, NoLeader, Node, NodeId, Storage};
 use biglock_doubles::SharedStorage;
 use biglock_doubles::watchdog::start_node;
+use tokio::runtime::Builder;
 
 use crate::harness::{Keeper, Kept, begin, change, config, ends, leader, settle_cluster, tick};
 
@@ -130,6 +131,29 @@ fn a_read_on_any_node_sees_what_was_acknowledged() {
         cluster.propose(1, &number(i));
         assert_eq!(cluster.kept(i % 3 + 1).last(), Some(&number(i)));
     }
+}
+
+/// The same for many tasks at once. No time passes, so no request is repeated.
+#[test]
+fn tasks_on_two_threads_write_and_read_on_any_node() {
+    let cluster = cluster(|_| {});
+    let runtime = Builder::new_multi_thread().worker_threads(2).build();
+    let runtime = runtime.unwrap();
+    let spawn = |i: usize| {
+        let (leader, (reader, kept)) = (cluster.node(1).clone(), cluster.nodes[i % 3].clone());
+        runtime.spawn(async move {
+            let proposal = leader.propose(number(i)).expect("it leads");
+            assert_eq!(proposal.await.unwrap(), number(i));
+            reader.read_barrier_async().await.unwrap();
+            assert!(kept.all().contains(&number(i)));
+        })
+    };
+    let tasks = Vec::from_iter((0..300).map(spawn));
+    ends("all tasks", move || {
+        for task in tasks {
+            runtime.block_on(task).unwrap();
+        }
+    });
 }
 
 #[test]

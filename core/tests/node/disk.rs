@@ -189,6 +189,28 @@ fn a_candidate_with_a_stuck_disk_neither_leads_nor_sends() {
     drop(release);
 }
 
+/// The other tests rely on this: a tick waits for a thread that was just woken or released.
+#[test]
+fn a_write_takes_time_only_while_the_test_holds_it() {
+    let (storage, _asked, release) = blocking_storage();
+    // The vote and the no-op.
+    release.send(Release::Done);
+    release.send(Release::Done);
+    let bench = bench_with(1, storage, |_| {});
+    bench.tick(300);
+    for round in 1..=50 {
+        release.send(Release::Done);
+        drop(bench.node.propose("passes at once").unwrap());
+        bench.tick(1000 * round);
+        drop(bench.node.propose("is held for 10 ms").unwrap());
+        bench.tick(1000 * round + 10);
+        release.send(Release::Done);
+        bench.tick(1000 * round + 500);
+        let expected = Duration::from_millis(10 * round);
+        assert_eq!(bench.node.metrics().write_time, expected);
+    }
+}
+
 #[test]
 fn a_storage_that_panics_stops_the_node() {
     let (storage, _asked, release) = blocking_storage();

@@ -378,7 +378,9 @@ fn a_follower_that_lags_gets_entries_from_disk() {
         },
     );
     assert!(kept.all() == all.all(), "the states differ");
-    assert!(first > 100, "{first}");
+    // Half of `snapshot_after_bytes` holds 145 of the 242 entries. How many fewer are left depends
+    // on the timing, because the log frees whole allocations.
+    assert!(first > 242 - 145, "{first}");
     let received = disks
         .iter()
         .map(|disk| disk.0.offsets.lock().unwrap().len());
