@@ -69,6 +69,7 @@
 //! | `paper/replication/commit.rs` | the leader commits |
 //! | `paper/replication/heartbeat.rs` | it repeats lost messages, or steps down |
 //! | `paper/replication/stalls.rs` | it also steps down if disks hang |
+//! | `paper/replication/hung_files.rs` | or if its files hang while they are needed |
 //! | `paper/membership.rs`, `paper/membership/` | section 6 |
 //! | `paper/snapshot.rs`, `paper/snapshot/` | section 7 |
 //! | `paper/client/` | section 8: reads and sessions |
@@ -141,6 +142,7 @@ pub use self::{
     checks::steps::Checkpoint,
     checks::validation::check_limits,
     extensions::disk_log::EntriesToRead,
+    paper::replication::hung_files::{HangsAt, StepDowns},
     paper::replication::{Progress, ProgressState},
     paper::snapshot::receive::IncomingChunk,
     paper::snapshot::send::OutgoingChunk,

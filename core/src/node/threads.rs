@@ -128,7 +128,7 @@ impl NodeThreads {
             section.take_work_into(&mut work);
             result
         });
-        self.run_effects_with(outside, &mut work, &|| ());
+        self.run_effects_with(outside, &mut work, &mut |_| ());
         result
     }
 }

@@ -1,4 +1,4 @@
-//! Code of the user that does not return: the node reports it.
+//! Code of the user that does not return: the node reports it, and gives way if its files hang too.
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use biglock::raft::PartialSnapshot;
 use biglock::{
-    Batch, MemoryStorage, Node, Outside, Position, SnapshotData, SnapshotHead, SnapshotStore,
-    Storage, StorageError, Stored,
+    Batch, MemoryStorage, NoLeader, Node, Outside, Position, SnapshotData, SnapshotHead,
+    SnapshotStore, Storage, StorageError, Stored,
 };
 use biglock_doubles::gate::{Gate, Opener, gate};
 
@@ -34,7 +34,7 @@ fn a_blocked_state_machine_is_reported_until_it_returns() {
 
 #[test]
 fn so_is_a_blocked_callback() {
-    let bench = assembled_leader(MemoryStorage::new());
+    let bench = assembled_leader(MemoryStorage::new(), ());
     let ((began, has_begun), (release, released)) = (channel(), gate::<()>());
     let callback = move |_: &Outside, _| {
         began.send(()).unwrap();
@@ -79,7 +79,7 @@ fn a_long_batch_of_short_commands_is_not_reported() {
 
 #[test]
 fn nor_is_one_of_short_callbacks() {
-    let bench = assembled_leader(MemoryStorage::new());
+    let bench = assembled_leader(MemoryStorage::new(), ());
     let ((began, begun), (release, released)) = (channel(), gate());
     for _ in 0..6 {
         let (began, released) = (began.clone(), released.clone());
@@ -147,7 +147,7 @@ impl SnapshotStore for RemoteFiles {
 #[test]
 fn a_leader_reports_a_hung_check_of_its_files_and_stays() {
     let ((began, has_begun), (release, released)) = (channel(), gate());
-    let bench = assembled_leader(RemoteFiles(began, released));
+    let bench = assembled_leader(RemoteFiles(began, released), ());
     bench.deliver(2, 1, matched(1));
     bench.tick(1000);
     has_begun.recv_timeout(TIMEOUT).unwrap();
@@ -155,4 +155,29 @@ fn a_leader_reports_a_hung_check_of_its_files_and_stays() {
     bench.tick(10_000);
     assert!(bench.node.is_leader());
     drop(release);
+}
+
+/// The database and the files may be on one volume. The batch begins before the files hang.
+#[test]
+fn with_hung_files_a_blocked_command_deposes_the_leader_and_a_long_batch_does_not() {
+    let ((began, has_begun), (files, files_released)) = (channel(), gate());
+    let (keeper, _, begun, release) = Keeper::blocking();
+    let bench = assembled_leader(RemoteFiles(began, files_released), keeper);
+    bench.node.propose_all(["x"; 200]).1.unwrap();
+    for follower in [2, 3] {
+        bench.deliver(follower, 1, matched(201));
+    }
+    // The files hang from 1 s on. A leader then waits 1.9 s for a command.
+    let ends = (1..=150).map(|call| 300 + 25 * call).chain([5500, 7000]);
+    for end in ends {
+        begun.recv_timeout(TIMEOUT).unwrap();
+        pass_until(&bench.node, end, Node::is_leader);
+        release.send(Release::Done);
+    }
+    has_begun.recv_timeout(TIMEOUT).unwrap();
+    pass_until(&bench.node, 8800, Node::is_leader);
+    pass_until(&bench.node, 9000, |node| {
+        node.status().no_leader == Some(NoLeader::StuckDisk)
+    });
+    drop((files, release));
 }

@@ -369,11 +369,14 @@ pub fn bench_of(
 }
 
 /// A leader of three that is put together as by `Node::start`. Its no-op is not committed.
-pub fn assembled_leader(storage: impl Storage + 'static) -> Bench {
+pub fn assembled_leader(
+    storage: impl Storage + 'static,
+    machine: impl StateMachine + 'static,
+) -> Bench {
     let mut config = config(1, 3);
     (config.pre_vote, config.check_quorum) = (false, false);
     let bench = Bench::start(|wire, observer| {
-        Node::assemble(config, storage, wire, (), Some(observer)).unwrap()
+        Node::assemble(config, storage, wire, machine, Some(observer)).unwrap()
     });
     bench.elect();
     bench

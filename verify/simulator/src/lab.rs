@@ -11,6 +11,7 @@
 //! | [`kv`] | a fault-tolerant key-value service |
 //! | [`disk_faults`], [`network_faults`], [`mixed_faults`] | faults that the course omits |
 //! | [`degraded`] | service while disks are damaged or hang |
+//! | [`giving_way`] | when a leader steps down for a hung log, hung files or its state machine |
 //! | [`narrow_links`] | links with a rate and a queue |
 //! | [`succession`] | how soon the next leader follows, with the default settings |
 //! | [`swarm`] | nodes with all features, random settings and random faults |
@@ -25,6 +26,7 @@ mod coverage;
 pub mod degraded;
 pub mod disk_faults;
 mod failure;
+pub mod giving_way;
 pub mod kv;
 pub mod lab_2a;
 pub mod lab_2b;
@@ -162,6 +164,10 @@ macro_rules! lab_suite {
                 a_hung_read_moves_the_leadership 1,
                 hung_disks_are_reported 1,
                 guards_count_nodes_that_write 1,
+            }
+            giving_way {
+                every_combination_of_hung_parts 1,
+                a_voter_that_returns_ends_the_patience 2,
             }
             narrow_links {
                 a_snapshot_is_sent_once 3,

@@ -372,6 +372,16 @@ impl Sim {
         }
     }
 
+    /// The chosen events of a node happen now, for whatever time they were planned.
+    fn hasten(&mut self, id: NodeId, is_chosen: impl Fn(&NodeEvent) -> bool) {
+        let context = &mut self.context;
+        for ((at, number), event) in std::mem::take(&mut context.planned) {
+            let is_due = matches!(&event, Event::Node(of, _, what) if *of == id && is_chosen(what));
+            let at = if is_due { context.now } else { at };
+            context.planned.insert((at, number), event);
+        }
+    }
+
     // ---- network
 
     /// The network.

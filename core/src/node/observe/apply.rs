@@ -27,7 +27,9 @@ impl Returns {
 #[derive(Default)]
 pub(crate) struct ApplyWatch {
     /// The present turn. It begins again when a section finds that a call has returned.
-    pub(crate) turn: Option<Access>,
+    turn: Option<Access>,
+    /// The same without the counter, for decisions. It begins again only in a section of the thread.
+    proven: Option<Access>,
     pub(crate) returns: Returns,
     /// The number of returns at that beginning.
     seen: u64,
@@ -38,6 +40,22 @@ pub(crate) struct ApplyWatch {
 impl ApplyWatch {
     pub(crate) fn turn_begins(&mut self, now: Time, bytes: u64) {
         (self.turn, self.seen) = (Some(Access::new(now, bytes)), self.returns.count());
+        self.proven = self.turn;
+    }
+
+    pub(crate) fn turn_continues(&mut self, now: Time) {
+        if let Some(turn) = &mut self.proven {
+            turn.began = now;
+        }
+    }
+
+    pub(crate) fn turn_ends(&mut self) {
+        (self.turn, self.proven) = (None, None);
+    }
+
+    /// From when on the thread counts as hung, unless it enters a section.
+    pub(crate) fn hangs_at(&self) -> Time {
+        self.proven.map_or(Time::NEVER, Access::hangs_at)
     }
 
     /// How long no call has returned, if that is too long.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use biglock_base::time::micros;
 use serde::{Deserialize, Serialize};
 
-use crate::raft::{NodeId, Raft};
+use crate::raft::{NodeId, Raft, StepDowns};
 use crate::{StorageError, Time};
 
 /// How well the disk of a node works, and which followers do not write.
@@ -123,8 +123,7 @@ pub(crate) struct DiskWatch {
     write: Option<Access>,
     /// The access of the transfer thread, and how many it has left, this one included.
     accesses: Option<(Access, usize)>,
-    /// Whether the node has stepped down because of that access.
-    pub(crate) has_given_way: bool,
+    pub(crate) step_downs: StepDowns,
     condition: DiskCondition,
     /// Whether the log knows that the disk has hung since it was last healthy.
     has_hung: bool,
@@ -169,7 +168,6 @@ impl DiskWatch {
     /// many bytes.
     pub(crate) fn accesses_begin(&mut self, now: Time, count: usize, bytes: usize) {
         self.accesses = (count > 0).then_some((Access::new(now, bytes as u64), count));
-        self.has_given_way = false;
     }
 
     pub(crate) fn accesses_end(&mut self, now: Time, ended: usize) {
@@ -245,6 +243,7 @@ impl DiskWatch {
         }
         if self.write.is_none() && self.recovers_at().is_some_and(|at| at <= now) {
             (self.condition, self.has_hung) = (DiskCondition::Healthy, false);
+            self.step_downs = StepDowns::default();
             self.events.push(DiskEvent::Recovered);
         }
     }

@@ -18,6 +18,9 @@ const MAX_JOB_BYTES: usize = 256 << 10;
 /// Entries of this size, in bytes, are worth a wake-up during a pause.
 const WORTH_WAKING: usize = 16 << 10;
 
+/// A turn may have thousands of calls, and the files may begin to hang in its middle.
+const CALLS_PER_SECTION: usize = 64;
+
 /// The state machine of a node, and which thread may run it when.
 pub(super) struct Apply {
     /// The replicated state, unless a thread is applying. The thread that takes it applies until it
@@ -139,9 +142,26 @@ impl NodeState {
         self.measures.apply.returns.clone()
     }
 
+    /// After how many commands and callbacks of a turn the apply thread enters a section. Only a
+    /// leader whose files hang must tell a long turn from a blocked one.
+    pub(crate) fn calls_until_section(&self, now: Time) -> usize {
+        if self.measures.disk.access_hangs_at() <= now {
+            1
+        } else if self.raft.stores_snapshots() {
+            CALLS_PER_SECTION
+        } else {
+            usize::MAX
+        }
+    }
+
+    /// Records that the apply thread makes progress within its turn.
+    pub(crate) fn continue_apply_turn(&mut self, now: Time) {
+        self.measures.apply.turn_continues(now);
+    }
+
     /// Records that the apply thread has returned from the code of the user.
     pub fn end_apply_turn(&mut self) {
-        self.measures.apply.turn = None;
+        self.measures.apply.turn_ends();
     }
 
     /// Whether there is work that takes time with any state machine: restoring or taking a

@@ -1,7 +1,7 @@
 //! The sections that drive the protocol: messages, elections and heartbeats.
 
 use super::NodeState;
-use crate::raft::{Ballot, ProcessCheck, Verdict};
+use crate::raft::{Ballot, HangsAt, ProcessCheck, Verdict};
 use crate::{Message, Time};
 
 impl NodeState {
@@ -70,9 +70,9 @@ impl NodeState {
         }
         self.raft.hasten_replacement(at);
         let disk = &mut self.measures.disk;
-        if disk.access_hangs_at() + self.raft.settings().operation_timeout() <= now {
-            disk.has_given_way |= self.raft.access_hangs(at, disk.has_given_way);
-        }
+        let hangs = HangsAt::new(disk.access_hangs_at(), self.measures.apply.hangs_at());
+        self.raft
+            .give_way_to_hung_files(at, hangs, &mut disk.step_downs);
         self.end_snapshot_pause(now);
         self.measures.disk.check(&self.raft, now);
         if self.pending.abandon_at().is_some_and(|at| at <= now) {

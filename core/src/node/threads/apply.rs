@@ -21,14 +21,26 @@ impl NodeThreads {
     #[doc(hidden)]
     pub fn apply_turn(&self, outside: &mut Outside) -> Result<(), Stopped> {
         let monitor = &self.monitor;
-        let (mut work, returns) = monitor.enter(outside, "take what to apply", |section| {
-            section.end_apply_turn();
-            await_apply_work(section)?;
-            let (mut work, job) = section.take_apply_work();
-            work.job = job;
-            Ok((work, section.apply_returns()))
-        })?;
-        self.run_effects_with(outside, &mut work, &|| returns.add_one());
+        let (mut work, returns, mut calls) =
+            monitor.enter(outside, "take what to apply", |section| {
+                section.end_apply_turn();
+                await_apply_work(section)?;
+                let (mut work, job) = section.take_apply_work();
+                work.job = job;
+                let calls = section.calls_until_section(section.now());
+                Ok((work, section.apply_returns(), calls))
+            })?;
+        self.run_effects_with(outside, &mut work, &mut |outside| {
+            returns.add_one();
+            calls -= 1;
+            if calls == 0 {
+                calls = monitor.enter(outside, "continue applying", |section| {
+                    let now = section.now();
+                    section.continue_apply_turn(now);
+                    section.calls_until_section(now)
+                });
+            }
+        });
         Ok(())
     }
 
@@ -39,14 +51,14 @@ impl NodeThreads {
     #[inline(never)]
     pub(super) fn run_job(
         &self,
-        outside: &Outside,
+        outside: &mut Outside,
         applier: &mut Applier,
         job: Job,
-        on_return: &dyn Fn(),
+        on_return: &mut dyn FnMut(&mut Outside),
     ) -> Result<ApplyResult, Stopped> {
         let done = catch_panic(|| match (job, self.snapshot_store()) {
             (Job::RestoreStored(last), Some(store)) => applier.restore_from_store(&*store, last),
-            (job, _) => applier.run_with(job, on_return),
+            (job, _) => applier.run_with(job, &mut || on_return(outside)),
         });
         done.map_err(|message| {
             let step = applier.applying.map(|index| format!("at entry {index}"));

@@ -13,7 +13,7 @@ impl NodeThreads {
     /// writes and applies. Returning the storage or the state machine can produce more work, which
     /// this method does too.
     pub(crate) fn run_effects(&self, outside: &mut Outside, mut work: Work) {
-        self.run_effects_with(outside, &mut work, &|| ());
+        self.run_effects_with(outside, &mut work, &mut |_| ());
     }
 
     /// The same in place, with a call of `on_return` after each callback and each applied entry.
@@ -21,7 +21,7 @@ impl NodeThreads {
         &self,
         outside: &mut Outside,
         work: &mut Work,
-        on_return: &dyn Fn(),
+        on_return: &mut dyn FnMut(&mut Outside),
     ) {
         let guard = StopOnPanic::of(self, outside);
         loop {

@@ -134,11 +134,11 @@ impl<M: StateMachine> Applier<M> {
 
     /// Runs one job. After a failure the state is incomplete, and must get no further job.
     pub fn run(&mut self, _: &Outside, job: Job) -> ApplyResult {
-        self.run_with(job, &|| ())
+        self.run_with(job, &mut || ())
     }
 
     /// The same, with a call of `on_return` after each entry.
-    pub(crate) fn run_with(&mut self, job: Job, on_return: &dyn Fn()) -> ApplyResult {
+    pub(crate) fn run_with(&mut self, job: Job, on_return: &mut dyn FnMut()) -> ApplyResult {
         let done = match job {
             Job::Restore(snapshot) => self.restore(&snapshot),
             Job::Apply { first, entries } => self.apply_batch(first, &entries, on_return),
@@ -167,7 +167,7 @@ impl<M: StateMachine> Applier<M> {
         &mut self,
         first: u64,
         entries: &[Entry],
-        on_return: &dyn Fn(),
+        on_return: &mut dyn FnMut(),
     ) -> Result<ApplyResult, RestoreError> {
         let mut replies = Vec::with_capacity(entries.len());
         for (index, entry) in (first..).zip(entries) {

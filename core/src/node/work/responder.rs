@@ -76,22 +76,24 @@ impl Completion {
     /// Delivers all results. First the callbacks run, in order. Then the cells are filled from the
     /// last to the first: a caller with several proposals waits for the first of them, and finds
     /// the other replies when it wakes, so it wakes only once.
-    pub fn respond_all(all: Vec<Completion>, outside: &Outside) {
-        Completion::respond_all_with(all, outside, &|| ());
+    pub fn respond_all(mut all: Vec<Completion>, outside: &Outside) {
+        let calls = all.extract_if(.., |one| one.is_call());
+        calls.for_each(|call| call.respond(outside));
+        all.into_iter().rev().for_each(|one| one.respond(outside));
     }
 
     /// The same, with a call of `on_return` after each callback.
     #[inline(never)]
     pub(crate) fn respond_all_with(
         mut all: Vec<Completion>,
-        outside: &Outside,
-        on_return: &dyn Fn(),
+        outside: &mut Outside,
+        on_return: &mut dyn FnMut(&mut Outside),
     ) {
         for call in all.extract_if(.., |one| one.is_call()) {
             call.respond(outside);
-            on_return();
+            on_return(outside);
         }
-        all.into_iter().rev().for_each(|one| one.respond(outside));
+        Completion::respond_all(all, outside);
     }
 
     /// Whether this fills the cell of a caller that waits for a change of the node.

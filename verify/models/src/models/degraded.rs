@@ -41,6 +41,14 @@ pub const MODELS: &[Model] = &[
         ..DEGRADED
     },
     Model {
+        name: "degraded-hung-files",
+        property: "a leader whose files hang steps down if a callback blocks, and stays during a long turn of short ones",
+        threads: 2,
+        goals: &["the next heartbeat", "stays", "steps down"],
+        body: hung_files,
+        ..DEGRADED
+    },
+    Model {
         name: "degraded-removal",
         property: "a removal waits until the remaining voters have written, and the confirmation wakes its caller",
         threads: 2,
@@ -116,6 +124,47 @@ fn hung_write(world: &World) {
         let hangs = status.disk.condition == DiskCondition::Hung;
         assert!(!hangs || status.durable_index == 0, "the write has ended");
         world.reached(if hangs { "hung" } else { "not hung" });
+        node.stop(outside, Stopped::Shutdown);
+    });
+}
+
+fn hung_files(world: &World) {
+    let node = world.leader(with_files(&SnapshotFiles::default()), 1);
+    let outside = &mut Outside::claim("caller");
+    let blocks = world.choose([false, true]);
+    // The callbacks share a turn, which begins at 2 s. A leader waits 1.3 s for one of them.
+    for (command, ends, blocks) in [("a", 3000, false), ("b", 4000, false), ("c", 6000, true)]
+        .into_iter()
+        .take(if blocks { 3 } else { 2 })
+    {
+        let own = node.clone();
+        let callback = Responder::call(move |outside: &Outside, _| {
+            let outside = &mut outside.again();
+            own.monitor().tick(outside, Time::from_millis(ends));
+            if blocks {
+                let end = own.await_leadership(outside, None, |now| now.leader.is_none());
+                end.expect("it runs");
+            }
+        });
+        let proposed = world.propose_then(&node, outside, command, callback);
+        proposed.expect("it leads");
+    }
+    let last = node.status(outside).last_log.index;
+    node.receive(outside, world.acknowledged(2, 1, 1, last));
+    node.apply_turn(outside).expect("it runs");
+    node.monitor()
+        .enter(outside, "take pieces of a snapshot", |section| {
+            let now = section.now();
+            section.take_accesses(now, true);
+        });
+    node.monitor().tick(outside, LATER);
+
+    world.node_thread(&node, "leader");
+    world.thread_with(&node, "apply", move |world, node, outside| {
+        node.apply_turn(outside).expect("it runs");
+        let stays = node.status(outside).leader.is_some();
+        assert!(stays || blocks, "a busy apply thread counts as blocked");
+        world.reached(if stays { "stays" } else { "steps down" });
         node.stop(outside, Stopped::Shutdown);
     });
 }

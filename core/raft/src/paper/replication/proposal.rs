@@ -118,6 +118,11 @@ impl Raft {
 }
 
 impl LeaderState {
+    /// When this node won its election.
+    pub(crate) fn elected_at(&self) -> Time {
+        self.log_clock.1
+    }
+
     /// The log time that an entry gets if it is appended at this time of the node.
     pub(crate) fn log_time_at(&self, time: Time) -> Time {
         let (log_time, begin) = self.log_clock;

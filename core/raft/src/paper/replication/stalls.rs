@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use biglock_base::Time;
 
-use crate::{GaveUp, LeaderState, NodeId, Progress, ProgressState, Raft, StepContext};
+use crate::{GaveUp, LeaderState, NodeId, ProgressState, Raft, StepContext};
 
 /// The slowest disk and the slowest link that count as working, in bytes per millisecond.
 const DISK_RATE: u64 = 10_000;
@@ -105,41 +105,9 @@ impl Raft {
 
     /// The rule for a leader whose disk hangs: it gives way if the other voters are a majority.
     /// Their stalls do not count then, because they may only wait for data from that disk.
-    fn is_dispensable(&self) -> bool {
+    pub(super) fn is_dispensable(&self) -> bool {
         let others = self.members().voters().filter(|&id| id != self.id());
         others.count() >= self.members().majority()
-    }
-
-    /// Applies that rule to an access that is no write of the log, and which only the node sees.
-    pub fn disk_hangs(&mut self, at: StepContext) {
-        if self.role.leading().is_some() && self.is_dispensable() {
-            self.step_down(at, GaveUp::StuckDisk);
-            // It can still write its vote, and with the shortest timeout it would win again.
-            self.deadline = self.deadline + self.settings.operation_timeout();
-        }
-    }
-
-    /// The same, but only while a follower waits for data from the disk. Returns whether this
-    /// leader steps down.
-    ///
-    /// The disks of all nodes may hang together. So a node that `has_given_way` during this access
-    /// does so again only if it can commit nothing.
-    #[doc(hidden)]
-    pub fn access_hangs(&mut self, at: StepContext, has_given_way: bool) -> bool {
-        let gives_way = self.peers().any(|id| self.waits_for_disk(id, at.now))
-            && self.is_dispensable()
-            && !(has_given_way && self.majority_works(at.now));
-        if gives_way {
-            self.disk_hangs(at);
-        }
-        gives_way
-    }
-
-    /// Whether this follower stalls, and needs data that its leader does not have in memory.
-    fn waits_for_disk(&self, id: NodeId, now: Time) -> bool {
-        let needs_disk = |follower: &Progress| follower.next <= self.log.before().index;
-        self.follower(id).is_some_and(needs_disk)
-            && self.stalled_for(id, now) >= self.settings.operation_timeout()
     }
 
     /// Steps down unless a majority works without the followers that wait for data which this
@@ -152,7 +120,7 @@ impl Raft {
     }
 
     /// Whether a majority of the voters replies, and does not stall.
-    fn majority_works(&self, now: Time) -> bool {
+    pub(super) fn majority_works(&self, now: Time) -> bool {
         let (members, timeout) = (self.members(), self.settings.operation_timeout());
         let works = |&id: &NodeId| self.replies(id, now) && self.stalled_for(id, now) < timeout;
         members.voters().filter(works).count() >= members.majority()

@@ -6,9 +6,9 @@ use biglock::raft::{GaveUp, Role};
 use biglock::{NodeId, StorageError};
 
 use super::{HEARTBEAT, Swarm, TIMEOUT};
+use crate::NodeEvent;
 use crate::callers::Call;
 use crate::machine::SLOW;
-use crate::{Event, NodeEvent};
 
 /// Longer than any test.
 pub(super) const FOR_EVER: Duration = Duration::from_secs(3600);
@@ -72,13 +72,8 @@ impl Swarm {
     /// The accesses that a node has begun end now.
     pub(super) fn end_accesses(&mut self, id: NodeId) {
         use NodeEvent::{Saved, Transferred, Written};
-        let context = &mut self.sim.context;
-        for ((at, number), event) in std::mem::take(&mut context.planned) {
-            let ends =
-                matches!(event, Event::Node(of, _, Written | Saved | Transferred) if of == id);
-            let at = if ends { context.now } else { at };
-            context.planned.insert((at, number), event);
-        }
+        let is_access = |event: &NodeEvent| matches!(event, Written | Saved | Transferred);
+        self.sim.hasten(id, is_access);
     }
 
     /// Leaves this disk, or all, little or no room for snapshots. Often one is requested next.
