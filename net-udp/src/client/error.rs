@@ -24,10 +24,7 @@ pub enum ClientError {
     #[error("cannot open a UDP socket: {0}")]
     Socket(#[source] io::Error),
     /// There was no final answer in time.
-    #[error(
-        "no answer within {timeout:?}{}: {heard}",
-        if *.may_have_run { " (the command may have run, or may still run)" } else { "" }
-    )]
+    #[error("{}: {heard}", timeout_summary(*.timeout, *.heard, *.may_have_run))]
     TimedOut {
         /// The timeout that was configured.
         timeout: Duration,
@@ -149,6 +146,17 @@ impl ClientError {
 impl From<Malformed> for ClientError {
     fn from(why: Malformed) -> ClientError {
         ClientError::Nonsense(why.to_string())
+    }
+}
+
+/// The beginning of the text of a timeout. A pool refuses a call before its timeout has passed.
+fn timeout_summary(timeout: Duration, heard: LastResponse, may_have_run: bool) -> String {
+    if may_have_run {
+        format!("no answer within {timeout:?} (the command may have run, or may still run)")
+    } else if heard == LastResponse::NotSent {
+        format!("too little was left of the timeout of {timeout:?}")
+    } else {
+        format!("no answer within {timeout:?}")
     }
 }
 
