@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::config::ClientConfig;
 use super::error::ClientError;
-use super::pool::WAITED;
+use super::pool;
 use super::retry::{Requester, Target};
 use super::system::ClientSystem;
 use crate::codec::{AnyAsk, MemberInfo, Outcome, Refused};
@@ -113,7 +113,7 @@ impl Client {
             seen: sequence,
             command: command.into(),
         });
-        match self.requester.request(ask, Target::Leader, until)? {
+        match self.request(ask, Target::Leader, until)? {
             Outcome::Session(SessionReply::Done(reply)) => {
                 if let Some(session) = &mut self.session {
                     session.lives_until = lives_until;
@@ -165,7 +165,7 @@ impl Client {
     fn open(&mut self, until: Time) -> Result<u64, ClientError> {
         let patience = self.requester.config.patience;
         let open = AnyAsk::Session(SessionRequest::Open { patience });
-        match self.requester.request(open, Target::Leader, until)? {
+        match self.request(open, Target::Leader, until)? {
             Outcome::Session(SessionReply::Opened { session }) => Ok(session),
             other => Err(ClientError::of(other)),
         }
@@ -175,7 +175,7 @@ impl Client {
     /// after that.
     fn close(&mut self, session: u64, until: Time) -> Result<(), ClientError> {
         let close = AnyAsk::Session(SessionRequest::Close { session });
-        match self.requester.request(close, Target::Leader, until)? {
+        match self.request(close, Target::Leader, until)? {
             Outcome::Session(SessionReply::Closed | SessionReply::Expired) => Ok(()),
             other => Err(ClientError::of(other)),
         }
@@ -190,7 +190,7 @@ impl Client {
     pub fn read(&mut self, question: impl Into<Bytes>) -> Result<Bytes, ClientError> {
         let until = self.until();
         let ask = AnyAsk::Read(question.into());
-        match self.requester.request(ask, Target::Any, until)? {
+        match self.request(ask, Target::Any, until)? {
             Outcome::Value(answer) => Ok(answer),
             Outcome::Refused(Refused::Address { why }) => Err(ClientError::ReaderPanicked(why)),
             other => Err(ClientError::of(other)),
@@ -212,7 +212,7 @@ impl Client {
         until: Time,
     ) -> Result<(MemberList, Option<NodeId>), ClientError> {
         let ask = AnyAsk::Members;
-        match self.requester.request(ask, Target::Any, until)? {
+        match self.request(ask, Target::Any, until)? {
             Outcome::Members { members, leader } => Ok((members, leader)),
             other => Err(ClientError::of(other)),
         }
@@ -239,7 +239,7 @@ impl Client {
 
     fn transfer(&mut self, ask: AnyAsk) -> Result<(), ClientError> {
         let until = self.until();
-        match self.requester.request(ask, Target::Leader, until)? {
+        match self.request(ask, Target::Leader, until)? {
             Outcome::Leads(_) => Ok(()),
             other => Err(ClientError::of(other)),
         }
@@ -255,7 +255,7 @@ impl Client {
         let until = self.until();
         let id = NodeId(node);
         let target = Target::Only(id);
-        let mut taken = self.requester.request(AnyAsk::Snapshot, target, until);
+        let mut taken = self.request(AnyAsk::Snapshot, target, until);
         if matches!(taken, Err(ClientError::UnknownServer(_))) {
             // The client learns the addresses in the list.
             let (members, _) = self.list(until)?;
@@ -263,7 +263,7 @@ impl Client {
                 let members = members.into_keys().collect();
                 return Err(ClientError::NotAMember { node: id, members });
             }
-            taken = self.requester.request(AnyAsk::Snapshot, target, until);
+            taken = self.request(AnyAsk::Snapshot, target, until);
         }
         match taken? {
             Outcome::Snapshot(last) => Ok(last),
@@ -271,12 +271,23 @@ impl Client {
         }
     }
 
-    /// The deadline of a call that begins now. In the full queue of a pool, each call would get a
-    /// moment in which it runs, but is not answered. So it gets half of its timeout, or nothing.
+    /// The deadline of a call that begins now. It is now if a pool must not send the call.
     pub(super) fn until(&self) -> Time {
-        let (now, timeout) = (self.requester.now(), self.requester.config.timeout);
-        let left = timeout.saturating_sub(WAITED.take());
-        if left < timeout / 2 { now } else { now + left }
+        self.requester.now() + pool::time_for_call(self.requester.config.timeout)
+    }
+
+    /// Makes one request of a call. A pool learns from the result how much time its calls need.
+    pub(super) fn request(
+        &mut self,
+        ask: AnyAsk,
+        target: Target,
+        until: Time,
+    ) -> Result<Outcome, ClientError> {
+        let (begun, timeout) = (self.requester.now(), self.requester.config.timeout);
+        let result = self.requester.request(ask, target, until);
+        let took = self.requester.now().since(begun);
+        pool::record_request(&result, timeout, until.since(begun), took);
+        result
     }
 }
 

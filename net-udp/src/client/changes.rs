@@ -108,7 +108,7 @@ impl Client {
         until: Time,
         is_in_effect: impl Fn(&MemberList) -> bool,
     ) -> Result<(), ClientError> {
-        let outcome = self.requester.request(ask, Target::Leader, until)?;
+        let outcome = self.request(ask, Target::Leader, until)?;
         if matches!(outcome, Outcome::Refused(_)) {
             let listed = self.list(until);
             let (members, _) = listed.map_err(|why| why.having_sent(true))?;

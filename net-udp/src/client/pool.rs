@@ -1,23 +1,55 @@
 //! Clients for async code.
 
+mod reserve;
+#[cfg(test)]
+mod tests;
+
 use std::cell::Cell;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::thread;
 use std::time::Duration;
 
 use biglock::lock::{OneshotReceiver, opaque_debug, promise};
-use biglock::{Clock, Outside};
+use biglock::{Clock, Outside, Time};
 use crossbeam_channel::{Receiver, Sender};
 
-use super::error::ClientError;
+use super::error::{ClientError, LastResponse};
+use reserve::{Reserve, Waited};
 
+// A pool takes clients of any type, so it cannot pass these values to them.
 thread_local! {
-    /// How long the closure that this thread runs has waited for a client. A pool takes clients of
-    /// any type, so it cannot pass that to them. Their first call takes it from its timeout.
-    pub(super) static WAITED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+    /// How long the closure that this thread runs has waited for a client.
+    static WAITED: Cell<Option<Waited>> = const { Cell::new(None) };
+    /// The reserve of the worker that runs this closure.
+    static RESERVE: Cell<Reserve> = const { Cell::new(Reserve::LOWEST) };
+}
+
+/// The time for a call of a client that begins now. Only the first call of a pool's closure has
+/// waited; all others get the whole timeout.
+pub(super) fn time_for_call(timeout: Duration) -> Duration {
+    let shortened = |waited| RESERVE.get().time_for_call(timeout, waited);
+    WAITED.take().map_or(timeout, shortened)
+}
+
+/// Records the result of a request that had the time `had`, and took the time `took`.
+pub(super) fn record_request<T>(
+    result: &Result<T, ClientError>,
+    timeout: Duration,
+    had: Duration,
+    took: Duration,
+) {
+    let mut reserve = RESERVE.get();
+    match result {
+        Ok(_) => reserve.on_answer(timeout, had, took),
+        Err(ClientError::TimedOut { heard, .. }) if *heard != LastResponse::NotSent => {
+            reserve.on_timeout(timeout, had);
+        }
+        Err(_) => {}
+    }
+    RESERVE.set(reserve);
 }
 
 /// Several clients that work for any number of tasks. Each client has a thread and one call at a
@@ -45,8 +77,35 @@ thread_local! {
 pub struct ClientPool<C> {
     calls: Sender<Call<C>>,
     clients: usize,
+    queue: Arc<QueueState>,
+}
+
+/// What the callers and the threads of a pool know about its queue.
+struct QueueState {
+    clock: Clock,
     /// The number of calls that have not returned. One that has panicked keeps its client for good.
-    open: Arc<AtomicUsize>,
+    open: AtomicUsize,
+    /// When the newest call was queued, in nanoseconds.
+    newest: AtomicU64,
+}
+
+impl QueueState {
+    fn new(clock: Clock) -> QueueState {
+        let (open, newest) = Default::default();
+        QueueState {
+            clock,
+            open,
+            newest,
+        }
+    }
+
+    fn waited(&self, queued: Time) -> Waited {
+        let (now, newest) = (self.clock.now(), self.newest.load(Ordering::SeqCst));
+        Waited {
+            own: now.since(queued),
+            newest: now.since(Time::from_nanos(newest)),
+        }
+    }
 }
 
 /// A closure that stores its own result.
@@ -65,36 +124,43 @@ impl<C: Send + 'static> ClientPool<C> {
         let mut count = 0;
         for client in clients {
             count += 1;
-            let (client, waiting) = (client?, waiting.clone());
+            let worker = Worker::new(client?, waiting.clone());
             let thread = thread::Builder::new().name("client".into());
-            let thread = thread.spawn(move || work(client, &waiting));
+            let thread = thread.spawn(move || worker.work());
             thread.map_err(ClientError::Socket)?;
         }
         Ok(ClientPool {
             calls,
             clients: count,
-            open: Arc::default(),
+            queue: Arc::new(QueueState::new(Clock::monotonic())),
         })
     }
 
-    /// Runs a call on the next free client. The time that it waits for one counts for the
-    /// [timeout](crate::ClientConfig::timeout) of its first request. With less than half of it
-    /// left, that request is [not sent](crate::LastResponse::NotSent). So an overloaded pool keeps
-    /// its rate, and the surplus fails without an effect.
+    /// Runs a call on the next free client. Calls begin in their order. The time that a call waits
+    /// for a client counts for the [timeout](crate::ClientConfig::timeout) of its first request.
+    ///
+    /// That request is [not sent](crate::LastResponse::NotSent) if less than a hundredth of the
+    /// timeout is left. If requests time out after a long wait, and newer calls have more time,
+    /// the pool demands up to half of the timeout until its queue is empty. So an overloaded pool
+    /// keeps its rate: a few calls time out, and the rest of the surplus fails unsent.
     ///
     /// The call begins at once if a client is free, and continues if the future is dropped after
     /// that. If the future is dropped while the call waits for a client:
     ///
     /// - after a poll, as by a timeout, the call is cancelled;
     /// - without a poll, the call runs, and has its whole timeout.
+    ///
+    /// A call fails only when it has a client. So it can outlast its timeout behind calls that were
+    /// dropped without a poll, and behind closures with further requests or work of their own.
     pub fn run<T: Send + 'static>(
         &self,
         call: impl FnOnce(&mut C) -> T + Send + 'static,
     ) -> PoolCall<T> {
         let (result, awaited) = promise();
-        let has_to_wait = self.open.fetch_add(1, Ordering::SeqCst) >= self.clients;
-        let (open, clock) = (self.open.clone(), Clock::monotonic());
-        let (queued, polled) = (clock.now(), Arc::<AtomicBool>::default());
+        let queue = self.queue.clone();
+        let has_to_wait = queue.open.fetch_add(1, Ordering::SeqCst) >= self.clients;
+        let (queued, polled) = (queue.clock.now(), Arc::<AtomicBool>::default());
+        queue.newest.fetch_max(queued.as_nanos(), Ordering::SeqCst);
         let future = PoolCall {
             result: awaited,
             polled: polled.clone(),
@@ -104,10 +170,9 @@ impl<C: Send + 'static> ClientPool<C> {
             let is_dropped = result.is_abandoned();
             let is_cancelled = has_to_wait && is_dropped && polled.load(Ordering::SeqCst);
             // No caller would learn that the request of a dropped call was not sent.
-            let waited = (!is_dropped).then(|| clock.now().since(queued));
-            WAITED.set(waited.unwrap_or_default());
+            WAITED.set((!is_dropped).then(|| queue.waited(queued)));
             let value = (!is_cancelled).then(|| call(client));
-            open.fetch_sub(1, Ordering::SeqCst);
+            queue.open.fetch_sub(1, Ordering::SeqCst);
             if let Some(value) = value {
                 result.fulfill(outside, value);
             }
@@ -116,11 +181,45 @@ impl<C: Send + 'static> ClientPool<C> {
     }
 }
 
-/// Runs calls until the pool is dropped.
-fn work<C>(mut client: C, waiting: &Receiver<Call<C>>) {
-    let outside = Outside::claim("client");
-    for call in waiting {
-        call(&mut client, &outside);
+/// A client, and its end of the queue.
+struct Worker<C> {
+    client: C,
+    waiting: Receiver<Call<C>>,
+    reserve: Reserve,
+}
+
+impl<C> Worker<C> {
+    fn new(client: C, waiting: Receiver<Call<C>>) -> Worker<C> {
+        Worker {
+            client,
+            waiting,
+            reserve: Reserve::LOWEST,
+        }
+    }
+
+    /// Runs calls until the pool is dropped.
+    fn work(mut self) {
+        let outside = Outside::claim("client");
+        while let Some(call) = self.take_waiting().or_else(|| self.waiting.recv().ok()) {
+            self.run(call, &outside);
+        }
+    }
+
+    /// The next call, if one waits. Otherwise an overload has ended.
+    fn take_waiting(&mut self) -> Option<Call<C>> {
+        let call = self.waiting.try_recv().ok();
+        if call.is_none() {
+            self.reserve = Reserve::LOWEST;
+        }
+        call
+    }
+
+    fn run(&mut self, call: Call<C>, outside: &Outside) {
+        RESERVE.set(self.reserve);
+        call(&mut self.client, outside);
+        self.reserve = RESERVE.get();
+        // The closure may have made no request, and the client may make one when it is dropped.
+        WAITED.take();
     }
 }
 
@@ -150,7 +249,7 @@ impl<C> Clone for ClientPool<C> {
         ClientPool {
             calls: self.calls.clone(),
             clients: self.clients,
-            open: self.open.clone(),
+            queue: self.queue.clone(),
         }
     }
 }

@@ -38,7 +38,10 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 #[test]
 fn four_clients_serve_two_hundred_calls_at_once() {
     let cluster = Cluster::start(3);
-    let clients = (0..4).map(|_| KvClient::connect(cluster.config()));
+    // The timeout of the last call includes all others. `block_on` still notices a hang of each.
+    let mut config = cluster.config();
+    (config.timeout, config.patience) = (50 * TIMEOUT, 100 * TIMEOUT);
+    let clients = (0..4).map(|_| KvClient::connect(config.clone()));
     let pool = ClientPool::start(clients).unwrap();
     let appends: Vec<_> = (0..200)
         .map(|_| pool.run(|client| client.append("visits", "x")))
@@ -81,7 +84,7 @@ fn a_dropped_call_is_cancelled_only_if_it_was_polled_and_has_not_begun() {
 }
 
 #[test]
-fn after_half_of_its_timeout_in_the_queue_only_a_dropped_call_is_sent() {
+fn after_its_timeout_in_the_queue_only_a_dropped_call_is_sent() {
     let silent = UdpSocket::bind("127.0.0.1:0").unwrap();
     let connect = |millis| {
         let mut config = ClientConfig::new(1, [(NodeId(1), silent.local_addr().unwrap())]);
@@ -92,12 +95,12 @@ fn after_half_of_its_timeout_in_the_queue_only_a_dropped_call_is_sent() {
         Err(ClientError::TimedOut { heard, .. }) => heard,
         other => panic!("{other:?}"),
     };
-    let pool = ClientPool::start([connect(600)]).unwrap();
+    let pool = ClientPool::start([connect(300)]).unwrap();
     let ((release, released), (report, reported)) = (sync_channel(1), sync_channel(1));
     drop(pool.run(move |_| released.recv_timeout(TIMEOUT)));
     let awaited = pool.run(heard);
     drop(pool.run(move |client| report.send(heard(client))));
-    heard(&mut connect(310).unwrap());
+    heard(&mut connect(300).unwrap());
     release.send(()).unwrap();
     assert_eq!(block_on(awaited), LastResponse::NotSent);
     assert_eq!(reported.recv_timeout(TIMEOUT), Ok(LastResponse::Nothing));
@@ -129,6 +132,8 @@ fn the_wait_for_a_client_counts_for_the_timeout() {
     assert!(!is_unsent(&block_on(first)[1]));
     let error = block_on(queued);
     assert!(is_unsent(&error) && !error.may_have_run(), "{error}");
+    let text = "too little was left of the timeout of 20ms: earlier requests";
+    assert!(error.to_string().starts_with(text), "{error}");
 }
 
 #[test]
