@@ -1,8 +1,9 @@
 //! A client of a cluster over UDP. It tolerates lost and duplicated datagrams, and changes of the
 //! leader. `calls` has its methods and its session, `retry` sends a request, `search` finds a
-//! node that answers it, `servers` knows where the nodes are, and `binding` keeps the client with
-//! one cluster.
+//! node that answers it, `servers` knows where the nodes are, `binding` keeps the client with one
+//! cluster, and `progress` explains a timeout.
 
+mod absence;
 mod backup;
 mod binding;
 mod calls;
@@ -12,6 +13,7 @@ mod error;
 mod fragments;
 mod kv;
 mod pool;
+mod progress;
 mod retry;
 mod search;
 mod servers;

@@ -101,8 +101,11 @@ impl RemoteBackup<'_> {
         let (attempt, limit) = (timeout / ATTEMPTS_PER_TIMEOUT, now + max_wait.max(timeout));
         let (mut until, mut response) = (now + timeout, LastResponse::Nothing);
         let (mut ignored, mut failure) = (BTreeMap::new(), None);
+        // The nodes that were at work at the end of their latest attempt.
+        let mut working = BTreeMap::new();
         while let Some(&node) = nodes.first().filter(|_| self.requester.now() < until) {
             self.node = node;
+            working.remove(&node);
             match self.fetch(self.requester.now() + attempt) {
                 Ok(()) => return Ok(()),
                 Err(ClientError::TimedOut {
@@ -115,6 +118,18 @@ impl RemoteBackup<'_> {
                         nodes.rotate_left(1);
                     }
                 }
+                Err(ClientError::TimedOut {
+                    heard: heard @ (LastResponse::Working(_) | LastResponse::AnswerInTransit(_)),
+                    ..
+                }) => {
+                    working.insert(node, heard);
+                    ignored.remove(&node);
+                    nodes.rotate_left(1);
+                }
+                Err(ClientError::TimedOut {
+                    heard: LastResponse::OtherCluster(_),
+                    ..
+                }) => nodes.rotate_left(1),
                 Err(ClientError::TimedOut { .. }) => {
                     let count: &mut u32 = ignored.entry(node).or_default();
                     *count += u32::from(self.is_running(attempt));
@@ -133,6 +148,9 @@ impl RemoteBackup<'_> {
             }
         }
         let is_busy = response != LastResponse::Nothing && until == limit;
+        if response == LastResponse::Nothing {
+            response = working.into_values().next().unwrap_or(response);
+        }
         Err(failure
             .filter(|_| !is_busy)
             .unwrap_or(ClientError::TimedOut {

@@ -2,26 +2,42 @@
 //!
 //! The first reply with an identity and a leader binds the client. From then on, other clusters
 //! refuse its requests. It moves to one of them only if that has a leader and answers at a listed
-//! address, while its own shows no leader for [`ABSENCE`]. That is the case after a restore.
+//! address, while its own is [absent](Absence). That is the case after a restore.
+//!
+//! A node without an identity may be joining the client's cluster. So it counts as another cluster
+//! only if it leads or serves a read, or if the leader that it names refuses the client too.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use biglock::{NodeId, Time};
 
+use super::absence::{Absence, Doubt};
+use super::servers::Servers;
 use crate::codec::cluster_tag::ClusterTag;
 use crate::codec::{Outcome, Refused};
 
-/// Longer than a usual election, and than a search of all nodes.
-const ABSENCE: Duration = Duration::from_millis(500);
-
 pub(super) struct Binding {
     tag: ClusterTag,
-    /// Since when only other clusters have shown a leader.
-    absent_since: Option<Time>,
+    /// The cluster that the client has left. Its remaining nodes may still name a leader.
+    former: Option<ClusterTag>,
+    /// The timeout of the client's calls.
+    timeout: Duration,
+    /// It begins when a listed address names the leader of another cluster.
+    absence: Option<Absence>,
+    /// The address at which the client's cluster has proved last that it has a leader.
+    proved_at: Option<SocketAddr>,
     /// The leader that another identity has named last. Its followers before release 0.3.3 return
     /// the client's tag, so a reply that names it shows no leader of the client's cluster.
     other_leader: Option<(NodeId, SocketAddr)>,
+}
+
+/// A reply, with the node, the address and the cluster from which it came.
+pub(super) struct TaggedReply<'a> {
+    pub(super) from: NodeId,
+    pub(super) address: SocketAddr,
+    pub(super) tag: ClusterTag,
+    pub(super) outcome: &'a Outcome,
 }
 
 /// The cluster from which a reply came.
@@ -35,11 +51,24 @@ pub(super) enum Origin {
     Other,
 }
 
+/// What a reply shows about the leader of its cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Leader {
+    Lacking,
+    /// The node names another one, or may wait for it. That leader may have ended.
+    Named,
+    /// The node leads, or has served a request.
+    Proved,
+}
+
 impl Binding {
-    pub(super) fn new(tag: ClusterTag) -> Binding {
+    pub(super) fn new(timeout: Duration) -> Binding {
         Binding {
-            tag,
-            absent_since: None,
+            tag: ClusterTag::UNKNOWN,
+            former: None,
+            timeout,
+            absence: None,
+            proved_at: None,
             other_leader: None,
         }
     }
@@ -48,37 +77,113 @@ impl Binding {
         self.tag
     }
 
-    /// Records a reply. `is_listed` tells whether its source was listed after the given time.
+    /// When the client must ask all known addresses for the leader of its cluster.
+    pub(super) fn next_round(&self) -> Time {
+        (self.absence.as_ref()).map_or(Time::NEVER, Absence::next_round)
+    }
+
+    /// Begins that round if it is due. Returns what else it must clear up.
+    pub(super) fn begin_round(&mut self, now: Time) -> Option<Vec<(SocketAddr, Doubt)>> {
+        self.absence.as_mut()?.begin_round(now)
+    }
+
+    /// Records a part of a long message. It has no tag, and other replies may wait behind it.
+    /// Other clusters acknowledge a request too, but their refusals are short.
+    pub(super) fn on_part(&mut self, address: SocketAddr, is_answer: bool) {
+        self.absence
+            .take_if(|_| is_answer || self.proved_at == Some(address));
+    }
+
     pub(super) fn on_reply(
         &mut self,
         now: Time,
-        tag: ClusterTag,
-        outcome: &Outcome,
-        is_listed: impl FnOnce(Time) -> bool,
+        reply: &TaggedReply<'_>,
+        servers: &Servers,
     ) -> Origin {
-        let named = named_leader(outcome);
-        let lacks_leader = match outcome {
-            Outcome::NotLeader { leader: None } | Outcome::Refused(Refused::Removed) => true,
-            _ => named.is_some() && named == self.other_leader,
-        };
+        let (leader, is_unbound) = (reply.leader(), self.tag == ClusterTag::UNKNOWN);
+        self.proved_at.take_if(|at| *at == reply.address);
         // A node without a leader may be the rest of a former cluster.
-        if tag == self.tag || self.tag == ClusterTag::UNKNOWN && lacks_leader {
-            self.absent_since.take_if(|_| !lacks_leader);
-            return Origin::Own;
+        if reply.tag == self.tag || is_unbound && leader == Leader::Lacking {
+            self.on_own_reply(now, reply);
+            Origin::Own
+        } else if is_unbound && (leader == Leader::Proved || self.former != Some(reply.tag)) {
+            self.bind(reply.tag);
+            Origin::First
+        } else if !is_unbound && self.is_successor(now, reply, servers) {
+            self.former = Some(self.tag);
+            self.bind(reply.tag);
+            Origin::Successor
+        } else {
+            Origin::Other
         }
-        if self.tag == ClusterTag::UNKNOWN {
-            *self = Binding::new(tag);
-            return Origin::First;
+    }
+
+    fn bind(&mut self, tag: ClusterTag) {
+        (self.tag, self.absence) = (tag, None);
+        (self.proved_at, self.other_leader) = (None, None);
+    }
+
+    fn on_own_reply(&mut self, now: Time, reply: &TaggedReply<'_>) {
+        let named = named_leader(reply.outcome);
+        match (reply.leader(), &mut self.absence) {
+            (Leader::Proved, _) => (self.absence, self.proved_at) = (None, Some(reply.address)),
+            (Leader::Named, Some(absence)) if named.is_none() || named != self.other_leader => {
+                absence.on_named_leader(now);
+                // A busy node may be the leader itself.
+                let leader = (*reply.outcome == Outcome::Busy).then_some(reply.address);
+                let tag = self.tag;
+                absence.doubt(reply.address, Doubt { tag, leader });
+            }
+            _ => {}
         }
-        if matches!(outcome, Outcome::NotLeader { leader: Some(_) }) {
+    }
+
+    /// Records a reply with another tag, and returns whether the client moves to its cluster.
+    fn is_successor(&mut self, now: Time, reply: &TaggedReply<'_>, servers: &Servers) -> bool {
+        let (address, tag, named) = (reply.address, reply.tag, named_leader(reply.outcome));
+        let names_leader = matches!(reply.outcome, Outcome::NotLeader { leader: Some(_) });
+        if names_leader {
             self.other_leader = named.filter(|_| tag != ClusterTag::UNKNOWN);
-            let since = *self.absent_since.get_or_insert(now);
-            if now >= since + ABSENCE && is_listed(since) {
-                *self = Binding::new(tag);
-                return Origin::Successor;
+        }
+        if names_leader && self.absence.is_none() && servers.is_listed(address) {
+            self.absence = Some(Absence::new(now, self.timeout));
+        }
+        let Some(absence) = &mut self.absence else {
+            return false;
+        };
+        if reply.leader() == Leader::Proved {
+            absence.strangers.insert(address);
+        }
+        if !names_leader || !servers.is_still_listed(address, absence.begun) {
+            return false;
+        }
+        absence.on_candidate(now);
+        if tag == ClusterTag::UNKNOWN && !absence.strangers.contains(&address) {
+            let leader = named.and_then(|(_, at)| servers.reachable(at, Some(address)));
+            // Another cluster may have taken the address of the client's former leader.
+            let is_stranger = |at| absence.strangers.contains(&at) && servers.is_unproven(at);
+            if !leader.is_some_and(is_stranger) {
+                absence.doubt(address, Doubt { tag, leader });
+                return false;
             }
         }
-        Origin::Other
+        let since = absence.certain_since(now);
+        since.is_some_and(|since| servers.is_still_listed(address, since))
+    }
+}
+
+impl TaggedReply<'_> {
+    fn leader(&self) -> Leader {
+        match *self.outcome {
+            Outcome::NotLeader { leader: None } | Outcome::Refused(Refused::Removed) => {
+                Leader::Lacking
+            }
+            Outcome::NotLeader {
+                leader: Some((id, _)),
+            } if id != self.from => Leader::Named,
+            Outcome::Busy => Leader::Named,
+            _ => Leader::Proved,
+        }
     }
 }
 

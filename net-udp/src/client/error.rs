@@ -199,8 +199,16 @@ pub enum LastResponse {
     Removed(NodeId),
     /// Too little time was left to send the request, as after a wait in the queue of a pool.
     NotSent,
-    /// The node at this address does not belong to the client's cluster, and no other responded.
+    /// The node at this address belongs to another cluster, or still joins that of the client. No
+    /// other node responded to the request.
     OtherCluster(SocketAddr),
+    /// This node had the request shortly before the timeout, and had not finished it. If a command
+    /// cannot have run, that was the request for its session.
+    Working(NodeId),
+    /// The request is long, and this node was still receiving it.
+    RequestInTransit(NodeId),
+    /// This node was still sending a long answer.
+    AnswerInTransit(NodeId),
 }
 
 impl fmt::Display for LastResponse {
@@ -224,8 +232,23 @@ impl fmt::Display for LastResponse {
             }
             LastResponse::OtherCluster(address) => write!(
                 f,
-                "the node at {address} does not belong to this client's cluster, and no other \
-                 responded; check that the nodes run, and that these are their addresses"
+                "the node at {address} does not belong to this client's cluster, or still joins it, \
+                 and no other responded to the request; check that the nodes run, and that these \
+                 are their addresses"
+            ),
+            LastResponse::Working(id) => write!(
+                f,
+                "{id} has the request, but has not finished it; raise the timeout, or check the \
+                 status of that node and that a majority of the nodes runs"
+            ),
+            LastResponse::RequestInTransit(id) => write!(
+                f,
+                "the request was still on its way to {id}; raise the timeout, or send less at once"
+            ),
+            LastResponse::AnswerInTransit(id) => write!(
+                f,
+                "a long answer was still on its way from {id}; raise the timeout, or ask for less \
+                 at once"
             ),
             LastResponse::Busy(id) => write!(f, "{id} is busy; try again later"),
             LastResponse::Undecided(id) => write!(

@@ -37,8 +37,12 @@ pub(super) struct LongRequests {
 
 /// What a datagram was.
 pub(super) enum Arrived {
-    /// A part of a long message in either direction.
-    Part,
+    /// A part of a long answer of this node, or its handshake for one.
+    PartOfAnswer(NodeId),
+    /// This node has acknowledged a handshake or a part of the request.
+    Ack(NodeId),
+    /// The same from an address that the request has left.
+    LateAck(NodeId),
     /// A reply, or the last part of one.
     Reply(NodeId, ClientReply),
     /// Nothing of interest.
@@ -102,16 +106,16 @@ impl LongRequests {
     }
 
     /// Handles a datagram from this address, and those that have arrived after it if it is a
-    /// fragment.
+    /// fragment. Returns the last one of interest, and its source.
     pub(super) fn receive(
         &mut self,
         now: Time,
         socket: &mut AnySocket,
         datagram: &[u8],
         from: SocketAddr,
-    ) -> Arrived {
-        let mut got = self.take(now, socket, datagram, from);
-        if matches!(got, Arrived::Part) {
+    ) -> (Arrived, SocketAddr) {
+        let mut got = (self.take(now, socket, datagram, from), from);
+        if matches!(got.0, Arrived::PartOfAnswer(_) | Arrived::Ack(_)) {
             let mut buffer = std::mem::take(&mut self.buffer);
             buffer.resize(MAX_DATAGRAM + 1, 0);
             for _ in 0..UNTIL_ACK {
@@ -121,15 +125,17 @@ impl LongRequests {
                 let Ok(Some(datagram)) = socket.open(&mut buffer, length, from) else {
                     continue;
                 };
-                let next = self.take(now, socket, datagram, from);
-                if matches!(next, Arrived::Reply(..)) {
-                    got = next;
+                match self.take(now, socket, datagram, from) {
+                    Arrived::Nothing | Arrived::LateAck(_) => {}
+                    next => got = (next, from),
+                }
+                if matches!(got.0, Arrived::Reply(..)) {
                     break;
                 }
             }
             self.buffer = buffer;
         }
-        if matches!(got, Arrived::Reply(..)) {
+        if matches!(got.0, Arrived::Reply(..)) {
             self.next_copy = Time::ZERO;
         }
         let send = |to, ack: &Part<'_>| send_part(socket, self.cluster, ack, to);
@@ -159,11 +165,11 @@ impl LongRequests {
             (Part::Greeting { number, length }, _) => {
                 let reply = Part::handshake_reply(number, length, self.receive_buffer);
                 send_part(socket, self.cluster, &reply, (id, from));
-                Arrived::Part
+                Arrived::PartOfAnswer(id)
             }
             (Part::Piece(fragment), _) => match self.reassembler.add(now, (id, from), &fragment) {
                 Err(_) => Arrived::Nothing,
-                Ok(None) => Arrived::Part,
+                Ok(None) => Arrived::PartOfAnswer(id),
                 Ok(Some(content)) => match codec::decode_content(content, id, NO_NODE) {
                     Ok(Content::Reply(reply)) => Arrived::Reply(id, reply),
                     _ => Arrived::Nothing,
@@ -174,9 +180,9 @@ impl LongRequests {
                     // The node sends it to the others, whose links may be as slow as this one.
                     self.next_copy = now + 2 * now.since(self.begun);
                 }
-                Arrived::Part
+                Arrived::Ack(id)
             }
-            _ => Arrived::Nothing,
+            _ => Arrived::LateAck(id),
         }
     }
 }
@@ -275,7 +281,7 @@ mod tests {
                 let part = Part::Piece(fragment);
                 let datagram = part.encode(&mut buffer, 1, NodeId(id), NO_NODE).unwrap();
                 let from = node.udp.local_addr().unwrap();
-                let got = long.receive(Time::ZERO, &mut socket, datagram, from);
+                let (got, _) = long.receive(Time::ZERO, &mut socket, datagram, from);
                 answered |= matches!(got, Arrived::Reply(..));
             }
         }

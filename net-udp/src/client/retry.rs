@@ -10,7 +10,8 @@
 //! correct regardless of what the other copies do. Sessions make this possible for commands, and
 //! the list of members for changes of the membership.
 
-use std::collections::BTreeMap;
+mod cluster;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -18,10 +19,11 @@ use biglock::{NodeId, SessionReply, SessionRequest, Time};
 use bytes::Bytes;
 use fastrand::Rng;
 
-use super::binding::{Binding, Origin, named_leader};
+use super::binding::Binding;
 use super::config::ClientConfig;
 use super::error::{ClientError, LastResponse};
 use super::fragments::{Arrived, LongRequests};
+use super::progress::Progress;
 pub(super) use super::search::Target;
 use super::search::{RequestInfo, Search, Step, is_final};
 use super::servers::Servers;
@@ -45,8 +47,8 @@ const TIME_PER_BYTE: u64 = 125;
 /// While a client is in use, it asks for the members at this interval.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The number of that request. No call waits for its answer.
-const MEMBERS_XID: u64 = 0;
+/// The number of a request for whose answer no call waits, such as that one.
+const BACKGROUND_XID: u64 = 0;
 
 /// A socket, and the known nodes.
 pub(super) struct Requester {
@@ -91,6 +93,7 @@ struct PendingRequest {
     to: Option<SocketAddr>,
     /// Where another cluster has refused it.
     other_cluster: Option<SocketAddr>,
+    progress: Progress,
 }
 
 impl Requester {
@@ -102,7 +105,7 @@ impl Requester {
             client: cluster_tag::mark(random.u64(..)),
             random: random.fork(),
             number: 0,
-            binding: Binding::new(ClusterTag::UNKNOWN),
+            binding: Binding::new(config.timeout),
             has_left_session: false,
             is_overdue: false,
             servers: Servers::new(&config, system.local, system.lookups),
@@ -145,7 +148,7 @@ impl Requester {
         }
         let writes = !matches!(ask, AnyAsk::Read(_) | AnyAsk::Members);
         let lists_members = matches!(ask, AnyAsk::Members);
-        let mut pending = self.prepare(ask)?;
+        let mut pending = self.prepare(ask, until)?;
         // Now, so that this call receives the list. With keys, it may expire before the next one.
         if self.members_due.is_some() {
             self.ask_for_members(lists_members);
@@ -207,6 +210,7 @@ impl Requester {
             (LastResponse::Nothing, Some(address)) => LastResponse::OtherCluster(address),
             (heard, _) => heard,
         };
+        let heard = pending.progress.report(until, heard);
         Err(self.timed_out(heard, writes && pending.sent > 0))
     }
 
@@ -239,10 +243,13 @@ impl Requester {
         }
         self.members_due = Some((node, now + MEMBERS_INTERVAL));
         if !call_does_so {
-            let xid = self.binding.tag().write(MEMBERS_XID);
-            let (client, ask) = (self.client, AnyAsk::Members);
-            self.send_short(self.address(node), &ClientRequest { client, xid, ask });
+            self.request_members(self.address(node), self.binding.tag());
         }
+    }
+
+    fn request_members(&mut self, to: Option<SocketAddr>, tag: ClusterTag) {
+        let (client, xid, ask) = (self.client, tag.write(BACKGROUND_XID), AnyAsk::Members);
+        self.send_short(to, &ClientRequest { client, xid, ask });
     }
 
     /// Waits up to this time between two requests.
@@ -264,14 +271,14 @@ impl Requester {
     /// Sends a request once, without waiting for an answer.
     pub(super) fn send_once(&mut self, ask: AnyAsk) {
         if !self.is_for_former_cluster(&ask)
-            && let Ok(pending) = self.prepare(ask)
+            && let Ok(pending) = self.prepare(ask, self.now())
         {
             self.send(pending.length);
         }
     }
 
     /// Encodes the request with the next number.
-    fn prepare(&mut self, ask: AnyAsk) -> Result<PendingRequest, ClientError> {
+    fn prepare(&mut self, ask: AnyAsk, until: Time) -> Result<PendingRequest, ClientError> {
         let size = match &ask {
             AnyAsk::Session(request) => request.command_len(),
             AnyAsk::Read(question) => question.len(),
@@ -300,6 +307,7 @@ impl Requester {
             sent: 0,
             to: None,
             other_cluster: None,
+            progress: Progress::new(self.now(), until),
         })
     }
 
@@ -345,6 +353,7 @@ impl Requester {
             self.send_query(Some(to));
         } else {
             pending.sent += 1;
+            pending.progress.on_sent(self.now(), to);
             let _ = self.socket.send(&self.request[..pending.length], to);
         }
     }
@@ -378,6 +387,9 @@ impl Requester {
                     self.current = id;
                     self.send(pending.length);
                     (pending.sent, pending.to) = (pending.sent + 1, self.address(id));
+                    if let Some(to) = pending.to {
+                        pending.progress.on_sent(self.now(), to);
+                    }
                 }
                 Step::Query(id) => self.send_query(self.address(id)),
                 Step::TryOtherAddress(id) => self.servers.on_timeout(id),
@@ -388,6 +400,7 @@ impl Requester {
         }
         let now = self.now();
         if let Some(address) = self.socket.next_closed_port() {
+            pending.progress.on_closed(address);
             search.on_closed(now, self.servers.on_closed(address)?);
             return None;
         }
@@ -402,15 +415,24 @@ impl Requester {
             self.is_overdue = true;
             return None;
         }
+        self.send_round(now);
+        for address in pending.progress.take_queries(now) {
+            self.send_query(Some(address));
+        }
+        let queries = self
+            .binding
+            .next_round()
+            .min(pending.progress.next_queries());
         let fragments = self.long.send(now, &mut self.socket).unwrap_or(Time::NEVER);
-        let due = search.due().min(until).min(fragments);
+        let due = search.due().min(until).min(fragments).min(queries);
         let wait = due.since(now).max(SHORTEST_WAIT);
         let (length, address) = self.socket.receive(&mut self.reply, wait)?;
         let datagram = self.socket.open(&mut self.reply, length, address).ok()??;
         let now = self.socket.clock.now();
-        match self.long.receive(now, &mut self.socket, datagram, address) {
+        let (arrived, address) = self.long.receive(now, &mut self.socket, datagram, address);
+        match arrived {
             Arrived::Reply(from, mut reply) if reply.client == self.client => {
-                if !self.check_cluster(search, pending, &reply, address) {
+                if !self.check_cluster(search, pending, (from, address), &reply) {
                     return None;
                 }
                 // A client without a cluster also accepts other tags.
@@ -425,11 +447,24 @@ impl Requester {
                 {
                     search.send_again(now);
                 }
-                return self.take_reply(search, from, reply);
+                return self.take_reply(search, pending, (from, address), reply);
             }
-            Arrived::Part => {
+            Arrived::PartOfAnswer(from) => {
+                (pending.progress).on_part(now, address, LastResponse::AnswerInTransit(from));
+                self.binding.on_part(address, true);
                 self.servers.on_part(address);
                 search.on_progress(now);
+            }
+            Arrived::Ack(from) | Arrived::LateAck(from) => {
+                // Otherwise it concerns an earlier request.
+                if self.long_request.is_some() {
+                    (pending.progress).on_part(now, address, LastResponse::RequestInTransit(from));
+                }
+                if matches!(arrived, Arrived::Ack(_)) {
+                    self.binding.on_part(address, false);
+                    self.servers.on_part(address);
+                    search.on_progress(now);
+                }
             }
             Arrived::Reply(..) | Arrived::Nothing => {}
         }
@@ -444,57 +479,6 @@ impl Requester {
             search.send_whole(now);
         }
         None
-    }
-
-    /// Whether a reply is from the client's cluster, which it may change. For the search, a node of
-    /// another cluster is like a closed port.
-    fn check_cluster(
-        &mut self,
-        search: &mut Search,
-        pending: &mut PendingRequest,
-        reply: &ClientReply,
-        source: SocketAddr,
-    ) -> bool {
-        let Some(tag) = ClusterTag::read(reply.client, reply.xid) else {
-            return false;
-        };
-        let (now, servers) = (self.now(), &mut self.servers);
-        // A node with several addresses may reply from another one.
-        let address = || {
-            pending
-                .to
-                .filter(|_| !servers.contains(source))
-                .unwrap_or(source)
-        };
-        let is_listed = |since| servers.is_listed(address(), since);
-        match self.binding.on_reply(now, tag, &reply.outcome, is_listed) {
-            Origin::Own => return true,
-            Origin::Other if reply.xid as u32 != self.number => return false,
-            Origin::Other => {
-                let address = address();
-                pending.other_cluster = Some(address);
-                // A node that joins the client's cluster knows the leader before the identity.
-                if tag == ClusterTag::UNKNOWN
-                    && let Some((leader, at)) = named_leader(&reply.outcome)
-                    && servers.address(leader).is_none()
-                {
-                    servers.learn(leader, Some(at));
-                    search.set_nodes(servers.nodes());
-                }
-                if let Some(id) = servers.on_closed(address) {
-                    search.on_closed(now, id);
-                }
-                return false;
-            }
-            Origin::First => {}
-            Origin::Successor => {
-                tracing::warn!(%source, "another cluster has replaced that of this client");
-                servers.set_members(&BTreeMap::new());
-                self.has_left_session = true;
-            }
-        }
-        pending.length = self.encode(pending.ask.clone(), pending.size);
-        true
     }
 
     /// Stores what a reply shows about the addresses of the nodes.
@@ -513,7 +497,8 @@ impl Requester {
     fn take_reply(
         &mut self,
         search: &mut Search,
-        from: NodeId,
+        pending: &mut PendingRequest,
+        (from, address): (NodeId, SocketAddr),
         reply: ClientReply,
     ) -> Option<Outcome> {
         let to_query = reply.xid == leader_query::xid(self.xid());
@@ -531,7 +516,9 @@ impl Requester {
             }
             return (!to_query).then_some(outcome);
         }
-        search.on_answer(self.now(), from, &outcome, to_query);
+        let now = self.now();
+        (pending.progress).on_answer(now, (from, address), &outcome, to_query);
+        search.on_answer(now, from, &outcome, to_query);
         None
     }
 

@@ -94,6 +94,8 @@ pub(super) struct Search {
     closed: BTreeSet<NodeId>,
     /// The node that got the latest query.
     queried: Option<NodeId>,
+    /// All nodes that this search has queried. The client also sends queries for other purposes.
+    all_queried: BTreeSet<NodeId>,
     hops: u32,
     last_response: LastResponse,
     steps: Vec<Step>,
@@ -119,6 +121,7 @@ impl Search {
             tried: BTreeSet::new(),
             closed: BTreeSet::new(),
             queried: None,
+            all_queried: BTreeSet::new(),
             hops: 0,
             last_response: LastResponse::Nothing,
             steps: Vec::new(),
@@ -128,6 +131,11 @@ impl Search {
     }
 
     pub(super) fn take_steps(&mut self) -> Vec<Step> {
+        for step in &self.steps {
+            if let Step::Query(id) = step {
+                self.all_queried.insert(*id);
+            }
+        }
         std::mem::take(&mut self.steps)
     }
 
@@ -175,6 +183,9 @@ impl Search {
         }
         self.tried.remove(&self.current);
         self.tried.insert(id);
+        if self.all_queried.contains(&self.current) {
+            self.all_queried.insert(id);
+        }
         self.current = id;
     }
 
@@ -211,6 +222,10 @@ impl Search {
     /// A node has answered the request, or a query. The answer is [not final](is_final).
     pub(super) fn on_answer(&mut self, now: Time, from: NodeId, outcome: &Outcome, to_query: bool) {
         self.closed.remove(&from);
+        // A node that has no leader, or another one, may still serve such a request.
+        if to_query && self.info.target != Target::Leader && !self.all_queried.contains(&from) {
+            return;
+        }
         let is_current = from == self.current;
         self.last_response = match *outcome {
             Outcome::NotLeader {

@@ -91,9 +91,19 @@ impl Servers {
         self.routes.values().any(|route| route.contains(address))
     }
 
+    /// The listed and the learned addresses, also those that are not in use.
+    pub(super) fn all_addresses(&self) -> BTreeSet<SocketAddr> {
+        let learned = self.learned.values().copied();
+        self.listed_ips().chain(learned).collect()
+    }
+
+    pub(super) fn is_listed(&self, address: SocketAddr) -> bool {
+        self.listed_ips().any(|ip| ip == address)
+    }
+
     /// Whether this address is listed. A host name counts only if it was resolved after `since`,
     /// because its former address may have a new owner.
-    pub(super) fn is_listed(&self, address: SocketAddr, since: Time) -> bool {
+    pub(super) fn is_still_listed(&self, address: SocketAddr, since: Time) -> bool {
         self.listed.iter().any(|(_, listed)| {
             let is_recent = self.resolved.get(listed).is_none_or(|at| *at > since);
             is_recent && self.hosts.ips(listed).any(|ip| ip == address)
@@ -106,7 +116,7 @@ impl Servers {
 
     /// Whether this address was only learned, and has never answered. A firewall may hide it.
     pub(super) fn is_unproven(&self, address: SocketAddr) -> bool {
-        !self.answered.contains_key(&address) && self.listed_ips().all(|ip| ip != address)
+        !self.answered.contains_key(&address) && !self.is_listed(address)
     }
 
     /// The next listed address in turn.
@@ -240,23 +250,33 @@ impl Servers {
     /// Stores the address that a node has named for `id`. If another node has answered there, that
     /// may be outdated.
     pub(super) fn learn(&mut self, id: NodeId, address: Option<SocketAddr>) {
-        let Some(mut address) = address.filter(|at| self.local.is_ipv6() || at.is_ipv4()) else {
+        let Some(address) = address.and_then(|at| self.reachable(at, self.source)) else {
             return;
         };
-        if let SocketAddr::V6(address) = &mut address {
-            address.set_scope_id(self.scope);
-        }
-        let address = canonical(address);
-        // It means the loopback of the node's machine. Here, another cluster may listen there.
-        if address.ip().is_loopback() && self.source.is_some_and(is_of_another_machine) {
-            return;
-        }
         if self.learned.len() < MAX_LEARNED || self.learned.contains_key(&id) {
             self.learned.insert(id, address);
             self.answered
                 .retain(|at, node| *at != address || *node == id);
             self.merge();
         }
+    }
+
+    /// The form in which the client can use an address that the node at `source` has named.
+    pub(super) fn reachable(
+        &self,
+        mut address: SocketAddr,
+        source: Option<SocketAddr>,
+    ) -> Option<SocketAddr> {
+        if let SocketAddr::V6(address) = &mut address {
+            if self.local.is_ipv4() {
+                return None;
+            }
+            address.set_scope_id(self.scope);
+        }
+        let address = canonical(address);
+        // It means the loopback of the node's machine. Here, another cluster may listen there.
+        let is_foreign = address.ip().is_loopback() && source.is_some_and(is_of_another_machine);
+        (!is_foreign).then_some(address)
     }
 
     /// Stores the addresses of the members, and forgets what was learned about other nodes.

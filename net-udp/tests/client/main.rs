@@ -20,6 +20,7 @@ mod protocol;
 mod reaching;
 mod refused_changes;
 mod several_addresses;
+mod tables;
 mod typed;
 
 use std::collections::BTreeMap;

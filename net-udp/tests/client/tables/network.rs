@@ -1,0 +1,244 @@
+//! The socket, the resolver and the clock of a client. Time passes only while the client waits.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use biglock::lock::{Guarded, Monitor};
+use biglock::{Clock, Outside, Time};
+use biglock_udp::codec::SAFE_DATAGRAM;
+use biglock_udp::internals::{ClientDatagrams, ClientSystem, Datagrams, HostLookups, Received};
+use biglock_udp::{Client, ClientConfig, NodeAddress};
+
+use super::ms;
+use super::node::{Node, State};
+
+/// More datagrams than the client sends in any cell.
+const MAX_DATAGRAMS: u32 = 20_000;
+
+/// The address of a host. No real socket has its port.
+pub fn address(host: u64) -> SocketAddr {
+    ([127, 0, 0, host as u8], 0).into()
+}
+
+/// The nodes, by their hosts.
+pub type Nodes = BTreeMap<u64, Node>;
+
+enum Event {
+    ToNode(u64, Vec<u8>),
+    FromNode(u64, Vec<u8>),
+    Change(Box<dyn FnOnce(&mut Nodes) + Send>),
+}
+
+pub struct Site {
+    pub nodes: Nodes,
+    /// The time that a byte takes on the client's link.
+    pub byte_time: Duration,
+    /// Until when that link is in use, towards the nodes and back.
+    link_in_use: [Time; 2],
+    /// In the order of their times.
+    events: VecDeque<(Time, Event)>,
+    closed_ports: VecDeque<SocketAddr>,
+    lookup: Option<NodeAddress>,
+    sent: u32,
+    time: Monitor<NoState>,
+}
+
+impl Site {
+    pub fn now(&self) -> Time {
+        self.time.clock().now()
+    }
+
+    pub fn change_after(
+        &mut self,
+        wait: Duration,
+        change: impl FnOnce(&mut Nodes) + Send + 'static,
+    ) {
+        self.schedule(self.now() + wait, Event::Change(Box::new(change)));
+    }
+
+    /// Lets time pass while the client is idle.
+    pub fn pause(&mut self, time: Duration) {
+        let (until, mut unread) = (self.now() + time, Vec::new());
+        while self.now() < until {
+            unread.extend(self.run(until));
+        }
+        for (host, datagram) in unread {
+            self.schedule(until, Event::FromNode(host, datagram));
+        }
+    }
+
+    fn schedule(&mut self, time: Time, event: Event) {
+        let place = self.events.partition_point(|(other, _)| *other <= time);
+        self.events.insert(place, (time, event));
+    }
+
+    /// When a datagram that leaves now has crossed the client's link.
+    fn cross_link(&mut self, direction: usize, length: usize) -> Time {
+        let begin = self.link_in_use[direction].max(self.now());
+        self.link_in_use[direction] = begin + self.byte_time * length as u32;
+        self.link_in_use[direction] + ms(1)
+    }
+
+    /// Lets time pass up to `until`, a closed port, or a datagram for the client.
+    fn run(&mut self, until: Time) -> Option<(u64, Vec<u8>)> {
+        loop {
+            let event = self.events.front().map_or(Time::NEVER, |(time, _)| *time);
+            let work = self.nodes.values().map(Node::due).min();
+            let next = event.min(work.unwrap_or(Time::NEVER));
+            if next.min(until) > self.now() {
+                self.time.tick(&mut Outside::caller(), next.min(until));
+            }
+            if next > until {
+                return None;
+            }
+            if next < event {
+                self.send_replies();
+                continue;
+            }
+            let state = |nodes: &Nodes, host| nodes.get(&host).map_or(State::Killed, |it| it.state);
+            match self.events.pop_front()?.1 {
+                Event::Change(change) => change(&mut self.nodes),
+                Event::FromNode(host, datagram) if state(&self.nodes, host) == State::Runs => {
+                    return Some((host, datagram));
+                }
+                Event::ToNode(host, datagram) if state(&self.nodes, host) == State::Runs => {
+                    let (now, has_leader) = (self.now(), self.nodes[&host].has_leader(&self.nodes));
+                    self.nodes
+                        .get_mut(&host)?
+                        .receive(now, &datagram, has_leader);
+                }
+                Event::ToNode(host, _) if state(&self.nodes, host) == State::Killed => {
+                    self.closed_ports.push_back(address(host));
+                    return None;
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn send_replies(&mut self) {
+        let (now, mut replies) = (self.now(), Vec::new());
+        for (host, node) in &mut self.nodes {
+            replies.extend(node.take_replies(now).into_iter().map(|it| (*host, it)));
+        }
+        for (host, datagram) in replies {
+            let arrival = self.cross_link(1, datagram.len());
+            self.schedule(arrival, Event::FromNode(host, datagram));
+        }
+    }
+}
+
+#[derive(Clone)]
+pub struct Network(Arc<Mutex<Site>>);
+
+impl Network {
+    /// Every host name resolves to host 2.
+    pub fn with_client(nodes: Nodes, mut config: ClientConfig) -> (Network, Client) {
+        config.patience = Duration::from_secs(3600);
+        let clock = Clock::manual();
+        let network = Network(Arc::new(Mutex::new(Site {
+            nodes,
+            byte_time: Duration::ZERO,
+            link_in_use: [Time::ZERO; 2],
+            events: VecDeque::new(),
+            closed_ports: VecDeque::new(),
+            lookup: None,
+            sent: 0,
+            time: Monitor::with_clock(NoState, clock.clone()),
+        })));
+        let system = ClientSystem {
+            socket: Box::new(network.clone()),
+            local: address(100),
+            lookups: Box::new(network.clone()),
+            clock,
+            seed: 1,
+        };
+        (network, Client::over(config, system))
+    }
+
+    pub fn site(&self) -> MutexGuard<'_, Site> {
+        // A client also sends when a panic drops it.
+        self.0
+            .lock()
+            .unwrap_or_else(|poisoned| poisoned.into_inner())
+    }
+}
+
+impl Datagrams for Network {
+    fn send(&self, bytes: &[u8], to: SocketAddr, _: Option<IpAddr>) -> io::Result<()> {
+        let mut site = self.site();
+        site.sent += 1;
+        assert_ne!(site.sent, MAX_DATAGRAMS, "the client sends without end");
+        // The client tries longer ones on loopback. This link does not carry them.
+        if bytes.len() > SAFE_DATAGRAM {
+            return Ok(());
+        }
+        let host = (1..100).find(|host| address(*host) == to).unwrap();
+        let arrival = site.cross_link(0, bytes.len());
+        site.schedule(arrival, Event::ToNode(host, bytes.into()));
+        Ok(())
+    }
+
+    fn receive(&self, _: &mut [u8], _: bool) -> io::Result<Received> {
+        panic!("the client waits without a timeout");
+    }
+
+    fn receive_now(&self, buffer: &mut [u8]) -> Option<Received> {
+        self.receive_within(buffer, Duration::ZERO).ok()
+    }
+
+    fn receive_buffer(&self) -> usize {
+        1 << 20
+    }
+}
+
+impl ClientDatagrams for Network {
+    fn receive_within(&self, buffer: &mut [u8], wait: Duration) -> io::Result<Received> {
+        let mut site = self.site();
+        let until = site.now() + wait;
+        if site.closed_ports.is_empty()
+            && let Some((host, datagram)) = site.run(until)
+        {
+            buffer[..datagram.len()].copy_from_slice(&datagram);
+            return Ok((datagram.len(), address(host), None));
+        }
+        Err(match site.closed_ports.front() {
+            Some(_) => io::ErrorKind::ConnectionRefused.into(),
+            None => io::ErrorKind::TimedOut.into(),
+        })
+    }
+
+    fn next_closed_port(&self) -> Option<SocketAddr> {
+        self.site().closed_ports.pop_front()
+    }
+}
+
+impl HostLookups for Network {
+    fn begin(&self, name: &NodeAddress) {
+        self.site().lookup = Some(name.clone());
+    }
+
+    fn next(&self, _: Duration) -> Option<(NodeAddress, io::Result<Vec<SocketAddr>>)> {
+        Some((self.site().lookup.take()?, Ok(vec![address(2)])))
+    }
+}
+
+/// Only a monitor can move a manual clock.
+struct NoState;
+
+impl Guarded for NoState {
+    type Digest = ();
+    type Audience = ();
+    const AUDIENCES: &'static [()] = &[];
+
+    fn digest(&self) {}
+
+    fn check(&self, (): &()) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn give_up(&mut self, _: &'static str) {}
+}

@@ -1,0 +1,184 @@
+//! What the error of a call says after its timeout. Node 2 leads.
+
+use std::time::Duration;
+
+use biglock::NodeId;
+use biglock_udp::{ClientConfig, ClientError, LastResponse};
+
+use super::network::{Network, Nodes, Site, address};
+use super::node::{Node, State};
+use super::{Call, check_cells, ms};
+use crate::cluster::CLUSTER;
+
+/// The length of a long message. A slow link takes three timeouts for it.
+const LONG: usize = 120_000;
+
+const HAS_REQUEST: &str = "has the request";
+const SENDS_REQUEST: &str = "the request was still on its way";
+const SENDS_ANSWER: &str = "a long answer was still on its way";
+
+/// Why the call gets no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cause {
+    /// Each node that can serve the request takes too long for it.
+    Works,
+    /// The same, after an election in the first fifth of the timeout.
+    WorksAfterElection,
+    SlowRequest,
+    SlowAnswer,
+    NeverAnswers,
+    NoLeader,
+    Busy,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Cell {
+    call: Call,
+    cause: Cause,
+    /// The state of all nodes after half of the timeout.
+    later: State,
+    nodes: &'static [u64],
+    /// Otherwise the client has a session, and has measured the cluster.
+    is_new: bool,
+    timeout: Duration,
+}
+
+#[test]
+fn a_timeout_says_what_the_client_waited_for() {
+    use Cause::*;
+    let mut cells = Vec::new();
+    for call in Call::ALL {
+        for cause in [
+            Works,
+            WorksAfterElection,
+            SlowRequest,
+            SlowAnswer,
+            NeverAnswers,
+            NoLeader,
+            Busy,
+        ] {
+            for later in [State::Runs, State::Silent, State::Killed] {
+                for (nodes, is_new) in [
+                    (&[2][..], true),
+                    (&[2], false),
+                    (&[1, 2, 3], true),
+                    (&[1, 2, 3], false),
+                ] {
+                    let cell = |timeout| Cell {
+                        call,
+                        cause,
+                        later,
+                        nodes,
+                        is_new,
+                        timeout,
+                    };
+                    cells.extend([ms(600), ms(10_000)].map(cell));
+                }
+            }
+        }
+    }
+    cells.retain(Cell::is_possible);
+    check_cells(&cells, Cell::judge);
+}
+
+impl Cell {
+    fn is_possible(&self) -> bool {
+        match self.cause {
+            Cause::SlowRequest => self.call.is_long(),
+            Cause::SlowAnswer => matches!(self.call, Call::Command | Call::Read | Call::Backup),
+            Cause::NeverAnswers => self.later == State::Silent,
+            // A node takes a snapshot without a leader.
+            Cause::NoLeader => self.call != Call::Snapshot && self.later == State::Runs,
+            Cause::Busy => self.later == State::Runs,
+            Cause::Works | Cause::WorksAfterElection => true,
+        }
+    }
+
+    fn judge(&self) -> Result<(), String> {
+        let servers = self.nodes.iter().map(|id| (NodeId(*id), address(*id)));
+        let mut config = ClientConfig::new(CLUSTER, servers);
+        config.timeout = self.timeout;
+        let (network, mut client) = Network::with_client(Node::cluster(self.nodes, 5, 2), config);
+        for _ in 0..if self.is_new { 0 } else { 20 } {
+            client.call("a").and_then(|_| client.read("a")).unwrap();
+        }
+        self.set_up(&mut network.site());
+        let long = if self.cause == Cause::SlowRequest {
+            LONG
+        } else {
+            1300
+        };
+        let error = match self.call.make(&mut client, long) {
+            Err(error) => error,
+            Ok(()) => return Err("it succeeds".into()),
+        };
+        let (text, may_have_run) = (error.to_string(), self.may_have_run());
+        let is_right = matches!(error, ClientError::TimedOut { heard, .. } if self.is_true(heard))
+            && error.may_have_run() == may_have_run
+            && text.contains("may have run") == may_have_run;
+        is_right.then_some(()).ok_or(text)
+    }
+
+    fn set_up(&self, site: &mut Site) {
+        let Cell { later, timeout, .. } = *self;
+        for node in site.nodes.values_mut() {
+            match self.cause {
+                Cause::Works | Cause::WorksAfterElection => {
+                    node.work = timeout * 3;
+                    node.listing = node.work * u32::from(self.call == Call::Members);
+                }
+                Cause::SlowRequest => {}
+                Cause::SlowAnswer => node.answer_length = LONG,
+                Cause::NeverAnswers => node.state = State::Silent,
+                Cause::NoLeader => node.follow(None),
+                Cause::Busy => node.is_busy = true,
+            }
+        }
+        let elect =
+            |leader| move |nodes: &mut Nodes| nodes.values_mut().for_each(|it| it.follow(leader));
+        match self.cause {
+            Cause::SlowRequest | Cause::SlowAnswer => site.byte_time = timeout * 3 / LONG as u32,
+            Cause::WorksAfterElection => {
+                elect(None)(&mut site.nodes);
+                site.change_after(timeout / 5, elect(Some(2)));
+            }
+            _ => {}
+        }
+        site.change_after(timeout / 2, move |nodes| {
+            nodes.values_mut().for_each(|node| node.state = later);
+        });
+    }
+
+    fn is_true(&self, heard: LastResponse) -> bool {
+        let text = heard.to_string();
+        let claims = [HAS_REQUEST, SENDS_REQUEST, SENDS_ANSWER];
+        let claim = claims.into_iter().find(|claim| text.contains(claim));
+        let names_node = !self.call.needs_leader() || text.contains("node 2");
+        match self.cause {
+            Cause::NeverAnswers => heard == LastResponse::Nothing,
+            _ if self.later != State::Runs => claim.is_none(),
+            Cause::Works | Cause::WorksAfterElection => claim == Some(HAS_REQUEST) && names_node,
+            Cause::SlowRequest => claim == Some(SENDS_REQUEST) && names_node,
+            Cause::SlowAnswer => claim == Some(SENDS_ANSWER) && names_node,
+            Cause::Busy => matches!(heard, LastResponse::Busy(_)),
+            Cause::NoLeader if self.call.needs_leader() => {
+                matches!(heard, LastResponse::NoLeader(_))
+            }
+            // A node holds a read back. Scripts know the exit status of a new client for that.
+            Cause::NoLeader if self.is_new && !self.call.is_long() => {
+                heard == LastResponse::Nothing
+            }
+            Cause::NoLeader => text.contains("majority") && claim.is_none(),
+        }
+    }
+
+    /// A new client sends no command before it has a session.
+    fn may_have_run(&self) -> bool {
+        let gets_session = matches!(self.cause, Cause::SlowRequest | Cause::SlowAnswer);
+        match self.call {
+            Call::Command | Call::LongCommand => !self.is_new || gets_session,
+            Call::Change | Call::Transfer | Call::Snapshot => true,
+            Call::Read | Call::LongRead | Call::Members | Call::Backup => false,
+        }
+    }
+}
