@@ -10,6 +10,8 @@ mod machine;
 mod site;
 mod system;
 
+use std::time::Duration;
+
 use biglock::NodeId;
 use biglock_udp::ClientConfig;
 
@@ -22,7 +24,7 @@ use self::site::{LATENCY, Site};
 use super::network::LONG;
 use super::process::{CLUSTER, address, config, wide};
 use super::{CHECKED, HOST, PLAIN};
-use crate::harness::Model;
+use crate::harness::{Model, Size};
 use crate::world::World;
 
 const REAL_CLIENT: Model = Model {
@@ -77,15 +79,32 @@ pub(crate) const MODELS: &[Model] = &[
         body: restore,
         ..REAL_CLIENT
     },
+    Model {
+        name: "real-client-isolated",
+        property: "a command that has lost its reply stays in doubt while no node knows a leader",
+        body: isolated,
+        ..REAL_CLIENT
+    },
+    Model {
+        name: "real-client-two-faults",
+        property: "calls have true results if a datagram's fault joins any lasting fault",
+        goals: &[CHECKED, SUCCEEDS, IN_DOUBT, EXPIRES],
+        size: Size::Larger,
+        body: two_faults,
+        ..REAL_CLIENT
+    },
 ];
 
-const OF_A_DATAGRAM: &[Fault] = &[Lost, Late, Replayed];
+const OF_A_DATAGRAM: &[Fault] = &[Lost, Late, Replayed, Held];
 const LASTING: &[Fault] = &[RequestsLost, RepliesLost, PortsClosed, SessionEnds];
 const STOPS: &[Fault] = &[
     LeaderStops(Killed),
     LeaderStops(Silent),
     LeaderStopsSoon(Killed),
 ];
+const REUSED: &[Fault] = &[AddressReused(Other), AddressReused(Anonymous)];
+const IN_OUTAGE: &[Fault] = &[AddressReusedInOutage(Other)];
+const RENAMED: &[Fault] = &[NameChanges(None), NameChanges(Some(Other))];
 
 /// A client that lists these nodes.
 fn listing(ids: &[u64]) -> ClientConfig {
@@ -144,13 +163,17 @@ fn fragments(world: &World) {
 }
 
 fn other_cluster(world: &World) {
-    const REUSED: &[Fault] = &[AddressReused(Other), AddressReused(Anonymous)];
-    const IN_OUTAGE: &[Fault] = &[AddressReusedInOutage(Other)];
     let (listed, faults) = world.choose([(3, REUSED), (3, IN_OUTAGE), (1, REUSED)]);
     let mut caller = Caller::new(three_nodes(world), listing(&[listed]));
     if listed == 1 {
         // Its cluster still has a leader, so the client refuses even a listed address.
         caller.write(1);
+        if world.choose([false, true]) {
+            // A request for that address alone shows nothing about the other nodes.
+            caller.allow(&[faults]);
+            caller.snapshot(1);
+            return caller.finish();
+        }
         if world.choose([false, true]) {
             // Each loss lets it ask that address again. The time between them is no absence.
             for faults in [faults, &[Lost], &[Lost]] {
@@ -164,15 +187,21 @@ fn other_cluster(world: &World) {
     write_and_read(caller, &[faults]);
 }
 
-fn service(world: &World) {
+/// A client that has made two calls through a service, whose name takes this time to resolve.
+fn behind_a_service(world: &World, lookup_time: Duration) -> Caller {
     let mut site = Site::new(world, &[1, 2, 3].map(|id| wide(config(id, false))));
     site.service = Some(address(SERVICES[0]));
-    site.lookup_time = world.choose([LATENCY, CALL_TIMEOUT * 6 / 5]);
+    site.lookup_time = lookup_time;
     site.calm_from = site.now() + site.lookup_time;
     let name = HOST.parse().expect("a host name");
     let mut caller = Caller::new(site, ClientConfig::from_addresses(CLUSTER, [name]));
     caller.write(1);
     caller.write(1);
+    caller
+}
+
+fn service(world: &World) {
+    let mut caller = behind_a_service(world, world.choose([LATENCY, CALL_TIMEOUT * 6 / 5]));
     if world.choose([false, true]) {
         caller.allow(&[&[Lost, PortsClosed]]);
         caller.write(LONG);
@@ -196,4 +225,30 @@ fn restore(world: &World) {
     let nodes = Vec::from_iter((1..=size).map(|id| config(id, false)));
     let caller = Caller::new(Site::new(world, &nodes), listing(listed));
     write_and_read(caller, &[&[Restore]]);
+}
+
+fn isolated(world: &World) {
+    let mut caller = Caller::new(three_nodes(world), listing(&[1, 2, 3]));
+    caller.write(1);
+    caller.allow(&[&[NodesIsolated], &[Lost]]);
+    caller.write(1);
+    caller.finish();
+}
+
+fn two_faults(world: &World) {
+    let (lasting, listed) = world.choose([
+        (LASTING, &[1, 2, 3][..]),
+        (&[NodesIsolated], &[1, 2, 3]),
+        (STOPS, &[1, 2, 3]),
+        (REUSED, &[1]),
+        (IN_OUTAGE, &[3]),
+        (&[Restore], &[1, 2, 3]),
+        (RENAMED, &[]),
+    ]);
+    if listed.is_empty() {
+        return write_and_read(behind_a_service(world, LATENCY), &[lasting, OF_A_DATAGRAM]);
+    }
+    let mut caller = Caller::new(three_nodes(world), listing(listed));
+    caller.write(1);
+    write_and_read(caller, &[lasting, OF_A_DATAGRAM]);
 }

@@ -108,7 +108,17 @@ impl Caller {
         self.check(!self.done.iter().any(is_missed), "a read misses a command");
     }
 
-    /// Makes further calls without new faults, and lets the late datagrams arrive.
+    /// Makes a request for this node alone. It fails if the node has lost its address.
+    pub(super) fn snapshot(&mut self, node: u64) {
+        self.system.state().usage = Usage::default();
+        let is_taken = self.client.snapshot(node).is_ok();
+        let has_faults = !self.system.state().site.faults.is_empty();
+        self.check(is_taken || has_faults, "a snapshot fails without a cause");
+        self.system.state().site.end_call();
+        self.settled = None;
+    }
+
+    /// Makes further calls without new faults, and lets the late and the held datagrams arrive.
     pub(super) fn finish(mut self) {
         self.allow(&[]);
         self.write(1);
@@ -142,6 +152,7 @@ impl Caller {
         self.check_cost(begun, taken, length);
         let mut state = self.system.state();
         let site = &mut state.site;
+        site.end_call();
         let has_reason = match &result {
             Ok(_) => {
                 if begun < site.calm_from {

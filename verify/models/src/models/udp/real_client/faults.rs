@@ -21,6 +21,9 @@ const ELECTION: Duration = Duration::from_millis(220);
 /// How long a client waits for its own cluster before it moves, as documented.
 const ABSENCE: Duration = Duration::from_millis(500);
 
+/// In an outage, a search returns to an address after at most three timeouts of this length.
+const RETRY: Duration = Duration::from_millis(240);
+
 /// The hosts of the service before and after a change of its name.
 pub(super) const SERVICES: [u64; 2] = [50, 51];
 
@@ -29,6 +32,8 @@ pub(super) enum Fault {
     Lost,
     Late,
     Replayed,
+    /// It arrives when the next call has ended.
+    Held,
     /// These three last for longer than a call.
     RequestsLost,
     RepliesLost,
@@ -55,7 +60,7 @@ impl Fault {
     /// Lets it happen. Returns for how long it may keep a correct client from an answer.
     pub(super) fn strike(self, site: &mut Site, datagram: Datagram) -> Duration {
         let delays: &[Duration] = match self {
-            Fault::Lost | Fault::SessionEnds | Fault::LeaderStops(_) => &[],
+            Fault::Lost | Fault::Held | Fault::SessionEnds | Fault::LeaderStops(_) => &[],
             Fault::Late => &[LATE],
             Fault::Replayed => &[LATENCY, REPLAY],
             _ => &[LATENCY],
@@ -63,7 +68,13 @@ impl Fault {
         for delay in delays {
             site.schedule(*delay, Event::Arrival(datagram.clone()));
         }
-        self.change(site)
+        if self == Fault::Held {
+            site.held.push((site.ended_calls + 2, datagram));
+        }
+        // It may hit the first sign of a restored cluster, with which the client's wait begins.
+        let follows_restore = matches!(site.faults[..], [(_, Fault::Restore), _]);
+        let wait = follows_restore.then_some(3 * RETRY + ABSENCE);
+        self.change(site) + wait.unwrap_or_default()
     }
 
     fn change(self, site: &mut Site) -> Duration {
@@ -73,7 +84,7 @@ impl Fault {
             outage
         };
         match self {
-            Fault::Lost | Fault::Replayed => REPLAY,
+            Fault::Lost | Fault::Replayed | Fault::Held => REPLAY,
             Fault::Late => LATE,
             Fault::RequestsLost => begin(&mut site.outages.requests),
             Fault::RepliesLost => begin(&mut site.outages.replies),

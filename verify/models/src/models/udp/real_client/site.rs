@@ -41,6 +41,9 @@ pub(super) struct Site {
     pub(super) machines: Vec<Machine>,
     /// In the order of their times.
     events: VecDeque<(Time, Event)>,
+    /// The datagrams that arrive when this many calls have ended.
+    pub(super) held: Vec<(u8, Datagram)>,
+    pub(super) ended_calls: u8,
     /// An address that leads to the leader, and to which every name resolves. With it, a firewall
     /// hides the members from the client.
     pub(super) service: Option<SocketAddr>,
@@ -69,6 +72,8 @@ impl Site {
             clock: Clock::manual(),
             machines: Vec::new(),
             events: VecDeque::new(),
+            held: Vec::new(),
+            ended_calls: 0,
             service: None,
             lookup_time: LATENCY,
             outages: Outages::default(),
@@ -126,6 +131,18 @@ impl Site {
         let time = self.now() + after;
         let place = self.events.partition_point(|(other, _)| *other <= time);
         self.events.insert(place, (time, event));
+    }
+
+    /// Records the end of a call, and releases the datagrams that were held until then.
+    pub(super) fn end_call(&mut self) {
+        self.ended_calls += 1;
+        let is_due = |(calls, _): &(u8, _)| *calls <= self.ended_calls;
+        let (due, held): (Vec<_>, _) = self.held.drain(..).partition(is_due);
+        self.held = held;
+        for (_, datagram) in due {
+            self.schedule(LATENCY, Event::Arrival(datagram));
+            self.calm_from = self.calm_from.max(self.now() + LATENCY);
+        }
     }
 
     /// Lets time pass up to `until`, or until `is_done` holds.
