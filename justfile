@@ -11,6 +11,10 @@ _list:
 verify *ARGS:
     cargo verify "$@"
 
+# Run the tests of the small Raft under loom: `just verify-small two_nodes`.
+verify-small *ARGS:
+    cargo verify-small "$@"
+
 # Run all tests.
 test *ARGS:
     cargo test --workspace "$@"

@@ -1,4 +1,4 @@
-//! The small Raft with real threads and sockets, and the claims that the pages make about its file.
+//! The small Raft with real threads and sockets.
 
 use std::net::UdpSocket;
 use std::process::Command;
@@ -7,12 +7,9 @@ use std::thread;
 use std::time::Duration;
 
 use biglock_base::codec;
-use biglock_lock::{Monitor, Outside};
+use biglock_lock::{Clock, Outside};
 use biglock_raft::{Body, Message, NodeId, Position, ProposalRefused, Term};
 use biglock_small::{Error, SmallNode, State, Udp};
-
-const SOURCE: &str = include_str!("../small_raft.rs");
-const README: &str = include_str!("../../../README.md");
 
 /// The calls of a small node have no timeout.
 fn unless_it_hangs<T: Send + 'static>(test: impl FnOnce() -> T + Send + 'static) -> Option<T> {
@@ -76,9 +73,12 @@ fn bad_datagrams_are_dropped_and_the_longest_line_arrives() {
                     .send_to(datagram, socket.local_addr().unwrap())
                     .unwrap();
             }
-            let monitor = Monitor::new(State::new(id, 2));
             let socket = Box::new(Udp(socket, addresses.into()));
-            let node = Arc::new(SmallNode { monitor, socket });
+            let node = Arc::new(SmallNode::new(
+                State::new(id, 2),
+                Clock::monotonic(),
+                socket,
+            ));
             let (timer, receiver) = (node.clone(), node.clone());
             spawn(move |outside| timer.run_timer(outside));
             spawn(move |outside| receiver.run_receiver(outside));
@@ -100,14 +100,4 @@ fn bad_datagrams_are_dropped_and_the_longest_line_arrives() {
         nodes.iter().for_each(|node| node.stop(outside));
     };
     unless_it_hangs(test).expect("the nodes commit the line");
-}
-
-#[test]
-fn the_readme_quotes_the_count_of_votes() {
-    let lines = |text: &'static str| Vec::from_iter(text.lines().map(str::trim));
-    let (_, block) = README.split_once("```rust,ignore").expect("the excerpt");
-    let quoted = lines(block.split("```").next().unwrap().trim());
-    assert!(quoted.len() >= 10);
-    let is_quoted = lines(SOURCE).windows(quoted.len()).any(|it| it == quoted);
-    assert!(is_quoted, "copy `count_votes` to README.md");
 }

@@ -27,6 +27,15 @@ const LAYERS: &[(&str, &[&str])] = &[
         "core/small",
         &["biglock-base", "biglock-lock", "biglock-raft"],
     ),
+    (
+        "core/small/tests/loom",
+        &[
+            "biglock-base",
+            "biglock-lock",
+            "biglock-raft",
+            "biglock-small",
+        ],
+    ),
     ("net-udp", &["biglock"]),
     ("verify/doubles", &["biglock"]),
     ("verify/report", &["biglock-suggestions"]),
@@ -51,7 +60,10 @@ const LAYERS: &[(&str, &[&str])] = &[
 /// Other packages, and the only layers that may use them.
 const RESTRICTED: &[(&str, &[&str])] = &[
     ("bincode", &["core/base"]),
-    ("loom", &["core/lock", "verify/models"]),
+    (
+        "loom",
+        &["core/lock", "core/small/tests/loom", "verify/models"],
+    ),
     ("parking_lot", &["core/lock"]),
 ];
 

@@ -1,0 +1,30 @@
+//! The small Raft under [loom](https://docs.rs/loom). `cargo verify-small` runs these tests.
+//!
+//! A *model* is a short program with a few threads. Loom runs it once for each order in which they
+//! can take the locks, and each such run is an *execution*. A *whole* node is a `SmallNode` with
+//! its threads. The others are *plain*: `Raft` values that answer at once.
+//!
+//! | file | content |
+//! |---|---|
+//! | `two_nodes.rs` | two whole nodes elect a leader, and commit a line |
+//! | `one_node.rs` | one whole node in chosen situations |
+//! | `generated.rs` | one whole node in each combination of roles, calls and events |
+//! | `support/network.rs` | the fake network, with the plain nodes |
+//! | `support/properties/` | what must hold in every model, besides its own assertions |
+
+#[cfg(biglock_loom)]
+pub mod generated;
+#[cfg(biglock_loom)]
+pub mod one_node;
+#[cfg(biglock_loom)]
+pub mod support;
+#[cfg(biglock_loom)]
+pub mod two_nodes;
+
+/// Without this test, a build without loom would pass with no test at all.
+#[cfg(not(biglock_loom))]
+#[test]
+#[ignore = "run `cargo verify-small`"]
+fn the_build_has_loom() {
+    panic!("`--cfg biglock_loom` is missing: unset RUSTFLAGS, which replaces the alias's flags");
+}

@@ -1,0 +1,181 @@
+//! One execution: its nodes, its threads, and the part of it that loom searches.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use biglock_lock::{Clock, Outside, sync};
+use biglock_raft::NodeId;
+use biglock_small::{Error, SmallNode, State};
+
+use super::network::FakeSocket;
+use super::threads::Activity;
+use super::watch::{GATE, Watch};
+use super::{Checker, Event, Network, Node, locked};
+
+const AT_REST: &str =
+    "the search of small nodes stops before their shutdown, when all threads sleep";
+const NO_SEARCH: &str =
+    "the threads of a small node run in one order, until all sleep after each event";
+
+/// The names of the timers and receivers of the first and the second whole node.
+const THREADS: [[&str; 2]; 2] = [["timer", "receiver"], ["timer 2", "receiver 2"]];
+
+pub(crate) struct Cluster {
+    size: u64,
+    watch: Arc<Watch>,
+    network: Arc<Mutex<Network>>,
+    nodes: Vec<Node>,
+    has_searched: bool,
+}
+
+impl Cluster {
+    pub(super) fn new(size: u64, checker: Arc<dyn Checker>) -> Cluster {
+        // Each execution must draw the same timeouts. Its threads share one generator.
+        fastrand::seed(0);
+        let watch = Arc::new(Watch::new(checker));
+        let network = Arc::new(Mutex::new(Network::new(size, watch.clone())));
+        Cluster {
+            size,
+            watch,
+            network,
+            nodes: Vec::new(),
+            has_searched: false,
+        }
+    }
+
+    /// Returns one of the options. Each gets a search of its own.
+    pub(crate) fn choose<T: Copy>(&self, options: &[T]) -> T {
+        options[self.watch.checker.choose(options.len())]
+    }
+
+    /// Adds a line to the report of a failure.
+    pub(crate) fn note(&self, text: &'static str) {
+        self.watch.record(Event::Note(text));
+    }
+
+    pub(crate) fn network(&self) -> MutexGuard<'_, Network> {
+        locked(&self.network)
+    }
+
+    /// Makes a plain node whole, with its timer and its receiver.
+    pub(crate) fn start(&mut self, id: u64) -> Node {
+        let [timer, receiver] = THREADS[self.nodes.len()];
+        let node = self.create(id);
+        self.spawn_loop(timer, &node, SmallNode::run_timer);
+        self.spawn_loop(receiver, &node, SmallNode::run_receiver);
+        node
+    }
+
+    /// The same where no time passes. A timer would only wake and sleep, in many orders.
+    pub(crate) fn start_without_timer(&mut self, id: u64) -> Node {
+        let [_, receiver] = THREADS[self.nodes.len()];
+        let node = self.create(id);
+        self.spawn_loop(receiver, &node, SmallNode::run_receiver);
+        node
+    }
+
+    fn create(&mut self, id: u64) -> Node {
+        let (id, network, watch) = (NodeId(id), self.network.clone(), self.watch.clone());
+        let (raft, now) = self.network().make_whole(id);
+        let mut state = State::new(id, self.size);
+        state.raft = raft;
+        let clock = Clock::manual();
+        let observer = watch.add(&state, clock.clone());
+        let mut node = SmallNode::new(state, clock, Box::new(FakeSocket { id, network, watch }));
+        node.monitor.tick(&mut Outside::claim(GATE), now);
+        node.monitor = node.monitor.observed_by(observer);
+        let node = Node::new(id, node, self.watch.clone());
+        self.nodes.push(node.clone());
+        node
+    }
+
+    fn spawn_loop(
+        &self,
+        name: &'static str,
+        node: &Node,
+        run: fn(&SmallNode, &mut Outside) -> Result<(), Error>,
+    ) {
+        let node = node.clone();
+        self.spawn(name, move || {
+            let result = run(node.inner(), &mut Outside::claim(name));
+            let is_right = node.view().is_stopped;
+            assert!(is_right, "{name} returns {result:?}, but its node runs");
+        });
+    }
+
+    /// Adds a thread, which runs from the next `settle` or `search` on. Loom has room for four.
+    pub(crate) fn spawn<T>(&self, name: &'static str, body: impl FnOnce() -> T + Send + 'static) {
+        let watch = self.watch.clone();
+        watch.threads.add(name);
+        let spawned = sync::spawn(name, move || {
+            watch.threads.starts(name);
+            body();
+            watch.record(Event::Ends);
+            watch.rests(name, Activity::HasEnded);
+        });
+        spawned.expect("loom has room for the thread");
+    }
+
+    /// Runs the threads until all sleep: in one order, unless this ends a `search`.
+    pub(crate) fn settle(&self) {
+        let threads = &self.watch.threads;
+        threads.await_rest();
+        for node in self.nodes.iter().filter(|node| !node.view().is_stopped) {
+            let (monitor, outside) = (&node.inner().monitor, &mut Outside::claim(GATE));
+            monitor.enter(outside, GATE, |state| {
+                node.judge(|it| it.at_rest_with(&state.raft));
+            });
+            // This wakes the threads that wait for a time which has come already.
+            monitor.tick(outside, monitor.clock().now());
+            if let Some(thread) = threads.running() {
+                panic!("{thread} never sleeps: it waits for a time that has passed");
+            }
+        }
+    }
+
+    /// Runs `client` and the other threads in every interleaving, until all sleep or have ended.
+    pub(crate) fn search(&mut self, client: impl FnOnce()) {
+        self.has_searched = true;
+        self.line_up(&self.nodes);
+        sync::explore();
+        client();
+        self.settle();
+        if self.unfinished().is_some() {
+            self.watch.checker.leaves_out(AT_REST);
+        }
+    }
+
+    /// Holds all locks while each thread runs to its first one. Otherwise loom would also search
+    /// the orders in which the threads start.
+    fn line_up(&self, nodes: &[Node]) {
+        if let [node, others @ ..] = nodes {
+            let outside = &mut Outside::claim(GATE);
+            let monitor = &node.inner().monitor;
+            monitor.enter(outside, GATE, |_| self.line_up(others));
+        } else if self.watch.threads.running().is_some() {
+            // If no other thread can run, loom keeps the mark of a yield, and then omits orders.
+            loom::thread::yield_now();
+        }
+    }
+
+    /// Takes the lines that are left, and stops the nodes.
+    pub(super) fn shut_down(&self) {
+        if !self.has_searched {
+            self.watch.checker.leaves_out(NO_SEARCH);
+        }
+        for node in self.nodes.iter().filter(|node| !node.view().is_stopped) {
+            for _ in 0..node.judge(|it| it.calls.lines_left()) {
+                node.next_line().expect("the node runs");
+            }
+            node.stop();
+        }
+        self.settle();
+        if let Some(thread) = self.unfinished() {
+            panic!("`stop` must end every thread, but {thread} still waits");
+        }
+    }
+
+    fn unfinished(&self) -> Option<&'static str> {
+        let threads = &self.watch.threads;
+        threads.find(|activity| activity != Activity::HasEnded)
+    }
+}

@@ -1,0 +1,226 @@
+//! The fake network: an inbox for each whole node, and the plain nodes.
+//!
+//! Loom does not see an inbox. A thread sends in the same step as its previous critical section,
+//! so datagrams keep the order of those sections. Each may be handled at any later moment.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, OnceLock};
+
+use biglock_base::{Time, codec};
+use biglock_lock::Outside;
+use biglock_raft::{Body, Message, NodeId, Payload, Raft, StepContext};
+use biglock_small::{Socket, State};
+use loom::thread::{self, Thread};
+
+use super::locked;
+use super::watch::Watch;
+
+/// What becomes of a message that a whole node sends.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Link {
+    /// It arrives.
+    Up,
+    /// It arrives, but the reply of a plain node is lost.
+    OneWay,
+    /// It is lost.
+    Down,
+}
+
+pub(crate) struct Network {
+    watch: Arc<Watch>,
+    plain: BTreeMap<NodeId, Raft>,
+    inboxes: BTreeMap<NodeId, Inbox>,
+    /// The time of the plain nodes.
+    now: Time,
+    links: Box<dyn FnMut(&Message) -> Link + Send>,
+    turn: Turn,
+    /// What happens as soon as a plain node has answered a vote request of a whole one.
+    pub(crate) after_vote: Option<fn(&mut Network)>,
+}
+
+#[derive(Default)]
+struct Inbox {
+    datagrams: VecDeque<Vec<u8>>,
+    /// The threads that wait in `receive`, each with the place for its datagram.
+    receivers: VecDeque<(&'static str, Thread, Place)>,
+}
+
+type Place = Arc<OnceLock<Vec<u8>>>;
+
+/// Two whole nodes take this lock of loom to reach a plain one, so that loom tries both orders.
+type Turn = Arc<loom::sync::Mutex<()>>;
+
+impl Network {
+    /// Plain followers in term 0, with all links up.
+    pub(super) fn new(size: u64, watch: Arc<Watch>) -> Network {
+        let ids = (1..=size).map(NodeId);
+        let plain = BTreeMap::from_iter(ids.map(|id| (id, State::new(id, size).raft)));
+        plain.values().for_each(|raft| watch.plain(raft, &[]));
+        Network {
+            watch,
+            plain,
+            inboxes: BTreeMap::new(),
+            now: Time::ZERO,
+            links: Box::new(|_| Link::Up),
+            turn: Turn::default(),
+            after_vote: None,
+        }
+    }
+
+    /// From now on, this function decides about each message of a whole node.
+    pub(crate) fn route(&mut self, links: impl FnMut(&Message) -> Link + Send + 'static) {
+        self.links = Box::new(links);
+    }
+
+    /// From now on, only these messages of whole nodes arrive.
+    pub(crate) fn pass_only(&mut self, mut arrives: impl FnMut(&Message) -> bool + Send + 'static) {
+        self.route(move |it| if arrives(it) { Link::Up } else { Link::Down });
+    }
+
+    /// A plain node.
+    pub(crate) fn raft(&self, id: u64) -> &Raft {
+        &self.plain[&NodeId(id)]
+    }
+
+    /// Gives a plain node an input. Its messages reach only these nodes, which reply.
+    pub(crate) fn step<T>(
+        &mut self,
+        id: u64,
+        reached: &[u64],
+        input: impl FnOnce(&mut Raft, StepContext) -> T,
+    ) -> T {
+        let raft = self.plain.get_mut(&NodeId(id)).expect("a plain node");
+        let (now, random) = (self.now, 0);
+        let result = input(raft, StepContext { now, random });
+        let messages = flush(raft);
+        self.watch.plain(raft, &messages);
+        for message in messages {
+            if reached.contains(&message.to.0) {
+                self.deliver(message);
+            }
+        }
+        result
+    }
+
+    /// A plain node campaigns, in as many rounds as its settings need. It counts only plain voters.
+    pub(crate) fn campaign(&mut self, id: u64, reached: &[u64]) {
+        // A pre-vote changes nothing in a whole node, and would only add executions.
+        let mut first = reached.to_vec();
+        if self.raft(id).settings().pre_vote {
+            first.retain(|id| self.plain.contains_key(&NodeId(*id)));
+        }
+        let mut ballot = Some(self.step(id, &first, Raft::campaign));
+        while let Some(round) = ballot.take_if(|_| self.raft(id).standing().is_some()) {
+            ballot = self.step(id, reached, |raft, at| raft.count_votes(at, round));
+        }
+    }
+
+    /// A plain leader appends a line.
+    pub(crate) fn propose(&mut self, id: u64, reached: &[u64], line: &str) {
+        let command = Payload::Command(line.to_owned().into());
+        let entry = self.step(id, reached, |raft, at| raft.propose(at, command));
+        entry.expect("it leads");
+    }
+
+    /// The plain nodes hear nothing until their timeouts have passed.
+    pub(crate) fn time_out(&mut self) {
+        let raft = self.plain.values().next().expect("a plain node");
+        self.now = self.now + raft.settings().election_timeout_max;
+    }
+
+    /// Puts a datagram into the socket of a whole node.
+    pub(crate) fn put(&mut self, to: NodeId, datagram: Vec<u8>) {
+        let inbox = self.inboxes.get_mut(&to).expect("a whole node");
+        let Some((name, receiver, place)) = inbox.receivers.pop_front() else {
+            return inbox.datagrams.push_back(datagram);
+        };
+        place.get_or_init(|| datagram);
+        self.watch.gets_datagram(name);
+        receiver.unpark();
+    }
+
+    fn deliver(&mut self, message: Message) {
+        let Message { from, to, .. } = message;
+        if self.inboxes.contains_key(&to) {
+            self.put(to, codec::encode(&message));
+        } else {
+            self.step(to.0, &[from.0], |raft, at| raft.receive(at, message));
+        }
+    }
+
+    /// The link for a message of a whole node, and the lock that its sender must take first.
+    fn link_of(&mut self, message: &Message) -> (Link, Option<Turn>) {
+        let link = (self.links)(message);
+        let is_shared = self.inboxes.len() > 1 && self.plain.contains_key(&message.to);
+        let needs_turn = is_shared && link != Link::Down;
+        (link, needs_turn.then(|| self.turn.clone()))
+    }
+
+    fn send(&mut self, message: Message, link: Link) {
+        let is_vote_request = matches!(message.body, Body::RequestVote { .. });
+        match link {
+            Link::Up => self.deliver(message),
+            Link::OneWay => self.step(message.to.0, &[], |raft, at| raft.receive(at, message)),
+            Link::Down => return,
+        }
+        if let Some(then) = self.after_vote.take_if(|_| is_vote_request) {
+            then(self);
+        }
+    }
+
+    /// Hands a node over to its threads, with its time. Its messages now wait in an inbox.
+    pub(super) fn make_whole(&mut self, id: NodeId) -> (Raft, Time) {
+        self.inboxes.insert(id, Inbox::default());
+        (self.plain.remove(&id).expect("it starts once"), self.now)
+    }
+}
+
+/// Completes the writes of a node, and takes its messages.
+pub(super) fn flush(raft: &mut Raft) -> Vec<Message> {
+    while let Some(write) = raft.take_write() {
+        raft.written(write.id);
+    }
+    raft.take_messages()
+}
+
+/// The socket of a whole node. It blocks while it is empty, as a real one does.
+pub(super) struct FakeSocket {
+    pub(super) id: NodeId,
+    pub(super) network: Arc<Mutex<Network>>,
+    pub(super) watch: Arc<Watch>,
+}
+
+impl Socket for FakeSocket {
+    fn send(&self, _: &Outside, to: NodeId, datagram: &[u8]) {
+        let message = codec::decode::<Message>(datagram).ok();
+        self.watch.sends(self.id, to, message.as_ref());
+        if to == self.id {
+            return locked(&self.network).put(to, datagram.into());
+        }
+        let Some(message) = message.filter(|message| message.to == to) else {
+            return;
+        };
+        let (link, turn) = locked(&self.network).link_of(&message);
+        let _turn = turn.as_ref().map(|turn| turn.lock());
+        locked(&self.network).send(message, link);
+    }
+
+    fn receive(&self, _: &Outside) -> Vec<u8> {
+        let mut network = locked(&self.network);
+        let inbox = network.inboxes.get_mut(&self.id).expect("a whole node");
+        let datagram = inbox.datagrams.pop_front().unwrap_or_else(|| {
+            let place = Place::default();
+            let name = self.watch.threads.current();
+            let inbox = network.inboxes.get_mut(&self.id).expect("a whole node");
+            let receiver = (name, thread::current(), place.clone());
+            inbox.receivers.push_back(receiver);
+            drop(network);
+            self.watch.awaits_datagram(self.id);
+            thread::park();
+            self.watch.wakes_with_datagram(self.id);
+            place.get().expect("only a sender wakes it").clone()
+        });
+        self.watch.receives(self.id, &datagram);
+        datagram
+    }
+}

@@ -1,0 +1,215 @@
+//! What must hold for each whole node, in every execution of every model.
+//!
+//! The properties see the `Raft` value whenever a thread takes or releases the lock, each datagram,
+//! and each call. They use no name of a section or a wait, and take all times from the settings.
+//! A node is *at rest* when all threads sleep: whatever it has not done by then, it has forgotten.
+
+mod agreement;
+mod calls;
+mod messages;
+mod timing;
+
+use std::sync::Arc;
+
+use biglock_base::Time;
+use biglock_lock::{Clock, Step};
+use biglock_raft::{HardState, Message, NodeId, Position, Raft, RoleKind, Settings, Term, Verdict};
+use biglock_small::State;
+
+pub(super) use self::agreement::Agreement;
+pub(super) use self::calls::Call;
+use self::calls::Calls;
+use self::messages::Messages;
+pub(super) use self::timing::MARGIN;
+use super::Checker;
+
+/// The part of a node's state that the properties compare.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) struct View {
+    pub(crate) term: Term,
+    pub(crate) vote: Option<NodeId>,
+    pub(crate) role: RoleKind,
+    pub(crate) leader: Option<NodeId>,
+    pub(crate) last: Position,
+    pub(crate) commit: u64,
+    pub(crate) is_stopped: bool,
+    campaign: Option<(Term, Option<u64>)>,
+    standing: Option<Verdict>,
+    campaign_due: Option<Time>,
+    repetition_due: Option<Time>,
+    heartbeat_due: Option<Time>,
+}
+
+impl View {
+    pub(super) fn of(State { raft, stopped, .. }: &State) -> View {
+        let HardState { term, voted_for } = raft.hard_state();
+        let (standing, tally) = (raft.standing(), raft.role().tally());
+        View {
+            term,
+            vote: voted_for,
+            role: raft.role().kind(),
+            leader: raft.leader(),
+            last: raft.log().last(),
+            commit: raft.commit(),
+            is_stopped: *stopped,
+            campaign: raft.campaign_running(),
+            standing,
+            campaign_due: raft.election_deadline(),
+            repetition_due: tally.filter(|_| standing.is_none()).map(|it| it.ask_again),
+            heartbeat_due: raft.heartbeat_due(),
+        }
+    }
+
+    /// When the timer must act next.
+    pub(crate) fn next_action(&self) -> Time {
+        let times = [self.campaign_due, self.repetition_due, self.heartbeat_due];
+        times.into_iter().flatten().min().unwrap_or(Time::NEVER)
+    }
+}
+
+/// What a thread has done while it held the lock.
+struct Change<'a> {
+    thread: &'static str,
+    now: Time,
+    before: View,
+    after: View,
+    raft: &'a Raft,
+}
+
+impl Change<'_> {
+    /// Whether a campaign, or its second round, has begun.
+    fn campaigns(&self) -> bool {
+        self.after.campaign.is_some() && self.after.campaign != self.before.campaign
+    }
+
+    /// Whether a leader has begun a round of heartbeats, or its term.
+    fn sends_heartbeats(&self) -> bool {
+        self.after.heartbeat_due.is_some() && self.after.heartbeat_due != self.before.heartbeat_due
+    }
+
+    fn repeats_requests(&self) -> bool {
+        let due = self.after.repetition_due;
+        due.is_some() && due != self.before.repetition_due && !self.campaigns()
+    }
+}
+
+pub(super) struct Properties {
+    pub(super) calls: Calls,
+    messages: Messages,
+    settings: Settings,
+    clock: Clock,
+    checker: Arc<dyn Checker>,
+    /// The state when the lock was last released.
+    view: View,
+    holder: Option<&'static str>,
+    /// Whether the holder has begun its section after the stop.
+    is_too_late: bool,
+}
+
+impl Properties {
+    pub(super) fn new(state: &State, clock: Clock, checker: Arc<dyn Checker>) -> Properties {
+        let (settings, view) = (state.raft.settings().clone(), View::of(state));
+        timing::check_settings(&settings);
+        Properties {
+            calls: Calls::new(&state.raft, checker.clone()),
+            messages: Messages::default(),
+            settings,
+            clock,
+            checker,
+            view,
+            holder: None,
+            is_too_late: false,
+        }
+    }
+
+    pub(super) fn view(&self) -> View {
+        self.view
+    }
+
+    pub(super) fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
+    pub(super) fn is_free(&self) -> bool {
+        self.holder.is_none()
+    }
+
+    pub(super) fn is_held_by(&self, thread: &'static str) -> bool {
+        self.holder == Some(thread)
+    }
+
+    pub(super) fn locks(&mut self, thread: &'static str, step: Step, state: &State) {
+        self.holder = Some(thread);
+        self.is_too_late = step == Step::Entered && state.stopped;
+        self.messages.locks(thread, &state.raft, self.clock.now());
+    }
+
+    pub(super) fn unlocks(&mut self, thread: &'static str, step: Step, state: &State) {
+        let (before, after) = (self.view, View::of(state));
+        (self.holder, self.view) = (None, after);
+        let is_right = !self.is_too_late || after == before;
+        assert!(is_right, "{thread} changes a node that has stopped");
+        let change = Change {
+            thread,
+            now: self.clock.now(),
+            before,
+            after,
+            raft: &state.raft,
+        };
+        timing::check_change(&change, &self.settings);
+        self.messages.changed(&change);
+        self.calls.changed(&change, matches!(step, Step::Waits(_)));
+        self.record_goals(&change);
+    }
+
+    pub(super) fn sends(&mut self, thread: &'static str, to: NodeId, message: Option<&Message>) {
+        let holds = self.is_held_by(thread);
+        assert!(!holds, "{thread} sends while it holds the lock (rule 4)");
+        message.inspect(|message| self.messages.sends(to, message));
+    }
+
+    pub(super) fn receives(&mut self, thread: &'static str, message: Option<Message>) {
+        self.messages.receives(thread, message);
+    }
+
+    pub(super) fn at_rest(&self) {
+        self.calls.at_rest();
+        if !self.view.is_stopped {
+            timing::at_rest(&self.view, self.clock.now());
+            self.messages.at_rest(&self.view);
+        }
+    }
+
+    /// The same with the lock, which shows more.
+    pub(super) fn at_rest_with(&self, raft: &Raft) {
+        messages::check_nothing_is_held(raft);
+        self.at_rest();
+    }
+
+    fn record_goals(&self, change: &Change<'_>) {
+        let Change { before, after, .. } = change;
+        let (id, wins) = (self.settings.id, before.role != after.role);
+        let wins = wins && after.role == RoleKind::Leader;
+        let had_majority = before.standing == Some(Verdict::Won);
+        let goals = [
+            ("node 1 wins", wins && id == NodeId(1)),
+            ("node 2 wins", wins && id == NodeId(2)),
+            ("heartbeats", change.sends_heartbeats() && !wins),
+            ("a campaign", change.campaigns()),
+            ("a repeated request", change.repeats_requests()),
+            (
+                "a second campaign",
+                change.campaigns() && before.campaign.is_some() && !had_majority,
+            ),
+            (
+                "a newer term voids a majority",
+                had_majority && after.role == RoleKind::Follower,
+            ),
+        ];
+        for (goal, is_reached) in goals {
+            if is_reached {
+                self.checker.reached(goal);
+            }
+        }
+    }
+}

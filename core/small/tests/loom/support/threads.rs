@@ -1,0 +1,115 @@
+//! Which threads run. With that, the main thread can wait until all others sleep.
+
+use std::sync::Mutex;
+
+use biglock_lock::sync;
+use biglock_raft::NodeId;
+use loom::thread::{self, Thread, ThreadId};
+
+use super::locked;
+
+/// The name of the main thread.
+const MAIN: &str = "client";
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Activity {
+    /// It runs, or requests a lock.
+    Runs,
+    /// It sleeps on the condition variable of this node, which knows it by this name.
+    Sleeps(NodeId, &'static str),
+    AwaitsDatagram,
+    /// The main thread waits until no thread runs.
+    AwaitsRest,
+    HasEnded,
+}
+
+struct Row {
+    name: &'static str,
+    /// `None` until it starts.
+    id: Option<ThreadId>,
+    activity: Activity,
+}
+
+pub(super) struct Threads {
+    main: Thread,
+    /// The main thread comes first.
+    rows: Mutex<Vec<Row>>,
+}
+
+impl Threads {
+    pub(super) fn new() -> Threads {
+        let (main, rows) = (thread::current(), Mutex::default());
+        let threads = Threads { main, rows };
+        threads.add(MAIN);
+        threads.starts(MAIN);
+        threads
+    }
+
+    /// Adds a thread that is about to be spawned.
+    pub(super) fn add(&self, name: &'static str) {
+        let (id, activity) = (None, Activity::Runs);
+        let mut rows = locked(&self.rows);
+        assert!(rows.iter().all(|row| row.name != name), "a name is taken");
+        rows.push(Row { name, id, activity });
+    }
+
+    /// The current thread is the one with this name.
+    pub(super) fn starts(&self, name: &'static str) {
+        let mut rows = locked(&self.rows);
+        let row = rows.iter_mut().find(|row| row.name == name);
+        row.expect("it was added").id = Some(thread::current().id());
+    }
+
+    /// The name of the current thread. That of an `Outside` may be any other.
+    pub(super) fn current(&self) -> &'static str {
+        let id = Some(thread::current().id());
+        let rows = locked(&self.rows);
+        let row = rows.iter().find(|row| row.id == id);
+        row.expect("the model has spawned it").name
+    }
+
+    /// Records what a thread is about to do. Returns whether that is a deadlock.
+    pub(super) fn set(&self, name: &'static str, activity: Activity) -> bool {
+        let mut rows = locked(&self.rows);
+        let row = rows.iter_mut().find(|row| row.name == name);
+        row.expect("it was added").activity = activity;
+        let is_rest = rows.iter().all(|row| row.activity != Activity::Runs);
+        if is_rest && rows[0].activity == Activity::AwaitsRest {
+            // Only the main thread continues, so there is no order left to search.
+            sync::stop_exploring();
+            rows[0].activity = Activity::Runs;
+            self.main.unpark();
+            return false;
+        }
+        is_rest
+    }
+
+    /// A broadcast wakes the threads that sleep in this way.
+    pub(super) fn wake(&self, sleep: Activity) {
+        for row in locked(&self.rows).iter_mut() {
+            if row.activity == sleep {
+                row.activity = Activity::Runs;
+            }
+        }
+    }
+
+    /// The first thread besides the main one with such an activity.
+    pub(super) fn find(&self, is_wanted: impl Fn(Activity) -> bool) -> Option<&'static str> {
+        let rows = locked(&self.rows);
+        let row = rows[1..].iter().find(|row| is_wanted(row.activity));
+        row.map(|row| row.name)
+    }
+
+    pub(super) fn running(&self) -> Option<&'static str> {
+        self.find(|activity| activity == Activity::Runs)
+    }
+
+    /// Blocks the main thread until all others sleep or have ended. That ends a search.
+    pub(super) fn await_rest(&self) {
+        if self.running().is_some() {
+            self.set(MAIN, Activity::AwaitsRest);
+            thread::park();
+        }
+        sync::stop_exploring();
+    }
+}

@@ -1,0 +1,142 @@
+//! The record of one execution, which a failed test prints.
+
+use std::collections::BTreeMap;
+use std::fmt::{self, Display, Formatter};
+
+use biglock_lock::Step;
+use biglock_raft::{Message, NodeId};
+
+use super::Event;
+use super::properties::View;
+
+/// A longer execution has a thread that never sleeps. Its first lines show that.
+const MAX_LINES: usize = 150;
+
+#[derive(Default)]
+pub(super) struct Trace(Vec<(&'static str, Item)>);
+
+enum Item {
+    Section(NodeId, &'static str, Step, Option<View>),
+    Sends(Message),
+    Receives(Option<Message>),
+    AwaitsDatagram { holds_lock: bool },
+    Note(&'static str),
+    Ends,
+}
+
+impl Trace {
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    pub(super) fn record(&mut self, thread: &'static str, event: Event<'_>) {
+        let item = match event {
+            Event::Section {
+                step: Step::Wakes(_),
+                ..
+            }
+            | Event::Plain(..) => return,
+            Event::Section {
+                node,
+                section,
+                step,
+                state,
+            } => Item::Section(node, section, step, state.map(View::of)),
+            Event::Sends(message) => Item::Sends(message.clone()),
+            Event::Receives(message) => Item::Receives(message.cloned()),
+            Event::AwaitsDatagram { holds_lock } => Item::AwaitsDatagram { holds_lock },
+            Event::Note(text) => Item::Note(text),
+            Event::Ends => Item::Ends,
+        };
+        self.0.push((thread, item));
+    }
+
+    /// Words the panic of this execution. Those of loom name only its internals.
+    pub(super) fn explain(&self, panic: &str) -> String {
+        let (place, message) = panic.split_once(":\n").unwrap_or(("", panic));
+        let message = if message.starts_with("deadlock") {
+            "deadlock: each thread waits, and none can wake another".into()
+        } else if message.starts_with("Model exceeded maximum number of branches") {
+            "the threads never come to rest: one of them loops without sleeping".into()
+        } else {
+            format!("{message}\n        {place}").trim_end().to_owned()
+        };
+        let last = BTreeMap::from_iter(self.0.iter().map(|(thread, item)| (thread, item)));
+        let waits = last.into_iter().filter_map(|(thread, item)| {
+            let what = match item {
+                Item::Section(_, _, Step::Waits(what), _) => what.to_string(),
+                Item::Section(node, _, Step::Wants, _) => format!("the lock of {node}"),
+                Item::AwaitsDatagram { holds_lock: false } => "a datagram".into(),
+                Item::AwaitsDatagram { holds_lock: true } => "a datagram, with the lock".into(),
+                _ => return None,
+            };
+            Some(format!("\n        {thread} waits for {what}"))
+        });
+        message + &String::from_iter(waits)
+    }
+
+    /// One line for each section and each message, with its thread.
+    fn lines(&self) -> Vec<(&'static str, String)> {
+        let (mut lines, mut received, mut entered) = (Vec::new(), BTreeMap::new(), None);
+        for &(thread, ref item) in &self.0 {
+            match item {
+                Item::Section(node, name, step @ (Step::Entered | Step::Woke), view) => {
+                    let wakes = if *step == Step::Woke { "wakes to " } else { "" };
+                    let datagram: String = received.remove(thread).unwrap_or_default();
+                    entered = view.map(|view| (lines.len(), view));
+                    lines.push((thread, format!("{node}: {wakes}{name}{datagram}")));
+                }
+                Item::Section(_, _, step, Some(after)) => {
+                    let Some((at, before)) = entered.take() else {
+                        continue;
+                    };
+                    lines[at].1 += &changes(&before, after);
+                    if let Step::Waits(what) = step {
+                        lines[at].1 += &format!("; waits for {what}");
+                    }
+                }
+                Item::Receives(Some(it)) => {
+                    let name = it.body.name();
+                    let text = it.to_string();
+                    let content = text.find(':').map_or("", |at| &text[at..]);
+                    let title = format!(" ({name} of {} from {}{content})", it.term, it.from);
+                    received.insert(thread, title);
+                }
+                Item::Receives(None) => drop(received.insert(thread, " (no message)".into())),
+                Item::Sends(message) => lines.push((thread, format!("    sends {message}"))),
+                Item::Note(text) => lines.push(("", format!("-- {text}"))),
+                Item::Section(..) | Item::AwaitsDatagram { .. } | Item::Ends => {}
+            }
+        }
+        lines
+    }
+}
+
+impl Display for Trace {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let lines = self.lines();
+        for (thread, line) in lines.iter().take(MAX_LINES) {
+            writeln!(f, "  {thread:10}  {line}")?;
+        }
+        if lines.len() > MAX_LINES {
+            writeln!(f, "  and {} more lines", lines.len() - MAX_LINES)?;
+        }
+        Ok(())
+    }
+}
+
+fn changes(before: &View, after: &View) -> String {
+    let View { last, commit, .. } = after;
+    let facts = [
+        (before.term != after.term, after.term.to_string()),
+        (before.role != after.role, after.role.to_string()),
+        (before.last != *last, format!("log up to {}", last.index)),
+        (before.commit != *commit, format!("commit {commit}")),
+        (before.is_stopped != after.is_stopped, "stopped".into()),
+    ];
+    let changed = facts.into_iter().filter(|(has_changed, _)| *has_changed);
+    match Vec::from_iter(changed.map(|(_, fact)| fact)).join(", ") {
+        none if none.is_empty() => none,
+        facts => format!(" -> {facts}"),
+    }
+}

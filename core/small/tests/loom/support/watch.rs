@@ -1,0 +1,160 @@
+//! Passes what the threads do to the checker, to the properties and to the list of threads.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use biglock_base::codec;
+use biglock_lock::{Clock, Observer, Step, sync};
+use biglock_raft::{Message, NodeId, Raft};
+use biglock_small::State;
+
+use super::properties::{Agreement, Properties};
+use super::threads::{Activity, Threads};
+use super::{Checker, Event, locked};
+
+/// The main thread's name in its own sections, which are no part of the model.
+pub(super) const GATE: &str = "gate";
+
+pub(super) struct Watch {
+    pub(super) checker: Arc<dyn Checker>,
+    pub(super) threads: Threads,
+    agreement: Mutex<Agreement>,
+    nodes: Mutex<BTreeMap<NodeId, Properties>>,
+    /// Whether the search pauses until the current thread has its lock.
+    skips_switch: AtomicBool,
+}
+
+impl Watch {
+    pub(super) fn new(checker: Arc<dyn Checker>) -> Watch {
+        Watch {
+            checker,
+            threads: Threads::new(),
+            agreement: Mutex::default(),
+            nodes: Mutex::default(),
+            skips_switch: AtomicBool::new(false),
+        }
+    }
+
+    /// Begins to judge a whole node. Its monitor needs the result as its observer.
+    pub(super) fn add(self: &Arc<Self>, state: &State, clock: Clock) -> Arc<dyn Observer<State>> {
+        let (node, watch) = (state.raft.id(), self.clone());
+        let properties = Properties::new(state, clock, self.checker.clone());
+        locked(&self.nodes).insert(node, properties);
+        Arc::new(LockWatch { node, watch })
+    }
+
+    /// Runs `judge` on the properties of a whole node.
+    pub(super) fn judge<T>(&self, node: NodeId, judge: impl FnOnce(&mut Properties) -> T) -> T {
+        judge(locked(&self.nodes).get_mut(&node).expect("a whole node"))
+    }
+
+    /// Passes an event of the current thread to the checker. Returns the name of that thread.
+    pub(super) fn record(&self, event: Event<'_>) -> &'static str {
+        let is_before_lock = matches!(
+            event,
+            Event::Receives(_)
+                | Event::Section {
+                    step: Step::Wants,
+                    ..
+                }
+        );
+        if !is_before_lock && self.skips_switch.swap(false, Relaxed) {
+            sync::explore();
+        }
+        let thread = self.threads.current();
+        self.checker.record(thread, event);
+        thread
+    }
+
+    pub(super) fn plain(&self, raft: &Raft, messages: &[Message]) {
+        self.record(Event::Plain(raft, messages));
+        locked(&self.agreement).check(raft);
+    }
+
+    pub(super) fn sends(&self, node: NodeId, to: NodeId, message: Option<&Message>) {
+        let thread = match message {
+            Some(message) => self.record(Event::Sends(message)),
+            None => self.threads.current(),
+        };
+        self.judge(node, |it| it.sends(thread, to, message));
+    }
+
+    pub(super) fn awaits_datagram(&self, node: NodeId) {
+        let thread = self.threads.current();
+        let holds_lock = self.judge(node, |it| it.is_held_by(thread));
+        self.record(Event::AwaitsDatagram { holds_lock });
+        // With the lock, it never counts as resting. So loom reports the deadlock.
+        if !holds_lock {
+            self.rests(thread, Activity::AwaitsDatagram);
+        }
+    }
+
+    pub(super) fn gets_datagram(&self, thread: &'static str) {
+        self.threads.set(thread, Activity::Runs);
+    }
+
+    /// The current thread has waited for a datagram, and loom has just chosen it. If it could
+    /// switch again before that thread takes a free lock, it would search the same orders twice.
+    pub(super) fn wakes_with_datagram(&self, node: NodeId) {
+        if sync::is_exploring() && self.judge(node, |it| it.is_free()) {
+            sync::stop_exploring();
+            self.skips_switch.store(true, Relaxed);
+        }
+    }
+
+    pub(super) fn receives(&self, node: NodeId, datagram: &[u8]) {
+        let message = codec::decode::<Message>(datagram).ok();
+        let thread = self.record(Event::Receives(message.as_ref()));
+        self.judge(node, |it| it.receives(thread, message));
+    }
+
+    /// A thread is about to sleep or end. A broken property explains more than a deadlock does.
+    pub(super) fn rests(&self, thread: &'static str, activity: Activity) {
+        if self.threads.set(thread, activity) {
+            locked(&self.nodes).values().for_each(Properties::at_rest);
+        }
+    }
+}
+
+struct LockWatch {
+    node: NodeId,
+    watch: Arc<Watch>,
+}
+
+impl Observer<State> for LockWatch {
+    fn observe(
+        &self,
+        name: &'static str,
+        section: &'static str,
+        step: Step,
+        state: Option<&State>,
+    ) {
+        let LockWatch { node, ref watch } = *self;
+        if let Step::Wakes(sleeper) = step {
+            watch.threads.wake(Activity::Sleeps(node, sleeper));
+        }
+        if name == GATE {
+            return;
+        }
+        let thread = watch.record(Event::Section {
+            node,
+            section,
+            step,
+            state,
+        });
+        match (step, state) {
+            (Step::Entered | Step::Woke, Some(state)) => {
+                watch.judge(node, |it| it.locks(thread, step, state));
+            }
+            (Step::Waits(_) | Step::Left(_), Some(state)) => {
+                locked(&watch.agreement).check(&state.raft);
+                watch.judge(node, |it| it.unlocks(thread, step, state));
+            }
+            _ => {}
+        }
+        if let Step::Waits(_) = step {
+            watch.rests(thread, Activity::Sleeps(node, name));
+        }
+    }
+}
