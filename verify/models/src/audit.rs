@@ -13,6 +13,7 @@
 //! | [`brute_force`] | every interleaving, one step at a time |
 //! | `loom_run` | the same programs under loom |
 //! | `waits` | the models with both waits of the facade: the same orders of locks |
+//! | `yields` | a yield in the set-up of a model hides no order |
 //!
 //! A deadlock ends loom's process, so the programs run in a process that is restarted. This module
 //! does not depend on what is tested: a [`Check`] sets the bound of loom and the rules of the
@@ -25,6 +26,9 @@ pub mod program;
 #[cfg(biglock_loom)]
 #[doc(hidden)]
 pub mod waits;
+#[cfg(biglock_loom)]
+#[doc(hidden)]
+pub mod yields;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};

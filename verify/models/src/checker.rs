@@ -4,8 +4,8 @@ use std::sync::LockResult;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 pub use biglock::lock::sync::{explore, stop_exploring};
+pub use loom::sync::MutexGuard;
 use loom::thread;
-pub use loom::{sync::MutexGuard, thread::yield_now};
 
 use crate::harness::mode;
 use crate::harness::repetition::{self, Action};
@@ -47,6 +47,20 @@ pub fn spawn(name: &'static str, body: impl FnOnce() + Send + 'static) {
         repetition::record(Action::Ends);
     });
     spawned.expect("loom gives threads");
+}
+
+/// Lets the other threads run. Use it in place of loom's function.
+///
+/// Loom marks a thread that yields, and clears the mark only when it chooses another thread. If no
+/// other can run, the mark stays, and the search cannot choose this thread at the next switch.
+pub fn yield_now() {
+    thread::yield_now();
+    // An unpark clears the mark, or else leaves a token. So a token exists after two, and the park
+    // takes it without a switch.
+    let current = thread::current();
+    current.unpark();
+    current.unpark();
+    thread::park();
 }
 
 /// Runs `body` in the current thread of loom, on a stack as large as that of a spawned thread. The

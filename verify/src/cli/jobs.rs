@@ -43,6 +43,10 @@ pub static JOBS: LazyLock<Vec<Job>> = LazyLock::new(|| {
         let sizes = "2 to 5 threads".into();
         of_checker(waits.name, waits.property, waits.size(), sizes, waits.finds)
     }));
+    jobs.push(Job {
+        drawn: None,
+        ..of_model(&audit::yields::LONE_YIELD, "checker", None)
+    });
     jobs.extend(STACKS.iter().map(|check| {
         let sizes = many(check.model_count(), "model") + ", twice";
         of_checker(check.name, check.property, check.size, sizes, check.finds)

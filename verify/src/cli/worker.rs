@@ -61,7 +61,8 @@ fn run_search(name: &str, arguments: &WorkerArguments) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let lessons = course::all().map(|lesson| &lesson.model);
-    let mut all = all_models().chain(lessons);
+    let checks = [&audit::yields::LONE_YIELD];
+    let mut all = all_models().chain(lessons).chain(checks);
     let Some(model) = all.find(|model| model.name == name) else {
         eprintln!("unknown model {name}");
         return ExitCode::from(2);

@@ -27,6 +27,7 @@ use biglock::lock::sync::{Condvar, Mutex, MutexGuard, explore, spawn, stop_explo
 use super::brute_force::{self, Explored, observation};
 use super::program::{Op, Outcome, Program};
 use super::{Barrier, CHECKS, Check, UNORDERED, Verdict};
+use crate::checker;
 use crate::harness::waits::{self, Wait};
 use crate::harness::{conflicts, exhaust, locked};
 use crate::in_process::panic_message;
@@ -521,7 +522,7 @@ impl Run {
         // Its own steps are done.
         self.end(0);
         self.running.fetch_sub(1, Ordering::Relaxed);
-        loom::thread::yield_now();
+        checker::yield_now();
         drop(held);
         explore();
     }
@@ -531,7 +532,7 @@ impl Run {
     fn reap_when_stuck(&self) {
         let (mut idle, mut known) = (0, 0);
         while self.running.load(Ordering::Relaxed) > 0 {
-            loom::thread::yield_now();
+            checker::yield_now();
             let steps = locked(&self.progress).steps;
             idle = if steps == known { idle + 1 } else { 0 };
             known = steps;

@@ -1,0 +1,40 @@
+//! Checks that a yield in the set-up of a model hides no interleaving.
+//!
+//! With loom's own `yield_now`, a thread that yields while no other can run is never first at the
+//! next lock. This model then misses a goal.
+
+use std::sync::Arc;
+
+use biglock::lock::sync::{Mutex, spawn};
+
+use super::RULES;
+use crate::harness::{Model, Start, Topic};
+use crate::world::World;
+
+const YIELDER: &str = "the thread that has yielded is first";
+const OTHER: &str = "the other thread is first";
+
+/// A check of the checker that runs as a model.
+pub const LONE_YIELD: Model = Model {
+    name: "checker-lone-yield",
+    property: "a thread that has yielded while no other could run can still win the next lock",
+    threads: 2,
+    goals: &[YIELDER, OTHER],
+    start: Start::Free,
+    body: lone_yield,
+    ..Model::about(Topic::Checker, RULES)
+};
+
+fn lone_yield(world: &World) {
+    let first = Arc::new(Mutex::new(None));
+    let (there, held) = (first.clone(), first.lock());
+    let other = spawn("other", move || _ = there.lock().get_or_insert(OTHER));
+    // The other thread runs to the lock. At the second yield, it is blocked there.
+    world.settle();
+    world.settle();
+    drop(held);
+    world.explore();
+    let winner = *first.lock().get_or_insert(YIELDER);
+    assert!(other.expect("loom gives threads").join());
+    world.reached(winner);
+}
